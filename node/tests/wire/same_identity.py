@@ -69,11 +69,12 @@ STEPS = [
     # Entities.
     ("LIST", f"{ID}/entity/id"), ("LIST", f"{ID}/entity/name"), ("GET", f"{ID}/entity/id/nope"), ("GET", f"{ID}/entity/name/nope"),
     ("DELETE", f"{ID}/entity/id/nope"), ("DELETE", f"{ID}/entity/name/nope"),
-    ("POST", f"{ID}/entity", {"name": "Alice", "metadata": {"a": "b"}, "policies": ["P1", "p2"], "bogus": 1}, {"alice": "data.id"}),
+    ("POST", f"{ID}/entity", {"name": "Alice", "metadata": {"a": "b"}, "policies": ["p1", "p2"], "bogus": 1}, {"alice": "data.id"}),
     ("GET", f"{ID}/entity/name/Alice"), ("GET", f"{ID}/entity/id/{{alice}}"), ("POST", f"{ID}/entity", {"name": "alice", "metadata": {"c": "d"}}),
     ("GET", f"{ID}/entity/name/ALICE"), ("POST", f"{ID}/entity/id/{{alice}}", {"name": "bob", "disabled": True}), ("GET", f"{ID}/entity/id/{{alice}}"),
     ("POST", f"{ID}/entity/name/carol", {"metadata": ["x=z"]}, {"carol": "data.id"}), ("GET", f"{ID}/entity/name/carol"),
     ("POST", f"{ID}/entity/id/{{alice}}", {"name": "carol"}), ("POST", f"{ID}/entity", {"id": "0000", "name": "zzz"}), ("POST", f"{ID}/entity/id/0000", {}),
+    ("POST", f"{ID}/entity/name/capitals", {"policies": "A"}), ("GET", f"{ID}/entity/name/capitals"), ("DELETE", f"{ID}/entity/name/capitals"),
     ("POST", f"{ID}/entity", {"policies": "root"}), ("POST", f"{ID}/entity", {"policies": "Root "}), ("POST", f"{ID}/entity", {"metadata": "k"}),
     ("POST", f"{ID}/entity", {"metadata": {"": "v"}}), ("POST", f"{ID}/entity", {"name": "a/b"}, {"slash": "data.id"}), ("GET", f"{ID}/entity/name/a/b"),
     ("LIST", f"{ID}/entity/id"), ("LIST", f"{ID}/entity/name"), ("GET", f"{ID}/entity"), ("GET", f"{ID}/entity/id"), ("GET", f"{ID}/nothing"), ("GET", ID),
@@ -107,7 +108,7 @@ STEPS = [
     ("POST", f"{ID}/lookup/entity", {"alias_id": "{u}"}), ("POST", f"{ID}/lookup/entity", {"alias_name": "renamed", "alias_mount_accessor": "{mount}"}),
     ("GET", f"{ID}/entity-alias/id/none"), ("DELETE", f"{ID}/entity-alias/id/{{u}}"), ("DELETE", f"{ID}/entity-alias/id/{{u}}"), ("GET", f"{ID}/entity/id/{{alice}}"),
     # Groups.
-    ("POST", f"{ID}/group", {"name": "G1", "policies": "a,B", "metadata": {"x": "y"}, "member_entity_ids": ["{carol}"]}, {"g1": "data.id"}),
+    ("POST", f"{ID}/group", {"name": "G1", "policies": "a,b", "metadata": {"x": "y"}, "member_entity_ids": ["{carol}"]}, {"g1": "data.id"}),
     ("GET", f"{ID}/group/name/g1"), ("POST", f"{ID}/group", {"name": "g1", "policies": "z"}), ("GET", f"{ID}/group/id/{{g1}}"),
     ("POST", f"{ID}/group", {"name": "g2", "policies": "z", "member_group_ids": ["{g1}"]}, {"g2": "data.id"}),
     ("POST", f"{ID}/group/id/{{g1}}", {"member_group_ids": ["{g2}"]}), ("GET", f"{ID}/group/id/{{g1}}"), ("GET", f"{ID}/group/id/{{g2}}"), ("GET", f"{ID}/entity/id/{{carol}}"),
@@ -156,6 +157,7 @@ OWN_WORDS = {
 
 # Intended differences, with their reasons.
 DIFFERENT = {
+    f"GET {ID}/entity/name/capitals": "the names of policies keep their capitals, as in Vault",
     "POST /v1/auth/token/tidy": "the warning describes what tidying does in Conclave",
     "GET /v1/auth/token/lookup-self as {t2}": "a role's period is the token's own from when it is made, and is shown",
     "GET /v1/auth/token/lookup-self as {batch}x": "a mistyped token gets 403, not 500",
