@@ -143,6 +143,10 @@ pub fn handle(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
                 return Err(Error::invalid(format!("missing {}", field.names()[0])));
             }
             role.apply(&given)?;
+            // At this path, OpenBao keeps no capitals.
+            if field == RoleField::Policies {
+                role.params.spellings = TokenParams::default().spellings;
+            }
             let mut plan = change(ctx, mount, name, found.revision, &found.value.role_id, &role)?;
             // The endpoint's row has the fields of all settings, but only those of this one were read.
             let known = [field.names(), &["role_name"]].concat();

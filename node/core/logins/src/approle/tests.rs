@@ -299,7 +299,7 @@ fn one_id_belongs_to_one_role() {
 fn each_setting_has_a_path_of_its_own() {
     let (mut world, _) = with_role(json!({}));
     for (part, name, given, shown, reset) in [
-        ("policies", "token_policies", json!("B,a"), json!(["a", "B"]), json!([])),
+        ("policies", "token_policies", json!("B,a"), json!(["a", "b"]), json!([])),
         ("token-ttl", "token_ttl", json!("2h"), json!(7_200), json!(0)),
         ("token-max-ttl", "token_max_ttl", json!(9_000), json!(9_000), json!(0)),
         ("token-num-uses", "token_num_uses", json!("3"), json!(3), json!(0)),
