@@ -13,13 +13,14 @@ const RANGE: Range<u16> = 10_000..32_768;
 /// Distance between the first ports of two processes with consecutive process IDs.
 const STRIDE: u32 = 12;
 
+static LOCKS: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
+
 /// Returns `count` different ports that are unused now.
 ///
 /// There is a delay between finding a free port and opening it. So this process holds the UDP port of the same number
 /// as a lock until it ends. Concurrent programs start at different ports, which depend on their process IDs.
 pub fn unused(count: usize) -> io::Result<Vec<u16>> {
     static NEXT_OFFSET: AtomicU32 = AtomicU32::new(0);
-    static LOCKS: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
     let size = u32::from(RANGE.end - RANGE.start);
     let first = std::process::id().wrapping_mul(STRIDE);
     let mut ports = Vec::with_capacity(count);
@@ -40,6 +41,13 @@ pub fn unused(count: usize) -> io::Result<Vec<u16>> {
         }
     }
     Err(refused)
+}
+
+/// Takes over the lock on a port that another process has chosen, so that no third one takes it while its server restarts.
+pub fn lock(port: u16) -> io::Result<()> {
+    let lock = UdpSocket::bind((Ipv4Addr::LOCALHOST, port))?;
+    LOCKS.lock().unwrap_or_else(PoisonError::into_inner).push(lock);
+    Ok(())
 }
 
 #[cfg(test)]
