@@ -120,7 +120,7 @@ impl Batches {
                 sent.iter().zip(&mut results).filter(|(_, result)| result["status"] == "written")
             {
                 if let Some(cause) =
-                    importer.refusals.remove(&Refused::BatchItem(item.path.clone(), item.id.clone()))
+                    importer.take_refusal(&Refused::BatchItem(item.path.clone(), item.id.clone()))
                 {
                     *result = json!({ "status": "refused", "error": cause });
                 }
@@ -173,7 +173,7 @@ impl Batches {
                     let cause = result["error"].as_str().unwrap_or(differs);
                     importer.skip_one_of_many(self.kind, format!("{path}: {cause}"));
                     if !importer.is_dry_run {
-                        importer.refusals.insert(Refused::BatchItem(path, id.clone()), cause.to_owned());
+                        importer.keep_refusal(Refused::BatchItem(path, id.clone()), cause);
                     }
                     self.failed.push(id);
                     Fate::Left(NAMED)

@@ -12,7 +12,7 @@ use jiff::Timestamp;
 use crate::ids::Ids;
 use crate::importer::Importer;
 use crate::importer::journal::Journal;
-use crate::importer::odd_policies::dropped_line;
+use crate::importer::odd_policies::{dropped_line, report_holders};
 use crate::offboarded::Offboarded;
 use crate::refusals::Refusals;
 use crate::report::Report;
@@ -63,7 +63,7 @@ impl Job {
         let mut importer = Importer::of_storage(journal, self.to, self.selection);
         importer.overwrites = self.overwrites;
         importer.is_dry_run = self.dry_run.is_some();
-        importer.refusals = self.dry_run.unwrap_or_default();
+        importer.refusals = self.dry_run;
         Ok(importer)
     }
 }
@@ -72,9 +72,10 @@ impl Job {
 pub async fn refusals(store: Store, node: Client) -> Result<Refusals, Failure> {
     let job = Job { to: node, selection: Selection::new(&[])?, overwrites: false, dry_run: None };
     let mut importer = job.importer_of(store).await?;
+    importer.refusals = Some(Refusals::new());
     let gone = mount_paths::check(&mut importer).await?;
     Box::pin(from_storage(&mut importer, gone)).await?;
-    Ok(importer.refusals)
+    Ok(importer.refusals.unwrap_or_default())
 }
 
 async fn from_storage(importer: &mut Importer, gone: Vec<mount_paths::Gone>) -> Result<(), Failure> {
@@ -108,6 +109,7 @@ async fn from_storage(importer: &mut Importer, gone: Vec<mount_paths::Gone>) -> 
 async fn from_server(importer: &mut Importer, from: &Client) -> Result<(), Failure> {
     check_servers(from, &importer.to).await?;
     import_all(importer).await?;
+    report_holders(importer).await?;
     remainder::all(importer).await
 }
 

@@ -144,6 +144,13 @@ def from_the_running_server(move: Move) -> None:
     check(fine.ok and "held back" in restricted.text, f"{fine.status_code} {restricted.status_code} after {report}")
     check("identity/entity/" in str([one for one in move.here.read("sys/doctor")["findings"] if one["code"] == "held-back"]), "doctor's finding")
 
+    old.write("identity/entity/name/fine", {"policies": ["bob's"]})
+    report = move.run(f"-from={old.address}").stdout
+    check("name/fine: its people lack a restriction" in report, f"an entity that was here before: {report}")
+    report = move.run(f"-from={old.address}", "-overwrite").stdout
+    refused = move.here.send("POST", "auth/apps/login", {"role_id": "fine"}, token="")
+    check("name/fine: its people are held back" in report and "held back" in refused.text, f"after the advice: {report}")
+
 
 def main(name: str) -> None:
     move = Move(OldServer(name))

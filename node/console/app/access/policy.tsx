@@ -25,7 +25,7 @@ type Trial = { holders: number; total: number; principals: Affected[] };
 const load = (name: string) => read<Stored>(`sys/policies/acl/${name}`).catch(unless({ policy: "", version: -1 }, 404));
 
 /** The server's rule, which it would apply only when the policy is saved. */
-const isName = (name: string) => /^[!-~]{1,128}$/.test(name) && !/[,"'\\*%?#]|(^|\/)\.{0,2}(\/|$)/.test(name);
+const isName = (name: string) => /^[ -~]{1,128}$/.test(name) && !/[,"'\\*%?#]| \/|\/ |(^|\/)\.{0,2}(\/|$)/.test(name);
 
 export function PolicyList() {
   const loaded = useLoad("policies", () => list("sys/policies/acl"), POLLED);
@@ -36,7 +36,7 @@ export function PolicyList() {
       submit: (values) => {
         const name = values.name.trim().toLowerCase();
         if (!isName(name))
-          throw new Error("Choose a name such as shop-rw: up to 128 ASCII characters, without spaces, commas, quotes or wildcards.");
+          throw new Error("Choose a name such as shop-rw: up to 128 ASCII characters, without commas, quotes or wildcards.");
         if (loaded.data?.includes(name)) throw new Error(`There is a policy ${name} already.`);
         go(link(`access/policies/${name}`));
       },

@@ -75,7 +75,9 @@ pub struct Importer {
     pub overwrites: bool,
     /// Nothing is written.
     pub is_dry_run: bool,
-    pub refusals: Refusals,
+    /// `None`: no dry run needs them.
+    pub refusals: Option<Refusals>,
+    holders: Vec<odd_policies::Holder>,
     pub gaps: Gaps,
     /// The IDs that lead to an entity of a stored source.
     pub stored_entities: IdSet,
@@ -123,7 +125,8 @@ impl Importer {
             selection,
             overwrites: false,
             is_dry_run: false,
-            refusals: Refusals::new(),
+            refusals: None,
+            holders: Vec::new(),
             gaps: Gaps::default(),
             stored_entities: IdSet::default(),
             has_new_ids: false,
@@ -337,12 +340,12 @@ impl Importer {
         if lost.is_empty() {
             return Outcome::Same;
         }
-        self.refusals.insert(Refused::Members(path.to_owned()), lost.join(", "));
+        self.keep_refusal(Refused::Members(path.to_owned()), &lost.join(", "));
         self.report_lost(path, &lost.join(", "))
     }
 
     fn rehearsed_outcome(&mut self, path: &str) -> Outcome {
-        let lost = self.refusals.remove(&Refused::Members(path.to_owned()));
+        let lost = self.take_refusal(&Refused::Members(path.to_owned()));
         lost.map_or(Outcome::Same, |lost| self.report_lost(path, &lost))
     }
 
@@ -398,13 +401,23 @@ impl Importer {
     pub async fn attempt(&mut self, request: Request) -> Result<(), ImportError> {
         let key = Refused::Request(request.path().to_owned());
         if self.is_dry_run {
-            return self.refusals.remove(&key).map_or(Ok(()), |cause| Err(ImportError::Item(cause)));
+            return self.take_refusal(&key).map_or(Ok(()), |cause| Err(ImportError::Item(cause)));
         }
         let sent = self.writer.send(request).await.map(drop).map_err(ImportError::from);
         if let Err(ImportError::Item(cause)) = &sent {
-            self.refusals.entry(key).or_insert_with(|| cause.clone());
+            self.keep_refusal(key, cause);
         }
         sent
+    }
+
+    pub fn keep_refusal(&mut self, refused: Refused, cause: &str) {
+        if let Some(refusals) = &mut self.refusals {
+            refusals.entry(refused).or_insert_with(|| cause.to_owned());
+        }
+    }
+
+    pub fn take_refusal(&mut self, refused: &Refused) -> Option<String> {
+        self.refusals.as_mut()?.remove(refused)
     }
 
     pub fn count_written(&mut self, kind: &'static str, item: &str) {

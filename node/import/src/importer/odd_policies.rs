@@ -1,6 +1,7 @@
 //! Policy names that this server refuses, in the items of a running source. [`crate::stored::Source`] translates those in storage.
 
 use conclave_proto::policy_name;
+use conclave_toolkit::failure::Failure;
 use serde_json::Value;
 
 use super::{Importer, names};
@@ -8,6 +9,14 @@ use crate::error::ImportError;
 use crate::gaps;
 use crate::json::texts;
 use crate::stored::fields::to_list;
+
+/// An item whose people should be held back.
+pub struct Holder {
+    /// At the target.
+    path: String,
+    field: &'static str,
+    policy: String,
+}
 
 pub fn dropped_line(name: &str) -> String {
     format!(
@@ -31,8 +40,13 @@ pub async fn translate(importer: &mut Importer, path: &str, item: &mut Value) ->
             Some(_) if is_role => {}
             Some(name) => {
                 gaps::hold_back(&mut item[field]);
-                let line = gaps::held_back_line(path, &format!("the policy {name:?} did not come"));
-                importer.skip(format!("{line} with -overwrite"));
+                // The ID of an entity or group may be another at the target.
+                let path =
+                    match (path.starts_with("identity/"), path.split_once("/id/"), item["name"].as_str()) {
+                        (true, Some((class, _)), Some(name)) => format!("{class}/name/{name}"),
+                        _ => path.to_owned(),
+                    };
+                importer.holders.push(Holder { path, field, policy: (*name).to_owned() });
             }
             None => {
                 item[field] = if item[field].is_string() { valid.join(",").into() } else { valid.into() };
@@ -43,6 +57,22 @@ pub async fn translate(importer: &mut Importer, path: &str, item: &mut Value) ->
                 }
             }
         }
+    }
+    Ok(())
+}
+
+/// Reads back who is held back: an item that was here before changes only with `-overwrite`.
+pub async fn report_holders(importer: &mut Importer) -> Result<(), Failure> {
+    for Holder { path, field, policy } in std::mem::take(&mut importer.holders) {
+        let cause = format!("the policy {policy:?} did not come");
+        let target = importer.read_target(&path).await?;
+        let would_be_written = importer.is_dry_run && (importer.overwrites || target.is_none());
+        let is_held_back = target.is_some_and(|target| gaps::is_held_back(&to_list(&target[field])));
+        importer.skip(if is_held_back || would_be_written {
+            format!("{} with -overwrite", gaps::held_back_line(&path, &cause))
+        } else {
+            format!("{path}: its people lack a restriction here, because {cause}: import again with -overwrite to lock them out")
+        });
     }
     Ok(())
 }

@@ -47,7 +47,10 @@ pub(super) fn new_entity_alias(ctx: &mut Context<'_>, body: &Map<String, Value>)
     }
     let mut txn = Txn::default();
     if let Some(holder) = store::entity_by_alias(ctx, &alias.mount_accessor, &alias.name)? {
-        if !(owner.value.disabled && holder.value.id != owner.value.id && is_made_by_login(&holder.value)) {
+        if holder.value.id == owner.value.id {
+            return Err(Error::invalid("the entity already has an alias of this name at this mount"));
+        }
+        if !(owner.value.disabled && is_made_by_login(&holder.value)) {
             return Err(Error::invalid(format!(
                 "another alias has this name at this mount, so {:?} logs in without the restrictions of this entity. If a \
                  login here has made the other one, run 'conclave delete identity/entity/id/{}', and import again",
@@ -235,6 +238,7 @@ mod tests {
             (R::EntityAliasImport, alias("a-1", "e-2", UP, "eve"), "alias ID is already"),
             (R::EntityAliasImport, alias("a-9", "e-2", UP, "Ann"), "another alias has this name"),
             (R::EntityAliasImport, alias("a-9", "e-1", UP, "eve"), "already has an alias"),
+            (R::EntityAliasImport, alias("a-9", "e-1", UP, "Ann"), "an alias of this name"),
             (R::GroupImport, json!({ "id": "g-1", "name": "new" }), "group ID is already"),
             (R::GroupImport, json!({ "id": "g-9", "name": "OPS" }), "group name is already"),
             (R::GroupAliasImport, alias("b-1", "g-2", JWT, "dev"), "alias ID is already"),
