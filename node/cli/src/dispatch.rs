@@ -4,10 +4,15 @@ use conclave_proto::wire::API_VERSION;
 use conclave_toolkit::failure::Failure;
 
 use crate::arguments::Command;
-use crate::command::{access, access_key, debug, identity, invitation, leak, logout, monitor};
+use crate::command::diagnostics::doctor;
+use crate::command::diagnostics::{debug, monitor};
+use crate::command::login::logout;
+use crate::command::operator::{cluster, status};
+use crate::command::project::invitation;
+use crate::command::undo::{history, protect, trash};
+use crate::command::{access, access_key, identity, leak};
 use crate::command::{
-    audit, auth, cluster, doctor, history, kv, lease, logical, login, operator, policy, print, protect,
-    secrets, status, token, trash, watch,
+    audit, auth, kv, lease, logical, login, operator, policy, print, secrets, token, watch,
 };
 use crate::command::{pki, plugin, project, receiver, ssh, transit};
 use crate::local::Local;
@@ -82,8 +87,8 @@ pub async fn run(command: Command, session: &Session, local: &Local) -> Result<R
             conclave_agent::run_agent(agent, session.environment()?).await?;
             Ok(Report::text(""))
         }
-        Command::Run(args) => match crate::command::run::run(args, session).await? {},
-        Command::Setup(args) => crate::command::setup::run(args, session).await,
+        Command::Run(args) => match crate::command::project::run::run(args, session).await? {},
+        Command::Setup(args) => crate::command::project::setup::run(args, session).await,
         Command::Scan(args) => crate::scan::run(args, session).await,
         Command::Watch(watch) => watch::run(watch, session).await,
         Command::PathHelp(path) => logical::path_help(path, &session.client()?).await,

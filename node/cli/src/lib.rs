@@ -41,12 +41,12 @@ use conclave_toolkit::failure::{self, Failure};
 pub use conclave_toolkit::{service_manager, yaml};
 
 use self::arguments::{Arguments, Command};
-pub use self::command::generate_root::decode_root_token;
-use self::command::operator::Operator;
 pub use self::local::{Local, OwnNode, Server};
 use self::output::{Format, Report};
 use self::session::Session;
 pub use self::token_file::store as store_token;
+use crate::command::operator::Operator;
+pub use crate::command::operator::generate_root::decode_root_token;
 
 /// Runs the program. `args` begins with the program's name.
 pub fn run(args: impl IntoIterator<Item = OsString>, local: &Local) -> ExitCode {

@@ -5,9 +5,9 @@ use conclave_client::{Client, Request};
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
-use super::audit_query;
 use super::kv::object;
-use super::pages::{cell, count, counted, items, time_cell};
+use crate::command::audit::query;
+use crate::command::common::pages::{cell, count, counted, items, time_cell};
 use crate::input;
 use crate::output::{Report, table};
 use crate::terminal::{self, Progress, printable};
@@ -30,7 +30,7 @@ pub struct Leaked {
 
 pub async fn run(args: Leaked, client: &Client) -> Result<Report, Failure> {
     let typed = args.id.filter(|id| id != "-");
-    let is_exposed = typed.as_deref().is_some_and(audit_query::is_token);
+    let is_exposed = typed.as_deref().is_some_and(query::is_token);
     let credential = typed.map_or_else(input::hidden_value, Ok)?;
     if args.revoke && terminal::asks(args.yes) {
         let (data, _) = ask(client, &credential, false).await?;
@@ -50,7 +50,7 @@ pub async fn run(args: Leaked, client: &Client) -> Result<Report, Failure> {
         }
         (data["remaining"], data["active"]) = (later["remaining"].take(), later["active"].take());
     }
-    let (covered, lacking) = audit_query::coverage(&data);
+    let (covered, lacking) = query::coverage(&data);
     warnings.extend(lacking);
     warnings.extend(
         is_exposed.then(|| {
@@ -161,7 +161,7 @@ fn requests(data: &Value) -> String {
             [
                 cell(&row["path"]),
                 cell(&row["version"]),
-                audit_query::who(row),
+                query::who(row),
                 cell(&row["count"]),
                 time_cell(&row["last"]),
             ]

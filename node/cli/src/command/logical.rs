@@ -6,8 +6,9 @@ use conclave_toolkit::failure::Failure;
 use serde_json::{Map, Value, json};
 
 use super::kv::object;
-use super::lock_out::Guard;
-use super::{change, trimmed};
+use super::trimmed;
+use crate::command::common::change;
+use crate::command::common::lock_out::Guard;
 use crate::input;
 use crate::output::{Report, table};
 use crate::session::Session;
@@ -112,7 +113,7 @@ async fn send(
 
 pub async fn delete(args: Delete, client: &Client) -> Result<Report, Failure> {
     let path = trimmed(&args.path);
-    let answer = args.guard.send(client, super::deletion::request(path, args.purge)).await?;
+    let answer = args.guard.send(client, crate::command::common::deletion::request(path, args.purge)).await?;
     if !change::changed_nothing(&answer) {
         return Ok(change::done(&answer, &format!("Success! Data deleted (if it existed) at: {path}")));
     }

@@ -7,8 +7,8 @@ use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 use url::Url;
 
-use super::pages::{Pages, cell, items};
 use super::trimmed;
+use crate::command::common::pages::{Pages, cell, items};
 use crate::output::{Report, table};
 use crate::terminal::quoted;
 

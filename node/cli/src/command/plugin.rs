@@ -6,7 +6,7 @@ use conclave_toolkit::failure::Failure;
 use serde_json::json;
 
 use super::kv::object;
-use super::pages::items;
+use crate::command::common::pages::items;
 use crate::output::{Report, table, value};
 
 const TYPES: [&str; 3] = ["auth", "database", "secret"];

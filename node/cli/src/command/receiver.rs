@@ -6,7 +6,7 @@ use conclave_toolkit::failure::Failure;
 use conclave_toolkit::text_file;
 use serde_json::{Value, json};
 
-use super::pages::{cell, items};
+use crate::command::common::pages::{cell, items};
 use crate::input;
 use crate::output::{Report, table};
 

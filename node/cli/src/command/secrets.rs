@@ -9,9 +9,11 @@ use conclave_toolkit::failure::Failure;
 use conclave_toolkit::mount::{Location, Version};
 use serde_json::{Map, Value, json};
 
-use super::deletion::Deletion;
 use super::kv::object;
-use super::{change, kv_delete, trimmed};
+use super::trimmed;
+use crate::command::common::change;
+use crate::command::common::deletion::Deletion;
+use crate::command::kv::delete;
 use crate::input;
 use crate::output::{Report, table, value};
 
@@ -177,7 +179,7 @@ async fn disable(path: &str, deletion: &Deletion, client: &Client) -> Result<Rep
     if let Ok(location) = Location::find(client, None, path).await {
         message.push_str(&format!(", which lies in the mount {}/", location.at("").shown()));
         let command = if location.version() == Version::Two { "kv metadata delete" } else { "kv delete" };
-        if let Some(folder) = kv_delete::describe_folder(&location, Some(command), client).await {
+        if let Some(folder) = delete::describe_folder(&location, Some(command), client).await {
             message.push_str(&format!("\n{folder}"));
         }
     }

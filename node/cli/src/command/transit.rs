@@ -9,7 +9,8 @@ use conclave_client::{Client, Request};
 use conclave_toolkit::failure::Failure;
 use zeroize::Zeroizing;
 
-use super::{change, trimmed};
+use super::trimmed;
+use crate::command::common::change;
 use crate::input;
 use crate::output::Report;
 

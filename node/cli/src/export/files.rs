@@ -12,7 +12,7 @@ use conclave_toolkit::mount::{Kind, Location, Version};
 
 use super::read;
 use super::summary::Outcome;
-use crate::command::kv_references::has_references;
+use crate::command::kv::references::has_references;
 
 const FOLDER_MODE: u32 = 0o700;
 

@@ -19,9 +19,9 @@ use serde_json::Value;
 use self::files::Files;
 use self::summary::{Outcome, Summary};
 use self::vault::Vault;
+use crate::command::common::pages::items;
+use crate::command::kv::delete::names;
 use crate::command::kv::object;
-use crate::command::kv_delete::names;
-use crate::command::pages::items;
 use crate::output::{Format, Report};
 use crate::session::Session;
 

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use super::read;
 use super::summary::Outcome;
 use super::vault::{SETTINGS, Vault, differs, members};
+use crate::command::common::pages::count;
 use crate::command::kv::object;
-use crate::command::pages::count;
 
 /// Keeping the numbers of more versions is not worth the writes.
 const REPLAYED_MAX: u64 = 10_000;

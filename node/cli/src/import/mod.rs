@@ -13,9 +13,9 @@ use conclave_toolkit::{env_file, text_file};
 use serde_json::{Map, Value};
 
 use self::storage::StorageArgs;
-use crate::command::change;
+use crate::command::common::change;
+use crate::command::kv::references::{has_references, marked, may_have, read_raw};
 use crate::command::kv::{object, versioned_body, written};
-use crate::command::kv_references::{has_references, marked, may_have, read_raw};
 use crate::dev::throwaway;
 use crate::local::Local;
 use crate::output::Report;

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use self::secrets::Known;
 use self::sources::Gaps;
-use crate::command::pages::counted;
+use crate::command::common::pages::counted;
 use crate::output::Report;
 use crate::session::Session;
 use crate::terminal::{Progress, printable};

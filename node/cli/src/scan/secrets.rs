@@ -13,7 +13,7 @@ use futures::StreamExt as _;
 use serde_json::{Map, Value, json};
 
 use super::some_of;
-use crate::command::pages::{Pages, items};
+use crate::command::common::pages::{Pages, items};
 use crate::session::Session;
 use crate::terminal::quoted;
 

@@ -5,7 +5,8 @@
 
 mod callback;
 mod device;
-pub(super) mod mfa;
+pub mod logout;
+pub mod mfa;
 mod oidc;
 mod options;
 
@@ -33,7 +34,7 @@ Success! You are now authenticated. The token was not stored in the token
 helper. Set CONCLAVE_TOKEN or run the desired command with it.
 
 ";
-pub(super) const OVERRIDDEN: &str = "a token is set in the environment (CONCLAVE_TOKEN, VAULT_TOKEN or BAO_TOKEN), and \
+pub const OVERRIDDEN: &str = "a token is set in the environment (CONCLAVE_TOKEN, VAULT_TOKEN or BAO_TOKEN), and \
     takes \
     precedence over the stored one: unset it";
 /// The options of each method, for the help text.

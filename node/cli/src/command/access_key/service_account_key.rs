@@ -1,0 +1,49 @@
+//! `conclave access-key create -type=gcp`: a key file that Google's SDKs take for that of a service account.
+
+use aws_lc_rs::encoding::AsDer as _;
+use aws_lc_rs::rsa::{KeyPair, KeySize};
+use aws_lc_rs::signature::KeyPair as _;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
+use serde_json::{Value, json};
+
+use crate::output::Report;
+
+/// As Google's own keys have.
+const KEY_SIZE: KeySize = KeySize::Rsa2048;
+
+fn pem(label: &str, der: &[u8]) -> String {
+    // 48 bytes fill a line of 64 characters.
+    let lines: String = der.chunks(48).map(|bytes| STANDARD.encode(bytes) + "\n").collect();
+    format!("-----BEGIN {label}-----\n{lines}-----END {label}-----\n")
+}
+
+/// Registers the public half of a new key at `path`. The private half does not leave this machine.
+pub async fn create(path: &str, mut body: Value, client: &Client) -> Result<Report, Failure> {
+    fn failed<E>(_: E) -> Failure {
+        Failure::local("cannot generate an RSA key")
+    }
+    let key = KeyPair::generate(KEY_SIZE).map_err(failed)?;
+    let private_key = pem("PRIVATE KEY", key.as_der().map_err(failed)?.as_ref());
+    body["public_key"] = pem("PUBLIC KEY", key.public_key().as_der().map_err(failed)?.as_ref()).into();
+    let answer = client.send(Request::post(path, body)).await?;
+    let id = answer.data()["access_key_id"].as_str().unwrap_or_default();
+    let node = client.addresses().first().map_or("", |address| address.trim_end_matches('/'));
+    let file = json!({
+        "type": "service_account",
+        // The default mount, for programs that ask their SDK for the project.
+        "project_id": "secret",
+        "private_key_id": id,
+        "private_key": private_key,
+        "client_email": format!("{}@conclave.invalid", id.to_lowercase()),
+        // The SDKs demand it, and sign their own tokens. One that used it must not take the key's assertion to Google.
+        "token_uri": format!("{node}/token"),
+    });
+    let mut report = Report::new(format!("{file:#}\n"), &file);
+    answer.warnings().into_iter().for_each(|warning| report.warn(warning));
+    Ok(report.with_hint(
+        "The key is not shown again. Save it to a file, and name that in GOOGLE_APPLICATION_CREDENTIALS.",
+    ))
+}

@@ -1,0 +1,233 @@
+//! `conclave audit`: manages audit devices, searches audit logs, and verifies those on this machine's disk.
+
+mod alerts;
+pub mod query;
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
+use serde_json::{Value, json};
+
+use self::query::Query;
+use super::trimmed;
+use crate::input;
+use crate::local::{AuditVerify, Local};
+use crate::output::{Report, table};
+use crate::session::Session;
+
+/// The check was made, and found that the audit log was changed.
+const CODE_CHANGED: u8 = 2;
+
+#[derive(Subcommand)]
+pub enum Audit {
+    /// List the audit devices of the addressed node
+    List {
+        /// Also show descriptions and options
+        #[arg(long)]
+        detailed: bool,
+    },
+    /// Enable an audit device on all nodes
+    Enable(Enable),
+    /// Disable an audit device on all nodes
+    Disable {
+        /// The device's name
+        path: String,
+    },
+    /// Search the audit logs of all nodes, or the given files, for the requests to a path
+    Query(Query),
+    /// List the recent alerts about unusual requests
+    Alerts,
+    /// Verify that an audit log is unchanged since it was written (exit code 2: it was changed)
+    Verify(Verify),
+}
+
+#[derive(Args)]
+pub struct Enable {
+    /// The device's name [default: the type]
+    #[arg(long)]
+    path: Option<String>,
+    /// Human-readable description of the device
+    #[arg(long)]
+    description: Option<String>,
+    /// In Vault: not for other clusters. There are none
+    #[arg(long = "local", hide = true)]
+    _local: bool,
+    /// Type of the device: file, syslog, socket or http
+    #[arg(value_name = "TYPE")]
+    device: String,
+    /// Options, such as file_path=audit.log (a file name in the nodes' audit directory, or stdout), rotate_bytes=100000000,
+    /// tag=vault, address=host:port or required=false; KEY=@FILE and KEY=- read the value from a file or standard input,
+    /// as in headers=@headers.json
+    #[arg(value_name = "KEY=VALUE")]
+    options: Vec<String>,
+}
+
+#[derive(Args)]
+pub struct Verify {
+    /// The log files of one device on one node, oldest first; each node has a log of its own
+    #[arg(required = true, value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// Number of the first line, if older files are stored elsewhere
+    #[arg(long, value_name = "NUMBER", default_value_t = 1)]
+    from: u64,
+    /// JSON file with heads of audit logs that were recorded elsewhere: the hash chain alone cannot detect
+    /// that the newest lines were truncated or replaced
+    #[arg(long, value_name = "FILE")]
+    anchors: Option<PathBuf>,
+}
+
+pub async fn run(audit: Audit, session: &Session, local: &Local) -> Result<Report, Failure> {
+    match audit {
+        Audit::List { detailed } => list(&session.client()?, detailed).await,
+        Audit::Enable(args) => enable(args, &session.client()?).await,
+        Audit::Disable { path } => {
+            let path = trimmed(&path);
+            let answer = crate::command::common::change::send(
+                &session.client()?,
+                Request::delete(format!("sys/audit/{path}")),
+            )
+            .await?;
+            let done = format!("Success! Disabled audit device (if it was enabled) at: {path}/");
+            Ok(crate::command::common::change::report(
+                &answer,
+                &done,
+                &format!("Nothing was disabled: there is no audit device at {path}/"),
+            ))
+        }
+        Audit::Alerts => alerts::run(&session.client()?).await,
+        Audit::Query(query) => query::run(query, session, local).await,
+        Audit::Verify(args) => check(args, local.require_server()?.audit_verify).await,
+    }
+}
+
+async fn enable(args: Enable, client: &Client) -> Result<Report, Failure> {
+    let path = trimmed(args.path.as_deref().unwrap_or(&args.device)).to_owned();
+    let options = input::data(&args.options)?;
+    let description = args.description.unwrap_or_default();
+    let body = json!({ "type": args.device, "description": description, "options": options });
+    let answer = client.send(Request::put(format!("sys/audit/{path}"), body)).await?;
+    Ok(crate::command::common::change::done(
+        &answer,
+        &format!("Success! Enabled the {} audit device at: {path}/", args.device),
+    ))
+}
+
+async fn list(client: &Client, detailed: bool) -> Result<Report, Failure> {
+    let answer = client.first_node().send(Request::get("sys/audit")).await?;
+    let devices: Vec<_> = answer.data().as_object().into_iter().flatten().collect();
+    let shown = match detailed {
+        _ if devices.is_empty() => "No audit devices are enabled.\n".to_owned(),
+        false => short(&devices),
+        true => in_detail(&devices),
+    };
+    Ok(Report::new(shown, answer.data()))
+}
+
+fn short(devices: &[(&String, &Value)]) -> String {
+    let rows = devices.iter().map(|(path, device)| {
+        // The default.
+        let required = device["options"]["required"].as_str().unwrap_or("true");
+        [path.as_str(), word(&device["type"]), required].map(str::to_owned)
+    });
+    table::columns(["Path", "Type", "Required"], &rows.collect::<Vec<_>>())
+}
+
+fn in_detail(devices: &[(&String, &Value)]) -> String {
+    let rows = devices.iter().map(|(path, device)| {
+        let options = device["options"].as_object().into_iter().flatten();
+        let options: Vec<_> = options.map(|(name, value)| format!("{name}={}", word(value))).collect();
+        let replication = if device["local"] == true { "local" } else { "replicated" };
+        let [kind, description] = ["type", "description"].map(|name| word(&device[name]).to_owned());
+        [(*path).clone(), kind, description, replication.to_owned(), options.join(" ")]
+    });
+    let titles = ["Path", "Type", "Description", "Replication", "Options"];
+    table::columns(titles, &rows.collect::<Vec<_>>())
+}
+
+fn word(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+async fn check(args: Verify, verify: AuditVerify) -> Result<Report, Failure> {
+    let Verify { files, from, anchors } = args;
+    let done = tokio::task::spawn_blocking(move || verify(&files, from, anchors.as_deref())).await;
+    let report = done.map_err(|error| Failure::local(format!("the verification stopped early: {error}")))?;
+    let report = report.map_err(Failure::local)?;
+    let code = if report["whole"] == true { 0 } else { CODE_CHANGED };
+    Ok(Report::new(render(&report), &report).with_code(code))
+}
+
+fn render(report: &Value) -> String {
+    let text = |value: &Value| match value {
+        Value::String(text) => text.clone(),
+        Value::Null => "none".to_owned(),
+        other => other.to_string(),
+    };
+    let head = &report["head"];
+    let rows = [
+        ("Node", text(&head["node"])),
+        ("Device", text(&head["device"])),
+        ("Lines", text(&report["lines"])),
+        ("First Number", text(&report["first"])),
+        ("Last Number", text(&head["number"])),
+        ("Head", text(&head["hash"])),
+        ("Anchors Met", text(&report["anchors_met"])),
+    ];
+    let mut shown = table::columns(["Key", "Value"], &rows.map(|(title, value)| [title.to_owned(), value]));
+    if report["whole"] == true {
+        shown.push_str(
+            "\nThe audit log is intact: no line was edited, deleted, inserted, moved or truncated.\n",
+        );
+        if report["anchors_met"] == 0 {
+            shown.push_str("This cannot detect truncation or a rewritten log: use --anchors for that.\n");
+        }
+        return shown;
+    }
+    shown.push_str("\nThe audit log was changed:\n");
+    for finding in report["findings"].as_array().into_iter().flatten() {
+        let file = finding["file"].as_u64().and_then(|file| usize::try_from(file.saturating_sub(1)).ok());
+        let file = file.map_or(&Value::Null, |file| &report["files"][file]);
+        shown.push_str(&format!("  {}:{}: {}\n", text(file), finding["line"], text(&finding["sentence"])));
+    }
+    match report["more"].as_u64() {
+        None | Some(0) => {}
+        Some(more) => shown.push_str(&format!("  and {more} more\n")),
+    }
+    shown
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn devices_are_listed_with_their_options_on_request() {
+        let device = json!({"type": "file", "description": "", "local": false,
+            "options": {"file_path": "a.log", "required": "false"}});
+        let devices = [(&"file/".to_owned(), &device)];
+        let last = |text: String| text.lines().last().unwrap_or_default().to_owned();
+        assert_eq!(last(short(&devices)).split_whitespace().last(), Some("false"));
+        assert!(last(in_detail(&devices)).ends_with("file_path=a.log required=false"));
+    }
+
+    #[test]
+    fn changes_of_an_audit_log_are_reported_by_file_and_line() {
+        let mut report = json!({"whole": true, "lines": 7, "first": 1, "anchors_met": 0, "more": 0,
+            "head": {"node": "n1", "device": "file", "number": 7, "hash": "ab"}, "files": ["a.log.1", "a.log"],
+            "findings": []});
+        let whole = render(&report);
+        assert!(whole.contains("The audit log is intact") && whole.contains("--anchors"), "{whole}");
+        report["whole"] = false.into();
+        report["more"] = 3.into();
+        report["findings"] = json!([{"file": 2, "line": 5, "sentence": "this line was changed"}]);
+        let changed = render(&report);
+        assert!(
+            changed.contains("a.log:5: this line was changed") && changed.contains("and 3 more"),
+            "{changed}"
+        );
+    }
+}

@@ -1,0 +1,286 @@
+//! `conclave audit query`: the requests to a path, from the audit logs of all nodes or from files on this machine.
+
+use clap::Args;
+use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
+use jiff::{SignedDuration, Timestamp};
+use serde_json::{Map, Value, json};
+
+use crate::command::common::pages::items;
+use crate::input;
+use crate::local::Local;
+use crate::output::{Report, table};
+use crate::session::Session;
+use crate::terminal::{Progress, printable};
+
+/// The members of a request in the JSON that a search of files prints.
+const FILE_MEMBERS: [&str; 9] =
+    ["time", "who", "entity_id", "operation", "path", "from", "result", "request_id", "accessor_hash"];
+/// The most rows that the server returns.
+pub const ROWS_MAX: u64 = 50_000;
+const TRUNCATED: &str = "older requests are not shown: raise -limit, or narrow the search with -since";
+/// Neither repeats the name, which may be a token.
+const UNKNOWN: &str = "the name after -by is unknown: it matches no user, role, entity or credential, in the cluster or in the logs that were searched";
+const UNKNOWN_IN_FILES: &str = "the name after -by is unknown in these files. They have tokens and accessors only as hashes: give the one from sys/audit-hash";
+
+#[derive(Args)]
+pub struct Query {
+    /// A secret or any path of the API, such as secret/payment/api_key; with a trailing slash or *,
+    /// all below it
+    #[arg(value_name = "PATH")]
+    path: String,
+    /// Audit log files of any nodes, plain or gzip; - for standard input. Without files, all nodes search their own
+    #[arg(value_name = "FILE")]
+    files: Vec<String>,
+    /// Only requests by this user, role, entity, accessor or access key, and by the tokens that they made; - reads a
+    /// token or secret ID from standard input
+    #[arg(long, value_name = "NAME")]
+    by: Option<String>,
+    /// Only requests with this operation; write means create and update
+    #[arg(long, value_name = "OPERATION", value_parser = ["create", "read", "update", "write", "delete", "list", "patch", "scan"])]
+    operation: Option<String>,
+    /// Only requests since this date (2026-12-24), time (2026-12-24T08:00:00Z) or age (90m, 24h, 7d)
+    #[arg(long, value_name = "TIME")]
+    since: Option<String>,
+    /// Only requests that were refused
+    #[arg(long)]
+    refused: bool,
+    /// Only requests that got or copied a secret that would have to be rotated
+    #[arg(long, conflicts_with = "refused")]
+    reads: bool,
+    /// One row for each secret, version and caller, with the number of requests
+    #[arg(long)]
+    summary: bool,
+    /// Show at most this many requests, the newest
+    #[arg(long, value_name = "NUMBER", default_value_t = 1_000)]
+    limit: usize,
+}
+
+pub async fn run(query: Query, session: &Session, local: &Local) -> Result<Report, Failure> {
+    let since = query.since.as_deref().map(|text| since(text, Timestamp::now())).transpose()?;
+    let by = if query.by.as_deref() == Some("-") { Some(input::hidden_value()?) } else { query.by.clone() };
+    let request = json!({
+        "paths": [query.path], "by": by, "operation": query.operation, "since": since.map(|time| time.to_string()),
+        "refused": query.refused, "reads": query.reads, "summary": query.summary,
+        "limit": i64::try_from(query.limit).unwrap_or(i64::MAX),
+    });
+    let _progress = Progress::start("Searching the audit logs");
+    if query.files.is_empty() {
+        return of_cluster(&ask(&session.client()?, &request).await?);
+    }
+    let search = local.require_server()?.audit_search;
+    let data = tokio::task::spawn_blocking(move || search(&query.files, &request)).await;
+    let data = data.map_err(|error| Failure::local(format!("the search stopped early: {error}")))?;
+    Ok(of_files(&data.map_err(Failure::local)?, query.by.is_some()))
+}
+
+/// Whether an argument is a token, and not a name such as `s.miller`.
+pub fn is_token(text: &str) -> bool {
+    matches!(text.split_once('.'), Some(("s" | "b" | "hvs", rest)) if rest.len() >= 24 && !rest.contains('@'))
+}
+
+/// The `data` of the answer of `sys/audit-query`.
+pub async fn ask(client: &Client, request: &Value) -> Result<Value, Failure> {
+    let request = Request::post("sys/audit-query", request.clone()).unwrapped().long_running();
+    Ok(client.send(request).await?.data().clone())
+}
+
+/// What an answer covers, as lines of text; and a warning for each thing that it lacks.
+pub fn coverage(data: &Value) -> (String, Vec<String>) {
+    let covered = |node: &Value| match &node["from"] {
+        Value::Null => format!("Searched {}: no records\n", text(&node["name"])),
+        from => format!("Searched {}: {} to {} UTC\n", text(&node["name"]), time(from), time(&node["to"])),
+    };
+    let lacks = |node: &Value| {
+        format!("the answer is incomplete for {}: {}", text(&node["name"]), text(&node["reason"]))
+    };
+    let truncated =
+        (data["truncated"] == true).then(|| "the audit logs have more rows than are shown".to_owned());
+    let further = |member: &str, noun: &str| match items(&data[member]) {
+        _ if items(&data["nodes"]).is_empty() => None,
+        [] => None,
+        [only] => Some(format!("Searched the {noun} too: {}\n", text(only))),
+        [first, others @ ..] => {
+            Some(format!("Searched {noun}s too: {} and {} more\n", text(first), others.len()))
+        }
+    };
+    (
+        items(&data["nodes"])
+            .iter()
+            .map(covered)
+            .chain(further("former_paths", "former path"))
+            .chain(further("replica_paths", "replica"))
+            .collect(),
+        items(&data["lacking"]).iter().map(lacks).chain(truncated).collect(),
+    )
+}
+
+fn of_cluster(data: &Value) -> Result<Report, Failure> {
+    let (covered, mut warnings) = coverage(data);
+    // An empty table would read as "nobody".
+    if covered.is_empty() && items(&data["requests"]).is_empty() && items(&data["summary"]).is_empty() {
+        return Err(Failure::refused(format!("no audit log could be searched:\n{}", warnings.join("\n"))));
+    }
+    let row = |row: &Value| {
+        let [node, operation, path, version, from, result] =
+            ["node", "operation", "path", "version", "from", "result"].map(|name| text(&row[name]));
+        [time(&row["time"]), node, who(row), operation, path, version, from, result, accessor(row)]
+    };
+    let rows: Vec<_> = items(&data["requests"]).iter().map(row).collect();
+    let shown = match summary(data) {
+        Some(summary) => summary,
+        None if rows.is_empty() && data["by_known"] == false => "That name is unknown.\n".to_owned(),
+        None if rows.is_empty() => "No such requests were found.\n".to_owned(),
+        None => table::columns(
+            ["Time (UTC)", "Node", "Who", "Operation", "Path", "Version", "From", "Result", "Accessor"],
+            &rows,
+        ),
+    };
+    let mut report = Report::new(format!("{shown}\n{covered}"), data);
+    if data["truncated"] == true {
+        warnings.pop();
+        warnings.push(TRUNCATED.to_owned());
+    }
+    warnings.extend((data["by_known"] == false).then(|| UNKNOWN.to_owned()));
+    warnings.into_iter().for_each(|warning| report.warn(warning));
+    Ok(report)
+}
+
+fn of_files(data: &Value, has_name: bool) -> Report {
+    let requests = items(&data["requests"]);
+    let row = |row: &Value| {
+        let [who, operation, path, from, result] = ["who", "operation", "path", "from", "result"]
+            .map(|name| printable(row[name].as_str().unwrap_or_default()));
+        [time(&row["time"]), who, operation, path, from, result]
+    };
+    let members = |row: &Value| Map::from_iter(FILE_MEMBERS.map(|name| (name.to_owned(), row[name].clone())));
+    let mut report = match summary(data) {
+        Some(summary) => Report::new(summary, &data["summary"]),
+        None if requests.is_empty() => Report::new("These files contain no such requests.\n", &json!([])),
+        None => {
+            let rows: Vec<_> = requests.iter().map(row).collect();
+            let shown = table::columns(["Time (UTC)", "Who", "Operation", "Path", "From", "Result"], &rows);
+            Report::new(shown, &requests.iter().map(members).collect())
+        }
+    };
+    if data["truncated"] == true {
+        report.warn(TRUNCATED);
+    }
+    if data["invalid_lines"] != 0 {
+        report.warn(format!("{} lines are not audit records", data["invalid_lines"]));
+    }
+    if data["by_known"] == false {
+        report.warn(UNKNOWN_IN_FILES);
+    }
+    if has_name && data["followed"] == false {
+        report
+            .warn("requests of child tokens are left out, since a pipe cannot be read twice: name the files");
+    }
+    report
+}
+
+/// The table of a summary that has rows.
+fn summary(data: &Value) -> Option<String> {
+    let row = |row: &Value| {
+        let [path, version, count] = ["path", "version", "count"].map(|name| text(&row[name]));
+        [path, version, who(row), count, time(&row["first"]), time(&row["last"]), accessor(row)]
+    };
+    let rows: Vec<_> = items(&data["summary"]).iter().map(row).collect();
+    (!rows.is_empty()).then(|| {
+        table::columns(["Path", "Version", "Who", "Requests", "First (UTC)", "Last (UTC)", "Accessor"], &rows)
+    })
+}
+
+/// The caller of a row, with the owner of a child token.
+pub fn who(row: &Value) -> String {
+    match &row["owner"] {
+        Value::Null => text(&row["who"]),
+        owner => format!("{} ({})", text(&row["who"]), text(owner)),
+    }
+}
+
+/// The logs have only its hash, which `-by` and `conclave leaked` take as well.
+fn accessor(row: &Value) -> String {
+    text(&row[if row["accessor"].is_string() { "accessor" } else { "accessor_hash" }])
+}
+
+fn text(value: &Value) -> String {
+    match value {
+        Value::String(text) => printable(text),
+        Value::Null => "-".to_owned(),
+        other => other.to_string(),
+    }
+}
+
+fn time(value: &Value) -> String {
+    let time = value.as_str().and_then(|time| time.parse::<Timestamp>().ok());
+    time.map_or_else(|| text(value), |time| time.strftime("%Y-%m-%d %H:%M:%S").to_string())
+}
+
+fn since(text: &str, now: Timestamp) -> Result<Timestamp, Failure> {
+    let ago = || {
+        let (number, unit) = text.split_at(text.len().checked_sub(1)?);
+        let unit_s = match unit {
+            "s" => 1,
+            "m" => 60,
+            "h" => 3_600,
+            "d" => 86_400,
+            _ => return None,
+        };
+        let seconds = number.parse::<u32>().ok()?;
+        now.checked_sub(SignedDuration::from_secs(i64::from(seconds) * unit_s)).ok()
+    };
+    let day = || text.parse::<jiff::civil::Date>().ok()?.to_zoned_datetime(jiff::tz::TimeZone::UTC).ok();
+    let found = text.parse().ok().or_else(|| day().map(|day| day.timestamp()));
+    let found = found.or_else(|| if text.is_ascii() { ago() } else { None });
+    found.ok_or_else(|| {
+        Failure::usage("--since takes a time such as 2026-12-24T08:00:00Z, or an age such as 24h")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::Format;
+
+    #[test]
+    fn an_answer_says_what_it_covers_and_lacks_and_controls_no_terminal() {
+        let mut data = json!({
+            "requests": [{ "time": "2026-12-24T08:00:01.5Z", "node": "n1", "who": "token-ci", "owner": "b\x1b[2Job",
+                "operation": "read", "path": "secret/data/a", "version": 3, "from": "10.0.0.1", "result": "done", "accessor": "a1" }],
+            "nodes": [{ "name": "n1", "from": "2026-12-01T00:00:00Z", "to": "2026-12-24T09:00:00Z" }],
+            "lacking": [{ "name": "n2", "reason": "the node does not respond" }], "truncated": true,
+        });
+        let report = of_cluster(&data).unwrap();
+        let shown = report.render(Format::Table, None).unwrap();
+        let row = shown.lines().nth(2).unwrap().split_whitespace().collect::<Vec<_>>().join(" ");
+        assert_eq!(
+            row,
+            r"2026-12-24 08:00:01 n1 token-ci (b\u{1b}[2Job) read secret/data/a 3 10.0.0.1 done a1"
+        );
+        assert!(shown.ends_with("Searched n1: 2026-12-01 00:00:00 to 2026-12-24 09:00:00 UTC\n"), "{shown}");
+        assert_eq!(
+            report.warnings(),
+            ["the answer is incomplete for n2: the node does not respond", TRUNCATED]
+        );
+        (data["nodes"], data["requests"]) = (json!([]), json!([]));
+        assert!(of_cluster(&data).is_err_and(|failure| failure.to_string().contains("n2")));
+    }
+
+    #[test]
+    fn a_time_is_a_moment_or_an_age() {
+        let now: Timestamp = "2026-12-24T08:00:00Z".parse().unwrap();
+        for (text, expected) in [
+            ("2026-12-24T07:00:00Z", 3_600),
+            ("2026-12-24", 28_800),
+            ("90m", 5_400),
+            ("24h", 86_400),
+            ("7d", 604_800),
+        ] {
+            assert_eq!(now.as_second() - since(text, now).unwrap().as_second(), expected, "{text}");
+        }
+        for bad in ["", "24", "h", "yesterday", "5é"] {
+            assert!(since(bad, now).is_err(), "{bad}");
+        }
+    }
+}

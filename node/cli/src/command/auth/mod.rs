@@ -1,0 +1,228 @@
+//! `conclave auth`: manages the mounts of login methods.
+
+pub mod change_password;
+pub mod totp;
+
+use clap::{Args, Subcommand};
+use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
+use serde_json::{Map, Value, json};
+
+use self::change_password::ChangePassword;
+use self::totp::Totp;
+use super::secrets::{Marks, Settings, detailed_mounts, relocate, short_mounts};
+use super::trimmed;
+use crate::command::common::change;
+use crate::command::common::deletion::Deletion;
+use crate::command::common::lock_out::Guard;
+use crate::command::project::invitation::{self, Reset};
+use crate::output::Report;
+
+#[derive(Subcommand)]
+pub enum Auth {
+    /// List the login methods and where they are mounted
+    List {
+        /// Show all settings
+        #[arg(long)]
+        detailed: bool,
+    },
+    /// Mount a login method
+    Enable(Enable),
+    /// Unmount a login method, revoke all tokens that it issued, and move its users and roles to the trash
+    Disable {
+        /// Where the method is mounted, such as userpass/
+        path: String,
+        #[command(flatten)]
+        deletion: Deletion,
+    },
+    /// Move a login method to another path, and revoke all tokens that it issued
+    Move {
+        /// Where the method is mounted
+        source: String,
+        /// The new path
+        destination: String,
+    },
+    /// Change a login method's settings
+    Tune(Tune),
+    /// Set up a second factor for a user: prints a QR code for an authenticator app
+    Totp(Totp),
+    /// After the loss of a password or phone: end both and the person's tokens, and print a link that sets new ones
+    Reset(Reset),
+    /// Change your own password, given the current one
+    ChangePassword(ChangePassword),
+}
+
+#[derive(Args)]
+pub struct Enable {
+    /// Where to mount it [default: the type]
+    #[arg(long)]
+    path: Option<String>,
+    /// The method, such as userpass or approle
+    #[arg(value_name = "TYPE")]
+    method: String,
+    #[command(flatten)]
+    settings: AuthSettings,
+    #[command(flatten)]
+    marks: Marks,
+}
+
+#[derive(Args)]
+pub struct Tune {
+    /// Where the method is mounted, such as userpass/
+    path: String,
+    #[command(flatten)]
+    settings: AuthSettings,
+    /// Number of consecutive wrong passwords after which a user is locked out
+    #[arg(long, value_name = "NUMBER")]
+    user_lockout_threshold: Option<u64>,
+    /// How long a user is locked out
+    #[arg(long, value_name = "DURATION")]
+    user_lockout_duration: Option<String>,
+    /// Time without a wrong password after which the count starts again
+    #[arg(long, value_name = "DURATION")]
+    user_lockout_counter_reset_duration: Option<String>,
+    /// Disable the lockout of users
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    user_lockout_disable: Option<bool>,
+}
+
+#[derive(Args)]
+struct AuthSettings {
+    #[command(flatten)]
+    settings: Settings,
+    /// Type of the tokens that logins issue: service or batch; with default-service or default-batch, roles
+    /// can override it
+    #[arg(long, value_name = "TYPE")]
+    token_type: Option<String>,
+}
+
+impl AuthSettings {
+    fn config(&self) -> Map<String, Value> {
+        let mut config = self.settings.config();
+        if let Some(kind) = &self.token_type {
+            config.insert("token_type".to_owned(), json!(kind));
+        }
+        config
+    }
+}
+
+impl Enable {
+    fn body(&self) -> Result<Value, Failure> {
+        let mut body = Map::from_iter([("type".to_owned(), json!(self.method))]);
+        body.extend(self.marks.members());
+        self.settings.settings.describe(&mut body)?;
+        let config = self.settings.config();
+        if !config.is_empty() {
+            body.insert("config".to_owned(), Value::Object(config));
+        }
+        Ok(Value::Object(body))
+    }
+}
+
+impl Tune {
+    fn body(&self) -> Result<Value, Failure> {
+        let mut body = self.settings.config();
+        self.settings.settings.describe(&mut body)?;
+        let lockout: Map<String, Value> = [
+            ("lockout_threshold", self.user_lockout_threshold.map(|count| json!(count.to_string()))),
+            ("lockout_duration", self.user_lockout_duration.as_ref().map(|text| json!(text))),
+            (
+                "lockout_counter_reset_duration",
+                self.user_lockout_counter_reset_duration.as_ref().map(|text| json!(text)),
+            ),
+            ("lockout_disable", self.user_lockout_disable.map(|disable| json!(disable))),
+        ]
+        .into_iter()
+        .filter_map(|(name, value)| Some((name.to_owned(), value?)))
+        .collect();
+        if !lockout.is_empty() {
+            body.insert("user_lockout_config".to_owned(), Value::Object(lockout));
+        }
+        Ok(Value::Object(body))
+    }
+}
+
+pub async fn run(auth: Auth, client: &Client) -> Result<Report, Failure> {
+    match auth {
+        Auth::List { detailed } => {
+            let answer = client.send(Request::get("sys/auth")).await?;
+            let mounts = answer.data();
+            Ok(Report::new(if detailed { detailed_mounts(mounts) } else { short_mounts(mounts) }, mounts))
+        }
+        Auth::Enable(mut args) => {
+            args.marks.resolve_type(&mut args.method);
+            let path = trimmed(args.path.as_deref().unwrap_or(&args.method)).to_owned();
+            client.send(Request::post(format!("sys/auth/{path}"), args.body()?)).await?;
+            Ok(Report::done(format!("Success! Enabled {} auth method at: {path}/", args.method)))
+        }
+        Auth::Disable { path, deletion } => {
+            let path = trimmed(&path);
+            deletion.confirm_disable(&format!("auth/{path}"), client).await?;
+            let answer = Guard { yes: deletion.yes }
+                .send(client, deletion.request(format!("sys/auth/{path}")))
+                .await?;
+            let done = format!("Success! Disabled the auth method (if it existed) at: {path}/");
+            let nothing = format!("Nothing was disabled: no auth method is mounted at auth/{path}/");
+            Ok(change::report(&answer, &done, &nothing))
+        }
+        Auth::Move { source, destination } => {
+            // OpenBao requires the prefix for this request, and for no other.
+            let plain = |path: &str| trimmed(path.strip_prefix("auth/").unwrap_or(path)).to_owned();
+            let (from, to) = (plain(&source), plain(&destination));
+            let success = format!("Success! Moved the auth method {from}/ to {to}/");
+            relocate(&format!("auth/{from}"), &format!("auth/{to}"), success, client).await
+        }
+        Auth::Reset(args) => invitation::reset(args, client).await,
+        Auth::ChangePassword(args) => change_password::run(args, client).await,
+        Auth::Totp(args) => totp::run(args, client).await,
+        Auth::Tune(args) => {
+            let path = trimmed(&args.path);
+            let answer =
+                change::send(client, Request::post(format!("sys/auth/{path}/tune"), args.body()?)).await?;
+            let done = format!("Success! Tuned the auth method at: {path}/");
+            Ok(change::report(&answer, &done, &format!("Nothing changed at: {path}/")))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+
+    #[derive(clap::Parser)]
+    struct Line {
+        #[command(subcommand)]
+        auth: Auth,
+    }
+
+    fn body(line: &str) -> Value {
+        match Line::try_parse_from(format!("auth {line}").split_whitespace()).unwrap().auth {
+            Auth::Enable(enable) => enable.body().unwrap(),
+            Auth::Tune(tune) => tune.body().unwrap(),
+            _ => panic!("it has no body"),
+        }
+    }
+
+    #[test]
+    fn only_settings_that_were_named_are_sent() {
+        assert_eq!(body("enable userpass"), json!({ "type": "userpass" }));
+        assert_eq!(
+            body("enable --description=d --token-type=service --max-lease-ttl=1h approle"),
+            json!({ "type": "approle", "description": "d",
+                "config": { "token_type": "service", "max_lease_ttl": "1h" } })
+        );
+        assert_eq!(
+            body(
+                "tune --audit-non-hmac-request-keys=a --audit-non-hmac-request-keys=b --audit-non-hmac-response-keys= up"
+            ),
+            json!({ "audit_non_hmac_request_keys": ["a", "b"], "audit_non_hmac_response_keys": [] })
+        );
+        assert_eq!(
+            body("tune --default-lease-ttl=1h --user-lockout-threshold=3 --user-lockout-disable up/"),
+            json!({ "default_lease_ttl": "1h",
+                "user_lockout_config": { "lockout_threshold": "3", "lockout_disable": true } })
+        );
+    }
+}

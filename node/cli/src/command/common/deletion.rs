@@ -1,0 +1,115 @@
+//! What the commands that delete have in common: the flags `-yes` and `-purge`, and the question that a person is asked first.
+
+use clap::Args;
+use conclave_client::{Client, Request};
+use conclave_proto::duration::format_short_s;
+use conclave_toolkit::failure::Failure;
+use conclave_toolkit::mount::Location;
+
+use super::pages::counted;
+use crate::command::kv::{delete, references};
+use crate::terminal::{self, printable};
+
+pub const FINAL: &str = "This cannot be undone.";
+const DAY_S: i64 = 86_400;
+
+#[derive(Args)]
+pub struct Deletion {
+    /// Skip the trash: the deletion cannot be undone
+    #[arg(long)]
+    pub purge: bool,
+    /// Do not ask for confirmation at a terminal
+    #[arg(long, short)]
+    pub yes: bool,
+}
+
+impl Deletion {
+    pub fn request(&self, path: impl Into<String>) -> Request {
+        request(&path.into(), self.purge)
+    }
+
+    /// Asks whether to do `what`, and says whether the trash will keep it.
+    pub async fn confirm(&self, what: &str, client: &Client) -> Result<(), Failure> {
+        if !terminal::asks(self.yes) {
+            return Ok(());
+        }
+        let config = if self.purge { Ok(0) } else { retention_s(client).await };
+        let outcome = match config {
+            Ok(0) => FINAL.to_owned(),
+            Ok(seconds) => format!("It can be restored from the trash for {}.", period(seconds)),
+            Err(_) => "This cannot be undone unless the cluster has a trash.".to_owned(),
+        };
+        terminal::confirm(&format!("{}? {outcome}", printable(what)), self.yes)
+    }
+
+    /// Asks whether to disable the secrets engine, or below `auth/` the login method, at `path`.
+    pub async fn confirm_disable(&self, path: &str, client: &Client) -> Result<(), Failure> {
+        if !terminal::asks(self.yes) {
+            return Ok(());
+        }
+        // A caller may have the right to disable a mount, and none to see it.
+        let mount = client.send(Request::get(format!("sys/internal/ui/mounts/{path}"))).await.ok();
+        let text = |name: &str| mount.as_ref().and_then(|mount| mount.data()[name].as_str());
+        let login_mount = path.strip_prefix("auth/");
+        if text("path").is_some_and(|found| found.trim_end_matches('/') != login_mount.unwrap_or(path)) {
+            // It is a folder in a mount, so nothing will be disabled.
+            return Ok(());
+        }
+        let contents = match text("type") {
+            Some("kv" | "generic") => match Location::find(client, None, path).await {
+                Ok(location) => delete::counted_below(&location, client).await,
+                Err(_) => None,
+            },
+            Some("transit" | "totp") => listed(&format!("{path}/keys"), "key", client).await,
+            Some("userpass") => listed(&format!("{path}/users"), "user", client).await,
+            Some("cert") => listed(&format!("{path}/certs"), "certificate", client).await,
+            Some(_) if login_mount.is_some() => listed(&format!("{path}/role"), "role", client).await,
+            Some(_) => listed(&format!("{path}/roles"), "role", client).await,
+            None => None,
+        };
+        let revoked = match (login_mount, text("type")) {
+            (Some(mount), _) => {
+                let search = Request::get("auth/token/search").query("mount", mount).query("limit", "1");
+                let total = client
+                    .send(search.long_running())
+                    .await
+                    .ok()
+                    .and_then(|found| found.data()["total"].as_u64());
+                let tokens = total.map_or_else(|| "its tokens".to_owned(), |total| counted(total, "token"));
+                format!(", and revoke {tokens} for good")
+            }
+            (None, Some("kv" | "generic" | "transit" | "totp")) => String::new(),
+            (None, _) => ", and revoke its leases for good".to_owned(),
+        };
+        if matches!(text("type"), Some("kv" | "generic")) {
+            references::warn(path, true, client).await;
+        }
+        let contents = contents.unwrap_or_else(|| "everything in it".to_owned());
+        self.confirm(&format!("Disable {path}/ with {contents}{revoked}"), client).await
+    }
+}
+
+pub fn request(path: &str, purge: bool) -> Request {
+    if purge { Request::delete(path).query("purge", "true") } else { Request::delete(path) }
+}
+
+/// How many names a list has, if the caller may know.
+async fn listed(path: &str, noun: &str, client: &Client) -> Option<String> {
+    let names = client.send(Request::list(path)).await.ok()?;
+    Some(counted(names.keys().len() as u64, noun))
+}
+
+/// How long the trash keeps what is deleted now.
+pub async fn retention_s(client: &Client) -> Result<i64, Failure> {
+    let config = client.send(Request::get("sys/trash/config")).await?;
+    Ok(config.data()["retention"].as_i64().unwrap_or(0))
+}
+
+/// In days, if it is whole ones.
+pub fn period(seconds: i64) -> String {
+    if seconds % DAY_S == 0 {
+        counted((seconds / DAY_S).unsigned_abs(), "day")
+    } else {
+        format_short_s(seconds)
+    }
+}

@@ -1,0 +1,6 @@
+//! What several families of commands share.
+
+pub mod change;
+pub mod deletion;
+pub mod lock_out;
+pub mod pages;

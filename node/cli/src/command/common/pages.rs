@@ -1,0 +1,102 @@
+//! Gathers all pages of the answer to a question, and words counts for people.
+
+use conclave_client::{Client, Method, Request};
+pub use conclave_toolkit::counted;
+use conclave_toolkit::failure::Failure;
+use serde_json::{Value, json};
+
+use crate::command::kv::object;
+use crate::output::{Report, table, value};
+use crate::terminal::{Progress, printable};
+
+/// The server's maximum: each page costs it a whole search.
+const PAGE_ROWS: u64 = 50_000;
+
+/// The `data` of an answer, with the rows of all its pages.
+pub struct Pages {
+    pub data: Value,
+    pub warnings: Vec<String>,
+    rows_name: &'static str,
+}
+
+impl Pages {
+    /// `fields` that are null are not sent. `rows_name`: the field of the answer that has the rows.
+    pub async fn ask(
+        client: &Client,
+        (method, path): (Method, &str),
+        mut fields: Value,
+        rows_name: &'static str,
+    ) -> Result<Self, Failure> {
+        let (progress, mut rows) = (Progress::start("Searching"), Vec::new());
+        fields["limit"] = PAGE_ROWS.into();
+        loop {
+            let given = object(&fields).iter().filter(|(_, field)| !field.is_null());
+            let request = match method {
+                Method::Get => {
+                    given.fold(Request::get(path), |get, (name, field)| get.query(name, value::plain(field)))
+                }
+                _ => Request::post(path, given.map(|(name, field)| (name.clone(), field.clone())).collect()),
+            };
+            let answer = client.send(request.long_running()).await?;
+            let warnings = answer.warnings().into_iter().map(str::to_owned).collect();
+            let mut page = object(answer.data()).clone();
+            if let Some(Value::Array(more)) = page.remove(rows_name) {
+                rows.extend(more);
+            }
+            fields["after"] = page.remove("next").unwrap_or_default();
+            if fields["after"].is_null() {
+                page.insert(rows_name.to_owned(), rows.into());
+                return Ok(Self { data: page.into(), warnings, rows_name });
+            }
+            progress.set(format!("Fetched {} of {}", rows.len(), answer.data()["total"]));
+        }
+    }
+
+    pub fn rows(&self) -> &[Value] {
+        items(&self.data[self.rows_name])
+    }
+
+    /// A table with a line for each row, or the message `if_empty`.
+    pub fn table<const N: usize>(
+        &self,
+        headings: [&str; N],
+        cells: impl Fn(&Value) -> [String; N],
+        if_empty: &str,
+    ) -> String {
+        match self.rows() {
+            [] => format!("{if_empty}\n"),
+            rows => table::columns(headings, &rows.iter().map(cells).collect::<Vec<_>>()),
+        }
+    }
+
+    pub fn report(self, shown: String) -> Report {
+        let mut report = Report::new(shown, &self.data);
+        self.warnings.into_iter().for_each(|warning| report.warn(warning));
+        report
+    }
+}
+
+/// The items of a list; none for anything else.
+pub fn items(list: &Value) -> &[Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// A value of an answer, safe to print. A list is separated by commas.
+pub fn cell(field: &Value) -> String {
+    match field {
+        Value::Null => "n/a".to_owned(),
+        Value::Array(list) => list.iter().map(cell).collect::<Vec<_>>().join(", "),
+        other => printable(&value::cell("", other)),
+    }
+}
+
+/// A time without the fraction of its second.
+pub fn time_cell(time: &Value) -> String {
+    let whole = time.as_str().and_then(|text| text.split_once('.'));
+    whole.map_or_else(|| cell(time), |(seconds, _)| cell(&json!(format!("{seconds}Z"))))
+}
+
+/// A count in an answer, which may be missing.
+pub fn count(field: &Value) -> u64 {
+    field.as_u64().unwrap_or(0)
+}

@@ -1,0 +1,288 @@
+//! Deletes secrets and folders of them, and says why a command found nothing to act on.
+
+use std::collections::BTreeSet;
+
+use conclave_client::{Answer, Client, Error, Request};
+use conclave_toolkit::failure::Failure;
+use conclave_toolkit::mount::{Kind, Location, Version};
+use serde_json::json;
+
+use super::references;
+use super::{SecretPath, object, versions_body};
+use crate::command::common::change;
+use crate::command::common::deletion::Deletion;
+use crate::command::common::pages::counted;
+use crate::command::undo::protect;
+use crate::output::Report;
+use crate::terminal::{self, Progress, printable, quoted};
+
+/// Secrets of a folder that are counted for a message.
+const COUNTED_MAX: usize = 1_000;
+/// Secrets of a folder that are changed at once, so that they share the log's syncs.
+const AT_ONCE: usize = 16;
+
+pub const NOTHING_TO_PURGE: &str = "kv delete only hides versions, so it has no -purge. To remove a secret for \
+    good: conclave kv metadata delete -purge";
+
+/// Deletes the `Data` or the `Metadata` of a secret, or of all secrets in a folder.
+pub async fn run(
+    target: &SecretPath,
+    kind: Kind,
+    recursive: bool,
+    deletion: &Deletion,
+    client: &Client,
+) -> Result<Report, Failure> {
+    let location = target.find_key(client).await?;
+    let (location, command) = match kind {
+        Kind::Metadata => (location.versioned()?, "kv metadata delete"),
+        _ => (location, "kv delete"),
+    };
+    let only_hides = matches!(kind, Kind::Data) && location.version() == Version::Two;
+    if only_hides && deletion.purge {
+        return Err(Failure::usage(NOTHING_TO_PURGE));
+    }
+    if recursive {
+        let folder = Folder::list(location, target, client).await?;
+        return folder.delete(kind, only_hides, deletion, client).await;
+    }
+    if !only_hides && terminal::asks(deletion.yes) {
+        confirm_one(&location, deletion, client).await?;
+    }
+    let path = location.path(kind);
+    let answer = change::send(client, deletion.request(&path)).await?;
+    if change::changed_nothing(&answer) {
+        return Ok(unchanged(&answer, "deleted", &location, Some(command), client).await);
+    }
+    let report = change::done(&answer, &format!("Success! Data deleted (if it existed) at: {path}"));
+    if !only_hides {
+        return Ok(report);
+    }
+    let shown = quoted(&location.shown());
+    Ok(report.with_hint(format!("To undo it: conclave kv undelete -versions=N {shown} (kv get shows N)")))
+}
+
+async fn confirm_one(location: &Location, deletion: &Deletion, client: &Client) -> Result<(), Failure> {
+    let mut what = format!("Delete {}", location.shown());
+    if location.version() == Version::Two {
+        match client.send(Request::get(location.path(Kind::Metadata))).await {
+            Ok(metadata) => {
+                let versions = object(&metadata.data()["versions"]).len() as u64;
+                what.push_str(&format!(" with {}", counted(versions, "version")));
+            }
+            // Nothing will be deleted.
+            Err(error) if error.status() == Some(404) => return Ok(()),
+            Err(_) => what.push_str(" with all its versions"),
+        }
+    }
+    references::warn(&location.shown(), false, client).await;
+    deletion.confirm(&what, client).await
+}
+
+/// Restores the newest version of each secret in a folder.
+pub async fn undelete_folder(target: &SecretPath, client: &Client) -> Result<Report, Failure> {
+    let folder = Folder::list(target.find_key(client).await?.versioned()?, target, client).await?;
+    let undelete = async |secret: &Location| {
+        let metadata = client.send(Request::get(secret.path(Kind::Metadata))).await?;
+        let newest = metadata.data()["current_version"].as_u64().unwrap_or(0);
+        change::send(client, Request::put(secret.path(Kind::Undelete), versions_body(&[newest]))).await
+    };
+    let shown = folder.location.shown();
+    Ok(match folder.change("restoring", undelete).await?.0 {
+        0 => change::nothing(&format!("Nothing was restored: no secret at or below {shown} is deleted")),
+        restored => Report::new(
+            format!("Success! Restored {} at: {shown}\n", counted(restored, "secret")),
+            &json!({ "restored": restored }),
+        ),
+    })
+}
+
+struct Folder {
+    location: Location,
+    below: Vec<Location>,
+    /// Whether a secret that has the folder's name is meant too.
+    with_own: bool,
+}
+
+impl Folder {
+    async fn list(location: Location, typed: &SecretPath, client: &Client) -> Result<Self, Failure> {
+        let _progress = Progress::start("Listing the secrets");
+        let below = match scanned(&location, client).await {
+            Some(secrets) => secrets,
+            None => secrets_below(&location, usize::MAX, client).await?,
+        };
+        Ok(Self { location, below, with_own: !typed.names_a_folder() })
+    }
+
+    async fn delete(
+        &self,
+        kind: Kind,
+        only_hides: bool,
+        deletion: &Deletion,
+        client: &Client,
+    ) -> Result<Report, Failure> {
+        let (shown, found) = (self.location.shown(), self.below.len() as u64);
+        let own = self.with_own.then_some(&self.location);
+        protect::check(&self.below.iter().chain(own).map(Location::shown).collect::<Vec<_>>(), client)
+            .await?;
+        let mut what = format!("{} in {shown}/", counted(found, "secret"));
+        if self.with_own {
+            what.push_str(", and a secret of that name if there is one");
+        }
+        if found > 0 {
+            references::warn(&shown, true, client).await;
+        }
+        if only_hides && found > 0 {
+            terminal::confirm(&printable(&format!("Delete the newest version of {what}?")), deletion.yes)?;
+        } else if found > 0 {
+            deletion.confirm(&format!("Delete {what}"), client).await?;
+        } else if self.with_own && !only_hides && terminal::asks(deletion.yes) {
+            confirm_one(&self.location, deletion, client).await?;
+        }
+        let delete =
+            async |secret: &Location| change::send(client, deletion.request(secret.path(kind))).await;
+        let (deleted, is_in_trash) = self.change("deleting", delete).await?;
+        if deleted == 0 {
+            let reason = match found {
+                1.. => format!("all secrets in {shown}/ are deleted already"),
+                0 if self.location.key().contains('*') => NO_PATTERNS.to_owned(),
+                0 => format!("there is no secret to delete at or below {shown}"),
+            };
+            return Ok(change::nothing(&format!("Nothing was deleted: {reason}")));
+        }
+        let done = format!("Success! Deleted {} at: {shown}\n", counted(deleted, "secret"));
+        let report = Report::new(done, &json!({ "deleted": deleted }));
+        let undo = if only_hides { Some("kv undelete") } else { is_in_trash.then_some("trash restore") };
+        let folder = quoted(&if self.with_own { shown } else { shown + "/" });
+        Ok(match undo {
+            Some(undo) => report.with_hint(format!("To undo it: conclave {undo} -recursive {folder}")),
+            None => report,
+        })
+    }
+
+    /// Sends a request for each secret. Returns how many have changed, and whether the trash has taken any.
+    async fn change(
+        &self,
+        doing: &str,
+        send: impl AsyncFn(&Location) -> Result<Answer, Error>,
+    ) -> Result<(u64, bool), Failure> {
+        let (progress, mut changed, mut is_in_trash) = (Progress::start("Working"), 0, false);
+        let own = self.with_own.then_some(std::slice::from_ref(&self.location));
+        for secrets in self.below.chunks(AT_ONCE).chain(own) {
+            let mut stopped = None;
+            for (secret, answer) in
+                secrets.iter().zip(futures::future::join_all(secrets.iter().map(|secret| send(secret))).await)
+            {
+                let is_own = secret.key() == self.location.key();
+                match answer {
+                    Ok(answer) => {
+                        changed += u64::from(!change::changed_nothing(&answer));
+                        is_in_trash |= change::undo_hint(&answer).is_some();
+                    }
+                    Err(error) if error.status() == Some(404) => {}
+                    // Policies for a folder need not cover its own name.
+                    Err(error) if is_own && !self.below.is_empty() && error.status() == Some(403) => {}
+                    Err(error) => stopped = stopped.or(Some((secret.shown(), error))),
+                }
+            }
+            let done = format!("{doing} {}", counted(changed, "secret"));
+            if let Some((path, error)) = stopped {
+                return Err(Failure::from(error).with_hint(&format!("Stopped at {path}, after {done}")));
+            }
+            progress.set(format!("Working: {changed} of {} secrets", self.below.len()));
+        }
+        Ok((changed, is_in_trash))
+    }
+}
+
+const NO_PATTERNS: &str = "* is part of a name here, not a pattern";
+
+/// Says why nothing was `done` to a secret. `command`: one that takes `-recursive`.
+pub async fn unchanged(
+    answer: &Answer,
+    done: &str,
+    location: &Location,
+    command: Option<&str>,
+    client: &Client,
+) -> Report {
+    let shown = location.shown();
+    // The server says so if the secret exists, and its versions are the reason.
+    let of_versions = change::warnings(answer).collect::<Vec<_>>().join(". ");
+    if !of_versions.is_empty() {
+        return change::nothing(&format!("Nothing was {done} at {shown}: {of_versions}"));
+    }
+    let reason = if let Some((before, _)) = location.key().split_once('*') {
+        let folder = location.at(before.rsplit_once('/').map_or("", |(folder, _)| folder));
+        let described = describe_folder(&folder, command, client).await;
+        described.map_or_else(|| NO_PATTERNS.to_owned(), |folder| format!("{NO_PATTERNS}. {folder}"))
+    } else {
+        let described = describe_folder(location, command, client).await;
+        described.unwrap_or_else(|| format!("there is no secret at {shown}"))
+    };
+    change::nothing(&format!("Nothing was {done}: {reason}"))
+}
+
+/// How many secrets a folder has, and how `command` deletes them. `None`: it is none, or the caller may not list it.
+pub async fn describe_folder(location: &Location, command: Option<&str>, client: &Client) -> Option<String> {
+    let count = counted_below(location, client).await.filter(|count| *count != counted(0, "secret"))?;
+    let shown = location.shown();
+    let how = command.filter(|_| !location.key().is_empty());
+    let folder = quoted(&format!("{shown}/"));
+    let how =
+        how.map(|command| format!("\nTo delete all secrets in it: conclave {command} -recursive {folder}"));
+    Some(format!("{shown}/ is a folder with {count}{}", how.unwrap_or_default()))
+}
+
+/// Such as "2 secrets". `None`: the caller may not list the folder.
+pub async fn counted_below(location: &Location, client: &Client) -> Option<String> {
+    let _progress = Progress::start("Counting the secrets");
+    if let Some(secrets) = scanned(location, client).await {
+        return Some(counted(secrets.len() as u64, "secret"));
+    }
+    Some(match secrets_below(location, COUNTED_MAX, client).await.ok()?.len() {
+        count if count > COUNTED_MAX => format!("more than {COUNTED_MAX} secrets"),
+        count => counted(count as u64, "secret"),
+    })
+}
+
+/// All secrets below a folder, without a request for each folder in it. `None`: there are none, or policies or Vault allow no scan.
+async fn scanned(top: &Location, client: &Client) -> Option<Vec<Location>> {
+    let names = names(top, Request::scan, client).await.ok().filter(|names| !names.is_empty())?;
+    Some(names.iter().map(|name| top.at(format!("{}/{name}", top.key()).trim_matches('/'))).collect())
+}
+
+/// The secrets in a folder and in its folders by lists, until there are more than `count_max`.
+async fn secrets_below(top: &Location, count_max: usize, client: &Client) -> Result<Vec<Location>, Error> {
+    let (mut folders, mut secrets) = (vec![top.clone()], Vec::new());
+    while let Some(folder) = folders.pop().filter(|_| secrets.len() <= count_max) {
+        for name in names(&folder, Request::list, client).await? {
+            let below = folder.at(format!("{}/{name}", folder.key()).trim_matches('/'));
+            let found = if name.ends_with('/') { &mut folders } else { &mut secrets };
+            found.push(below);
+        }
+    }
+    Ok(secrets)
+}
+
+/// All names in a folder: a policy may limit the size of a page.
+pub async fn names(
+    folder: &Location,
+    request: fn(String) -> Request,
+    client: &Client,
+) -> Result<BTreeSet<String>, Error> {
+    let mut names = BTreeSet::<String>::new();
+    loop {
+        let mut request = request(folder.path(Kind::Metadata));
+        if let Some(last) = names.last() {
+            request = request.query("after", last);
+        }
+        let known = names.len();
+        match client.send(request).await {
+            Ok(page) => names.extend(page.keys().into_iter().map(str::to_owned)),
+            Err(error) if error.status() == Some(404) => {}
+            Err(error) => return Err(error),
+        }
+        if names.len() == known {
+            return Ok(names);
+        }
+    }
+}

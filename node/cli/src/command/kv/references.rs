@@ -1,0 +1,115 @@
+//! `conclave kv references`, and what other commands need to keep references and to warn of them.
+
+use clap::Args;
+use conclave_client::{Answer, Client, Error, Request};
+use conclave_toolkit::failure::Failure;
+use serde_json::{Map, Value};
+
+use super::SecretPath;
+use crate::command::common::pages::{cell, count, counted, items};
+use crate::output::Report;
+use crate::terminal::{printable, quoted};
+
+/// The server's largest page.
+const ROWS_MAX: &str = "50000";
+
+#[derive(Args)]
+pub struct References {
+    #[command(flatten)]
+    target: SecretPath,
+    /// KEY is a folder or a mount: list the references to every secret in it
+    #[arg(long, short)]
+    recursive: bool,
+}
+
+fn request(path: &str, is_recursive: bool) -> Request {
+    Request::get(format!("sys/secrets/references/{path}")).query("recursive", is_recursive.to_string())
+}
+
+pub async fn run(args: References, client: &Client) -> Result<Report, Failure> {
+    let path = args.target.full()?;
+    let request = request(&path, args.recursive || args.target.names_a_folder());
+    let answer = client.send(request.query("limit", ROWS_MAX).long_running()).await?;
+    let (data, path) = (answer.data(), printable(&path));
+    let (targets, referrers) = (items(&data["refers_to"]), items(&data["referrers"]));
+    let mut lines: Vec<_> =
+        targets.iter().map(|target| format!("{path} refers to {}\n", cell(target))).collect();
+    lines.extend(
+        referrers.iter().map(|row| format!("{} refers to {}\n", cell(&row["path"]), cell(&row["target"]))),
+    );
+    let (hidden, more) =
+        (count(&data["hidden"]), count(&data["total"]).saturating_sub(referrers.len() as u64));
+    lines.extend((more > 0).then(|| format!("and {more} more\n")));
+    lines.extend(
+        (hidden > 0)
+            .then(|| format!("{} from secrets that you may not list\n", counted(hidden, "reference"))),
+    );
+    lines.extend((referrers.is_empty() && hidden == 0).then(|| format!("No secret refers to {path}\n")));
+    Ok(Report::new(lines.concat(), data))
+}
+
+/// For a person who is about to delete or move `path`. `None`: no reference is known, also if the server does not say.
+pub async fn warning(path: &str, is_recursive: bool, client: &Client) -> Option<String> {
+    let answer = client.send(request(path, is_recursive).query("limit", "1")).await.ok()?;
+    let total = count(&answer.data()["total"]) + count(&answer.data()["hidden"]);
+    let flag = if is_recursive { "-recursive " } else { "" };
+    (total > 0).then(|| {
+        format!(
+            "This breaks {}. To list them: conclave kv references {flag}{}",
+            counted(total, "reference"),
+            quoted(path)
+        )
+    })
+}
+
+/// Prints [`warning`] before a question.
+pub async fn warn(path: &str, is_recursive: bool, client: &Client) {
+    if let Some(warning) = warning(path, is_recursive, client).await {
+        eprintln!("{}", printable(&warning));
+    }
+}
+
+/// Reads a version as it was written. Only one with references is asked for with `raw`, which a policy may not allow.
+pub async fn read_raw(client: &Client, request: Request) -> Result<Answer, Error> {
+    match client.send(request.clone()).await {
+        Ok(answer) if !has_references(answer.data()) => Ok(answer),
+        Err(error) if !error.to_string().contains("the reference") => Err(error),
+        _ => client.send(request.query("raw", "true")).await,
+    }
+}
+
+/// `data` is that of a read from a versioned mount.
+pub fn has_references(data: &Value) -> bool {
+    data["metadata"]["references"] == true
+}
+
+/// Sets the option in the body of a write.
+pub fn marked(mut body: Value, has_references: bool) -> Value {
+    if has_references {
+        body["options"]["references"] = true.into();
+    }
+    body
+}
+
+/// Whether some text has a `${`.
+pub fn may_have(fields: &Map<String, Value>) -> bool {
+    fields.values().any(|value| value.to_string().contains("${"))
+}
+
+/// Outside single quotes, a shell replaces a reference by nothing.
+pub fn require_some(fields: &Map<String, Value>) -> Result<(), Failure> {
+    if may_have(fields) {
+        return Ok(());
+    }
+    Err(Failure::usage(
+        "-references is given, and no value has one. In a shell, use single quotes: key='${secret/a#field}'",
+    ))
+}
+
+/// Vault and earlier releases ignore the option.
+pub fn check_taken(answer: &Answer, is_asked: bool, mut report: Report) -> Report {
+    if is_asked && answer.data()["references"] != true {
+        report.warn("All values were stored as text: none has the form ${MOUNT/PATH#FIELD}, or the server knows no references");
+    }
+    report
+}

@@ -1,0 +1,131 @@
+//! `conclave kv cp` and `mv`: has the server copy or move secrets, one batch after the other.
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+use conclave_client::{Client, Request};
+use conclave_proto::wire::WARNING_WIDER_AUDIENCE;
+use conclave_toolkit::failure::Failure;
+use serde_json::{Value, json};
+
+use super::SecretPath;
+use crate::command::common::change;
+use crate::command::common::pages::{cell, count, counted, items};
+use crate::output::Report;
+use crate::terminal::{self, Progress, printable};
+
+#[derive(Args)]
+pub struct Transfer {
+    /// Path of the mount of both; without this flag each path begins with its mount
+    #[arg(long, value_name = "PATH")]
+    mount: Option<String>,
+    /// The secret or folder, such as secret/payment
+    source: String,
+    /// The new path, in any key-value mount; it must be free, unless -overwrite is given
+    target: String,
+    /// SOURCE is a folder: TARGET gets every secret in it
+    #[arg(long, short)]
+    recursive: bool,
+    /// For a copy: a secret that exists gets the current value as a new version, and keeps its history
+    #[arg(long)]
+    overwrite: bool,
+    /// Only check, and list the paths that would be written
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask at a terminal before production values get more readers
+    #[arg(long, short)]
+    yes: bool,
+}
+
+/// The name of a route, and what it has done.
+pub type Verb = (&'static str, &'static str);
+pub const COPY: Verb = ("copy", "Copied");
+pub const MOVE: Verb = ("move", "Moved");
+
+pub async fn run(args: Transfer, (verb, done): Verb, client: &Client) -> Result<Report, Failure> {
+    let typed = SecretPath::new(args.mount, args.source);
+    let source = typed.full()?;
+    let mut body = json!({
+        "to": typed.beside(&args.target),
+        "recursive": args.recursive,
+        "folder_only": typed.names_a_folder(),
+        "dry_run": args.dry_run,
+    });
+    if args.overwrite {
+        body["overwrite"] = true.into();
+    }
+    let request =
+        |body: &Value| Request::post(format!("sys/secrets/{verb}/{source}"), body.clone()).long_running();
+    let stopped = |failure: Failure, written: u64| match written {
+        0 if !failure.is_outage() => failure,
+        _ => failure.with_hint(&format!(
+            "Stopped after at least {}. No secret is lost, and the same command does the rest",
+            counted(written, "secret")
+        )),
+    };
+    if terminal::asks(args.yes) && !args.dry_run {
+        let mut preview = body.clone();
+        preview["dry_run"] = true.into();
+        confirm_audience(request(&preview), client).await?;
+    }
+    let progress = Progress::start("Checking the secrets");
+    let first = change::send(client, request(&body)).await.map_err(|error| stopped(error.into(), 0))?;
+    let mut warnings: BTreeSet<_> = change::warnings(&first).map(str::to_owned).collect();
+    if args.dry_run && verb == MOVE.0 {
+        warnings.extend(super::references::warning(&source, args.recursive, client).await);
+    }
+    let survey = first.data();
+    let (mut written, total, unchanged) =
+        (count(&survey["written"]), count(&survey["total"]), count(&survey["unchanged"]));
+    body["after"] = survey["next"].clone();
+    while !body["after"].is_null() {
+        progress.set(format!("{done} {written} of {}", counted(total, "secret")));
+        let batch =
+            change::send(client, request(&body)).await.map_err(|error| stopped(error.into(), written))?;
+        warnings.extend(change::warnings(&batch).map(str::to_owned));
+        written += count(&batch.data()["written"]);
+        body["after"] = batch.data()["next"].clone();
+    }
+    let route = format!("from {} to {}", printable(&source), cell(&survey["to"]));
+    let mut data =
+        json!({ "to": survey["to"], "secrets": written, "unchanged": unchanged, "dry_run": args.dry_run });
+    let mut shown = if args.dry_run {
+        (data["secrets"], data["paths"]) = (total.into(), survey["paths"].clone());
+        format!(
+            "Would {verb} {} {route}\n{}",
+            counted(total, "secret"),
+            listed(items(&survey["paths"]), total)
+        )
+    } else if written == 0 {
+        format!("Nothing was {} {route}\n", done.to_lowercase())
+    } else {
+        format!("Success! {done} {} {route}\n", counted(written, "secret"))
+    };
+    if unchanged > 0 {
+        shown.push_str(&format!(
+            "The target has {} already, with the same {}\n",
+            counted(unchanged, "secret"),
+            if args.overwrite { "values" } else { "versions" }
+        ));
+    }
+    let mut report = Report::new(shown, &data);
+    warnings.into_iter().for_each(|warning| report.warn(warning));
+    Ok(report)
+}
+
+async fn confirm_audience(dry_run: Request, client: &Client) -> Result<(), Failure> {
+    let progress = Progress::start("Checking the secrets");
+    let answer = client.send(dry_run.unwrapped()).await?;
+    drop(progress);
+    let mut warnings = answer.warnings();
+    warnings.retain(|warning| warning.starts_with(WARNING_WIDER_AUDIENCE));
+    terminal::confirm(&format!("{}.\nContinue?", warnings.join(".\n")), warnings.is_empty())
+}
+
+/// The server names only the first of many paths.
+fn listed(paths: &[Value], total: u64) -> String {
+    let mut lines: Vec<_> = paths.iter().map(|path| format!("  {}\n", cell(path))).collect();
+    let more = total.saturating_sub(paths.len() as u64);
+    lines.extend((more > 0).then(|| format!("  and {more} more\n")));
+    lines.concat()
+}

@@ -1,0 +1,75 @@
+//! `conclave logout`: revokes the token that a login has stored, and forgets it.
+
+use clap::Args;
+use conclave_client::{Client, Error, Request};
+use conclave_toolkit::failure::Failure;
+use serde_json::json;
+
+use crate::command::common::pages::items;
+use crate::command::common::{change, lock_out};
+use crate::output::Report;
+use crate::session::Session;
+use crate::{terminal, token_file};
+
+const KEPT: &str = "The token is still stored. To forget it without revoking it: conclave logout -no-revoke";
+const IN_ENVIRONMENT: &str = "a token is set in the environment (CONCLAVE_TOKEN, VAULT_TOKEN or BAO_TOKEN), and commands go on using it: unset it";
+const ROOT_QUESTION: &str = "The stored token is a root token. If it is the last one, a new one takes the key shares or the seal. \
+    (-no-revoke only forgets it.) Revoke it, with all its child tokens?";
+
+#[derive(Args)]
+pub struct Logout {
+    /// Only forget the token: it stays valid
+    #[arg(long)]
+    no_revoke: bool,
+    /// Do not ask at a terminal before a root token is revoked
+    #[arg(long)]
+    yes: bool,
+}
+
+pub async fn run(args: Logout, session: &Session) -> Result<Report, Failure> {
+    let path = session.token_path()?;
+    let mut report = match token_file::read(path.as_deref())? {
+        None => change::nothing("Nothing was done: no token is stored"),
+        Some(token) => {
+            let not_revoked = match args.no_revoke {
+                true => Some("it was not revoked"),
+                false => revoke(&session.client_with(Some(token))?, args.yes).await?,
+            };
+            token_file::remove(path.as_deref())?;
+            let message = not_revoked.map_or_else(
+                || "Success! Revoked and forgot the stored token\n".to_owned(),
+                |reason| format!("Forgot the stored token: {reason}\n"),
+            );
+            Report::new(message, &json!({ "revoked": not_revoked.is_none() }))
+        }
+    };
+    if Session::has_token_in_environment()? {
+        report.warn(IN_ENVIRONMENT);
+    }
+    Ok(report)
+}
+
+/// Returns why the token was not revoked, if nothing can be done about that.
+async fn revoke(client: &Client, yes: bool) -> Result<Option<&'static str>, Failure> {
+    // Without the right to look itself up, it is no root token.
+    if terminal::asks(yes)
+        && let Ok(own) = client.send(Request::get("auth/token/lookup-self")).await
+        && items(&own.data()["policies"]).iter().any(|policy| policy == "root")
+    {
+        terminal::confirm(ROOT_QUESTION, yes)?;
+    }
+    let says = |error: &Error, reason: &str| {
+        error.refusal().is_some_and(|refusal| refusal.errors().iter().any(|text| text.contains(reason)))
+    };
+    match change::send(client, Request::post("auth/token/revoke-self", json!({})))
+        .await
+        .inspect(lock_out::pass_on_warning)
+    {
+        Ok(_) => Ok(None),
+        Err(error) if says(&error, "invalid token") => Ok(Some("this cluster does not accept it any more")),
+        Err(error) if says(&error, "batch tokens") => {
+            Ok(Some("it is a batch token, and valid until it expires"))
+        }
+        Err(error) => Err(Failure::from(error).with_hint(KEPT)),
+    }
+}

@@ -1,0 +1,362 @@
+//! `conclave operator`: initialises, unseals, seals, rotates keys, backs up and recovers.
+
+mod activate;
+pub mod cluster;
+pub mod generate_root;
+mod pgp_keys;
+mod quorum;
+mod raft;
+mod recover;
+mod recover_root;
+mod rekey;
+mod seals;
+mod site;
+mod snapshot;
+mod static_seal;
+pub mod status;
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use conclave_client::{Client, Method, Request};
+use conclave_toolkit::failure::Failure;
+use serde_json::{Value, json};
+
+use self::activate::Activate;
+use self::generate_root::GenerateRoot;
+use self::raft::Raft;
+use self::recover::Recovery;
+use self::recover_root::RootRecovery;
+use self::rekey::Rekey;
+use self::seals::Seals;
+use self::site::SiteCommand;
+use self::snapshot::Snapshot;
+use self::static_seal::StaticSeal;
+use super::kv::object;
+use super::send_to_node;
+use crate::local::Local;
+use crate::output::{Format, Report, table};
+use crate::session::Session;
+
+/// `init --status` of a node that is not initialised.
+const CODE_NOT_INITIALIZED: u8 = 2;
+
+#[derive(Subcommand)]
+pub enum Operator {
+    /// Initialise a new cluster on the addressed node, and print its unseal keys and root token
+    Init(Init),
+    /// Provide an unseal key to the addressed node
+    Unseal(Unseal),
+    /// Check that an unseal or recovery key is a current one, without using it (exit code 2: it is not)
+    CheckShare(CheckShare),
+    /// Seal the addressed node
+    Seal,
+    /// Show the seal status and the leader of the addressed node
+    Status,
+    /// List the cluster's nodes as Vault does; `conclave members` says more
+    Members,
+    /// Check a server's configuration, as `server -check` does (exit code 2: there are errors)
+    #[command(alias = "validate-config")]
+    Diagnose(Diagnose),
+    /// Make the leader step down, so that another node takes over
+    StepDown,
+    /// Generate a root token with a quorum of unseal keys
+    GenerateRoot(GenerateRoot),
+    /// Get a root token beside a running node, with its data directory and its automatic seal
+    RecoverRoot(RootRecovery),
+    /// Generate new unseal keys with a quorum of the old ones
+    #[command(alias = "rotate-keys")]
+    Rekey(Rekey),
+    /// Prove, add and remove the seals that unseal the cluster automatically: keys in a KMS, and static keys
+    #[command(subcommand)]
+    Seals(Seals),
+    /// Add or remove a key file that unseals the cluster automatically, with a quorum of unseal keys
+    StaticSeal(StaticSeal),
+    /// Rotate the encryption key: new writes use a new key
+    Rotate,
+    /// Replace the root key, so that former seals and key shares open nothing that is written from now on
+    ///
+    /// Replace a leaked seal or leaked key shares first: the present ones open the new root key too. Batch tokens and STS
+    /// sessions end.
+    RotateRoot(seals::RotateRootArgs),
+    /// Show the current encryption key's term, its install time and how often it was used
+    KeyStatus,
+    /// Save, verify and restore backups
+    #[command(subcommand)]
+    Snapshot(Snapshot),
+    /// End the hold after a restore or an import: from now on this cluster revokes, rotates and backs up
+    Activate(Activate),
+    /// List and remove nodes
+    #[command(subcommand)]
+    Raft(Raft),
+    /// Move the cluster to another zone: as planned, or after the loss of a site
+    #[command(subcommand)]
+    Site(SiteCommand),
+    /// Recover from permanent loss of quorum: make a stopped node the only member of its cluster
+    Recover(Recovery),
+}
+
+#[derive(Args)]
+pub struct Diagnose {
+    /// A configuration file, or a folder of them; can be repeated
+    #[arg(long, required = true, value_name = "PATH")]
+    config: Vec<PathBuf>,
+}
+
+impl Diagnose {
+    pub fn server_flags(self, format: Option<Format>) -> Vec<OsString> {
+        let mut flags = vec![OsString::from("--check")];
+        flags.extend(format.map(|format| OsString::from(format!("--format={format:?}").to_lowercase())));
+        flags.extend(self.config.into_iter().flat_map(|path| ["--config".into(), path.into_os_string()]));
+        flags
+    }
+}
+
+#[derive(Args)]
+pub struct Init {
+    /// Number of unseal keys to generate
+    #[arg(long, short = 'n', default_value_t = 5, value_name = "NUMBER")]
+    key_shares: u32,
+    /// Number of unseal keys that unseal a node
+    #[arg(long, short = 't', default_value_t = 3, value_name = "NUMBER")]
+    key_threshold: u32,
+    /// Number of recovery keys to generate, for a cluster that unseals automatically
+    #[arg(long, value_name = "NUMBER")]
+    recovery_shares: Option<u32>,
+    /// Number of recovery keys that generate a root token
+    #[arg(long, value_name = "NUMBER")]
+    recovery_threshold: Option<u32>,
+    /// Files of PGP public keys, separated by commas: each unseal key is encrypted to one of them, in order
+    #[arg(long, value_name = "FILES", value_delimiter = ',')]
+    pgp_keys: Vec<String>,
+    /// The same for recovery keys
+    #[arg(long, value_name = "FILES", value_delimiter = ',')]
+    recovery_pgp_keys: Vec<String>,
+    /// File of a PGP public key that the root token is encrypted to
+    #[arg(long, value_name = "FILE")]
+    root_token_pgp_key: Option<String>,
+    /// It has no effect in Vault either
+    #[arg(long = "stored-shares", hide = true)]
+    _stored_shares: Option<String>,
+    /// Do not let members unseal a restarted member: operators must do it
+    #[arg(long)]
+    no_peer_unseal: bool,
+    /// Only report whether the node is initialised (exit code 2: it is not, 1: no response)
+    #[arg(long)]
+    status: bool,
+}
+
+#[derive(Args)]
+pub struct Unseal {
+    /// Discard the unseal keys provided so far
+    #[arg(long)]
+    reset: bool,
+    /// Vault's flag for a change of the seal; the node answers what to do instead
+    #[arg(long, hide = true)]
+    migrate: bool,
+    /// The unseal key; "-" reads it from standard input, and without it the command prompts for it,
+    /// which keeps it out of the shell's history
+    key: Option<String>,
+}
+
+#[derive(Args)]
+pub struct CheckShare {
+    /// The key; "-" reads it from standard input, and without it the command prompts for it
+    key: Option<String>,
+}
+
+pub async fn run(operator: Operator, session: &Session, local: &Local) -> Result<Report, Failure> {
+    let client = || session.client();
+    match operator {
+        Operator::Init(args) => init(args, &client()?).await,
+        Operator::Unseal(args) => unseal(args, &client()?).await,
+        Operator::CheckShare(args) => check_share(args, &client()?).await,
+        Operator::Seal => {
+            send_to_node(&client()?, Method::Put, "sys/seal", json!({})).await?;
+            Ok(Report::done("Success! The node is sealed."))
+        }
+        Operator::Status => status::run(&client()?).await,
+        Operator::Members => cluster::ha_status(&client()?).await,
+        Operator::Diagnose(_) => {
+            Err(Failure::usage("the server checks its configuration: conclave server -check"))
+        }
+        Operator::StepDown => {
+            send_to_node(&client()?, Method::Put, "sys/step-down", json!({})).await?;
+            Ok(Report::done("Success! The leader stepped down."))
+        }
+        Operator::GenerateRoot(args) => generate_root::run(args, &client()?).await,
+        Operator::Rekey(args) => rekey::run(args, &client()?).await,
+        Operator::Seals(command) => seals::run(command, &client()?).await,
+        Operator::StaticSeal(args) => static_seal::run(args, &client()?).await,
+        Operator::Activate(args) => activate::run(args, &client()?).await,
+        Operator::Rotate => rotate(&client()?).await,
+        Operator::RotateRoot(args) => seals::rotate_root(&client()?, args).await,
+        Operator::KeyStatus => {
+            let (table, status) = key_status(&client()?).await?;
+            Ok(Report::new(table, &status))
+        }
+        Operator::Snapshot(snapshot) => snapshot::run(snapshot, session, local).await,
+        Operator::Raft(raft) => raft::run(raft, session, local).await,
+        Operator::Site(command) => site::run(command, session, local).await,
+        Operator::RecoverRoot(args) => {
+            recover_root::run(args, session, local.require_server()?.recover_root).await
+        }
+        Operator::Recover(args) => recover::run(args, local.require_server()?.recover).await,
+    }
+}
+
+async fn init(args: Init, client: &Client) -> Result<Report, Failure> {
+    if args.status {
+        let answer = client.first_node().send(Request::get("sys/init")).await;
+        let answer = answer.map_err(|error| Failure::from(error).into_local())?;
+        return Ok(match answer.data()["initialized"] {
+            Value::Bool(true) => Report::new("The node is initialized\n", answer.data()),
+            _ => Report::new("The node is not initialized\n", answer.data()).with_code(CODE_NOT_INITIALIZED),
+        });
+    }
+    let mut body = json!({"secret_shares": args.key_shares, "secret_threshold": args.key_threshold});
+    if args.no_peer_unseal {
+        body["peer_unseal"] = false.into();
+    }
+    let (mut shares, mut threshold) = (args.key_shares, args.key_threshold);
+    if args.recovery_shares.is_some() || args.recovery_threshold.is_some() {
+        (shares, threshold) = (args.recovery_shares.unwrap_or(5), args.recovery_threshold.unwrap_or(3));
+        body["recovery_shares"] = shares.into();
+        body["recovery_threshold"] = threshold.into();
+    }
+    let mut is_encrypted = args.root_token_pgp_key.is_some();
+    for (name, paths) in [("pgp_keys", &args.pgp_keys), ("recovery_pgp_keys", &args.recovery_pgp_keys)] {
+        if !paths.is_empty() {
+            body[name] = pgp_keys::read_all(paths)?;
+            is_encrypted = true;
+        }
+    }
+    if let Some(path) = &args.root_token_pgp_key {
+        body["root_token_pgp_key"] = pgp_keys::read(path)?;
+    }
+    let answer = send_to_node(client, Method::Put, "sys/init", body).await?;
+    Ok(initialized(&answer, shares, threshold, is_encrypted))
+}
+
+/// The keys and the root token are shown here and never again.
+fn initialized(answer: &Value, shares: u32, threshold: u32, is_encrypted: bool) -> Report {
+    let list =
+        |name: &str| answer.get(name).filter(|keys| !keys.is_null()).cloned().unwrap_or_else(|| json!([]));
+    let mut json = json!({
+        "unseal_keys_b64": list("keys_base64"),
+        "unseal_keys_hex": list("keys"),
+        "unseal_shares": shares,
+        "unseal_threshold": threshold,
+        "recovery_keys_b64": list("recovery_keys_base64"),
+        "recovery_keys_hex": list("recovery_keys"),
+        "recovery_keys_shares": 0,
+        "recovery_keys_threshold": 0,
+        "root_token": answer["root_token"],
+    });
+    let recovers = json["recovery_keys_b64"].as_array().is_some_and(|keys| !keys.is_empty());
+    if recovers {
+        for (unseals, recovers) in
+            [("unseal_shares", "recovery_keys_shares"), ("unseal_threshold", "recovery_keys_threshold")]
+        {
+            json[recovers] = json[unseals].take();
+            json[unseals] = 0.into();
+        }
+    }
+    let mut text = String::new();
+    for (title, name) in [("Unseal", "unseal_keys_b64"), ("Recovery", "recovery_keys_b64")] {
+        for (index, key) in json[name].as_array().into_iter().flatten().enumerate() {
+            text.push_str(&format!("{title} Key {}: {}\n", index + 1, key.as_str().unwrap_or_default()));
+        }
+    }
+    let root_token = answer["root_token"].as_str().unwrap_or_default();
+    text.push_str(&format!("\nInitial Root Token: {root_token}\n\n"));
+    text.push_str(&if recovers {
+        format!(
+            "The cluster unseals automatically. It has {shares} recovery keys, and {threshold} of them generate a\n\
+             new root token. They are shown only now: distribute them to different people, who store them\n\
+             separately.\n"
+        )
+    } else if shares == 1 {
+        "This single key share unseals the cluster. It is shown only now: store it separately from the nodes.\n\
+         If it is lost, every secret is lost at the next full restart.\n"
+            .to_owned()
+    } else {
+        format!(
+            "The cluster has {shares} key shares, and {threshold} of them unseal it. They are shown only now:\n\
+             distribute them to different people, who store them separately. If fewer than {threshold} are left,\n\
+             every secret is lost at the next full restart.\n"
+        )
+    });
+    if is_encrypted {
+        text.push_str(pgp_keys::HOW_TO_DECRYPT);
+    }
+    Report::new(text, &json)
+}
+
+async fn unseal(args: Unseal, client: &Client) -> Result<Report, Failure> {
+    let body = match (args.reset, args.key) {
+        (true, _) => json!({"reset": true}),
+        (false, key) if args.migrate => json!({ "key": quorum::key(key)?, "migrate": true }),
+        (false, key) => json!({ "key": quorum::key(key)? }),
+    };
+    let answer = send_to_node(client, Method::Put, "sys/unseal", body).await?;
+    Ok(Report::new(status::render(object(&answer)), &answer))
+}
+
+async fn check_share(args: CheckShare, client: &Client) -> Result<Report, Failure> {
+    let body = json!({ "key": quorum::key(args.key)? });
+    // An outage or a rate limit says nothing about the key.
+    let answer = client.send(Request::post("sys/check-share", body)).await.map_err(|error| {
+        if error.status() == Some(400) { Failure::from(error) } else { Failure::from(error).into_local() }
+    })?;
+    let [number, shares, threshold] = ["number", "shares", "threshold"].map(|name| &answer.data()[name]);
+    let text =
+        format!("The key is valid: it is share {number} of {shares}, with a threshold of {threshold}.\n");
+    Ok(Report::answer(&answer, text))
+}
+
+async fn rotate(client: &Client) -> Result<Report, Failure> {
+    client.send(Request::post("sys/rotate/keyring", json!({}))).await?;
+    let (table, status) = key_status(client).await?;
+    Ok(Report::new(format!("Success! Rotated key\n\n{table}"), &status))
+}
+
+/// The key's status as a table, and as the server's JSON.
+async fn key_status(client: &Client) -> Result<(String, Value), Failure> {
+    let answer = client.send(Request::get("sys/key-status")).await?;
+    let status = answer.data();
+    let rows = [("Key Term", "term"), ("Install Time", "install_time"), ("Encryption Count", "encryptions")]
+        .map(|(title, name)| [title.to_owned(), crate::output::value::cell(name, &status[name])]);
+    Ok((table::columns(["Key", "Value"], &rows), status.clone()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::Format;
+
+    fn answer() -> Value {
+        json!({"keys": ["aa", "bb"], "keys_base64": ["qg==", "uw=="], "root_token": "s.root"})
+    }
+
+    #[test]
+    fn init_prints_every_key_and_the_root_token_once() {
+        let text = initialized(&answer(), 2, 2, false).render(Format::Table, None).unwrap();
+        assert!(
+            text.starts_with("Unseal Key 1: qg==\nUnseal Key 2: uw==\n\nInitial Root Token: s.root\n\n"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn init_has_the_json_that_scripts_know() {
+        let report = initialized(&answer(), 2, 2, false);
+        let json: Value = serde_json::from_str(&report.render(Format::Json, None).unwrap()).unwrap();
+        let expect = json!({"unseal_keys_b64": ["qg==", "uw=="], "unseal_keys_hex": ["aa", "bb"],
+            "unseal_shares": 2, "unseal_threshold": 2, "recovery_keys_b64": [], "recovery_keys_hex": [],
+            "recovery_keys_shares": 0, "recovery_keys_threshold": 0, "root_token": "s.root"});
+        assert_eq!(json, expect);
+        assert_eq!(report.render(Format::Table, Some("root_token")).unwrap(), "s.root");
+    }
+}

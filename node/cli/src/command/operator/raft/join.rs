@@ -1,0 +1,83 @@
+//! `conclave operator raft join`, `bar` and `unbar`: admission without a join token, and names that get none.
+
+use clap::Args;
+use conclave_client::{Client, Method, Request};
+use conclave_toolkit::failure::Failure;
+use serde_json::{Value, json};
+
+use crate::command::common::change;
+use crate::command::send_to_node;
+use crate::output::{Report, table};
+
+#[derive(Args)]
+pub struct Join {
+    /// A member of the cluster, such as https://node1.example:8200
+    url: String,
+    /// CA certificate that the member's must come from: PEM, or @FILE
+    #[arg(long, value_name = "PEM", allow_hyphen_values = true)]
+    leader_ca_cert: Option<String>,
+    /// Certificate that the node shows to the member: PEM, or @FILE
+    #[arg(long, value_name = "PEM", allow_hyphen_values = true)]
+    leader_client_cert: Option<String>,
+    /// Key of that certificate: PEM, or @FILE
+    #[arg(long, value_name = "PEM", allow_hyphen_values = true)]
+    leader_client_key: Option<String>,
+    /// If the node cannot join now, it keeps trying until it stops
+    #[arg(long)]
+    retry: bool,
+    /// Join as a node that serves everything and does not vote
+    #[arg(long)]
+    non_voter: bool,
+}
+
+#[derive(Args)]
+pub struct Name {
+    /// The node's name
+    name: String,
+}
+
+pub async fn join(args: Join, client: &Client) -> Result<Report, Failure> {
+    let body = json!({
+        "leader_api_addr": args.url,
+        "leader_ca_cert": pem(args.leader_ca_cert)?,
+        "leader_client_cert": pem(args.leader_client_cert)?,
+        "leader_client_key": pem(args.leader_client_key)?,
+        "retry": args.retry,
+        "non_voter": args.non_voter,
+    });
+    let answer = send_to_node(client, Method::Put, "sys/storage/raft/join", body).await?;
+    let has_joined = answer["joined"] == true;
+    let text = table::columns(["Key", "Value"], &[["Joined".to_owned(), has_joined.to_string()]]);
+    let mut report = Report::new(text, &answer);
+    if !has_joined {
+        report.warn("the node keeps trying: 'conclave status' says what it waits for");
+    }
+    Ok(report)
+}
+
+fn pem(given: Option<String>) -> Result<Option<String>, Failure> {
+    let Some(path) = given.as_deref().and_then(|given| given.strip_prefix('@')) else { return Ok(given) };
+    std::fs::read_to_string(path)
+        .map(Some)
+        .map_err(|error| Failure::local(format!("{path} cannot be read: {error}")))
+}
+
+pub async fn bar(Name { name }: &Name, client: &Client) -> Result<Report, Failure> {
+    let answer = change::send(client, Request::post(format!("sys/cluster/barred/{name}"), json!({}))).await?;
+    let done =
+        format!("Success! No node is admitted as {name}. A member of that name stays until it is removed");
+    Ok(change::report(&answer, &done, "Nothing was changed: this name is barred already"))
+}
+
+pub async fn unbar(Name { name }: &Name, client: &Client) -> Result<Report, Failure> {
+    let answer = change::send(client, Request::delete(format!("sys/cluster/barred/{name}"))).await?;
+    let done = format!("Success! A node can be admitted as {name} again");
+    Ok(change::report(&answer, &done, "Nothing was changed: this name is not barred"))
+}
+
+pub async fn list_barred(client: &Client) -> Result<Report, Failure> {
+    let answer = client.send(Request::get("sys/cluster/barred")).await?;
+    let names = answer.data()["names"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    let rows: Vec<_> = names.map(|name| [name.to_owned()]).collect();
+    Ok(Report::answer(&answer, table::columns(["Name"], &rows)))
+}

@@ -1,0 +1,214 @@
+//! `conclave operator seals`: proves, adds and removes the seals that unseal the cluster automatically; and
+//! `rotate-root`, which replaces the key that they wrap.
+
+use clap::Subcommand;
+use conclave_client::{Answer, Client, Request};
+use conclave_toolkit::failure::Failure;
+use serde_json::{Value, json};
+
+use super::quorum;
+use crate::command::common::pages::{cell, count};
+use crate::output::{Report, table};
+
+const CHANGE: &str = "sys/seals/change";
+/// A seal does not work at some node.
+const CODE_FAILING: u8 = 2;
+
+#[derive(Subcommand)]
+pub enum Seals {
+    /// Try every seal at every node, and say whether a cold start would work (exit code 2: a seal fails)
+    List,
+    /// Add a seal of the nodes' configuration, once it has worked at each of them
+    Add {
+        /// The name in its seal block, or else its type
+        name: String,
+    },
+    /// Remove a seal, unless nothing else unseals the cluster
+    Remove {
+        /// As "list" shows it
+        name: String,
+    },
+    /// Provide an unseal or recovery key for the change that "add" or "remove" has started
+    Approve {
+        /// Nonce that "add" or "remove" printed [default: ask the server, which needs a token]
+        #[arg(long, value_name = "NONCE")]
+        nonce: Option<String>,
+        /// The key; "-" reads it from standard input, and without it the command prompts for it
+        key: Option<String>,
+    },
+    /// Show the change that waits for keys
+    Status,
+    /// Cancel that change; the seals stay as they are
+    Cancel,
+}
+
+pub async fn run(command: Seals, client: &Client) -> Result<Report, Failure> {
+    // A slow KMS must not make the client give up on a node, and start the change again at the next one.
+    let patient = client.first_node();
+    let begin = async |path: &str, name: String| {
+        let answer = patient.send(Request::post(path, json!({ "name": name }))).await?;
+        Ok(warned(progress(answer.data()), &answer))
+    };
+    match command {
+        Seals::List => {
+            let answer = patient.send(Request::get("sys/seals")).await?;
+            Ok(warned(list(answer.data()), &answer))
+        }
+        Seals::Add { name } => begin("sys/seals/add", name).await,
+        Seals::Remove { name } => begin("sys/seals/remove", name).await,
+        Seals::Approve { nonce, key } => {
+            let nonce = match nonce {
+                Some(nonce) => nonce.into(),
+                None => client.send(Request::get(CHANGE)).await?.into_body()["nonce"].take(),
+            };
+            if nonce == "" {
+                return Err(Failure::refused(
+                    "no change of the seals is in progress: start one with add or remove",
+                ));
+            }
+            let body = json!({ "key": quorum::key(key)?, "nonce": nonce });
+            Ok(progress(&client.send(Request::put("sys/seals/approve", body)).await?.into_body()))
+        }
+        Seals::Status => Ok(progress(&client.send(Request::get(CHANGE)).await?.into_body())),
+        Seals::Cancel => {
+            if client.send(Request::get(CHANGE)).await?.into_body()["started"] != true {
+                return Ok(Report::done("No change of the seals is in progress"));
+            }
+            client.send(Request::delete(CHANGE)).await?;
+            Ok(Report::done("Success! Canceled the change of the seals"))
+        }
+    }
+}
+
+#[derive(clap::Args, serde::Serialize)]
+pub struct RotateRootArgs {
+    /// Keep batch tokens and STS sessions valid; not after a leak, since the old root key can forge them
+    #[arg(long)]
+    keep_batch_tokens: bool,
+    /// Also replace the CA of the nodes, whose key the old root key opens on any copy of a disk
+    #[arg(long)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    replace_ca: bool,
+    /// How long the API keeps certificates of the old CA, so that clients can get the new one [default: 720h]
+    #[arg(long, value_name = "DURATION", requires = "replace_ca")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ca_overlap: Option<String>,
+}
+
+pub async fn rotate_root(client: &Client, args: RotateRootArgs) -> Result<Report, Failure> {
+    let request = Request::post("sys/rotate/root", json!(args));
+    let answer = crate::command::common::change::send(&client.first_node(), request).await?;
+    let data = answer.data();
+    let Some(nodes) = data["nodes"].as_array() else {
+        return Ok(Report::done("Success! Replaced the root key"));
+    };
+    let nodes = if nodes.is_empty() {
+        "no node".to_owned()
+    } else {
+        Vec::from_iter(nodes.iter().map(cell)).join(", ")
+    };
+    let mut text =
+        format!("Success! Replaced the root key. Confirmed by {nodes}.\n\nThe new key is opened by:\n");
+    for seal in data["seals"].as_array().into_iter().flatten() {
+        text.push_str(&format!(
+            "  the seal {}, key version {}\n",
+            cell(&seal["name"]),
+            cell(&seal["key_version"])
+        ));
+    }
+    if let Some(time) = data["key_shares_time"].as_str() {
+        text.push_str(&format!("  the {} key shares of {time}\n", data["key_shares"]));
+    }
+    text.push_str("If one of these has leaked, replace it, and run this command again.\n\n");
+    text.push_str(match data["batch_tokens_ended"] == true {
+        true => "Batch tokens and STS sessions have ended.\n",
+        false => "Batch tokens and STS sessions stay valid, and the old root key can forge them.\n",
+    });
+    text.push_str(
+        "The old key still opens what was written until now. After a leak, change those secrets too.\n",
+    );
+    text.push_str(&match data["ca"]["overlap_until"].as_str() {
+        _ if !args.replace_ca || data["ca"].is_null() => {
+            "The CA of the nodes stays. If a disk may have leaked too, run this again with -replace-ca.\n"
+                .to_owned()
+        }
+        Some(end) => format!(
+            "The nodes have a new CA. Clients that trust the cluster's CA need it by {end}:\n  \
+             conclave read -field=certificate sys/cluster/ca > both-cas.pem\n"
+        ),
+        None => {
+            "The nodes have a new CA. Clients that trust the cluster's CA need tls/ca.pem of a node now.\n"
+                .to_owned()
+        }
+    });
+    Ok(warned(Report::new(text, data), &answer))
+}
+
+fn warned(mut report: Report, answer: &Answer) -> Report {
+    answer.warnings().into_iter().for_each(|warning| report.warn(warning));
+    report
+}
+
+fn progress(change: &Value) -> Report {
+    // A change that `static-seal` has started has no name.
+    let name = change["name"].as_str().unwrap_or("static");
+    let is_added = change["action"].as_str().map_or(change["static_key"] == true, |action| action == "add");
+    let text = match (change["complete"] == true, change["started"] == true) {
+        (true, _) if is_added => format!("Success! The seal {name} now unseals the cluster.\n"),
+        (true, _) => format!(
+            "Success! The seal {name} no longer unseals the cluster: take it out of the nodes' configuration.\n\
+             Its key still opens the backups that were made until now, and with them the root key. Keep it\n\
+             as safe as before, or destroy it. If it may have leaked, run: conclave operator rotate-root\n"
+        ),
+        (false, true) => format!(
+            "The seal {name} will be {} after a quorum of key shares: {} of {} so far. For each, run:\n\
+             conclave operator seals approve -nonce={}\n",
+            if is_added { "added" } else { "removed" },
+            change["progress"],
+            change["required"],
+            cell(&change["nonce"]),
+        ),
+        (false, false) => "No change of the seals is in progress\n".to_owned(),
+    };
+    Report::new(text, change)
+}
+
+fn list(data: &Value) -> Report {
+    let (mut rows, mut failures) = (Vec::new(), String::new());
+    for seal in data["seals"].as_array().into_iter().flatten() {
+        let nodes: Vec<_> = seal["works_at"].as_array().into_iter().flatten().map(cell).collect();
+        let [name, kind, key, version] =
+            ["name", "type", "key_name", "key_version"].map(|field| cell(&seal[field]));
+        for (node, why) in seal["failures"].as_object().into_iter().flatten() {
+            failures.push_str(&format!("The seal {name} does not work at {node}: {}\n", cell(why)));
+        }
+        rows.push([
+            name,
+            kind,
+            key,
+            version,
+            if nodes.is_empty() { "no node".to_owned() } else { nodes.join(", ") },
+        ]);
+    }
+    let mut text = match rows.is_empty() {
+        true => String::new(),
+        false => {
+            format!("{}\n{failures}", table::columns(["Name", "Type", "Key", "Version", "Works At"], &rows))
+        }
+    };
+    for name in data["not_added"].as_object().into_iter().flat_map(|seals| seals.keys()) {
+        text.push_str(&format!(
+            "The seal {name} is configured, but not added: conclave operator seals add {name}\n"
+        ));
+    }
+    let shares = format!("{} of the {} key shares", data["key_threshold"], data["key_shares"]);
+    text.push_str(&match (data["cold_start"] == true, count(&data["key_shares"]) > 0) {
+        (true, true) => format!("A cold start would work. Without these seals, {shares} unseal.\n"),
+        (true, false) => "A cold start would work. There are no recovery keys.\n".to_owned(),
+        (false, true) => format!("A cold start would wait for {shares}.\n"),
+        (false, false) => {
+            "A cold start would NOT work, and there are no recovery keys: do not stop the nodes.\n".to_owned()
+        }
+    });
+    Report::new(text, data).with_code(if failures.is_empty() { 0 } else { CODE_FAILING })
+}

@@ -1,0 +1,76 @@
+//! `conclave operator site promote`: the second site goes on without the first.
+
+use std::io;
+
+use clap::Args;
+use conclave_client::Request;
+use conclave_toolkit::failure::Failure;
+use serde_json::{Value, json};
+
+use crate::command::common::pages::items;
+use crate::command::operator::recover_root::{self, RootRecovery};
+use crate::local::Local;
+use crate::output::Report;
+use crate::output::value::plain;
+use crate::session::Session;
+use crate::terminal;
+
+#[derive(Args)]
+pub struct Promote {
+    /// The zone whose nodes become the voters. The command must be sent to one of them
+    zone: String,
+    /// Only check whether it is possible, and show what may be lost
+    #[arg(long)]
+    dry_run: bool,
+    /// Without a token: ask for key shares or recovery keys, or read them from standard input, one on each line
+    #[arg(long, conflicts_with_all = ["config", "data_dir", "seal_key_file"])]
+    with_keys: bool,
+    #[command(flatten)]
+    own_node: RootRecovery,
+}
+
+pub async fn run(args: Promote, session: &Session, local: &Local) -> Result<Report, Failure> {
+    let mut body = json!({ "zone": args.zone, "dry_run": args.dry_run });
+    if args.own_node.is_given() {
+        let recover = local.require_server()?.recover_root;
+        let data = recover_root::prove(args.own_node, session, recover, body.as_object().cloned()).await?;
+        return Ok(Report::new(render(&data), &json!({ "data": data })));
+    }
+    let path = if args.with_keys { "sys/recover-root/promote" } else { "sys/cluster/promote" };
+    if args.with_keys {
+        let keys =
+            read_keys().map_err(|error| Failure::local(format!("the keys cannot be read: {error}")))?;
+        body["keys"] = keys.join(",").into();
+    }
+    let answer = session.client()?.send(Request::post(path, body).long_running().once()).await?;
+    Ok(Report::answer(&answer, render(answer.data())))
+}
+
+fn read_keys() -> io::Result<Vec<String>> {
+    if terminal::has_keyboard() {
+        let typed = std::iter::repeat_with(|| terminal::prompt_hidden("Key (none after the last): "));
+        return typed.take_while(|key| !key.as_ref().is_ok_and(String::is_empty)).collect();
+    }
+    let text = io::read_to_string(io::stdin())?;
+    Ok(text.trim_start_matches('\u{feff}').split_whitespace().map(str::to_owned).collect())
+}
+
+fn render(data: &Value) -> String {
+    let list =
+        |field: &str, separator| items(&data[field]).iter().map(plain).collect::<Vec<_>>().join(separator);
+    let [zone, node, until] = ["zone", "node", "complete_until"].map(|field| plain(&data[field]));
+    let (voters, losses) = (list("voters", ", "), list("may_be_lost", "\n  - "));
+    let extent = format!(
+        "It has everything up to {until}, from {node}. What the old site did later may be lost:\n  - {losses}\n"
+    );
+    if data["promoted"] != true {
+        return format!(
+            "Zone {zone} can be promoted, with the voters {voters}. Nothing was changed.\n{extent}"
+        );
+    }
+    format!(
+        "Success! Zone {zone} is promoted, with the voters {voters}.\n{extent}\n\
+         The old site's nodes come back by themselves, as non-voters, and repeat their revocations. 'conclave operator site lost' then lists the rest.\n\
+         The expiry of its leases and scheduled rotations wait for 'conclave operator activate'. Run it after that, or once the old site is surely off.\n"
+    )
+}

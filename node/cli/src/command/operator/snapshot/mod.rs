@@ -1,0 +1,353 @@
+//! `conclave operator snapshot`: saves, verifies and restores backups of the whole cluster in one file.
+//!
+//! The file appears only when it is complete, and only its owner may read it.
+
+mod backup_now;
+mod backup_source;
+mod part;
+mod restore_report;
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
+use serde_json::Value;
+
+use self::backup_now::Backup;
+use self::backup_source::BackupFile;
+use self::part::Part;
+use crate::command::common::pages::cell;
+use crate::command::trimmed;
+use crate::local::Local;
+use crate::output::{Report, table};
+use crate::session::Session;
+use crate::terminal::{self, Progress};
+
+const PATH: &str = "sys/storage/raft/snapshot";
+const PATH_FORCE: &str = "sys/storage/raft/snapshot-force";
+const PATH_DRY_RUN: &str = "sys/storage/raft/snapshot-dry-run";
+const PATH_UNDO: &str = "sys/storage/raft/snapshot-undo";
+const COMPARING: &str = "Comparing with the present state";
+const HELD: &str = "\n\n\
+    This cluster is held. It serves, but revocations of restored leases, scheduled rotations and scheduled\n\
+    backups wait, so that it does no harm to the cluster or site that it comes from. If that one is gone and\n\
+    this one takes its place, run 'conclave operator activate'.\n\n\
+    A backup has no audit devices, backup schedules or alert settings, so they did not come back. In a new\n\
+    cluster, set them up again, unless the nodes' configuration files have them.";
+
+#[derive(Subcommand)]
+pub enum Snapshot {
+    /// Write a backup to a file
+    Save {
+        /// File to write; an existing file is replaced
+        file: PathBuf,
+    },
+    /// Have a schedule make a backup now, and wait until it is verified
+    Backup(Backup),
+    /// Verify a backup offline, and show what it contains (exit code 1: it is damaged)
+    #[command(alias = "inspect")]
+    Verify {
+        /// A server's configuration, a file or a folder: open the backup with its seals, which also detects tampering
+        #[arg(long, value_name = "PATH")]
+        config: Option<PathBuf>,
+        /// The backup: a file, s3://BUCKET/KEY, or the URL that a schedule's status shows
+        file: PathBuf,
+    },
+    /// Replace all data with a backup, or with --only bring back a part of it.
+    ///
+    /// What was revoked, replaced or destroyed since stays so, and newer keys are kept.
+    Restore(Restore),
+    /// Bring back the state that the last restore replaced
+    Undo(Undo),
+}
+
+#[derive(Args)]
+pub struct Undo {
+    /// Only report what would happen
+    #[arg(long)]
+    dry_run: bool,
+    /// Also bring back what was revoked since the restore, and remove newer keys
+    #[arg(long)]
+    exact: bool,
+    /// Delete that state instead, so that the restore cannot be undone
+    #[arg(long, conflicts_with_all = ["dry_run", "exact"])]
+    drop: bool,
+    /// Do not ask for confirmation at a terminal
+    #[arg(long, short)]
+    yes: bool,
+}
+
+#[derive(Args)]
+pub struct Restore {
+    /// Also accept a backup of another cluster, whose keys then replace those of this one; this one is then held
+    /// until "operator activate"
+    #[arg(long)]
+    force: bool,
+    /// Bring back only this secret, folder, mount, policy, role, group, connection, key or issuer
+    #[arg(long, value_name = "PATH", conflicts_with = "force")]
+    only: Option<String>,
+    /// Restore the part to this path [default: where it was]
+    #[arg(long, value_name = "PATH", requires = "only")]
+    to: Option<String>,
+    /// Only report what would happen
+    #[arg(long)]
+    dry_run: bool,
+    /// Take the backup as it is: also bring back what was revoked since, and remove newer keys
+    #[arg(long)]
+    exact: bool,
+    /// Do not ask for confirmation at a terminal
+    #[arg(long, short)]
+    yes: bool,
+    /// The backup: a file, s3://BUCKET/KEY, or the URL that a schedule's status shows
+    file: PathBuf,
+}
+
+pub async fn run(snapshot: Snapshot, session: &Session, local: &Local) -> Result<Report, Failure> {
+    match snapshot {
+        Snapshot::Save { file } => download(PATH, &file, &session.client()?).await,
+        Snapshot::Backup(args) => backup_now::run(args, &session.client()?).await,
+        Snapshot::Verify { config, file } => {
+            let verify = local.require_server()?.backup_verify;
+            let file = BackupFile::of(&file).await?;
+            let done = tokio::task::spawn_blocking(move || verify(file.path(), config.as_deref())).await;
+            let report =
+                done.map_err(|error| Failure::local(format!("the verification stopped early: {error}")))?;
+            let report = report.map_err(Failure::local)?;
+            Ok(Report::new(render(&report), &report))
+        }
+        Snapshot::Restore(args) => restore(args, &session.client()?).await,
+        Snapshot::Undo(args) => undo(args, &session.client()?).await,
+    }
+}
+
+/// The contents of a backup as text.
+fn render(report: &Value) -> String {
+    let text = |value: &Value| match value {
+        Value::String(text) => text.clone(),
+        Value::Null => "n/a".to_owned(),
+        other => other.to_string(),
+    };
+    let mut rows = vec![
+        ["Made At".to_owned(), text(&report["made_at"])],
+        ["Made By Version".to_owned(), text(&report["made_by"])],
+        ["Format".to_owned(), text(&report["format"])],
+        ["Cluster ID".to_owned(), text(&report["cluster_id"])],
+        ["Log Index".to_owned(), text(&report["index"])],
+        ["Opened By".to_owned(), opened_by(&report["seal"])],
+    ];
+    for (name, number) in report["records"].as_object().into_iter().flatten() {
+        rows.push([capitalized(name), text(number)]);
+    }
+    let mut shown = table::columns(["Key", "Value"], &rows);
+    if let Some(seal) = report["opened_by"].as_str() {
+        return format!(
+            "{shown}\nThe backup is complete, the seal {seal} opens it, and it was not modified.\n"
+        );
+    }
+    shown.push_str(match report["restores_anywhere"] == true {
+        true => {
+            "\nThe backup is complete. It can be restored to its own cluster, and with -force to any other,\n\
+             which the backup's keys then unseal. Tampering is detected only by a restore, or with -config,\n\
+             because that check requires the keys.\n"
+        }
+        false => {
+            "\nThe backup is complete. It can be restored only to the cluster that created it, because it lacks\n\
+             the keyring and the seal, which later versions include. If that cluster still runs, create a new\n\
+             backup.\n"
+        }
+    });
+    shown
+}
+
+fn opened_by(seal: &Value) -> String {
+    let shares = match seal["shares"].as_u64() {
+        None | Some(0) => None,
+        Some(shares) => {
+            let made_at = seal["shares_made_at"].as_str().unwrap_or_default();
+            Some(format!("{} of {shares} key shares, made at {made_at}", seal["threshold"]))
+        }
+    };
+    let key = seal["static_key"].as_str().map(|name| format!("the static key {name:?}"));
+    let others = seal["seals"].as_array().into_iter().flatten();
+    let others = others.filter(|other| key.is_none() || other["name"] != "static").map(|other| {
+        let parts =
+            ["type", "key_name", "key_version"].map(|field| other[field].as_str().unwrap_or_default());
+        let parts: Vec<_> = parts.into_iter().filter(|part| !part.is_empty()).collect();
+        format!("the seal {} ({})", cell(&other["name"]), parts.join(", "))
+    });
+    let ways: Vec<_> = key.clone().into_iter().chain(others).chain(shares).collect();
+    if ways.is_empty() { "the keys of its cluster".to_owned() } else { ways.join(", or ") }
+}
+
+fn capitalized(name: &str) -> String {
+    let mut letters = name.chars();
+    letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
+}
+
+/// Saves the backup that the API has at `from`.
+pub async fn download(from: &str, path: &Path, client: &Client) -> Result<Report, Failure> {
+    let fault = |doing: &str, error: std::io::Error| {
+        Failure::local(format!("cannot {doing} {}: {error}", path.display()))
+    };
+    let folder = match path.parent() {
+        Some(parent) if !parent.as_os_str().is_empty() => parent,
+        _ => Path::new("."),
+    };
+    // Created with mode 0600, and removed if anything fails before the end.
+    let partial = tempfile::Builder::new()
+        .prefix(".snapshot-")
+        .tempfile_in(folder)
+        .map_err(|error| fault("write", error))?;
+    let copy = partial.as_file().try_clone().map_err(|error| fault("write", error))?;
+    let mut sink = tokio::fs::File::from_std(copy);
+    let length_bytes = client.download(from, &mut sink).await?;
+    if length_bytes == 0 {
+        return Err(Failure::refused("the server sent an empty backup: no file was written"));
+    }
+    sink.sync_all().await.map_err(|error| fault("write", error))?;
+    partial.persist(path).map_err(|error| fault("write", error.error))?;
+    Ok(Report::done(format!("Success! Saved a snapshot of {length_bytes} bytes to {}", path.display())))
+}
+
+async fn restore(args: Restore, client: &Client) -> Result<Report, Failure> {
+    if args.only.iter().chain(&args.to).any(|path| trimmed(path).is_empty()) {
+        return Err(Failure::usage("the path is empty: give a secret, a folder or a mount"));
+    }
+    let progress = Progress::start("Fetching the backup");
+    let backup = BackupFile::of(&args.file).await?;
+    drop(progress);
+    let open = async || {
+        tokio::fs::File::open(backup.path()).await.map_err(|error| {
+            let hint = if error.kind() == ErrorKind::NotFound { " (is the path right?)" } else { "" };
+            Failure::usage(format!("cannot read {}: {error}{hint}", args.file.display()))
+        })
+    };
+    let file = open().await?;
+    if let Some(only) = &args.only {
+        let part =
+            Part { path: trimmed(only), to: args.to.as_deref(), dry_run: args.dry_run, exact: args.exact };
+        return part::restore(part, file, client).await;
+    }
+    // At a path of its own, since a server of an earlier release would ignore a parameter, and restore.
+    let predict = async |file: tokio::fs::File| {
+        let _progress = Progress::start(COMPARING);
+        client
+            .upload_with_query(PATH_DRY_RUN, &flags(&[("exact", args.exact), ("force", args.force)]), file)
+            .await
+    };
+    let name = args.file.display();
+    if args.dry_run {
+        return Ok(restore_report::report(
+            &format!("Would restore the snapshot {name}"),
+            predict(file).await?.data(),
+            "",
+        ));
+    }
+    if terminal::asks(args.yes) {
+        // The caller may lack the right to a dry run, and a pipe can be read only once.
+        let predicted = if backup.path().is_file() { predict(open().await?).await.ok() } else { None };
+        let preview = predicted.map(|answer| restore_report::preview(answer.data())).unwrap_or_default();
+        let question = "Replace all secrets, policies and tokens of the cluster with the backup? -only=PATH restores a part instead.";
+        terminal::confirm(&format!("{preview}{question}"), args.yes)?;
+    }
+    let progress = Progress::start("Restoring the backup");
+    let query = flags(&[("exact", args.exact), ("report", true)]);
+    let answer = client.upload_with_query(if args.force { PATH_FORCE } else { PATH }, &query, file).await?;
+    drop(progress);
+    Ok(restore_report::report(
+        &format!("Success! Restored the snapshot {name}"),
+        answer.data(),
+        &next_steps(client).await,
+    ))
+}
+
+/// What the operator must do if the restore has left the cluster sealed or held.
+async fn next_steps(client: &Client) -> String {
+    let mut done = String::new();
+    let status = client.first_node().send(Request::get("sys/seal-status")).await;
+    let status = status.map(conclave_client::Answer::into_body).unwrap_or_default();
+    if status["sealed"] == true {
+        done.push_str(
+            "\n\nThe backup is from another cluster, whose keys unseal this one from now on. Nodes with a copy\n\
+             of its key file or of one of its seal blocks unseal automatically.",
+        );
+    }
+    if status["sealed"] == true && status["n"] != 0 {
+        done.push_str(&format!(
+            "\nOtherwise unseal one node with {} of the {} key shares that were valid when the backup was\n\
+             created, and the others follow.",
+            status["t"], status["n"]
+        ));
+    }
+    if status["sealed"] == true || status["hold"]["scope"] == "cluster" {
+        done.push_str(HELD);
+    }
+    done
+}
+
+async fn undo(args: Undo, client: &Client) -> Result<Report, Failure> {
+    if args.drop {
+        terminal::confirm("Delete the state from before the last restore for good?", args.yes)?;
+        let answer = client.send(Request::delete(PATH_UNDO)).await?;
+        let shown = match answer.data()["dropped"] == true {
+            true => "Success! The state from before the last restore is being deleted\n",
+            false => "Nothing to drop: no state from before a restore is kept\n",
+        };
+        return Ok(Report::new(shown.to_owned(), answer.data()));
+    }
+    let send = async |dry_run: bool| {
+        let _progress = Progress::start(if dry_run { COMPARING } else { "Undoing the restore" });
+        // As an upload, it has no time limit and is never sent twice: a second undo would undo the first.
+        let empty =
+            tempfile::tempfile().map_err(|error| Failure::local(format!("cannot create a file: {error}")))?;
+        let query = flags(&[("dry_run", dry_run), ("exact", args.exact)]);
+        Ok::<_, Failure>(client.upload_with_query(PATH_UNDO, &query, empty.into()).await?)
+    };
+    if args.dry_run {
+        return Ok(restore_report::report("Would undo the last restore", send(true).await?.data(), ""));
+    }
+    if terminal::asks(args.yes) {
+        let preview = restore_report::preview(send(true).await?.data());
+        terminal::confirm(
+            &format!("{preview}Replace all data with the state from before the last restore?"),
+            args.yes,
+        )?;
+    }
+    let answer = send(false).await?;
+    Ok(restore_report::report("Success! Undid the last restore", answer.data(), &next_steps(client).await))
+}
+
+fn flags(flags: &[(&str, bool)]) -> Vec<(String, String)> {
+    flags
+        .iter()
+        .filter(|(_, is_set)| *is_set)
+        .map(|(name, _)| ((*name).to_owned(), "true".to_owned()))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_backup_is_shown_with_what_opens_it_and_where_it_restores() {
+        let shares = json!({"shares": 5, "threshold": 3, "shares_made_at": "2026-01-02T00:00:00Z"});
+        assert_eq!(opened_by(&shares), "3 of 5 key shares, made at 2026-01-02T00:00:00Z");
+        assert_eq!(opened_by(&json!({"shares": 0, "static_key": "static"})), "the static key \"static\"");
+        let mut report =
+            json!({"format": 3, "records": {"secrets": 7}, "seal": shares, "restores_anywhere": true});
+        let whole = render(&report);
+        assert!(whole.contains("Secrets") && whole.contains("to any other"), "{whole}");
+        report["restores_anywhere"] = false.into();
+        report["seal"] = Value::Null;
+        let older = render(&report);
+        assert!(
+            older.contains("the keys of its cluster") && older.contains("only to the cluster"),
+            "{older}"
+        );
+    }
+}

@@ -1,0 +1,80 @@
+//! What the commands about projects have in common: names as people type them, and the form of their output.
+
+use std::fmt;
+use std::str::FromStr;
+
+use conclave_client::{Answer, Client, Error, Request};
+use conclave_toolkit::failure::Failure;
+use serde_json::{Value, json};
+
+use crate::command::kv::object;
+use crate::output::Report;
+use crate::terminal::printable;
+
+pub const API: &str = "sys/projects";
+
+/// One segment of a path, so that a request reaches the route that it is meant for. The server has the rules for names.
+pub fn name(typed: &str) -> Result<String, String> {
+    match typed {
+        "" | "." | ".." => Err("a name is missing".to_owned()),
+        _ if typed.contains('/') => Err("give only the name, without a slash".to_owned()),
+        _ => Ok(printable(typed)),
+    }
+}
+
+/// `PROJECT/ENV`.
+#[derive(Clone)]
+pub struct Environment {
+    pub project: String,
+    pub name: String,
+}
+
+impl Environment {
+    pub fn path(&self, folder: &str) -> String {
+        format!("{API}/{}/{folder}/{}", self.project, self.name)
+    }
+}
+
+impl FromStr for Environment {
+    type Err = &'static str;
+
+    fn from_str(typed: &str) -> Result<Self, Self::Err> {
+        let parts = typed.trim_matches('/').split_once('/');
+        let parsed = parts
+            .and_then(|(project, own)| Some(Self { project: name(project).ok()?, name: name(own).ok()? }));
+        parsed.ok_or("give a project and one of its environments, such as orders/prod")
+    }
+}
+
+impl fmt::Display for Environment {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}/{}", self.project, self.name)
+    }
+}
+
+pub async fn send(client: &Client, request: Request) -> Result<Answer, Failure> {
+    client.send(request).await.map_err(with_roles)
+}
+
+/// The server's refusal speaks of policies, which members need not know.
+pub fn with_roles(error: Error) -> Failure {
+    let hint = "Members see a project, maintainers change it, and administrators create and delete it. \
+                'conclave project list' shows your roles";
+    Failure::with_permission_hint(error, hint)
+}
+
+/// A flag that was not given changes nothing, while the API takes `null` for empty.
+pub fn without_nulls(mut body: Value) -> Value {
+    if let Some(fields) = body.as_object_mut() {
+        fields.retain(|_, value| !value.is_null());
+    }
+    body
+}
+
+/// As JSON it is the answer's data, without an envelope.
+pub fn report(answer: &Answer, shown: String) -> Report {
+    let data = object(answer.data());
+    let mut report = Report::new(shown, &json!(data)).with_fields(data.clone());
+    answer.warnings().into_iter().for_each(|warning| report.warn(warning));
+    report
+}

@@ -1,0 +1,416 @@
+//! `conclave project`: projects, their members, and what is shared with them.
+
+pub mod api;
+pub mod invitation;
+pub mod proposal;
+pub mod run;
+mod service;
+pub mod setup;
+
+use clap::{Args, Subcommand};
+use conclave_client::{Answer, Client, Request};
+use conclave_toolkit::failure::Failure;
+use serde_json::{Value, json};
+
+use self::api::{API, Environment, report, send, without_nulls};
+use super::kv::object;
+use crate::command::common::change;
+use crate::command::common::deletion::Deletion;
+use crate::command::common::pages::{cell, items};
+use crate::output::{Report, table};
+use crate::terminal::{self, printable};
+
+const ROLES: [&str; 3] = ["viewer", "developer", "maintainer"];
+const NOT_FOUND: u16 = 404;
+
+#[derive(Subcommand)]
+pub enum Project {
+    /// Create a project, with the environments dev, staging and prod
+    Create(Settings),
+    /// Make a project of a folder that has secrets; its subfolders become environments
+    Adopt(Settings),
+    /// List your projects
+    List,
+    /// Show a project's environments, members and services
+    Show(Named),
+    /// Change a project's environments or settings
+    Update {
+        #[command(flatten)]
+        settings: Settings,
+        /// Generate its policies and groups again, also those that were edited
+        #[arg(long)]
+        repair: bool,
+        /// Agree that environments which a list leaves out lose that setting
+        #[arg(long, short)]
+        yes: bool,
+    },
+    /// Delete a project, which ends its members' access; its secrets stay
+    Delete {
+        #[command(flatten)]
+        named: Named,
+        #[command(flatten)]
+        deletion: Deletion,
+    },
+    /// Invite people by links that work once
+    Invite(invitation::Invite),
+    /// Add, confirm and remove members who have a login
+    #[command(subcommand)]
+    Member(Member),
+    /// Give a role to a group of OIDC, LDAP or GitHub
+    #[command(subcommand)]
+    Group(Group),
+    /// Add and remove the programs that read an environment
+    #[command(subcommand)]
+    Service(service::Service),
+    /// Let all who read an environment read another secret too, so that they can refer to it
+    Share(Share),
+    /// Copy values from one environment to another, after a diff
+    Promote(proposal::Promote),
+    /// Propose a change, for somebody else to approve
+    Propose(proposal::Propose),
+}
+
+#[derive(Args)]
+pub struct Named {
+    /// The project's name
+    #[arg(value_parser = api::name)]
+    project: String,
+}
+
+#[derive(Args)]
+pub struct Settings {
+    /// The project's name; to adopt one, also its folder, such as secret/orders
+    project: String,
+    /// The key-value mount that has its folder [default: secret]
+    #[arg(long, value_name = "PATH")]
+    mount: Option<String>,
+    /// All its environments, with commas, in the order of promotion
+    #[arg(long, value_name = "NAMES")]
+    environments: Option<String>,
+    /// All environments whose values only maintainers read [default: by their names]
+    #[arg(long, value_name = "NAMES")]
+    production: Option<String>,
+    /// All environments in which changes need approval; empty for none
+    #[arg(long, value_name = "NAMES")]
+    approve_changes: Option<String>,
+    /// Who may skip an approval, which raises an alert; with developers-read, developers may only to read [default: maintainers]
+    #[arg(long, value_name = "WHO", value_parser = ["maintainers", "developers-read", "developers", "nobody"])]
+    emergency: Option<String>,
+    /// What the project is for
+    #[arg(long, value_name = "TEXT")]
+    description: Option<String>,
+    /// Show the result, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+#[derive(Args)]
+pub struct Role {
+    /// A viewer reads and a developer also writes, both except in production; a maintainer does everything
+    #[arg(long, value_parser = ROLES, ignore_case = true, default_value = "developer")]
+    role: String,
+}
+
+#[derive(Subcommand)]
+pub enum Member {
+    /// Add a member, or change their role
+    Add {
+        #[command(flatten)]
+        person: Person,
+        #[command(flatten)]
+        role: Role,
+    },
+    /// List the members, with their roles
+    List(Named),
+    /// Confirm that a member is another person than those who let them in, so that they can approve each other
+    Confirm(Person),
+    /// Remove a member, at all nodes at once
+    Remove(Person),
+}
+
+#[derive(Args)]
+pub struct Person {
+    #[command(flatten)]
+    named: Named,
+    /// Their login name, such as ann, or with its login method, such as ldap/ann
+    name: String,
+}
+
+#[derive(Subcommand)]
+pub enum Group {
+    /// Give a role to all in a group, from their next login on
+    Add {
+        #[command(flatten)]
+        group: ExternalGroup,
+        #[command(flatten)]
+        role: Role,
+    },
+    /// Take a group's role away, at once
+    Remove(ExternalGroup),
+}
+
+#[derive(Args)]
+pub struct ExternalGroup {
+    #[command(flatten)]
+    named: Named,
+    /// The path of the login method, such as oidc or ldap
+    login: String,
+    /// The group's name there
+    name: String,
+}
+
+#[derive(Args)]
+pub struct Share {
+    /// Whose readers get the secret, such as orders/prod
+    #[arg(value_name = "PROJECT/ENV")]
+    environment: Environment,
+    /// The secret, or a folder with a slash at its end
+    path: String,
+    /// Stop sharing it
+    #[arg(long)]
+    remove: bool,
+    /// Do so as a maintainer of this project, which has the secret
+    #[arg(long, value_name = "PROJECT", requires = "remove", value_parser = api::name)]
+    owner: Option<String>,
+    /// Propose it with this reason, if changes need approval in the environment
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
+    /// Skip the approval. This raises an alert
+    #[arg(long, requires = "reason")]
+    emergency: bool,
+}
+
+pub async fn run(command: Project, client: &Client) -> Result<Report, Failure> {
+    match command {
+        Project::Create(settings) => write(&settings, ["create", "Created"], false, false, client).await,
+        Project::Adopt(settings) => write(&settings, ["adopt", "Adopted"], false, false, client).await,
+        Project::Update { settings, repair, yes } => {
+            write(&settings, ["update", "Updated"], repair, !yes, client).await
+        }
+        Project::List => list(client).await,
+        Project::Show(named) => Ok(overview(&named.read(client).await?)),
+        Project::Delete { named: Named { project }, deletion } => {
+            deletion
+                .confirm(&format!("Delete the project {project}, and end its members' access"), client)
+                .await?;
+            let answer = change::send(client, deletion.request(format!("{API}/{project}")))
+                .await
+                .map_err(api::with_roles)?;
+            Ok(change::done(&answer, &format!("Success! Deleted the project {project}. Its secrets stay")))
+        }
+        Project::Invite(args) => invitation::invite(args, client).await,
+        Project::Member(command) => member(command, client).await,
+        Project::Group(Group::Add { group, role }) => group.set(&role.role, client).await,
+        Project::Group(Group::Remove(group)) => group.set("none", client).await,
+        Project::Service(command) => service::run(command, client).await,
+        Project::Share(args) => share(args, client).await,
+        Project::Promote(args) => proposal::promote(args, client).await,
+        Project::Propose(args) => proposal::propose(args, client).await,
+    }
+}
+
+async fn write(
+    args: &Settings,
+    [mode, done]: [&str; 2],
+    repair: bool,
+    confirms: bool,
+    client: &Client,
+) -> Result<Report, Failure> {
+    let typed = args.project.trim_matches('/');
+    // A mistaken "orders/prod" must not enable a mount, or move a project.
+    let (mount, name) = typed.rsplit_once('/').filter(|_| mode == "adopt" && args.mount.is_none()).unzip();
+    let name = api::name(name.unwrap_or(typed)).map_err(Failure::usage)?;
+    let body = json!({
+        "mode": mode,
+        "mount": args.mount.as_deref().or(mount),
+        "environments": args.environments,
+        "production": args.production,
+        "approve_changes": args.approve_changes,
+        "emergency": args.emergency,
+        "description": args.description,
+        "repair": repair,
+        "dry_run": args.dry_run,
+    });
+    let (path, body) = (format!("{API}/{name}"), without_nulls(body));
+    if confirms && !args.dry_run {
+        confirm_losses(&path, body.clone(), client).await?;
+    }
+    let mut report = overview(&send(client, Request::post(path, body)).await?);
+    report.lead(&match args.dry_run {
+        true => format!("Nothing was changed. The project {name} would have:\n\n"),
+        false => format!("Success! {done} the project {name}\n\n"),
+    });
+    Ok(report)
+}
+
+/// A list replaces the earlier one, though it is easily taken for an addition. So a script must agree too.
+async fn confirm_losses(path: &str, mut body: Value, client: &Client) -> Result<(), Failure> {
+    body["dry_run"] = true.into();
+    let after = send(client, Request::post(path, body)).await?;
+    let before = send(client, Request::get(path)).await?;
+    let mut losses = Vec::new();
+    for old in items(&before.data()["environments"]) {
+        let new = items(&after.data()["environments"]).iter().find(|new| new["name"] == old["name"]);
+        let loses = |field: &str| old[field] == true && new.is_some_and(|new| new[field] != true);
+        for (is_lost, flag, effect) in [
+            (new.is_none(), "environments", "members would lose their access to it"),
+            (loses("production"), "production", "all members could read its values"),
+            (loses("approve_changes"), "approve-changes", "its changes would need no approval"),
+        ] {
+            losses.extend(is_lost.then(|| format!("-{flag} leaves out {}: {effect}.\n", cell(&old["name"]))));
+        }
+    }
+    match losses.concat().as_str() {
+        "" => Ok(()),
+        losses if terminal::asks(false) => terminal::confirm(&format!("{losses}Update the project?"), false),
+        losses => {
+            Err(Failure::usage(format!("{losses}Nothing was changed. Give the whole list, or add -yes")))
+        }
+    }
+}
+
+async fn list(client: &Client) -> Result<Report, Failure> {
+    let answer = client.send(Request::get(API)).await?;
+    let projects = Vec::from_iter(answer.keys().into_iter().map(|name| &answer.data()["key_info"][name]));
+    let row = |project: &&Value| {
+        let [name, role, members, services, description] =
+            ["name", "role", "member_count", "service_count", "description"]
+                .map(|field| cell(&project[field]));
+        let environments = items(&project["environments"]).iter().map(|one| one["name"].clone()).collect();
+        [name, role, cell(&environments), members, services, description]
+    };
+    let headings = ["Project", "Your role", "Environments", "Members", "Services", "Description"];
+    let shown = match (projects.is_empty(), answer.data()["can_create"] == true) {
+        (true, true) => "There are no projects. To create one: conclave project create NAME\n".to_owned(),
+        (true, false) => "You are in no project. Ask a maintainer to add you\n".to_owned(),
+        (false, _) => table::columns(headings, &Vec::from_iter(projects.iter().map(row))),
+    };
+    Ok(Report::new(shown, &json!(projects)))
+}
+
+impl Named {
+    async fn read(&self, client: &Client) -> Result<Answer, Failure> {
+        let name = &self.project;
+        client.send(Request::get(format!("{API}/{name}"))).await.map_err(|error| match error.status() {
+            Some(NOT_FOUND) => {
+                Failure::refused(format!("there is no project {name}: 'conclave project list' shows yours"))
+            }
+            _ => api::with_roles(error),
+        })
+    }
+}
+
+fn overview(answer: &Answer) -> Report {
+    let project = answer.data();
+    let environments = section(
+        ["Environment", "Folder", "Production", "Approve changes", "Also reads"],
+        &project["environments"],
+        |one| {
+            let folder =
+                format!("{}{}/{}/", cell(&project["mount"]), cell(&project["name"]), cell(&one["name"]));
+            let flag = |field: &str| if one[field] == true { "yes" } else { "no" }.to_owned();
+            [cell(&one["name"]), folder, flag("production"), flag("approve_changes"), cell(&one["shared"])]
+        },
+    );
+    let groups = section(["Group", "Login", "Role"], &project["groups"], |one| {
+        ["name", "mount", "role"].map(|field| cell(&one[field]))
+    });
+    let services =
+        section(["Service", "Environment", "Method", "Added by", "Runs in"], &project["services"], |one| {
+            let bound = object(&one["bound"]).values().cloned().collect();
+            [&one["name"], &one["environment"], &one["method"], &one["created_by"], &bound].map(cell)
+        });
+    let shared = section(["Shared secret", "Read by"], &project["shared_with"], |one| {
+        [&one["path"], &one["environment"]].map(cell)
+    });
+    let sections =
+        Vec::from_iter([environments, members(project), groups, services, shared].into_iter().flatten());
+    let mut report = report(answer, sections.join("\n"));
+    for problem in items(&project["drift"]) {
+        report.warn(format!("{}: 'conclave doctor' names the remedy", cell(problem)));
+    }
+    report
+}
+
+/// `None` for an empty list.
+fn section<const N: usize>(
+    headings: [&str; N],
+    list: &Value,
+    row: impl Fn(&Value) -> [String; N],
+) -> Option<String> {
+    let rows = Vec::from_iter(items(list).iter().map(row));
+    (!rows.is_empty()).then(|| table::columns(headings, &rows))
+}
+
+fn members(project: &Value) -> Option<String> {
+    section(["Member", "Role", "By group", "Let in by", "Not independent of"], &project["members"], |one| {
+        let name = cell(&one["name"]) + if one["disabled"] == true { " (disabled)" } else { "" };
+        [name, cell(&one["role"]), cell(&one["via"]), cell(&one["granted_by"]), cell(&one["sponsors"])]
+    })
+}
+
+async fn member(command: Member, client: &Client) -> Result<Report, Failure> {
+    let path =
+        |person: &Person, folder: &str| format!("{API}/{}/{folder}/{}", person.named.project, person.name);
+    let (person, request, state) = match &command {
+        Member::List(named) => {
+            let answer = named.read(client).await?;
+            let shown =
+                members(answer.data()).unwrap_or_else(|| format!("{} has no members\n", named.project));
+            let mut report = Report::new(shown, &answer.data()["members"]);
+            answer.warnings().into_iter().for_each(|warning| report.warn(warning));
+            return Ok(report);
+        }
+        Member::Add { person, role } => {
+            (person, Request::post(path(person, "members"), json!({ "role": role.role })), "is")
+        }
+        Member::Confirm(person) => {
+            (person, Request::post(path(person, "confirm"), json!({})), "is confirmed as")
+        }
+        Member::Remove(person) => (person, Request::delete(path(person, "members")), "was removed from"),
+    };
+    let answer = send(client, request).await?;
+    let role = answer.data()["role"].as_str().map(|role| format!(" a {role} of")).unwrap_or_default();
+    Ok(report(
+        &answer,
+        format!("Success! {} {state}{role} {}\n", printable(&person.name), person.named.project),
+    ))
+}
+
+impl ExternalGroup {
+    async fn set(&self, role: &str, client: &Client) -> Result<Report, Failure> {
+        let (project, name) = (&self.named.project, printable(&self.name));
+        let body = json!({ "mount": self.login, "name": self.name, "role": role });
+        let answer = send(client, Request::post(format!("{API}/{project}/groups"), body)).await?;
+        let shown = match answer.data()["role"].as_str() {
+            Some(role) => format!("Success! All in {name} are {role}s of {project}, by their next login\n"),
+            None => format!("Success! {name} has no role in {project} any more\n"),
+        };
+        Ok(report(&answer, shown))
+    }
+}
+
+async fn share(args: Share, client: &Client) -> Result<Report, Failure> {
+    let Share { environment, path, remove, owner, reason, emergency } = args;
+    let mut body =
+        without_nulls(json!({ "path": path, "reason": reason, "emergency": emergency.then_some(true) }));
+    let route = if let Some(owner) = &owner {
+        body["environment"] = environment.to_string().into();
+        format!("{API}/{owner}/unshare")
+    } else {
+        body["remove"] = remove.into();
+        environment.path("shared")
+    };
+    let answer = send(client, Request::post(route, body)).await?;
+    let shown = match cell(&answer.data()["shared"]).as_str() {
+        _ if answer.data()["outcome"] == "proposed" => format!(
+            "Proposed as {0}. It takes effect when a maintainer of {1} runs: conclave access approve {0}\n",
+            cell(&answer.data()["id"]),
+            environment.project
+        ),
+        _ if owner.is_some() => format!("Success! {environment} no longer reads {}\n", printable(&path)),
+        "" => format!("Success! Nothing is shared with {environment} any more\n"),
+        shared => format!("Success! All who read {environment} also read: {shared}\n"),
+    };
+    Ok(report(&answer, shown))
+}

@@ -1,0 +1,187 @@
+//! `conclave setup`: writes the project file of the current folder, after asking the cluster about the project.
+
+use std::io::Write as _;
+use std::path::Path;
+
+use clap::Args;
+use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
+use conclave_toolkit::project_file::{
+    self, Cluster, LOGIN_METHODS, NAME, Nearest, Project, ProjectFile, SECRET_DEFAULT, SECRET_ITSELF,
+};
+use conclave_toolkit::text_file;
+use serde_json::{Value, json};
+
+use super::run::OVERRIDES;
+use crate::command::common::pages::items;
+use crate::command::trimmed;
+use crate::output::Report;
+use crate::session::Session;
+use crate::{token_file, trust};
+
+#[derive(Args)]
+pub struct Setup {
+    /// The project [default: that of this folder's file, the one with this folder's name, or your only one]
+    project: Option<String>,
+    /// Environment that 'conclave run' uses without -env [default: the first that is not production]
+    #[arg(long, value_name = "NAME")]
+    env: Option<String>,
+    /// A secret in the environment whose fields become variables; can be repeated [default: app, or else all]
+    #[arg(long, value_name = "NAME")]
+    secret: Vec<String>,
+    /// How 'conclave login' logs in [default: as you did, or userpass]
+    #[arg(long, value_name = "METHOD", value_parser = LOGIN_METHODS)]
+    login_method: Option<String>,
+    /// Where that method is mounted [default: its name]
+    #[arg(long, value_name = "PATH", requires = "login_method")]
+    login_path: Option<String>,
+    /// Role to log in with, for the method oidc
+    #[arg(long, value_name = "NAME", requires = "login_method")]
+    login_role: Option<String>,
+}
+
+pub async fn run(args: Setup, session: &Session) -> Result<Report, Failure> {
+    let folder =
+        std::env::current_dir().map_err(|error| Failure::local(format!("the current folder: {error}")))?;
+    let (client, path) = (session.client()?, folder.join(NAME));
+    let before = session.project_files()?.project.as_ref().filter(|(file, _)| *file == path);
+    let project = project(&args, &client, &folder, before.map(|(_, project)| project)).await?;
+    let paths = project.paths(&project.environment).map_err(Failure::usage)?;
+    let cluster = cluster(args, session, &client).await?;
+
+    // In a monorepo, the cluster is named once.
+    let above = Nearest::find(project_file::folders(&folder).skip(1)).map_err(Failure::usage)?.cluster;
+    let is_inherited = above.is_some_and(|(_, above)| above == cluster);
+    let text =
+        ProjectFile { project: Some(project), cluster: (!is_inherited).then(|| cluster.clone()) }.print();
+    ProjectFile::parse(&text).map_err(Failure::usage)?;
+    trust::grant(&cluster)?;
+    // The login that has just served must go on serving in this folder.
+    if let (false, Some(token)) = (Session::has_token_in_environment()?, session.token()?) {
+        token_file::store_at(&trust::token_path(&cluster)?, token.expose())?;
+    }
+    std::fs::write(&path, text).map_err(|error| Failure::local(format!("cannot write {NAME}: {error}")))?;
+
+    let shown = format!("Wrote {NAME} for {}. It has no secrets: commit it.\n", paths.join(", "));
+    let mut report = Report::new(shown, &json!({ "file": path.to_string_lossy(), "paths": paths }));
+    if let Err(reason) = ignore_overrides(&folder.join(".gitignore")) {
+        report.warn(format!("add {OVERRIDES} to .gitignore yourself: {reason}"));
+    }
+    if session.environment()?.skip_verify {
+        report.warn(
+            "a project file cannot turn the verification of certificates off: name the CA with -ca-cert",
+        );
+    }
+    let method = cluster.login_method.unwrap_or_default();
+    Ok(report.with_hint(format!(
+        "After a clone: conclave login (by {method}: see -login-method), then conclave run -- COMMAND"
+    )))
+}
+
+async fn project(
+    args: &Setup,
+    client: &Client,
+    folder: &Path,
+    before: Option<&Project>,
+) -> Result<Project, Failure> {
+    let projects = client.send(Request::get("sys/projects")).await?;
+    let names = projects.keys();
+    let given = args.project.as_deref().map(trimmed);
+    let (given, environment) = match given.and_then(|given| given.split_once('/')) {
+        Some((name, environment)) => (Some(name), args.env.as_deref().or(Some(environment))),
+        None => (given, args.env.as_deref()),
+    };
+    let obvious = names.iter().copied().find(|name| names.len() == 1 || folder.ends_with(name));
+    let name = given.or(before.map(|project| project.name.as_str())).or(obvious);
+    let name = name.filter(|name| names.contains(name)).ok_or_else(|| match names[..] {
+        [] => {
+            Failure::refused("you are in no project: ask a maintainer, or use 'conclave project create NAME'")
+        }
+        _ => Failure::usage(format!("name one of your projects: {}", names.join(", "))),
+    })?;
+    let (summary, before) =
+        (&projects.data()["key_info"][name], before.filter(|project| project.name == name));
+
+    let environments = items(&summary["environments"]);
+    let text = |field: &Value| trimmed(field.as_str().unwrap_or_default()).to_owned();
+    let found = match environment.or(before.map(|project| project.environment.as_str())) {
+        Some(wanted) => environments.iter().find(|one| one["name"] == wanted),
+        None => environments.iter().find(|one| one["production"] == false),
+    };
+    let environment = found.map(|one| text(&one["name"])).ok_or_else(|| {
+        let all: Vec<_> = environments.iter().map(|one| text(&one["name"])).collect();
+        Failure::usage(format!("name an environment of {name} with -env: {}", all.join(", ")))
+    })?;
+    let mount = text(&summary["mount"]);
+    let secrets = match before {
+        _ if !args.secret.is_empty() => args.secret.clone(),
+        Some(project) => project.secrets.clone(),
+        None => secrets(client, &format!("{mount}/metadata/{name}"), &environment).await?,
+    };
+    Ok(Project { name: name.to_owned(), mount, environment, secrets })
+}
+
+/// An adopted folder may have other secrets than the default one.
+async fn secrets(client: &Client, project: &str, environment: &str) -> Result<Vec<String>, Failure> {
+    let list = async |path: String| match client.send(Request::list(path)).await {
+        Err(error) if error.status() == Some(404) => Ok(Vec::new()),
+        listed => listed.map(|answer| answer.keys().into_iter().map(str::to_owned).collect::<Vec<_>>()),
+    };
+    let mut names = list(format!("{project}/{environment}/")).await?;
+    names.retain(|name| !name.ends_with('/'));
+    if list(format!("{project}/")).await?.iter().any(|name| name == environment) {
+        names.insert(0, SECRET_ITSELF.to_owned());
+    }
+    let is_usual = names.is_empty() || names.iter().any(|name| name == SECRET_DEFAULT);
+    Ok(if is_usual { vec![SECRET_DEFAULT.to_owned()] } else { names })
+}
+
+/// The connection that has just worked. Of a file that was not used for it, only the way to log in is kept.
+async fn cluster(args: Setup, session: &Session, client: &Client) -> Result<Cluster, Failure> {
+    let used = session.with_project_cluster(session.environment()?)?;
+    let pem = match (used.ca_cert, used.ca_cert_pem) {
+        (Some(path), _) => Some(
+            text_file::read(&path)
+                .map_err(|reason| Failure::usage(format!("{}: {reason}", path.display())))?,
+        ),
+        (None, None) if used.ca_path.is_some() => {
+            return Err(Failure::usage(
+                "a project file cannot name a folder of CAs: give the one with -ca-cert",
+            ));
+        }
+        (None, pem) => pem,
+    };
+    let mut cluster = Cluster {
+        addresses: client.addresses().into_iter().map(str::to_owned).collect(),
+        tls_server_name: used.server_name,
+        ca_cert: pem.as_deref().map(certificates),
+        ..session.project_files()?.cluster.clone().unwrap_or_default().1
+    };
+    if args.login_method.is_some() {
+        (cluster.login_method, cluster.login_path, cluster.login_role) =
+            (args.login_method, args.login_path, args.login_role);
+    } else if cluster.login_method.is_none() {
+        let own = client.send(Request::get("auth/token/lookup-self")).await?;
+        let mount = own.data()["path"].as_str().and_then(|path| path.split('/').nth(1));
+        let method = mount.filter(|mount| *mount != "token" && LOGIN_METHODS.contains(mount));
+        cluster.login_method = Some(method.unwrap_or("userpass").to_owned());
+    }
+    Ok(cluster)
+}
+
+/// Only the certificates: the file may have a private key too.
+fn certificates(pem: &str) -> String {
+    const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
+    let bodies = pem.split(BEGIN).skip(1).filter_map(|rest| rest.split_once("-----"));
+    bodies.flat_map(|(body, _)| [BEGIN, body, "-----END CERTIFICATE-----\n"]).collect()
+}
+
+fn ignore_overrides(path: &Path) -> Result<(), String> {
+    let text = if project_file::is_present(path)? { text_file::read(path)? } else { String::new() };
+    if text.lines().any(|line| line.trim() == OVERRIDES) {
+        return Ok(());
+    }
+    let gap = if text.is_empty() || text.ends_with('\n') { "" } else { "\n" };
+    let file = std::fs::File::options().append(true).create(true).open(path);
+    file.and_then(|mut file| writeln!(file, "{gap}{OVERRIDES}")).map_err(|error| error.to_string())
+}

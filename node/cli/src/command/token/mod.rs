@@ -1,0 +1,280 @@
+//! `conclave token`: creates, lists, looks up, renews and revokes tokens.
+
+mod search;
+
+use clap::{Args, Subcommand};
+use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
+use serde_json::{Map, Value, json};
+
+use self::search::Selection;
+use super::kv::object;
+use super::{logical, trimmed};
+use crate::command::common::change;
+use crate::command::common::lock_out::Guard;
+use crate::input;
+use crate::output::{Report, table, value};
+
+/// Vault's warning, and this server's.
+const NO_SUCH_ACCESSOR: &str = "No token found with this accessor";
+
+#[derive(Subcommand)]
+pub enum Token {
+    /// Create a token
+    Create(Create),
+    /// List all tokens, or those of a user, a role or an entity (needs sudo)
+    List(Selection),
+    /// Show the properties of a token, by default the current one
+    Lookup(TokenRef),
+    /// Renew a token, by default the current one
+    Renew(Renew),
+    /// Revoke a token, or all of a user, a role or an entity, with all child tokens
+    Revoke(Revoke),
+    /// Show the capabilities of a token at a path, by default of the current one
+    Capabilities(Capabilities),
+}
+
+#[derive(Args)]
+pub struct Create {
+    /// Policy to attach; can be repeated [default: the policies of the current token]
+    #[arg(long = "policy", value_name = "NAME")]
+    policies: Vec<String>,
+    /// Lifetime of the token; renewing extends it
+    #[arg(long, value_name = "DURATION")]
+    ttl: Option<String>,
+    /// Maximum lifetime, which renewing cannot extend
+    #[arg(long, value_name = "DURATION")]
+    explicit_max_ttl: Option<String>,
+    /// Renewal period; the token never expires while renewed within it
+    #[arg(long, value_name = "DURATION")]
+    period: Option<String>,
+    /// Whether the token can be renewed
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    renewable: Option<bool>,
+    /// Create the token without a parent, so that it is not revoked with the current token
+    #[arg(long)]
+    orphan: bool,
+    /// Do not attach the policy "default"
+    #[arg(long)]
+    no_default_policy: bool,
+    /// Maximum number of uses
+    #[arg(long, value_name = "NUMBER")]
+    use_limit: Option<u64>,
+    /// Name of the token in audit logs and lookups
+    #[arg(long, value_name = "NAME")]
+    display_name: Option<String>,
+    /// Metadata to attach; can be repeated
+    #[arg(long, value_name = "KEY=VALUE")]
+    metadata: Vec<String>,
+    /// ID of the token, which is its value, instead of a random one
+    #[arg(long, value_name = "TOKEN")]
+    id: Option<String>,
+    /// Type of the token: service (stored in the cluster) or batch (self-contained, not stored)
+    #[arg(long = "type", value_name = "TYPE")]
+    kind: Option<String>,
+    /// Token role to create the token with
+    #[arg(long, value_name = "NAME", conflicts_with = "orphan")]
+    role: Option<String>,
+    /// Alias, at the token mount, of the entity to associate the token with; the role must allow it
+    #[arg(long, value_name = "NAME", requires = "role")]
+    entity_alias: Option<String>,
+}
+
+#[derive(Args)]
+pub struct TokenRef {
+    /// The token, or its accessor
+    token: Option<String>,
+    /// TOKEN is an accessor
+    #[arg(long)]
+    accessor: bool,
+}
+
+#[derive(Args)]
+pub struct Renew {
+    #[command(flatten)]
+    which: TokenRef,
+    /// Requested lifetime from now on
+    #[arg(long, short, value_name = "DURATION")]
+    increment: Option<String>,
+    /// Fail if the token gets less than the requested lifetime (exit code 1)
+    #[arg(long)]
+    fail_if_not_fulfilled: bool,
+}
+
+#[derive(Args)]
+pub struct Revoke {
+    #[command(flatten)]
+    which: TokenRef,
+    /// Revoke the current token
+    #[arg(long = "self", conflicts_with = "token")]
+    own: bool,
+    /// Mode of the revocation: orphan keeps the child tokens; path revokes all tokens of logins below a path,
+    /// such as auth/userpass, that is given instead of a token
+    #[arg(long, value_name = "MODE", value_parser = ["orphan", "path"])]
+    mode: Option<String>,
+    #[command(flatten)]
+    selection: Selection,
+    #[command(flatten)]
+    guard: Guard,
+}
+
+#[derive(Args)]
+pub struct Capabilities {
+    /// The path, or the token and the path
+    #[arg(value_name = "[TOKEN] PATH", num_args = 1..=2)]
+    words: Vec<String>,
+    /// TOKEN is an accessor
+    #[arg(long)]
+    accessor: bool,
+}
+
+pub async fn run(token: Token, client: &Client) -> Result<Report, Failure> {
+    match token {
+        Token::Create(create) => {
+            let path = match (&create.role, create.orphan) {
+                (Some(role), _) => format!("auth/token/create/{role}"),
+                (None, true) => "auth/token/create-orphan".to_owned(),
+                (None, false) => "auth/token/create".to_owned(),
+            };
+            let answer = client.send(Request::post(path, create.body()?)).await?;
+            Ok(logical::report(&answer))
+        }
+        Token::Lookup(which) => {
+            let answer = client.send(which.request("lookup", Map::new())?).await?;
+            Ok(Report::answer(&answer, table::map(object(answer.data()))))
+        }
+        Token::Renew(Renew { which, increment, fail_if_not_fulfilled }) => {
+            let wanted_s = increment.as_deref().and_then(|text| conclave_proto::duration::parse_s(text).ok());
+            let increment = increment.map(|increment| ("increment".to_owned(), json!(increment)));
+            let answer = client.send(which.request("renew", increment.into_iter().collect())?).await?;
+            if fail_if_not_fulfilled && answer.body()["auth"]["lease_duration"].as_i64() < wanted_s {
+                return Err(Failure::local(
+                    "the token was renewed for less than the increment: log in again",
+                ));
+            }
+            Ok(logical::report(&answer))
+        }
+        Token::List(selection) => search::list(&selection, client).await,
+        Token::Revoke(Revoke { which, own, mode, selection, guard }) if !selection.is_empty() => {
+            if which.token.is_some() || which.accessor || own || mode.is_some() {
+                return Err(Failure::usage(
+                    "--user, --role, --entity and --mount exclude a token, --accessor, --self and --mode",
+                ));
+            }
+            search::revoke(&selection, guard, client).await
+        }
+        Token::Revoke(revoke) => {
+            let nothing = match (revoke.mode.as_deref(), &revoke.which.token) {
+                (Some("path"), Some(path)) => format!(
+                    "Nothing was revoked: there is no token of a login below {path}. The tokens of all roles of a \
+                     login method share the path auth/MOUNT/login: use -role=NAME"
+                ),
+                _ => "Nothing was revoked: there is no such token".to_owned(),
+            };
+            let answer = revoke.guard.send(client, revoke.request()?).await?;
+            if answer.warnings().contains(&NO_SUCH_ACCESSOR) {
+                return Ok(change::unchanged(&answer, &nothing));
+            }
+            Ok(change::report(&answer, "Success! Revoked token (if it existed)", &nothing))
+        }
+        Token::Capabilities(capabilities) => {
+            let answer = client.send(capabilities.request()?).await?;
+            let names = value::cell("", &answer.data()["capabilities"]);
+            let names = names.trim_matches(['[', ']']).replace(' ', ", ") + "\n";
+            Ok(Report::new(names, &answer.data()["capabilities"]))
+        }
+    }
+}
+
+impl Create {
+    fn body(&self) -> Result<Value, Failure> {
+        let mut body = Map::new();
+        let mut set = |name: &str, value: Value| {
+            body.insert(name.to_owned(), value);
+        };
+        if !self.policies.is_empty() {
+            set("policies", json!(self.policies));
+        }
+        let texts = [
+            ("ttl", &self.ttl),
+            ("explicit_max_ttl", &self.explicit_max_ttl),
+            ("period", &self.period),
+            ("display_name", &self.display_name),
+            ("id", &self.id),
+            ("type", &self.kind),
+            ("entity_alias", &self.entity_alias),
+        ];
+        for (name, text) in texts {
+            if let Some(text) = text {
+                set(name, json!(text));
+            }
+        }
+        if let Some(renewable) = self.renewable {
+            set("renewable", json!(renewable));
+        }
+        if self.no_default_policy {
+            set("no_default_policy", json!(true));
+        }
+        if let Some(uses) = self.use_limit {
+            set("num_uses", json!(uses));
+        }
+        if !self.metadata.is_empty() {
+            set("meta", json!(input::pairs(&self.metadata)?));
+        }
+        Ok(Value::Object(body))
+    }
+}
+
+impl TokenRef {
+    /// The request to `verb` the given token, or else the current one.
+    fn request(self, verb: &str, mut body: Map<String, Value>) -> Result<Request, Failure> {
+        let path = match (self.token, self.accessor) {
+            (None, true) => return Err(Failure::usage("Must give an accessor")),
+            (None, false) if verb == "lookup" => return Ok(Request::get("auth/token/lookup-self")),
+            (None, false) => format!("auth/token/{verb}-self"),
+            (Some(accessor), true) => {
+                body.insert("accessor".to_owned(), json!(accessor));
+                format!("auth/token/{verb}-accessor")
+            }
+            (Some(token), false) => {
+                body.insert("token".to_owned(), json!(token));
+                format!("auth/token/{verb}")
+            }
+        };
+        Ok(Request::post(path, Value::Object(body)))
+    }
+}
+
+impl Revoke {
+    fn request(self) -> Result<Request, Failure> {
+        match (self.which, self.own, self.mode.as_deref()) {
+            (TokenRef { token: None, .. }, false, _) => Err(Failure::usage(
+                "Must give a token, an accessor or a path, or --self, --user, --role or --entity",
+            )),
+            (which, _, None) => which.request("revoke", Map::new()),
+            (TokenRef { token: Some(path), accessor: false }, false, Some("path")) => {
+                let path = trimmed(&path);
+                Ok(Request::put(format!("sys/leases/revoke-prefix/{path}"), json!({ "sync": true })))
+            }
+            (TokenRef { token: Some(token), accessor: false }, false, Some(_)) => {
+                Ok(Request::post("auth/token/revoke-orphan", json!({ "token": token })))
+            }
+            _ => Err(Failure::usage("--mode requires a token or a path, and excludes --accessor and --self")),
+        }
+    }
+}
+
+impl Capabilities {
+    fn request(self) -> Result<Request, Failure> {
+        let mut words = self.words.into_iter();
+        let (path, body) = match (words.next(), words.next(), self.accessor) {
+            (Some(accessor), Some(path), true) => {
+                ("sys/capabilities-accessor", json!({ "accessor": accessor, "path": path }))
+            }
+            (Some(token), Some(path), false) => ("sys/capabilities", json!({ "token": token, "path": path })),
+            (Some(path), None, false) => ("sys/capabilities-self", json!({ "path": path })),
+            _ => return Err(Failure::usage("Must give a path, after the accessor if there is one")),
+        };
+        Ok(Request::post(path, body))
+    }
+}

@@ -1,0 +1,212 @@
+//! `conclave history`: lists, compares and rolls back the versions of policies, roles, groups and other configuration.
+
+use clap::{Args, Subcommand};
+use conclave_client::{Answer, Client, Request};
+use conclave_toolkit::failure::Failure;
+use serde_json::{Value, json};
+
+use crate::command::common::change;
+use crate::command::common::deletion::FINAL;
+use crate::command::common::lock_out::Guard;
+use crate::command::common::pages::{cell, count, counted, items, time_cell};
+use crate::command::kv::object;
+use crate::command::trimmed;
+use crate::output::{Report, line_diff, table};
+use crate::terminal::{self, printable, quoted};
+
+#[derive(Subcommand)]
+pub enum History {
+    /// List the versions, with their authors; for a secret, see "kv metadata get"
+    List(Target),
+    /// Show one version; passwords are never kept
+    Read {
+        #[command(flatten)]
+        target: Target,
+        /// The version to show
+        #[arg(long, value_name = "N")]
+        version: u64,
+    },
+    /// Show what changed between two versions
+    Diff {
+        #[command(flatten)]
+        target: Target,
+        #[command(flatten)]
+        versions: Diff,
+    },
+    /// Write an earlier version again; passwords and secret IDs stay as they are now
+    Rollback {
+        #[command(flatten)]
+        target: Target,
+        #[command(flatten)]
+        rollback: Rollback,
+    },
+    /// Delete all versions but the newest, for good
+    Purge {
+        #[command(flatten)]
+        target: Target,
+        /// Do not ask for confirmation at a terminal
+        #[arg(long, short)]
+        yes: bool,
+    },
+}
+
+#[derive(Args)]
+pub struct Target {
+    /// A path of the API, such as auth/approle/role/shop or identity/group/name/devs
+    path: String,
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub struct Diff {
+    /// The first version [default: the one before the second]
+    #[arg(long, value_name = "N")]
+    from: Option<u64>,
+    /// The second version [default: the newest]
+    #[arg(long, value_name = "N")]
+    to: Option<u64>,
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub struct Rollback {
+    /// The version to write again
+    #[arg(long, value_name = "N")]
+    version: u64,
+    /// Only show what would change
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    guard: Guard,
+}
+
+pub async fn run(history: History, client: &Client) -> Result<Report, Failure> {
+    match history {
+        History::List(Target { path }) => list(&path, client).await,
+        History::Diff { target, versions } => versions.run(&target.path, client).await,
+        History::Rollback { target, rollback } => rollback.run(&target.path, client).await,
+        History::Read { target: Target { path }, version } => {
+            let request = Request::get(route("versions", &path)?).query("version", version.to_string());
+            let answer = send(request, &path, client).await?;
+            let fields = object(&answer.data()["data"]).iter();
+            let rows = Vec::from_iter(fields.map(|(name, field)| [printable(name), cell(field)]));
+            Ok(report(&answer, table::columns(["Key", "Value"], &rows)))
+        }
+        History::Purge { target: Target { path }, yes } => {
+            let (request, shown) = (Request::delete(route("versions", &path)?), printable(&path));
+            terminal::confirm(&format!("Delete the earlier versions of {shown}? {FINAL}"), yes)?;
+            let answer = send(request, &path, client).await?;
+            let shown = match count(&answer.data()["purged"]) {
+                0 => format!("Nothing was purged: {shown} has no earlier versions\n"),
+                purged => format!("Success! Purged {} of: {shown}\n", counted(purged, "version")),
+            };
+            Ok(report(&answer, shown))
+        }
+    }
+}
+
+pub async fn list(path: &str, client: &Client) -> Result<Report, Failure> {
+    let answer = send(Request::get(route("versions", path)?), path, client).await?;
+    let deleted = Some(&answer.data()["deleted"]).filter(|deleted| !deleted.is_null());
+    let cells = |row: &Value| {
+        let number = match row["version"] == row["last_version"] {
+            true => cell(&row["version"]),
+            false => format!("{}-{}", row["version"], row["last_version"]),
+        };
+        let by = if row["by"].is_null() { "unknown".to_owned() } else { cell(&row["by"]) };
+        [number, time_cell(&row["time"]), by, cell(&row["operation"]), cell(&row["changed"])]
+    };
+    let rows = Vec::from_iter(items(&answer.data()["versions"]).iter().chain(deleted).map(cells));
+    let mut report = report(&answer, table::columns(["Version", "Written", "By", "How", "Changed"], &rows));
+    if deleted.is_some() {
+        report.warn(format!("It is in the trash: conclave trash restore {}", quoted(trimmed(path))));
+    }
+    Ok(report)
+}
+
+impl Diff {
+    pub async fn run(self, path: &str, client: &Client) -> Result<Report, Failure> {
+        let mut request = Request::get(route("diff", path)?);
+        for (name, version) in [("from", self.from), ("to", self.to)] {
+            if let Some(version) = version {
+                request = request.query(name, version.to_string());
+            }
+        }
+        let answer = send(request, path, client).await?;
+        let [path, from, to] = ["path", "from", "to"].map(|name| cell(&answer.data()[name]));
+        let shown = match items(&answer.data()["changes"]) {
+            [] => "No differences\n".to_owned(),
+            changes => format!("--- {path} (version {from})\n+++ {path} (version {to})\n{}", render(changes)),
+        };
+        Ok(report(&answer, shown))
+    }
+}
+
+impl Rollback {
+    pub async fn run(self, path: &str, client: &Client) -> Result<Report, Failure> {
+        let (route, version) = (route("rollback", path)?, self.version);
+        // The trial gives the version to replace, which a policy with cas_required asks for.
+        let mut answer =
+            send(Request::post(&route, json!({ "version": version, "dry_run": true })), path, client).await?;
+        if !self.dry_run {
+            let body = json!({ "version": version, "cas": answer.data()["replaces"] });
+            answer = self.guard.send(client, Request::post(&route, body).long_running()).await?;
+        }
+        let [path, newest] = ["path", "version"].map(|name| cell(&answer.data()[name]));
+        let shown = match items(&answer.data()["changes"]) {
+            [] => format!("Nothing to change: {path} has all that version {version} can bring back\n"),
+            changes if self.dry_run => {
+                format!("{}Would roll back {path} to version {version}\n", render(changes))
+            }
+            changes => format!(
+                "{}Success! Rolled back {path} to version {version}, as version {newest}\n",
+                render(changes)
+            ),
+        };
+        Ok(report(&answer, shown))
+    }
+}
+
+fn route(verb: &str, path: &str) -> Result<String, Failure> {
+    match trimmed(path) {
+        "" => Err(Failure::usage("the path is empty: give one such as auth/approle/role/NAME")),
+        path => Ok(format!("sys/history/{verb}/{path}")),
+    }
+}
+
+async fn send(request: Request, path: &str, client: &Client) -> Result<Answer, Failure> {
+    client.send(request.long_running()).await.map_err(|error| Failure::at(path, error))
+}
+
+fn report(answer: &Answer, shown: String) -> Report {
+    let mut report = Report::new(shown, answer.data());
+    change::warnings(answer).for_each(|warning| report.warn(warning));
+    report
+}
+
+fn render(changes: &[Value]) -> String {
+    let mut text = String::new();
+    for change in changes {
+        let mut sides = ["from", "to"].map(|side| lines(&change[side]));
+        // They differ in their type, or in the ends of their lines.
+        if sides[0] == sides[1] {
+            sides = ["from", "to"].map(|side| vec![change[side].to_string()]);
+        }
+        let [old, new] = sides.each_ref().map(|side| Vec::from_iter(side.iter().map(String::as_str)));
+        text.push_str(&format!("{}:\n", cell(&change["field"])));
+        text.extend(
+            line_diff::render(&old, &new).iter().map(|line| printable(&line.replace('\t', "    ")) + "\n"),
+        );
+    }
+    text
+}
+
+/// Each item of a list has lines of its own.
+fn lines(field: &Value) -> Vec<String> {
+    match field {
+        Value::Null => Vec::new(),
+        Value::String(text) => text.lines().map(str::to_owned).collect(),
+        Value::Array(list) => list.iter().flat_map(lines).collect(),
+        other => vec![other.to_string()],
+    }
+}

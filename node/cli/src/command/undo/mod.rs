@@ -1,0 +1,5 @@
+//! The commands that prevent mistakes, and undo them.
+
+pub mod history;
+pub mod protect;
+pub mod trash;

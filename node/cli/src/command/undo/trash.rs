@@ -1,0 +1,238 @@
+//! `conclave trash`: lists, restores and purges disabled mounts, and deleted secrets and objects.
+
+use clap::{Args, Subcommand};
+use conclave_client::{Client, Method, Request};
+use conclave_toolkit::failure::Failure;
+use serde_json::{Value, json};
+
+use crate::command::common::change;
+use crate::command::common::deletion::{FINAL, period, retention_s};
+use crate::command::common::pages::{Pages, cell, count, counted, time_cell};
+use crate::command::trimmed;
+use crate::output::Report;
+use crate::terminal::{self, Progress, printable};
+
+#[derive(Subcommand)]
+pub enum Trash {
+    /// List the mounts, secrets, keys and configuration that can be restored
+    List {
+        /// Only paths that begin with this
+        prefix: Option<String>,
+    },
+    /// Bring something back, with its versions; nothing is overwritten
+    Restore {
+        #[command(flatten)]
+        selection: Selection,
+        /// Restore a mount or secret to this path [default: where it was]
+        #[arg(long, value_name = "PATH")]
+        to: Option<String>,
+        /// Replace another key at the same path, which goes to the trash
+        #[arg(long)]
+        force: bool,
+    },
+    /// Remove something from the trash, for good
+    Purge {
+        #[command(flatten)]
+        selection: Selection,
+        /// Do not ask for confirmation at a terminal
+        #[arg(long, short)]
+        yes: bool,
+    },
+    /// Show or set how long the trash keeps what is deleted
+    Retention {
+        /// Such as 7d; 0 makes deletions final
+        duration: Option<String>,
+    },
+}
+
+#[derive(Args)]
+pub struct Selection {
+    /// The path as "trash list" shows it
+    path: String,
+    /// PATH is a folder: all that was deleted at and below it
+    #[arg(long, short)]
+    recursive: bool,
+    /// One of several entries with this path [default: restore the newest, purge all]
+    #[arg(long)]
+    id: Option<String>,
+    /// Only say what would be done
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// What the batches of a request have done.
+#[derive(Default)]
+struct Totals {
+    mounts: u64,
+    secrets: u64,
+    /// The paths of policies, roles, keys and the like; `None`: it was about mounts or secrets.
+    objects: Option<Vec<Value>>,
+    in_use: u64,
+    warnings: Vec<String>,
+}
+
+pub async fn run(trash: Trash, client: &Client) -> Result<Report, Failure> {
+    match trash {
+        Trash::List { prefix } => list(prefix, client).await,
+        Trash::Restore { selection, to, force } => {
+            let fields = json!({ "to": to, "force": force.then_some(true) });
+            let totals = selection.send("restore", &fields, selection.dry_run, client).await?;
+            Ok(selection.report(totals, ["restore", "Restored"], to.as_deref()))
+        }
+        Trash::Purge { selection, yes } => {
+            if terminal::asks(yes) && !selection.dry_run {
+                let found = selection.send("purge", &Value::Null, true, client).await?.described();
+                let path = printable(&selection.path);
+                terminal::confirm(&format!("Purge {found} at {path} from the trash? {FINAL}"), yes)?;
+            }
+            let totals = selection.send("purge", &Value::Null, selection.dry_run, client).await?;
+            Ok(selection.report(totals, ["purge", "Purged"], None))
+        }
+        Trash::Retention { duration } => retention(duration, client).await,
+    }
+}
+
+async fn list(prefix: Option<String>, client: &Client) -> Result<Report, Failure> {
+    let fields = json!({ "path": prefix });
+    let found = Pages::ask(client, (Method::Get, "sys/trash"), fields, "entries").await?;
+    let cells = |entry: &Value| {
+        let contents = match entry["versions"].as_u64() {
+            Some(versions) => format!("secret, {}", counted(versions, "version")),
+            None if entry["object"] == true => {
+                let name =
+                    entry["name"].as_str().map(|name| format!(" {}", printable(name))).unwrap_or_default();
+                let state = if entry["overwritten"] == true { ", overwritten" } else { "" };
+                format!("{}{name}{state}", cell(&entry["type"]))
+            }
+            None => format!("{} {}", cell(&entry["engine"]), cell(&entry["type"])),
+        };
+        let [deleted, until] = ["deleted_time", "purge_time"].map(|name| time_cell(&entry[name]));
+        [cell(&entry["path"]), contents, deleted, cell(&entry["deleted_by"]), until, cell(&entry["id"])]
+    };
+    let headings = ["Path", "Type", "Deleted", "By", "Kept Until", "ID"];
+    let shown = found.table(headings, cells, "The trash has nothing that you may list");
+    let is_off = found.data["retention"] == 0;
+    let mut report = found.report(shown);
+    if is_off {
+        report.warn("The trash is off, so deletions are final. To turn it on: conclave trash retention 7d");
+    }
+    Ok(report)
+}
+
+async fn retention(duration: Option<String>, client: &Client) -> Result<Report, Failure> {
+    let mut lead = "";
+    let seconds = match duration {
+        None => retention_s(client).await?,
+        Some(duration) => {
+            // An empty text would count as 0, and an unset variable must not turn the trash off.
+            let seconds = conclave_proto::duration::parse_s(&duration).ok().filter(|_| !duration.is_empty());
+            let seconds = seconds.ok_or_else(|| Failure::usage("give a duration, such as 7d, 12h or 0"))?;
+            let request = Request::post("sys/trash/config", json!({ "retention": seconds }));
+            let is_same = change::changed_nothing(&change::send(client, request).await?);
+            lead = if is_same { "Nothing changed. " } else { "Success! " };
+            seconds
+        }
+    };
+    let state = match seconds {
+        0 => "The trash is off: deletions are final".to_owned(),
+        _ => format!("The trash keeps what is deleted for {}", period(seconds)),
+    };
+    Ok(Report::new(format!("{lead}{state}\n"), &json!({ "retention": seconds })))
+}
+
+impl Selection {
+    /// Sends requests until the last batch is done.
+    async fn send(
+        &self,
+        verb: &str,
+        fields: &Value,
+        dry_run: bool,
+        client: &Client,
+    ) -> Result<Totals, Failure> {
+        if trimmed(&self.path).is_empty() {
+            return Err(Failure::usage("the path is empty: 'conclave trash list' shows the paths"));
+        }
+        let mut body = json!({ "recursive": self.recursive, "dry_run": dry_run });
+        for (name, given) in [("id", &json!(self.id)), ("to", &fields["to"]), ("force", &fields["force"])] {
+            if !given.is_null() {
+                body[name] = given.clone();
+            }
+        }
+        let (progress, mut totals) = (Progress::start("Working"), Totals::default());
+        loop {
+            let request = Request::post(format!("sys/trash/{verb}/{}", trimmed(&self.path)), body.clone());
+            let answer = client.send(request.long_running()).await.map_err(|error| {
+                match totals.secrets + totals.objects() {
+                    1.. if !dry_run => Failure::from(error).with_hint(&format!(
+                        "Stopped after {}. The same command does the rest",
+                        totals.described()
+                    )),
+                    _ => error.into(),
+                }
+            })?;
+            let batch = answer.data();
+            totals.mounts += batch["mounts"].as_u64().unwrap_or(u64::from(batch["mount"] == true));
+            totals.secrets += count(&batch["secrets"]);
+            if let Some(paths) = batch["paths"].as_array() {
+                totals.objects.get_or_insert_default().extend_from_slice(paths);
+            }
+            totals.in_use += count(&batch["in_use"]);
+            totals.warnings.extend(change::warnings(&answer).map(str::to_owned));
+            totals.warnings.dedup();
+            if batch["next"].is_null() {
+                return Ok(totals);
+            }
+            body["after"] = batch["next"].clone();
+            progress.set(format!("{} so far", totals.described()));
+        }
+    }
+
+    fn report(&self, totals: Totals, [verb, done]: [&str; 2], to: Option<&str>) -> Report {
+        let Totals { mounts, secrets, in_use, .. } = totals;
+        let (what, path) = (totals.described(), printable(to.unwrap_or(&self.path)));
+        let mut shown = match (self.dry_run, mounts + secrets + totals.objects()) {
+            (true, _) => format!("Would {verb} {what} at: {path}\n"),
+            (false, 0) => format!("Nothing was {} at: {path}\n", done.to_lowercase()),
+            (false, _) => format!("Success! {done} {what} at: {path}\n"),
+        };
+        let mut data =
+            json!({ "mounts": mounts, "secrets": secrets, "in_use": in_use, "dry_run": self.dry_run });
+        if let Some(paths) = &totals.objects {
+            (data["objects"], data["paths"]) = (paths.len().into(), json!(paths));
+            shown.push_str(&other_paths(paths, &self.path));
+        }
+        let mut report = Report::new(shown, &data);
+        totals.warnings.into_iter().for_each(|warning| report.warn(warning));
+        if in_use > 0 && totals.objects.is_some() {
+            report.warn(format!(
+                "Left in the trash, because the path is in use: {}",
+                counted(in_use, "object")
+            ));
+        } else if in_use > 0 {
+            let left = counted(in_use, "secret");
+            report.warn(format!(
+                "Left in the trash, because the path is in use: {left}. -to names another folder"
+            ));
+        }
+        report
+    }
+}
+
+impl Totals {
+    fn described(&self) -> String {
+        match self.objects {
+            Some(_) => counted(self.objects(), "object"),
+            None if self.mounts > 0 => counted(self.mounts, "mount"),
+            None => counted(self.secrets, "secret"),
+        }
+    }
+
+    fn objects(&self) -> u64 {
+        self.objects.as_ref().map_or(0, |paths| paths.len() as u64)
+    }
+}
+
+/// A line for each of the paths that is not the one which was typed.
+pub fn other_paths(paths: &[Value], typed: &str) -> String {
+    paths.iter().filter(|path| *path != trimmed(typed)).map(|path| format!("  {}\n", cell(path))).collect()
+}
