@@ -358,6 +358,12 @@ impl std::fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
+impl From<conclave_schema::Invalid> for Failure {
+    fn from(invalid: conclave_schema::Invalid) -> Self {
+        Error::from(invalid).into()
+    }
+}
+
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         Self::Rule(error)

@@ -59,6 +59,12 @@ impl From<Failure> for AttemptError {
     }
 }
 
+impl From<conclave_schema::Invalid> for AttemptError {
+    fn from(invalid: conclave_schema::Invalid) -> Self {
+        conclave_kernel::Error::from(invalid).into()
+    }
+}
+
 impl From<conclave_kernel::Error> for AttemptError {
     fn from(error: conclave_kernel::Error) -> Self {
         Self::Failed(error.into())

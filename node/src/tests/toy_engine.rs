@@ -2,13 +2,13 @@
 //!
 //! It stores a certificate in DER, serves it to all, and fetches a challenge from another server.
 
+use conclave_kernel::Operation::{Read, Write};
 use conclave_kernel::backend::endpoint::{on, with_effects};
 use conclave_kernel::backend::schema::text;
 use conclave_kernel::backend::{Class, Endpoint, Engine, RecordType};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::{ExternalRequest, Halt};
-use conclave_kernel::operation::Operation::{Read, Write};
 use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, fields, stored};
 use serde_json::json;

@@ -136,6 +136,12 @@ impl From<conclave_vault_storage::Error> for Failure {
     }
 }
 
+impl From<conclave_schema::Mismatch> for Failure {
+    fn from(mismatch: conclave_schema::Mismatch) -> Self {
+        Self::refused(mismatch.to_string())
+    }
+}
+
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let Some(refusal) = error.refusal() else {

@@ -177,7 +177,7 @@ fn a_wrapping_token_may_hand_over_and_nothing_else_and_only_once() {
     let caches = TokenCaches::default();
     let identified = token::identify(&world.state, &world.barrier, &caches, NOW_MS, &token, None).unwrap();
     let may = |operation, path| authorize(&identified.identity, &Access::new(operation, path)).is_ok();
-    use conclave_kernel::operation::Operation::{Read, Write};
+    use conclave_kernel::Operation::{Read, Write};
     assert!(may(Write, "sys/wrapping/unwrap") && may(Read, "cubbyhole/response"));
     assert!(!may(Write, "sys/wrapping/rewrap") && !may(Read, "auth/token/lookup-self"));
     // Any use of the token is its last one.

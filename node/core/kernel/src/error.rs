@@ -50,6 +50,12 @@ impl Error {
     }
 }
 
+impl From<conclave_schema::Invalid> for Error {
+    fn from(invalid: conclave_schema::Invalid) -> Self {
+        Self::Invalid(invalid.0)
+    }
+}
+
 /// The state could not be read: the disk failed or a checksum did not match. Carries no content.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the stored state cannot be read: {0}")]

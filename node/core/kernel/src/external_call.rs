@@ -129,6 +129,12 @@ pub enum Halt {
     Refused(Error),
 }
 
+impl From<conclave_schema::Invalid> for Halt {
+    fn from(invalid: conclave_schema::Invalid) -> Self {
+        Error::from(invalid).into()
+    }
+}
+
 impl From<Error> for Halt {
     fn from(error: Error) -> Self {
         Self::Refused(error)

@@ -3,9 +3,9 @@
 //! never values.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
-use conclave_proto::duration;
+use conclave_schema::lenient::{self, integer_in};
+pub use conclave_schema::lenient::{boolean_of, integer_of, moment_ms_of, text_of};
 use ipnet::IpNet;
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
@@ -14,33 +14,60 @@ use crate::error::Error;
 pub use crate::known_fields::{body_warnings, query_warnings, unknown_warning};
 use crate::query::Query;
 
-/// Networks of one field at most.
-const NETWORKS_MAX: usize = 64;
-
-/// A whole number; `null` and empty text count as 0, as for Vault.
 pub fn integer(body: &Map<String, Value>, name: &str) -> Result<Option<i64>, Error> {
-    let refuse = || Error::invalid(format!("error converting input for field {name:?}: expected an integer"));
-    body.get(name).map(|value| integer_of(value).ok_or_else(refuse)).transpose()
+    Ok(lenient::integer(body, name)?)
 }
 
-pub fn integer_of(value: &Value) -> Option<i64> {
-    match value {
-        Value::Null => Some(0),
-        Value::Number(number) => number.as_i64(),
-        Value::String(text) => integer_in(text),
-        _ => None,
-    }
+pub fn boolean(body: &Map<String, Value>, name: &str) -> Result<Option<bool>, Error> {
+    Ok(lenient::boolean(body, name)?)
 }
 
-fn integer_in(text: &str) -> Option<i64> {
-    if text.is_empty() {
-        return Some(0);
-    }
-    let digits = text.strip_prefix('-').unwrap_or(text);
-    // Vault reads a number with a leading zero as octal: either reading would surprise some
-    // clients.
-    let ambiguous = digits.len() > 1 && digits.starts_with('0');
-    if ambiguous || !digits.bytes().all(|byte| byte.is_ascii_digit()) { None } else { text.parse().ok() }
+pub fn duration_s(body: &Map<String, Value>, name: &str) -> Result<Option<i64>, Error> {
+    Ok(lenient::duration_s(body, name)?)
+}
+
+pub fn seconds(body: &Map<String, Value>, name: &str) -> Result<Option<u64>, Error> {
+    Ok(lenient::seconds(body, name)?)
+}
+
+pub fn not_negative(name: &str, given: i64) -> Result<u64, Error> {
+    Ok(lenient::not_negative(name, given)?)
+}
+
+pub fn moment_ms(body: &Map<String, Value>, name: &str) -> Result<Option<u64>, Error> {
+    Ok(lenient::moment_ms(body, name)?)
+}
+
+pub fn text(body: &Map<String, Value>, name: &str) -> Result<Option<String>, Error> {
+    Ok(lenient::text(body, name)?)
+}
+
+pub fn jwt(body: &Map<String, Value>, name: &str) -> Result<Option<Zeroizing<String>>, Error> {
+    Ok(lenient::jwt(body, name)?)
+}
+
+pub fn texts(body: &Map<String, Value>, name: &str) -> Result<Option<Vec<String>>, Error> {
+    Ok(lenient::texts(body, name)?)
+}
+
+pub fn pems(body: &Map<String, Value>, name: &str) -> Result<Vec<String>, Error> {
+    Ok(lenient::pems(body, name)?)
+}
+
+pub fn object<'a>(body: &'a Map<String, Value>, name: &str) -> Result<Option<&'a Map<String, Value>>, Error> {
+    Ok(lenient::object(body, name)?)
+}
+
+pub fn pairs(body: &Map<String, Value>, name: &str) -> Result<Option<BTreeMap<String, String>>, Error> {
+    Ok(lenient::pairs(body, name)?)
+}
+
+pub fn networks(body: &Map<String, Value>, name: &str) -> Result<Option<Vec<IpNet>>, Error> {
+    Ok(lenient::networks(body, name)?)
+}
+
+pub fn required_id(body: &Map<String, Value>, field: &str) -> Result<String, Error> {
+    Ok(lenient::required_id(body, field)?)
 }
 
 /// A whole number from the query; empty counts as absent.
@@ -56,74 +83,6 @@ pub fn query_integer(query: &Query, name: &str) -> Result<Option<i64>, Error> {
     first.map(|text| integer_in(text).ok_or_else(|| refuse("an integer"))).transpose()
 }
 
-/// `true` or `false`, also as text or as 1 or 0; `null` counts as `false`.
-pub fn boolean(body: &Map<String, Value>, name: &str) -> Result<Option<bool>, Error> {
-    let refuse =
-        || Error::invalid(format!("error converting input for field {name:?}: expected true or false"));
-    body.get(name).map(|value| boolean_of(value).ok_or_else(refuse)).transpose()
-}
-
-pub fn boolean_of(value: &Value) -> Option<bool> {
-    match value {
-        Value::Null => Some(false),
-        Value::Bool(value) => Some(*value),
-        Value::Number(number) => match number.as_i64()? {
-            0 => Some(false),
-            1 => Some(true),
-            _ => None,
-        },
-        Value::String(text) => match text.as_str() {
-            "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
-            "" | "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
-            _ => None,
-        },
-        _ => None,
-    }
-}
-
-/// Whole seconds; `null` counts as absent.
-pub fn duration_s(body: &Map<String, Value>, name: &str) -> Result<Option<i64>, Error> {
-    body.get(name)
-        .filter(|value| !value.is_null())
-        .map(duration::from_json_s)
-        .transpose()
-        .map_err(|error| Error::invalid(format!("error converting input for field {name:?}: {error}")))
-}
-
-/// As [`duration_s`], and not negative.
-pub fn seconds(body: &Map<String, Value>, name: &str) -> Result<Option<u64>, Error> {
-    duration_s(body, name)?.map(|given| not_negative(name, given)).transpose()
-}
-
-/// # Errors
-/// [`Error::Invalid`]: the number of this field is below 0.
-pub fn not_negative(name: &str, given: i64) -> Result<u64, Error> {
-    u64::try_from(given).map_err(|_| Error::invalid(format!("{name} must not be negative")))
-}
-
-/// A moment in Unix milliseconds; `null` counts as absent.
-pub fn moment_ms(body: &Map<String, Value>, name: &str) -> Result<Option<u64>, Error> {
-    let refuse = || {
-        let example = "expected a time such as 2030-01-02T15:04:05Z";
-        Error::invalid(format!("error converting input for field {name:?}: {example}"))
-    };
-    let given = body.get(name).filter(|value| !value.is_null());
-    given.map(|value| moment_ms_of(value).ok_or_else(refuse)).transpose()
-}
-
-/// RFC 3339, or whole seconds since 1970, also as text.
-pub fn moment_ms_of(value: &Value) -> Option<u64> {
-    let moment = match value {
-        Value::Number(number) => jiff::Timestamp::from_second(number.as_i64()?).ok(),
-        Value::String(text) => match text.parse() {
-            Ok(seconds) => jiff::Timestamp::from_second(seconds).ok(),
-            Err(_) => text.parse().ok(),
-        },
-        _ => None,
-    };
-    u64::try_from(moment?.as_millisecond()).ok()
-}
-
 /// Whether a name has only letters, digits and `_`, and between them also `-` and `.`.
 pub fn is_name(name: &str) -> bool {
     let is_word = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
@@ -131,24 +90,6 @@ pub fn is_name(name: &str) -> bool {
     let ends = bytes.first().zip(bytes.last());
     ends.is_some_and(|(first, last)| is_word(*first) && is_word(*last))
         && bytes.iter().all(|byte| is_word(*byte) || matches!(byte, b'-' | b'.'))
-}
-
-/// Text; a number counts as its digits and `null` as empty.
-pub fn text(body: &Map<String, Value>, name: &str) -> Result<Option<String>, Error> {
-    let refuse = || Error::invalid(format!("error converting input for field {name:?}: expected a string"));
-    body.get(name).map(|value| text_of(value).map(pem_without_boms).ok_or_else(refuse)).transpose()
-}
-
-/// A byte order mark hides the block of PEM that follows it, and files that were put together have several.
-fn pem_without_boms(text: String) -> String {
-    const MARKED: &str = "\u{feff}-----BEGIN ";
-    if text.contains(MARKED) { Zeroizing::new(text).replace(MARKED, "-----BEGIN ") } else { text }
-}
-
-/// A token of another issuer, without the white space that a file may have added around it.
-pub fn jwt(body: &Map<String, Value>, name: &str) -> Result<Option<Zeroizing<String>>, Error> {
-    let token = text(body, name)?.map(Zeroizing::new);
-    Ok(token.map(|token| Zeroizing::new(token.trim().to_owned())).filter(|token| !token.is_empty()))
 }
 
 /// A string of at most `bytes_max` bytes; empty if there is none.
@@ -160,88 +101,6 @@ pub fn bounded_text(body: &Map<String, Value>, name: &str, bytes_max: usize) -> 
     Ok(text)
 }
 
-pub fn text_of(value: &Value) -> Option<String> {
-    match value {
-        Value::Null => Some(String::new()),
-        Value::String(text) => Some(text.clone()),
-        Value::Number(number) => Some(number.to_string()),
-        Value::Bool(value) => Some(if *value { "1" } else { "0" }.to_owned()),
-        _ => None,
-    }
-}
-
-/// A list of strings, or one string with commas; `null` counts as empty.
-pub fn texts(body: &Map<String, Value>, name: &str) -> Result<Option<Vec<String>>, Error> {
-    let refuse =
-        || Error::invalid(format!("error converting input for field {name:?}: expected a list of strings"));
-    let list = |value: &Value| match value {
-        Value::Null => Some(Vec::new()),
-        Value::Array(items) => items.iter().map(|item| item.as_str().map(str::to_owned)).collect(),
-        Value::String(text) => {
-            Some(text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect())
-        }
-        _ => None,
-    };
-    body.get(name).map(|value| list(value).ok_or_else(refuse)).transpose()
-}
-
-/// Keys as PEM, without blanks around them.
-pub fn pems(body: &Map<String, Value>, name: &str) -> Result<Vec<String>, Error> {
-    let given = texts(body, name)?.unwrap_or_default();
-    Ok(given.into_iter().map(|pem| pem_without_boms(pem).trim().to_owned()).collect())
-}
-
-/// An object; `null` counts as absent.
-pub fn object<'a>(body: &'a Map<String, Value>, name: &str) -> Result<Option<&'a Map<String, Value>>, Error> {
-    match body.get(name) {
-        None | Some(Value::Null) => Ok(None),
-        Some(Value::Object(object)) => Ok(Some(object)),
-        Some(_) => {
-            Err(Error::invalid(format!("error converting input for field {name:?}: expected an object")))
-        }
-    }
-}
-
-/// An object of strings, a list of such objects as HCL makes it, or a list of strings `name=value`; `null` counts as absent.
-pub fn pairs(body: &Map<String, Value>, name: &str) -> Result<Option<BTreeMap<String, String>>, Error> {
-    let refuse = || {
-        let message = format!("error converting input for field {name:?}: expected an object of strings");
-        Error::invalid(message)
-    };
-    let pair = |(key, value): (&String, &Value)| Some((key.clone(), text_of(value)?));
-    match body.get(name) {
-        None | Some(Value::Null) => Ok(None),
-        Some(Value::Object(object)) => {
-            object.iter().map(pair).collect::<Option<_>>().map(Some).ok_or_else(refuse)
-        }
-        Some(Value::Array(objects)) if objects.iter().all(Value::is_object) => {
-            let entries = objects.iter().filter_map(Value::as_object).flatten();
-            entries.map(pair).collect::<Option<_>>().map(Some).ok_or_else(refuse)
-        }
-        Some(_) => {
-            let split = |pair: String| {
-                pair.split_once('=').map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned()))
-            };
-            let listed = texts(body, name).map_err(|_| refuse())?.unwrap_or_default();
-            listed.into_iter().map(split).collect::<Option<_>>().map(Some).ok_or_else(refuse)
-        }
-    }
-}
-
-/// Networks, as `10.0.0.0/8`, or single addresses.
-pub fn networks(body: &Map<String, Value>, name: &str) -> Result<Option<Vec<IpNet>>, Error> {
-    let refuse = || {
-        Error::invalid(format!("error converting input for field {name:?}: expected addresses or networks"))
-    };
-    let network =
-        |text: &str| text.parse::<IpNet>().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from));
-    let Some(listed) = texts(body, name)? else { return Ok(None) };
-    if listed.len() > NETWORKS_MAX {
-        return Err(Error::invalid(format!("{name} has at most {NETWORKS_MAX} networks")));
-    }
-    listed.iter().map(|text| network(text.trim())).collect::<Option<_>>().map(Some).ok_or_else(refuse)
-}
-
 /// As Vault prints a network: a single address without its length.
 pub fn network_text(network: &IpNet) -> String {
     if network.prefix_len() == network.max_prefix_len() {
@@ -249,20 +108,6 @@ pub fn network_text(network: &IpNet) -> String {
     } else {
         network.to_string()
     }
-}
-
-/// An ID or an accessor that a caller has chosen. It has no character with a meaning in a path or a template.
-///
-/// # Errors
-/// [`Error::Invalid`]: it is missing, or has other characters.
-pub fn required_id(body: &Map<String, Value>, field: &str) -> Result<String, Error> {
-    const BYTES_MAX: usize = 128;
-    let id = text(body, field)?.unwrap_or_default();
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
-    if (1..=BYTES_MAX).contains(&id.len()) && id.bytes().all(is_plain) {
-        return Ok(id);
-    }
-    Err(Error::invalid(format!("{field} must consist of 1 to {BYTES_MAX} letters, digits, '-' and '_'")))
 }
 
 /// Whether all of `text` matches `pattern`, in which each `*` matches any text.

@@ -32,7 +32,6 @@ pub mod listing;
 pub mod maker;
 pub mod mount;
 pub mod object;
-pub mod operation;
 pub mod paging;
 pub mod password_hash;
 pub mod plan;
@@ -55,11 +54,11 @@ pub mod webhook;
 
 // What nearly every rule names.
 pub use backend::Request;
+pub use conclave_schema::Operation;
 pub use context::Context;
 pub use crypto::Barrier;
 pub use error::Error;
 pub use mount::{Mount, MountTable};
-pub use operation::Operation;
 pub use plan::{Plan, PlanOutcome, Reply};
 pub use query::Query;
 pub use stored::Stored;

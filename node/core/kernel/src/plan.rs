@@ -1,6 +1,7 @@
 //! The result of a decision: what to commit, and what to answer once that is applied.
 
 use conclave_proto::log::Txn;
+use conclave_schema::Encode;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
@@ -179,6 +180,12 @@ impl Reply {
         }
     }
 
+    /// The row names the type of `data`, by `returns`.
+    pub fn of(data: &dyn Encode) -> Self {
+        Self { data: Some(Zeroizing::new(data.view().to_bytes())), ..Self::empty(200) }
+    }
+
+    /// For users' data, and the formats of other APIs.
     pub fn json(data: &impl serde::Serialize) -> Self {
         let text = serde_json::to_vec(data).expect("replies are built from maps with string keys");
         Self { data: Some(Zeroizing::new(text)), ..Self::empty(200) }

@@ -33,6 +33,11 @@ impl Query {
         fields
     }
 
+    /// As [`Self::fields`], but of a repeated parameter only the first counts.
+    pub fn first_fields(&self) -> Map<String, Value> {
+        self.0.iter().rev().map(|(name, value)| (name.clone(), value.as_str().into())).collect()
+    }
+
     /// Replaces the requested page size of a list with the one that policies allow.
     pub fn paged(&self, page: Option<u64>) -> Cow<'_, Self> {
         let Some(page) = page else { return Cow::Borrowed(self) };

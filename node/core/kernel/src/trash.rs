@@ -1,10 +1,10 @@
 //! What mounts, secrets and objects have in common when they are deleted: they move to the trash, if the cluster has one.
 
+use crate::Operation;
 use crate::backend::schema::{Field, boolean};
 use crate::context::Context;
 use crate::error::Error;
 use crate::fields;
-use crate::operation::Operation;
 use crate::plan::Requester;
 use crate::query::Query;
 use crate::time::time_text;

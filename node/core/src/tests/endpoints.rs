@@ -1,7 +1,7 @@
 //! The tables of all engines and login methods.
 
+use conclave_kernel::Operation::{Delete, List, Patch, Read, Scan, Write};
 use conclave_kernel::backend::endpoint::{self, Endpoint, example};
-use conclave_kernel::operation::Operation::{Delete, List, Patch, Read, Scan, Write};
 use conclave_kernel::{Error, Operation, fields};
 use conclave_logins::METHODS;
 use serde_json::json;

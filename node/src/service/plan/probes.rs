@@ -3,7 +3,7 @@
 use conclave_access::policy::iam::Action;
 use conclave_access::policy::{Caller, OwnRoute, Right};
 use conclave_access::review::who::Probe;
-use conclave_kernel::operation::Operation::{self, Delete, List, Patch, Read, Write};
+use conclave_kernel::Operation::{self, Delete, List, Patch, Read, Write};
 use conclave_kernel::{Context, Error, MountTable};
 use conclave_kv::Location;
 use conclave_kv::statements::Lookup;

@@ -14,6 +14,7 @@ use conclave_access::policy::Caller;
 use conclave_core::seal::ceremony::{self, Step};
 use conclave_kernel::backend::schema::{Body, Fields, Groups, PAGE};
 use conclave_kernel::{Context, Error, MountTable, Operation, Plan, PlanOutcome, Reply};
+use conclave_schema::response::{Response, Schema};
 use conclave_teams::Actor;
 use futures::future::BoxFuture;
 use serde_json::{Map, Value};
@@ -39,6 +40,10 @@ pub struct Route {
     pub body: Body,
     /// Those that the pattern names are in the path, the others in the query.
     pub parameters: Fields,
+    /// The `data` of a successful answer.
+    pub response: Option<&'static Schema>,
+    /// For the API's description: the handler sends that `data` without an envelope.
+    pub has_bare_answer: bool,
     /// Of the replies that are decided from the state. The other handlers make whole answers.
     pub shape: Shape,
     /// For the API's description: a successful answer is not always one JSON document.
@@ -238,6 +243,8 @@ impl Unhandled {
             } else {
                 Fields::NONE
             },
+            response: None,
+            has_bare_answer: false,
             shape: Shape::Envelope,
             has_raw_answer: false,
             open: false,
@@ -277,6 +284,16 @@ impl Route {
 
     pub(super) const fn parameters(self, groups: Groups) -> Self {
         Self { parameters: Fields(groups), ..self }
+    }
+
+    /// A list needs this only if it has more than `keys`.
+    pub(super) const fn returns<T: Response>(self) -> Self {
+        Self { response: Some(T::SCHEMA), ..self }
+    }
+
+    /// For a handler that makes the whole answer, and leaves out the envelope.
+    pub(super) const fn returns_bare<T: Response>(self) -> Self {
+        Self { has_bare_answer: true, ..self.returns::<T>() }
     }
 
     pub(super) const fn shape(self, shape: Shape) -> Self {

@@ -1,6 +1,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
-use conclave_kernel::operation::Operation::{Delete, List, Patch, Read, Write};
+use conclave_kernel::Operation::{Delete, List, Patch, Read, Write};
 
 use super::*;
 use crate::metrics::{OPERATION_LABELS, UNKNOWN_OPERATION};

@@ -135,7 +135,7 @@ pub async fn leave(service: &Arc<Service>, call: &Call) -> Result<Answer, Failur
     // Use the name in the membership: the configured one may have changed since.
     let own = cluster.node(cluster.node_id).ok_or(Failure::Fenced)?;
     let mut request = Call {
-        operation: conclave_kernel::operation::Operation::Write,
+        operation: conclave_kernel::Operation::Write,
         cloud: None,
         head: false,
         path: "sys/storage/raft/remove-peer".to_owned(),

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use conclave_kernel::Error;
+use conclave_kernel::Operation::{Delete, List, Patch, Read, Scan, Write};
 use conclave_kernel::cloud_apis::CloudApis;
-use conclave_kernel::operation::Operation::{Delete, List, Patch, Read, Scan, Write};
 
 use super::access::Access;
 use super::acl::Acl;

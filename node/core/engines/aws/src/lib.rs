@@ -20,6 +20,7 @@ mod statement;
 mod tests;
 
 use conclave_credentials::{connection, named};
+use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::endpoint::{Handler, on, with_effects};
 use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::backend::schema::PAGE;
@@ -28,7 +29,6 @@ use conclave_kernel::credential::CredentialType;
 use conclave_kernel::external_change::ExternalChange;
 use conclave_kernel::lease::foreign::{Adopted, ForeignLease};
 use conclave_kernel::lease::secret::SecretLease;
-use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Mount, View};
 use conclave_proto::log::Txn;
 

@@ -1,7 +1,7 @@
 //! The events of requests about connections and roles, with Vault's event types.
 
+use conclave_kernel::Operation::{Delete, Read, Write};
 use conclave_kernel::backend::Engine as _;
-use conclave_kernel::operation::Operation::{Delete, Read, Write};
 use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
 
 use crate::announcement::announcement;

@@ -32,6 +32,7 @@ mod tests;
 
 use conclave_credentials::named::record_key;
 use conclave_credentials::schema::{REPORT, ROTATION};
+use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::endpoint::{self, on, with_effects};
 use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::backend::schema::PAGE;
@@ -43,7 +44,6 @@ use conclave_kernel::due::{Entry, Step};
 use conclave_kernel::external_change::{ChangeResult, ExternalChange};
 use conclave_kernel::lease::foreign::{Adopted, ForeignLease};
 use conclave_kernel::lease::secret::SecretLease;
-use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Mount, MountTable, PlanOutcome, Request, View, fields};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};

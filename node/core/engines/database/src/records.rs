@@ -2,11 +2,11 @@
 
 use conclave_credentials::followers;
 use conclave_credentials::records::{References, api_path, needs_password_policy};
+use conclave_kernel::Operation::Read;
 use conclave_kernel::backend::{Class, RecordType};
 use conclave_kernel::credential::{CredentialType, Tracking};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack, Source};
-use conclave_kernel::operation::Operation::Read;
 use conclave_kernel::reference::Reference;
 use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, MountTable, stored};

@@ -18,6 +18,7 @@ mod schema;
 mod tests;
 
 use conclave_credentials::{connection, named};
+use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::endpoint::{on, with_effects};
 use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::backend::schema::PAGE;
@@ -26,7 +27,6 @@ use conclave_kernel::credential::CredentialType;
 use conclave_kernel::external_change::ExternalChange;
 use conclave_kernel::lease::foreign::{Adopted, ForeignLease};
 use conclave_kernel::lease::secret::SecretLease;
-use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Mount, View};
 use conclave_proto::log::Txn;
 

@@ -4,13 +4,13 @@
 //! payload = [format: 1][lease in seconds: 8, big endian][JSON text of the map]
 //! ```
 
+use conclave_kernel::Operation::{Delete, List, Read, Scan, Write};
 use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::on;
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::listing::{Listing, keys_reply};
-use conclave_kernel::operation::Operation::{Delete, List, Read, Scan, Write};
 use conclave_kernel::paging::Page;
 use conclave_kernel::plan::ReplyLease;
 use conclave_kernel::trash::DELETION;

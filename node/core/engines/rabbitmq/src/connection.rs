@@ -9,8 +9,9 @@ use conclave_kernel::external_change::{ChangeResult, ExternalChange, ExternalSys
 use conclave_kernel::hold::Hold;
 use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack, Source};
 use conclave_kernel::restore::{Difference, Outcome};
-use conclave_kernel::{Context, Error, Mount, MountTable, Plan, PlanOutcome, Reply, Request, base62, fields};
+use conclave_kernel::{Context, Error, Mount, MountTable, Plan, PlanOutcome, Reply, Request, base62};
 use conclave_proto::log::Txn;
+use conclave_schema::Request;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use url::Url;
@@ -30,6 +31,31 @@ const USERNAME_TEMPLATE: &str = r#"{{ printf "%s-%s" (.DisplayName | truncate 90
 /// Characters of a password without a policy.
 const PASSWORD_CHARACTERS: usize = 36;
 
+#[derive(Request)]
+pub struct ConnectionRequest {
+    /// URL of the broker's management API.
+    #[api(required, bytes_max = SETTING_BYTES_MAX)]
+    connection_uri: String,
+    /// The administrator that the cluster logs in as.
+    #[api(required, bytes_max = SETTING_BYTES_MAX)]
+    username: String,
+    /// The password of that user.
+    #[api(required, bytes_max = SETTING_BYTES_MAX)]
+    password: Zeroizing<String>,
+    /// Authorities of the broker's certificate, in PEM. Default: the system's.
+    #[api(bytes_max = SETTING_BYTES_MAX)]
+    tls_ca: String,
+    /// The password policy for new users.
+    #[api(bytes_max = SETTING_BYTES_MAX)]
+    password_policy: String,
+    /// Template for the names of new users.
+    #[api(bytes_max = SETTING_BYTES_MAX)]
+    username_template: String,
+    /// Log in before the settings are stored. Default: true.
+    #[api(default = true)]
+    verify_connection: bool,
+}
+
 /// The broker, as it was configured.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Connection {
@@ -44,19 +70,23 @@ pub struct Connection {
 }
 
 impl Connection {
-    fn parse(body: &Map<String, Value>) -> Result<Self, Error> {
-        let text = |name| fields::bounded_text(body, name, SETTING_BYTES_MAX);
-        let needed = |name| match text(name)? {
-            missing if missing.is_empty() => Err(Error::invalid(format!("missing {name}"))),
-            given => Ok(given),
-        };
+    fn new(given: ConnectionRequest) -> Result<Self, Error> {
+        for (name, value) in [
+            ("connection_uri", &given.connection_uri),
+            ("username", &given.username),
+            ("password", &given.password),
+        ] {
+            if value.is_empty() {
+                return Err(Error::invalid(format!("missing {name}")));
+            }
+        }
         Ok(Self {
-            uri: base_of(&needed("connection_uri")?)?,
-            username: needed("username")?,
-            password: Zeroizing::new(needed("password")?),
-            password_policy: text("password_policy")?,
-            username_template: text("username_template")?,
-            tls_ca: text("tls_ca")?,
+            uri: base_of(&given.connection_uri)?,
+            username: given.username,
+            password: given.password,
+            password_policy: given.password_policy,
+            username_template: given.username_template,
+            tls_ca: given.tls_ca,
         })
     }
 
@@ -113,10 +143,12 @@ fn base_of(uri: &str) -> Result<String, Error> {
 
 /// Stores the settings, once it is proven that one can log in with them, unless that is not wanted.
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
-    let connection = Connection::parse(request.body)?;
+    let given = ConnectionRequest::parse(request.body)?;
+    let verifies = given.verify_connection;
+    let connection = Connection::new(given)?;
     username::check(ctx, connection.username_template())?;
     let revision = connection::load::<Connection>(ctx, mount.uuid())?.map_or(0, |before| before.revision);
-    if fields::boolean(request.body, "verify_connection")?.unwrap_or(true) {
+    if verifies {
         match request.changed() {
             None => {
                 // Its connections are not those of the present settings: the next revision is not known yet, and greater.
@@ -135,7 +167,8 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
 }
 
 fn import(ctx: &mut Context<'_>, mount: &Mount, _: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
-    let (connection, mut txn) = (Connection::parse(body)?, mount.guarded_txn(ctx));
+    let connection = Connection::new(ConnectionRequest::parse(body)?)?;
+    let mut txn = mount.guarded_txn(ctx);
     username::check(ctx, connection.username_template())?;
     let revision = connection::load::<Connection>(ctx, mount.uuid())?.map_or(0, |before| before.revision);
     connection::put(ctx, &mut txn, mount.uuid(), revision, &connection)?;

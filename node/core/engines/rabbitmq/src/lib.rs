@@ -15,10 +15,10 @@ mod lifetime;
 mod management;
 mod records;
 mod role;
-mod schema;
 #[cfg(test)]
 mod tests;
 
+use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::endpoint::{on, with_effects};
 use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::backend::schema::PAGE;
@@ -27,9 +27,12 @@ use conclave_kernel::credential::CredentialType;
 use conclave_kernel::external_change::ExternalChange;
 use conclave_kernel::lease::foreign::{Adopted, ForeignLease};
 use conclave_kernel::lease::secret::SecretLease;
-use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Mount, View};
 use conclave_proto::log::Txn;
+
+use crate::connection::ConnectionRequest;
+use crate::lifetime::Lifetime;
+use crate::role::{Role, RoleRequest};
 
 pub struct RabbitMq;
 
@@ -44,16 +47,16 @@ const ENDPOINTS: &[Endpoint] = &[
         "Configure the broker, and verify its credentials.",
         &[with_effects(Write, connection::write)],
     )
-    .fields(&[schema::CONNECTION]),
+    .fields(&[ConnectionRequest::FIELDS]),
     Endpoint::new(
         "config/lease",
         "Configure how long users last.",
         &[
-            on(Read, |ctx, mount, _| lifetime::read(ctx, mount)),
+            on(Read, |ctx, mount, _| lifetime::read(ctx, mount)).returns::<Lifetime>(),
             on(Write, |ctx, mount, request| lifetime::write(ctx, mount, request.body)),
         ],
     )
-    .fields(&[schema::LEASE]),
+    .fields(&[Lifetime::FIELDS]),
     Endpoint::new(
         "roles",
         "List the roles.",
@@ -64,12 +67,12 @@ const ENDPOINTS: &[Endpoint] = &[
         "roles/{name}",
         "Manage a role: what its users may do.",
         &[
-            on(Read, |ctx, mount, request| role::read(ctx, mount, request.param("name"))),
+            on(Read, |ctx, mount, request| role::read(ctx, mount, request.param("name"))).returns::<Role>(),
             on(Write, |ctx, mount, request| role::write(ctx, mount, request.param("name"), request.body)),
             on(Delete, |ctx, mount, request| role::delete(ctx, mount, request.param("name"))),
         ],
     )
-    .fields(&[schema::ROLE]),
+    .fields(&[RoleRequest::FIELDS]),
     Endpoint::new(
         "creds/{name}",
         "Create a user of the broker with a lease.",

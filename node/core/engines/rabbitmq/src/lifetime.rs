@@ -2,7 +2,8 @@
 
 use conclave_credentials::named::record_key;
 use conclave_kernel::object::{self, Object, ObjectType};
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, Stored, fields, stored};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Stored, stored};
+use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -20,9 +21,13 @@ pub const OBJECT: ObjectType = ObjectType {
 };
 
 /// In seconds; 0: as the mount says.
-#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, Request, Response)]
 pub struct Lifetime {
+    /// Lifetime of a user at first. Default: the mount's.
+    #[api(duration)]
     pub ttl: u64,
+    /// Its limit, with renewals. Default: the mount's.
+    #[api(duration)]
     pub max_ttl: u64,
 }
 
@@ -32,13 +37,12 @@ pub fn load(ctx: &Context<'_>, mount_uuid: &str) -> Result<Option<Stored<Lifetim
 
 pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
     let found = load(ctx, mount.uuid())?.ok_or(Error::NotFound)?;
-    Ok(Reply::json(&found.value).into())
+    Ok(Reply::of(&found.value).into())
 }
 
 /// Sets both: what is left out becomes 0.
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let seconds = |name| Ok::<_, Error>(fields::seconds(body, name)?.unwrap_or_default());
-    let lifetime = Lifetime { ttl: seconds("ttl")?, max_ttl: seconds("max_ttl")? };
+    let lifetime = Lifetime::parse(body)?;
     let mut txn = mount.guarded_txn(ctx);
     let key = record_key(ctx.barrier, mount.uuid(), CONFIG, NAME);
     stored::put(ctx, &mut txn, &key, NAME, &lifetime, 0)?;

@@ -2,9 +2,9 @@
 
 use conclave_credentials::connection::{AREA, RETIRED};
 use conclave_credentials::records::{PLAIN_ROLE, needs_connection};
+use conclave_kernel::Operation::Read;
 use conclave_kernel::backend::{Class, RecordType};
 use conclave_kernel::credential::{CredentialType, Tracking};
-use conclave_kernel::operation::Operation::Read;
 use conclave_kernel::restore::Merge;
 
 use crate::{CONFIG, connection, lifetime, role};

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use conclave_credentials::named::{self, record_key};
-use conclave_kernel::{Context, Error, Mount, Plan, Query, Reply, Stored, fields, stored};
+use conclave_kernel::{Context, Error, Mount, Plan, Query, Reply, Stored, stored};
+use conclave_schema::{Request, Response};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -12,8 +13,19 @@ pub const AREA: &str = "roles";
 /// Permissions of one role at most: the broker is asked for each when a user is made.
 const PERMISSIONS_MAX: usize = 200;
 
+#[derive(Request)]
+#[api(ignored = "name")]
+pub struct RoleRequest {
+    /// Tags of the users, with commas. A role needs these or `vhosts`.
+    tags: String,
+    /// JSON text: for each virtual host, the patterns `configure`, `write` and `read`.
+    vhosts: String,
+    /// JSON text: for each virtual host and exchange, the patterns `write` and `read`.
+    vhost_topics: String,
+}
+
 /// A role, as it was written.
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize, Response)]
 pub struct Role {
     /// Separated by commas, as the broker takes them.
     pub tags: String,
@@ -24,7 +36,7 @@ pub struct Role {
 }
 
 /// Regular expressions for names of queues and exchanges. Empty ones match nothing.
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize, Response)]
 #[serde(default, deny_unknown_fields)]
 pub struct Permissions {
     configure: String,
@@ -33,7 +45,7 @@ pub struct Permissions {
 }
 
 /// Regular expressions for routing keys.
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize, Response)]
 #[serde(default, deny_unknown_fields)]
 pub struct TopicPermissions {
     pub write: String,
@@ -50,7 +62,7 @@ pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Err
 
 pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
     let role = load(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
-    Ok(Reply::json(&role.value).into())
+    Ok(Reply::of(&role.value).into())
 }
 
 /// Replaces the role as a whole.
@@ -61,15 +73,15 @@ pub fn write(
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
     named::check_name(name)?;
-    let tags = fields::text(body, "tags")?.unwrap_or_default();
-    if tags.is_empty() && fields::text(body, "vhosts")?.unwrap_or_default().is_empty() {
+    let RoleRequest { tags, vhosts, vhost_topics } = RoleRequest::parse(body)?;
+    if tags.is_empty() && vhosts.is_empty() {
         return Err(Error::invalid("both tags and vhosts not specified"));
     }
     let role = Role {
         tags,
-        vhosts: by_vhost(body, "vhosts", &json!({ "configure": ".*", "write": ".*", "read": ".*" }))?,
+        vhosts: by_vhost(&vhosts, "vhosts", &json!({ "configure": ".*", "write": ".*", "read": ".*" }))?,
         vhost_topics: by_vhost(
-            body,
+            &vhost_topics,
             "vhost_topics",
             &json!({ "amq.topic": { "write": ".*", "read": ".*" } }),
         )?,
@@ -84,11 +96,10 @@ pub fn write(
 
 /// What is allowed in each virtual host, from the JSON in a field's text.
 fn by_vhost<T: DeserializeOwned>(
-    body: &Map<String, Value>,
+    given: &str,
     name: &str,
     example: &Value,
 ) -> Result<BTreeMap<String, T>, Error> {
-    let given = fields::text(body, name)?.unwrap_or_default();
     if given.is_empty() {
         return Ok(BTreeMap::new());
     }
@@ -96,7 +107,7 @@ fn by_vhost<T: DeserializeOwned>(
         let example = json!({ "/": example });
         Error::invalid(format!("failed to unmarshal {name}: it must be JSON such as {example}"))
     };
-    let found = serde_json::from_str::<Option<BTreeMap<String, T>>>(&given).map_err(wrong)?;
+    let found = serde_json::from_str::<Option<BTreeMap<String, T>>>(given).map_err(wrong)?;
     let found = found.unwrap_or_default();
     // In a URL, these mean another path.
     if let Some(vhost) = found.keys().find(|vhost| matches!(vhost.as_str(), "" | "." | "..")) {

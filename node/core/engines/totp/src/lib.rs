@@ -12,12 +12,12 @@ mod schema;
 #[cfg(test)]
 mod tests;
 
+use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::endpoint::on;
 use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{Endpoint, Engine, RecordType};
 use conclave_kernel::credential::CredentialType;
-use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 
 pub struct Totp;
 

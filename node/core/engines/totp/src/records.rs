@@ -1,9 +1,9 @@
 //! What the engine stores and hands out, and how its keys outlast restores.
 
+use conclave_kernel::Operation::Write;
 use conclave_kernel::backend::{Class, RecordType};
 use conclave_kernel::credential::{CredentialType, Tracking};
 use conclave_kernel::object::{self, Object, ObjectType};
-use conclave_kernel::operation::Operation::Write;
 use conclave_kernel::restore::{Difference, Outcome};
 use conclave_kernel::{Context, Error, stored};
 use conclave_proto::log::Txn;

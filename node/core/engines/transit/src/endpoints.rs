@@ -1,9 +1,9 @@
 //! The endpoints of `transit`. Those that use a key come first: the table is searched for every request.
 
+use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::on;
 use conclave_kernel::backend::schema::PAGE;
-use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Mount, Plan, Request};
 use conclave_keys::tools::{self, HASH_FIELDS, RANDOM_FIELDS, ToolRequest};
 

@@ -1,10 +1,10 @@
 //! What the engine stores and hands out, and how its keys outlast restores and mistakes.
 
 use conclave_faults::{Bug, planted};
+use conclave_kernel::Operation::Read;
 use conclave_kernel::backend::{Class, RecordType};
 use conclave_kernel::credential::{CredentialType, Tracking};
 use conclave_kernel::object::{self, Earlier, Object, ObjectType, PutBack, Source, fingerprint};
-use conclave_kernel::operation::Operation::Read;
 use conclave_kernel::restore::{Difference, Merge, Outcome};
 use conclave_kernel::{Context, Error, Mount, stored};
 use conclave_proto::log::Txn;

@@ -1,18 +1,31 @@
 //! An endpoint is one row of a backend's table. Routing, rights, the OpenAPI description, `path-help` and the warnings about
 //! unknown fields all come from the rows.
 
+use conclave_schema::response::{Response, Schema};
+
 use super::Request;
 use super::schema::{Body, Fields, Groups};
+use crate::Operation;
 use crate::context::Context;
 use crate::error::Error;
 use crate::mount::Mount;
-use crate::operation::Operation;
 use crate::plan::{Plan, PlanOutcome};
 
 type HandlerFn<T> = fn(&mut Context<'_>, &Mount, &Request<'_>) -> Result<T, Error>;
 
 /// One operation of an endpoint, and the function that plans it.
-pub struct Handler(Operation, Planner);
+pub struct Handler {
+    operation: Operation,
+    planner: Planner,
+    response: Option<&'static Schema>,
+}
+
+impl Handler {
+    /// Declares the reply's `data`. A list needs this only if it has more than `keys`.
+    pub const fn returns<T: Response>(self) -> Self {
+        Self { response: Some(T::SCHEMA), ..self }
+    }
+}
 
 enum Planner {
     Plain(HandlerFn<Plan>),
@@ -21,12 +34,12 @@ enum Planner {
 
 /// A handler that decides from the state alone.
 pub const fn on(operation: Operation, plan: HandlerFn<Plan>) -> Handler {
-    Handler(operation, Planner::Plain(plan))
+    Handler { operation, planner: Planner::Plain(plan), response: None }
 }
 
 /// A handler that may ask for effects, or record a refusal.
 pub const fn with_effects(operation: Operation, plan: HandlerFn<PlanOutcome>) -> Handler {
-    Handler(operation, Planner::WithEffects(plan))
+    Handler { operation, planner: Planner::WithEffects(plan), response: None }
 }
 
 /// One path below a mount.
@@ -138,7 +151,11 @@ impl Endpoint {
     }
 
     pub fn operations(&self) -> impl Iterator<Item = Operation> + Clone {
-        self.handlers.iter().map(|handler| handler.0)
+        self.handlers.iter().map(|handler| handler.operation)
+    }
+
+    pub fn responses(&self) -> impl Iterator<Item = (Operation, &'static Schema)> {
+        self.handlers.iter().filter_map(|handler| Some((handler.operation, handler.response?)))
     }
 
     pub fn supports(&self, operation: Operation) -> bool {
@@ -195,9 +212,9 @@ pub fn route(
     request: &Request<'_>,
 ) -> Result<PlanOutcome, Error> {
     let endpoint = find(table, request.path).ok_or(Error::NotFound)?;
-    let handler = endpoint.handlers.iter().find(|handler| handler.0 == request.operation);
+    let handler = endpoint.handlers.iter().find(|handler| handler.operation == request.operation);
     let request = &Request { pattern: endpoint.pattern, ..*request };
-    match handler.ok_or(Error::Unsupported)?.1 {
+    match handler.ok_or(Error::Unsupported)?.planner {
         Planner::Plain(plan) => plan(ctx, mount, request).map(PlanOutcome::Ready),
         Planner::WithEffects(plan) => plan(ctx, mount, request),
     }

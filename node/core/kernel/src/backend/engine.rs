@@ -9,6 +9,7 @@ use zeroize::Zeroizing;
 
 use super::importable::Importable;
 use super::{Endpoint, Engines, RecordType, Request, endpoint};
+use crate::Operation;
 use crate::context::Context;
 use crate::credential::CredentialType;
 use crate::due::{Entry, Step};
@@ -20,7 +21,6 @@ use crate::finding::Finding;
 use crate::lease::foreign::{Adopted, ForeignLease};
 use crate::lease::secret::SecretLease;
 use crate::mount::{Mount, MountTable};
-use crate::operation::Operation;
 use crate::plan::PlanOutcome;
 use crate::stored;
 use crate::view::View;

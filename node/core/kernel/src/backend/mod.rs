@@ -18,7 +18,6 @@ pub mod read_rights;
 mod record_type;
 mod registry;
 mod request;
-pub mod schema;
 
 pub use self::endpoint::Endpoint;
 pub use self::engine::{Engine, Leases, NextRotation, PathRule, Schedule, StaticCredentials};
@@ -26,3 +25,4 @@ pub use self::record_type::{Class, RecordIndex, RecordRange, RecordType, RecordT
 pub use self::record_type::{Kept, Replay};
 pub use self::registry::Engines;
 pub use self::request::Request;
+pub use conclave_schema::field as schema;

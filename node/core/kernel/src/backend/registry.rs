@@ -3,9 +3,9 @@
 use serde_json::{Map, Value};
 
 use super::{Endpoint, Engine, Leases, PathRule, Schedule, endpoint};
+use crate::Operation;
 use crate::error::Error;
 use crate::mount::{Mount, MountTable};
-use crate::operation::Operation;
 
 #[derive(Clone, Copy)]
 pub struct Engines(pub &'static [&'static dyn Engine]);

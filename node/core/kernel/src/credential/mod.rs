@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 
 use conclave_proto::log::Txn;
 
+use crate::Operation;
 use crate::context::Context;
 use crate::error::Error;
 pub use crate::maker::Maker;
 use crate::mount::Mount;
-use crate::operation::Operation;
 
 pub struct CredentialType {
     /// In the API and for operators, such as `secret-id`. No two types have the same.

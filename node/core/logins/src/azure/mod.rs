@@ -11,13 +11,13 @@ pub mod tests;
 
 use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubject};
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
+use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::endpoint::{on, with_effects};
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{Class, Endpoint, RecordType};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::object::{self, ObjectType};
-use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, Request};
 

@@ -9,6 +9,7 @@ pub mod tests;
 
 use conclave_access::method::{LoginMethod, RenewalTerms, VisitSubject};
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
+use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::endpoint::{on, with_effects};
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{Class, Endpoint, RecordType};
@@ -16,7 +17,6 @@ use conclave_kernel::credential::CredentialType;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::{ExternalResponses, Halt};
 use conclave_kernel::object::{self, ObjectType};
-use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, fields};
 use conclave_proto::log::Txn;

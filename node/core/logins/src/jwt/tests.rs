@@ -584,7 +584,7 @@ fn a_login_falls_with_what_it_was_decided_from() {
         let (mut world, signer) = given();
         role(&mut world, json!({ "token_policies": "more" })).unwrap();
         let body = json!({ "role": "app", "jwt": signer.token("k", &claims(&world, json!({}))) });
-        let decided = world.decide(conclave_kernel::operation::Operation::Write, "jwt/login", &body, None);
+        let decided = world.decide(conclave_kernel::Operation::Write, "jwt/login", &body, None);
         let Ok(conclave_kernel::plan::PlanOutcome::Ready(plan)) = decided else { panic!("it is right") };
         change(&mut world);
         assert!(world.state.apply(&plan.txn).is_err(), "{what}");

@@ -2,10 +2,10 @@
 
 use conclave_access::token_api::{self, TokenRequest as T};
 use conclave_access::wrapping::{self, WrappingRequest as W};
+use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::schema::{
     Field, boolean, choice, duration, ignored, integer, pairs, secret, text, texts,
 };
-use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Plan, PlanOutcome};
 
 use super::super::Label::{Sys, TokenCreate, TokenLookup, TokenRenew, TokenRevoke, TokenRole};

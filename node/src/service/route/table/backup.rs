@@ -1,8 +1,8 @@
 //! Backups: downloads, restores and schedules.
 
 use conclave_core::backup_schedule::api::{self, BackupRequest as B};
+use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::schema::{Field, boolean, choice, duration, ignored, integer, secret, text};
-use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Plan};
 
 use super::super::Label::Sys;

@@ -1,8 +1,8 @@
 //! Changes of the secrets of a project.
 
+use conclave_kernel::Operation::{Read, Write};
 use conclave_kernel::backend::schema::{Field, boolean, objects, text};
 use conclave_kernel::format::TEAMS;
-use conclave_kernel::operation::Operation::{Read, Write};
 use conclave_teams::change;
 
 use super::super::Label::Sys;

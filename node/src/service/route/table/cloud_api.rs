@@ -1,8 +1,8 @@
 //! The settings of the clouds' APIs, and access keys.
 
 use conclave_core::cloud_api::api::{self, CloudApiRequest as C, SINCE_FORMAT};
+use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::schema::{Field, boolean, duration, pairs, text, texts};
-use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Plan};
 
 use super::super::Label::Sys;

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use conclave_kernel::Operation::{Delete, Read, Write};
 use conclave_kernel::Reply;
 use conclave_kernel::backend::schema::{
     Field, boolean, duration, ignored, integer, object, secret, text, texts,
 };
-use conclave_kernel::operation::Operation::{Delete, Read, Write};
 
 use super::super::Label::Sys;
 use super::super::row::Format::Any;

@@ -1,7 +1,7 @@
 //! The keys, certificates and connections of another server's secrets engines.
 
+use conclave_kernel::Operation::Write;
 use conclave_kernel::format::HISTORY;
-use conclave_kernel::operation::Operation::Write;
 use conclave_kernel::{Context, Error, Plan};
 
 use super::super::Label::Sys;

@@ -1,8 +1,8 @@
 //! The versions of policies, roles, groups, connections and other configuration.
 
+use conclave_kernel::Operation::{Delete, Read, Write};
 use conclave_kernel::backend::schema::{Field, boolean, integer, text};
 use conclave_kernel::format::HISTORY;
-use conclave_kernel::operation::Operation::{Delete, Read, Write};
 
 use super::super::Label::Sys;
 use super::super::row::Format::Since;

@@ -1,9 +1,9 @@
 //! The hold on due work.
 
 use conclave_core::hold::api::{self, HoldRequest};
+use conclave_kernel::Operation::{Read, Write};
 use conclave_kernel::backend::schema::{Field, text, texts};
 use conclave_kernel::hold::SINCE_FORMAT;
-use conclave_kernel::operation::Operation::{Read, Write};
 use conclave_kernel::{Context, Error, Plan};
 
 use super::super::Label::Sys;

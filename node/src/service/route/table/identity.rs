@@ -2,8 +2,8 @@
 
 use conclave_access::identity::{self, AuthMounts, IdentityRequest as I};
 use conclave_access::{mfa, person};
+use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::schema::{Field, boolean, choice, ignored, pairs, text, texts, time};
-use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Plan};
 
 use super::super::Label::Identity;

@@ -1,9 +1,9 @@
 //! The journal of imports, and batches of secrets from another server.
 
 use conclave_core::import::{self, Journal};
+use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::schema::{Field, boolean, integer, object, objects, text, texts};
 use conclave_kernel::format::HISTORY;
-use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Plan};
 
 use super::super::Label::Sys;

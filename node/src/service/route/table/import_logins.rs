@@ -4,10 +4,10 @@
 use conclave_access::identity::{Offboarded, import_batch};
 use conclave_access::mfa;
 use conclave_access::policy::Right;
+use conclave_kernel::Operation::{Read, Write};
 use conclave_kernel::backend::schema::{Field, text};
 use conclave_kernel::format::HISTORY;
 use conclave_kernel::import::{Item, Outcome};
-use conclave_kernel::operation::Operation::{Read, Write};
 use conclave_kernel::{Context, Error, Plan, Reply, fields};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};

@@ -1,9 +1,9 @@
 //! Invitations and reset links: for those who invite, and for the invited person.
 
 use conclave_access::mfa::enrolment;
+use conclave_kernel::Operation::{Delete, Read, Write};
 use conclave_kernel::backend::schema::{Field, boolean, choice, duration, secret, text, texts};
 use conclave_kernel::format::{GRANTS, TEAMS};
-use conclave_kernel::operation::Operation::{Delete, Read, Write};
 use conclave_teams::invitation;
 
 use super::super::Label::{Identity, Sys};

@@ -2,10 +2,10 @@
 
 use conclave_core::seal::ceremony::Form::{OpenBao, Vault};
 use conclave_core::seal::ceremony::{Step, Target};
+use conclave_kernel::Operation::{Delete, Read, Write};
 use conclave_kernel::backend::schema::{
     Field, boolean, choice, duration, ignored, integer, secret, text, texts,
 };
-use conclave_kernel::operation::Operation::{Delete, Read, Write};
 use conclave_kernel::{Context, Error, Plan, PlanOutcome, Reply};
 
 use super::super::Label::Sys;

@@ -4,8 +4,8 @@ use conclave_access::token_import::TokenImport;
 use conclave_core::import::batch;
 use conclave_core::lease::import::LeaseImport;
 use conclave_core::lease::{self, LeaseRequest as L};
+use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::schema::{Field, boolean, choice, duration, ignored, integer, text};
-use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, PlanOutcome, Request};
 
 use super::super::Label::{Lease, Sys};

@@ -1,7 +1,7 @@
 //! The data that a superseded site has set aside.
 
+use conclave_kernel::Operation::{Delete, Read};
 use conclave_kernel::backend::schema::{Field, text};
-use conclave_kernel::operation::Operation::{Delete, Read};
 
 use super::super::Label::Sys;
 use super::super::row::{Route, route};

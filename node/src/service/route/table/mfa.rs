@@ -2,8 +2,8 @@
 
 use conclave_access::identity::AuthMounts;
 use conclave_access::mfa::{self, MfaCall, MfaRequest as M};
+use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::schema::{Field, choice, duration, ignored, integer, object, text, texts};
-use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Plan};
 
 use super::super::Label::{Auth, Identity};

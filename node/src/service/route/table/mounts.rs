@@ -2,11 +2,11 @@
 
 use conclave_access::token::Method;
 use conclave_core::mount as change;
+use conclave_kernel::Operation::{Delete, List, Patch, Read, Scan, Write};
 use conclave_kernel::backend::schema::{
     Field, boolean, choice, duration, ignored, object, pairs, text, texts,
 };
 use conclave_kernel::mount;
-use conclave_kernel::operation::Operation::{Delete, List, Patch, Read, Scan, Write};
 use conclave_kernel::trash::{DELETION, Deletion};
 use conclave_kernel::{Error, Reply};
 use serde_json::{Map, Value};

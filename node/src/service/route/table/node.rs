@@ -1,7 +1,7 @@
 //! What a node says about itself, the API's description, and tools.
 
+use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::schema::{Field, boolean, choice, ignored, integer, secret, text, texts};
-use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Plan, fields};
 use conclave_keys::tools::{self, HASH_FIELDS, RANDOM_FIELDS, ToolRequest};
 use serde_json::json;

@@ -2,11 +2,11 @@
 
 use conclave_access::identity::oidc::{self, Named, OidcCall, OidcRequest as O, SINCE_FORMAT, Verb};
 use conclave_access::token::Identified;
+use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::schema::{
     Field, PAGE, boolean, choice, duration, ignored, integer, object, objects, secret, text, texts, time,
 };
 use conclave_kernel::format::HISTORY;
-use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Plan};
 use serde_json::{Map, Value};
 

@@ -6,10 +6,10 @@ use conclave_core::cors::CorsRequest as C;
 use conclave_core::quota::api::QuotaRequest as Q;
 use conclave_core::quota::lease_api::LeaseQuotaRequest as L;
 use conclave_core::{alert, cors, quota};
+use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::schema::{
     Field, boolean, choice, duration, ignored, integer, number, object, pairs, secret, text, texts, time,
 };
-use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Plan};
 
 use super::super::Label::{Quota, Sys};

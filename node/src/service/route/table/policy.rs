@@ -6,10 +6,10 @@ use conclave_access::policy::api::{self, Form, PolicyRequest as P};
 use conclave_access::policy::password_api::{self, PasswordRequest};
 use conclave_access::policy::store::PolicyDetails;
 use conclave_access::rights::RightsRequest as R;
+use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::schema::{
     Field, boolean, duration, ignored, integer, object, secret, text, texts, time,
 };
-use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::trash::DELETION;
 use conclave_kernel::{Context, Error, Plan, fields};
 

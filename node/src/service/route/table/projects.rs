@@ -1,8 +1,8 @@
 //! Projects, with their members and services.
 
+use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::schema::{Field, boolean, choice, text, texts};
 use conclave_kernel::format::TEAMS;
-use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::trash::DELETION;
 use conclave_kernel::{Context, Error, Plan};
 use conclave_teams::project::{api, group, member};

@@ -1,9 +1,9 @@
 //! The receivers of alerts, requests and findings.
 
 use conclave_core::alert::outbox::api;
+use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::schema::{Field, choice, texts};
 use conclave_kernel::format::OUTBOX;
-use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 
 use super::super::Label::Sys;
 use super::super::row::Format::Since;

@@ -2,9 +2,9 @@
 
 use conclave_core::alert::api::{AlertRequest, handle_webhook};
 use conclave_core::alert::outbox::REQUESTS_WEBHOOK;
+use conclave_kernel::Operation::{Delete, Read, Write};
 use conclave_kernel::backend::schema::{Field, boolean, choice, duration, text};
 use conclave_kernel::format::TEAMS;
-use conclave_kernel::operation::Operation::{Delete, Read, Write};
 use conclave_kernel::{Context, Error, Plan};
 use conclave_teams::request::{self as requests, Verdict};
 

@@ -1,7 +1,7 @@
 //! Access reviews, the tokens of a user or role, and offboarding.
 
+use conclave_kernel::Operation::{Read, Write};
 use conclave_kernel::backend::schema::{Field, boolean, text};
-use conclave_kernel::operation::Operation::{Read, Write};
 
 use super::super::Label::{Identity, Policy, TokenLookup, TokenRevoke};
 use super::super::row::Format::Any;

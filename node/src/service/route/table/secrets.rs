@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use conclave_core::mount::trash::{plan_config, read_config};
+use conclave_kernel::Operation::{Delete, Read, Write};
 use conclave_kernel::backend::schema::{Field, boolean, duration, integer, secret, text};
-use conclave_kernel::operation::Operation::{Delete, Read, Write};
 use conclave_kernel::trash::SINCE_FORMAT;
 use conclave_kernel::{Context, Error, Plan, Reply};
 use conclave_kv::references::{self, Rights};

@@ -1,10 +1,10 @@
 //! The objects in the table, and the credentials that it stands behind.
 
+use conclave_kernel::Operation::Read;
 use conclave_kernel::backend::{Class, RecordType};
 use conclave_kernel::credential::{CredentialType, Tracking};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack, Source};
-use conclave_kernel::operation::Operation::Read;
 use conclave_kernel::reference::Reference;
 use conclave_kernel::{Context, Error, Mount, MountTable, stored};
 use serde_json::json;

@@ -4,9 +4,9 @@
 
 use conclave_access::policy::NO_PARAMETERS;
 use conclave_access::policy::iam::{Action as A, Actions, Facts, Parameter as P, Question};
+use conclave_kernel::Operation::{self, Delete, List, Patch, Read, Scan, Write};
 use conclave_kernel::cloud_apis::{Api, CloudOperation};
 use conclave_kernel::fields;
-use conclave_kernel::operation::Operation::{self, Delete, List, Patch, Read, Scan, Write};
 use serde_json::{Map, Value};
 
 use crate::v2::Meta;

@@ -1,10 +1,10 @@
 //! The endpoints of KV v2.
 
 use conclave_credentials::schema::{REPORT, ROTATION};
+use conclave_kernel::Operation::{Delete, List, Patch, Read, Scan, Write};
 use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::on;
 use conclave_kernel::backend::schema::PAGE;
-use conclave_kernel::operation::Operation::{Delete, List, Patch, Read, Scan, Write};
 use conclave_kernel::trash::DELETION;
 use conclave_kernel::{Error, Operation, Request};
 use conclave_proto::path::SecretPath;

@@ -1,8 +1,7 @@
 //! What a request may have: the name, type and help of each field.
 //!
 //! OpenAPI, `path-help`, the reference, the console's form and the warnings about unknown fields are made from these
-//! descriptions. They validate nothing: handlers read values with [`crate::fields`], which takes more spellings than a type
-//! here names, as Vault does.
+//! descriptions. Requests are read by [`crate::lenient`], which takes more spellings than a type here names, as Vault does.
 
 use crate::operation::Operation;
 
@@ -80,7 +79,7 @@ pub struct Field {
 }
 
 impl Field {
-    const fn new(name: &'static str, kind: Type, help: &'static str) -> Self {
+    pub const fn new(name: &'static str, kind: Type, help: &'static str) -> Self {
         Self { name, kind, help, is_required: false, operation: None }
     }
 
@@ -195,4 +194,18 @@ pub const fn objects(name: &'static str, help: &'static str) -> Field {
 /// parameters, and settings of missing features, which a handler may refuse to turn on. They get no warning, and no description.
 pub const fn ignored(names: &'static str) -> Field {
     Field::new(names, Type::Ignored, "")
+}
+
+/// For `#[api(flatten)]`. `N` is the number of all fields.
+pub const fn concat<const N: usize>(groups: &[&[Field]]) -> [Field; N] {
+    let mut all = [ignored(""); N];
+    let mut free = all.as_mut_slice();
+    let mut groups = groups;
+    while let [group, later @ ..] = groups {
+        let (place, rest) = free.split_at_mut(group.len());
+        place.copy_from_slice(group);
+        free = rest;
+        groups = later;
+    }
+    all
 }

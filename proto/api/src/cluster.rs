@@ -1,0 +1,1 @@
+//! Nodes, seals, backups and sites.

@@ -1,0 +1,1 @@
+//! Entities, groups and second factors.

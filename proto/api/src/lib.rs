@@ -1,0 +1,14 @@
+//! The requests and responses that the server shares with our clients. Those that only the server names stand beside their handlers.
+//!
+//! [`conclave_schema`] says how they are declared.
+
+pub mod auth;
+pub mod cluster;
+pub mod identity;
+pub mod kv;
+pub mod pki;
+pub mod policy;
+pub mod review;
+pub mod system;
+pub mod teams;
+pub mod token;

@@ -1,0 +1,1 @@
+//! Who has access to what: reviews, offboarding and leaks.

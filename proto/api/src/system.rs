@@ -1,0 +1,1 @@
+//! Mounts, leases, audit, alerts, history and trash.

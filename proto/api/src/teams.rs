@@ -1,0 +1,1 @@
+//! Projects, invitations and requests.

@@ -1,0 +1,239 @@
+//! Reads a request's fields as leniently as Vault does, and as strictly: numbers may come as text,
+//! but anything that is neither is refused. Error messages name fields, which are known words,
+//! never values.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use conclave_proto::duration;
+use ipnet::IpNet;
+use serde_json::Value;
+use zeroize::Zeroizing;
+
+use crate::Object;
+
+/// Networks of one field at most.
+const NETWORKS_MAX: usize = 64;
+
+/// A field is refused. The message never repeats its value.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Invalid(pub String);
+
+impl Invalid {
+    pub fn new(message: impl Into<String>) -> Self {
+        Self(message.into())
+    }
+}
+
+/// A whole number; `null` and empty text count as 0, as for Vault.
+pub fn integer(body: &Object, name: &str) -> Result<Option<i64>, Invalid> {
+    let refuse = || Invalid::new(format!("error converting input for field {name:?}: expected an integer"));
+    body.get(name).map(|value| integer_of(value).ok_or_else(refuse)).transpose()
+}
+
+/// As [`integer`], and not negative.
+pub fn unsigned(body: &Object, name: &str) -> Result<Option<u64>, Invalid> {
+    integer(body, name)?.map(|given| not_negative(name, given)).transpose()
+}
+
+pub fn integer_of(value: &Value) -> Option<i64> {
+    match value {
+        Value::Null => Some(0),
+        Value::Number(number) => number.as_i64(),
+        Value::String(text) => integer_in(text),
+        _ => None,
+    }
+}
+
+pub fn integer_in(text: &str) -> Option<i64> {
+    if text.is_empty() {
+        return Some(0);
+    }
+    let digits = text.strip_prefix('-').unwrap_or(text);
+    // Vault reads a number with a leading zero as octal: either reading would surprise some
+    // clients.
+    let ambiguous = digits.len() > 1 && digits.starts_with('0');
+    if ambiguous || !digits.bytes().all(|byte| byte.is_ascii_digit()) { None } else { text.parse().ok() }
+}
+
+/// `true` or `false`, also as text or as 1 or 0; `null` counts as `false`.
+pub fn boolean(body: &Object, name: &str) -> Result<Option<bool>, Invalid> {
+    let refuse =
+        || Invalid::new(format!("error converting input for field {name:?}: expected true or false"));
+    body.get(name).map(|value| boolean_of(value).ok_or_else(refuse)).transpose()
+}
+
+pub fn boolean_of(value: &Value) -> Option<bool> {
+    match value {
+        Value::Null => Some(false),
+        Value::Bool(value) => Some(*value),
+        Value::Number(number) => match number.as_i64()? {
+            0 => Some(false),
+            1 => Some(true),
+            _ => None,
+        },
+        Value::String(text) => match text.as_str() {
+            "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
+            "" | "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+/// Whole seconds; `null` counts as absent.
+pub fn duration_s(body: &Object, name: &str) -> Result<Option<i64>, Invalid> {
+    body.get(name)
+        .filter(|value| !value.is_null())
+        .map(duration::from_json_s)
+        .transpose()
+        .map_err(|error| Invalid::new(format!("error converting input for field {name:?}: {error}")))
+}
+
+/// As [`duration_s`], and not negative.
+pub fn seconds(body: &Object, name: &str) -> Result<Option<u64>, Invalid> {
+    duration_s(body, name)?.map(|given| not_negative(name, given)).transpose()
+}
+
+/// # Errors
+/// [`Invalid`]: the number of this field is below 0.
+pub fn not_negative(name: &str, given: i64) -> Result<u64, Invalid> {
+    u64::try_from(given).map_err(|_| Invalid::new(format!("{name} must not be negative")))
+}
+
+/// A moment in Unix milliseconds; `null` counts as absent.
+pub fn moment_ms(body: &Object, name: &str) -> Result<Option<u64>, Invalid> {
+    let refuse = || {
+        let example = "expected a time such as 2030-01-02T15:04:05Z";
+        Invalid::new(format!("error converting input for field {name:?}: {example}"))
+    };
+    let given = body.get(name).filter(|value| !value.is_null());
+    given.map(|value| moment_ms_of(value).ok_or_else(refuse)).transpose()
+}
+
+/// RFC 3339, or whole seconds since 1970, also as text.
+pub fn moment_ms_of(value: &Value) -> Option<u64> {
+    let moment = match value {
+        Value::Number(number) => jiff::Timestamp::from_second(number.as_i64()?).ok(),
+        Value::String(text) => match text.parse() {
+            Ok(seconds) => jiff::Timestamp::from_second(seconds).ok(),
+            Err(_) => text.parse().ok(),
+        },
+        _ => None,
+    };
+    u64::try_from(moment?.as_millisecond()).ok()
+}
+
+/// Text; a number counts as its digits and `null` as empty.
+pub fn text(body: &Object, name: &str) -> Result<Option<String>, Invalid> {
+    let refuse = || Invalid::new(format!("error converting input for field {name:?}: expected a string"));
+    body.get(name).map(|value| text_of(value).map(pem_without_boms).ok_or_else(refuse)).transpose()
+}
+
+/// A byte order mark hides the block of PEM that follows it, and files that were put together have several.
+fn pem_without_boms(text: String) -> String {
+    const MARKED: &str = "\u{feff}-----BEGIN ";
+    if text.contains(MARKED) { Zeroizing::new(text).replace(MARKED, "-----BEGIN ") } else { text }
+}
+
+/// A token of another issuer, without the white space that a file may have added around it.
+pub fn jwt(body: &Object, name: &str) -> Result<Option<Zeroizing<String>>, Invalid> {
+    let token = text(body, name)?.map(Zeroizing::new);
+    Ok(token.map(|token| Zeroizing::new(token.trim().to_owned())).filter(|token| !token.is_empty()))
+}
+
+pub fn text_of(value: &Value) -> Option<String> {
+    match value {
+        Value::Null => Some(String::new()),
+        Value::String(text) => Some(text.clone()),
+        Value::Number(number) => Some(number.to_string()),
+        Value::Bool(value) => Some(if *value { "1" } else { "0" }.to_owned()),
+        _ => None,
+    }
+}
+
+/// A list of strings, or one string with commas; `null` counts as empty.
+pub fn texts(body: &Object, name: &str) -> Result<Option<Vec<String>>, Invalid> {
+    let refuse =
+        || Invalid::new(format!("error converting input for field {name:?}: expected a list of strings"));
+    let list = |value: &Value| match value {
+        Value::Null => Some(Vec::new()),
+        Value::Array(items) => items.iter().map(|item| item.as_str().map(str::to_owned)).collect(),
+        Value::String(text) => {
+            Some(text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect())
+        }
+        _ => None,
+    };
+    body.get(name).map(|value| list(value).ok_or_else(refuse)).transpose()
+}
+
+/// Keys as PEM, without blanks around them.
+pub fn pems(body: &Object, name: &str) -> Result<Vec<String>, Invalid> {
+    let given = texts(body, name)?.unwrap_or_default();
+    Ok(given.into_iter().map(|pem| pem_without_boms(pem).trim().to_owned()).collect())
+}
+
+/// An object; `null` counts as absent.
+pub fn object<'a>(body: &'a Object, name: &str) -> Result<Option<&'a Object>, Invalid> {
+    match body.get(name) {
+        None | Some(Value::Null) => Ok(None),
+        Some(Value::Object(object)) => Ok(Some(object)),
+        Some(_) => {
+            Err(Invalid::new(format!("error converting input for field {name:?}: expected an object")))
+        }
+    }
+}
+
+/// An object of strings, a list of such objects as HCL makes it, or a list of strings `name=value`; `null` counts as absent.
+pub fn pairs(body: &Object, name: &str) -> Result<Option<BTreeMap<String, String>>, Invalid> {
+    let refuse = || {
+        let message = format!("error converting input for field {name:?}: expected an object of strings");
+        Invalid::new(message)
+    };
+    let pair = |(key, value): (&String, &Value)| Some((key.clone(), text_of(value)?));
+    match body.get(name) {
+        None | Some(Value::Null) => Ok(None),
+        Some(Value::Object(object)) => {
+            object.iter().map(pair).collect::<Option<_>>().map(Some).ok_or_else(refuse)
+        }
+        Some(Value::Array(objects)) if objects.iter().all(Value::is_object) => {
+            let entries = objects.iter().filter_map(Value::as_object).flatten();
+            entries.map(pair).collect::<Option<_>>().map(Some).ok_or_else(refuse)
+        }
+        Some(_) => {
+            let split = |pair: String| {
+                pair.split_once('=').map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned()))
+            };
+            let listed = texts(body, name).map_err(|_| refuse())?.unwrap_or_default();
+            listed.into_iter().map(split).collect::<Option<_>>().map(Some).ok_or_else(refuse)
+        }
+    }
+}
+
+/// Networks, as `10.0.0.0/8`, or single addresses.
+pub fn networks(body: &Object, name: &str) -> Result<Option<Vec<IpNet>>, Invalid> {
+    let refuse =
+        || Invalid::new(format!("error converting input for field {name:?}: expected addresses or networks"));
+    let network =
+        |text: &str| text.parse::<IpNet>().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from));
+    let Some(listed) = texts(body, name)? else { return Ok(None) };
+    if listed.len() > NETWORKS_MAX {
+        return Err(Invalid::new(format!("{name} has at most {NETWORKS_MAX} networks")));
+    }
+    listed.iter().map(|text| network(text.trim())).collect::<Option<_>>().map(Some).ok_or_else(refuse)
+}
+
+/// An ID or an accessor that a caller has chosen. It has no character with a meaning in a path or a template.
+///
+/// # Errors
+/// [`Invalid`]: it is missing, or has other characters.
+pub fn required_id(body: &Object, field: &str) -> Result<String, Invalid> {
+    const BYTES_MAX: usize = 128;
+    let id = text(body, field)?.unwrap_or_default();
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+    if (1..=BYTES_MAX).contains(&id.len()) && id.bytes().all(is_plain) {
+        return Ok(id);
+    }
+    Err(Invalid::new(format!("{field} must consist of 1 to {BYTES_MAX} letters, digits, '-' and '_'")))
+}

@@ -1,0 +1,77 @@
+//! One declaration for each request and response of the API. Parsing, help, OpenAPI and the clients' types come from it.
+//!
+//! ```text
+//! #[derive(Request)]                                  #[derive(Response)]
+//! struct LeaseRequest {                               struct Lease {
+//!     /// Lifetime. Default: the mount's.                 ttl: u64,
+//!     #[api(duration)]                                    #[api(omit_empty)]
+//!     ttl: Option<u64>,                                   note: String,
+//! }                                                   }
+//!
+//! row.fields(&[LeaseRequest::FIELDS])                 on(Read, read).returns::<Lease>()
+//! LeaseRequest::parse(body)?                          Reply::of(&lease), Lease::from_json(answer.data())?
+//! ```
+//!
+//! The first paragraph of a field's doc comment is its help for users.
+//!
+//! These are not serde's and schemars' macros, for three reasons. Serde's errors repeat the value, which may be a secret, and do
+//! not name the field. Vault's spellings and its meanings of `null` would need an attribute on every field. And their code takes
+//! several times as long to compile.
+//!
+//! # Requests
+//!
+//! A field's type says how it is read: [`input`] has the types. An absent field is `None`, or else the type's default.
+//!
+//! | on the struct | |
+//! |---|---|
+//! | `ignored = "a b"` | see [`field::ignored`] |
+//! | `settings` | adds `updated(self, body)`: an absent field keeps its value, and `null` restores that of `Self::default()` |
+//! | `client` | adds `to_body(&self)`, which leaves out `None`, and empty values of fields without `default` |
+//!
+//! | on a field | |
+//! |---|---|
+//! | `duration`, `time` | the number is seconds, also as `1h30m`; or Unix milliseconds, from RFC 3339 or seconds |
+//! | `default = VALUE` | for an absent field |
+//! | `bytes_max = N` | longer text is refused |
+//! | `with = FUNCTION` | reads the field instead: `fn(&Object, name: &str) -> Result<FieldType, Invalid>` |
+//! | `required`, `choice = "a b"` | for the description. The handler checks, since clients match Vault's messages |
+//! | `secret`, `kind = Objects` | the described [`field::Type`], where it does not follow from Rust's |
+//! | `hidden` | read, but not described |
+//! | `only_for = List` | a query parameter of one operation |
+//!
+//! # Responses
+//!
+//! Members are sent in the order of their names, as Vault sends them. `None` is `null`. With `omit_empty`, a member is left out if
+//! it is `None`, or if it is no `Option` and is 0, false or empty.
+//!
+//! Clients also talk to other releases. So they skip unknown members, and read a missing one as `None`, or else as empty. A member
+//! whose absence must not be taken for "none" has to be an `Option`.
+//!
+//! # Both
+//!
+//! `rename = "name"` and `flatten` are as in serde. One struct can be the request, the response and the stored record: `read_only`
+//! keeps a field out of the request, `write_only` out of the response, and `skip` out of both.
+
+// The macros name this crate.
+extern crate self as conclave_schema;
+
+pub mod encode;
+pub mod field;
+pub mod input;
+pub mod lenient;
+pub mod list;
+mod operation;
+pub mod response;
+#[cfg(test)]
+mod tests;
+
+pub use conclave_schema_derive::{Request, Response};
+pub use serde_json::Value;
+
+pub use self::encode::Encode;
+pub use self::input::Deferred;
+pub use self::lenient::Invalid;
+pub use self::operation::Operation;
+pub use self::response::{Either, Mismatch, Response};
+
+pub type Object = serde_json::Map<String, Value>;

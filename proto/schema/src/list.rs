@@ -1,0 +1,26 @@
+//! The responses to lists.
+
+use std::collections::BTreeMap;
+
+use crate::Response;
+
+#[derive(Response)]
+pub struct Keys {
+    /// The names. That of a folder ends in a slash.
+    pub keys: Vec<String>,
+}
+
+#[derive(Response)]
+pub struct KeysWithInfo<T> {
+    pub keys: Vec<String>,
+    /// Details, by name.
+    pub key_info: BTreeMap<String, T>,
+}
+
+/// The keys keep their order.
+impl<T> FromIterator<(String, T)> for KeysWithInfo<T> {
+    fn from_iter<I: IntoIterator<Item = (String, T)>>(entries: I) -> Self {
+        let (keys, key_info) = entries.into_iter().map(|(key, info)| (key.clone(), (key, info))).unzip();
+        Self { keys, key_info }
+    }
+}
