@@ -3,9 +3,9 @@
 use clap::Args;
 use conclave_client::{Client, Request};
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::json::object;
 use serde_json::{Value, json};
 
-use super::kv::object;
 use crate::command::audit::query;
 use crate::command::common::pages::{cell, count, counted, items, time_cell};
 use crate::input;

@@ -3,9 +3,9 @@
 use clap::Args;
 use conclave_client::{Answer, Client, Request, Secret};
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::json::object;
 use serde_json::{Map, Value, json};
 
-use super::kv::object;
 use super::trimmed;
 use crate::command::common::change;
 use crate::command::common::lock_out::Guard;

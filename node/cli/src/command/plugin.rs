@@ -3,9 +3,9 @@
 use clap::Subcommand;
 use conclave_client::{Client, Request};
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::json::object;
 use serde_json::json;
 
-use super::kv::object;
 use crate::command::common::pages::items;
 use crate::output::{Report, table, value};
 

@@ -6,10 +6,10 @@ use clap::{Args, Subcommand};
 use conclave_client::{Client, Request};
 use conclave_proto::duration::format_short_s;
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::json::object;
 use conclave_toolkit::mount::{Location, Version};
 use serde_json::{Map, Value, json};
 
-use super::kv::object;
 use super::trimmed;
 use crate::command::common::change;
 use crate::command::common::deletion::Deletion;

@@ -12,6 +12,7 @@ use conclave_client::{Client, Environment, Request};
 use conclave_import::send;
 use conclave_proto::path::SecretPath;
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::json::object;
 use conclave_toolkit::mount::{Kind, Location};
 use futures::stream::{self, StreamExt as _};
 use serde_json::Value;
@@ -21,7 +22,6 @@ use self::summary::{Outcome, Summary};
 use self::vault::Vault;
 use crate::command::common::pages::items;
 use crate::command::kv::delete::names;
-use crate::command::kv::object;
 use crate::output::{Format, Report};
 use crate::session::Session;
 

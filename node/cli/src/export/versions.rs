@@ -3,6 +3,7 @@
 use conclave_client::{Client, Request};
 use conclave_import::is_equal;
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::json::object;
 use conclave_toolkit::mount::{Kind, Location};
 use serde_json::{Value, json};
 
@@ -10,7 +11,6 @@ use super::read;
 use super::summary::Outcome;
 use super::vault::{SETTINGS, Vault, differs, members};
 use crate::command::common::pages::count;
-use crate::command::kv::object;
 
 /// Keeping the numbers of more versions is not worth the writes.
 const REPLAYED_MAX: u64 = 10_000;

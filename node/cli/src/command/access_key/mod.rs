@@ -5,9 +5,9 @@ mod service_account_key;
 use clap::{ArgGroup, Args, Subcommand};
 use conclave_client::{Client, Request};
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::json::object;
 use serde_json::{Value, json};
 
-use super::kv::object;
 use crate::command::common::pages::{cell, time_cell};
 use crate::output::{Report, table};
 use crate::terminal::printable;

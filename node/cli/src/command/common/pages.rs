@@ -1,11 +1,12 @@
 //! Gathers all pages of the answer to a question, and words counts for people.
 
 use conclave_client::{Client, Method, Request};
+use conclave_schema::Encode;
 pub use conclave_toolkit::counted;
 use conclave_toolkit::failure::Failure;
-use serde_json::{Value, json};
+use conclave_toolkit::json::object;
+use serde_json::Value;
 
-use crate::command::kv::object;
 use crate::output::{Report, table, value};
 use crate::terminal::{Progress, printable};
 
@@ -32,9 +33,7 @@ impl Pages {
         loop {
             let given = object(&fields).iter().filter(|(_, field)| !field.is_null());
             let request = match method {
-                Method::Get => {
-                    given.fold(Request::get(path), |get, (name, field)| get.query(name, value::plain(field)))
-                }
+                Method::Get => with_query(Request::get(path), &fields),
                 _ => Request::post(path, given.map(|(name, field)| (name.clone(), field.clone())).collect()),
             };
             let answer = client.send(request.long_running()).await?;
@@ -63,10 +62,7 @@ impl Pages {
         cells: impl Fn(&Value) -> [String; N],
         if_empty: &str,
     ) -> String {
-        match self.rows() {
-            [] => format!("{if_empty}\n"),
-            rows => table::columns(headings, &rows.iter().map(cells).collect::<Vec<_>>()),
-        }
+        table_or(headings, self.rows(), cells, if_empty)
     }
 
     pub fn report(self, shown: String) -> Report {
@@ -76,24 +72,48 @@ impl Pages {
     }
 }
 
+/// Sends the members of `fields` that are not null as query parameters.
+pub fn with_query(request: Request, fields: &Value) -> Request {
+    let given = object(fields).iter().filter(|(_, field)| !field.is_null());
+    given.fold(request, |request, (name, field)| request.query(name, value::plain(field)))
+}
+
+/// A table with a line for each row, or the message `if_empty`.
+pub fn table_or<T, const N: usize>(
+    headings: [&str; N],
+    rows: &[T],
+    cells: impl Fn(&T) -> [String; N],
+    if_empty: &str,
+) -> String {
+    match rows {
+        [] => format!("{if_empty}\n"),
+        rows => table::columns(headings, &rows.iter().map(cells).collect::<Vec<_>>()),
+    }
+}
+
 /// The items of a list; none for anything else.
 pub fn items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
 
 /// A value of an answer, safe to print. A list is separated by commas.
-pub fn cell(field: &Value) -> String {
+pub fn cell(field: &impl Encode) -> String {
+    json_cell(&field.to_json())
+}
+
+fn json_cell(field: &Value) -> String {
     match field {
         Value::Null => "n/a".to_owned(),
-        Value::Array(list) => list.iter().map(cell).collect::<Vec<_>>().join(", "),
+        Value::Array(list) => list.iter().map(json_cell).collect::<Vec<_>>().join(", "),
         other => printable(&value::cell("", other)),
     }
 }
 
 /// A time without the fraction of its second.
-pub fn time_cell(time: &Value) -> String {
+pub fn time_cell(time: &impl Encode) -> String {
+    let time = &time.to_json();
     let whole = time.as_str().and_then(|text| text.split_once('.'));
-    whole.map_or_else(|| cell(time), |(seconds, _)| cell(&json!(format!("{seconds}Z"))))
+    whole.map_or_else(|| cell(time), |(seconds, _)| cell(&format!("{seconds}Z")))
 }
 
 /// A count in an answer, which may be missing.

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::{Args, Subcommand};
 use conclave_client::{Client, Method, Request};
 use conclave_toolkit::failure::{CODE_LOCAL, Failure};
+use conclave_toolkit::json::object;
 use serde_json::{Value, json};
 
 use super::access::principal_name;
-use super::kv::object;
 use super::trimmed;
 use crate::command::audit::query;
 use crate::command::common::lock_out::{self, Guard};

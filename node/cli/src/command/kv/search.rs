@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use clap::Args;
 use conclave_client::{Client, Method};
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::json::object;
 use serde_json::{Value, json};
 
-use super::object;
 use crate::command::audit::query;
 use crate::command::common::pages::{Pages, cell, items, time_cell};
 use crate::input;

@@ -6,10 +6,10 @@ mod reconcile;
 use clap::{Args, Subcommand};
 use conclave_client::{Client, Request};
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::json::object;
 use serde_json::{Value, json};
 
 use self::reconcile::Reconcile;
-use super::kv::object;
 use super::{logical, trimmed};
 use crate::command::common::change;
 use crate::output::{Report, table};

@@ -21,6 +21,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use conclave_client::{Client, Method, Request};
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::json::object;
 use serde_json::{Value, json};
 
 use self::activate::Activate;
@@ -33,7 +34,6 @@ use self::seals::Seals;
 use self::site::SiteCommand;
 use self::snapshot::Snapshot;
 use self::static_seal::StaticSeal;
-use super::kv::object;
 use super::send_to_node;
 use crate::local::Local;
 use crate::output::{Format, Report, table};

@@ -2,10 +2,10 @@
 
 use conclave_client::{Client, Request};
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::json::object;
 use serde_json::{Map, Value};
 
 use super::activate::waiting_work;
-use crate::command::kv::object;
 use crate::output::{Report, table, value};
 
 /// The node is running, but sealed or not initialised.

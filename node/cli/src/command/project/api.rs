@@ -5,9 +5,9 @@ use std::str::FromStr;
 
 use conclave_client::{Answer, Client, Error, Request};
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::json::object;
 use serde_json::{Value, json};
 
-use crate::command::kv::object;
 use crate::output::Report;
 use crate::terminal::printable;
 

@@ -10,10 +10,10 @@ pub mod setup;
 use clap::{Args, Subcommand};
 use conclave_client::{Answer, Client, Request};
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::json::object;
 use serde_json::{Value, json};
 
 use self::api::{API, Environment, report, send, without_nulls};
-use super::kv::object;
 use crate::command::common::change;
 use crate::command::common::deletion::Deletion;
 use crate::command::common::pages::{cell, items};

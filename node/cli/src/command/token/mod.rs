@@ -5,10 +5,10 @@ mod search;
 use clap::{Args, Subcommand};
 use conclave_client::{Client, Request};
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::json::object;
 use serde_json::{Map, Value, json};
 
 use self::search::Selection;
-use super::kv::object;
 use super::{logical, trimmed};
 use crate::command::common::change;
 use crate::command::common::lock_out::Guard;

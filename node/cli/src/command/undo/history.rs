@@ -3,13 +3,13 @@
 use clap::{Args, Subcommand};
 use conclave_client::{Answer, Client, Request};
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::json::object;
 use serde_json::{Value, json};
 
 use crate::command::common::change;
 use crate::command::common::deletion::FINAL;
 use crate::command::common::lock_out::Guard;
 use crate::command::common::pages::{cell, count, counted, items, time_cell};
-use crate::command::kv::object;
 use crate::command::trimmed;
 use crate::output::{Report, line_diff, table};
 use crate::terminal::{self, printable, quoted};

@@ -3,10 +3,10 @@
 use clap::{Args, Subcommand};
 use conclave_client::{Client, Request};
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::json::object;
 use serde_json::{Value, json};
 
 use crate::command::common::pages::items;
-use crate::command::kv::object;
 use crate::output::value::plain;
 use crate::output::{Report, table};
 
