@@ -8,6 +8,7 @@ use conclave_access::identity::oidc;
 use conclave_access::method::LoginMethods;
 use conclave_access::token::Method;
 use conclave_access::token::credentials::{BATCH_TOKEN, TOKEN, WRAPPING_TOKEN};
+use conclave_api::review::{CredentialCounts, CredentialMaker, CredentialSummary, CredentialTally};
 use conclave_faults::{Bug, planted};
 use conclave_kernel::backend::Engines;
 use conclave_kernel::backend::endpoint::capture;
@@ -16,7 +17,6 @@ use conclave_kernel::mount::auth::TOKEN_PATH;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation};
 use conclave_proto::log::Txn;
-use serde_json::{Value, json};
 
 use crate::cloud_api::record_types::{ACCESS_KEY, STS_SESSION};
 use crate::invitation::INVITATION;
@@ -59,22 +59,24 @@ impl Found {
             .collect()
     }
 
-    pub fn to_json(&self) -> Value {
+    pub fn summary(&self) -> CredentialSummary {
         let Credential { id, description, holder, maker, .. } = &self.credential;
         let time = |ms: u64| (ms > 0).then(|| time_text(ms));
-        let made_by =
-            json!({ "entity_id": maker.entity_id, "name": maker.name, "accessor": maker.accessor() });
-        json!({
-            "type": self.kind.name,
-            "id": id,
-            "mount": prefix(&self.mount),
-            "description": description,
-            "holder": holder,
-            "maker": (!maker.is_unknown()).then_some(made_by),
-            "issue_time": time(self.credential.issued_ms),
-            "expire_time": time(self.credential.expires_ms),
-            "revoked": self.credential.is_revoked,
-        })
+        CredentialSummary {
+            kind: self.kind.name.to_owned(),
+            id: id.clone(),
+            mount: prefix(&self.mount).to_owned(),
+            description: description.clone(),
+            holder: holder.clone(),
+            maker: (!maker.is_unknown()).then(|| CredentialMaker {
+                entity_id: maker.entity_id.clone(),
+                name: maker.name.clone(),
+                accessor: maker.accessor().map(str::to_owned),
+            }),
+            issue_time: time(self.credential.issued_ms),
+            expire_time: time(self.credential.expires_ms),
+            revoked: self.credential.is_revoked,
+        }
     }
 }
 
@@ -108,10 +110,18 @@ impl Tally {
         batches(&self.first).iter().map(|batch| batch.len() as u64).sum::<u64>() == self.total()
     }
 
-    pub fn to_json(&self) -> Value {
-        let credentials: Vec<_> = self.first.iter().map(Found::to_json).collect();
-        json!({ "total": self.total(), "counts": self.counts, "credentials": credentials })
+    pub fn summary(&self) -> CredentialTally {
+        CredentialTally {
+            total: self.total(),
+            counts: owned_counts(&self.counts),
+            credentials: self.first.iter().map(Found::summary).collect(),
+        }
     }
+}
+
+/// For a response.
+pub fn owned_counts(by_type: &BTreeMap<&str, u64>) -> CredentialCounts {
+    by_type.iter().map(|(&name, &count)| (name.to_owned(), count)).collect()
 }
 
 #[derive(Default)]
@@ -192,7 +202,8 @@ impl Credentials<'_> {
 
     pub fn survey(self, ctx: &Context<'_>, selection: &Selection) -> Result<Survey, Error> {
         // A certificate login knows only the serial number. These are the certificates so far, and whether each is held.
-        let (mut survey, mut certificates) = (Survey::default(), BTreeMap::<String, bool>::new());
+        let mut certificates = BTreeMap::<String, bool>::new();
+        let mut survey = Survey::default();
         self.each_type(&mut |kind, mount| {
             let Tracking::Stored { each, .. } = kind.tracking else { return Ok(()) };
             let mut wanted = selection.clone();

@@ -6,11 +6,11 @@ use conclave_access::review::offboard::Person;
 use conclave_access::review::preview::Preview;
 use conclave_access::token::credentials::TOKEN;
 use conclave_access::{identity, mfa, token};
+use conclave_api::review::{Belongings, PersonSummary};
 use conclave_kernel::credential::{Selection, revocation};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Context, Error};
 use conclave_proto::log::Txn;
-use serde_json::{Value, json};
 
 use crate::cloud_api::record_types::ACCESS_KEY;
 use crate::credentials::{self, Credentials, Survey};
@@ -23,8 +23,8 @@ pub fn selection(person: &Person<'_>) -> Selection {
 }
 
 /// What offboarding would end, and what it would leave.
-pub fn dry_run(ctx: &Context<'_>, all: Credentials<'_>, person: &Person<'_>) -> Result<Value, Error> {
-    Ok(with_survey(person.to_json(), &all.survey(ctx, &selection(person))?))
+pub fn dry_run(ctx: &Context<'_>, all: Credentials<'_>, person: &Person<'_>) -> Result<Belongings, Error> {
+    Ok(with_survey(person.summary(), &all.survey(ctx, &selection(person))?))
 }
 
 /// The next step, and with the last one its report.
@@ -33,11 +33,12 @@ pub fn plan(
     all: Credentials<'_>,
     person: &Person<'_>,
     revokes_created: bool,
-) -> Result<(Txn, Option<Value>), Error> {
+) -> Result<(Txn, Option<Belongings>), Error> {
     if let Some(txn) = person.plan_lock_out(ctx)? {
         return Ok((txn, None));
     }
-    let (mut txn, selection) = (Txn::default(), selection(person));
+    let mut txn = Txn::default();
+    let selection = selection(person);
     let survey = all.survey(ctx, &selection)?;
     if revokes_created && survey.made.total() > 0 {
         // Never the last step: nothing locks their holders out, so they may make more until this one is committed.
@@ -58,11 +59,13 @@ pub fn plan(
     Ok((txn, Some(with_survey(summary, &survey))))
 }
 
-fn with_survey(mut report: Value, survey: &Survey) -> Value {
-    report["held"] = survey.held.to_json();
-    report["created"] = survey.made.to_json();
-    report["without_maker"] = json!(survey.unknown);
-    report
+fn with_survey(person: PersonSummary, survey: &Survey) -> Belongings {
+    Belongings {
+        person,
+        held: survey.held.summary(),
+        created: survey.made.summary(),
+        without_maker: Some(credentials::owned_counts(&survey.unknown)),
+    }
 }
 
 /// The entities that a transaction disables or deletes, or else the tokens that it revokes.
@@ -77,8 +80,10 @@ pub struct Ended<'a> {
 
 impl<'a> Ended<'a> {
     pub fn by(ctx: &Context<'_>, txn: &'a Txn) -> Result<Option<Self>, Error> {
-        let (mut selection, mut names) = (Selection::default(), BTreeSet::new());
-        let (preview, mut leaves_logins) = (Preview::new(ctx.view, &txn.writes, None), false);
+        let mut selection = Selection::default();
+        let mut names = BTreeSet::new();
+        let preview = Preview::new(ctx.view, &txn.writes, None);
+        let mut leaves_logins = false;
         for write in &txn.writes {
             let [is_entity, is_token] = [Kind::Entity, Kind::Token].map(|kind| kind.matches(&write.key));
             let record = if is_entity || is_token { ctx.view.get(&write.key)? } else { None };
@@ -111,7 +116,8 @@ impl<'a> Ended<'a> {
         ctx: &mut Context<'_>,
         all: Credentials<'_>,
     ) -> Result<Option<String>, Error> {
-        let (before, preview) = (ctx.view, Preview::new(ctx.view, &self.txn.writes, None));
+        let before = ctx.view;
+        let preview = Preview::new(ctx.view, &self.txn.writes, None);
         let ctx = &Context { view: &preview, rng: &mut *ctx.rng, ..*ctx };
         let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
         all.each(ctx, &self.selection, &mut |kind, mount, one| {

@@ -1,13 +1,19 @@
 //! `conclave leaked`: whose a credential is, what it has read and created, and on request the end of all that.
 
 use clap::Args;
-use conclave_client::{Client, Request};
+use conclave_api::review::{
+    CredentialSummary, CredentialTally, LeakActivity, LeakReport, LeakRequest, LeakStatus, LeakedCredential,
+};
+use conclave_api::system::{AuditSighting, AuditSummaryRow};
+use conclave_client::{Answer, Client, Request};
+use conclave_schema::{Encode, Response};
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::json::object;
-use serde_json::{Value, json};
+use serde_json::Value;
 
+use crate::command::access::expiry_cell;
 use crate::command::audit::query;
-use crate::command::common::pages::{cell, count, counted, items, time_cell};
+use crate::command::common::pages::{cell, counted, time_cell};
 use crate::input;
 use crate::output::{Report, table};
 use crate::terminal::{self, Progress, printable};
@@ -33,159 +39,174 @@ pub async fn run(args: Leaked, client: &Client) -> Result<Report, Failure> {
     let is_exposed = typed.as_deref().is_some_and(query::is_token);
     let credential = typed.map_or_else(input::hidden_value, Ok)?;
     if args.revoke && terminal::asks(args.yes) {
-        let (data, _) = ask(client, &credential, false).await?;
+        let leak = LeakReport::from_json(ask(client, &credential, false).await?.data())?;
         terminal::confirm(
-            &format!("{}\n{}\nEnd all of this for good?", identity(&data), created(&data)),
+            &format!("{}\n{}\nEnd all of this for good?", identity(&leak), created(&leak.created)),
             false,
         )?;
     }
-    let (mut data, mut warnings) = ask(client, &credential, args.revoke).await?;
-    // One request ends only so many.
-    let mut has_progressed = args.revoke;
-    while has_progressed && count(&data["remaining"]) > 0 {
-        let (mut later, _) = ask(client, &credential, true).await?;
-        has_progressed = !object(&later["ended"]).is_empty();
-        for (kind, more) in object(&later["ended"]) {
-            data["ended"][kind] = (count(&data["ended"][kind]) + count(more)).into();
-        }
-        (data["remaining"], data["active"]) = (later["remaining"].take(), later["active"].take());
+    let answer = ask(client, &credential, args.revoke).await?;
+    let mut leak = LeakReport::from_json(answer.data())?;
+    let mut data = object(answer.data()).clone();
+    if args.revoke && leak.status.remaining > 0 {
+        revoke_remaining(client, &credential, &mut leak.status).await?;
+        data.extend(object(&leak.status.to_json()).clone());
     }
-    let (covered, lacking) = query::coverage(&data);
+    let data = Value::Object(data);
+    let mut warnings: Vec<_> = answer.warnings().into_iter().map(str::to_owned).collect();
+    let activity = &leak.activity;
+    let (covered, lacking) = query::node_coverage(&activity.nodes, &activity.lacking, activity.truncated);
     warnings.extend(lacking);
     warnings.extend(
         is_exposed.then(|| {
             "A token on the command line stays in the shell's history: use standard input".to_owned()
         }),
     );
-    let parts = [identity(&data), created(&data), requests(&data), covered, outcome(&data)];
+    let parts = [identity(&leak), created(&leak.created), requests(activity), covered, outcome(&leak.status)];
     let parts: Vec<_> = parts.into_iter().filter(|part| !part.is_empty()).collect();
     let mut report = Report::new(parts.join("\n"), &data);
     warnings.into_iter().for_each(|warning| report.warn(warning));
-    let is_over = data["remaining"] == 0 && data["active"] == false;
+    let is_over = leak.status.remaining == 0 && leak.status.active == Some(false);
     Ok(report.with_code(if args.revoke && !is_over { CODE_NOT_ENDED } else { 0 }))
 }
 
-async fn ask(client: &Client, credential: &str, revoke: bool) -> Result<(Value, Vec<String>), Failure> {
-    let _progress = Progress::start(if revoke { "Revoking" } else { "Searching" });
-    let request = Request::post("sys/leaked", json!({ "credential": credential, "revoke": revoke }));
-    let answer = client.send(request.unwrapped().long_running()).await?;
-    Ok((object(answer.data()).clone().into(), answer.warnings().into_iter().map(str::to_owned).collect()))
+/// One request ends only so many. Repeats it for as long as that ends any.
+async fn revoke_remaining(client: &Client, credential: &str, status: &mut LeakStatus) -> Result<(), Failure> {
+    while status.remaining > 0 {
+        let later = LeakStatus::from_json(ask(client, credential, true).await?.data())?;
+        status.remaining = later.remaining;
+        status.active = later.active;
+        let Some(ended) = later.ended.filter(|ended| !ended.is_empty()) else { break };
+        for (kind, count) in ended {
+            *status.ended.get_or_insert_default().entry(kind).or_default() += count;
+        }
+    }
+    Ok(())
 }
 
-fn identity(data: &Value) -> String {
+async fn ask(client: &Client, credential: &str, revoke: bool) -> Result<Answer, Failure> {
+    let _progress = Progress::start(if revoke { "Revoking" } else { "Searching" });
+    let body = LeakRequest { credential: credential.to_owned().into(), revoke }.to_body();
+    Ok(client.send(Request::post("sys/leaked", body).unwrapped().long_running()).await?)
+}
+
+/// Safe to print; `None` if it is empty.
+fn given(text: &str) -> Option<String> {
+    (!text.is_empty()).then(|| printable(text))
+}
+
+fn identity(leak: &LeakReport) -> String {
     let mut rows = Vec::new();
     let mut add = |what: &str, which: String| rows.push([what.to_owned(), which]);
-    let given = |text: &Value| text.as_str().filter(|text| !text.is_empty()).map(printable);
-    for one in items(&data["credentials"]) {
-        let mount = given(&one["mount"]).map(|mount| format!(" at {mount}")).unwrap_or_default();
-        add("Credential", format!("{} {}{mount}", cell(&one["type"]), cell(&one["id"])));
-        if let Some(description) = given(&one["description"]) {
+    for leaked in &leak.credentials {
+        let credential = &leaked.credential;
+        let mount = given(&credential.mount).map(|mount| format!(" at {mount}")).unwrap_or_default();
+        add("Credential", format!("{} {}{mount}", cell(&credential.kind), cell(&credential.id)));
+        if let Some(description) = given(&credential.description) {
             add("Description", description);
         }
-        let name = given(&one["holder_name"]).unwrap_or_else(|| "deleted".to_owned());
-        add(
-            "Holder",
-            given(&one["holder"])
-                .map_or_else(|| "no entity".to_owned(), |id| format!("{name} (entity {id})")),
-        );
-        let maker = ["name", "accessor", "entity_id"].iter().find_map(|member| given(&one["maker"][member]));
-        add("Made by", maker.unwrap_or_else(|| "not recorded".to_owned()));
-        add("Expires", expiry(one));
+        add("Holder", holder(leaked));
+        add("Made by", maker(credential).unwrap_or_else(|| "not recorded".to_owned()));
+        add("Expires", expiry_cell(&credential.expire_time));
     }
-    for (what, member, word) in [("Issued", "issued", "by"), ("Last used", "last_used", "as")] {
-        let seen = &data["audit"][member];
-        if seen.is_object() {
-            let entity = given(&seen["entity_id"]).map(|id| format!(" (entity {id})")).unwrap_or_default();
-            add(
-                what,
-                format!(
-                    "{} at {}, {word} {}{entity}",
-                    time_cell(&seen["time"]),
-                    cell(&seen["path"]),
-                    cell(&seen["who"])
-                ),
-            );
-        }
+    if let Some(issued) = &leak.audit.issued {
+        add("Issued", sighting(issued, "by"));
     }
-    if !items(&data["audit"]["addresses"]).is_empty() {
-        add("Used from", cell(&data["audit"]["addresses"]));
+    if let Some(used) = &leak.audit.last_used {
+        add("Last used", sighting(used, "as"));
     }
-    let status = match data["active"].as_bool() {
-        Some(true) if items(&data["credentials"]).iter().all(|one| one["holder_disabled"] == true) => {
+    if !leak.audit.addresses.is_empty() {
+        add("Used from", cell(&leak.audit.addresses));
+    }
+    let status = match leak.status.active {
+        Some(true) if leak.credentials.iter().all(|one| one.holder_disabled) => {
             "not revoked, but its holder's entity is disabled or deleted".to_owned()
         }
         Some(true) => "valid".to_owned(),
         Some(false) => "not valid: revoked, expired, or removed by a restore".to_owned(),
-        None => format!("not known, and the cluster cannot end it: {}", cell(&data["advice"])),
+        None => format!("not known, and the cluster cannot end it: {}", cell(&leak.advice)),
     };
     add("Status", status);
     table::columns(["What", "Which"], &rows)
 }
 
-fn expiry(credential: &Value) -> String {
-    if credential["expire_time"].is_null() {
-        "never".to_owned()
-    } else {
-        time_cell(&credential["expire_time"])
-    }
+fn holder(leaked: &LeakedCredential) -> String {
+    let Some(id) = given(&leaked.credential.holder) else { return "no entity".to_owned() };
+    let name = leaked.holder_name.as_deref().and_then(given).unwrap_or_else(|| "deleted".to_owned());
+    format!("{name} (entity {id})")
 }
 
-fn created(data: &Value) -> String {
-    let row = |one: &Value| [cell(&one["type"]), cell(&one["id"]), cell(&one["description"]), expiry(one)];
-    let rows: Vec<_> = items(&data["created"]["credentials"]).iter().map(row).collect();
+fn maker(credential: &CredentialSummary) -> Option<String> {
+    let maker = credential.maker.as_ref()?;
+    given(&maker.name).or(maker.accessor.as_deref().and_then(given)).or(given(&maker.entity_id))
+}
+
+fn sighting(seen: &AuditSighting, preposition: &str) -> String {
+    let entity =
+        seen.entity_id.as_deref().and_then(given).map(|id| format!(" (entity {id})")).unwrap_or_default();
+    format!("{} at {}, {preposition} {}{entity}", time_cell(&seen.time), cell(&seen.path), cell(&seen.who))
+}
+
+fn created(tally: &CredentialTally) -> String {
+    let row = |one: &CredentialSummary| {
+        [cell(&one.kind), cell(&one.id), cell(&one.description), expiry_cell(&one.expire_time)]
+    };
+    let rows: Vec<_> = tally.credentials.iter().map(row).collect();
     if rows.is_empty() {
         return "No valid credential was found that was created with it.\n".to_owned();
     }
-    let more = match count(&data["created"]["total"]).saturating_sub(rows.len() as u64) {
+    let more = match tally.total.saturating_sub(rows.len() as u64) {
         0 => String::new(),
         more => format!("and {more} more\n"),
     };
     table::columns(["Created with it", "ID", "Description", "Expires"], &rows) + &more
 }
 
-fn requests(data: &Value) -> String {
-    if data["has_read"].is_null() {
+fn requests(activity: &LeakActivity) -> String {
+    let Some(reads) = &activity.has_read else {
         return "What it has read is not known: no audit log could be searched.\n".to_owned();
-    }
+    };
     let mut parts = Vec::new();
-    if items(&data["has_read"]).is_empty() {
+    if reads.is_empty() {
         parts.push("The audit logs show no secret that it has read.\n".to_owned());
     }
     let tables = [
-        ("has_read", "Has read: rotate"),
-        ("has_created", "Has got credentials at"),
-        ("has_written", "Has written: check"),
+        ("Has read: rotate", &activity.has_read),
+        ("Has got credentials at", &activity.has_created),
+        ("Has written: check", &activity.has_written),
     ];
-    for (member, heading) in tables.into_iter().filter(|(member, _)| !items(&data[member]).is_empty()) {
-        let row = |row: &Value| {
-            [
-                cell(&row["path"]),
-                cell(&row["version"]),
-                query::who(row),
-                cell(&row["count"]),
-                time_cell(&row["last"]),
-            ]
-        };
-        let rows: Vec<_> = items(&data[member]).iter().map(row).collect();
-        let advised = items(&data[member]).iter().filter(|row| row["advice"].is_string());
-        let mut advice: Vec<_> =
-            advised.map(|row| format!("{}: {}\n", cell(&row["path"]), cell(&row["advice"]))).collect();
-        advice.dedup();
-        parts.push(table::columns([heading, "Version", "As", "Requests", "Last"], &rows) + &advice.concat());
+    for (heading, rows) in tables {
+        if let Some(rows) = rows
+            && !rows.is_empty()
+        {
+            parts.push(requests_table(heading, rows));
+        }
     }
     parts.join("\n")
 }
 
-fn outcome(data: &Value) -> String {
-    let remaining = counted(count(&data["remaining"]), "credential");
-    let Some(ended) = data["ended"].as_object() else {
+fn requests_table(heading: &str, summary: &[AuditSummaryRow]) -> String {
+    let mut rows = Vec::new();
+    let mut advice = Vec::new();
+    for AuditSummaryRow { access, count, last, .. } in summary {
+        let path = cell(&access.path);
+        advice.extend(access.advice.as_ref().map(|text| format!("{path}: {}\n", cell(text))));
+        rows.push([path, cell(&access.version), query::caller(access), cell(count), time_cell(last)]);
+    }
+    advice.dedup();
+    table::columns([heading, "Version", "As", "Requests", "Last"], &rows) + &advice.concat()
+}
+
+fn outcome(status: &LeakStatus) -> String {
+    let remaining = counted(status.remaining, "credential");
+    let Some(ended) = &status.ended else {
         return format!(
             "Still valid: {remaining}. Nothing was changed: -revoke ends these, and batch tokens made with them.\n"
         );
     };
-    let ended: Vec<_> = ended.iter().map(|(kind, number)| counted(count(number), &printable(kind))).collect();
+    let ended: Vec<_> = ended.iter().map(|(kind, number)| counted(*number, &printable(kind))).collect();
     let ended = if ended.is_empty() { "nothing".to_owned() } else { ended.join(", ") };
     let beyond =
-        if data["active"].is_null() { " The credential itself may still work: see its status." } else { "" };
+        if status.active.is_none() { " The credential itself may still work: see its status." } else { "" };
     format!("Ended: {ended}. Still valid: {remaining}.{beyond}\n")
 }

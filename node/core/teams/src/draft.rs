@@ -5,6 +5,7 @@ use conclave_access::identity::{self, AuthMounts, IdentityRequest};
 use conclave_access::mfa;
 use conclave_access::policy::{Right, authorize};
 use conclave_access::review::preview::{Preview, append_step};
+use conclave_api::identity::GroupRequest;
 use conclave_core::mount;
 use conclave_core::undo::{Realm, Tracker, VersionCause, on_view};
 use conclave_kernel::backend::{RecordTypes, endpoint};
@@ -15,6 +16,7 @@ use conclave_kernel::{
 };
 use conclave_logins::METHODS;
 use conclave_proto::log::Txn;
+use conclave_schema::Response;
 use serde_json::{Map, Value};
 
 use crate::actor::Actor;
@@ -69,7 +71,8 @@ impl<'a> Draft<'a> {
                 table.mounts.values_mut().for_each(|mount| mount.record.protected.clear());
             }
             let (realm, path) = Realm::of(self.types, &table, path);
-            let (query, author) = (&Query::default(), self.author);
+            let query = &Query::default();
+            let author = self.author;
             Tracker { realm, path, query, author, cause: VersionCause::Write }.track(ctx, &mut txn)?;
             Ok(result)
         })?;
@@ -108,6 +111,32 @@ impl<'a> Draft<'a> {
         })
     }
 
+    /// Adds an entity to a group, or removes it.
+    pub(crate) fn set_member(
+        &mut self,
+        ctx: &mut Context<'_>,
+        group_id: &str,
+        entity_id: &str,
+        is_member: bool,
+    ) -> Result<(), Error> {
+        let ids = vec![entity_id.to_owned()];
+        let request = match is_member {
+            true => GroupRequest { add_member_entity_ids: ids, ..GroupRequest::default() },
+            false => GroupRequest { remove_member_entity_ids: ids, ..GroupRequest::default() },
+        };
+        self.identity(ctx, IdentityRequest::GroupWriteById, group_id, &request.to_body()).map(drop)
+    }
+
+    pub(crate) fn set_subgroups(
+        &mut self,
+        ctx: &mut Context<'_>,
+        group_id: &str,
+        subgroup_ids: Vec<String>,
+    ) -> Result<(), Error> {
+        let request = GroupRequest { member_group_ids: Some(subgroup_ids), ..GroupRequest::default() };
+        self.identity(ctx, IdentityRequest::GroupWriteById, group_id, &request.to_body()).map(drop)
+    }
+
     /// A request below a login mount, by its whole path. It must need no effect.
     pub fn login_method(
         &mut self,
@@ -116,7 +145,9 @@ impl<'a> Draft<'a> {
         path: &str,
         body: &Value,
     ) -> Result<Value, Error> {
-        let (requester, query, none) = (self.author, Query::default(), Map::new());
+        let requester = self.author;
+        let query = Query::default();
+        let none = Map::new();
         self.plan(ctx, path, |ctx, table| {
             let (mount, rest) = table.resolve(path).ok_or(Error::NotFound)?;
             let method = METHODS.of(mount).ok_or(Error::NotFound)?;
@@ -160,6 +191,11 @@ impl<'a> Draft<'a> {
         reply.show_warnings();
         Plan { txn: self.txn, reply }
     }
+}
+
+/// Reads the reply of another planner.
+pub(crate) fn decode<T: Response>(data: &Value) -> Result<T, Error> {
+    T::from_json(data).map_err(|_| stored::unknown())
 }
 
 /// Adds what is planned on the writes of `txn`, for objects that history and trash shall see as one change.

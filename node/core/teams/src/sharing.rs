@@ -1,14 +1,15 @@
 //! `sys/projects/NAME/shared/ENV` and `unshare`. A share is a part of what an environment's services read, so where changes need
 //! approval, it begins and ends by a request.
 
-use conclave_kernel::{Context, Error, Plan, Reply, fields, format};
+use conclave_api::teams::{ProposedShare, ShareGrounds, ShareRequest, UnshareRequest};
+use conclave_kernel::{Context, Error, Plan, Reply, format};
 use conclave_proto::log::Txn;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::actor::Actor;
 use crate::project::Project;
-use crate::project::share::{self, Outgoing, ShareChange};
-use crate::request::{self, Asked};
+use crate::project::share::{self, ShareChange};
+use crate::request::{self, Asked, Grounds};
 
 pub fn write(
     ctx: &mut Context<'_>,
@@ -17,7 +18,7 @@ pub fn write(
     environment: &str,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    plan(ctx, actor, (project, environment), None, body)
+    plan(ctx, actor, (project, environment), None, &ShareRequest::parse(body)?)
 }
 
 /// Ends a share, for the maintainers of the project that has the secret.
@@ -29,8 +30,7 @@ pub fn withdraw(
 ) -> Result<Plan, Error> {
     let mut txn = Txn::default();
     let owner = Project::require(ctx, &mut txn, owner)?;
-    let text = |field| fields::text(body, field).map(Option::unwrap_or_default);
-    let wanted = Outgoing { environment: text("environment")?, path: text("path")? };
+    let UnshareRequest { share: wanted, grounds } = UnshareRequest::parse(body)?;
     let is_shared = share::outgoing(ctx, &owner)?.contains(&wanted);
     let place = wanted.environment.split_once('/').filter(|_| is_shared).ok_or_else(|| {
         Error::invalid(format!(
@@ -38,7 +38,8 @@ pub fn withdraw(
             owner.name
         ))
     })?;
-    let mut plan = plan(ctx, actor, place, Some(&owner), body)?;
+    let removal = ShareRequest { path: wanted.path, remove: true, grounds };
+    let mut plan = plan(ctx, actor, place, Some(&owner), &removal)?;
     plan.txn.append(txn);
     plan.reply.show_warnings();
     Ok(plan)
@@ -50,20 +51,13 @@ fn plan(
     actor: &Actor<'_>,
     (name, environment): (&str, &str),
     owner: Option<&Project>,
-    body: &Map<String, Value>,
+    asked: &ShareRequest,
 ) -> Result<Plan, Error> {
     let mut txn = Txn::default();
     let project = Project::require(ctx, &mut txn, name)?;
     // The mount says whether changes need approval.
     txn.append(actor.mounts.token_mount().guarded_txn(ctx));
-    let removes = owner.is_some() || fields::boolean(body, "remove")? == Some(true);
-    let change = ShareChange::new(
-        actor,
-        &project,
-        environment,
-        &fields::text(body, "path")?.unwrap_or_default(),
-        removes,
-    )?;
+    let change = ShareChange::new(actor, &project, environment, &asked.path, asked.remove)?;
     let Plan { txn: written, mut reply } = change.plan(ctx, actor, (name, environment), actor.policies())?;
     if owner.is_some() {
         reply = Reply { warnings: reply.warnings, ..Reply::no_content() };
@@ -76,40 +70,40 @@ fn plan(
         txn.append(written);
         return Ok(Plan { txn, reply });
     }
-    let grounds = grounds(actor, &project.folder(environment), body)?;
+    let grounds = grounds(actor, &project.folder(environment), &asked.grounds)?;
+    let is_emergency = grounds.is_emergency;
     let opened = request::open(
         ctx,
         actor,
         &project,
         environment,
         Asked::Share(change, owner.unwrap_or(&project)),
-        &grounds,
+        grounds,
     )?;
     txn.append(opened.txn);
-    let id = opened.shown["id"].as_str().unwrap_or_default();
-    if opened.shown["emergency"] == true {
+    let id = opened.shown.row.request.id;
+    if is_emergency {
         txn.append(written);
         reply
             .warnings
             .push(format!("This took effect without approval, and raised an alert. The request is {id}"));
     } else {
-        reply =
-            Reply { warnings: opened.warnings, ..Reply::json(&json!({ "outcome": "proposed", "id": id })) };
+        reply = Reply {
+            warnings: opened.warnings,
+            ..Reply::of(&ProposedShare { outcome: "proposed".to_owned(), id })
+        };
     }
     Ok(Plan { txn, reply })
 }
 
-/// The fields that open the request.
-fn grounds(actor: &Actor<'_>, folder: &str, body: &Map<String, Value>) -> Result<Map<String, Value>, Error> {
-    if fields::text(body, "reason")?.is_some_and(|reason| !reason.is_empty()) {
-        return Ok(body.clone());
+fn grounds(actor: &Actor<'_>, folder: &str, given: &ShareGrounds) -> Result<Grounds, Error> {
+    let reason = given.reason.get()?;
+    if !reason.is_empty() {
+        return Ok(Grounds { reason, is_emergency: given.emergency.get()? });
     }
     // They may always declare one, and their scripts for release 0.4 send no reason.
     if actor.is_administrator() {
-        return Ok(Map::from_iter([
-            ("emergency".into(), true.into()),
-            ("reason".into(), "an administrator gave no reason".into()),
-        ]));
+        return Ok(Grounds { reason: "an administrator gave no reason".to_owned(), is_emergency: true });
     }
     Err(Error::refused(format!(
         "changes need approval in {folder}, also those of what is shared with it. To ask for it, add -reason=TEXT. After a leak, add \

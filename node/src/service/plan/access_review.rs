@@ -4,20 +4,25 @@ use conclave_access::policy::{Acl, Caller};
 use conclave_access::review::who::Probe;
 use conclave_access::review::{reach, who};
 use conclave_access::token;
+use conclave_api::kv::SecretReferences;
+use conclave_api::review::{ReachReport, ReachRequest, ReadableSecrets};
 use conclave_core::cloud_api::access_key::AccessKey;
-use conclave_kernel::{Context, Error, MountTable, Reply, fields};
+use conclave_kernel::{Context, Error, MountTable, Reply, stored};
 use conclave_kv::Location;
 use conclave_kv::references::{self, Rights};
 use conclave_kv::search::{Scope, may_name};
-use serde_json::{Map, json};
+use conclave_schema::Response;
+use serde_json::Map;
 
-use super::review::{ONLY_LISTED, add_page, review, shared_readable_by};
+use super::review::{ONLY_LISTED, Readable, review, shared_readable_by};
 use super::{Permitted, probes};
 use crate::service::sys::audit_provenance::{credentials, may_list_accessors};
 
 pub fn who_reaches(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Reply, Error> {
-    let (rights, &Permitted { mounts, captured, fields, .. }) = (request.rights(ctx)?, request);
-    let (mut all, mut warnings) = (probes::of(ctx, captured, mounts, rights)?, Vec::new());
+    let rights = request.rights(ctx)?;
+    let &Permitted { mounts, captured, fields, .. } = request;
+    let mut all = probes::of(ctx, captured, mounts, rights)?;
+    let mut warnings = Vec::new();
     for replica in replicas(ctx, mounts, captured)? {
         let Some(read) =
             probes::of(ctx, &replica, mounts, rights)?.into_iter().find(|probe| probe.verb == "read")
@@ -56,7 +61,8 @@ fn follow_references(
     typed: &str,
     all: &mut [Probe],
 ) -> Result<Vec<String>, Error> {
-    let (&Rights { caller, table }, mut notes) = (rights, Vec::new());
+    let &Rights { caller, table } = rights;
+    let mut notes = Vec::new();
     let targets = references::targets(ctx, table, typed)?;
     notes.extend(
         targets.is_none().then(|| "One of its references is broken, so reads fail at present".to_owned()),
@@ -78,12 +84,11 @@ fn follow_references(
         match references::list(ctx, rights, typed, &Map::from_iter([("limit".to_owned(), 10.into())])) {
             // It is no secret, or none that the caller may know.
             Err(Error::Invalid(_) | Error::Refused(_)) => return Ok(notes),
-            listed => listed?,
+            listed => SecretReferences::from_json(&listed?).map_err(|_| stored::unknown())?,
         };
-    let names: Vec<_> =
-        listed["referrers"].as_array().into_iter().flatten().filter_map(|row| row["path"].as_str()).collect();
+    let names: Vec<_> = listed.referrers.iter().map(|row| row.path.as_str()).collect();
     if !names.is_empty() {
-        let more = if listed["next"].is_null() && listed["hidden"] == 0 { "" } else { " and more" };
+        let more = if listed.next.is_none() && listed.hidden == 0 { "" } else { " and more" };
         notes.push(format!(
             "Its readers, and nobody else, can also get its values through {}{more}",
             names.join(", ")
@@ -111,10 +116,11 @@ fn no_secret_warning(
 ) -> Result<Option<String>, Error> {
     let Ok(location) = Location::find(table, typed) else { return Ok(None) };
     let request = Map::from_iter([("path".to_owned(), typed.into()), ("limit".to_owned(), 1.into())]);
-    let listed = Scope::of(caller, table, &request)?.readable_by(ctx, &[Acl::root().into()], &request)?;
+    let scope = Scope::of(caller, table, &request)?;
+    let listed = Readable::find(ctx, &scope, &[Acl::root().into()], &request)?;
     let shown = location.shown();
-    Ok(match listed["paths"][0].as_str() {
-        Some(first) if first == shown => None,
+    Ok(match listed.paths.first() {
+        Some(first) if *first == shown => None,
         Some(first) => Some(format!(
             "{shown} is a folder, and rules for what is in it are left out: ask for a secret, such as {first}"
         )),
@@ -126,19 +132,22 @@ fn no_secret_warning(
 }
 
 pub fn access_of(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Reply, Error> {
-    let (review, caller, request) = (review(permitted), permitted.rights(ctx)?, permitted.fields);
+    let review = review(permitted);
+    let caller = permitted.rights(ctx)?;
+    let request = permitted.fields;
     let key = AccessKey::load(ctx.view, ctx.barrier, permitted.captured)?
         .filter(|_| may_list_accessors(review.acl));
     let accessor = key.map(|key| token::public_id(ctx.view, ctx.barrier, &key.token)).transpose()?;
     let reach = reach::of(ctx, review, accessor.as_deref().unwrap_or(permitted.captured))?;
-    let (mut data, mut warnings) = (json!({ "principals": reach.rows }), reach.warnings);
-    if fields::boolean(request, "secrets")?.unwrap_or_default() {
+    let mut report = ReachReport { principals: reach.rows, readable: None };
+    let mut warnings = reach.warnings;
+    if ReachRequest::parse(request)?.secrets {
         let scope = Scope::of(caller, review.mounts, request)?;
-        add_page(&mut data, "secrets", scope.readable_by(ctx, &reach.callers, request)?);
-        let others =
+        let Readable { paths, page } = Readable::find(ctx, &scope, &reach.callers, request)?;
+        let other_secrets =
             shared_readable_by(ctx, credentials(review.mounts), review.acl, &reach.callers, &mut warnings)?;
-        data["other_secrets"] = others.into();
+        report.readable = Some(ReadableSecrets { secrets: paths, page, other_secrets });
         warnings.extend((!review.acl.is_root()).then(|| ONLY_LISTED.to_owned()));
     }
-    Ok(Reply { warnings, ..Reply::json(&data) })
+    Ok(Reply { warnings, ..Reply::of(&report) })
 }

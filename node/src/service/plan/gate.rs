@@ -6,14 +6,21 @@ use conclave_access::token::Identified;
 use conclave_core::gate::Gate;
 use conclave_kernel::backend::Replay;
 use conclave_kernel::view::View;
-use conclave_kernel::{Context, Error, MountTable, Operation, Plan, PlanOutcome, fields};
+use conclave_kernel::{Context, Error, MountTable, Operation, Plan, PlanOutcome};
 use conclave_kv::import::keep_unversioned;
 use conclave_proto::log::Txn;
 use conclave_proto::wire::WARNING_IMPORT;
+use conclave_schema::Request;
 
 use super::{Decision, Permitted};
 use crate::registry::{ENGINES, METHODS, RECORD_TYPES};
 use crate::service::route::{self, Special};
+
+/// What the requests that pass the gate have in common. Their own types describe it.
+#[derive(Request)]
+struct GatedRequest {
+    dry_run: bool,
+}
 
 /// `named`: the API path that the request asks for.
 pub fn gate<'a>(
@@ -42,7 +49,7 @@ impl Permitted<'_> {
         let passed = gate(ctx.view, self.caller, self.mounts, self.captured).pass(ctx, &mut plan.txn)?;
         self.decision.has_passed_gate.set(true);
         plan.reply.warnings.extend(passed.warnings);
-        if fields::boolean(self.fields, "dry_run")? == Some(true) {
+        if GatedRequest::parse(self.fields)?.dry_run {
             plan.txn = Txn::default();
         }
         Ok(plan)

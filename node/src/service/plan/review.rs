@@ -4,13 +4,15 @@ use conclave_access::policy::api::{self, Form};
 use conclave_access::policy::{Acl, Caller, Right};
 use conclave_access::review::offboard::{Person, Standing};
 use conclave_access::review::{Review, dry_run, tokens};
+use conclave_api::review::{OffboardReport, OffboardRequest, PagePosition, SharedSecret};
 use conclave_core::credentials::Credentials;
 use conclave_core::offboard;
 use conclave_kernel::sorted_page::SortedPage;
-use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, fields, restore};
+use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, restore, stored};
 use conclave_kv::search::Scope;
 use conclave_proto::log::Txn;
-use serde_json::{Map, Value, json};
+use conclave_schema::Response;
+use serde_json::{Map, Value};
 
 use super::Permitted;
 use crate::registry::{ENGINES, METHODS};
@@ -54,9 +56,23 @@ pub fn refuse_unknown_fields(request: &Permitted<'_>) -> Result<(), Error> {
     Err(Error::invalid(format!("unknown field {name:?}: the fields are {known}")))
 }
 
-pub(super) fn add_page(data: &mut Value, name: &str, mut page: Value) {
-    (data[name], data["total"], data["next"]) =
-        (page["paths"].take(), page["total"].take(), page["next"].take());
+/// A page of the secrets in KV that somebody may read.
+#[derive(Response)]
+pub(super) struct Readable {
+    pub paths: Vec<String>,
+    #[api(flatten)]
+    pub page: PagePosition,
+}
+
+impl Readable {
+    pub fn find(
+        ctx: &Context<'_>,
+        scope: &Scope<'_>,
+        readers: &[Caller],
+        request: &Map<String, Value>,
+    ) -> Result<Self, Error> {
+        Self::from_json(&scope.readable_by(ctx, readers, request)?).map_err(|_| stored::unknown())
+    }
 }
 
 /// The table as if the mounts in the trash were mounted: one that comes back must not let a person in again who has left, and their
@@ -80,19 +96,19 @@ fn with_trashed(table: &MountTable) -> MountTable {
 pub fn offboard(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Plan, Error> {
     refuse_unknown_fields(permitted)?;
     let &Permitted { caller, captured: name, fields: request, .. } = permitted;
-    let (rights, mounts) = (permitted.rights(ctx)?, with_trashed(permitted.mounts));
+    let rights = permitted.rights(ctx)?;
+    let mounts = with_trashed(permitted.mounts);
     let review = Review { mounts: &mounts, ..review(permitted) };
-    let is_dry_run = fields::boolean(request, "dry_run")?.unwrap_or_default();
-    let revokes_created = fields::boolean(request, "revoke_created")?.unwrap_or_default();
+    let OffboardRequest { dry_run, revoke_created, mount } = OffboardRequest::parse(request)?;
     // A request with a wrong `limit` or `after` must fail before its first step.
-    SortedPage::of(request)?;
-    let person = Person::find(ctx, review, name, fields::text(request, "mount")?.as_deref())?;
+    SortedPage::<String>::parse(request)?;
+    let person = Person::find(ctx, review, name, mount.as_deref())?;
     if person.is_caller(&caller.entry.entity_id, &caller.hash()) {
         return Err(Error::invalid(
             "your own token belongs to this person, and would end after the first step: ask somebody else",
         ));
     }
-    if revokes_created && offboard::selection(&person).is_maker(&caller.entry.maker) {
+    if revoke_created && offboard::selection(&person).is_maker(&caller.entry.maker) {
         return Err(Error::invalid(
             "this person has made your own token, or what you logged in with, so it would end half way: use another, \
              or set your password anew at auth/MOUNT/users/NAME/password and log in again",
@@ -104,22 +120,22 @@ pub fn offboard(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Plan
         mounts: permitted.mounts,
         grants: conclave_teams::GRANT_TYPES,
     };
-    let (txn, report) = match is_dry_run {
+    let (txn, belongings) = match dry_run {
         true => (Txn::default(), Some(offboard::dry_run(ctx, all, &person)?)),
-        false => offboard::plan(ctx, all, &person, revokes_created)?,
+        false => offboard::plan(ctx, all, &person, revoke_created)?,
     };
-    let Some(mut data) = report else {
+    let Some(belongings) = belongings else {
         let reply =
             Reply { has_more_steps: true, warnings: vec![UNFINISHED.to_owned()], ..Reply::empty(202) };
         return Ok(Plan { txn, reply });
     };
     // With `revoke_created`, earlier steps may have ended all that there was.
     match person.standing {
-        _ if data["held"]["total"] != 0 || data["created"]["total"] != 0 => {}
-        Standing::Unknown if is_dry_run || !revokes_created => {
+        _ if belongings.held.total != 0 || belongings.created.total != 0 => {}
+        Standing::Unknown if dry_run || !revoke_created => {
             return Err(Error::invalid(format!("there is no user, alias or entity named {name:?}")));
         }
-        Standing::Offboarded if !revokes_created => {
+        Standing::Offboarded if !revoke_created => {
             return Err(Error::invalid(format!(
                 "{name:?} was offboarded before, and nothing is left to end"
             )));
@@ -131,19 +147,27 @@ pub fn offboard(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Plan
     let entity_ids = offboard::selection(&person).holders;
     let callers = person.into_callers(ctx, &mut warnings)?;
     let everywhere = Scope::of(rights, review.mounts, &Map::new())?;
-    add_page(&mut data, "could_read", everywhere.readable_by(ctx, &callers, request)?);
-    data["could_read_other"] = shared_readable_by(ctx, all, review.acl, &callers, &mut warnings)?.into();
+    let Readable { paths: could_read, page } = Readable::find(ctx, &everywhere, &callers, request)?;
+    let could_read_other = shared_readable_by(ctx, all, review.acl, &callers, &mut warnings)?;
+    let mut knows = None;
     // Only with the first page, since it opens every secret.
     if !request.contains_key("after") {
         let by_requests = conclave_teams::request::revoke::known_secrets(ctx, &entity_ids)?;
-        data["knows"] = json!(everywhere.known_to(ctx, &entity_ids, &by_requests)?);
+        let known = everywhere.known_to(ctx, &entity_ids, &by_requests)?;
+        knows = Some(known.into_iter().map(|(path, reason)| (path, reason.to_owned())).collect());
     }
-    if is_dry_run {
-        data["moved"] = json!(everywhere.moved(ctx)?);
-    }
-    data["dry_run"] = is_dry_run.into();
-    data["revoke_created"] = revokes_created.into();
-    Ok(Plan { txn, reply: Reply { warnings, ..Reply::json(&data) } })
+    let moved = dry_run.then(|| everywhere.moved(ctx)).transpose()?;
+    let report = OffboardReport {
+        belongings,
+        could_read,
+        page,
+        could_read_other,
+        knows,
+        moved,
+        dry_run,
+        revoke_created,
+    };
+    Ok(Plan { txn, reply: Reply { warnings, ..Reply::of(&report) } })
 }
 
 /// The secrets outside KV that one of `readers` may read, as far as `own` may read them or list their folder.
@@ -153,8 +177,9 @@ pub(super) fn shared_readable_by(
     own: &Acl,
     readers: &[Caller],
     warnings: &mut Vec<String>,
-) -> Result<Vec<Value>, Error> {
-    let (mut rows, mut left_out) = (Vec::new(), 0_u64);
+) -> Result<Vec<SharedSecret>, Error> {
+    let mut rows = Vec::new();
+    let mut left_out = 0_u64;
     all.each_shared(ctx, &mut |kind, path| {
         let read = Right::new(Operation::Read, path.clone());
         if !readers.iter().any(|reader| reader.acl().could(&read)) {
@@ -162,7 +187,11 @@ pub(super) fn shared_readable_by(
         }
         let folder = Right::new(Operation::List, path.trim_end_matches(|sign| sign != '/'));
         if rows.len() < SHARED_MAX && (own.could(&read) || own.could(&folder)) {
-            rows.push(json!({ "path": path, "type": kind.name, "advice": kind.advice() }));
+            rows.push(SharedSecret {
+                path,
+                kind: kind.name.to_owned(),
+                advice: kind.advice().map(str::to_owned),
+            });
         } else {
             left_out += 1;
         }

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use conclave_access::token::Identified;
-use conclave_kernel::{Context, MountTable, fields};
+use conclave_api::teams::ChangeRequest;
+use conclave_kernel::{Context, MountTable};
 use conclave_teams::project::Project;
+use conclave_teams::project::audience::Destination;
 use conclave_teams::request::reads::RecordingView;
 
 use super::super::decided::Decided;
@@ -30,15 +32,19 @@ impl Decision<'_> {
 
     /// From the request, since the answer may be wrapped.
     fn copy_target(&self, ctx: &Context<'_>) -> Result<Option<String>, Failure> {
-        let text =
-            |name| Ok::<_, Failure>(fields::text(self.call.json()?, name)?.filter(|text| !text.is_empty()));
         match self.call.path.split('/').collect::<Vec<_>>()[..] {
-            ["sys", "secrets", "copy" | "move", ..] => text("to"),
-            ["sys", "projects", project, "changes", ..] if text("from")?.is_some() => {
+            ["sys", "secrets", "copy" | "move", ..] => {
+                let target = Destination::parse(self.call.json()?)?.to;
+                Ok(Some(target).filter(|target| !target.is_empty()))
+            }
+            ["sys", "projects", project, "changes", ..] => {
+                let change = ChangeRequest::parse(self.call.json()?)?;
+                if change.from.is_empty() {
+                    return Ok(None);
+                }
                 let project = Project::find(ctx, project)?.map(|found| found.value);
                 Ok(project
-                    .zip(text("environment")?)
-                    .map(|(project, name)| format!("{}{}/", project.mount, project.folder(&name))))
+                    .map(|project| format!("{}{}/", project.mount, project.folder(&change.environment))))
             }
             _ => Ok(None),
         }

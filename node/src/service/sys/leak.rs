@@ -11,15 +11,17 @@ use std::time::Duration;
 
 use conclave_access::identity::ResolvedEntity;
 use conclave_access::policy::Right;
-use conclave_core::credentials::Found;
+use conclave_api::review::{
+    CredentialCounts, LeakActivity, LeakReport, LeakRequest, LeakStatus, LeakedCredential,
+};
+use conclave_api::system::AuditQueryResponse;
+use conclave_core::credentials::{Found, owned_counts};
 use conclave_core::leak::{Extent, Leak};
 use conclave_core::lease::credential::{LEASE, ONLY_THE_LEASE};
-use conclave_kernel::{Context, Error, Operation, Reply, fields, format, restore};
+use conclave_kernel::{Context, Error, Operation, Reply, format, restore};
 use conclave_proto::log::Txn;
 use conclave_runtime::clock::wall_clock_ns;
-use serde_json::{Value, json};
 use tokio::time::Instant;
-use zeroize::Zeroizing;
 
 use super::audit_provenance::{self, FOLLOWING_TIME, Lacking, credentials, listing_accessors};
 use super::audit_query::{self, LIMIT_MAX, SEARCH_TIME, Search};
@@ -53,9 +55,9 @@ pub async fn handle(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
     {
         return Err(Failure::invalid("this request takes only credential and revoke, in its body"));
     }
-    let pasted = Zeroizing::new(fields::text(body, "credential")?.unwrap_or_default());
-    let revokes = fields::boolean(body, "revoke")?.unwrap_or(false);
-    let (incident, deadline) = (Incident { service, cluster, call, revokes }, Instant::now() + SEARCH_TIME);
+    let LeakRequest { credential: pasted, revoke: revokes } = LeakRequest::parse(body)?;
+    let incident = Incident { service, cluster, call, revokes };
+    let deadline = Instant::now() + SEARCH_TIME;
     cluster.learn_format().await;
     let begun = plan::as_caller(cluster, call, |ctx, caller, mounts| {
         let acl = caller.identity.acl();
@@ -77,8 +79,9 @@ pub async fn handle(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
     let leads = Leads { own: leak.names(), made: leak.made_ids.clone(), ..Leads::default() };
     let (provenance, lacking) =
         audit_provenance::follow(service, cluster, leads, Instant::now() + FOLLOWING_TIME).await;
-    (leak.hashes, leak.made_hashes, leak.devices) =
-        (provenance.own.clone(), provenance.made.clone(), provenance.devices.clone());
+    leak.hashes.clone_from(&provenance.own);
+    leak.made_hashes.clone_from(&provenance.made);
+    leak.devices.clone_from(&provenance.devices);
     if left.as_ref().is_none_or(|left| left.remaining() == 0) {
         let (more, last) = incident.sweep(&mut leak, provenance.is_known() || !found.is_empty()).await?;
         if revokes {
@@ -92,27 +95,35 @@ pub async fn handle(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
         return Err(unknown(&lacking));
     }
 
-    let mut data = incident.requests(&leak, lacking, deadline).await?;
+    let mut activity = incident.requests(&leak, lacking, deadline).await?;
     let now = left.as_ref().unwrap_or(&found);
     let lasting = found.own.iter().find(|one| outlives_lease(one)).map(|one| &one.credential.description);
     let advice = provenance.advice.as_ref().filter(|_| found.own.is_empty() || lasting.is_some()).or(lasting);
-    data["active"] = json!(advice.is_none().then(|| now.active().next().is_some()));
-    (data["advice"], data["remaining"]) = (json!(advice), now.remaining().into());
-    (data["created"], data["audit"]) = (found.created.to_json(), provenance.to_json());
+    let audit = provenance.describe();
     // The login that issued a token names that token as its caller.
-    let issued = data["audit"]["issued"]["time"].clone();
-    if let Some(rows) = data["has_created"].as_array_mut() {
-        rows.retain(|row| row["last"] != issued);
+    if let (Some(rows), Some(issued)) = (&mut activity.has_created, &audit.issued) {
+        rows.retain(|row| row.last != issued.time);
     }
-    data["ended"] = left.as_ref().map(|left| ended(&found, left)).into();
-    data["credentials"] = plan::read_state(cluster, |ctx| {
-        Ok(found.own.iter().map(|one| describe(ctx, one)).collect::<Value>())
-    })?;
+    let status = LeakStatus {
+        active: advice.is_none().then(|| now.active().next().is_some()),
+        ended: left.as_ref().map(|left| ended(&found, left)),
+        remaining: now.remaining(),
+    };
+    let described =
+        plan::read_state(cluster, |ctx| Ok(found.own.iter().map(|one| describe(ctx, one)).collect()))?;
+    let report = LeakReport {
+        credentials: described,
+        created: found.created.summary(),
+        advice: advice.cloned(),
+        audit,
+        activity,
+        status,
+    };
     let mut warnings = warnings(&found, &provenance, can_end_batch && !leak.ids.is_empty());
     if revokes && plan::read_state(cluster, |ctx| restore::kept_state_warning(ctx))?.is_some() {
         warnings.push(AFTER_UNDO.to_owned());
     }
-    Ok(Answer::of(Reply { warnings, ..Reply::json(&data) }, Shape::Envelope, None))
+    Ok(Answer::of(Reply { warnings, ..Reply::of(&report) }, Shape::Envelope, None))
 }
 
 impl Incident<'_> {
@@ -163,8 +174,13 @@ impl Incident<'_> {
         planned.await
     }
 
-    /// The members of the answer that say what the credential and its descendants have done.
-    async fn requests(&self, leak: &Leak, lacking: Lacking, deadline: Instant) -> Result<Value, Failure> {
+    /// What the credential and its descendants have done.
+    async fn requests(
+        &self,
+        leak: &Leak,
+        lacking: Lacking,
+        deadline: Instant,
+    ) -> Result<LeakActivity, Failure> {
         let query = Query {
             // No caller has this name, so the tokens alone select.
             by: Some("\0".to_owned()),
@@ -175,15 +191,21 @@ impl Incident<'_> {
             ..Query::default()
         };
         let search = Search { query, lacking, accessors: &leak.ids | &leak.made_ids, deadline };
-        let mut found = search.run(self.service, self.cluster, self.call).await?;
-        let mut data =
-            json!({ "nodes": found["nodes"], "lacking": found["lacking"], "truncated": found["truncated"] });
-        let (rows, was_searched) = (found["summary"].take(), data["nodes"] != json!([]));
-        for (member, effect) in [("has_read", "read"), ("has_created", "created"), ("has_written", "wrote")] {
-            let rows = rows.as_array().into_iter().flatten().filter(|row| row["effect"] == effect);
-            data[member] = if was_searched { rows.cloned().collect() } else { Value::Null };
-        }
-        Ok(data)
+        let AuditQueryResponse { found, nodes, lacking, .. } =
+            search.find(self.service, self.cluster, self.call).await?;
+        let was_searched = !nodes.is_empty();
+        let with_effect = |effect: &str| {
+            let rows = found.summary().iter().filter(|row| row.access.effect.as_deref() == Some(effect));
+            was_searched.then(|| rows.cloned().collect())
+        };
+        Ok(LeakActivity {
+            has_read: with_effect("read"),
+            has_created: with_effect("created"),
+            has_written: with_effect("wrote"),
+            nodes,
+            lacking,
+            truncated: found.truncated,
+        })
     }
 }
 
@@ -207,18 +229,18 @@ fn outlives_lease(found: &Found) -> bool {
     found.kind.name == LEASE.name && found.credential.description.starts_with(ONLY_THE_LEASE)
 }
 
-fn describe(ctx: &Context<'_>, found: &Found) -> Value {
-    let mut described = found.to_json();
-    described["holder_name"] = audit_query::owner(ctx, &found.credential.holder).into();
+fn describe(ctx: &Context<'_>, found: &Found) -> LeakedCredential {
     let holder = &found.credential.holder;
     let entity = ResolvedEntity::load(ctx.view, ctx.barrier, holder).ok().flatten();
-    described["holder_disabled"] =
-        (!holder.is_empty() && entity.is_none_or(|one| one.entity.disabled)).into();
-    described
+    LeakedCredential {
+        credential: found.summary(),
+        holder_name: audit_query::owner(ctx, holder),
+        holder_disabled: !holder.is_empty() && entity.is_none_or(|one| one.entity.disabled),
+    }
 }
 
 /// By type, how many worked before and no longer do.
-fn ended(before: &Extent, after: &Extent) -> Value {
+fn ended(before: &Extent, after: &Extent) -> CredentialCounts {
     let [mut ended, left] = [before, after].map(|extent| {
         let mut counts = extent.created.counts.clone();
         extent.active().for_each(|found| *counts.entry(found.kind.name).or_default() += 1);
@@ -228,7 +250,7 @@ fn ended(before: &Extent, after: &Extent) -> Value {
         *count = count.saturating_sub(left.get(kind).copied().unwrap_or(0));
         *count > 0
     });
-    json!(ended)
+    owned_counts(&ended)
 }
 
 fn warnings(found: &Extent, provenance: &Provenance, ends_batch_tokens: bool) -> Vec<String> {

@@ -5,13 +5,19 @@ mod request;
 use std::collections::HashMap;
 
 use clap::Subcommand;
+use conclave_api::review::{
+    AccessVerdict, CitedRule, PathAccess, PolicyDryRun, PolicyDryRunRequest, PrincipalName, PrincipalReach,
+    ReachReport, ReachRequest, RightsChange,
+};
+use conclave_api::token::{TokenLookup, TokenOrOwnRequest};
 use conclave_client::{Client, Method, Request};
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
 use super::trimmed;
 use crate::command::audit::query;
-use crate::command::common::pages::{Pages, cell, counted, items};
+use crate::command::common::pages::{Pages, cell, counted, table_or, time_cell};
 use crate::input;
 use crate::output::{Report, table};
 
@@ -40,23 +46,22 @@ pub async fn run(access: Access, client: &Client) -> Result<Report, Failure> {
         Access::Who { path } => {
             let path = format!("sys/access/who/{}", trimmed(&path));
             let answer = Pages::ask(client, (Method::Get, &path), json!({}), "principals").await?;
-            let shown = who_table(&answer.data);
+            let shown = who_table(&PathAccess::from_json(&answer.data)?);
             Ok(answer.report(shown))
         }
         Access::Of { name, secrets } => {
             let path = format!("sys/access/of/{}", trimmed(&public_name(client, name).await?));
-            let mut answer =
-                Pages::ask(client, (Method::Get, &path), json!({ "secrets": secrets }), "secrets").await?;
-            let mut parts: Vec<String> = items(&answer.data["principals"]).iter().map(reach_table).collect();
+            let request = ReachRequest { secrets, ..ReachRequest::default() };
+            let mut answer = Pages::ask(client, (Method::Get, &path), request.to_body(), "secrets").await?;
+            let reach = ReachReport::from_json(&answer.data)?;
+            let mut parts: Vec<String> = reach.principals.iter().map(reach_table).collect();
             if secrets {
-                let others = items(&answer.data["other_secrets"]).iter().map(|other| &other["path"]);
-                let rows: Vec<_> = answer.rows().iter().chain(others).map(|path| [cell(path)]).collect();
-                parts.push(if rows.is_empty() {
-                    "May read no secret\n".to_owned()
-                } else {
-                    table::columns(["May read"], &rows)
-                });
+                let readable = reach.readable.unwrap_or_default();
+                let mut paths = readable.secrets;
+                paths.extend(readable.other_secrets.into_iter().map(|other| other.path));
+                parts.push(table_or(["May read"], &paths, |path| [cell(path)], "May read no secret"));
             } else {
+                // An empty list would say that they may read none.
                 answer.data["secrets"] = Value::Null;
             }
             Ok(answer.report(parts.join("\n")))
@@ -71,12 +76,12 @@ async fn public_name(client: &Client, name: String) -> Result<String, Failure> {
         typed if query::is_token(typed) => name,
         _ => return Ok(name),
     };
-    let found = client.send(Request::post("auth/token/lookup", json!({ "token": token })).unwrapped()).await;
+    let body = TokenOrOwnRequest { token: Some(token.into()) }.to_body();
+    let found = client.send(Request::post("auth/token/lookup", body).unwrapped()).await;
     let hint = "For a token that has ended or is unknown, run: conclave leaked";
     let found = found.map_err(|error| Failure::from(error).with_hint(hint))?;
-    let accessor =
-        found.data()["accessor"].as_str().filter(|accessor| !accessor.is_empty()).map(str::to_owned);
-    accessor.ok_or_else(|| {
+    let accessor = TokenLookup::from_json(found.data())?.accessor;
+    Some(accessor).filter(|accessor| !accessor.is_empty()).ok_or_else(|| {
         Failure::refused(
             "a batch token has no accessor: ask for its entity or role, which 'conclave token lookup' shows",
         )
@@ -86,14 +91,15 @@ async fn public_name(client: &Client, name: String) -> Result<String, Failure> {
 /// Who would gain and who would lose what, if the policy had this text.
 pub async fn dry_run(client: &Client, name: &str, policy: String) -> Result<Report, Failure> {
     let path = format!("sys/policies/dry-run/{name}");
-    let answer = Pages::ask(client, (Method::Post, &path), json!({ "policy": policy }), "principals").await?;
+    let body = PolicyDryRunRequest { policy }.to_body();
+    let answer = Pages::ask(client, (Method::Post, &path), body, "principals").await?;
+    let PolicyDryRun { principals, holders, .. } = PolicyDryRun::from_json(&answer.data)?;
+    let cells = principals.iter().map(|row| (&row.principal, Vec::from_iter(row.changes.iter().map(change))));
     let mut rows = Vec::new();
-    for (who, changes) in
-        grouped(&answer.data, |principal| items(&principal["changes"]).iter().map(change).collect::<Vec<_>>())
-    {
+    for (who, changes) in grouped(cells) {
         rows.extend(changes.into_iter().map(|[path, gains, loses]| [who.clone(), path, gains, loses]));
     }
-    let shown = match (rows.is_empty(), answer.data["holders"] == 0) {
+    let shown = match (rows.is_empty(), holders == 0) {
         (true, true) => "Nobody has this policy.\n".to_owned(),
         (true, false) => "Nobody would gain or lose anything.\n".to_owned(),
         (false, _) => table::columns(["Who", "Path", "Would gain", "Would lose"], &rows) + "\n",
@@ -101,45 +107,54 @@ pub async fn dry_run(client: &Client, name: &str, policy: String) -> Result<Repo
     Ok(answer.report(shown + "Nothing was written: this is a dry run.\n"))
 }
 
-fn change(change: &Value) -> [String; 3] {
-    let mut path = cell(&change["path"]);
-    if !items(&change["except"]).is_empty() {
-        path.push_str(&format!(" (except {})", names(&change["except"])));
+fn change(change: &RightsChange) -> [String; 3] {
+    let mut path = cell(&change.path);
+    if !change.except.is_empty() {
+        path.push_str(&format!(" (except {})", names(&change.except)));
     }
-    if change["conditions_change"] == true {
+    if change.conditions_change {
         path.push_str(" (its conditions change)");
     }
-    [path, names(&change["gains"]), names(&change["loses"])]
+    [path, names(&change.gains), names(&change.loses)]
 }
 
-fn names(list: &Value) -> String {
-    if items(list).is_empty() { "-".to_owned() } else { cell(list) }
+fn names(list: &[String]) -> String {
+    if list.is_empty() { "-".to_owned() } else { cell(&list.to_vec()) }
+}
+
+fn conditions_note(has_conditions: bool) -> &'static str {
+    if has_conditions { " (with conditions)" } else { "" }
+}
+
+/// When a credential expires.
+pub fn expiry_cell(time: &Option<String>) -> String {
+    time.as_ref().map_or_else(|| "never".to_owned(), time_cell)
 }
 
 /// Such as "user ann at auth/userpass/".
-pub fn principal_name(principal: &Value) -> String {
-    let mut name = format!("{} {}", cell(&principal["kind"]), cell(&principal["name"]));
-    for (member, word) in [("mount", "at"), ("holder", "of")] {
-        if principal[member].is_string() {
-            name.push_str(&format!(" {word} {}", cell(&principal[member])));
-        }
+pub fn principal_name(principal: &PrincipalName) -> String {
+    let mut name = format!("{} {}", cell(&principal.kind), cell(&principal.name));
+    if let Some(mount) = &principal.mount {
+        name.push_str(&format!(" at {}", cell(mount)));
+    }
+    if let Some(holder) = &principal.holder {
+        name.push_str(&format!(" of {}", cell(holder)));
     }
     name
 }
 
 /// Each principal's name and cells. A service may have thousands of tokens: those of one holder with equal cells are one row.
-fn grouped<Cells: Clone + Eq + std::hash::Hash>(
-    data: &Value,
-    cells_of: impl Fn(&Value) -> Cells,
+fn grouped<'a, Cells: Clone + Eq + std::hash::Hash>(
+    principals: impl Iterator<Item = (&'a PrincipalName, Cells)>,
 ) -> Vec<(String, Cells)> {
-    let (mut rows, mut known) = (Vec::<(String, Cells)>::new(), HashMap::new());
-    for principal in items(&data["principals"]) {
-        let cells = cells_of(principal);
-        if let Some(holder) = principal["holder"].as_str() {
+    let mut rows = Vec::<(String, Cells)>::new();
+    let mut known = HashMap::new();
+    for (principal, cells) in principals {
+        if let Some(holder) = &principal.holder {
             let (at, count) = known.entry((holder, cells.clone())).or_insert((rows.len(), 0));
             *count += 1;
             if *count > 1 {
-                rows[*at].0 = format!("{} of {}", counted(*count, "token"), cell(&principal["holder"]));
+                rows[*at].0 = format!("{} of {}", counted(*count, "token"), cell(holder));
                 continue;
             }
         }
@@ -148,63 +163,64 @@ fn grouped<Cells: Clone + Eq + std::hash::Hash>(
     rows
 }
 
-fn who_table(data: &Value) -> String {
-    let rows = grouped(data, |principal| (may(principal), rules(&principal["rules"])));
-    let rows: Vec<_> = rows.into_iter().map(|(who, (may, rules))| [who, may, rules]).collect();
+fn who_table(access: &PathAccess) -> String {
+    let cells =
+        access.principals.iter().map(|row| (&row.principal, (may(&row.verdict), rules(&row.verdict.rules))));
+    let rows: Vec<_> = grouped(cells).into_iter().map(|(who, (may, rules))| [who, may, rules]).collect();
     if rows.is_empty() {
         return "No rule that you may see matches this path\n".to_owned();
     }
     table::columns(["Who", "May", "By rule"], &rows)
 }
 
-fn may(principal: &Value) -> String {
-    if items(&principal["rules"]).iter().any(|rule| rule["policy"] == "root") {
+fn may(verdict: &AccessVerdict) -> String {
+    if verdict.rules.iter().any(|rule| rule.policy == "root") {
         return "everything".to_owned();
     }
-    let has = |member: &str| !items(&principal[member]).is_empty();
     let mut parts = Vec::new();
-    if has("may") {
-        let conditions = if principal["conditions"] == true { " (with conditions)" } else { "" };
-        parts.push(names(&principal["may"]) + conditions);
+    if !verdict.may.is_empty() {
+        parts.push(names(&verdict.may) + conditions_note(verdict.conditions));
     }
-    if has("may_if_template_fits") {
-        parts.push(format!("if the template fits: {}", names(&principal["may_if_template_fits"])));
+    if !verdict.may_if_template_fits.is_empty() {
+        parts.push(format!("if the template fits: {}", names(&verdict.may_if_template_fits)));
     }
-    if principal["denied"] == true {
+    if verdict.denied {
         parts.push(if parts.is_empty() { "nothing: denied" } else { "the rest is denied" }.to_owned());
     }
     parts.join("; ")
 }
 
 /// Such as "shop:3 secret/data/shop/*", with the line of the policy.
-fn rules(rules: &Value) -> String {
-    let rule = |rule: &Value| match rule["path"].is_string() {
-        true => format!("{} {}", place(rule), cell(&rule["path"])),
-        false => place(rule),
+fn rules(rules: &[CitedRule]) -> String {
+    let rule = |rule: &CitedRule| match &rule.path {
+        Some(path) => format!("{} {}", place(rule), cell(path)),
+        None => place(rule),
     };
-    items(rules).iter().map(rule).collect::<Vec<_>>().join(", ")
+    rules.iter().map(rule).collect::<Vec<_>>().join(", ")
 }
 
-fn place(rule: &Value) -> String {
-    let line = rule["line"].as_u64().map(|line| format!(":{line}"));
-    let statement = || rule["statement"].as_u64().map(|number| format!("#{number}"));
-    cell(&rule["policy"]) + &line.or_else(statement).unwrap_or_default()
+fn place(rule: &CitedRule) -> String {
+    let line = rule.line.map(|line| format!(":{line}"));
+    let statement = rule.statement.map(|number| format!("#{number}"));
+    cell(&rule.policy) + &line.or(statement).unwrap_or_default()
 }
 
-fn reach_table(principal: &Value) -> String {
-    let disabled = if principal["disabled"] == true { " (disabled: it may do none of this)" } else { "" };
-    let mut shown = format!("{}{disabled}\n", principal_name(principal));
-    shown.push_str(&format!("Policies: {}\n", names(&principal["policies"])));
-    let groups = principal.get("groups").map_or_else(|| "(hidden)".to_owned(), names);
-    shown.push_str(&format!("Groups: {groups}\n\n"));
-    let row = |grant: &Value, rules: String| {
-        let path = if grant["path"].is_string() { cell(&grant["path"]) } else { "(hidden)".to_owned() };
-        let conditions = if grant["conditions"] == true { " (with conditions)" } else { "" };
-        [path, names(&grant["capabilities"]) + conditions, rules]
-    };
-    let places = |grant: &Value| items(&grant["rules"]).iter().map(place).collect::<Vec<_>>().join(", ");
-    let mut rows: Vec<_> = items(&principal["paths"]).iter().map(|grant| row(grant, places(grant))).collect();
-    rows.extend(items(&principal["templates"]).iter().map(|rule| row(rule, place(rule))));
+fn reach_table(reach: &PrincipalReach) -> String {
+    let hidden = || "(hidden)".to_owned();
+    let disabled = if reach.disabled { " (disabled: it may do none of this)" } else { "" };
+    let mut shown = format!("{}{disabled}\n", principal_name(&reach.principal));
+    shown.push_str(&format!("Policies: {}\n", names(&reach.policies)));
+    shown.push_str(&format!("Groups: {}\n\n", reach.groups.as_deref().map_or_else(hidden, names)));
+    let mut rows = Vec::new();
+    for grant in &reach.paths {
+        let capabilities = names(&grant.capabilities) + conditions_note(grant.conditions);
+        let places: Vec<_> = grant.rules.iter().map(place).collect();
+        rows.push([grant.path.as_ref().map_or_else(hidden, cell), capabilities, places.join(", ")]);
+    }
+    for rule in &reach.templates {
+        let capabilities = names(rule.capabilities.as_deref().unwrap_or_default());
+        rows.push([rule.path.as_ref().map_or_else(hidden, cell), capabilities, place(rule)]);
+    }
     // What everybody has comes last.
     rows.sort_by_key(|[.., rules]| rules.split(':').next() == Some("default"));
     shown + &table::columns(["Path", "Capabilities", "By rule"], &rows)
@@ -228,6 +244,7 @@ entity e\\u{1b}[2J       nothing: denied    hr
 2 tokens of role web    read               shop:2 kv/*
 token a2 of token-ci    read               shop:2 kv/*
 ";
-        assert_eq!(who_table(&json!({ "principals": principals })), expected);
+        let access = PathAccess::from_json(&json!({ "principals": principals })).unwrap();
+        assert_eq!(who_table(&access), expected);
     }
 }

@@ -3,12 +3,16 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use conclave_api::teams::{
+    AccessRequest, Approval, ApprovalDetails, ApprovalFilter, ApprovalList, ApprovalRow, DecisionRequest,
+    RecordedRead,
+};
 use conclave_client::{Answer, Client, Request};
 use conclave_proto::duration::format_short_s;
+use conclave_schema::{Deferred, Response};
 use conclave_toolkit::failure::Failure;
-use serde_json::{Value, json};
 
-use crate::command::common::pages::{cell, items, time_cell};
+use crate::command::common::pages::{cell, table_or, time_cell, with_query};
 use crate::command::project::api::{self, Environment};
 use crate::command::project::proposal;
 use crate::command::trimmed;
@@ -91,9 +95,10 @@ pub async fn run(command: Requests, client: &Client) -> Result<Report, Failure> 
         Requests::Approve { decision, yes } => {
             if terminal::asks(yes) {
                 let answer = client.send(Request::get(path_of(&decision.id)?).unwrapped()).await?;
+                let details = ApprovalDetails::from_json(answer.data())?;
                 // Else the server says why not.
-                if answer.data()["can_approve"] == true {
-                    eprintln!("{}", describe(client, answer.data(), false).await?);
+                if details.row.can_approve {
+                    eprintln!("{}", describe(client, &details, false).await?);
                     terminal::confirm("Approve this request?", yes)?;
                 }
             }
@@ -102,8 +107,8 @@ pub async fn run(command: Requests, client: &Client) -> Result<Report, Failure> 
         Requests::Refuse(decision) => ("refuse", decision),
         Requests::Cancel(decision) => ("cancel", decision),
     };
-    let request =
-        Request::post(format!("{}/{verb}", path_of(&id)?), json!({ "comment": comment.unwrap_or_default() }));
+    let body = DecisionRequest { comment: comment.unwrap_or_default() }.to_body();
+    let request = Request::post(format!("{}/{verb}", path_of(&id)?), body);
     let who = match verb {
         "cancel" => "Only the requester or a maintainer of the project can cancel a request",
         _ => "A request is decided by a maintainer of the project, and never by the requester",
@@ -130,23 +135,30 @@ fn path_of(id: &str) -> Result<String, Failure> {
 
 async fn ask(asked: Ask, client: &Client) -> Result<Report, Failure> {
     let Environment { project, name: environment } = asked.environment;
-    let body = json!({ "environment": environment, "ttl": asked.ttl, "reason": asked.reason, "emergency": asked.emergency });
-    let request = Request::post(format!("sys/projects/{project}/requests"), body);
+    let body = AccessRequest {
+        environment,
+        reason: asked.reason,
+        ttl: Deferred::Text(asked.ttl),
+        emergency: asked.emergency,
+    };
+    let request = Request::post(format!("sys/projects/{project}/requests"), body.to_body());
     let mut answer = send(client, request, "'conclave project list' shows your projects and roles").await?;
-    if asked.wait && answer.data()["state"] == "pending" {
-        let id = cell(&answer.data()["id"]);
+    let mut approval = Approval::from_json(answer.data())?;
+    if asked.wait && approval.state == "pending" {
+        let id = cell(&approval.id);
         let _progress =
             Progress::start(&format!("Waiting for a maintainer to run 'conclave access approve {id}'"));
-        while answer.data()["state"] == "pending" {
+        while approval.state == "pending" {
             tokio::time::sleep(POLL_PAUSE).await;
             let hint = format!("The request was made. To see its state: conclave access show {id}");
             answer = client
                 .send(Request::get(path_of(&id)?))
                 .await
                 .map_err(|error| Failure::from(error).with_hint(&hint))?;
+            approval = Approval::from_json(answer.data())?;
         }
     }
-    let is_denied = asked.wait && answer.data()["state"] != "active";
+    let is_denied = asked.wait && approval.state != "active";
     Ok(report(client, &answer, false).await?.with_code(if is_denied { 2 } else { 0 }))
 }
 
@@ -155,100 +167,121 @@ async fn list(client: &Client, project: Option<String>, state: Option<String>) -
         || "sys/requests".to_owned(),
         |name| format!("sys/projects/{}/requests", trimmed(&name)),
     );
-    let answer = client.send(Request::get(path).query("state", state.unwrap_or_default())).await?;
-    let row = |request: &Value| {
+    let filter = ApprovalFilter { state: state.unwrap_or_default() };
+    let answer = client.send(with_query(Request::get(path), &filter.to_body())).await?;
+    let list = ApprovalList::from_json(answer.data())?;
+    let cells = |row: &ApprovalRow| {
+        let request = &row.request;
         [
-            cell(&request["id"]),
-            state_of(request),
-            cell(&request["requester"]),
+            cell(&request.id),
+            state_of(row),
+            cell(&request.requester),
             subject(request),
-            time_cell(&request["creation_time"]),
-            cell(&request["reason"]),
+            time_cell(&request.creation_time),
+            cell(&request.reason),
         ]
     };
-    let rows: Vec<_> = items(&answer.data()["requests"]).iter().map(row).collect();
-    let shown = match rows.is_empty() {
-        true => "There are no requests.\n".to_owned(),
-        false => table::columns(["ID", "State", "Requester", "Asks to", "Asked at", "Reason"], &rows),
-    };
-    let mut report = api::report(&answer, shown);
-    if answer.data()["truncated"] == true {
+    let headings = ["ID", "State", "Requester", "Asks to", "Asked at", "Reason"];
+    let mut report =
+        api::report(&answer, table_or(headings, &list.requests, cells, "There are no requests."));
+    if list.truncated {
         report.warn("Older requests are left out: name a project or a state");
     }
     Ok(report)
 }
 
-fn state_of(request: &Value) -> String {
-    let note = match (request["emergency"] == true, request["can_approve"] == true) {
-        (true, _) => " (emergency)",
-        (_, true) => " (waits for you)",
-        _ if request["stale"] == true => " (outdated)",
-        _ => "",
+fn state_of(row: &ApprovalRow) -> String {
+    let note = if row.request.emergency {
+        " (emergency)"
+    } else if row.can_approve {
+        " (waits for you)"
+    } else if row.stale {
+        " (outdated)"
+    } else {
+        ""
     };
-    cell(&request["state"]) + note
+    cell(&row.request.state) + note
 }
 
-fn subject(request: &Value) -> String {
-    let place = format!("{}/{}", cell(&request["project"]), cell(&request["environment"]));
-    match request["ttl"].as_i64() {
-        Some(ttl_s) => format!("read {place} for {}", format_short_s(ttl_s)),
-        None if request["share"].is_object() => {
-            let verb = if request["share"]["remove"] == true { "stop sharing" } else { "share" };
-            format!("{verb} {} with {place}", cell(&request["share"]["path"]))
+fn subject(request: &Approval) -> String {
+    let place = format!("{}/{}", cell(&request.project), cell(&request.environment));
+    match (request.ttl, &request.share) {
+        (Some(ttl_s), _) => format!("read {place} for {}", format_short_s(ttl_s.into())),
+        (None, Some(share)) => {
+            let verb = if share.remove { "stop sharing" } else { "share" };
+            format!("{verb} {} with {place}", cell(&share.path))
         }
-        None => format!("change {place}"),
+        (None, None) => format!("change {place}"),
     }
 }
 
 async fn report(client: &Client, answer: &Answer, show_values: bool) -> Result<Report, Failure> {
-    let request = answer.data();
-    let (report, id) =
-        (api::report(answer, describe(client, request, show_values).await?), cell(&request["id"]));
-    let hint = match request["state"].as_str() {
-        Some("pending") if request["stale"] == true => {
+    let details = ApprovalDetails::from_json(answer.data())?;
+    let report = api::report(answer, describe(client, &details, show_values).await?);
+    let row = details.row;
+    let id = cell(&row.request.id);
+    let hint = match row.request.state.as_str() {
+        "pending" if row.stale => {
             format!("It must be proposed again. To close this one: conclave access cancel {id}")
         }
-        Some("pending") if request["can_approve"] == true => {
+        "pending" if row.can_approve => {
             format!("To approve it: conclave access approve {id}")
         }
-        Some("pending") if request["is_mine"] == true => {
+        "pending" if row.is_mine => {
             format!("A maintainer approves it with: conclave access approve {id}")
         }
-        Some("pending") => format!("You cannot approve it: {}", cell(&request["cannot_approve"])),
-        Some("active") => format!("To end the access early: conclave access cancel {id}"),
+        "pending" => format!("You cannot approve it: {}", cell(&row.cannot_approve)),
+        "active" => format!("To end the access early: conclave access cancel {id}"),
         _ => return Ok(report),
     };
     Ok(report.with_hint(hint))
 }
 
-async fn describe(client: &Client, request: &Value, show_values: bool) -> Result<String, Failure> {
-    let mut rows = vec![
-        ["id".to_owned(), cell(&request["id"])],
-        ["state".to_owned(), state_of(request)],
-        ["asks to".to_owned(), subject(request)],
-    ];
-    let fields = "requester reason creation_time approvers expire_time decided_by decision_time comment end_time ended_by end_comment";
-    for name in fields.split(' ').filter(|name| !request[name].is_null() && request[name] != "") {
-        let text = if name.ends_with("_time") { time_cell(&request[name]) } else { cell(&request[name]) };
-        rows.extend((!text.is_empty()).then(|| [name.to_owned(), text]));
-    }
-    let read = |read: &Value| {
-        let [path, version, via, copies] =
-            ["path", "version", "via", "copied_to"].map(|field| cell(&read[field]));
-        [path, version, time_cell(&read["time"]), via, copies]
-    };
-    let reads: Vec<_> = items(&request["reads"]).iter().map(read).collect();
-    let summary = table::columns(["Key", "Value"], &rows);
-    let more = if request["changes"].is_array() {
-        proposal::diff(client, request, show_values).await?
-    } else if request["share"]["warning"].is_string() {
-        format!("! {}\n", cell(&request["share"]["warning"]))
+async fn describe(client: &Client, details: &ApprovalDetails, show_values: bool) -> Result<String, Failure> {
+    let request = &details.row.request;
+    let summary = summary_table(details);
+    let reads: Vec<_> = details.reads.iter().flatten().map(read_row).collect();
+    let more = if let Some(changes) = &details.changes {
+        proposal::diff(client, changes, Some(request), show_values).await?
+    } else if let Some(share) = &request.share
+        && let Some(Some(warning)) = &share.warning
+    {
+        format!("! {}\n", cell(warning))
     } else if !reads.is_empty() {
         table::columns(["Secret read", "Version", "First read", "Through", "Copied to"], &reads)
-    } else if matches!(request["state"].as_str(), Some("active" | "ended")) {
+    } else if matches!(request.state.as_str(), "active" | "ended") {
         "No secret has been read.\n".to_owned()
     } else {
         return Ok(summary);
     };
     Ok(format!("{summary}\n{more}"))
+}
+
+/// Keys without a value are left out.
+fn summary_table(details: &ApprovalDetails) -> String {
+    let request = &details.row.request;
+    let text = |text: &String| (!text.is_empty()).then(|| cell(text));
+    let time = |time: &String| (!time.is_empty()).then(|| time_cell(time));
+    let rows = [
+        ("id", Some(cell(&request.id))),
+        ("state", Some(state_of(&details.row))),
+        ("asks to", Some(subject(request))),
+        ("requester", text(&request.requester)),
+        ("reason", text(&request.reason)),
+        ("creation_time", time(&request.creation_time)),
+        ("approvers", details.approvers.as_ref().filter(|names| !names.is_empty()).map(cell)),
+        ("expire_time", request.expire_time.as_ref().and_then(time)),
+        ("decided_by", request.decided_by.as_ref().and_then(text)),
+        ("decision_time", request.decision_time.as_ref().and_then(time)),
+        ("comment", text(&request.comment)),
+        ("end_time", request.end_time.as_ref().and_then(time)),
+        ("ended_by", request.ended_by.as_ref().and_then(text)),
+        ("end_comment", text(&request.end_comment)),
+    ];
+    let rows: Vec<_> = rows.into_iter().filter_map(|(key, value)| Some([key.to_owned(), value?])).collect();
+    table::columns(["Key", "Value"], &rows)
+}
+
+fn read_row(read: &RecordedRead) -> [String; 5] {
+    [cell(&read.path), cell(&read.version), time_cell(&read.time), cell(&read.via), cell(&read.copied_to)]
 }

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use conclave_client::{Answer, Client, Error, Request};
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::json::object;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::output::Report;
 use crate::terminal::printable;
@@ -61,14 +61,6 @@ pub fn with_roles(error: Error) -> Failure {
     let hint = "Members see a project, maintainers change it, and administrators create and delete it. \
                 'conclave project list' shows your roles";
     Failure::with_permission_hint(error, hint)
-}
-
-/// A flag that was not given changes nothing, while the API takes `null` for empty.
-pub fn without_nulls(mut body: Value) -> Value {
-    if let Some(fields) = body.as_object_mut() {
-        fields.retain(|_, value| !value.is_null());
-    }
-    body
 }
 
 /// As JSON it is the answer's data, without an envelope.

@@ -1,14 +1,18 @@
 //! `conclave invitation`, `project invite` and `auth reset`: links with which people set their own password and second factor.
 
 use clap::{Args, Subcommand};
+use conclave_api::teams::{
+    AcceptedInvitation, InvitationCode, InvitationFilter, InvitationLink, InvitationSummary, Invitations,
+    InviteRequest, OpenInvitation, ResetLink, ResetRequest,
+};
 use conclave_client::{Client, Request};
+use conclave_schema::{Deferred, Response};
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::login::token_of;
 use serde_json::{Map, Value, json};
 
-use super::api::without_nulls;
 use crate::command::auth::{change_password, totp};
-use crate::command::common::pages::{cell, items, time_cell};
+use crate::command::common::pages::{cell, items, table_or, time_cell, with_query};
 use crate::command::login::{OVERRIDDEN, mfa};
 use crate::output::{Report, table};
 use crate::session::Session;
@@ -92,7 +96,8 @@ pub struct Accept {
 pub async fn run(command: Invitation, session: &Session) -> Result<Report, Failure> {
     match command {
         Invitation::Create { administrator, people } => {
-            create(people, json!({ "administrator": administrator }), &session.client()?).await
+            let request = InviteRequest { administrator, ..people.request() };
+            create(&request, &session.client()?).await
         }
         Invitation::List { project } => list(project, &session.client()?).await,
         Invitation::Revoke { name } => revoke(&name, &session.client()?).await,
@@ -101,34 +106,46 @@ pub async fn run(command: Invitation, session: &Session) -> Result<Report, Failu
 }
 
 pub async fn invite(args: Invite, client: &Client) -> Result<Report, Failure> {
-    create(args.people, json!({ "projects": args.project, "role": args.role }), client).await
+    let request = InviteRequest {
+        projects: Deferred::Text(args.project),
+        role: Some(args.role),
+        ..args.people.request()
+    };
+    create(&request, client).await
 }
 
-async fn create(people: People, mut body: Value, client: &Client) -> Result<Report, Failure> {
-    body["names"] = people.names.into_iter().filter(|name| !name.is_empty()).collect();
-    if let Some(ttl) = people.ttl {
-        body["ttl"] = ttl.into();
+impl People {
+    fn request(self) -> InviteRequest {
+        InviteRequest {
+            names: self.names.into_iter().filter(|name| !name.is_empty()).collect(),
+            ttl: Deferred::from_flag(self.ttl),
+            ..InviteRequest::default()
+        }
     }
-    let sent = client.send(Request::post(INVITATIONS, body)).await;
+}
+
+async fn create(request: &InviteRequest, client: &Client) -> Result<Report, Failure> {
+    let sent = client.send(Request::post(INVITATIONS, request.to_body())).await;
     let answer = sent
         .map_err(|error| Failure::with_permission_hint(error, "Maintainers and administrators can invite"))?;
-    let mut rows = items(&answer.data()["invitations"]).to_vec();
-    for row in &mut rows {
-        row["link"] = format!("{}{}", address(client), cell(&row["link"])).into();
-    }
-    let first = rows.first().unwrap_or(&Value::Null);
-    let links: Vec<_> = rows.iter().map(|row| [cell(&row["name"]), cell(&row["link"])]).collect();
+    let rows: Vec<_> =
+        items(&answer.data()["invitations"]).iter().map(|row| with_address(row, client)).collect();
+    let data = json!({ "invitations": rows });
+    let created = Invitations::<InvitationLink>::from_json(&data)?.invitations;
+    // All have the same role and the same end.
+    let first = InvitationSummary::from_json(rows.first().unwrap_or(&Value::Null))?;
+    let links: Vec<_> = created.iter().map(|one| [cell(&one.invitation.name), cell(&one.link)]).collect();
     let shown = format!(
         "{}\nSend each link to its person alone: the first to use it becomes {}.\nIt is shown only now, and works \
          once, until {}.\n",
         table::columns(["Name", "Link"], &links),
-        role(first),
-        time_cell(&first["expire_time"])
+        role(&first),
+        time_cell(&first.expire_time)
     );
     // `-field` must not drop the links of the others.
     let of_all = |field: &str| Vec::from_iter(rows.iter().map(|row| cell(&row[field]))).join("\n");
     let fields = ["id", "name", "code", "link"].map(|field| (field.to_owned(), Value::from(of_all(field))));
-    let mut report = Report::new(shown, &json!({ "invitations": rows })).with_fields(Map::from_iter(fields));
+    let mut report = Report::new(shown, &data).with_fields(Map::from_iter(fields));
     for warning in answer.warnings() {
         report.warn(warning);
     }
@@ -138,20 +155,21 @@ async fn create(people: People, mut body: Value, client: &Client) -> Result<Repo
 pub async fn reset(args: Reset, client: &Client) -> Result<Report, Failure> {
     let name = terminal::printable(&args.name);
     terminal::confirm(&format!("Lock {name} out until they have used the new link?"), args.yes)?;
-    let body = without_nulls(json!({ "ttl": args.ttl }));
+    let body = ResetRequest { ttl: Deferred::from_flag(args.ttl) }.to_body();
     let sent = client.send(Request::post(format!("identity/reset/{}", args.name), body).long_running()).await;
     let answer = sent
         .map_err(|error| Failure::with_permission_hint(error, "Only administrators can reset an account"))?;
-    let Some(path) = answer.data()["link"].as_str() else {
+    // The server's time ran out before it made the link.
+    if ResetLink::from_json(answer.data())?.created.link.is_empty() {
         return Err(Failure::refused(answer.warnings().join("\n")));
-    };
-    let mut data = answer.data().clone();
-    data["link"] = format!("{}{path}", address(client)).into();
+    }
+    let data = with_address(answer.data(), client);
+    let InvitationLink { invitation, link, .. } = ResetLink::from_json(&data)?.created;
     let shown = format!(
         "Success! Ended the password, second factor, tokens and access keys of {name}\n\n{}\n\nSend this link to {name} \
          alone, and not to a lost phone: the first to use it gets the account.\nIt is shown only now, and works once, until {}.\n",
-        cell(&data["link"]),
-        time_cell(&data["expire_time"])
+        cell(&link),
+        time_cell(&invitation.expire_time)
     );
     let mut report = Report::new(shown, &data).with_fields(data.as_object().cloned().unwrap_or_default());
     for warning in answer.warnings() {
@@ -160,60 +178,68 @@ pub async fn reset(args: Reset, client: &Client) -> Result<Report, Failure> {
     Ok(report)
 }
 
+/// The server's JSON of a new link, with a whole URL: only the client knows by which address the cluster is reached.
+fn with_address(created: &Value, client: &Client) -> Value {
+    let mut whole = created.clone();
+    whole["link"] = format!("{}{}", address(client), cell(&created["link"])).into();
+    whole
+}
+
 fn address(client: &Client) -> &str {
     client.addresses().first().copied().unwrap_or_default().trim_end_matches('/')
 }
 
-fn role(invitation: &Value) -> String {
-    match items(&invitation["projects"]) {
-        [] if invitation["reset"] == true => "with a new password and second factor".to_owned(),
+fn role(invitation: &InvitationSummary) -> String {
+    match invitation.projects[..] {
+        [] if invitation.reset => "with a new password and second factor".to_owned(),
         [] => "an administrator".to_owned(),
-        _ => format!("a {} of {}", cell(&invitation["role"]), cell(&invitation["projects"])),
+        _ => format!("a {} of {}", cell(&invitation.role), cell(&invitation.projects)),
     }
 }
 
 async fn list(project: Option<String>, client: &Client) -> Result<Report, Failure> {
-    let request =
-        project.into_iter().fold(Request::get(INVITATIONS), |request, name| request.query("project", name));
-    let answer = client.send(request).await?;
-    let row = |one: &Value| {
-        let [name, role, projects, state, by] =
-            ["name", "role", "projects", "state", "invited_by"].map(|field| cell(&one[field]));
-        [name, role, projects, state, by, time_cell(&one["expire_time"])]
+    let filter = InvitationFilter { project };
+    let answer = client.send(with_query(Request::get(INVITATIONS), &filter.to_body())).await?;
+    let Invitations { invitations } = Invitations::from_json(answer.data())?;
+    let row = |one: &InvitationSummary| {
+        [
+            cell(&one.name),
+            cell(&one.role),
+            cell(&one.projects),
+            cell(&one.state),
+            cell(&one.invited_by),
+            time_cell(&one.expire_time),
+        ]
     };
-    let rows: Vec<_> = items(&answer.data()["invitations"]).iter().map(row).collect();
-    let shown = match rows.is_empty() {
-        true => "There are no recent invitations that you manage.\n".to_owned(),
-        false => table::columns(["Name", "Role", "Projects", "State", "Invited by", "Expires"], &rows),
-    };
+    let headings = ["Name", "Role", "Projects", "State", "Invited by", "Expires"];
+    let shown = table_or(headings, &invitations, row, "There are no recent invitations that you manage.");
     Ok(Report::new(shown, answer.data()))
 }
 
 async fn revoke(name: &str, client: &Client) -> Result<Report, Failure> {
     let answer = client.send(Request::get(INVITATIONS)).await?;
-    let is_meant = |one: &&Value| one["id"] == name || one["name"] == name.to_lowercase();
-    let (used, unused): (Vec<_>, Vec<_>) = items(&answer.data()["invitations"])
-        .iter()
-        .filter(is_meant)
-        .partition(|one| one["state"] == "accepted");
+    let Invitations { invitations } = Invitations::from_json(answer.data())?;
+    let is_meant = |one: &&InvitationSummary| one.id == name || one.name == name.to_lowercase();
+    let (used, unused): (Vec<_>, Vec<_>) =
+        invitations.iter().filter(is_meant).partition(|one| one.state == "accepted");
     // An old link must not pass for the one that was used: the server refuses that one, and says what to do.
     let meant =
-        if unused.iter().all(|one| one["state"] == "expired") { [used, unused].concat() } else { unused };
+        if unused.iter().all(|one| one.state == "expired") { [used, unused].concat() } else { unused };
     let Some(first) = meant.first() else {
         return Err(Failure::refused(
             "you manage no invitation with this name or ID: see 'conclave invitation list'",
         ));
     };
     for one in &meant {
-        client.send(Request::delete(format!("{INVITATIONS}/{}", cell(&one["id"])))).await?;
+        client.send(Request::delete(format!("{INVITATIONS}/{}", cell(&one.id)))).await?;
     }
-    if meant.iter().any(|one| one["reset"] == true) {
-        let name = cell(&first["name"]);
+    if meant.iter().any(|one| one.reset) {
+        let name = cell(&first.name);
         return Ok(Report::done(format!(
             "Success! Revoked the reset link of {name}. The old password does not come back: 'conclave auth reset {name}' makes a new link"
         )));
     }
-    Ok(Report::done(format!("Success! Revoked the invitation of {}", cell(&first["name"]))))
+    Ok(Report::done(format!("Success! Revoked the invitation of {}", cell(&first.name))))
 }
 
 /// The link does not choose the cluster: later commands would send the new token to the configured one.
@@ -236,8 +262,10 @@ async fn accept(args: Accept, session: &Session) -> Result<Report, Failure> {
         return Err(Failure::usage("the command takes only password=, totp_secret= and passcode="));
     }
     given.insert("code".to_owned(), code.into());
-    let found = client.send(Request::post("sys/invitation/lookup", json!({ "code": code }))).await?;
-    let (found, name) = (found.data(), cell(&found.data()["name"]));
+    let lookup = InvitationCode { code: code.to_owned().into() };
+    let found = client.send(Request::post("sys/invitation/lookup", lookup.to_body())).await?;
+    let OpenInvitation { invitation, totp: offer } = OpenInvitation::from_json(found.data())?;
+    let name = cell(&invitation.name);
     if !given.contains_key("totp_secret") {
         if given.contains_key("passcode") || !std::io::IsTerminal::is_terminal(&std::io::stderr()) {
             return Err(Failure::usage(format!(
@@ -246,15 +274,15 @@ async fn accept(args: Accept, session: &Session) -> Result<Report, Failure> {
         }
         eprintln!(
             "{} invites you as {name}, {}.\n\n{}\n\nScan this with an authenticator app, or enter the key {} there.",
-            cell(&found["invited_by"]),
-            role(found),
-            totp::qr_code(found["totp"]["url"].as_str().unwrap_or_default())?,
-            cell(&found["totp"]["secret"])
+            cell(&invitation.invited_by),
+            role(&invitation),
+            totp::qr_code(&offer.url)?,
+            cell(&offer.secret)
         );
-        given.insert("totp_secret".to_owned(), found["totp"]["secret"].clone());
+        given.insert("totp_secret".to_owned(), offer.secret.as_str().into());
     }
     let (login_path, sent) = submit(&given, &client).await?;
-    let joined = format!("Success! You are {name}, {}", role(found));
+    let joined = format!("Success! You are {name}, {}", role(&invitation));
     if args.no_login {
         return Ok(Report::done(joined));
     }
@@ -295,7 +323,7 @@ async fn submit(given: &Map<String, Value>, client: &Client) -> Result<(String, 
             Err(error) if error.status() == Some(400) && attempts_left > 0 => {
                 eprintln!("{}", terminal::printable_lines(&error.to_string()));
             }
-            answer => return Ok((cell(&answer?.data()["login_path"]), body)),
+            answer => return Ok((cell(&AcceptedInvitation::from_json(answer?.data())?.login_path), body)),
         }
     }
 }

@@ -8,15 +8,20 @@ mod service;
 pub mod setup;
 
 use clap::{Args, Subcommand};
+use conclave_api::teams::{
+    ListedMember, OutgoingShare, ProjectDetails, ProjectGroup, ProjectList, ProjectMember,
+    ProjectMemberRequest, ProjectRequest, ProjectSummary, ProposedShare, ShareGrounds, ShareRequest,
+    SharedPaths, UnshareRequest,
+};
 use conclave_client::{Answer, Client, Request};
+use conclave_schema::{Deferred, Response};
 use conclave_toolkit::failure::Failure;
-use conclave_toolkit::json::object;
 use serde_json::{Value, json};
 
-use self::api::{API, Environment, report, send, without_nulls};
+use self::api::{API, Environment, report, send};
 use crate::command::common::change;
 use crate::command::common::deletion::Deletion;
-use crate::command::common::pages::{cell, items};
+use crate::command::common::pages::cell;
 use crate::output::{Report, table};
 use crate::terminal::{self, printable};
 
@@ -188,7 +193,7 @@ pub async fn run(command: Project, client: &Client) -> Result<Report, Failure> {
             write(&settings, ["update", "Updated"], repair, !yes, client).await
         }
         Project::List => list(client).await,
-        Project::Show(named) => Ok(overview(&named.read(client).await?)),
+        Project::Show(named) => overview(&named.read(client).await?),
         Project::Delete { named: Named { project }, deletion } => {
             deletion
                 .confirm(&format!("Delete the project {project}, and end its members' access"), client)
@@ -220,22 +225,22 @@ async fn write(
     // A mistaken "orders/prod" must not enable a mount, or move a project.
     let (mount, name) = typed.rsplit_once('/').filter(|_| mode == "adopt" && args.mount.is_none()).unzip();
     let name = api::name(name.unwrap_or(typed)).map_err(Failure::usage)?;
-    let body = json!({
-        "mode": mode,
-        "mount": args.mount.as_deref().or(mount),
-        "environments": args.environments,
-        "production": args.production,
-        "approve_changes": args.approve_changes,
-        "emergency": args.emergency,
-        "description": args.description,
-        "repair": repair,
-        "dry_run": args.dry_run,
-    });
-    let (path, body) = (format!("{API}/{name}"), without_nulls(body));
+    let request = ProjectRequest {
+        mode: mode.to_owned(),
+        description: args.description.clone(),
+        mount: args.mount.as_deref().or(mount).unwrap_or_default().to_owned(),
+        environments: Deferred::from_flag(args.environments.clone()),
+        production: Deferred::from_flag(args.production.clone()),
+        approve_changes: Deferred::from_flag(args.approve_changes.clone()),
+        emergency: args.emergency.clone(),
+        repair: repair.into(),
+        dry_run: args.dry_run,
+    };
+    let path = format!("{API}/{name}");
     if confirms && !args.dry_run {
-        confirm_losses(&path, body.clone(), client).await?;
+        confirm_losses(&path, &request, client).await?;
     }
-    let mut report = overview(&send(client, Request::post(path, body)).await?);
+    let mut report = overview(&send(client, Request::post(path, request.to_body())).await?)?;
     report.lead(&match args.dry_run {
         true => format!("Nothing was changed. The project {name} would have:\n\n"),
         false => format!("Success! {done} the project {name}\n\n"),
@@ -244,20 +249,21 @@ async fn write(
 }
 
 /// A list replaces the earlier one, though it is easily taken for an addition. So a script must agree too.
-async fn confirm_losses(path: &str, mut body: Value, client: &Client) -> Result<(), Failure> {
-    body["dry_run"] = true.into();
-    let after = send(client, Request::post(path, body)).await?;
-    let before = send(client, Request::get(path)).await?;
+async fn confirm_losses(path: &str, request: &ProjectRequest, client: &Client) -> Result<(), Failure> {
+    let body = ProjectRequest { dry_run: true, ..request.clone() }.to_body();
+    let after = ProjectSummary::from_json(send(client, Request::post(path, body)).await?.data())?;
+    let before = ProjectSummary::from_json(send(client, Request::get(path)).await?.data())?;
     let mut losses = Vec::new();
-    for old in items(&before.data()["environments"]) {
-        let new = items(&after.data()["environments"]).iter().find(|new| new["name"] == old["name"]);
-        let loses = |field: &str| old[field] == true && new.is_some_and(|new| new[field] != true);
+    for old in &before.environments {
+        let new = after.environments.iter().find(|new| new.name == old.name);
+        let loses_production = old.production && new.is_some_and(|new| !new.production);
+        let loses_approval = old.approve_changes && new.is_some_and(|new| !new.approve_changes);
         for (is_lost, flag, effect) in [
             (new.is_none(), "environments", "members would lose their access to it"),
-            (loses("production"), "production", "all members could read its values"),
-            (loses("approve_changes"), "approve-changes", "its changes would need no approval"),
+            (loses_production, "production", "all members could read its values"),
+            (loses_approval, "approve-changes", "its changes would need no approval"),
         ] {
-            losses.extend(is_lost.then(|| format!("-{flag} leaves out {}: {effect}.\n", cell(&old["name"]))));
+            losses.extend(is_lost.then(|| format!("-{flag} leaves out {}: {effect}.\n", cell(&old.name))));
         }
     }
     match losses.concat().as_str() {
@@ -271,21 +277,26 @@ async fn confirm_losses(path: &str, mut body: Value, client: &Client) -> Result<
 
 async fn list(client: &Client) -> Result<Report, Failure> {
     let answer = client.send(Request::get(API)).await?;
-    let projects = Vec::from_iter(answer.keys().into_iter().map(|name| &answer.data()["key_info"][name]));
-    let row = |project: &&Value| {
-        let [name, role, members, services, description] =
-            ["name", "role", "member_count", "service_count", "description"]
-                .map(|field| cell(&project[field]));
-        let environments = items(&project["environments"]).iter().map(|one| one["name"].clone()).collect();
-        [name, role, cell(&environments), members, services, description]
+    let ProjectList { projects, can_create } = ProjectList::from_json(answer.data())?;
+    let row = |project: &ProjectSummary| {
+        let environments = Vec::from_iter(project.environments.iter().map(|one| &one.name));
+        [
+            cell(&project.name),
+            cell(&project.role),
+            cell(&environments),
+            cell(&project.member_count),
+            cell(&project.service_count),
+            cell(&project.description),
+        ]
     };
     let headings = ["Project", "Your role", "Environments", "Members", "Services", "Description"];
-    let shown = match (projects.is_empty(), answer.data()["can_create"] == true) {
+    let shown = match (projects.keys.is_empty(), can_create) {
         (true, true) => "There are no projects. To create one: conclave project create NAME\n".to_owned(),
         (true, false) => "You are in no project. Ask a maintainer to add you\n".to_owned(),
-        (false, _) => table::columns(headings, &Vec::from_iter(projects.iter().map(row))),
+        (false, _) => table::columns(headings, &Vec::from_iter(projects.key_info.values().map(row))),
     };
-    Ok(Report::new(shown, &json!(projects)))
+    let as_sent: Value = projects.keys.iter().map(|name| answer.data()["key_info"][name].clone()).collect();
+    Ok(Report::new(shown, &as_sent))
 }
 
 impl Named {
@@ -300,52 +311,50 @@ impl Named {
     }
 }
 
-fn overview(answer: &Answer) -> Report {
-    let project = answer.data();
-    let environments = section(
-        ["Environment", "Folder", "Production", "Approve changes", "Also reads"],
-        &project["environments"],
-        |one| {
-            let folder =
-                format!("{}{}/{}/", cell(&project["mount"]), cell(&project["name"]), cell(&one["name"]));
-            let flag = |field: &str| if one[field] == true { "yes" } else { "no" }.to_owned();
-            [cell(&one["name"]), folder, flag("production"), flag("approve_changes"), cell(&one["shared"])]
-        },
-    );
-    let groups = section(["Group", "Login", "Role"], &project["groups"], |one| {
-        ["name", "mount", "role"].map(|field| cell(&one[field]))
+fn overview(answer: &Answer) -> Result<Report, Failure> {
+    let project = ProjectDetails::from_json(answer.data())?;
+    let ProjectSummary { name, mount, environments, .. } = &project.summary;
+    let flag = |is_set: bool| if is_set { "yes" } else { "no" }.to_owned();
+    let headings = ["Environment", "Folder", "Production", "Approve changes", "Also reads"];
+    let environments = section(headings, environments, |one| {
+        let folder = format!("{}{}/{}/", cell(mount), cell(name), cell(&one.name));
+        [cell(&one.name), folder, flag(one.production), flag(one.approve_changes), cell(&one.shared)]
     });
-    let services =
-        section(["Service", "Environment", "Method", "Added by", "Runs in"], &project["services"], |one| {
-            let bound = object(&one["bound"]).values().cloned().collect();
-            [&one["name"], &one["environment"], &one["method"], &one["created_by"], &bound].map(cell)
-        });
-    let shared = section(["Shared secret", "Read by"], &project["shared_with"], |one| {
-        [&one["path"], &one["environment"]].map(cell)
+    let groups = section(["Group", "Login", "Role"], &project.groups, |one| {
+        [&one.name, &one.mount, &one.role].map(cell)
+    });
+    let headings = ["Service", "Environment", "Method", "Added by", "Runs in"];
+    let services = section(headings, &project.services, |one| {
+        let bound = Vec::from_iter(one.bound.values());
+        [cell(&one.name), cell(&one.environment), cell(&one.method), cell(&one.created_by), cell(&bound)]
+    });
+    let shared = section(["Shared secret", "Read by"], &project.shared_with, |one| {
+        [&one.path, &one.environment].map(cell)
     });
     let sections =
-        Vec::from_iter([environments, members(project), groups, services, shared].into_iter().flatten());
+        Vec::from_iter([environments, members(&project), groups, services, shared].into_iter().flatten());
     let mut report = report(answer, sections.join("\n"));
-    for problem in items(&project["drift"]) {
+    for problem in &project.drift {
         report.warn(format!("{}: 'conclave doctor' names the remedy", cell(problem)));
     }
-    report
+    Ok(report)
 }
 
 /// `None` for an empty list.
-fn section<const N: usize>(
+fn section<T, const N: usize>(
     headings: [&str; N],
-    list: &Value,
-    row: impl Fn(&Value) -> [String; N],
+    list: impl IntoIterator<Item = T>,
+    row: impl Fn(T) -> [String; N],
 ) -> Option<String> {
-    let rows = Vec::from_iter(items(list).iter().map(row));
+    let rows = Vec::from_iter(list.into_iter().map(row));
     (!rows.is_empty()).then(|| table::columns(headings, &rows))
 }
 
-fn members(project: &Value) -> Option<String> {
-    section(["Member", "Role", "By group", "Let in by", "Not independent of"], &project["members"], |one| {
-        let name = cell(&one["name"]) + if one["disabled"] == true { " (disabled)" } else { "" };
-        [name, cell(&one["role"]), cell(&one["via"]), cell(&one["granted_by"]), cell(&one["sponsors"])]
+fn members(project: &ProjectDetails) -> Option<String> {
+    let headings = ["Member", "Role", "By group", "Let in by", "Not independent of"];
+    section(headings, &project.members, |ListedMember { member, granted_by }| {
+        let name = cell(&member.name) + if member.disabled { " (disabled)" } else { "" };
+        [name, cell(&member.role), cell(&member.via), cell(granted_by), cell(&member.sponsors)]
     })
 }
 
@@ -355,14 +364,15 @@ async fn member(command: Member, client: &Client) -> Result<Report, Failure> {
     let (person, request, state) = match &command {
         Member::List(named) => {
             let answer = named.read(client).await?;
-            let shown =
-                members(answer.data()).unwrap_or_else(|| format!("{} has no members\n", named.project));
+            let project = ProjectDetails::from_json(answer.data())?;
+            let shown = members(&project).unwrap_or_else(|| format!("{} has no members\n", named.project));
             let mut report = Report::new(shown, &answer.data()["members"]);
             answer.warnings().into_iter().for_each(|warning| report.warn(warning));
             return Ok(report);
         }
         Member::Add { person, role } => {
-            (person, Request::post(path(person, "members"), json!({ "role": role.role })), "is")
+            let body = ProjectMemberRequest { role: role.role.clone() }.to_body();
+            (person, Request::post(path(person, "members"), body), "is")
         }
         Member::Confirm(person) => {
             (person, Request::post(path(person, "confirm"), json!({})), "is confirmed as")
@@ -370,7 +380,10 @@ async fn member(command: Member, client: &Client) -> Result<Report, Failure> {
         Member::Remove(person) => (person, Request::delete(path(person, "members")), "was removed from"),
     };
     let answer = send(client, request).await?;
-    let role = answer.data()["role"].as_str().map(|role| format!(" a {role} of")).unwrap_or_default();
+    let role = match ProjectMember::from_json(answer.data())?.role.as_str() {
+        "" => String::new(),
+        role => format!(" a {role} of"),
+    };
     Ok(report(
         &answer,
         format!("Success! {} {state}{role} {}\n", printable(&person.name), person.named.project),
@@ -379,12 +392,14 @@ async fn member(command: Member, client: &Client) -> Result<Report, Failure> {
 
 impl ExternalGroup {
     async fn set(&self, role: &str, client: &Client) -> Result<Report, Failure> {
-        let (project, name) = (&self.named.project, printable(&self.name));
-        let body = json!({ "mount": self.login, "name": self.name, "role": role });
+        let project = &self.named.project;
+        let name = printable(&self.name);
+        let body = ProjectGroup { mount: self.login.clone(), name: self.name.clone(), role: role.to_owned() }
+            .to_body();
         let answer = send(client, Request::post(format!("{API}/{project}/groups"), body)).await?;
-        let shown = match answer.data()["role"].as_str() {
-            Some(role) => format!("Success! All in {name} are {role}s of {project}, by their next login\n"),
-            None => format!("Success! {name} has no role in {project} any more\n"),
+        let shown = match ProjectGroup::from_json(answer.data())?.role.as_str() {
+            "" => format!("Success! {name} has no role in {project} any more\n"),
+            role => format!("Success! All in {name} are {role}s of {project}, by their next login\n"),
         };
         Ok(report(&answer, shown))
     }
@@ -392,20 +407,22 @@ impl ExternalGroup {
 
 async fn share(args: Share, client: &Client) -> Result<Report, Failure> {
     let Share { environment, path, remove, owner, reason, emergency } = args;
-    let mut body =
-        without_nulls(json!({ "path": path, "reason": reason, "emergency": emergency.then_some(true) }));
-    let route = if let Some(owner) = &owner {
-        body["environment"] = environment.to_string().into();
-        format!("{API}/{owner}/unshare")
+    let grounds = ShareGrounds { reason: Deferred::from_flag(reason), emergency: emergency.into() };
+    let request = if let Some(owner) = &owner {
+        let share = OutgoingShare { path: path.clone(), environment: environment.to_string() };
+        Request::post(format!("{API}/{owner}/unshare"), UnshareRequest { share, grounds }.to_body())
     } else {
-        body["remove"] = remove.into();
-        environment.path("shared")
+        let body = ShareRequest { path: path.clone(), remove, grounds }.to_body();
+        Request::post(environment.path("shared"), body)
     };
-    let answer = send(client, Request::post(route, body)).await?;
-    let shown = match cell(&answer.data()["shared"]).as_str() {
-        _ if answer.data()["outcome"] == "proposed" => format!(
+    let answer = send(client, request).await?;
+    // The answer is one of these two, and the other is empty.
+    let ProposedShare { outcome, id } = ProposedShare::from_json(answer.data())?;
+    let SharedPaths { shared } = SharedPaths::from_json(answer.data())?;
+    let shown = match cell(&shared).as_str() {
+        _ if outcome == "proposed" => format!(
             "Proposed as {0}. It takes effect when a maintainer of {1} runs: conclave access approve {0}\n",
-            cell(&answer.data()["id"]),
+            cell(&id),
             environment.project
         ),
         _ if owner.is_some() => format!("Success! {environment} no longer reads {}\n", printable(&path)),

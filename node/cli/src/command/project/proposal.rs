@@ -2,14 +2,20 @@
 //!
 //! The server names only keys. Stored values are fetched by ordinary reads, so that the audit log shows who has seen them.
 
+use std::collections::BTreeMap;
+
 use clap::{ArgGroup, Args};
+use conclave_api::kv::{ProposedValues, VersionedSecret};
+use conclave_api::teams::{Approval, ChangeRequest, ChangeResult, ChangeRow, EditRequest, ProjectList};
 use conclave_client::{Answer, Client, Request};
+use conclave_schema::{Encode, Response};
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::json::object;
 use conclave_toolkit::mount::{Kind, Location};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::api;
-use crate::command::common::pages::{cell, counted, items};
+use crate::command::common::pages::{cell, counted};
 use crate::command::kv::diff;
 use crate::command::trimmed;
 use crate::input;
@@ -98,72 +104,98 @@ pub async fn propose(args: Propose, client: &Client) -> Result<Report, Failure> 
     if reason.is_none() && !dry_run {
         return Err(Failure::usage("tell the approvers why: add -reason=TEXT"));
     }
-    let mut change = match (args.rollback, args.destroy) {
-        (Some(version), _) => json!({ "action": "rollback", "version": version }),
-        (_, Some(version)) => json!({ "action": "destroy", "version": version }),
-        _ if args.delete => json!({ "action": "delete" }),
-        _ if args.rotate => json!({ "action": "rotate" }),
-        _ if args.confirm_rotation => json!({ "action": "confirm-rotation" }),
-        _ => json!({
-            "action": if args.replace { "put" } else { "patch" },
-            "set": if args.remove.is_empty() { input::some_data(&args.data)? } else { input::data(&args.data)? },
-            "remove": args.remove,
-            "references": args.references.then_some(true),
-        }),
+    let action = match (args.rollback, args.destroy) {
+        (Some(_), _) => "rollback",
+        (_, Some(_)) => "destroy",
+        _ if args.delete => "delete",
+        _ if args.rotate => "rotate",
+        _ if args.confirm_rotation => "confirm-rotation",
+        _ if args.replace => "put",
+        _ => "patch",
     };
-    change["secret"] = secret.into();
-    let body = json!({
-        "environment": environment,
-        "changes": [change],
-        "propose": true,
-        "reason": reason,
-        "emergency": emergency,
-        "dry_run": dry_run,
-    });
-    let answer = client.send(request(project, body)).await?;
-    Ok(report(&answer, &diff(client, answer.data(), false).await?))
+    let set = match action {
+        "put" | "patch" if args.remove.is_empty() => Some(input::some_data(&args.data)?),
+        "put" | "patch" => Some(input::data(&args.data)?),
+        _ => None,
+    };
+    let edit = EditRequest {
+        action: action.to_owned(),
+        secret: secret.map(str::to_owned),
+        version: args.rollback.or(args.destroy),
+        set: set.as_ref(),
+        remove: args.remove,
+        references: args.references,
+        ..EditRequest::default()
+    };
+    let edits = Value::Array(vec![edit.to_body()]);
+    let change = ChangeRequest {
+        environment: environment.to_owned(),
+        changes: Some(&edits),
+        propose: true.into(),
+        reason: reason.unwrap_or_default().into(),
+        emergency,
+        dry_run,
+        ..ChangeRequest::default()
+    };
+    let (answer, result) = send(client, project, &change).await?;
+    Ok(report(&answer, &result, &diff(client, &result.changes, None, false).await?))
 }
 
 pub async fn promote(args: Promote, client: &Client) -> Result<Report, Failure> {
     let (project, from, secret) = split(without_mount(client, &args.source).await?)?;
-    let (to, secret) = (without_mount(client, &args.to).await?, args.secret.as_deref().or(secret));
+    let to = without_mount(client, &args.to).await?;
+    let secret = args.secret.as_deref().or(secret);
     let to = to.split_once('/').filter(|(named, _)| *named == project).map_or(to, |(_, to)| to);
-    let keys = Some(&args.keys).filter(|keys| !keys.is_empty());
-    let mut body = json!({ "environment": to, "from": from, "missing_only": args.missing, "dry_run": true });
-    if secret.is_some() || keys.is_some() {
-        body["changes"] = json!([{ "action": "promote", "secret": secret, "keys": keys }]);
+    let promotion = |secret: Option<&str>| EditRequest {
+        action: "promote".to_owned(),
+        secret: secret.map(str::to_owned),
+        keys: args.keys.clone(),
+        ..EditRequest::default()
+    };
+    let is_partial = secret.is_some() || !args.keys.is_empty();
+    let selected = is_partial.then(|| Value::Array(vec![promotion(secret).to_body()]));
+    let change = ChangeRequest {
+        environment: to.to_owned(),
+        changes: selected.as_ref(),
+        from: from.to_owned(),
+        missing_only: args.missing,
+        dry_run: true,
+        ..ChangeRequest::default()
+    };
+    let (answer, preview) = send(client, project, &change).await?;
+    let mut shown = diff(client, &preview.changes, None, args.show_values).await?;
+    let Options { reason, emergency, dry_run } = args.options;
+    if dry_run || preview.changes.is_empty() {
+        return Ok(report(&answer, &preview, &shown));
     }
-    let preview = client.send(request(project, body.clone())).await?;
-    let mut shown = diff(client, preview.data(), args.show_values).await?;
-    let (rows, Options { reason, emergency, dry_run }) = (items(&preview.data()["changes"]), args.options);
-    if dry_run || rows.is_empty() {
-        return Ok(report(&preview, &shown));
-    }
-    let is_proposed = preview.data()["needs_approval"] == true && !emergency;
+    let is_proposed = preview.needs_approval && !emergency;
     if is_proposed && reason.is_none() {
         return Err(Failure::usage("this change needs approval: add -reason=TEXT to ask for it"));
     }
     if terminal::asks(args.yes) {
         let warnings: Vec<_> =
-            preview.warnings().iter().map(|warning| format!("Warning: {warning}\n")).collect();
+            answer.warnings().iter().map(|warning| format!("Warning: {warning}\n")).collect();
         let act = if is_proposed { "Propose this for" } else { "Write this to" };
         let question = format!("{}\n{}{act} {project}/{to}?", std::mem::take(&mut shown), warnings.concat());
         terminal::confirm(&question, false)?;
     }
     // With the versions of the diff: if a secret has changed since it was shown, the server refuses.
-    let pinned = rows.iter().map(|row| {
-        json!({
-            "action": "promote",
-            "secret": row["secret"],
-            "keys": keys,
-            "from_version": row["from_version"],
-            "base_version": row["base_version"],
-        })
-    });
-    (body["changes"], body["dry_run"]) = (pinned.collect(), false.into());
-    (body["propose"], body["emergency"], body["reason"]) =
-        (is_proposed.into(), emergency.into(), reason.into());
-    Ok(report(&client.send(request(project, body)).await?, &shown))
+    let pin = |ChangeRow { edit, .. }: &ChangeRow| EditRequest {
+        from_version: edit.from_version,
+        base_version: Some(edit.base_version),
+        ..promotion(Some(&edit.secret))
+    };
+    let pinned: Value = preview.changes.iter().map(|row| pin(row).to_body()).collect();
+    let change = ChangeRequest {
+        changes: Some(&pinned),
+        dry_run: false,
+        propose: is_proposed.into(),
+        emergency,
+        reason: reason.unwrap_or_default().into(),
+        ..change
+    };
+    let (answer, result) = send(client, project, &change).await?;
+    Ok(report(&answer, &result, &shown))
 }
 
 /// Takes a path as `kv` has it too, if it begins with the mount of the project that it names.
@@ -171,13 +203,13 @@ async fn without_mount<'t>(client: &Client, typed: &'t str) -> Result<&'t str, F
     let typed = trimmed(typed);
     let [first, second, _] = typed.splitn(3, '/').collect::<Vec<_>>()[..] else { return Ok(typed) };
     let answer = client.send(Request::get(api::API)).await?;
-    let projects = &answer.data()["key_info"];
+    let projects = ProjectList::from_json(answer.data())?.projects.key_info;
     // A project may have the name of a mount.
-    if items(&projects[first]["environments"]).iter().any(|one| one["name"] == second) {
+    if projects.get(first).is_some_and(|project| project.environments.iter().any(|one| one.name == second)) {
         return Ok(typed);
     }
-    let below = crate::command::kv::object(projects).iter().find_map(|(name, project)| {
-        let rest = typed.strip_prefix(project["mount"].as_str()?)?;
+    let below = projects.iter().find_map(|(name, project)| {
+        let rest = typed.strip_prefix(&project.mount)?;
         (rest.split('/').next() == Some(name)).then_some(rest)
     });
     Ok(below.unwrap_or(typed))
@@ -191,97 +223,112 @@ fn split(target: &str) -> Result<(&str, &str, Option<&str>), Failure> {
     Ok((project, environment, parts.next()))
 }
 
-fn request(project: &str, body: Value) -> Request {
-    Request::post(format!("sys/projects/{project}/changes"), body)
+async fn send(
+    client: &Client,
+    project: &str,
+    change: &ChangeRequest<'_>,
+) -> Result<(Answer, ChangeResult), Failure> {
+    let answer =
+        client.send(Request::post(format!("sys/projects/{project}/changes"), change.to_body())).await?;
+    let result = ChangeResult::from_json(answer.data())?;
+    Ok((answer, result))
 }
 
-fn report(answer: &Answer, diff: &str) -> Report {
-    let data = answer.data();
-    let (secrets, id) =
-        (counted(items(&data["changes"]).len() as u64, "secret"), cell(&data["request"]["id"]));
-    let result = match data["outcome"].as_str() {
-        _ if items(&data["changes"]).is_empty() => "There is nothing to change".to_owned(),
-        Some("proposed") => {
+fn report(answer: &Answer, change: &ChangeResult, diff: &str) -> Report {
+    let secrets = counted(change.changes.len() as u64, "secret");
+    let request_id = change.request.as_ref().map(|details| &details.row.request.id);
+    let id = cell(&request_id);
+    let result = match change.outcome.as_str() {
+        _ if change.changes.is_empty() => "There is nothing to change".to_owned(),
+        "proposed" => {
             format!("Proposed as {id}. It is written when a maintainer runs: conclave access approve {id}")
         }
-        Some("written") if data["request"].is_null() => format!("Success! Changed {secrets}"),
-        Some("written") => {
+        "written" if request_id.is_none() => format!("Success! Changed {secrets}"),
+        "written" => {
             format!("Changed {secrets} without approval, and raised an alert. The request is {id}")
         }
-        _ if data["needs_approval"] == true => format!("Would change {secrets}, after approval"),
+        _ if change.needs_approval => format!("Would change {secrets}, after approval"),
         _ => format!("Would change {secrets}"),
     };
-    let mut fields = crate::command::kv::object(data).clone();
-    fields.insert("id".to_owned(), data["request"]["id"].clone());
+    let mut fields = object(answer.data()).clone();
+    fields.insert("id".to_owned(), request_id.to_json());
     Report::answer(answer, format!("{diff}\n{result}\n").trim_start()).with_fields(fields)
 }
 
-/// The `changes` of a request or of a preview, as text.
-pub async fn diff(client: &Client, change: &Value, show_values: bool) -> Result<String, Failure> {
-    let mut proposed = Value::Null;
-    if show_values && change["state"] == "pending" {
-        let path =
-            format!("sys/projects/{}/requests/{}/values", cell(&change["project"]), cell(&change["id"]));
-        proposed = client.send(Request::get(path)).await?.data()["values"].clone();
+/// The changes of a request, or else of a preview, as text.
+pub async fn diff(
+    client: &Client,
+    changes: &[ChangeRow],
+    request: Option<&Approval>,
+    show_values: bool,
+) -> Result<String, Failure> {
+    let mut proposed = BTreeMap::new();
+    if show_values && let Some(request) = request.filter(|request| request.state == "pending") {
+        let path = format!("sys/projects/{}/requests/{}/values", cell(&request.project), cell(&request.id));
+        proposed = ProposedValues::from_json(client.send(Request::get(path)).await?.data())?.values;
     }
     let mut parts = Vec::new();
-    for row in items(&change["changes"]) {
-        let (mut old, mut new) = (Value::Null, Value::Null);
-        if show_values && row["action"] != "destroy" {
+    for row in changes {
+        let edit = &row.edit;
+        let mut old = Value::Null;
+        let mut new = Value::Null;
+        if show_values && edit.action != "destroy" {
             // A developer may promote to an environment that they cannot read.
-            if row["compared"] == true || change["id"].is_string() {
-                old = read(client, &row["path"], &row["base_version"]).await?;
+            if edit.compared || request.is_some() {
+                old = read(client, &edit.path, Some(edit.base_version)).await?;
             }
-            new = match proposed.get(row["secret"].as_str().unwrap_or_default()) {
-                Some(values) => values.clone(),
-                None if row["written_version"].is_u64() => {
-                    read(client, &row["path"], &row["written_version"]).await?
-                }
-                None if row["from"].is_string() => read(client, &row["from"], &row["from_version"]).await?,
-                None => read(client, &row["path"], &row["version"]).await?,
+            new = match (proposed.get(&edit.secret), &edit.from) {
+                (Some(values), _) => values.clone().into(),
+                _ if edit.written_version.is_some() => read(client, &edit.path, edit.written_version).await?,
+                (None, Some(source)) => read(client, source, edit.from_version).await?,
+                (None, None) => read(client, &edit.path, edit.version).await?,
             };
         }
-        parts.push(heading(row) + &diff::field_lines(row, &old, &new));
+        parts.push(heading(row) + &diff::field_lines(&edit.to_json(), &old, &new));
     }
     Ok(parts.join("\n"))
 }
 
 /// The keys of a version as they were written; null if it is gone.
-async fn read(client: &Client, path: &Value, version: &Value) -> Result<Value, Failure> {
-    let (Some(path), Some(version @ 1..)) = (path.as_str(), version.as_u64()) else { return Ok(Value::Null) };
+async fn read(client: &Client, path: &str, version: Option<u64>) -> Result<Value, Failure> {
+    let Some(version @ 1..) = version else { return Ok(Value::Null) };
     let path = Location::find(client, None, path).await?.path(Kind::Data);
     match client.send(Request::get(&path).query("version", version.to_string()).query("raw", "true")).await {
-        Ok(answer) => Ok(answer.data()["data"].clone()),
+        Ok(answer) => Ok(VersionedSecret::from_json(answer.data())?.data.into()),
         Err(error) if error.status() == Some(404) => Ok(Value::Null),
         Err(error) => Err(Failure::at(&path, error)),
     }
 }
 
-fn heading(row: &Value) -> String {
-    let (base, version) = (&row["base_version"], &row["version"]);
-    let mut notes = vec![match row["action"].as_str() {
-        Some("delete") => format!("delete version {base}"),
-        Some("destroy") => format!("destroy version {version} permanently"),
-        Some("rotate") => format!("rotate version {base}"),
-        Some("confirm-rotation") => "end the value that the last rotation has replaced".to_owned(),
-        Some("rollback") => format!("from version {base} back to {version}"),
-        _ if *base == 0 => "new".to_owned(),
+fn heading(row: &ChangeRow) -> String {
+    let edit = &row.edit;
+    let base = edit.base_version;
+    let version = cell(&edit.version);
+    let mut notes = vec![match edit.action.as_str() {
+        "delete" => format!("delete version {base}"),
+        "destroy" => format!("destroy version {version} permanently"),
+        "rotate" => format!("rotate version {base}"),
+        "confirm-rotation" => "end the value that the last rotation has replaced".to_owned(),
+        "rollback" => format!("from version {base} back to {version}"),
+        _ if base == 0 => "new".to_owned(),
         _ => format!("version {base}"),
     }];
     notes.extend(
-        row["from"].as_str().map(|from| format!("from {} version {}", printable(from), row["from_version"])),
+        edit.from
+            .as_ref()
+            .map(|from| format!("from {} version {}", printable(from), cell(&edit.from_version))),
     );
-    notes.extend(row["written_version"].as_u64().map(|written| format!("written as version {written}")));
+    notes.extend(edit.written_version.map(|written| format!("written as version {written}")));
     let flags = [
-        (row["references"] == true, "with references"),
-        (row["compared"] == false && !items(&row["changed"]).is_empty(), "values not compared"),
-        (row["stale"] == true, "CHANGED SINCE: this cannot be approved"),
+        (edit.references, "with references"),
+        (!edit.compared && !edit.changed.is_empty(), "values not compared"),
+        (edit.stale, "CHANGED SINCE: this cannot be approved"),
     ];
     notes.extend(flags.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note.to_owned()));
-    let unguarded = items(&row["unguarded_targets"]).iter();
+    let unguarded = edit.unguarded_targets.iter();
     let warnings: Vec<_> = unguarded
         .map(|path| format!("! It will follow {}, whose changes need no approval\n", cell(path)))
-        .chain(items(&row["warnings"]).iter().map(|warning| format!("! {}\n", cell(warning))))
+        .chain(row.warnings.iter().map(|warning| format!("! {}\n", cell(warning))))
         .collect();
-    format!("{} ({})\n{}", cell(&row["path"]), notes.join(", "), warnings.concat())
+    format!("{} ({})\n{}", cell(&edit.path), notes.join(", "), warnings.concat())
 }

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use clap::Args;
 use conclave_agent::{Credential, Identity, run_command};
+use conclave_api::teams::{ApprovalList, ProjectSummary};
 use conclave_client::{Client, Request};
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::{env_file, project_file};
 use serde_json::{Map, Value};
 
 use super::api::API;
-use crate::command::common::pages::items;
 use crate::git;
 use crate::session::Session;
 use crate::terminal::{printable, quoted};
@@ -97,9 +98,9 @@ async fn explain(failure: Failure, client: &Client, name: &str, environment: &st
         return failure.with_hint("Log in: conclave login");
     }
     if message.starts_with("No value found") {
-        let project = ask(client, &format!("{API}/{name}")).await.unwrap_or_default();
-        let all: Vec<_> =
-            items(&project["environments"]).iter().filter_map(|one| one["name"].as_str()).collect();
+        let project = ask::<ProjectSummary>(client, &format!("{API}/{name}")).await;
+        let environments = project.map(|project| project.environments).unwrap_or_default();
+        let all: Vec<_> = environments.iter().map(|one| one.name.as_str()).collect();
         return failure.with_hint(&if all.is_empty() || all.contains(&environment) {
             format!("To fill it: conclave import .env {}", quoted(path))
         } else {
@@ -110,12 +111,12 @@ async fn explain(failure: Failure, client: &Client, name: &str, environment: &st
         });
     }
     if message.contains("conclave access request") {
-        let requests = ask(client, &format!("{API}/{name}/requests")).await.unwrap_or_default();
-        let mut own = items(&requests["requests"])
-            .iter()
-            .filter(|one| one["is_mine"] == true && one["kind"] == "access");
-        let pending = own.find(|one| one["environment"] == environment && one["state"] == "pending");
-        if let Some(id) = pending.and_then(|one| one["id"].as_str()) {
+        let list = ask::<ApprovalList>(client, &format!("{API}/{name}/requests")).await;
+        let mut own =
+            list.iter().flat_map(|list| &list.requests).filter(|row| row.is_mine).map(|row| &row.request);
+        let pending =
+            own.find(|one| one.kind == "access" && one.environment == environment && one.state == "pending");
+        if let Some(id) = pending.map(|one| &one.id) {
             return Failure::refused(format!(
                 "Error: permission denied: your request for {name}/{environment} still waits for approval"
             ))
@@ -125,9 +126,9 @@ async fn explain(failure: Failure, client: &Client, name: &str, environment: &st
     failure
 }
 
-async fn ask(client: &Client, path: &str) -> Option<Value> {
+async fn ask<T: Response>(client: &Client, path: &str) -> Option<T> {
     let answer = tokio::time::timeout(HINT_TIMEOUT, client.send(Request::get(path))).await;
-    Some(answer.ok()?.ok()?.data().clone())
+    T::from_json(answer.ok()?.ok()?.data()).ok()
 }
 
 /// The variables of the user's own file beside the project file.

@@ -1,12 +1,15 @@
 //! `conclave project service`: the programs that read an environment.
 
 use clap::{Args, Subcommand};
+use conclave_api::teams::{
+    AddServiceRequest, ClusterAddress, ServiceInstruction, ServiceSecretRequest, ServiceSetup,
+};
 use conclave_client::{Answer, Client, Request};
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
-use serde_json::{Value, json};
 
-use super::api::{self, Environment, report, send, without_nulls};
-use crate::command::common::pages::{cell, items};
+use super::api::{self, Environment, report, send};
+use crate::command::common::pages::{cell, with_query};
 use crate::output::Report;
 use crate::terminal::{self, printable_lines};
 
@@ -111,23 +114,24 @@ impl Named {
 }
 
 impl Add {
-    fn body(&self, address: &str) -> Value {
+    fn request(&self, cluster: ClusterAddress) -> AddServiceRequest {
         let (namespace, account) =
             self.kubernetes.as_deref().map(|typed| typed.split_once('/').unwrap_or((typed, ""))).unzip();
-        without_nulls(json!({
-            "method": namespace.and(Some("kubernetes")).or(self.github.as_ref().and(Some("github"))),
-            "namespace": namespace,
-            "service_account": account,
-            "repository": self.github,
-            "repository_id": self.repository_id.map(|id| id.to_string()),
-            "repository_owner_id": self.repository_owner_id.map(|id| id.to_string()),
-            "allow_events": self.allow_events,
-            "tag": self.tag,
-            "branch": self.branch,
-            "github_environment": self.github_environment,
-            "mount": self.mount,
-            "address": address,
-        }))
+        let method = namespace.and(Some("kubernetes")).or(self.github.as_ref().and(Some("github")));
+        AddServiceRequest {
+            method: method.unwrap_or_default().to_owned(),
+            mount: self.mount.clone().unwrap_or_default(),
+            namespace: namespace.map(str::to_owned),
+            service_account: account.map(str::to_owned),
+            repository: self.github.clone(),
+            repository_id: self.repository_id.map(|id| id.to_string()),
+            repository_owner_id: self.repository_owner_id.map(|id| id.to_string()),
+            allow_events: self.allow_events.clone(),
+            branch: self.branch.clone(),
+            tag: self.tag.clone(),
+            github_environment: self.github_environment.clone(),
+            cluster,
+        }
     }
 }
 
@@ -144,20 +148,21 @@ pub async fn run(command: Service, client: &Client) -> Result<Report, Failure> {
     let address = lines
         .service_address
         .unwrap_or_else(|| Vec::from_iter(urls.map(|url| url.trim_end_matches('/'))).join(","));
+    let cluster = ClusterAddress { address: address.clone() };
     let (request, lead) = match command {
         Service::Add(args) => (
-            Request::post(args.named.path(), args.body(&address)),
+            Request::post(args.named.path(), args.request(cluster).to_body()),
             format!("Success! Added {}", args.named.shown()),
         ),
         Service::Show { named, .. } => {
-            (Request::get(named.path()).query("address", &address), format!("For {}", named.shown()))
+            (with_query(Request::get(named.path()), &cluster.to_body()), format!("For {}", named.shown()))
         }
         Service::NewSecret { named, keep_old, yes } => {
             terminal::confirm(
                 &format!("Lock out {} until it has the new secret?", named.shown()),
                 yes || keep_old,
             )?;
-            let body = json!({ "address": address, "keep_old": keep_old });
+            let body = ServiceSecretRequest { keep_old, cluster }.to_body();
             let request = Request::post(format!("{}/secret", named.path()), body).long_running();
             (request, format!("Success! Made a new secret for {}", named.shown()))
         }
@@ -170,11 +175,12 @@ pub async fn run(command: Service, client: &Client) -> Result<Report, Failure> {
     if answer.status() == UNFINISHED {
         return Err(Failure::refused(answer.warnings().join("\n")));
     }
+    let setup = ServiceSetup::from_json(answer.data())?;
     let report = match lines.tool {
-        Some(tool) => manifest(&answer, &tool)?,
-        None => with_instructions(&answer, lead),
+        Some(tool) => manifest(&answer, &setup, &tool)?,
+        None => with_instructions(&answer, &setup, lead),
     };
-    if answer.data()["method"] == "kubernetes"
+    if setup.service.method == "kubernetes"
         && ["//127.", "//localhost", "//[::1]"].iter().any(|host| address.contains(host))
     {
         eprintln!(
@@ -185,27 +191,17 @@ pub async fn run(command: Service, client: &Client) -> Result<Report, Failure> {
 }
 
 /// Nothing else is printed, so that `kubectl apply` can read it.
-fn manifest(answer: &Answer, tool: &str) -> Result<Report, Failure> {
-    let found = items(&answer.data()["instructions"])
-        .iter()
-        .rfind(|one| one["tool"] == tool)
-        .and_then(|one| one["text"].as_str());
+fn manifest(answer: &Answer, setup: &ServiceSetup, tool: &str) -> Result<Report, Failure> {
+    let found = setup.instructions.iter().rfind(|one| one.tool == tool).map(|one| &one.text);
     let text = found.ok_or_else(|| {
         Failure::refused(format!("the service has no manifest for {tool}: show it without -for"))
     })?;
     Ok(report(answer, printable_lines(text) + "\n"))
 }
 
-fn with_instructions(answer: &Answer, lead: String) -> Report {
-    let block = |one: &Value| {
-        format!("# {}\n{}", cell(&one["title"]), printable_lines(one["text"].as_str().unwrap_or_default()))
-    };
-    let blocks =
-        Vec::from_iter(std::iter::once(lead).chain(items(&answer.data()["instructions"]).iter().map(block)));
+fn with_instructions(answer: &Answer, setup: &ServiceSetup, lead: String) -> Report {
+    let block = |one: &ServiceInstruction| format!("# {}\n{}", cell(&one.title), printable_lines(&one.text));
+    let blocks = Vec::from_iter(std::iter::once(lead).chain(setup.instructions.iter().map(block)));
     let report = report(answer, blocks.join("\n\n") + "\n");
-    if answer.data()["secret_id"].is_string() {
-        report.with_hint("The secret is not shown again.")
-    } else {
-        report
-    }
+    if setup.secret_id.is_some() { report.with_hint("The secret is not shown again.") } else { report }
 }

@@ -4,16 +4,18 @@ use std::io::Write as _;
 use std::path::Path;
 
 use clap::Args;
+use conclave_api::teams::ProjectList;
+use conclave_api::token::TokenLookup;
 use conclave_client::{Client, Request};
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::project_file::{
     self, Cluster, LOGIN_METHODS, NAME, Nearest, Project, ProjectFile, SECRET_DEFAULT, SECRET_ITSELF,
 };
 use conclave_toolkit::text_file;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::run::OVERRIDES;
-use crate::command::common::pages::items;
 use crate::command::trimmed;
 use crate::output::Report;
 use crate::session::Session;
@@ -43,7 +45,8 @@ pub struct Setup {
 pub async fn run(args: Setup, session: &Session) -> Result<Report, Failure> {
     let folder =
         std::env::current_dir().map_err(|error| Failure::local(format!("the current folder: {error}")))?;
-    let (client, path) = (session.client()?, folder.join(NAME));
+    let client = session.client()?;
+    let path = folder.join(NAME);
     let before = session.project_files()?.project.as_ref().filter(|(file, _)| *file == path);
     let project = project(&args, &client, &folder, before.map(|(_, project)| project)).await?;
     let paths = project.paths(&project.environment).map_err(Failure::usage)?;
@@ -84,8 +87,9 @@ async fn project(
     folder: &Path,
     before: Option<&Project>,
 ) -> Result<Project, Failure> {
-    let projects = client.send(Request::get("sys/projects")).await?;
-    let names = projects.keys();
+    let answer = client.send(Request::get("sys/projects")).await?;
+    let projects = ProjectList::from_json(answer.data())?.projects.key_info;
+    let names: Vec<_> = projects.keys().map(String::as_str).collect();
     let given = args.project.as_deref().map(trimmed);
     let (given, environment) = match given.and_then(|given| given.split_once('/')) {
         Some((name, environment)) => (Some(name), args.env.as_deref().or(Some(environment))),
@@ -93,26 +97,24 @@ async fn project(
     };
     let obvious = names.iter().copied().find(|name| names.len() == 1 || folder.ends_with(name));
     let name = given.or(before.map(|project| project.name.as_str())).or(obvious);
-    let name = name.filter(|name| names.contains(name)).ok_or_else(|| match names[..] {
-        [] => {
-            Failure::refused("you are in no project: ask a maintainer, or use 'conclave project create NAME'")
-        }
-        _ => Failure::usage(format!("name one of your projects: {}", names.join(", "))),
-    })?;
-    let (summary, before) =
-        (&projects.data()["key_info"][name], before.filter(|project| project.name == name));
-
-    let environments = items(&summary["environments"]);
-    let text = |field: &Value| trimmed(field.as_str().unwrap_or_default()).to_owned();
+    let (name, summary) =
+        name.and_then(|name| projects.get_key_value(name)).ok_or_else(|| match names[..] {
+            [] => Failure::refused(
+                "you are in no project: ask a maintainer, or use 'conclave project create NAME'",
+            ),
+            _ => Failure::usage(format!("name one of your projects: {}", names.join(", "))),
+        })?;
+    let before = before.filter(|project| project.name == *name);
+    let environments = &summary.environments;
     let found = match environment.or(before.map(|project| project.environment.as_str())) {
-        Some(wanted) => environments.iter().find(|one| one["name"] == wanted),
-        None => environments.iter().find(|one| one["production"] == false),
+        Some(wanted) => environments.iter().find(|one| one.name == wanted),
+        None => environments.iter().find(|one| !one.production),
     };
-    let environment = found.map(|one| text(&one["name"])).ok_or_else(|| {
-        let all: Vec<_> = environments.iter().map(|one| text(&one["name"])).collect();
+    let environment = found.map(|one| one.name.clone()).ok_or_else(|| {
+        let all: Vec<_> = environments.iter().map(|one| one.name.clone()).collect();
         Failure::usage(format!("name an environment of {name} with -env: {}", all.join(", ")))
     })?;
-    let mount = text(&summary["mount"]);
+    let mount = trimmed(&summary.mount).to_owned();
     let secrets = match before {
         _ if !args.secret.is_empty() => args.secret.clone(),
         Some(project) => project.secrets.clone(),
@@ -162,7 +164,8 @@ async fn cluster(args: Setup, session: &Session, client: &Client) -> Result<Clus
             (args.login_method, args.login_path, args.login_role);
     } else if cluster.login_method.is_none() {
         let own = client.send(Request::get("auth/token/lookup-self")).await?;
-        let mount = own.data()["path"].as_str().and_then(|path| path.split('/').nth(1));
+        let login_path = TokenLookup::from_json(own.data())?.path;
+        let mount = login_path.split('/').nth(1);
         let method = mount.filter(|mount| *mount != "token" && LOGIN_METHODS.contains(mount));
         cluster.login_method = Some(method.unwrap_or("userpass").to_owned());
     }

@@ -1,12 +1,17 @@
 //! `conclave token list`, and `token revoke` for all tokens of a user, a role or an entity.
 
 use clap::Args;
+use conclave_api::review::{
+    MatchingToken, MatchingTokens, RevokeMatchingRequest, RevokedTokens, TokenFilter,
+};
 use conclave_client::{Client, Method, Request};
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
-use serde_json::{Map, Value, json};
+use serde_json::json;
 
+use crate::command::access::expiry_cell;
 use crate::command::common::lock_out::{self, Guard};
-use crate::command::common::pages::{Pages, cell, count, counted, time_cell};
+use crate::command::common::pages::{Pages, cell, counted, table_or, time_cell};
 use crate::output::Report;
 use crate::terminal::Progress;
 
@@ -30,45 +35,58 @@ pub struct Selection {
 }
 
 impl Selection {
-    fn fields(&self) -> Map<String, Value> {
-        let all =
-            [("user", &self.user), ("role", &self.role), ("entity", &self.entity), ("mount", &self.mount)];
-        all.into_iter().filter_map(|(name, given)| Some((name.to_owned(), json!(given.as_ref()?)))).collect()
+    fn filter(&self) -> TokenFilter {
+        TokenFilter {
+            user: self.user.clone(),
+            role: self.role.clone(),
+            entity: self.entity.clone(),
+            mount: self.mount.clone(),
+        }
     }
 
     pub fn is_empty(&self) -> bool {
-        self.fields().is_empty()
+        [&self.user, &self.role, &self.entity, &self.mount].into_iter().all(Option::is_none)
     }
 }
 
 pub async fn list(selection: &Selection, client: &Client) -> Result<Report, Failure> {
     let mut answer =
-        Pages::ask(client, (Method::Get, "auth/token/search"), selection.fields().into(), "tokens").await?;
-    let row = |token: &Value| {
-        let mut holder = cell(&token["holder"]);
-        for mark in ["child", "suspended"].into_iter().filter(|mark| token[mark] == true) {
-            holder.push_str(&format!(" ({mark})"));
-        }
-        let expires = if token["expire_time"].is_null() {
-            "never".to_owned()
-        } else {
-            time_cell(&token["expire_time"])
-        };
-        [cell(&token["accessor"]), holder, cell(&token["policies"]), time_cell(&token["issue_time"]), expires]
-    };
-    let mut shown = answer.table(["Accessor", "Holder", "Policies", "Issued", "Expires"], row, "0 tokens");
-    match answer.rows().len() {
+        Pages::ask(client, (Method::Get, "auth/token/search"), selection.filter().to_body(), "tokens")
+            .await?;
+    let tokens = MatchingTokens::from_json(&answer.data)?.tokens;
+    let mut shown =
+        table_or(["Accessor", "Holder", "Policies", "Issued", "Expires"], &tokens, row, "0 tokens");
+    match tokens.len() {
         0 => answer.warnings.push(NO_MATCH.to_owned()),
         found => shown.push_str(&format!("\n{}\n", counted(found as u64, "token"))),
     }
     Ok(answer.report(shown))
 }
 
+fn row(token: &MatchingToken) -> [String; 5] {
+    let mut holder = cell(&token.holder);
+    if token.child {
+        holder.push_str(" (child)");
+    }
+    if token.suspended {
+        holder.push_str(" (suspended)");
+    }
+    [
+        cell(&token.accessor),
+        holder,
+        cell(&token.policies),
+        time_cell(&token.issue_time),
+        expiry_cell(&token.expire_time),
+    ]
+}
+
 pub async fn revoke(selection: &Selection, guard: Guard, client: &Client) -> Result<Report, Failure> {
-    let (mut fields, mut progress) = (selection.fields(), Some(Progress::start("Revoking tokens")));
-    let (mut total, mut revoked) = (None, 0);
+    let mut fields = RevokeMatchingRequest { filter: selection.filter(), after: None };
+    let mut progress = Some(Progress::start("Revoking tokens"));
+    let mut total = None;
+    let mut revoked = 0;
     loop {
-        let request = Request::post("auth/token/revoke-matching", fields.clone().into()).long_running();
+        let request = Request::post("auth/token/revoke-matching", fields.to_body()).long_running();
         let answer =
             guard.send_during(client, request, &mut progress).await.map_err(|failure| match revoked {
                 0 => failure,
@@ -76,16 +94,16 @@ pub async fn revoke(selection: &Selection, guard: Guard, client: &Client) -> Res
                     .with_hint(&format!("Revoked {} before: repeat the command", counted(revoked, "token"))),
             })?;
         lock_out::pass_on_warning(&answer);
-        let data = answer.data();
-        total = total.or(data["total"].as_u64());
-        revoked += count(&data["revoked"]);
+        let batch = RevokedTokens::from_json(answer.data())?;
+        total = total.or(batch.total);
+        revoked += batch.revoked;
         if let Some(progress) = &progress {
             progress.set(format!("Revoked {revoked} of {} tokens", total.unwrap_or_default()));
         }
-        if data["next"].is_null() {
+        if batch.next.is_none() {
             break;
         }
-        fields.insert("after".to_owned(), data["next"].clone());
+        fields.after = batch.next;
     }
     // Children end with their parent, so later batches do not find them any more.
     let revoked = revoked.max(total.unwrap_or_default());

@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use conclave_api::policy::ExplainedRule;
+use conclave_api::review::{PagePosition, PolicyDryRun, PrincipalChanges, RightsChange};
 use conclave_kernel::backend::PathRule;
-use conclave_kernel::sorted_page::SortedPage;
+use conclave_kernel::sorted_page::{Rows, SortedPage};
 use conclave_kernel::{Context, Error, Operation, Reply};
-use serde::Serialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::overlap::PathSet;
 use super::policy_set::{Memo, PolicySet};
 use super::principal::PrincipalKind;
-use super::{Review, reading_policy};
+use super::{Review, owned, reading_policy};
 use crate::policy::api::{Form, text_in};
-use crate::policy::explain::ExplainedRule;
 use crate::policy::iam::{Cited, Statement, Truth};
 use crate::policy::{Acl, Capabilities, Capability, Grant, Named, Policy, lint, name};
 
@@ -22,7 +22,7 @@ use crate::policy::{Acl, Capabilities, Capability, Grant, Named, Policy, lint, n
 const HIDDEN: &str = "(hidden)";
 
 /// How the rights at some paths would change.
-#[derive(Clone, Default, PartialEq, Serialize)]
+#[derive(Clone, Default, PartialEq)]
 pub(super) struct Change {
     pub gains: Vec<&'static str>,
     loses: Vec<&'static str>,
@@ -36,7 +36,7 @@ pub fn answer(
     request: &Map<String, Value>,
     below_mount: &dyn Fn(&PathRule<'_>) -> Vec<String>,
 ) -> Result<Reply, Error> {
-    let mut page = SortedPage::of(request)?;
+    let mut page = SortedPage::parse(request)?;
     let policy_name = name::normalised(policy_name)?;
     if name::is_fixed(&policy_name) {
         return Err(Error::invalid(format!("cannot update {policy_name:?} policy")));
@@ -50,7 +50,8 @@ pub fn answer(
     let before = PolicySet::load(ctx, |_| true)?;
     let mut after = before.clone();
     after.insert(Named { name: policy_name.as_str().into(), policy: Arc::new(policy), expires_ms: None });
-    let (mut results, mut holders) = (Memo::new(), 0_u64);
+    let mut results = Memo::new();
+    let mut holders = 0_u64;
     warnings.extend(review.each_principal(ctx, &PrincipalKind::ALL, &mut |principal| {
         if principal.is_disabled() || !principal.policies().contains(policy_name.as_str()) {
             return Ok(());
@@ -59,7 +60,8 @@ pub fn answer(
         let compile = |policies: &PolicySet| policies.compile(&principal, ctx.now_ms);
         let fingerprint = before.fingerprint(&principal) + &after.fingerprint(&principal);
         let changes = results.result(fingerprint, || {
-            let (before, after) = (compile(&before), compile(&after));
+            let before = compile(&before);
+            let after = compile(&after);
             let mut changes = changes(&before, &after, &policy_name, &|grant| review.may_show(grant));
             if principal.stands_for_many() {
                 changes.extend(changes_of_templates(&before, &after, &policy_name));
@@ -68,21 +70,25 @@ pub fn answer(
             changes
         });
         if !changes.is_empty() {
-            page.add(principal.key(), || {
-                let mut row = principal.to_json();
-                row["changes"] = changes.clone().into();
-                row
+            page.add(principal.key(), || PrincipalChanges {
+                principal: principal.shown(),
+                changes: changes.clone(),
             });
         }
         Ok(())
     })?);
-    let mut data = page.into_json("principals");
-    data["holders"] = holders.into();
-    Ok(Reply { warnings, ..Reply::json(&data) })
+    let Rows { rows, total, next } = page.into_rows();
+    let report = PolicyDryRun { principals: rows, page: PagePosition { total, next }, holders };
+    Ok(Reply { warnings, ..Reply::of(&report) })
 }
 
 /// A decision can change only where a rule of the policy matches. There it depends on which other rules match as well.
-fn changes(before: &Acl, after: &Acl, policy_name: &str, may_show: &dyn Fn(&Grant) -> bool) -> Vec<Value> {
+fn changes(
+    before: &Acl,
+    after: &Acl,
+    policy_name: &str,
+    may_show: &dyn Fn(&Grant) -> bool,
+) -> Vec<RightsChange> {
     let grants: Vec<&Grant> = before.grants().iter().chain(after.grants()).collect();
     let sets: Vec<PathSet<'_>> = grants.iter().map(|grant| PathSet::of(&grant.pattern)).collect();
     let mut rows = BTreeMap::new();
@@ -90,7 +96,8 @@ fn changes(before: &Acl, after: &Acl, policy_name: &str, may_show: &dyn Fn(&Gran
         if !grant.sources.iter().any(|source| *source.policy == *policy_name) {
             continue;
         }
-        let (change, mut except) = (change_at(before, after, set), Vec::new());
+        let change = change_at(before, after, set);
+        let mut except = Vec::new();
         for (other, other_set) in grants.iter().zip(&sets) {
             let Some(part) = set.intersection(other_set) else { continue };
             let there = change_at(before, after, &part);
@@ -108,7 +115,7 @@ fn changes(before: &Acl, after: &Acl, policy_name: &str, may_show: &dyn Fn(&Gran
 }
 
 /// Templates of a role or group get their values only from the one who logs in, so their rules are compared as they are written.
-fn changes_of_templates(before: &Acl, after: &Acl, policy_name: &str) -> Vec<Value> {
+fn changes_of_templates(before: &Acl, after: &Acl, policy_name: &str) -> Vec<RightsChange> {
     let mut by_path = BTreeMap::new();
     for (side, acl) in [before, after].into_iter().enumerate() {
         for source in acl.void().iter().filter(|source| *source.policy == *policy_name) {
@@ -123,18 +130,30 @@ fn changes_of_templates(before: &Acl, after: &Acl, policy_name: &str) -> Vec<Val
 }
 
 /// Statements in IAM's language are compared as they are written.
-fn changes_of_statements(before: &Acl, after: &Acl, policy_name: &str) -> Vec<Value> {
+fn changes_of_statements(before: &Acl, after: &Acl, policy_name: &str) -> Vec<RightsChange> {
     let [old, new] = [before, after].map(|acl| {
         let own = acl.attached().iter().filter(|attached| *attached.name == *policy_name);
         own.flat_map(|attached| &attached.document.statements).collect::<Vec<&Statement>>()
     });
-    let (name, mut rows) = (Arc::from(policy_name), Vec::new());
+    let name = Arc::from(policy_name);
+    let mut rows = Vec::new();
     for (ones, others, is_added) in [(&old, &new, false), (&new, &old, true)] {
         for statement in ones.iter().filter(|one| !others.iter().any(|other| other.is_like(one))) {
             let rule = ExplainedRule::from(&Cited { policy: Some(&name), statement, applies: Truth::Maybe });
-            let mut change = Change { conditions_change: statement.has_conditions(), ..Change::default() };
-            *(if is_added { &mut change.gains } else { &mut change.loses }) = rule.capabilities;
-            rows.extend(change.into_row(rule.path, Vec::new()));
+            let mut row = RightsChange {
+                path: rule.path,
+                conditions_change: statement.has_conditions(),
+                ..RightsChange::default()
+            };
+            if rule.capabilities.is_empty() && !row.conditions_change {
+                continue;
+            }
+            if is_added {
+                row.gains = rule.capabilities;
+            } else {
+                row.loses = rule.capabilities;
+            }
+            rows.push(row);
         }
     }
     rows
@@ -150,10 +169,14 @@ impl Change {
     }
 
     /// `None`: nothing changes.
-    fn into_row(self, path: String, except: Vec<String>) -> Option<Value> {
-        let mut row = json!(self);
-        (row["path"], row["except"]) = (path.into(), except.into());
-        (self != Self::default()).then_some(row)
+    fn into_row(self, path: String, except: Vec<String>) -> Option<RightsChange> {
+        (self != Self::default()).then(|| RightsChange {
+            path,
+            except,
+            gains: owned(self.gains),
+            loses: owned(self.loses),
+            conditions_change: self.conditions_change,
+        })
     }
 }
 
@@ -178,7 +201,7 @@ mod tests {
     fn shown(other: &str, old: &str, new: &str) -> Vec<String> {
         let rows = changes(&acl(&[other, old]), &acl(&[other, new]), "p1", &|_| true);
         rows.iter()
-            .map(|row| format!("{} +{} -{} {}", row["path"], row["gains"], row["loses"], row["except"]))
+            .map(|row| format!("{:?} +{:?} -{:?} {:?}", row.path, row.gains, row.loses, row.except))
             .collect()
     }
 
@@ -196,7 +219,7 @@ mod tests {
         let denial = r#"path "kv/hr/*" { capabilities = ["deny"] }"#;
         assert_eq!(shown(denial, "", rule), [r#""kv/*" +["read"] -[] ["kv/hr/*"]"#]);
         let rows = changes(&acl(&[denial, ""]), &acl(&[denial, rule]), "p1", &|_| false);
-        assert_eq!(rows[0]["except"], json!([HIDDEN]), "the caller may not read the other policy");
+        assert_eq!(rows[0].except, [HIDDEN], "the caller may not read the other policy");
     }
 
     #[test]
@@ -204,12 +227,12 @@ mod tests {
         let rule = |capabilities| {
             format!(r#"path "kv/{{{{identity.entity.name}}}}" {{ capabilities = {capabilities} }}"#)
         };
-        let (old, new) = (acl(&[&rule(r#"["read", "list"]"#)]), acl(&[&rule(r#"["read", "update"]"#)]));
+        let old = acl(&[&rule(r#"["read", "list"]"#)]);
+        let new = acl(&[&rule(r#"["read", "update"]"#)]);
         let rows = changes_of_templates(&old, &new, "p0");
-        assert_eq!(
-            (rows.len(), &rows[0]["gains"], &rows[0]["loses"]),
-            (1, &json!(["update"]), &json!(["list"]))
-        );
+        assert_eq!(rows.len(), 1);
+        assert_eq!(rows[0].gains, ["update"]);
+        assert_eq!(rows[0].loses, ["list"]);
         assert!(changes_of_templates(&old, &old, "p0").is_empty());
     }
 }

@@ -15,11 +15,11 @@ pub mod reach;
 pub mod tokens;
 pub mod who;
 
+use conclave_api::policy::ExplainedRule;
+use conclave_api::review::CitedRule;
 use conclave_kernel::{Mount, MountTable, Operation};
-use serde_json::{Value, json};
 
 use crate::method::{LoginMethod, LoginMethods};
-use crate::policy::explain::ExplainedRule;
 use crate::policy::iam::Cited;
 use crate::policy::{Acl, Grant, Right, Source};
 
@@ -62,19 +62,19 @@ impl<'a> Review<'a> {
     }
 
     /// A rule, or only the name of its policy if the caller may not read that.
-    fn rule(&self, source: &Source) -> Value {
+    fn rule(&self, source: &Source) -> CitedRule {
         if self.acl.holds(&reading_policy(&source.policy)) {
-            json!(ExplainedRule::from(source))
+            ExplainedRule::from(source).into()
         } else {
-            json!({ "policy": &*source.policy })
+            CitedRule::only_policy(&source.policy)
         }
     }
 
     /// As [`Review::rule`].
-    fn statement(&self, cited: &Cited<'_>) -> Value {
+    fn statement(&self, cited: &Cited<'_>) -> CitedRule {
         match cited.policy {
-            Some(policy) if !self.acl.holds(&reading_policy(policy)) => json!({ "policy": &**policy }),
-            _ => json!(ExplainedRule::from(cited)),
+            Some(policy) if !self.acl.holds(&reading_policy(policy)) => CitedRule::only_policy(policy),
+            _ => ExplainedRule::from(cited).into(),
         }
     }
 
@@ -86,4 +86,8 @@ impl<'a> Review<'a> {
 
 fn reading_policy(name: &str) -> Right {
     Right::new(Operation::Read, format!("sys/policies/acl/{name}"))
+}
+
+fn owned<'a>(names: impl IntoIterator<Item = &'a str>) -> Vec<String> {
+    names.into_iter().map(str::to_owned).collect()
 }

@@ -9,17 +9,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use conclave_api::review::PersonSummary;
 use conclave_kernel::backend::endpoint;
 use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::restore::{end_rolled_back, kept_state_warning};
 use conclave_kernel::{Context, Error, Mount, Operation, PlanOutcome, Query, Request, Stored};
 use conclave_proto::log::Txn;
-use serde_json::{Map, Value, json};
+use serde_json::Map;
 
 use super::policy_set::PolicySet;
 use super::principal::{self, Entities, Principal, PrincipalKind};
-use super::{Review, tokens};
+use super::{Review, owned, tokens};
 use crate::identity::{self, Alias, Entity, OnDelete, ResolvedEntity, former};
 use crate::method::{LoginMethod, LoginSubject};
 use crate::policy::Caller;
@@ -174,7 +175,8 @@ impl<'a> Person<'a> {
 
     /// The rights that the person has by each of their logins and tokens, or had before they were disabled.
     pub fn into_callers(self, ctx: &Context<'_>, warnings: &mut Vec<String>) -> Result<Vec<Caller>, Error> {
-        let (policies, mut entities) = (PolicySet::load(ctx, |_| true)?, Entities::default());
+        let policies = PolicySet::load(ctx, |_| true)?;
+        let mut entities = Entities::default();
         let mut principals: Vec<Principal> = self.users.into_iter().map(|user| user.principal).collect();
         for token in self.tokens {
             principals.extend(self.review.of_token(ctx, &mut entities, token)?);
@@ -187,7 +189,8 @@ impl<'a> Person<'a> {
             }
             principals.push(own);
         }
-        let (mounts, settings) = (self.review.mounts, CloudApis::load(ctx.view, ctx.barrier)?.value);
+        let mounts = self.review.mounts;
+        let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
         let mut distinct = BTreeMap::new();
         for one in principals {
             distinct.insert(
@@ -209,22 +212,23 @@ impl<'a> Person<'a> {
     }
 
     /// What offboarding removes.
-    pub fn to_json(&self) -> Value {
+    pub fn summary(&self) -> PersonSummary {
         let mount_of = |alias: &Alias| {
             self.review.mounts.iter().find(|mount| mount.accessor() == alias.mount_accessor).map(Mount::path)
         };
         let main = self.entities().next();
         let id = main.map(|entity| &entity.id);
-        json!({
-            "entity_id": id,
-            "merged_entity_ids": self.entity_ids().filter(|other| Some(*other) != id).collect::<BTreeSet<_>>(),
-            "entity_name": main.map(|entity| &entity.name),
-            "entity_deleted": main.is_some() && self.entity.is_none(),
-            "users": self.users.iter().map(|user| user.principal.to_json()).collect::<Vec<_>>(),
-            "blocked_logins": self.external_aliases().into_iter().filter_map(mount_of).collect::<Vec<_>>(),
-            "tokens": self.tokens.len(),
-            "more_tokens": self.has_more_tokens,
-        })
+        PersonSummary {
+            entity_id: id.cloned(),
+            merged_entity_ids: self.entity_ids().filter(|other| Some(*other) != id).cloned().collect(),
+            entity_name: main.map(|entity| entity.name.clone()),
+            entity_deleted: main.is_some() && self.entity.is_none(),
+            users: self.users.iter().map(|user| user.principal.shown()).collect(),
+            blocked_logins: owned(self.external_aliases().into_iter().filter_map(mount_of)),
+            blocked_by: None,
+            tokens: self.tokens.len(),
+            more_tokens: self.has_more_tokens,
+        }
     }
 
     /// The first step, unless it is done.
@@ -255,13 +259,13 @@ impl<'a> Person<'a> {
         Ok(())
     }
 
-    /// Revokes the next tokens. With the last ones it deletes the rest, and returns the data of [`Person::to_json`].
+    /// Revokes the next tokens. With the last ones it deletes the rest, and returns the summary.
     pub fn plan_removal(
         &self,
         ctx: &mut Context<'_>,
         txn: &mut Txn,
         on_delete: OnDelete,
-    ) -> Result<Option<Value>, Error> {
+    ) -> Result<Option<PersonSummary>, Error> {
         tokens::revoke(ctx, txn, &self.tokens)?;
         if self.has_more_tokens {
             return Ok(None);
@@ -280,11 +284,10 @@ impl<'a> Person<'a> {
             }
         }
         self.end_rolled_back(ctx, txn)?;
-        let mut summary = self.to_json();
         let blocked = self.external_aliases();
-        summary["blocked_by"] =
-            identity::offboard::plan_delete(ctx, txn, on_delete, self.entity.as_ref(), &blocked)?.into();
-        Ok(Some(summary))
+        let blocked_by =
+            identity::offboard::plan_delete(ctx, txn, on_delete, self.entity.as_ref(), &blocked)?;
+        Ok(Some(PersonSummary { blocked_by: Some(blocked_by), ..self.summary() }))
     }
 }
 
@@ -292,7 +295,8 @@ impl User<'_> {
     /// By the method's own handler, which knows what else belongs to a user.
     fn plan_delete(&self, ctx: &mut Context<'_>) -> Result<Txn, Error> {
         let path = format!("{}/{}", self.method.subject_folder(), self.principal.name);
-        let (query, body) = (Query::default(), Map::new());
+        let query = Query::default();
+        let body = Map::new();
         let request = Request::new(Operation::Delete, &path, &query, &body);
         match endpoint::route(self.method.endpoints(), ctx, self.mount, &request)? {
             PlanOutcome::Ready(plan) => Ok(plan.txn),

@@ -4,10 +4,10 @@ use std::collections::{BTreeSet, HashMap};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use conclave_api::review::PrincipalName;
 use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Context, Error, Mount, MountTable, stored};
-use serde_json::{Value, json};
 
 use super::{GROUPS, Review};
 use crate::identity::{self, Alias, Entity, Group, ResolvedEntity, TOKEN_MOUNT_PATH};
@@ -141,15 +141,13 @@ impl Principal {
         format!("{}/{}{}", self.kind as u8, self.mount, self.name)
     }
 
-    pub fn to_json(&self) -> Value {
-        let mut row = json!({ "kind": self.kind.name(), "name": self.name });
-        if !self.mount.is_empty() {
-            row["mount"] = self.mount.as_str().into();
+    pub fn shown(&self) -> PrincipalName {
+        PrincipalName {
+            kind: self.kind.name().to_owned(),
+            name: self.name.clone(),
+            mount: (!self.mount.is_empty()).then(|| self.mount.clone()),
+            holder: self.token.as_ref().map(|(_, holder)| holder.clone()),
         }
-        if let Some((_, holder)) = &self.token {
-            row["holder"] = holder.as_str().into();
-        }
-        row
     }
 }
 
@@ -265,7 +263,8 @@ impl Review<'_> {
         if identity.is_none() && !token.entry.entity_id.is_empty() {
             return Ok(None);
         }
-        let (accessor, holder) = (accessor_in(ctx.barrier, &token.hash, &token.entry), self.holder(&token));
+        let accessor = accessor_in(ctx.barrier, &token.hash, &token.entry);
+        let holder = self.holder(&token);
         let own = Principal::new(PrincipalKind::Token, accessor, token.entry.policies.clone());
         Ok(Some(Principal { identity, token: Some((token, holder)), ..own }))
     }

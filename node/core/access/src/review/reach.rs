@@ -1,19 +1,19 @@
 //! `sys/access/of`: all that the users, roles, groups and entities of one name may reach.
 
+use conclave_api::review::{PrincipalReach, ReachedPath};
 use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::{Context, Error};
-use serde_json::{Value, json};
 
 use super::policy_set::PolicySet;
 use super::principal::{Principal, PrincipalKind};
-use super::{GROUPS, Review};
+use super::{GROUPS, Review, owned};
 use crate::policy::iam::{Attached, Cited, Truth};
 use crate::policy::{Acl, Caller};
 use crate::token;
 
 pub struct Reach {
     /// One for each principal of the name.
-    pub rows: Vec<Value>,
+    pub rows: Vec<PrincipalReach>,
     /// The rights of those that are not disabled.
     pub callers: Vec<Caller>,
     pub warnings: Vec<String>,
@@ -21,7 +21,8 @@ pub struct Reach {
 
 /// `name` may also be the ID of an entity, or the accessor of a token.
 pub fn of(ctx: &Context<'_>, review: Review<'_>, name: &str) -> Result<Reach, Error> {
-    let (mut found, lower_case) = (Vec::new(), name.to_lowercase());
+    let mut found = Vec::new();
+    let lower_case = name.to_lowercase();
     let is_token = review.may_list_tokens()
         && token::find_by_accessor(ctx.view, ctx.barrier, name, ctx.now_ms)?.is_some();
     let kinds: &[PrincipalKind] = if is_token { &[PrincipalKind::Token] } else { &PrincipalKind::NAMED };
@@ -55,7 +56,8 @@ pub fn of(ctx: &Context<'_>, review: Review<'_>, name: &str) -> Result<Reach, Er
         )));
     }
     // Between two logins a person has no token, and their entity alone may have no rights.
-    let (mut warnings, mut logins) = (Vec::from_iter(warning), Vec::<Principal>::new());
+    let mut warnings = Vec::from_iter(warning);
+    let mut logins = Vec::<Principal>::new();
     for identity in found.iter().filter(|one| one.kind == PrincipalKind::Entity).flat_map(|one| &one.identity)
     {
         logins.extend(review.logins_of(ctx, identity, &mut warnings)?);
@@ -74,38 +76,36 @@ pub fn of(ctx: &Context<'_>, review: Review<'_>, name: &str) -> Result<Reach, Er
     Ok(reach)
 }
 
-fn row(review: Review<'_>, principal: &Principal, acl: &Acl) -> Value {
+fn row(review: Review<'_>, principal: &Principal, acl: &Acl) -> PrincipalReach {
     let mut paths = Vec::new();
     for grant in acl.grants() {
-        let rules: Vec<Value> = grant.sources.iter().map(|source| review.rule(source)).collect();
-        paths.push(json!({
-            "path": review.may_show(grant).then(|| grant.pattern.to_string()),
-            "capabilities": grant.capabilities.names(),
-            "conditions": grant.constraints.restricts() || grant.only_paths.is_some(),
-            "rules": rules,
-        }));
+        paths.push(ReachedPath {
+            path: review.may_show(grant).then(|| grant.pattern.to_string()),
+            capabilities: owned(grant.capabilities.names()),
+            conditions: grant.constraints.restricts() || grant.only_paths.is_some(),
+            rules: grant.sources.iter().map(|source| review.rule(source)).collect(),
+        });
     }
     for Attached { name, document } in acl.attached() {
         for statement in &document.statements {
             let rule = review.statement(&Cited { policy: Some(name), statement, applies: Truth::Maybe });
-            paths.push(json!({
-                "path": rule["path"],
-                "capabilities": rule.get("capabilities").unwrap_or(&json!([])),
-                "conditions": statement.has_conditions(),
-                "rules": [rule],
-            }));
+            paths.push(ReachedPath {
+                path: rule.path.clone(),
+                capabilities: rule.capabilities.clone().unwrap_or_default(),
+                conditions: statement.has_conditions(),
+                rules: vec![rule],
+            });
         }
     }
-    paths.sort_by_cached_key(|path| path["path"].as_str().map(str::to_owned));
+    paths.sort_by(|one, other| one.path.cmp(&other.path));
     let templates = acl.void().iter().filter(|_| principal.stands_for_many());
     let groups = principal.identity.iter().flat_map(|identity| &identity.subject.groups);
-    let mut row = principal.to_json();
-    row["disabled"] = principal.is_disabled().into();
-    row["policies"] = json!(principal.policies());
-    if review.may_list(GROUPS) {
-        row["groups"] = groups.map(|group| group.name.as_str()).collect();
+    PrincipalReach {
+        principal: principal.shown(),
+        disabled: principal.is_disabled(),
+        policies: owned(principal.policies()),
+        groups: review.may_list(GROUPS).then(|| groups.map(|group| group.name.clone()).collect()),
+        paths,
+        templates: templates.map(|source| review.rule(source)).collect(),
     }
-    row["paths"] = paths.into();
-    row["templates"] = templates.map(|source| review.rule(source)).collect();
-    row
 }

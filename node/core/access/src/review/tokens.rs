@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use conclave_kernel::sorted_page::SortedPage;
+use conclave_api::review::{MatchingToken, MatchingTokens, PagePosition, RevokedTokens, TokenFilter};
+use conclave_kernel::sorted_page::{Rows, SortedPage};
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields};
 use conclave_proto::log::Txn;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
-use super::Review;
 use super::principal::Entities;
+use super::{Review, owned};
 use crate::identity;
 use crate::token::live::{self, LiveToken};
 use crate::token::{Method, end_all};
@@ -41,20 +42,21 @@ enum Origin {
 
 impl Filter {
     fn of(ctx: &Context<'_>, review: Review<'_>, request: &Map<String, Value>) -> Result<Self, Error> {
-        let text = |name| match fields::text(request, name)? {
+        let TokenFilter { user, role, entity, mount } = TokenFilter::parse(request)?;
+        let filled = |name: &str, given: Option<String>| match given {
             // An unset variable in a script must not select more tokens.
             Some(text) if text.trim().is_empty() => Err(Error::invalid(format!("{name} is empty"))),
             text => Ok(text),
         };
-        let origin = match text("mount")?.as_deref().map(|path| path.trim_matches('/')) {
+        let origin = match filled("mount", mount)?.as_deref().map(|path| path.trim_matches('/')) {
             None => Origin::Any,
             Some("token" | "auth/token") => Origin::TokenRole,
             Some(path) => Origin::Mount(review.login_mount(path)?.uuid().to_owned()),
         };
         Ok(Self {
-            user: text("user")?.map(|name| name.to_lowercase()),
-            role: text("role")?.map(|name| name.to_lowercase()),
-            entity_ids: text("entity")?.map(|name| entity_ids(ctx, &name)).transpose()?,
+            user: filled("user", user)?.map(|name| name.to_lowercase()),
+            role: filled("role", role)?.map(|name| name.to_lowercase()),
+            entity_ids: filled("entity", entity)?.map(|name| entity_ids(ctx, &name)).transpose()?,
             origin,
         })
     }
@@ -99,7 +101,8 @@ fn entity_ids(ctx: &Context<'_>, name_or_id: &str) -> Result<BTreeSet<String>, E
 }
 
 pub fn list(ctx: &Context<'_>, review: Review<'_>, request: &Map<String, Value>) -> Result<Reply, Error> {
-    let (filter, mut page) = (Filter::of(ctx, review, request)?, SortedPage::of(request)?);
+    let filter = Filter::of(ctx, review, request)?;
+    let mut page = SortedPage::parse(request)?;
     let mut entities = Entities::default();
     live::each(ctx, None, |token| {
         if filter.selects(&token)
@@ -107,23 +110,22 @@ pub fn list(ctx: &Context<'_>, review: Review<'_>, request: &Map<String, Value>)
             && let Some((token, holder)) = &principal.token
         {
             let entry = &token.entry;
-            page.add(format!("{:020}/{}", entry.created_ms, principal.name), || {
-                json!({
-                    "accessor": principal.name,
-                    "holder": holder,
-                    "display_name": entry.display_name,
-                    "entity_id": entry.entity_id,
-                    "policies": principal.policies(),
-                    "issue_time": time_text(entry.created_ms),
-                    "expire_time": (token.expires_at_ms > 0).then(|| time_text(token.expires_at_ms)),
-                    "child": entry.login.is_none() && entry.parent.is_some(),
-                    "suspended": principal.is_disabled(),
-                })
+            page.add(format!("{:020}/{}", entry.created_ms, principal.name), || MatchingToken {
+                accessor: principal.name.clone(),
+                holder: holder.clone(),
+                display_name: entry.display_name.clone(),
+                entity_id: entry.entity_id.clone(),
+                policies: owned(principal.policies()),
+                issue_time: time_text(entry.created_ms),
+                expire_time: (token.expires_at_ms > 0).then(|| time_text(token.expires_at_ms)),
+                child: entry.login.is_none() && entry.parent.is_some(),
+                suspended: principal.is_disabled(),
             });
         }
         Ok(ControlFlow::Continue(()))
     })?;
-    Ok(Reply::json(&page.into_json("tokens")))
+    let Rows { rows, total, next } = page.into_rows();
+    Ok(Reply::of(&MatchingTokens { tokens: rows, page: PagePosition { total, next } }))
 }
 
 /// Revokes one batch. The first answer has the `total`; `next` is the value of `after` for the next batch.
@@ -145,7 +147,7 @@ pub fn plan_revoke(
         next = end_rolled_back(ctx, &mut txn, from.as_deref(), &|token| filter.selects(token))?;
     }
     let reply =
-        Reply::json(&json!({ "total": total, "revoked": tokens.len(), "next": next.map(hex::encode) }));
+        Reply::of(&RevokedTokens { total, revoked: tokens.len() as u64, next: next.map(hex::encode) });
     Ok(Plan { txn, reply })
 }
 

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
+use conclave_api::review::{AccessVerdict, CitedRule, PagePosition, PathAccess, PrincipalAccess};
 use conclave_kernel::cloud_apis::CloudApis;
-use conclave_kernel::sorted_page::SortedPage;
+use conclave_kernel::sorted_page::{Rows, SortedPage};
 use conclave_kernel::{Context, Error, Reply};
 use serde_json::{Map, Value};
 
-use super::Review;
 use super::policy_set::{Memo, PolicySet};
 use super::principal::PrincipalKind;
+use super::{Review, owned};
 use crate::policy::iam::{Effect, Profile, Truth};
 use crate::policy::{Caller, Capability, Policy, Right, Scope, Source};
 
@@ -28,7 +29,7 @@ pub fn answer(
     probes: &[Probe],
     request: &Map<String, Value>,
 ) -> Result<Reply, Error> {
-    let mut page = SortedPage::of(request)?;
+    let mut page = SortedPage::parse(request)?;
     let all = || probes.iter().chain(probes.iter().flat_map(|probe| &probe.targets));
     let paths: Vec<String> = all().map(|probe| probe.right.path.to_lowercase()).collect();
     let policies = PolicySet::load(ctx, |policy| policy.document.is_some() || may_matter(policy, &paths))?;
@@ -49,15 +50,16 @@ pub fn answer(
             row(review, &caller, probes, principal.stands_for_many())
         };
         if let Some(verdict) = verdicts.result(fingerprint, judge) {
-            page.add(principal.key(), || {
-                let mut row = principal.to_json();
-                verdict.iter().for_each(|(name, value)| row[name] = value.clone());
-                row
+            page.add(principal.key(), || PrincipalAccess {
+                principal: principal.shown(),
+                verdict: verdict.clone(),
             });
         }
         Ok(())
     })?;
-    Ok(Reply { warnings: hidden.into_iter().collect(), ..Reply::json(&page.into_json("principals")) })
+    let Rows { rows, total, next } = page.into_rows();
+    let report = PathAccess { principals: rows, page: PagePosition { total, next } };
+    Ok(Reply { warnings: hidden.into_iter().collect(), ..Reply::of(&report) })
 }
 
 /// Whether a rule may match one of the paths, whatever its templates stand for. Only a rule that matches can change a decision.
@@ -70,19 +72,24 @@ fn may_matter(policy: &Policy, paths: &[String]) -> bool {
     })
 }
 
-/// The members of a row; `None`: no rule grants or denies anything at the path.
+/// `None`: no rule grants or denies anything at the path.
 fn row(
     review: Review<'_>,
     caller: &Caller,
     probes: &[Probe],
     stands_for_many: bool,
-) -> Option<Map<String, Value>> {
-    let (mut may, mut may_if_template_fits, mut sources) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut is_denied, mut has_conditions) = (false, false);
-    let (acl, mut statements) = (caller.acl(), Vec::new());
+) -> Option<AccessVerdict> {
+    let mut may = Vec::new();
+    let mut may_if_template_fits = Vec::new();
+    let mut sources = Vec::new();
+    let mut is_denied = false;
+    let mut has_conditions = false;
+    let acl = caller.acl();
+    let mut statements = Vec::new();
     for Probe { verb, right, scope, targets } in probes {
         let verdict = caller.decide(&right.access(), scope);
-        let (is_granted, grant) = (verdict.is_by_rule(), verdict.grant);
+        let is_granted = verdict.is_by_rule();
+        let grant = verdict.grant;
         for cited in &verdict.statements.cited {
             let has_effect = cited.statement.effect == Effect::Deny || verdict.obstacle.is_none();
             // A denial for everybody would otherwise list everybody, also those who never had the right.
@@ -122,18 +129,17 @@ fn row(
         return None;
     }
     may_if_template_fits.retain(|verb| !may.contains(verb));
-    let mut rules: Vec<Value> = sources.into_iter().map(|source| review.rule(source)).collect();
+    let mut rules: Vec<_> = sources.into_iter().map(|source| review.rule(source)).collect();
     rules.extend(statements);
-    rules.extend(acl.is_root().then(|| serde_json::json!({ "policy": "root" })));
+    rules.extend(acl.is_root().then(|| CitedRule::only_policy("root")));
     rules.dedup();
-    let members: [(&str, Value); 5] = [
-        ("may", may.into()),
-        ("may_if_template_fits", may_if_template_fits.into()),
-        ("denied", is_denied.into()),
-        ("conditions", has_conditions.into()),
-        ("rules", rules.into()),
-    ];
-    Some(members.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
+    Some(AccessVerdict {
+        may: owned(may),
+        may_if_template_fits: owned(may_if_template_fits),
+        denied: is_denied,
+        conditions: has_conditions,
+        rules,
+    })
 }
 
 fn push_new<T: PartialEq>(list: &mut Vec<T>, item: T) {
@@ -152,7 +158,8 @@ fn would_grant(source: &Source, right: &Right) -> bool {
     }
     let (stem, is_glob) =
         source.path.strip_suffix('*').map_or((source.path.as_str(), false), |stem| (stem, true));
-    let (mut segments, mut parts) = (stem.split('/').peekable(), right.path.split('/'));
+    let mut segments = stem.split('/').peekable();
+    let mut parts = right.path.split('/');
     while let Some(segment) = segments.next() {
         let Some(part) = parts.next() else { return false };
         let is_open = is_glob && segments.peek().is_none();

@@ -1,6 +1,6 @@
 //! Takes a grant away, also from a project whose parts were changed from outside.
 
-use conclave_access::identity::{self, IdentityRequest, timed};
+use conclave_access::identity::{self, timed};
 use conclave_access::review::preview::{Preview, append_step};
 use conclave_core::undo::on_view;
 use conclave_kernel::backend::{Engines, RecordTypes};
@@ -8,7 +8,7 @@ use conclave_kernel::plan::Requester;
 use conclave_kernel::{Context, Error, Operation, Reply};
 use conclave_logins::METHODS;
 use conclave_proto::log::Txn;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::draft::Draft;
 use crate::project::held::{Grant, ServiceLogin};
@@ -86,8 +86,7 @@ fn lower_member(
         let id = &group.value.id;
         let is_in = entity.value.group_ids.contains(id);
         if is_in != (left == Some(role)) {
-            let field = if is_in { "remove_member_entity_ids" } else { "add_member_entity_ids" };
-            draft.identity(ctx, IdentityRequest::GroupWriteById, id, &json!({ field: [entity_id] }))?;
+            draft.set_member(ctx, id, entity_id, !is_in)?;
         }
         if left.is_none() {
             draft.step(ctx, &project.path(), |ctx, _, txn| timed::plan_end(ctx, txn, &entity.value, id))?;
@@ -111,12 +110,7 @@ fn lower_group(
         if members.contains(group_id) != (left == Some(role)) {
             members.retain(|id| id != group_id);
             members.extend((left == Some(role)).then(|| group_id.clone()));
-            draft.identity(
-                ctx,
-                IdentityRequest::GroupWriteById,
-                &own.value.id,
-                &json!({ "member_group_ids": members }),
-            )?;
+            draft.set_subgroups(ctx, &own.value.id, members)?;
         }
     }
     Ok(())

@@ -1,19 +1,28 @@
 //! The requests of the invited person, who has no token: the code is their credential.
 
 use conclave_access::mfa::enrolment::{Enrolment, fingerprint_in};
+use conclave_api::teams::{AcceptedInvitation, InvitationCode, OpenInvitation};
 use conclave_core::invitation::Invitation;
 use conclave_kernel::backend::RecordTypes;
 use conclave_kernel::password_hash::{PasswordDone, PasswordWork};
 use conclave_kernel::plan::Requester;
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, fields};
+use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply};
 use conclave_logins::invited;
+use conclave_schema::Request;
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use super::account;
 use super::standing::{self, State};
-use crate::Draft;
+use crate::draft::{Draft, decode};
+
+#[derive(Request)]
+pub struct InvitedPassword {
+    /// The new password, of at least 12 characters.
+    #[api(required)]
+    password: Zeroizing<String>,
+}
 
 struct Opened {
     invitation: Invitation,
@@ -24,9 +33,11 @@ struct Opened {
 
 pub fn look_up(ctx: &mut Context<'_>, types: RecordTypes, body: &Map<String, Value>) -> Result<Plan, Error> {
     let Opened { invitation, enrolment, .. } = open(ctx, types, body)?;
-    let mut shown = standing::show(&invitation, State::Open);
-    shown["totp"] = enrolment.offer(ctx, &invitation.name)?;
-    Ok(Reply::json(&shown).into())
+    let shown = OpenInvitation {
+        invitation: standing::show(&invitation, State::Open),
+        totp: decode(&enrolment.offer(ctx, &invitation.name)?)?,
+    };
+    Ok(Reply::of(&shown).into())
 }
 
 /// Asks for the hash of the password only when all else is right.
@@ -37,7 +48,7 @@ pub fn accept(
     hashed: Option<&PasswordDone>,
 ) -> Result<PlanOutcome, Error> {
     let Opened { mut invitation, mount, mut draft, enrolment } = open(ctx, types, body)?;
-    let password = Zeroizing::new(fields::text(body, "password")?.unwrap_or_default());
+    let InvitedPassword { password } = InvitedPassword::parse(body)?;
     invited::check_length(&password)?;
     draft
         .step(ctx, "identity", |ctx, _, txn| enrolment.plan(ctx, body).map(|planned| txn.append(planned)))?;
@@ -57,22 +68,25 @@ pub fn accept(
     };
     invitation.accepted_ms = Some(ctx.now_ms);
     // So the answer to a leak of the link, or of its maker's token, finds the password.
-    let (name, maker) = (&invitation.name, invitation.maker.through(&invitation.id));
+    let name = &invitation.name;
+    let maker = invitation.maker.through(&invitation.id);
     draft.step(ctx, &format!("{}users/{name}", mount.path()), |ctx, _, txn| {
         txn.append(invited::set_password(ctx, &mount, name, hash.clone(), maker)?);
         invitation.put(ctx, txn)
     })?;
-    let mut shown = standing::show(&invitation, State::Accepted);
-    shown["login_path"] = format!("{}login/{name}", mount.path()).into();
+    let shown = AcceptedInvitation {
+        invitation: standing::show(&invitation, State::Accepted),
+        login_path: format!("{}login/{name}", mount.path()),
+    };
     // They are for those who manage the projects.
     draft.warnings.clear();
-    let mut plan = draft.finish(Reply::json(&shown));
+    let mut plan = draft.finish(Reply::of(&shown));
     crate::grant::track(ctx, &mut plan.txn, || invitation.maker.through(&invitation.id))?;
     Ok(plan.into())
 }
 
 fn open(ctx: &mut Context<'_>, types: RecordTypes, body: &Map<String, Value>) -> Result<Opened, Error> {
-    let code = Zeroizing::new(fields::text(body, "code")?.unwrap_or_default());
+    let InvitationCode { code } = InvitationCode::parse(body)?;
     let found = Invitation::load(ctx, &Invitation::id_of(ctx.barrier, code.trim()))?.ok_or_else(|| {
         Error::refused(
             "this invitation is not known: the link is incomplete, old, or was revoked. Ask for a new one",
@@ -92,7 +106,8 @@ fn open(ctx: &mut Context<'_>, types: RecordTypes, body: &Map<String, Value>) ->
 
 fn require_open(invitation: &Invitation, state: State) -> Result<(), Error> {
     let ended_ms = invitation.accepted_ms.unwrap_or(invitation.expires_ms);
-    let (name, time) = (&invitation.name, time_text(ended_ms - ended_ms % 1_000));
+    let name = &invitation.name;
+    let time = time_text(ended_ms - ended_ms % 1_000);
     let noun = if invitation.reset.is_some() { "reset link" } else { "invitation" };
     Err(Error::refused(match state {
         State::Open => return Ok(()),

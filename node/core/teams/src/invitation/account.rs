@@ -5,9 +5,9 @@ use conclave_access::identity::{IdentityRequest, ResolvedEntity, former, oidc};
 use conclave_access::mfa::enrolment::Enrolment;
 use conclave_access::policy::{self, Rule};
 use conclave_access::{mfa, person, principals};
+use conclave_api::identity::EntitySettings;
 use conclave_core::invitation::Invitation;
 use conclave_kernel::{Context, Error, Mount, MountTable};
-use serde_json::json;
 
 use super::standing::ADMINISTRATOR;
 use crate::Draft;
@@ -36,12 +36,9 @@ pub fn plan(
         Ok(entity.id)
     })?;
     if invitation.projects.is_empty() {
-        draft.identity(
-            ctx,
-            IdentityRequest::EntityWriteById,
-            &id,
-            &json!({ "policies": [ADMINISTRATOR] }),
-        )?;
+        let settings =
+            EntitySettings { policies: Some(vec![ADMINISTRATOR.to_owned()]), ..EntitySettings::default() };
+        draft.identity(ctx, IdentityRequest::EntityWriteById, &id, &settings.to_body())?;
     }
     for project in invitation.projects.keys() {
         let project = draft.step(ctx, "sys/projects", |ctx, _, txn| Project::require(ctx, txn, project))?;

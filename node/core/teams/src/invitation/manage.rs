@@ -6,11 +6,12 @@ use conclave_access::method;
 use conclave_access::policy::terms::Terms;
 use conclave_access::policy::{self, Acl, Subject};
 use conclave_access::review::lock_out;
+use conclave_api::teams::{InvitationFilter, InvitationLink, Invitations, InviteRequest};
 use conclave_core::invitation::{CODE_PREFIX, Invitation};
 use conclave_kernel::restore::end_rolled_back;
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, base62, fields};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, base62};
 use conclave_proto::log::Txn;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use super::account;
@@ -38,11 +39,12 @@ path "*" {
 "#;
 
 pub fn create(ctx: &mut Context<'_>, actor: &Actor<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let names =
-        listed(body, "names")?.iter().map(|name| user_name(name)).collect::<Result<BTreeSet<_>, _>>()?;
+    let request = InviteRequest::parse(body)?;
+    check_count(&request.names, "names")?;
+    let names = request.names.iter().map(|name| user_name(name)).collect::<Result<BTreeSet<_>, _>>()?;
     let first = names.first().ok_or_else(|| Error::invalid("name at least one person to invite"))?;
     let mut draft = Draft::of(actor);
-    let (common, mount) = requested(ctx, actor, &mut draft, first, body)?;
+    let (common, mount) = requested(ctx, actor, &mut draft, first, &request)?;
     if names.len() * common.projects.len() > MEMBERSHIPS_MAX {
         return Err(Error::invalid(format!(
             "people times projects can be at most {MEMBERSHIPS_MAX}: invite fewer at a time"
@@ -65,17 +67,15 @@ pub fn create(ctx: &mut Context<'_>, actor: &Actor<'_>, body: &Map<String, Value
         })?;
     }
     check_maker(ctx, actor, &mut draft, &common)?;
-    Ok(draft.finish(Reply::json(&json!({ "invitations": rows }))))
+    Ok(draft.finish(Reply::of(&Invitations { invitations: rows })))
 }
 
 /// Gives it the ID of a new code, which only the answer has.
-pub(super) fn new_link(ctx: &mut Context<'_>, invitation: &mut Invitation) -> Value {
+pub(super) fn new_link(ctx: &mut Context<'_>, invitation: &mut Invitation) -> InvitationLink {
     let code = Zeroizing::new(format!("{CODE_PREFIX}{}", base62::random(CODE_CHARS, ctx.rng)));
     invitation.id = Invitation::id_of(ctx.barrier, &code);
-    let mut row = standing::show(invitation, State::Open);
-    row["code"] = code.as_str().into();
-    row["link"] = format!("/ui/invite#{}", code.as_str()).into();
-    row
+    let link = Zeroizing::new(["/ui/invite#", code.as_str()].concat());
+    InvitationLink { invitation: standing::show(invitation, State::Open), code, link }
 }
 
 pub(super) fn check_maker(
@@ -96,9 +96,11 @@ pub(super) fn check_maker(
     Ok(())
 }
 
-fn listed(body: &Map<String, Value>, field: &str) -> Result<Vec<String>, Error> {
-    let all = Some(fields::texts(body, field)?.unwrap_or_default()).filter(|all| all.len() <= LISTED_MAX);
-    all.ok_or_else(|| Error::invalid(format!("give at most {LISTED_MAX} {field} at a time")))
+fn check_count(list: &[String], field: &str) -> Result<(), Error> {
+    if list.len() > LISTED_MAX {
+        return Err(Error::invalid(format!("give at most {LISTED_MAX} {field} at a time")));
+    }
+    Ok(())
 }
 
 fn user_name(typed: &str) -> Result<String, Error> {
@@ -117,20 +119,22 @@ fn requested(
     actor: &Actor<'_>,
     draft: &mut Draft<'_>,
     name: &str,
-    body: &Map<String, Value>,
+    request: &InviteRequest,
 ) -> Result<(Invitation, Mount), Error> {
-    let (named, role) = (listed(body, "projects")?, fields::text(body, "role")?);
-    let role = match (fields::boolean(body, ADMINISTRATOR)? == Some(true), named.is_empty()) {
-        (true, true) if role.is_none() => {
+    let named = request.projects.get()?;
+    check_count(&named, "projects")?;
+    let role = match (request.administrator, named.is_empty()) {
+        (true, true) if request.role.is_none() => {
             ensure_administrator_policy(ctx, actor, draft).map(|()| ADMINISTRATOR)?
         }
         (true, _) => {
             return Err(Error::invalid("an administrator manages all projects: name no project and no role"));
         }
         (false, true) => return Err(Error::invalid("name at least one project, or invite an administrator")),
-        (false, false) => role.as_deref().map_or(Ok(Role::Developer), Role::parse)?.name(),
+        (false, false) => request.role.as_deref().map_or(Ok(Role::Developer), Role::parse)?.name(),
     };
-    let (mut projects, mut sponsors) = (BTreeMap::new(), BTreeSet::new());
+    let mut projects = BTreeMap::new();
+    let mut sponsors = BTreeSet::new();
     for project in &named {
         // First, so that the refusal does not tell which projects exist.
         if !actor.acl().holds(&standing::right_to_add(checked_name("project", project)?, name)) {
@@ -143,7 +147,7 @@ fn requested(
         projects.insert(project.name, project.id);
     }
     let mount = draft.ensure_mount(ctx, actor, "auth/userpass/", "userpass")?;
-    let blank = blank(ctx, actor, &mount, name, fields::seconds(body, "ttl")?.unwrap_or(TTL_S_DEFAULT))?;
+    let blank = blank(ctx, actor, &mount, name, request.ttl.get()?.unwrap_or(TTL_S_DEFAULT))?;
     Ok((Invitation { projects, role: role.to_owned(), sponsors, ..blank }, mount))
 }
 
@@ -202,7 +206,9 @@ pub(super) fn pending_within_limits(
     new: &Invitation,
     names: &BTreeSet<String>,
 ) -> Result<Vec<Invitation>, Error> {
-    let (mut pending, mut all, mut own) = (Vec::new(), names.len(), names.len());
+    let mut pending = Vec::new();
+    let mut all = names.len();
+    let mut own = names.len();
     Invitation::each(ctx, |old| {
         all += 1;
         own += usize::from(!old.sponsors.is_disjoint(&new.sponsors));
@@ -226,7 +232,8 @@ fn replace(
     old: &Invitation,
     new: &Invitation,
 ) -> Result<(), Error> {
-    let (name, is_wider) = (&old.name, old.projects.keys().all(|project| new.projects.contains_key(project)));
+    let name = &old.name;
+    let is_wider = old.projects.keys().all(|project| new.projects.contains_key(project));
     let is_covered = new.projects.is_empty() || (is_wider && !old.projects.is_empty());
     if !is_covered && standing::state(ctx, &mut Txn::default(), actor.mounts, old)? == State::Open {
         return Err(Error::invalid(format!(
@@ -239,7 +246,8 @@ fn replace(
 }
 
 pub fn list(ctx: &Context<'_>, actor: &Actor<'_>, query: &Map<String, Value>) -> Result<Reply, Error> {
-    let (project, mut rows) = (fields::text(query, "project")?, BTreeMap::new());
+    let project = InvitationFilter::parse(query)?.project;
+    let mut rows = BTreeMap::new();
     Invitation::each(ctx, |one| {
         let is_meant = project.as_ref().is_none_or(|project| one.projects.contains_key(project));
         if is_meant && standing::is_managed_by(actor.acl(), &one) {
@@ -248,7 +256,7 @@ pub fn list(ctx: &Context<'_>, actor: &Actor<'_>, query: &Map<String, Value>) ->
         }
         Ok(())
     })?;
-    Ok(Reply::json(&json!({ "invitations": Vec::from_iter(rows.values()) })))
+    Ok(Reply::of(&Invitations { invitations: rows.into_values().collect() }))
 }
 
 pub fn revoke(ctx: &Context<'_>, actor: &Actor<'_>, id: &str) -> Result<Plan, Error> {

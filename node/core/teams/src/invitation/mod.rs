@@ -18,6 +18,6 @@ mod standing;
 #[cfg(test)]
 mod tests;
 
-pub use self::accept::{accept, look_up};
+pub use self::accept::{InvitedPassword, accept, look_up};
 pub use self::manage::{create, list, revoke};
 pub use self::reset::{finding, reset};

@@ -10,14 +10,15 @@ use conclave_access::identity::{self, Entity};
 use conclave_access::mfa::{self, enrolment};
 use conclave_access::person;
 use conclave_access::policy::{Acl, Right};
+use conclave_api::teams::{ResetLink, ResetRequest};
 use conclave_core::credentials::{self, Credentials};
 use conclave_core::invitation::{Invitation, Reset};
 use conclave_core::reset::{Extent, extent};
 use conclave_kernel::finding::Finding;
 use conclave_kernel::shell::quoted;
-use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply, fields};
+use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply};
 use conclave_logins::{METHODS, invited};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::{account, manage, standing};
 use crate::{Actor, Draft, service};
@@ -52,10 +53,11 @@ pub fn reset(
         let devices = mfa::fingerprints(ctx, &entity.id)?;
         invited::end_password(ctx, mount, &name, &devices).map(|ended| txn.append(ended))
     })?;
+    let ttl_s = ResetRequest::parse(body)?.ttl.get()?.unwrap_or(TTL_S_DEFAULT);
     let mut link = Invitation {
         role: "reset".to_owned(),
         reset: Some(Reset { entity_id: entity.id.clone(), not_before_ms }),
-        ..manage::blank(ctx, actor, mount, &name, fields::seconds(body, "ttl")?.unwrap_or(TTL_S_DEFAULT))?
+        ..manage::blank(ctx, actor, mount, &name, ttl_s)?
     };
     let enrolment = account::plan(ctx, &mut draft, mount, &link)?;
 
@@ -84,11 +86,13 @@ pub fn reset(
         draft.step(ctx, "sys/invitations", |ctx, _, txn| Invitation::delete(ctx, txn, &old.id))?;
         draft.warnings.push(format!("The earlier link for {name} no longer works"));
     }
-    let mut shown = manage::new_link(ctx, &mut link);
-    shown["still_valid"] = json!(extent.staying);
+    let shown = ResetLink {
+        created: manage::new_link(ctx, &mut link),
+        still_valid: credentials::owned_counts(&extent.staying),
+    };
     draft.step(ctx, "sys/invitations", |ctx, _, txn| link.put(ctx, txn))?;
     draft.warnings.extend(left_open(actor.mounts, mount, &entity, &extent));
-    Ok(draft.finish(Reply::json(&shown)))
+    Ok(draft.finish(Reply::of(&shown)))
 }
 
 /// The server goes on by itself. This is the answer only if its time runs out.

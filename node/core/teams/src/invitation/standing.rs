@@ -4,28 +4,37 @@ use conclave_access::identity::{self, ResolvedEntity};
 use conclave_access::policy::{self, Acl, Right};
 use conclave_access::review::lock_out;
 use conclave_access::token::{self, TokenEntry};
+use conclave_api::teams::InvitationSummary;
 use conclave_core::invitation::{Invitation, Reset};
 use conclave_faults::{Bug, planted};
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, MountTable, Operation};
 use conclave_logins::{METHODS, invited};
 use conclave_proto::log::Txn;
-use serde::Serialize;
-use serde_json::{Value, json};
 
 use crate::project::Project;
 
 /// The role, and its policy.
 pub const ADMINISTRATOR: &str = "administrator";
 
-#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub enum State {
     Open,
     Accepted,
     Expired,
     /// Its maker has lost the right to it, one of its projects is gone, or the account to reset has changed.
     Suspended,
+}
+
+impl State {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Open => "open",
+            Self::Accepted => "accepted",
+            Self::Expired => "expired",
+            Self::Suspended => "suspended",
+        }
+    }
 }
 
 /// `txn` comes to require the rights of the maker.
@@ -91,7 +100,8 @@ pub fn outlasts_token(
     mounts: &MountTable,
     invitation: &Invitation,
 ) -> Result<bool, Error> {
-    let (mut next, mut given) = (invitation.token.clone(), vec![policy::name::ROOT.to_owned()]);
+    let mut next = invitation.token.clone();
+    let mut given = vec![policy::name::ROOT.to_owned()];
     if let Some(origin) = &next.login
         && let Some(mount) = mounts.iter().find(|mount| mount.uuid() == origin.mount_uuid)
         && let Some(method) = METHODS.of(mount)
@@ -159,17 +169,17 @@ pub fn is_managed_by(acl: &Acl, invitation: &Invitation) -> bool {
     rights(invitation).iter().any(|right| acl.holds(right))
 }
 
-pub fn show(invitation: &Invitation, state: State) -> Value {
+pub fn show(invitation: &Invitation, state: State) -> InvitationSummary {
     let login = invitation.token.login.as_ref().filter(|login| !login.method.has_roles());
-    json!({
-        "id": invitation.id,
-        "name": invitation.name,
-        "projects": Vec::from_iter(invitation.projects.keys()),
-        "role": invitation.role,
-        "invited_by": login.map_or(&invitation.maker.name, |login| &login.alias),
-        "creation_time": time_text(invitation.created_ms),
-        "expire_time": time_text(invitation.expires_ms),
-        "state": state,
-        "reset": invitation.reset.is_some(),
-    })
+    InvitationSummary {
+        id: invitation.id.clone(),
+        name: invitation.name.clone(),
+        projects: invitation.projects.keys().cloned().collect(),
+        role: invitation.role.clone(),
+        invited_by: login.map_or(&invitation.maker.name, |login| &login.alias).clone(),
+        creation_time: time_text(invitation.created_ms),
+        expire_time: time_text(invitation.expires_ms),
+        state: state.name().to_owned(),
+        reset: invitation.reset.is_some(),
+    }
 }

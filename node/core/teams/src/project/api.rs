@@ -1,15 +1,20 @@
 //! `sys/projects`: lists, shows, creates, adopts, updates and deletes projects.
 
+use std::collections::BTreeMap;
+
 use conclave_access::policy::Right;
+use conclave_api::teams::{
+    ListedMember, ProjectDetails, ProjectEnvironment, ProjectList, ProjectRequest, ProjectSummary,
+};
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::mount::{is_at_or_below, with_slash};
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply, fields};
+use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply};
 use conclave_kv::{approval, unguarded};
 use conclave_proto::log::Txn;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
-use super::record::{Project, Role, ServiceMethod, checked_name};
+use super::record::{Environment, Project, Role, ServiceMethod, Shared, checked_name};
 use super::{drift, generated, group, member, policies, settings, share};
 use crate::actor::Actor;
 use crate::draft::Draft;
@@ -20,47 +25,58 @@ const NAMED_MAX: usize = 10;
 
 /// Only those that the caller may read.
 pub fn list(ctx: &Context<'_>, actor: &Actor<'_>) -> Result<Reply, Error> {
-    let mut all = Map::new();
+    let mut all = BTreeMap::new();
     Project::each(ctx, |project| {
         if actor.acl().holds(&Right::new(Operation::Read, project.path())) {
             all.insert(project.name.clone(), summary(ctx, actor, &project)?);
         }
         Ok(())
     })?;
-    let mut keys = Vec::from_iter(all.keys());
-    keys.sort_unstable();
-    Ok(Reply::json(&json!({ "keys": keys, "key_info": all, "can_create": actor.is_administrator() })))
+    Ok(Reply::of(&ProjectList { projects: all.into_iter().collect(), can_create: actor.is_administrator() }))
 }
 
-fn summary(ctx: &Context<'_>, actor: &Actor<'_>, project: &Project) -> Result<Value, Error> {
-    let mut shown = settings::show(project);
-    for (at, one) in project.environments.iter().enumerate() {
-        shown["environments"][at]["approve_changes"] =
-            project.approves_changes(actor.mounts, &one.name).into();
-    }
+fn summary(ctx: &Context<'_>, actor: &Actor<'_>, project: &Project) -> Result<ProjectSummary, Error> {
+    let environment = |one: &Environment| ProjectEnvironment {
+        name: one.name.clone(),
+        production: one.production,
+        approve_changes: project.approves_changes(actor.mounts, &one.name),
+        shared: one.shared.iter().map(Shared::shown).collect(),
+    };
     let role = project.role_of(actor.policies()).map(Role::name);
-    shown["role"] = json!(actor.is_administrator().then_some("administrator").or(role));
-    shown["member_count"] = member::roster(ctx, project)?.by_id.len().into();
-    shown["service_count"] = project.services.len().into();
-    shown["creation_time"] = time_text(project.created_ms).into();
-    Ok(shown)
+    Ok(ProjectSummary {
+        name: project.name.clone(),
+        description: project.description.clone(),
+        mount: project.mount.clone(),
+        environments: project.environments.iter().map(environment).collect(),
+        emergency: settings::emergency_name(project).map(str::to_owned),
+        role: actor.is_administrator().then_some("administrator").or(role).map(str::to_owned),
+        member_count: member::roster(ctx, project)?.by_id.len(),
+        service_count: project.services.len(),
+        creation_time: time_text(project.created_ms),
+    })
 }
 
 pub fn read(ctx: &Context<'_>, actor: &Actor<'_>, name: &str) -> Result<Reply, Error> {
-    let (project, mounts) = (Project::find(ctx, name)?.ok_or(Error::NotFound)?.value, actor.mounts);
-    let mut shown = summary(ctx, actor, &project)?;
-    let members = member::all(ctx, &project)?;
-    shown["members"] = members.iter().map(|one| one.show(ctx, mounts, &project)).collect::<Result<_, _>>()?;
-    for (at, one) in members.iter().enumerate() {
-        shown["members"][at]["granted_by"] = one.granted_by(ctx, &project)?.into();
+    let project = Project::find(ctx, name)?.ok_or(Error::NotFound)?.value;
+    let mounts = actor.mounts;
+    let mut members = Vec::new();
+    for one in member::all(ctx, &project)? {
+        members.push(ListedMember {
+            member: one.show(ctx, mounts, &project)?,
+            granted_by: one.granted_by(ctx, &project)?,
+        });
     }
-    shown["groups"] = group::show_all(ctx, mounts, &project)?;
-    shown["services"] = project.services.iter().map(|one| one.show(one.mount(mounts), &project)).collect();
-    shown["shared_with"] = json!(share::outgoing(ctx, &project)?);
-    shown["drift"] = drift::of(ctx, mounts, &project)?.into_iter().map(|(problem, _)| problem).collect();
+    let shown = ProjectDetails {
+        summary: summary(ctx, actor, &project)?,
+        members,
+        groups: group::show_all(ctx, mounts, &project)?,
+        services: project.services.iter().map(|one| one.show(one.mount(mounts), &project)).collect(),
+        shared_with: share::outgoing(ctx, &project)?,
+        drift: drift::of(ctx, mounts, &project)?.into_iter().map(|(problem, _)| problem).collect(),
+    };
     let is_cut = member::roster(ctx, &project)?.is_cut;
     let warning = is_cut.then(|| format!("Only {} members of each group are shown", member::MEMBERS_MAX));
-    Ok(Reply { warnings: Vec::from_iter(warning), ..Reply::json(&shown) })
+    Ok(Reply { warnings: Vec::from_iter(warning), ..Reply::of(&shown) })
 }
 
 pub fn write(
@@ -70,8 +86,8 @@ pub fn write(
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
     let before = Project::find(ctx, checked_name("project", name)?)?.map(|found| found.value);
-    let mode = fields::text(body, "mode")?.unwrap_or_default();
-    let mut project = match (mode.as_str(), &before) {
+    let request = ProjectRequest::parse(body)?;
+    let mut project = match (request.mode.as_str(), &before) {
         ("update", _) | ("", Some(_)) => Project::require(ctx, &mut Txn::default(), name)?,
         ("" | "create" | "adopt", None) => fresh(ctx, name),
         ("create" | "adopt", Some(_)) => {
@@ -81,18 +97,19 @@ pub fn write(
         }
         _ => return Err(Error::invalid("mode must be create, adopt or update")),
     };
-    if let Some(mount) = fields::text(body, "mount")?.filter(|mount| !mount.is_empty()) {
-        policies::check_literal(&mount)?;
-        project.mount = with_slash(mount.trim_matches('/'));
+    if !request.mount.is_empty() {
+        policies::check_literal(&request.mount)?;
+        project.mount = with_slash(request.mount.trim_matches('/'));
     }
-    let repairs = before.is_some() && fields::boolean(body, "repair")? == Some(true);
+    let repairs = before.is_some() && request.repair.get()?;
     let grants_anew = repairs || before.as_ref().is_none_or(|before| before.mount != project.mount);
     if grants_anew {
         actor.require_administrator("create, adopt, move or repair a project")?;
     }
-    let (mut draft, adopts) = (Draft::of(actor), mode == "adopt");
+    let mut draft = Draft::of(actor);
+    let adopts = request.mode == "adopt";
     let mount = mount_of(ctx, actor, &mut draft, &project, before.is_none() && !adopts)?;
-    let mut names = fields::texts(body, "environments")?;
+    let mut names = request.environments.get()?;
     if before.is_none() {
         names = Some(first_environments(ctx, actor, &mut draft, (&mount, name), names, adopts)?);
         // A maintainer could not enable it. If this caller cannot either, the first service is told.
@@ -103,7 +120,7 @@ pub fn write(
         }
     }
     names.map_or(Ok(()), |names| settings::set_environments(ctx, &mount, &mut project, &names))?;
-    settings::apply(&mut project, body)?;
+    settings::apply(&mut project, &request)?;
     before.as_ref().map_or(Ok(()), |before| settings::check_change(ctx, actor, &mount, before, &project))?;
     if grants_anew {
         let mut rights =
@@ -113,7 +130,8 @@ pub fn write(
     draft.step(ctx, &project.path(), |ctx, mounts, txn| {
         generated::plan_write(ctx, mounts, txn, &project, repairs)
     })?;
-    if let Some(names) = settings::environments_in(&project, body, "approve_changes")? {
+    if let Some(names) = request.approve_changes.get()? {
+        settings::require_environments(&project, &names)?;
         set_approvals(ctx, actor, &mut draft, &project, &names)?;
         let warnings = draft.read(ctx, |ctx| unguarded_warnings(ctx, &project))?;
         draft.warnings.extend(warnings);
@@ -124,7 +142,7 @@ pub fn write(
         read(ctx, &Actor { mounts: &mounts, ..*actor }, name)
     })?;
     let plan = draft.finish(reply);
-    Ok(if fields::boolean(body, "dry_run")? == Some(true) { plan.reply.into() } else { plan })
+    Ok(if request.dry_run { plan.reply.into() } else { plan })
 }
 
 fn fresh(ctx: &mut Context<'_>, name: &str) -> Project {
@@ -169,8 +187,8 @@ fn first_environments(
     given: Option<Vec<String>>,
     adopts: bool,
 ) -> Result<Vec<String>, Error> {
-    let (found, folder) =
-        (settings::names_in_folder(ctx, actor, mount, name)?, format!("{}{name}/", mount.path()));
+    let found = settings::names_in_folder(ctx, actor, mount, name)?;
+    let folder = format!("{}{name}/", mount.path());
     if found.is_empty() == adopts {
         return Err(Error::invalid(match adopts {
             true => format!(
@@ -185,7 +203,8 @@ fn first_environments(
     });
     let outside = Vec::from_iter(found.into_iter().filter(|name| !names.contains(name)));
     if !outside.is_empty() {
-        let (count, first) = (outside.len(), outside[..outside.len().min(NAMED_MAX)].join(", "));
+        let count = outside.len();
+        let first = outside[..outside.len().min(NAMED_MAX)].join(", ");
         draft.warnings.push(format!(
             "Names in {folder} that belong to no environment, so that no member can read them ({count}): {first}"
         ));

@@ -1,8 +1,10 @@
 //! Warns of copies that give the values of production to more readers, as far as projects say who reads what.
 
+use conclave_api::kv::ProposedEdit;
 use conclave_kernel::mount::is_at_or_below;
-use conclave_kernel::{Context, Error, fields};
+use conclave_kernel::{Context, Error};
 use conclave_proto::wire::WARNING_WIDER_AUDIENCE;
+use conclave_schema::{Deferred, Request};
 use serde_json::{Map, Value};
 
 use super::record::{Environment, Project};
@@ -12,14 +14,24 @@ const WARNINGS_MAX: usize = 5;
 
 pub struct Audiences(Vec<Project>);
 
-/// For a request with the fields `to` and `recursive`, which the caller's rights have allowed.
+/// What the requests that copy, move or restore secrets have in common. Their own types describe it.
+#[derive(Request)]
+pub struct Destination {
+    pub to: String,
+    recursive: Deferred<bool>,
+}
+
+/// For a request with a [`Destination`], which the caller's rights have allowed.
 pub fn request_warnings(
     ctx: &Context<'_>,
     source: &str,
     body: &Map<String, Value>,
 ) -> Result<Vec<String>, Error> {
-    let Some(target) = fields::text(body, "to")?.filter(|to| !to.is_empty()) else { return Ok(Vec::new()) };
-    Ok(Audiences::load(ctx)?.warnings(source, &target, fields::boolean(body, "recursive")? == Some(true)))
+    let Destination { to, recursive } = Destination::parse(body)?;
+    if to.is_empty() {
+        return Ok(Vec::new());
+    }
+    Ok(Audiences::load(ctx)?.warnings(source, &to, recursive.get()?))
 }
 
 impl Audiences {
@@ -33,9 +45,8 @@ impl Audiences {
     }
 
     /// For a row of a proposal.
-    pub(crate) fn promotion_warnings(&self, row: &Value) -> Vec<String> {
-        let paths = row["from"].as_str().zip(row["path"].as_str());
-        paths.map(|(source, target)| self.warnings(source, target, false)).unwrap_or_default()
+    pub(crate) fn promotion_warnings(&self, row: &ProposedEdit) -> Vec<String> {
+        row.from.as_ref().map(|source| self.warnings(source, &row.path, false)).unwrap_or_default()
     }
 
     /// Both paths are as `kv get` takes them.

@@ -3,8 +3,10 @@
 
 use conclave_access::identity::{self, Entity, Group, IdentityRequest, ResolvedEntity};
 use conclave_access::token::Method;
+use conclave_api::identity::GroupSettings;
+use conclave_api::teams::ProjectGroup;
 use conclave_kernel::mount::AUTH_PREFIX;
-use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, fields};
+use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply};
 use conclave_logins::METHODS;
 use serde_json::{Map, Value, json};
 
@@ -15,16 +17,23 @@ use crate::draft::Draft;
 
 /// Of one role.
 const GROUPS_MAX: usize = 32;
-const NAME_BYTES_MAX: usize = 400;
 /// What the names of the external groups begin with that projects create.
 const PREFIX: &str = "project-group.";
 
-fn show(mounts: &MountTable, group: &Group, role: Role) -> Value {
+fn show(mounts: &MountTable, group: &Group, role: Role) -> ProjectGroup {
     let [mount, name] = member::origin(mounts, group);
-    json!({ "mount": mount.trim_end_matches('/'), "name": name, "role": role })
+    ProjectGroup {
+        mount: mount.trim_end_matches('/').to_owned(),
+        name: name.to_owned(),
+        role: role.name().to_owned(),
+    }
 }
 
-pub(super) fn show_all(ctx: &Context<'_>, mounts: &MountTable, project: &Project) -> Result<Value, Error> {
+pub(super) fn show_all(
+    ctx: &Context<'_>,
+    mounts: &MountTable,
+    project: &Project,
+) -> Result<Vec<ProjectGroup>, Error> {
     Ok(all(ctx, project)?.iter().map(|(group, role)| show(mounts, group, *role)).collect())
 }
 
@@ -47,10 +56,9 @@ pub fn write(
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
     let (mut draft, project) = generated::begin(ctx, actor, project)?;
-    let role = fields::text(body, "role")?.unwrap_or_default();
+    let ProjectGroup { mount, name, role } = ProjectGroup::parse(body)?;
     let wanted = (role != "none").then(|| Role::parse(&role)).transpose()?;
-    let mount = mount_of(actor.mounts, &fields::text(body, "mount")?.unwrap_or_default())?;
-    let name = fields::bounded_text(body, "name", NAME_BYTES_MAX)?;
+    let mount = mount_of(actor.mounts, &mount)?;
     let group = find_or_create(ctx, &mut draft, mount, name.trim())?;
     let before = set(ctx, &mut draft, &project, &group.id, wanted)?;
     let Some(role) = wanted else {
@@ -68,7 +76,7 @@ pub fn write(
             sponsor::put_role(ctx, txn, &project, &group.id, &sponsors)
         })?;
     }
-    Ok(draft.finish(Reply::json(&show(actor.mounts, &group, role))))
+    Ok(draft.finish(Reply::of(&show(actor.mounts, &group, role))))
 }
 
 /// With the policies that the external group and the login method give to all in a group.
@@ -117,11 +125,13 @@ fn find_or_create(
             "the group {own:?} stands for another one: ask an administrator to rename it"
         )));
     }
-    let made =
-        draft.identity(ctx, IdentityRequest::GroupWriteByName, &own, &json!({ "type": "external" }))?;
-    let alias = json!({ "name": name, "mount_accessor": accessor, "canonical_id": made["id"] });
+    let settings = GroupSettings { kind: "external".to_owned(), ..GroupSettings::default() };
+    draft.identity(ctx, IdentityRequest::GroupWriteByName, &own, &settings.to_body())?;
+    let load = |ctx: &mut Context<'_>| Ok(identity::group_by_name(ctx, &own)?.ok_or(Error::NotFound)?.value);
+    let id = draft.read(ctx, load)?.id;
+    let alias = json!({ "name": name, "mount_accessor": accessor, "canonical_id": id });
     draft.identity(ctx, IdentityRequest::GroupAliasCreate, "", &alias)?;
-    Ok(draft.read(ctx, |ctx| identity::group_by_name(ctx, &own))?.ok_or(Error::NotFound)?.value)
+    draft.read(ctx, load)
 }
 
 /// Returns the role that it had.
@@ -143,8 +153,7 @@ fn set(
             (false, true) => return Err(Error::invalid(format!("a role has at most {GROUPS_MAX} groups"))),
             _ => continue,
         }
-        let body = json!({ "member_group_ids": own.member_group_ids });
-        draft.identity(ctx, IdentityRequest::GroupWriteById, &own.id, &body)?;
+        draft.set_subgroups(ctx, &own.id, own.member_group_ids)?;
     }
     Ok(before)
 }

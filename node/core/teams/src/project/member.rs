@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use conclave_access::identity::{self, Group, IdentityRequest, ResolvedEntity, former, timed};
+use conclave_access::identity::{self, Group, ResolvedEntity, former, timed};
 pub use conclave_access::person::display_name;
 use conclave_access::person::{self, Match};
 use conclave_access::token::Method;
-use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, fields};
+use conclave_api::teams::{ProjectMember, ProjectMemberRequest};
+use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply};
 use conclave_proto::log::Txn;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::held::Grant;
 use super::record::{Project, Role};
@@ -36,7 +37,8 @@ pub(super) struct Roster {
 }
 
 pub(super) fn roster(ctx: &Context<'_>, project: &Project) -> Result<Roster, Error> {
-    let (mut roster, mut seen) = (Roster::default(), BTreeSet::new());
+    let mut roster = Roster::default();
+    let mut seen = BTreeSet::new();
     for role in Role::ALL.into_iter().rev() {
         let Some(own) = identity::group_by_name(ctx, &project.role_name(role))? else { continue };
         let mut open = vec![own.value.clone()];
@@ -116,20 +118,20 @@ impl Member {
         ctx: &Context<'_>,
         mounts: &MountTable,
         project: &Project,
-    ) -> Result<Value, Error> {
+    ) -> Result<ProjectMember, Error> {
         let mut sponsors = BTreeSet::new();
         for id in sponsor::of(ctx, &mut Txn::default(), project, &self.person)? {
             sponsors.insert(name_of(ctx, &id)?.unwrap_or(id));
         }
         let entity = &self.person.entity;
-        Ok(json!({
-            "name": display_name(entity),
-            "entity_id": entity.id,
-            "role": self.role,
-            "disabled": entity.disabled,
-            "sponsors": sponsors,
-            "via": self.via.as_ref().map(|group| origin(mounts, group).concat()),
-        }))
+        Ok(ProjectMember {
+            name: display_name(entity).to_owned(),
+            entity_id: entity.id.clone(),
+            role: self.role.name().to_owned(),
+            disabled: entity.disabled,
+            sponsors,
+            via: self.via.as_ref().map(|group| origin(mounts, group).concat()),
+        })
     }
 }
 
@@ -162,8 +164,7 @@ pub fn set(
                 "a role has at most {MEMBERS_MAX} members by name: map a group instead"
             )));
         }
-        let field = if is_in { "remove_member_entity_ids" } else { "add_member_entity_ids" };
-        draft.identity(ctx, IdentityRequest::GroupWriteById, &group.id, &json!({ field: [entity_id] }))?;
+        draft.set_member(ctx, &group.id, entity_id, !is_in)?;
         if wanted.is_none() {
             draft.step(ctx, &project.path(), |ctx, _, txn| timed::plan_end(ctx, txn, &entity, &group.id))?;
         }
@@ -181,7 +182,8 @@ pub fn set(
 
 /// How a former maintainer may still read the project's secrets.
 fn left_open(ctx: &Context<'_>, project: &Project) -> Result<Option<String>, Error> {
-    let (services, shared) = (project.services.len(), share::outgoing(ctx, project)?.len());
+    let services = project.services.len();
+    let shared = share::outgoing(ctx, project)?.len();
     Ok((services + shared > 0).then(|| {
         format!(
             "What a maintainer has set up keeps working (services: {services}, shared secrets: {shared}). Review both, and give \
@@ -197,7 +199,7 @@ pub fn write(
     name: &str,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    let role = Role::parse(&fields::text(body, "role")?.unwrap_or_default())?;
+    let role = Role::parse(&ProjectMemberRequest::parse(body)?.role)?;
     let (mut draft, project) = generated::begin(ctx, actor, project)?;
     let entity =
         draft.step(ctx, "identity", |ctx, mounts, txn| person::find_or_create(ctx, txn, mounts, name))?;
@@ -228,7 +230,7 @@ pub fn write(
     let shown = draft.read(ctx, |ctx| member.show(ctx, actor.mounts, &project))?;
     let raised = (Some(role) > before).then(|| project.role_name(role));
     draft.warnings.extend(precedence::check_role(ctx, actor, member.person, raised.as_deref())?);
-    Ok(draft.finish(Reply::json(&shown)))
+    Ok(draft.finish(Reply::of(&shown)))
 }
 
 pub fn delete(ctx: &mut Context<'_>, actor: &Actor<'_>, project: &str, name: &str) -> Result<Plan, Error> {
@@ -265,5 +267,5 @@ pub fn confirm(
         sponsor::confirm(ctx, txn, &project, &member.person)
     })?;
     let shown = draft.read(ctx, |ctx| member.show(ctx, actor.mounts, &project))?;
-    Ok(draft.finish(Reply::json(&shown)))
+    Ok(draft.finish(Reply::of(&shown)))
 }

@@ -4,12 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use conclave_api::teams::ProjectService;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Barrier, Context, Error, Mount, MountTable, Stored, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 /// Longest name of a project, environment or service, in bytes.
 const NAME_BYTES_MAX: usize = 48;
@@ -112,21 +112,29 @@ impl Service {
         mounts.iter().find(|mount| mount.accessor() == self.mount_accessor)
     }
 
-    pub fn show(&self, mount: Option<&Mount>, project: &Project) -> Value {
-        json!({
-            "name": self.name,
-            "environment": self.environment,
-            "method": self.method,
-            "login_path": mount.map(|mount| format!("{}login", mount.path())),
-            "role": project.service_role(self),
-            "bound": self.bound,
-            "created_by": self.created_by,
-            "creation_time": time_text(self.created_ms),
-        })
+    pub fn show(&self, mount: Option<&Mount>, project: &Project) -> ProjectService {
+        ProjectService {
+            name: self.name.clone(),
+            environment: self.environment.clone(),
+            method: self.method.name().to_owned(),
+            login_path: mount.map(|mount| format!("{}login", mount.path())),
+            role: project.service_role(self),
+            bound: self.bound.clone(),
+            created_by: self.created_by.clone(),
+            creation_time: time_text(self.created_ms),
+        }
     }
 }
 
 impl ServiceMethod {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::AppRole => "approle",
+            Self::Kubernetes => "kubernetes",
+            Self::GitHub => "github",
+        }
+    }
+
     /// Its path and its type.
     pub fn default_mount(self) -> (&'static str, &'static str) {
         match self {

@@ -2,17 +2,19 @@
 
 use std::collections::BTreeSet;
 
+use conclave_api::teams::ProjectRequest;
 use conclave_kernel::backend::endpoint;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::scan::any_below;
-use conclave_kernel::{Context, Error, Mount, Operation, PlanOutcome, Query, Request, fields, stored};
+use conclave_kernel::{Context, Error, Mount, Operation, PlanOutcome, Query, Request, stored};
+use conclave_schema::list::Keys;
 use serde_json::{Map, Value, json};
 
 use super::record::{Environment, Project, Role, Shared, checked_name};
 use crate::actor::Actor;
+use crate::draft::decode;
 
 const ENVIRONMENTS_MAX: usize = 16;
-const DESCRIPTION_BYTES_MAX: usize = 500;
 pub const ENVIRONMENTS_DEFAULT: [&str; 3] = ["dev", "staging", "prod"];
 /// Words in the names of environments, the first list in the order of promotion.
 const FOR_TESTS: [&str; 11] =
@@ -25,6 +27,7 @@ const EMERGENCY: [(&str, (Option<Role>, bool)); 4] = [
     ("developers", (Some(Role::Developer), false)),
 ];
 
+/// As the history and the trash have them.
 pub fn show(project: &Project) -> Value {
     let environment = |one: &Environment| {
         let shared = Vec::from_iter(one.shared.iter().map(Shared::shown));
@@ -35,8 +38,12 @@ pub fn show(project: &Project) -> Value {
         "description": project.description,
         "mount": project.mount,
         "environments": Vec::from_iter(project.environments.iter().map(environment)),
-        "emergency": emergency_rank(project).map(|rank| EMERGENCY[rank].0),
+        "emergency": emergency_name(project),
     })
+}
+
+pub fn emergency_name(project: &Project) -> Option<&'static str> {
+    emergency_rank(project).map(|rank| EMERGENCY[rank].0)
 }
 
 /// Higher if more members may skip an approval.
@@ -70,16 +77,17 @@ fn position(words: &[&str], name: &str) -> Option<usize> {
     words.iter().position(|word| name.split(|sign: char| !sign.is_ascii_lowercase()).any(|own| own == *word))
 }
 
-/// Sets the other fields that `body` has.
-pub fn apply(project: &mut Project, body: &Map<String, Value>) -> Result<(), Error> {
-    if body.contains_key("description") {
-        project.description = fields::bounded_text(body, "description", DESCRIPTION_BYTES_MAX)?;
+/// Sets the other fields that the request has.
+pub fn apply(project: &mut Project, request: &ProjectRequest) -> Result<(), Error> {
+    if let Some(description) = &request.description {
+        project.description.clone_from(description);
     }
-    if let Some(names) = environments_in(project, body, "production")? {
+    if let Some(names) = request.production.get()? {
+        require_environments(project, &names)?;
         project.environments.iter_mut().for_each(|one| one.production = names.contains(&one.name));
     }
-    if let Some(who) = fields::text(body, "emergency")? {
-        let found = EMERGENCY.iter().find(|(name, _)| name.eq_ignore_ascii_case(&who));
+    if let Some(who) = &request.emergency {
+        let found = EMERGENCY.iter().find(|(name, _)| name.eq_ignore_ascii_case(who));
         (project.emergency_role, project.has_emergency_reads) = found
             .ok_or_else(|| {
                 Error::invalid("emergency must be maintainers, developers-read, developers or nobody")
@@ -89,15 +97,8 @@ pub fn apply(project: &mut Project, body: &Map<String, Value>) -> Result<(), Err
     Ok(())
 }
 
-/// A field that names some of the project's environments.
-pub fn environments_in(
-    project: &Project,
-    body: &Map<String, Value>,
-    field: &str,
-) -> Result<Option<Vec<String>>, Error> {
-    let names = fields::texts(body, field)?;
-    names.iter().flatten().try_for_each(|name| project.environment(name).map(drop))?;
-    Ok(names)
+pub fn require_environments(project: &Project, names: &[String]) -> Result<(), Error> {
+    names.iter().try_for_each(|name| project.environment(name).map(drop))
 }
 
 /// A maintainer may tighten the settings, and add what is empty.
@@ -151,7 +152,9 @@ pub fn names_in_folder(
     mount: &Mount,
     folder: &str,
 ) -> Result<Vec<String>, Error> {
-    let (path, query, none) = (format!("metadata/{folder}/"), Query::default(), Map::new());
+    let path = format!("metadata/{folder}/");
+    let query = Query::default();
+    let none = Map::new();
     let request = Request::new(Operation::List, &path, &query, &none);
     let data = match endpoint::route(actor.types.engines.of(mount)?.endpoints(), ctx, mount, &request) {
         Ok(PlanOutcome::Ready(plan)) => plan.reply.data,
@@ -160,7 +163,7 @@ pub fn names_in_folder(
     };
     let Some(data) = data else { return Ok(Vec::new()) };
     let listed = serde_json::from_slice(&data).map_err(|_| stored::unknown())?;
-    let keys = fields::texts(&listed, "keys")?.unwrap_or_default();
+    let Keys { keys } = decode(&listed)?;
     let mut names =
         Vec::from_iter(BTreeSet::from_iter(keys.iter().map(|key| key.trim_end_matches('/').to_owned())));
     names.sort_by_key(|name| {

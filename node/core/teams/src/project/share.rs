@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use conclave_api::teams::{OutgoingShare, SharedPaths};
 use conclave_kernel::mount::is_at_or_below;
 use conclave_kernel::{Context, Error, MountTable, Plan, Reply};
 use conclave_kv::Location;
 use conclave_kv::unguarded::is_unguarded;
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 
 use super::record::{Environment, Project, Role, Shared};
 use super::{generated, policies, unshared};
@@ -87,8 +87,7 @@ impl ShareChange {
                 )));
             }
         }
-        let reply =
-            Reply::json(&json!({ "shared": Vec::from_iter(changed.shared.iter().map(Shared::shown)) }));
+        let reply = Reply::of(&SharedPaths { shared: changed.shared.iter().map(Shared::shown).collect() });
         project
             .environments
             .iter_mut()
@@ -141,20 +140,13 @@ pub(crate) fn unguarded_warning(
     })
 }
 
-/// A secret of a project that the readers of an environment get.
-#[derive(PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub(crate) struct Outgoing {
-    pub path: String,
-    /// With its project.
-    pub environment: String,
-}
-
-pub(crate) fn outgoing(ctx: &Context<'_>, owner: &Project) -> Result<BTreeSet<Outgoing>, Error> {
-    let (folder, mut all) = (format!("{}{}/", owner.mount, owner.name), BTreeSet::new());
+pub(crate) fn outgoing(ctx: &Context<'_>, owner: &Project) -> Result<BTreeSet<OutgoingShare>, Error> {
+    let folder = format!("{}{}/", owner.mount, owner.name);
+    let mut all = BTreeSet::new();
     Project::each(ctx, |other| {
         for one in &other.environments {
             let paths = one.shared.iter().map(Shared::shown).filter(|path| path.starts_with(&folder));
-            all.extend(paths.map(|path| Outgoing { path, environment: other.folder(&one.name) }));
+            all.extend(paths.map(|path| OutgoingShare { path, environment: other.folder(&one.name) }));
         }
         Ok(())
     })?;
@@ -175,7 +167,7 @@ pub(super) fn earlier_warning(
     Ok(after.environments.iter().filter(is_new).find_map(|one| {
         let folder = format!("{}{}", after.mount, after.folder(&one.name));
         let overlaps = |path: &str| is_at_or_below(path, &folder) || is_at_or_below(&folder, path);
-        let Outgoing { path, environment } =
+        let OutgoingShare { path, environment } =
             all.iter().find(|one| overlaps(one.path.trim_end_matches('/')))?;
         Some(format!(
             "{path} is still shared with {environment}: 'conclave project show {}' lists all that is shared",

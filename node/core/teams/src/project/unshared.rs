@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use conclave_access::policy::Caller;
 use conclave_access::review::preview::Preview;
+use conclave_api::teams::ChangeRow;
 use conclave_core::undo::on_view;
 use conclave_kernel::finding::Finding;
 use conclave_kernel::mount::is_at_or_below;
@@ -15,7 +16,6 @@ use conclave_kv::proposal::Proposal;
 use conclave_kv::references::{self, Rights};
 use conclave_kv::unguarded::{self, is_unguarded};
 use conclave_proto::log::Txn;
-use serde_json::Value;
 
 use super::audience::Audiences;
 use super::record::{Environment, Project, Shared};
@@ -108,7 +108,8 @@ fn command(folder: &str, target: &str) -> String {
 
 /// For any write: about the secrets in `txn`, and those that refer to them.
 pub fn warnings(ctx: &mut Context<'_>, rights: &Rights<'_>, txn: &Txn) -> Result<Vec<String>, Error> {
-    let (preview, mut tally) = (Preview::new(ctx.view, &txn.writes, None), Tally::default());
+    let preview = Preview::new(ctx.view, &txn.writes, None);
+    let mut tally = Tally::default();
     let ctx = &on_view(ctx, &preview);
     for secret in references::written_referrers(ctx, rights.table, txn)? {
         if let Some((name, _)) = rights.table.resolve(&secret).and_then(|(_, path)| path.split_once('/'))
@@ -135,17 +136,20 @@ pub(crate) fn diff(
     (project, environment): (&Project, &str),
     proposal: &Proposal,
     is_pending: bool,
-) -> Result<Vec<Value>, Error> {
-    let (mut rows, environment) =
-        (proposal.rows(ctx, table, is_pending)?, project.environment(environment).ok());
+) -> Result<Vec<ChangeRow>, Error> {
+    let edits = proposal.rows(ctx, table, is_pending)?;
+    let environment = project.environment(environment).ok();
     let audiences =
         (is_pending && !proposal.sources().is_empty()).then(|| Audiences::load(ctx)).transpose()?;
-    for (row, targets) in rows.iter_mut().zip(proposal.targets()) {
+    let mut rows = Vec::new();
+    for (edit, targets) in edits.into_iter().zip(proposal.targets()) {
         ctx.view.spend(targets.len())?;
-        let secret = row["path"].as_str().unwrap_or_default();
+        let secret = &edit.path;
         let found = targets.iter().filter_map(|target| Unshared::of((project, environment?), secret, target));
-        let wider = audiences.as_ref().map(|audiences| audiences.promotion_warnings(row)).unwrap_or_default();
-        row["warnings"] = found.take(NAMED_MAX).map(|one| one.warning(table)).chain(wider).collect();
+        let wider =
+            audiences.as_ref().map(|audiences| audiences.promotion_warnings(&edit)).unwrap_or_default();
+        let warnings = found.take(NAMED_MAX).map(|one| one.warning(table)).chain(wider).collect();
+        rows.push(ChangeRow { edit, warnings });
     }
     Ok(rows)
 }
@@ -167,7 +171,8 @@ pub(super) fn removal_warning(
     if !matches!(searched, Err(Error::Corrupt(_))) {
         searched?;
     }
-    let (folder, path) = (place.0.folder(&place.1.name), removed.shown());
+    let folder = place.0.folder(&place.1.name);
+    let path = removed.shown();
     Ok(is_needed.then(|| {
         format!(
             "Secrets of {folder} still refer to {path}, so its services and members lose these too. To undo that: {}",
@@ -178,7 +183,8 @@ pub(super) fn removal_warning(
 
 /// For `doctor`.
 pub fn finding(ctx: &Context<'_>, caller: &Caller, table: &MountTable) -> Result<Option<Finding>, Error> {
-    let (rights, mut tally) = (Rights { caller, table }, Tally::default());
+    let rights = Rights { caller, table };
+    let mut tally = Tally::default();
     Project::each(ctx, |project| {
         project.environments.iter().try_for_each(|environment| {
             let place = (&project, environment);

@@ -19,4 +19,4 @@ mod steps;
 mod tests;
 
 pub use self::report::{list, pending_proposal, show};
-pub use self::steps::{Asked, Opened, Verdict, ask_for_access, decide, open};
+pub use self::steps::{Asked, Grounds, Opened, Verdict, ask_for_access, decide, open};

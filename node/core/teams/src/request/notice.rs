@@ -1,14 +1,23 @@
 //! Messages about requests, for the outbox. None has a value.
 
+use conclave_api::teams::Approval;
 use conclave_core::alert::Settings;
 use conclave_core::alert::outbox::{self, Message, Topic, quoted};
 use conclave_kernel::{Context, Error};
 use conclave_proto::duration::format_short_s;
 use conclave_proto::log::Txn;
+use conclave_schema::{Encode, Response};
 
 use super::approver;
 use super::record::{Request, State, Subject};
 use crate::project::Project;
+
+#[derive(Response)]
+struct Notice {
+    #[api(flatten)]
+    request: Approval,
+    approvers: Vec<String>,
+}
 
 pub(super) fn plan(
     ctx: &mut Context<'_>,
@@ -21,10 +30,12 @@ pub(super) fn plan(
         return Ok(());
     }
     let state = request.written_state;
-    let mut data = request.to_json(state, ctx.now_ms);
-    data["approvers"] = approver::candidates(ctx, project, request)?.into();
+    let notice = Notice {
+        request: request.show(state, ctx.now_ms),
+        approvers: approver::candidates(ctx, project, request)?,
+    };
     let id = format!("request-{}-{}", request.id, state.name());
-    let message = Message::new(id, "conclave/request", ctx.now_ms, &text(request, state), &data);
+    let message = Message::new(id, "conclave/request", ctx.now_ms, &text(request, state), &notice.to_json());
     outbox::plan(ctx, txn, &settings, Topic::Requests, &[message])
 }
 
@@ -41,7 +52,8 @@ fn text(request: &Request, state: State) -> String {
             format!("{end}a share of {} with {project}/{environment}", quoted(&change.shared.shown()))
         }
     };
-    let (requester, reason) = (quoted(&request.requester), quoted(&request.reason));
+    let requester = quoted(&request.requester);
+    let reason = quoted(&request.reason);
     let by = quoted(request.ended.as_ref().or(request.decided.as_ref()).map_or("", |step| &step.by));
     let line = match state {
         State::Pending => format!("{requester} asks for {what}: {reason}"),

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use conclave_access::identity::timed::{self, TimedAccess};
 use conclave_access::token::Identified;
+use conclave_api::teams::RecordedRead;
 use conclave_kernel::clock_jump::ClockJump;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::time::time_text;
@@ -19,7 +20,6 @@ use conclave_proto::duration::format_short_s;
 use conclave_proto::log::Txn;
 use conclave_proto::wire::WARNING_ACCESS_ENDS;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 
 use super::record::KEPT_MS;
 
@@ -103,7 +103,8 @@ impl<'a> RecordingView<'a> {
         copied_to: Option<&str>,
         plan: &mut Plan,
     ) -> Result<(), Error> {
-        let (mut first_end_ms, mut count) = (None::<u64>, 0);
+        let mut first_end_ms = None::<u64>;
+        let mut count = 0;
         for key in self.loaded.take() {
             let Some((read, data_path)) = describe(ctx, mounts, &key, via)? else { continue };
             let Some(rule) = self.caller.identity.acl().find(&data_path, Operation::Read) else { continue };
@@ -161,7 +162,8 @@ fn describe(
         Some((name, version)) if key[0] == Kind::KvData.byte() => (name, version.parse().ok()),
         _ => (rest, None),
     };
-    let (top, data) = (mount.path(), if mount.is_versioned() { "data/" } else { "" });
+    let top = mount.path();
+    let data = if mount.is_versioned() { "data/" } else { "" };
     let read = Read {
         path: format!("{top}{name}"),
         version,
@@ -173,7 +175,7 @@ fn describe(
 }
 
 /// The reads of a request, the oldest first.
-pub(super) fn list(ctx: &Context<'_>, id: &str) -> Result<Vec<serde_json::Value>, Error> {
+pub(super) fn list(ctx: &Context<'_>, id: &str) -> Result<Vec<RecordedRead>, Error> {
     let mut reads = Vec::new();
     let prefix = ctx.barrier.key(Kind::TimedAccess, [id, "reads"]);
     stored::each_below(ctx.view, ctx.barrier, &prefix, ctx.now_ms, |_, read: Read| {
@@ -181,12 +183,12 @@ pub(super) fn list(ctx: &Context<'_>, id: &str) -> Result<Vec<serde_json::Value>
         Ok(())
     })?;
     reads.sort_by_cached_key(|read| (read.time_ms, read.path.clone(), read.version));
-    let row = |read: Read| {
-        let mut row = json!({ "path": read.path, "version": read.version, "time": time_text(read.time_ms), "via": read.via });
-        if !read.copied_to.is_empty() {
-            row["copied_to"] = json!(read.copied_to);
-        }
-        row
+    let row = |read: Read| RecordedRead {
+        path: read.path,
+        version: read.version,
+        time: time_text(read.time_ms),
+        via: read.via,
+        copied_to: Some(read.copied_to).filter(|places| !places.is_empty()),
     };
     Ok(reads.into_iter().map(row).collect())
 }

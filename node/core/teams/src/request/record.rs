@@ -1,6 +1,7 @@
 //! The record of a request. No backup has it, so a restore neither reopens a request nor forgets one.
 
 use conclave_access::identity::ResolvedEntity;
+use conclave_api::teams::{Approval, RequestedShare};
 use conclave_kernel::credential::Maker;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::time::{DAY_MS, time_text};
@@ -8,7 +9,6 @@ use conclave_kernel::{Context, Error, stored};
 use conclave_kv::proposal::Proposal;
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use crate::actor::Actor;
 use crate::project::Project;
@@ -194,40 +194,44 @@ impl Request {
     }
 
     /// What is the same for all readers.
-    pub fn to_json(&self, state: State, now_ms: u64) -> Value {
+    pub fn show(&self, state: State, now_ms: u64) -> Approval {
         let (kind, ttl_s, secrets) = match &self.subject {
             Subject::Access { ttl_s } => ("access", Some(ttl_s), &[][..]),
             Subject::Change { secrets } => ("change", None, &secrets[..]),
             Subject::Share(_) => ("change", None, &[][..]),
         };
-        let (decided, ended) = (self.decided.as_ref(), self.ended.as_ref());
+        let share = match &self.subject {
+            Subject::Share(change) => {
+                Some(RequestedShare { path: change.shared.shown(), remove: change.removes, warning: None })
+            }
+            _ => None,
+        };
+        let decided = self.decided.as_ref();
+        let ended = self.ended.as_ref();
         // When access has ended with a membership, the time is not known.
         let planned_ms =
             self.granted_until_ms().filter(|ends_ms| state == State::Active || *ends_ms <= now_ms);
-        let mut shown = json!({
-            "id": self.id,
-            "project": self.project,
-            "environment": self.environment,
-            "kind": kind,
-            "state": state.name(),
-            "reason": self.reason,
-            "emergency": self.is_emergency,
-            "requester": self.requester,
-            "requester_id": self.requester_id,
-            "creation_time": time_text(self.created_ms),
-            "ttl": ttl_s,
-            "secrets": secrets,
-            "expire_time": (state == State::Pending).then(|| time_text(self.pending_until_ms())),
-            "decided_by": decided.map(|step| &step.by),
-            "decision_time": decided.map(|step| time_text(step.at_ms)),
-            "comment": decided.map_or("", |step| &step.comment),
-            "end_time": ended.map(|step| step.at_ms).or(planned_ms).map(time_text),
-            "ended_by": ended.map(|step| &step.by),
-            "end_comment": ended.map_or("", |step| &step.comment),
-        });
-        if let Subject::Share(change) = &self.subject {
-            shown["share"] = json!({ "path": change.shared.shown(), "remove": change.removes });
+        Approval {
+            id: self.id.clone(),
+            project: self.project.clone(),
+            environment: self.environment.clone(),
+            kind: kind.to_owned(),
+            state: state.name().to_owned(),
+            reason: self.reason.clone(),
+            emergency: self.is_emergency,
+            requester: self.requester.clone(),
+            requester_id: self.requester_id.clone(),
+            creation_time: time_text(self.created_ms),
+            ttl: ttl_s.copied(),
+            secrets: secrets.to_vec(),
+            share,
+            expire_time: (state == State::Pending).then(|| time_text(self.pending_until_ms())),
+            decided_by: decided.map(|step| step.by.clone()),
+            decision_time: decided.map(|step| time_text(step.at_ms)),
+            comment: decided.map(|step| step.comment.clone()).unwrap_or_default(),
+            end_time: ended.map(|step| step.at_ms).or(planned_ms).map(time_text),
+            ended_by: ended.map(|step| step.by.clone()),
+            end_comment: ended.map(|step| step.comment.clone()).unwrap_or_default(),
         }
-        shown
     }
 }

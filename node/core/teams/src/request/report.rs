@@ -4,10 +4,11 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use conclave_access::policy::Right;
-use conclave_kernel::{Context, Error, Operation, Reply, fields, stored};
+use conclave_api::teams::{ApprovalDetails, ApprovalFilter, ApprovalList, ApprovalRow};
+use conclave_kernel::{Context, Error, Operation, Reply, stored};
 use conclave_kv::proposal::Proposal;
 use conclave_proto::log::Txn;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::approver::{self, manages};
 use super::reads;
@@ -58,14 +59,9 @@ pub fn pending_proposal(
 pub fn show(ctx: &Context<'_>, actor: &Actor<'_>, project: &str, id: &str) -> Result<Reply, Error> {
     let project = Project::require(ctx, &mut Txn::default(), project)?;
     let request = require(ctx, &mut Txn::default(), actor, &project, id)?;
-    Ok(Reply::json(&details(
-        ctx,
-        actor,
-        &project,
-        &request,
-        request.state(ctx)?,
-        request.proposal(ctx)?.as_ref(),
-    )?))
+    let state = request.state(ctx)?;
+    let proposal = request.proposal(ctx)?;
+    Ok(Reply::of(&details(ctx, actor, &project, &request, state, proposal.as_ref())?))
 }
 
 /// Those of one project, or of all whose requests the caller may list. The pending ones come first, then the newest.
@@ -75,7 +71,7 @@ pub fn list(
     project: Option<&str>,
     query: &Map<String, Value>,
 ) -> Result<Reply, Error> {
-    let wanted = fields::text(query, "state")?.unwrap_or_default().to_lowercase();
+    let wanted = ApprovalFilter::parse(query)?.state.to_lowercase();
     let states = State::ALL.map(State::name);
     if !wanted.is_empty() && !states.contains(&wanted.as_str()) {
         return Err(Error::invalid(format!("state must be one of {}", states.join(", "))));
@@ -90,7 +86,8 @@ pub fn list(
             Ok(())
         })?,
     }
-    let (mut first, mut is_truncated) = (BTreeMap::new(), false);
+    let mut first = BTreeMap::new();
+    let mut is_truncated = false;
     for project in &projects {
         let sees_all = manages(actor, project);
         Request::each(ctx, project, |request| {
@@ -110,7 +107,7 @@ pub fn list(
     ctx.view.spend(first.len() * 10)?;
     let rows = first.values().map(|(project, request, state)| row(ctx, actor, project, request, *state));
     let rows = rows.collect::<Result<Vec<_>, _>>()?;
-    Ok(Reply::json(&json!({ "requests": rows, "truncated": is_truncated })))
+    Ok(Reply::of(&ApprovalList { requests: rows, truncated: is_truncated }))
 }
 
 fn row(
@@ -119,7 +116,7 @@ fn row(
     project: &Project,
     request: &Request,
     state: State,
-) -> Result<Value, Error> {
+) -> Result<ApprovalRow, Error> {
     let is_pending = state == State::Pending;
     let proposal = if is_pending && request.is_change() { request.proposal(ctx)? } else { None };
     let is_stale = proposal.map_or(Ok(false), |proposal| proposal.is_stale(ctx, actor.mounts))?;
@@ -129,14 +126,15 @@ fn row(
             Some(Err(error)) => return Err(error),
             Some(Ok(_)) | None => is_stale.then(|| "a secret has changed since this was proposed".to_owned()),
         };
-    let mut row = request.to_json(state, ctx.now_ms);
-    row["stale"] = is_stale.into();
-    row["is_mine"] = request.is_of(actor).into();
-    row["can_approve"] = (is_pending && obstacle.is_none()).into();
-    row["cannot_approve"] = obstacle.into();
-    row["can_refuse"] = (is_pending && !request.is_of(actor) && manages(actor, project)).into();
-    row["can_cancel"] = request.can_be_cancelled(ctx.now_ms).into();
-    Ok(row)
+    Ok(ApprovalRow {
+        request: request.show(state, ctx.now_ms),
+        stale: is_stale,
+        is_mine: request.is_of(actor),
+        can_approve: is_pending && obstacle.is_none(),
+        cannot_approve: obstacle,
+        can_refuse: is_pending && !request.is_of(actor) && manages(actor, project),
+        can_cancel: request.can_be_cancelled(ctx.now_ms),
+    })
 }
 
 pub(super) fn details(
@@ -146,26 +144,24 @@ pub(super) fn details(
     request: &Request,
     state: State,
     proposal: Option<&Proposal>,
-) -> Result<Value, Error> {
-    let mut shown = row(ctx, actor, project, request, state)?;
-    if state == State::Pending {
-        shown["approvers"] = approver::candidates(ctx, project, request)?.into();
+) -> Result<ApprovalDetails, Error> {
+    let is_pending = state == State::Pending;
+    let mut row = row(ctx, actor, project, request, state)?;
+    if is_pending
+        && let Subject::Share(change) = &request.subject
+        && let Some(shown) = &mut row.request.share
+    {
+        shown.warning = Some(match change.removes {
+            true => Some("Services and members lose it, and all secrets that refer to it".to_owned()),
+            false => share::unguarded_warning(actor.mounts, project, &request.environment, &change.shared),
+        });
     }
-    if let Some(proposal) = proposal {
-        let place = (project, request.environment.as_str());
-        shown["changes"] =
-            unshared::diff(ctx, actor.mounts, place, proposal, state == State::Pending)?.into();
-    }
-    if let (Subject::Share(change), State::Pending) = (&request.subject, state) {
-        shown["share"]["warning"] = match change.removes {
-            true => json!("Services and members lose it, and all secrets that refer to it"),
-            false => {
-                json!(share::unguarded_warning(actor.mounts, project, &request.environment, &change.shared))
-            }
-        };
-    }
-    if !request.is_change() {
-        shown["reads"] = reads::list(ctx, &request.id)?.into();
-    }
-    Ok(shown)
+    let place = (project, request.environment.as_str());
+    let diff = |proposal| unshared::diff(ctx, actor.mounts, place, proposal, is_pending);
+    Ok(ApprovalDetails {
+        row,
+        approvers: is_pending.then(|| approver::candidates(ctx, project, request)).transpose()?,
+        changes: proposal.map(diff).transpose()?,
+        reads: (!request.is_change()).then(|| reads::list(ctx, &request.id)).transpose()?,
+    })
 }

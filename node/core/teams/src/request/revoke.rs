@@ -82,9 +82,7 @@ pub fn known_secrets(
                 _ if !entity_ids.contains(&request.requester_id) => {}
                 Subject::Access { .. } => {
                     let reads = reads::list(ctx, &request.id)?;
-                    known.extend(reads.iter().filter_map(|read| {
-                        Some((read["path"].as_str()?.to_owned(), "has read it on request"))
-                    }));
+                    known.extend(reads.into_iter().map(|read| (read.path, "has read it on request")));
                 }
                 Subject::Change { secrets } if request.written_state == State::Applied => {
                     known.extend(secrets.into_iter().map(|path| (path, "has proposed a change of it")));

@@ -3,12 +3,14 @@
 use conclave_access::identity::ResolvedEntity;
 use conclave_access::identity::timed::{self, TimedAccess};
 use conclave_access::policy::Caller;
+use conclave_api::teams::{AccessRequest, ApprovalDetails, DecisionRequest};
 use conclave_core::alert::{self, Client};
 use conclave_kernel::backend::read_rights;
-use conclave_kernel::{Context, Error, Plan, Reply, base62, fields};
+use conclave_kernel::{Context, Error, Plan, Reply, base62};
 use conclave_kv::proposal::Proposal;
 use conclave_proto::log::Txn;
-use serde_json::{Map, Value, json};
+use conclave_schema::input::bounded;
+use serde_json::{Map, Value};
 
 use super::record::{Request, State, Step, Subject};
 use super::{approver, notice, report};
@@ -34,10 +36,16 @@ pub enum Asked<'a> {
     Share(ShareChange, &'a Project),
 }
 
+pub struct Grounds {
+    pub reason: String,
+    /// It takes effect at once, and raises an alert.
+    pub is_emergency: bool,
+}
+
 pub struct Opened {
     pub txn: Txn,
     /// The request, as a read of it will answer.
-    pub shown: Value,
+    pub shown: ApprovalDetails,
     pub warnings: Vec<String>,
 }
 
@@ -58,8 +66,9 @@ pub fn ask_for_access(
 ) -> Result<Plan, Error> {
     let mut txn = Txn::default();
     let project = Project::require(ctx, &mut txn, project)?;
-    let environment = project.environment(&fields::text(body, "environment")?.unwrap_or_default())?;
-    let ttl_s = u32::try_from(fields::seconds(body, "ttl")?.unwrap_or(TTL_S)).unwrap_or_default();
+    let asked = AccessRequest::parse(body)?;
+    let environment = project.environment(&asked.environment)?;
+    let ttl_s = u32::try_from(asked.ttl.get()?.unwrap_or(TTL_S)).unwrap_or_default();
     if !(1..=TTL_S_MAX).contains(&ttl_s) {
         return Err(Error::invalid("access lasts between 1s and 24h: ask for a time such as 30m"));
     }
@@ -70,23 +79,24 @@ pub fn ask_for_access(
         ))
     })?;
     if role == Role::Maintainer || !environment.production {
-        let (role, folder) = (role.name(), project.folder(&environment.name));
+        let role = role.name();
+        let folder = project.folder(&environment.name);
         return Err(Error::invalid(format!("a {role} can read {folder} without a request")));
     }
     precedence::check_access(ctx, actor, &project, &environment.name)?;
-    let opened = open(ctx, actor, &project, &environment.name, Asked::Access { ttl_s }, body)?;
+    let grounds = Grounds { reason: asked.reason, is_emergency: asked.emergency };
+    let opened = open(ctx, actor, &project, &environment.name, Asked::Access { ttl_s }, grounds)?;
     txn.append(opened.txn);
-    Ok(Plan { txn, reply: Reply { warnings: opened.warnings, ..Reply::json(&opened.shown) } })
+    Ok(Plan { txn, reply: Reply { warnings: opened.warnings, ..Reply::of(&opened.shown) } })
 }
 
-/// `body` has `reason` and `emergency`.
 pub fn open(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
     project: &Project,
     environment: &str,
     asked: Asked<'_>,
-    body: &Map<String, Value>,
+    grounds: Grounds,
 ) -> Result<Opened, Error> {
     let callers_project = if let Asked::Share(_, own) = &asked { *own } else { project };
     let (subject, mut change) = match asked {
@@ -101,8 +111,8 @@ pub fn open(
         project: project.name.clone(),
         environment: environment.to_owned(),
         subject,
-        reason: line(body, "reason")?,
-        is_emergency: fields::boolean(body, "emergency")?.unwrap_or_default(),
+        reason: line(grounds.reason, "reason")?,
+        is_emergency: grounds.is_emergency,
         requester: name_of(actor),
         requester_id: actor.entity().map(|entity| entity.id.clone()).unwrap_or_default(),
         maker: actor.caller.maker(),
@@ -113,7 +123,7 @@ pub fn open(
         ended: None,
     };
     admit(ctx, actor, project, &request)?;
-    let (mut txn, mut warnings) = (Txn::default(), Vec::new());
+    let mut txn = Txn::default();
     txn.require(Request::key(ctx, project, &request.id), 0);
     if request.is_emergency {
         admit_emergency(actor, callers_project, &request)?;
@@ -138,7 +148,8 @@ pub fn open(
         alert::queue::plan(ctx, &mut txn, alert::Rule::Emergency, client, &request.path())?;
     }
     let shown = save(ctx, &mut txn, actor, project, &request, change.map(|(proposal, _)| &*proposal))?;
-    if shown["approvers"] == json!([]) {
+    let mut warnings = Vec::new();
+    if shown.approvers.as_ref().is_some_and(Vec::is_empty) {
         warnings.push(format!(
             "No maintainer of {} can approve this request: it needs an administrator",
             project.name
@@ -179,7 +190,8 @@ fn admit(ctx: &Context<'_>, actor: &Actor<'_>, project: &Project, new: &Request)
         // Else a maintainer could propose as a service or as root, and approve as themselves.
         approver::person(actor, "propose a change")?;
     }
-    let (mut pending, mut kept) = (0, 0);
+    let mut pending = 0;
+    let mut kept = 0;
     Request::each(ctx, project, |other| {
         if other.requester_id != new.requester_id {
             return Ok(());
@@ -209,7 +221,6 @@ fn admit(ctx: &Context<'_>, actor: &Actor<'_>, project: &Project, new: &Request)
     Ok(())
 }
 
-/// `body` has `comment`.
 pub fn decide(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
@@ -221,7 +232,8 @@ pub fn decide(
     let project = Project::require(ctx, &mut txn, project)?;
     let mut request = report::require(ctx, &mut txn, actor, &project, id)?;
     let mut proposal = request.proposal(ctx)?;
-    let step = Some(Step { by: name_of(actor), at_ms: ctx.now_ms, comment: line(body, "comment")? });
+    let comment = line(DecisionRequest::parse(body)?.comment, "comment")?;
+    let step = Some(Step { by: name_of(actor), at_ms: ctx.now_ms, comment });
     match (verdict, request.is_pending(ctx.now_ms)) {
         (Verdict::Approve(rights), true) => {
             let requester = approver::check(ctx, &mut txn, actor, &project, &request)?;
@@ -254,7 +266,7 @@ pub fn decide(
         proposal.forget_values();
     }
     let shown = save(ctx, &mut txn, actor, &project, &request, proposal.as_ref())?;
-    let mut reply = Reply::json(&shown);
+    let mut reply = Reply::of(&shown);
     if let (Verdict::Approve(_), Some(proposal)) = (verdict, &proposal) {
         read_rights::report(&mut reply, &proposal.writes());
     }
@@ -311,7 +323,7 @@ fn save(
     project: &Project,
     request: &Request,
     proposal: Option<&Proposal>,
-) -> Result<Value, Error> {
+) -> Result<ApprovalDetails, Error> {
     request.put(ctx, txn, project)?;
     if let Some(proposal) = proposal {
         request.put_proposal(ctx, txn, proposal)?;
@@ -332,8 +344,8 @@ fn name_of(actor: &Actor<'_>) -> String {
 }
 
 /// A text for other people, in one line.
-fn line(body: &Map<String, Value>, field: &str) -> Result<String, Error> {
-    let text = fields::bounded_text(body, field, TEXT_BYTES_MAX)?;
+fn line(text: String, field: &str) -> Result<String, Error> {
+    let text = bounded(text, field, TEXT_BYTES_MAX)?;
     let words =
         text.split(|sign: char| sign.is_whitespace() || sign.is_control()).filter(|word| !word.is_empty());
     Ok(words.collect::<Vec<_>>().join(" "))

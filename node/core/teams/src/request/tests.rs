@@ -6,7 +6,7 @@ use conclave_kernel::{Error, Operation, Plan, Reply};
 use conclave_kv::proposal::Proposal;
 use serde_json::{Map, Value, json};
 
-use super::{Asked, Verdict, approver, ask_for_access, decide, list, open, show};
+use super::{Asked, Grounds, Verdict, approver, ask_for_access, decide, list, open, show};
 use crate::draft::Draft;
 use crate::project::{Project, member};
 use crate::testing::Team;
@@ -36,9 +36,15 @@ fn propose(team: &mut Team, token: &str) -> Result<String, Error> {
         let empty = json!({ "mount": mount.path(), "mount_uuid": mount.uuid(), "edits": [] });
         let mut proposal: Proposal = serde_json::from_value(empty).unwrap();
         let asked = Asked::Change(&mut proposal, actor.caller.identity.plain_caller());
-        let opened =
-            open(ctx, actor, &project, "prod", asked, json!({ "reason": "a key" }).as_object().unwrap())?;
-        Ok(Plan { txn: opened.txn, reply: Reply::json(&opened.shown) })
+        let opened = open(
+            ctx,
+            actor,
+            &project,
+            "prod",
+            asked,
+            Grounds { reason: "a key".to_owned(), is_emergency: false },
+        )?;
+        Ok(Plan { txn: opened.txn, reply: Reply::of(&opened.shown) })
     })?;
     Ok(asked["id"].as_str().unwrap().to_owned())
 }

@@ -1,14 +1,14 @@
 //! The lines that start a service, for the console and the command line alike.
 
+use conclave_api::teams::{ClusterAddress, ServiceInstruction};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::is_url;
 use conclave_kernel::shell::quoted;
-use conclave_kernel::{Context, Error, MountTable, fields};
-use serde_json::{Map, Value, json};
+use conclave_kernel::{Context, Error, MountTable};
+use serde_json::json;
 
 use crate::project::{Project, Service, ServiceMethod, check_literal};
 
-const ADDRESS_BYTES_MAX: usize = 1_024;
 const SECRET_DEFAULT: &str = "app";
 /// The ways to give a pod its secrets: the tool, a title, and the manifest.
 const MANIFESTS: [(&str, &str, &str); 6] = [
@@ -33,12 +33,12 @@ const MANIFESTS: [(&str, &str, &str); 6] = [
 ];
 
 /// Only the client knows by which address the cluster is reached. There may be several, with commas.
-pub fn address(body: &Map<String, Value>) -> Result<String, Error> {
-    let given = fields::bounded_text(body, "address", ADDRESS_BYTES_MAX)?;
+pub fn address(cluster: &ClusterAddress) -> Result<String, Error> {
+    let given = &cluster.address;
     let is_plain = given.chars().all(|sign| sign.is_ascii_alphanumeric() || ":/.-_[],~%".contains(sign));
     match given.as_str() {
         "" => Ok("https://ADDRESS:8200".to_owned()),
-        _ if is_plain && given.split(',').all(is_url) => Ok(given),
+        _ if is_plain && given.split(',').all(is_url) => Ok(given.clone()),
         _ => Err(Error::invalid("the address must be a URL, such as https://conclave.example:8200")),
     }
 }
@@ -72,7 +72,7 @@ pub struct Instructions<'a> {
 }
 
 impl Instructions<'_> {
-    pub fn all(&self) -> Value {
+    pub fn all(&self) -> Vec<ServiceInstruction> {
         let blocks = match self.service.method {
             ServiceMethod::AppRole => vec![
                 ("run", "Once, where the service runs", self.secret_file()),
@@ -85,7 +85,11 @@ impl Instructions<'_> {
         };
         blocks
             .into_iter()
-            .map(|(tool, title, text)| json!({ "tool": tool, "title": title, "text": text }))
+            .map(|(tool, title, text)| ServiceInstruction {
+                tool: tool.to_owned(),
+                title: title.to_owned(),
+                text: text.into(),
+            })
             .collect()
     }
 
@@ -133,11 +137,10 @@ impl Instructions<'_> {
         let environment = self.service.bound.get("github_environment");
         let environment =
             environment.map(|name| format!("environment: {}\n", json!(name))).unwrap_or_default();
-        let (url, path) = (json!(self.address.split(',').next()), json!(self.login_mount));
-        let (role, secrets) = (
-            self.project.service_role(self.service),
-            json!(format!("{}data/{} **", self.project.mount, self.secret)),
-        );
+        let url = json!(self.address.split(',').next());
+        let path = json!(self.login_mount);
+        let role = self.project.service_role(self.service);
+        let secrets = json!(format!("{}data/{} **", self.project.mount, self.secret));
         format!(
             "\
 {environment}permissions:

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use conclave_access::policy::Right;
+use conclave_api::teams::AddServiceRequest;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::mount::AUTH_PREFIX;
-use conclave_kernel::{Context, Error, Mount, Operation, fields};
-use serde_json::{Map, Value, json};
+use conclave_kernel::{Context, Error, Mount, Operation};
+use serde_json::{Value, json};
 
 use super::github;
 use crate::actor::Actor;
@@ -14,22 +15,24 @@ use crate::draft::Draft;
 use crate::project::{Environment, Project, Service, ServiceMethod, check_literal};
 
 const GITHUB_ISSUER: &str = "https://token.actions.githubusercontent.com";
-const BOUND_BYTES_MAX: usize = 253;
-/// The fields that say who may log in, each with its method and the signs that it may have besides letters and digits.
-const BOUND: [(&str, ServiceMethod, &str); 9] = [
-    ("namespace", ServiceMethod::Kubernetes, "-"),
-    ("service_account", ServiceMethod::Kubernetes, "-."),
-    ("repository", ServiceMethod::GitHub, "-._/"),
-    ("branch", ServiceMethod::GitHub, "-._/"),
-    ("tag", ServiceMethod::GitHub, "-._/*+@"),
-    ("repository_id", ServiceMethod::GitHub, ""),
-    ("repository_owner_id", ServiceMethod::GitHub, ""),
-    ("allow_events", ServiceMethod::GitHub, "_, "),
-    ("github_environment", ServiceMethod::GitHub, "-._/ "),
-];
 
-pub fn method(body: &Map<String, Value>) -> Result<ServiceMethod, Error> {
-    match fields::text(body, "method")?.unwrap_or_default().to_lowercase().as_str() {
+/// The fields that say who may log in, each with its method and the signs that it may have besides letters and digits.
+fn bound_fields(request: &AddServiceRequest) -> [(&str, &Option<String>, ServiceMethod, &str); 9] {
+    [
+        ("namespace", &request.namespace, ServiceMethod::Kubernetes, "-"),
+        ("service_account", &request.service_account, ServiceMethod::Kubernetes, "-."),
+        ("repository", &request.repository, ServiceMethod::GitHub, "-._/"),
+        ("branch", &request.branch, ServiceMethod::GitHub, "-._/"),
+        ("tag", &request.tag, ServiceMethod::GitHub, "-._/*+@"),
+        ("repository_id", &request.repository_id, ServiceMethod::GitHub, ""),
+        ("repository_owner_id", &request.repository_owner_id, ServiceMethod::GitHub, ""),
+        ("allow_events", &request.allow_events, ServiceMethod::GitHub, "_, "),
+        ("github_environment", &request.github_environment, ServiceMethod::GitHub, "-._/ "),
+    ]
+}
+
+pub fn method(name: &str) -> Result<ServiceMethod, Error> {
+    match name.to_lowercase().as_str() {
         "" | "approle" => Ok(ServiceMethod::AppRole),
         "kubernetes" => Ok(ServiceMethod::Kubernetes),
         "github" | "github-actions" => Ok(ServiceMethod::GitHub),
@@ -41,15 +44,15 @@ pub fn bound(
     method: ServiceMethod,
     environment: &Environment,
     name: &str,
-    body: &Map<String, Value>,
+    request: &AddServiceRequest,
 ) -> Result<BTreeMap<String, String>, Error> {
     let mut bound = BTreeMap::new();
-    for (field, owner, signs) in BOUND {
-        let text = fields::bounded_text(body, field, BOUND_BYTES_MAX)?.trim().to_owned();
+    for (field, given, owner, signs) in bound_fields(request) {
+        let text = given.as_deref().unwrap_or_default().trim().to_owned();
         if text.is_empty() {
             continue;
         } else if owner != method {
-            return Err(Error::invalid(format!("{field} is only for the method {}", json!(owner))));
+            return Err(Error::invalid(format!("{field} is only for the method {:?}", owner.name())));
         } else if !text.chars().all(|sign| sign.is_ascii_alphanumeric() || signs.contains(sign)) {
             return Err(Error::invalid(format!(
                 "{field} must be one name, of letters, digits and {signs:?}"
@@ -77,10 +80,10 @@ pub fn mount(
     draft: &mut Draft<'_>,
     project: &Project,
     method: ServiceMethod,
-    body: &Map<String, Value>,
+    given: &str,
 ) -> Result<Mount, Error> {
-    let ((usual, kind), given) = (method.default_mount(), fields::text(body, "mount")?.unwrap_or_default());
-    check_literal(&given)?;
+    let (usual, kind) = method.default_mount();
+    check_literal(given)?;
     let path = match given.trim_matches('/').trim_start_matches(AUTH_PREFIX) {
         "" => usual.to_owned(),
         name => format!("{AUTH_PREFIX}{name}/"),
@@ -103,8 +106,8 @@ pub fn mount(
             path.trim_start_matches("auth/").trim_end_matches('/')
         )));
     }
-    let (config, lacks_issuer) =
-        (format!("{path}config"), method == ServiceMethod::GitHub && !has(Kind::JwtConfig)?);
+    let config = format!("{path}config");
+    let lacks_issuer = method == ServiceMethod::GitHub && !has(Kind::JwtConfig)?;
     if lacks_issuer {
         actor.require_administrator(
             "add the first service of GitHub Actions, which makes the cluster trust GitHub",
@@ -126,7 +129,8 @@ pub fn mount(
 /// The role's name is also the audience of the platform's tokens. So no token that was issued for another purpose logs in by it, and
 /// gets the rights of its entity.
 pub fn role(project: &Project, service: &Service) -> Value {
-    let (audience, bound) = (project.service_role(service), |field: &str| service.bound.get(field).cloned());
+    let audience = project.service_role(service);
+    let bound = |field: &str| service.bound.get(field).cloned();
     let mut role = match service.method {
         ServiceMethod::AppRole => json!({}),
         ServiceMethod::Kubernetes => json!({

@@ -9,16 +9,22 @@ mod tests;
 use std::ops::ControlFlow;
 
 use conclave_access::token::{self, live};
+use conclave_api::auth::NewSecretId;
+use conclave_api::teams::{
+    AddServiceRequest, ClusterAddress, ServiceEnvironment, ServiceSecretRequest, ServiceSetup,
+};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply};
 use conclave_logins::service_role;
+use conclave_schema::Response;
+use conclave_schema::list::Keys;
 use serde_json::{Map, Value, json};
 
 use self::github::Admission;
 pub use self::github::finding;
 use self::instructions::Instructions;
 use crate::actor::Actor;
-use crate::draft::Draft;
+use crate::draft::{Draft, decode};
 use crate::project::{self, Project, Service, ServiceMethod, checked_name};
 
 /// Of one project.
@@ -27,6 +33,12 @@ const SERVICES_MAX: usize = 256;
 const SECRET_IDS_MAX: usize = 16;
 /// That one transaction ends.
 const TOKENS_MAX: usize = 2_048;
+
+/// The reply of AppRole's `role/NAME/role-id`.
+#[derive(Response)]
+struct RoleId {
+    role_id: String,
+}
 
 /// A request about one service.
 pub struct ServiceRequest<'a> {
@@ -40,8 +52,8 @@ pub struct ServiceRequest<'a> {
 impl ServiceRequest<'_> {
     pub fn add(&self, ctx: &mut Context<'_>) -> Result<Plan, Error> {
         let (mut draft, mut project) = project::begin(ctx, &self.actor, self.project)?;
-        let (environment, name) =
-            (project.environment(self.environment)?, checked_name("service", self.name)?);
+        let environment = project.environment(self.environment)?;
+        let name = checked_name("service", self.name)?;
         if self.find(&project).is_ok() {
             return Err(Error::invalid(format!(
                 "{} has a service {name}: give it a new secret, remove it, or choose another name",
@@ -51,9 +63,10 @@ impl ServiceRequest<'_> {
         if project.services.len() >= SERVICES_MAX {
             return Err(Error::invalid(format!("a project has at most {SERVICES_MAX} services")));
         }
-        let method = login::method(self.fields)?;
-        let bound = login::bound(method, environment, name, self.fields)?;
-        let mount = login::mount(ctx, &self.actor, &mut draft, &project, method, self.fields)?;
+        let request = AddServiceRequest::parse(self.fields)?;
+        let method = login::method(&request.method)?;
+        let bound = login::bound(method, environment, name, &request)?;
+        let mount = login::mount(ctx, &self.actor, &mut draft, &project, method, &request.mount)?;
         let service = Service {
             environment: environment.name.clone(),
             name: name.to_owned(),
@@ -79,30 +92,33 @@ impl ServiceRequest<'_> {
         project.services.push(service);
         project.services.sort_by(|one, other| one.name.cmp(&other.name));
         project::put(ctx, &mut draft, &project)?;
-        self.answer(ctx, draft, &mount, &project, true)
+        self.answer(ctx, draft, &mount, &project, &request.cluster, true)
     }
 
     pub fn read(&self, ctx: &mut Context<'_>) -> Result<Reply, Error> {
         let (draft, project) = project::begin(ctx, &self.actor, self.project)?;
         let mount = self.working_mount(ctx, &project)?;
-        Ok(self.answer(ctx, draft, mount, &project, false)?.reply)
+        let cluster = ClusterAddress::parse(self.fields)?;
+        Ok(self.answer(ctx, draft, mount, &project, &cluster, false)?.reply)
     }
 
     /// The earlier secrets end first, then their tokens: so no login slips through in between.
     pub fn renew_secret(&self, ctx: &mut Context<'_>) -> Result<Plan, Error> {
         let (mut draft, project) = project::begin(ctx, &self.actor, self.project)?;
-        let (service, mount) = (self.find(&project)?, self.working_mount(ctx, &project)?);
+        let service = self.find(&project)?;
+        let mount = self.working_mount(ctx, &project)?;
         if service.method != ServiceMethod::AppRole {
             return Err(Error::invalid("this service has no secret: its platform proves who it is"));
         }
-        instructions::address(self.fields)?;
+        let request = ServiceSecretRequest::parse(self.fields)?;
+        // A wrong address must fail before the earlier secrets end.
+        instructions::address(&request.cluster)?;
         let path = role_path(mount, &project, service);
-        let listed = match draft.login_method(ctx, List, &format!("{path}/secret-id"), &Value::Null) {
-            Err(Error::NotFound) => Value::Null,
-            listed => listed?,
+        let earlier = match draft.login_method(ctx, List, &format!("{path}/secret-id"), &Value::Null) {
+            Err(Error::NotFound) => Vec::new(),
+            listed => decode::<Keys>(&listed?)?.keys,
         };
-        let earlier = listed["keys"].as_array().map_or(&[][..], Vec::as_slice);
-        if fields::boolean(self.fields, "keep_old")? != Some(true) {
+        if !request.keep_old {
             for accessor in earlier.iter().take(SECRET_IDS_MAX) {
                 let body = json!({ "secret_id_accessor": accessor });
                 draft.login_method(ctx, Write, &format!("{path}/secret-id-accessor/destroy"), &body)?;
@@ -115,13 +131,14 @@ impl ServiceRequest<'_> {
                 "a service has at most {SECRET_IDS_MAX} secrets: replace them all"
             )));
         }
-        self.answer(ctx, draft, mount, &project, true)
+        self.answer(ctx, draft, mount, &project, &request.cluster, true)
     }
 
     /// The role goes first, then its tokens. The project lists the service until both are gone.
     pub fn remove(&self, ctx: &mut Context<'_>) -> Result<Plan, Error> {
         let (mut draft, mut project) = project::begin(ctx, &self.actor, self.project)?;
-        let (service, mounts) = (self.find(&project)?.clone(), self.actor.mounts);
+        let service = self.find(&project)?.clone();
+        let mounts = self.actor.mounts;
         let role = project.service_role(&service);
         if let Some(mount) = service.mount(mounts) {
             if service.method.has_role(ctx, mount, &role)? {
@@ -170,34 +187,38 @@ impl ServiceRequest<'_> {
         mut draft: Draft<'_>,
         mount: &Mount,
         project: &Project,
+        cluster: &ClusterAddress,
         with_secret: bool,
     ) -> Result<Plan, Error> {
         let service = self.find(project)?;
-        let (mut shown, path) = (service.show(Some(mount), project), role_path(mount, project, service));
+        let path = role_path(mount, project, service);
+        let mut shown = service.show(Some(mount), project);
+        let mut role_id = None;
+        let mut secret_id = None;
         if service.method == ServiceMethod::AppRole {
             let mut ask = |operation, below| {
                 draft.login_method(ctx, operation, &format!("{path}/{below}"), &Value::Null)
             };
-            shown["role_id"] = ask(Read, "role-id")?["role_id"].take();
+            role_id = Some(decode::<RoleId>(&ask(Read, "role-id")?)?.role_id);
             if with_secret {
-                shown["secret_id"] = ask(Write, "secret-id")?["secret_id"].take();
+                secret_id = Some(decode::<NewSecretId>(&ask(Write, "secret-id")?)?.secret_id);
             }
         }
         if let Some(admission) = draft.read(ctx, |ctx| Admission::of(ctx, mount, project, service))? {
-            shown["bound"] = json!(admission.bound());
+            shown.bound = admission.bound();
             draft.warnings.extend(admission.warnings());
         }
         let instructions = Instructions {
             project,
             service,
             login_mount: mount.own_path().trim_end_matches('/'),
-            address: &instructions::address(self.fields)?,
+            address: &instructions::address(cluster)?,
             secret: &instructions::main_secret(ctx, self.actor.mounts, project, self.environment)?,
-            role_id: shown["role_id"].as_str().unwrap_or_default(),
-            secret_id: shown["secret_id"].as_str(),
+            role_id: role_id.as_deref().unwrap_or_default(),
+            secret_id: secret_id.as_deref().map(String::as_str),
         };
-        shown["instructions"] = instructions.all();
-        Ok(draft.finish(Reply::json(&shown)))
+        let instructions = instructions.all();
+        Ok(draft.finish(Reply::of(&ServiceSetup { service: shown, role_id, secret_id, instructions })))
     }
 }
 
@@ -212,7 +233,11 @@ pub fn own_environment(ctx: &Context<'_>, actor: &Actor<'_>) -> Result<Reply, Er
     };
     let Service { environment, .. } = project.services.iter().find(is_caller).ok_or(Error::NotFound)?;
     let path = project.mount.clone() + &instructions::main_secret(ctx, actor.mounts, &project, environment)?;
-    Ok(Reply::json(&json!({ "project": project.name, "environment": environment, "path": path })))
+    Ok(Reply::of(&ServiceEnvironment {
+        project: project.name.clone(),
+        environment: environment.clone(),
+        path,
+    }))
 }
 
 fn role_path(mount: &Mount, project: &Project, service: &Service) -> String {

@@ -1,10 +1,13 @@
 //! Invitations and reset links: for those who invite, and for the invited person.
 
-use conclave_access::mfa::enrolment;
+use conclave_api::identity::EnrolmentRequest;
+use conclave_api::teams::{
+    AcceptedInvitation, InvitationCode, InvitationFilter, InvitationLink, InvitationSummary, Invitations,
+    InviteRequest, OpenInvitation, ResetLink, ResetRequest,
+};
 use conclave_kernel::Operation::{Delete, Read, Write};
-use conclave_kernel::backend::schema::{Field, boolean, choice, duration, secret, text, texts};
 use conclave_kernel::format::{GRANTS, TEAMS};
-use conclave_teams::invitation;
+use conclave_teams::invitation::{self, InvitedPassword};
 
 use super::super::Label::{Identity, Sys};
 use super::super::row::Format::{Any, Since};
@@ -16,10 +19,12 @@ use crate::service::plan::review::refuse_unknown_fields;
 pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Write], "sys/invitations", "Invite people, each with a link that works once.")
         .plan(Since(TEAMS), |ctx, request| invitation::create(ctx, &request.actor(), request.fields))
-        .fields(&[CREATE]),
+        .fields(&[InviteRequest::FIELDS])
+        .returns::<Invitations<InvitationLink>>(),
     route(Sys, &[Read], "sys/invitations", "List the recent invitations that the caller manages.")
         .reply(|ctx, request| invitation::list(ctx, &request.actor(), request.fields))
-        .parameters(&[&[text("project", "Only those to this project.")]])
+        .parameters(&[InvitationFilter::FIELDS])
+        .returns::<Invitations<InvitationSummary>>()
         .scanning(),
     route(Sys, &[Delete], "sys/invitations/{id}", "Revoke an invitation.")
         .plan(Since(TEAMS), |ctx, request| invitation::revoke(ctx, &request.actor(), request.captured)),
@@ -33,7 +38,8 @@ pub(super) const ROUTES: &[Route] = &[
         refuse_unknown_fields(request)?;
         invitation::reset(ctx, &request.actor(), request.captured, request.fields)
     })
-    .fields(&[&[duration("ttl", "How long the link works, up to 30 days. Default: 24 hours.")]])
+    .fields(&[ResetRequest::FIELDS])
+    .returns::<ResetLink>()
     .sudo()
     .scanning(),
     // The code authorizes these two.
@@ -42,7 +48,8 @@ pub(super) const ROUTES: &[Route] = &[
             decision.admit_anonymous(ctx)?;
             Ok(envelope(invitation::look_up(ctx, RECORD_TYPES, decision.call.json()?)?))
         })
-        .unchecked_fields(&[CODE]),
+        .unchecked_fields(&[InvitationCode::FIELDS])
+        .returns::<OpenInvitation>(),
     route(
         Sys,
         &[Write],
@@ -57,15 +64,6 @@ pub(super) const ROUTES: &[Route] = &[
             Ok(Decided::of(outcome, decision.route.shape))
         })
     })
-    .unchecked_fields(&[CODE, PASSWORD, enrolment::FIELDS]),
+    .unchecked_fields(&[InvitationCode::FIELDS, InvitedPassword::FIELDS, EnrolmentRequest::FIELDS])
+    .returns::<AcceptedInvitation>(),
 ];
-
-const CREATE: &[Field] = &[
-    texts("names", "The usernames that the people will have.").required(),
-    texts("projects", "The projects that they join."),
-    choice("role", "viewer developer maintainer", "Their role in each project. Default: `developer`."),
-    boolean("administrator", "Make them administrators of the cluster, in place of members of projects."),
-    duration("ttl", "How long the links work, up to 30 days. Default: 7 days."),
-];
-const CODE: &[Field] = &[secret("code", "The part of the link after the `#`.").required()];
-const PASSWORD: &[Field] = &[secret("password", "The new password, of at least 12 characters.").required()];

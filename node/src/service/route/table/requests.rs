@@ -1,9 +1,11 @@
 //! Requests for access and for changes, and their webhook.
 
-use conclave_core::alert::api::{AlertRequest, handle_webhook};
+use conclave_api::system::WebhookKey;
+use conclave_api::teams::{AccessRequest, ApprovalDetails, ApprovalFilter, ApprovalList, DecisionRequest};
+use conclave_core::alert::WebhookRequest;
+use conclave_core::alert::api::{AlertRequest, WebhookResponse, handle_webhook};
 use conclave_core::alert::outbox::REQUESTS_WEBHOOK;
 use conclave_kernel::Operation::{Delete, Read, Write};
-use conclave_kernel::backend::schema::{Field, boolean, choice, duration, text};
 use conclave_kernel::format::TEAMS;
 use conclave_kernel::{Context, Error, Plan};
 use conclave_teams::request::{self as requests, Verdict};
@@ -11,13 +13,13 @@ use conclave_teams::request::{self as requests, Verdict};
 use super::super::Label::Sys;
 use super::super::row::Format::Since;
 use super::super::row::{Route, route};
-use super::oversight::WEBHOOK;
 use crate::service::plan::Permitted;
 
 pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Read], "sys/requests", "List your own requests, and those of the projects that you manage.")
         .personal(Since(TEAMS), |ctx, actor, fields| Ok(requests::list(ctx, actor, None, fields)?.into()))
-        .parameters(&[FILTER]),
+        .parameters(&[ApprovalFilter::FIELDS])
+        .returns::<ApprovalList>(),
     route(
         Sys,
         &[Read],
@@ -25,10 +27,12 @@ pub(super) const ROUTES: &[Route] = &[
         "Read the webhook that is told of requests, without its key.",
     )
     .plan(Since(TEAMS), |ctx, request| webhook(ctx, request, AlertRequest::WebhookRead))
+    .returns::<WebhookResponse>()
     .sudo(),
     route(Sys, &[Write], "sys/requests/webhook", "Have the requests of all projects sent to a webhook.")
         .plan(Since(TEAMS), |ctx, request| webhook(ctx, request, AlertRequest::WebhookWrite))
-        .unchecked_fields(&[WEBHOOK])
+        .unchecked_fields(&[WebhookRequest::FIELDS])
+        .returns::<WebhookKey>()
         .sudo(),
     route(Sys, &[Delete], "sys/requests/webhook", "Send no more requests to the webhook.")
         .plan(Since(TEAMS), |ctx, request| webhook(ctx, request, AlertRequest::WebhookDelete))
@@ -37,12 +41,14 @@ pub(super) const ROUTES: &[Route] = &[
         .reply(|ctx, request| {
             requests::list(ctx, &request.actor(), Some(request.param("project")), request.fields)
         })
-        .parameters(&[FILTER]),
+        .parameters(&[ApprovalFilter::FIELDS])
+        .returns::<ApprovalList>(),
     route(Sys, &[Write], "sys/projects/{project}/requests", "Ask to read an environment for a time.")
         .plan(Since(TEAMS), |ctx, request| {
             requests::ask_for_access(ctx, &request.actor(), request.param("project"), request.fields)
         })
-        .fields(&[ACCESS]),
+        .fields(&[AccessRequest::FIELDS])
+        .returns::<ApprovalDetails>(),
     route(
         Sys,
         &[Read],
@@ -51,7 +57,8 @@ pub(super) const ROUTES: &[Route] = &[
     )
     .reply(|ctx, request| {
         requests::show(ctx, &request.actor(), request.param("project"), request.param("id"))
-    }),
+    })
+    .returns::<ApprovalDetails>(),
     route(
         Sys,
         &[Write],
@@ -62,10 +69,12 @@ pub(super) const ROUTES: &[Route] = &[
         let rights = request.rights(ctx)?;
         decide(ctx, request, Verdict::Approve(rights))
     })
-    .fields(&[COMMENT]),
+    .fields(&[DecisionRequest::FIELDS])
+    .returns::<ApprovalDetails>(),
     route(Sys, &[Write], "sys/projects/{project}/requests/{id}/refuse", "Refuse a request.")
         .plan(Since(TEAMS), |ctx, request| decide(ctx, request, Verdict::Refuse))
-        .fields(&[COMMENT]),
+        .fields(&[DecisionRequest::FIELDS])
+        .returns::<ApprovalDetails>(),
     route(
         Sys,
         &[Write],
@@ -73,7 +82,8 @@ pub(super) const ROUTES: &[Route] = &[
         "Withdraw a request, or end its access now.",
     )
     .plan(Since(TEAMS), |ctx, request| decide(ctx, request, Verdict::Cancel))
-    .fields(&[COMMENT]),
+    .fields(&[DecisionRequest::FIELDS])
+    .returns::<ApprovalDetails>(),
 ];
 
 fn decide(ctx: &mut Context<'_>, request: &Permitted<'_>, verdict: Verdict<'_>) -> Result<Plan, Error> {
@@ -89,16 +99,3 @@ fn decide(ctx: &mut Context<'_>, request: &Permitted<'_>, verdict: Verdict<'_>) 
 fn webhook(ctx: &mut Context<'_>, request: &Permitted<'_>, kind: AlertRequest) -> Result<Plan, Error> {
     handle_webhook(ctx, kind, REQUESTS_WEBHOOK, request.fields)
 }
-
-const FILTER: &[Field] = &[choice(
-    "state",
-    "pending active ended applied refused cancelled expired",
-    "Only the requests in this state.",
-)];
-const ACCESS: &[Field] = &[
-    text("environment", "The production environment to read.").required(),
-    text("reason", "Why the access is needed. The maintainers and the webhook get it.").required(),
-    duration("ttl", "How long it lasts from its approval on, at most 24h. Default: 1h."),
-    boolean("emergency", "Get the access at once, and raise an alert."),
-];
-const COMMENT: &[Field] = &[text("comment", "A note that the request keeps.")];

@@ -1,0 +1,188 @@
+//! `conclave identity offboard`: ends everything that a person has, and lists the secrets to rotate.
+//!
+//! ```text
+//! dry run  ->  confirmation  ->  offboard, step by step  ->  search the audit logs
+//! ```
+//!
+//! The dry run always comes first: once the person is gone, there is no second page of what they could read. The audit logs come
+//! last, so that their search delays nothing and misses no read.
+//!
+//! `-format=json` prints the answer of the dry run, with parts of the later answers copied into it as the server has sent them.
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+use conclave_api::review::{Belongings, OffboardReport, OffboardRequest};
+use conclave_api::system::{AuditQueryRequest, AuditQueryResponse, AuditSummaryRow};
+use conclave_client::{Answer, Client, Method, Request};
+use conclave_schema::Response;
+use conclave_toolkit::failure::{CODE_LOCAL, Failure};
+use serde_json::{Value, json};
+
+use super::{belongings, rotation};
+use crate::command::audit::query;
+use crate::command::common::lock_out::{self, Guard};
+use crate::command::common::pages::{Pages, items};
+use crate::command::trimmed;
+use crate::output::Report;
+use crate::terminal::{self, Progress};
+
+/// The server has locked the person out, and has more to remove.
+const STATUS_UNFINISHED: u16 = 202;
+
+#[derive(Args)]
+pub struct Offboard {
+    /// The name of a user, an alias or an entity, or the ID of an entity
+    name: String,
+    /// The login method at which NAME is the person, if it stands for several people
+    #[arg(long, value_name = "PATH")]
+    mount: Option<String>,
+    /// Also end what the person made for others: orphan tokens, keys, secret IDs, certificates and passwords, and the members,
+    /// groups, services and shares that they added to projects
+    #[arg(long)]
+    revoke_created: bool,
+    /// Only show what would end, and the secrets
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation at a terminal
+    #[arg(long)]
+    yes: bool,
+}
+
+impl Offboard {
+    fn path(&self) -> String {
+        format!("identity/offboard/{}", trimmed(&self.name))
+    }
+
+    fn request(&self) -> OffboardRequest {
+        OffboardRequest { dry_run: false, revoke_created: self.revoke_created, mount: self.mount.clone() }
+    }
+}
+
+pub async fn run(args: Offboard, client: &Client) -> Result<Report, Failure> {
+    let mut answer = dry_run(&args, client).await?;
+    if !args.dry_run {
+        let preview = OffboardReport::from_json(&answer.data)?;
+        terminal::confirm(&format!("{}\nEnd all of this for good?", belongings::ending(&preview)), args.yes)?;
+        let last_step = offboard(&args, client).await?;
+        merge_last_step(&mut answer.data, last_step.data())?;
+    }
+    let report = OffboardReport::from_json(&answer.data)?;
+
+    let person = &report.belongings.person;
+    let caller = person.entity_id.as_deref().unwrap_or(trimmed(&args.name));
+    let searched = search_reads(&mut answer, caller, &person.merged_entity_ids, client).await;
+    let reads = searched.unwrap_or_else(|failure| {
+        // Only a warning: the person is gone all the same.
+        answer.warnings.push(format!("What this person has read is not known. {failure}"));
+        Reads::default()
+    });
+    answer.warnings.extend(belongings::unknown_makers_warning(&report.belongings, caller));
+
+    let mut sections = vec![headline(&args), belongings::ending(&report)];
+    if !args.revoke_created {
+        sections.extend(belongings::staying(&report.belongings));
+    }
+    sections.push(rotation::secrets_table(&report, &reads.rows));
+    sections.extend(reads.coverage);
+    Ok(answer.report(sections.join("\n")))
+}
+
+fn headline(args: &Offboard) -> String {
+    let name = terminal::printable(trimmed(&args.name));
+    if args.dry_run {
+        format!("Nothing was changed: this is a dry run. Offboarding {name} would end:\n")
+    } else {
+        format!("Success! Offboarded {name}. This has ended:\n")
+    }
+}
+
+async fn dry_run(args: &Offboard, client: &Client) -> Result<Pages, Failure> {
+    let request = OffboardRequest { dry_run: true, ..args.request() };
+    Pages::ask(client, (Method::Post, &args.path()), request.to_body(), "could_read").await
+}
+
+/// Repeats the request until nothing is left. Returns the last answer.
+async fn offboard(args: &Offboard, client: &Client) -> Result<Answer, Failure> {
+    let guard = Guard { yes: args.yes };
+    let mut progress = Some(Progress::start("Offboarding"));
+    let mut body = args.request().to_body();
+    // The dry run has listed the secrets, so the smallest page will do.
+    body["limit"] = 1.into();
+    loop {
+        let request = Request::post(args.path(), body.clone()).long_running();
+        let answer = guard.send_during(client, request, &mut progress).await.map_err(with_retry_hint)?;
+        lock_out::pass_on_warning(&answer);
+        if answer.status() != STATUS_UNFINISHED {
+            return Ok(answer);
+        }
+    }
+}
+
+fn with_retry_hint(failure: Failure) -> Failure {
+    match failure.code() {
+        CODE_LOCAL => failure,
+        _ => failure.with_hint("The person may be locked out already: repeat the command to finish"),
+    }
+}
+
+/// The last step knows of what was made since the dry run, but not of what earlier steps have ended. So the longer list counts.
+fn merge_last_step(output: &mut Value, last_step: &Value) -> Result<(), Failure> {
+    let before = Belongings::from_json(output)?;
+    let after = Belongings::from_json(last_step)?;
+    let mut copy = |member: &str| output[member] = last_step[member].clone();
+    if after.held.total >= before.held.total {
+        copy("held");
+    }
+    if after.created.total >= before.created.total {
+        copy("created");
+    }
+    copy("blocked_by");
+    output["dry_run"] = false.into();
+    Ok(())
+}
+
+/// The secrets that the person has read, by the audit logs.
+#[derive(Default)]
+struct Reads {
+    rows: Vec<AuditSummaryRow>,
+    /// Which logs were searched, as text.
+    coverage: Option<String>,
+}
+
+/// Also adds `has_read`, which stays null after a failure, `audit` and the warnings of the search to `output`.
+async fn search_reads(
+    output: &mut Pages,
+    caller: &str,
+    merged_ids: &BTreeSet<String>,
+    client: &Client,
+) -> Result<Reads, Failure> {
+    let mut rows = Vec::new();
+    let mut seen = BTreeSet::new();
+    let mut coverage = None;
+    output.data["has_read"] = Value::Null;
+    for id in std::iter::once(caller).chain(merged_ids.iter().map(String::as_str)) {
+        let request = AuditQueryRequest {
+            by: Some(id.to_owned()),
+            reads: true,
+            summary: true,
+            limit: Some(query::ROWS_MAX),
+            ..AuditQueryRequest::default()
+        };
+        let found = query::ask(client, &request.to_body()).await?;
+        // As long as the entity exists, each of its IDs finds the reads of all.
+        rows.extend(items(&found["summary"]).iter().filter(|row| seen.insert(row.to_string())).cloned());
+
+        let (searched, warnings) = query::answer_coverage(&AuditQueryResponse::from_json(&found)?);
+        coverage = Some(searched);
+        output.warnings.extend(warnings);
+        output.data["audit"] = json!({ "nodes": found["nodes"], "lacking": found["lacking"] });
+    }
+    output.warnings.sort();
+    output.warnings.dedup();
+
+    let has_read = Value::Array(rows);
+    let reads = Reads { rows: Vec::from_json(&has_read)?, coverage };
+    output.data["has_read"] = has_read;
+    Ok(reads)
+}

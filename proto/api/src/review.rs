@@ -1,1 +1,0 @@
-//! Who has access to what: reviews, offboarding and leaks.

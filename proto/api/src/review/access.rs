@@ -1,0 +1,181 @@
+//! Who may reach a path, what somebody may reach, and how a policy would change that.
+
+use conclave_schema::{Deferred, Request, Response};
+
+use crate::policy::ExplainedRule;
+
+#[derive(Response)]
+pub struct PrincipalName {
+    /// `user`, `role`, `token role`, `group`, `entity` or `token`.
+    pub kind: String,
+    /// Of a token: its accessor.
+    pub name: String,
+    /// The auth mount of a user, a role, or another system's group.
+    #[api(omit_empty)]
+    pub mount: Option<String>,
+    /// Who has a token, in words.
+    #[api(omit_empty)]
+    pub holder: Option<String>,
+}
+
+/// A rule or statement. It has only `policy` if the caller may not read that.
+#[derive(Clone, Default, PartialEq, Eq, Response)]
+pub struct CitedRule {
+    pub policy: String,
+    /// As written. Of a statement: its resources.
+    #[api(omit_empty)]
+    pub path: Option<String>,
+    /// The number of a statement.
+    #[api(omit_empty)]
+    pub statement: Option<usize>,
+    #[api(omit_empty)]
+    pub line: Option<u32>,
+    #[api(omit_empty)]
+    pub capabilities: Option<Vec<String>>,
+    #[api(omit_empty)]
+    pub comment: Option<String>,
+}
+
+impl CitedRule {
+    pub fn only_policy(name: &str) -> Self {
+        Self { policy: name.to_owned(), ..Self::default() }
+    }
+}
+
+impl From<ExplainedRule> for CitedRule {
+    fn from(rule: ExplainedRule) -> Self {
+        let ExplainedRule { policy, path, statement, line, capabilities, comment } = rule;
+        Self { policy, path: Some(path), statement, line, capabilities: Some(capabilities), comment }
+    }
+}
+
+#[derive(Response)]
+pub struct PathAccess {
+    pub principals: Vec<PrincipalAccess>,
+    #[api(flatten)]
+    pub page: PagePosition,
+}
+
+#[derive(Default, Response)]
+pub struct PagePosition {
+    /// The rows of all pages.
+    pub total: u64,
+    /// The value of `after` for the next page. Null on the last one.
+    pub next: Option<String>,
+}
+
+#[derive(Response)]
+pub struct PrincipalAccess {
+    #[api(flatten)]
+    pub principal: PrincipalName,
+    #[api(flatten)]
+    pub verdict: AccessVerdict,
+}
+
+#[derive(Clone, Response)]
+pub struct AccessVerdict {
+    /// Verbs, such as `read`.
+    pub may: Vec<String>,
+    /// Verbs that depend on who logs in with the role, or is in the group.
+    pub may_if_template_fits: Vec<String>,
+    /// A rule denies at least one verb.
+    pub denied: bool,
+    /// Some of `may` holds only under conditions.
+    pub conditions: bool,
+    pub rules: Vec<CitedRule>,
+}
+
+#[derive(Default, Request)]
+#[api(client)]
+pub struct ReachRequest {
+    /// The user, role, group or entity. The query's `path` limits `secrets` to a folder.
+    pub path: Deferred<String>,
+    /// Also list the secrets that they can read.
+    #[api(default = false)]
+    pub secrets: bool,
+}
+
+#[derive(Response)]
+pub struct ReachReport {
+    pub principals: Vec<PrincipalReach>,
+    #[api(flatten)]
+    pub readable: Option<ReadableSecrets>,
+}
+
+#[derive(Default, Response)]
+pub struct ReadableSecrets {
+    pub secrets: Vec<String>,
+    #[api(flatten)]
+    pub page: PagePosition,
+    /// Those outside KV.
+    pub other_secrets: Vec<SharedSecret>,
+}
+
+/// A secret outside KV that is the same for all its readers.
+#[derive(Response)]
+pub struct SharedSecret {
+    pub path: String,
+    #[api(rename = "type")]
+    pub kind: String,
+    /// How to rotate it.
+    pub advice: Option<String>,
+}
+
+#[derive(Response)]
+pub struct PrincipalReach {
+    #[api(flatten)]
+    pub principal: PrincipalName,
+    pub disabled: bool,
+    pub policies: Vec<String>,
+    /// Absent if the caller may not list groups.
+    #[api(omit_empty)]
+    pub groups: Option<Vec<String>>,
+    pub paths: Vec<ReachedPath>,
+    /// Rules whose paths depend on who logs in with the role, or is in the group.
+    pub templates: Vec<CitedRule>,
+}
+
+#[derive(Response)]
+pub struct ReachedPath {
+    /// Null if the caller may read none of its policies.
+    pub path: Option<String>,
+    pub capabilities: Vec<String>,
+    /// The capabilities hold only under conditions.
+    pub conditions: bool,
+    pub rules: Vec<CitedRule>,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct PolicyDryRunRequest {
+    /// The rules that the policy would have.
+    #[api(required)]
+    pub policy: String,
+}
+
+#[derive(Response)]
+pub struct PolicyDryRun {
+    /// Those whose rights would change.
+    pub principals: Vec<PrincipalChanges>,
+    #[api(flatten)]
+    pub page: PagePosition,
+    /// How many have the policy.
+    pub holders: u64,
+}
+
+#[derive(Response)]
+pub struct PrincipalChanges {
+    #[api(flatten)]
+    pub principal: PrincipalName,
+    pub changes: Vec<RightsChange>,
+}
+
+#[derive(Clone, Default, Response)]
+pub struct RightsChange {
+    pub path: String,
+    /// The parts of `path` at which the change is another.
+    pub except: Vec<String>,
+    pub gains: Vec<String>,
+    pub loses: Vec<String>,
+    pub conditions_change: bool,
+}

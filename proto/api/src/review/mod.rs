@@ -1,0 +1,17 @@
+//! Who has access to what: reviews, offboarding and leaks.
+
+mod access;
+mod credentials;
+mod leak;
+mod offboard;
+mod tokens;
+
+pub use self::access::{
+    AccessVerdict, CitedRule, PagePosition, PathAccess, PolicyDryRun, PolicyDryRunRequest, PrincipalAccess,
+    PrincipalChanges, PrincipalName, PrincipalReach, ReachReport, ReachRequest, ReachedPath, ReadableSecrets,
+    RightsChange, SharedSecret,
+};
+pub use self::credentials::{CredentialCounts, CredentialMaker, CredentialSummary, CredentialTally};
+pub use self::leak::{LeakActivity, LeakReport, LeakRequest, LeakStatus, LeakedCredential};
+pub use self::offboard::{Belongings, OffboardReport, OffboardRequest, PersonSummary};
+pub use self::tokens::{MatchingToken, MatchingTokens, RevokeMatchingRequest, RevokedTokens, TokenFilter};

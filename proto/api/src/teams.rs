@@ -1,1 +1,0 @@
-//! Projects, invitations and requests.

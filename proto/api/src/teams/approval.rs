@@ -1,0 +1,129 @@
+//! Requests for access and for changes, which somebody else approves.
+
+use std::collections::BTreeSet;
+
+use conclave_schema::{Deferred, Request, Response};
+
+use super::ChangeRow;
+
+#[derive(Request)]
+#[api(client)]
+pub struct AccessRequest {
+    /// The production environment to read.
+    #[api(required)]
+    pub environment: String,
+    /// Why the access is needed. The maintainers and the webhook get it.
+    #[api(required)]
+    pub reason: String,
+    /// How long it lasts from its approval on, at most 24h. Default: 1h.
+    #[api(duration)]
+    pub ttl: Deferred<Option<u64>>,
+    /// Get the access at once, and raise an alert.
+    #[api(default = false)]
+    pub emergency: bool,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct DecisionRequest {
+    /// A note that the request keeps.
+    pub comment: String,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct ApprovalFilter {
+    /// Only the requests in this state.
+    #[api(choice = "pending active ended applied refused cancelled expired")]
+    pub state: String,
+}
+
+#[derive(Response)]
+pub struct ApprovalList {
+    /// The pending ones first, then the newest.
+    pub requests: Vec<ApprovalRow>,
+    pub truncated: bool,
+}
+
+/// What is the same for all readers of a request.
+#[derive(Response)]
+pub struct Approval {
+    pub id: String,
+    pub project: String,
+    pub environment: String,
+    /// `access` or `change`.
+    pub kind: String,
+    /// `pending`, `active`, `ended`, `applied`, `refused`, `cancelled` or `expired`.
+    pub state: String,
+    pub reason: String,
+    pub emergency: bool,
+    pub requester: String,
+    pub requester_id: String,
+    pub creation_time: String,
+    /// Of access, in seconds.
+    pub ttl: Option<u32>,
+    /// Those that it changes.
+    pub secrets: Vec<String>,
+    #[api(omit_empty)]
+    pub share: Option<RequestedShare>,
+    /// Until when a pending request can be decided.
+    pub expire_time: Option<String>,
+    pub decided_by: Option<String>,
+    pub decision_time: Option<String>,
+    pub comment: String,
+    /// When the access ends or has ended, if that is known.
+    pub end_time: Option<String>,
+    pub ended_by: Option<String>,
+    pub end_comment: String,
+}
+
+#[derive(Response)]
+pub struct RequestedShare {
+    pub path: String,
+    pub remove: bool,
+    /// For the approver. Absent in lists, and once the request is closed.
+    #[api(omit_empty)]
+    pub warning: Option<Option<String>>,
+}
+
+/// A request, and what the caller can do with it.
+#[derive(Response)]
+pub struct ApprovalRow {
+    #[api(flatten)]
+    pub request: Approval,
+    /// A secret has changed since this was proposed.
+    pub stale: bool,
+    pub is_mine: bool,
+    pub can_approve: bool,
+    /// Why the caller cannot approve a pending request.
+    pub cannot_approve: Option<String>,
+    pub can_refuse: bool,
+    pub can_cancel: bool,
+}
+
+#[derive(Response)]
+pub struct ApprovalDetails {
+    #[api(flatten)]
+    pub row: ApprovalRow,
+    /// The maintainers who can approve it. Only while it is pending.
+    #[api(omit_empty)]
+    pub approvers: Option<Vec<String>>,
+    #[api(omit_empty)]
+    pub changes: Option<Vec<ChangeRow>>,
+    /// What was read with the access, the oldest first.
+    #[api(omit_empty)]
+    pub reads: Option<Vec<RecordedRead>>,
+}
+
+#[derive(Response)]
+pub struct RecordedRead {
+    pub path: String,
+    /// Null: the mount keeps no versions.
+    pub version: Option<u64>,
+    /// Of the first read.
+    pub time: String,
+    /// The API path of that read.
+    pub via: String,
+    #[api(omit_empty)]
+    pub copied_to: Option<BTreeSet<String>>,
+}

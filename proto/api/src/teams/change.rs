@@ -1,0 +1,64 @@
+//! Changes of the secrets of one environment.
+
+use conclave_schema::{Deferred, Object, Request, Response, Value};
+
+use super::ApprovalDetails;
+use crate::kv::ProposedEdit;
+
+#[derive(Default, Request)]
+#[api(client)]
+pub struct ChangeRequest<'a> {
+    /// The environment whose secrets change.
+    #[api(required)]
+    pub environment: String,
+    /// For each secret: `secret`, `base_version`, and an `action`. `patch` and `put` take `set`, `remove` and
+    /// `references`; `promote` takes `keys` and `from_version`; `rollback` and `destroy` take `version`; `delete`, `rotate` and
+    /// `confirm-rotation` take nothing.
+    #[api(kind = Objects)]
+    pub changes: Option<&'a Value>,
+    /// The environment to promote. Without `changes`, all of it is promoted.
+    pub from: String,
+    /// Promote only the keys that the environment lacks.
+    pub missing_only: bool,
+    /// Report the diff, and change nothing.
+    #[api(default = false)]
+    pub dry_run: bool,
+    /// Ask for approval instead of writing.
+    pub propose: Deferred<bool>,
+    /// Write without approval, and raise an alert. It cannot destroy.
+    pub emergency: bool,
+    /// Required with `propose` and `emergency`.
+    pub reason: Deferred<String>,
+}
+
+/// An item of `changes`, as clients write it. The KV engine reads each field only for the actions that take it.
+#[derive(Default, Request)]
+#[api(client)]
+pub struct EditRequest<'a> {
+    pub action: String,
+    pub secret: Option<String>,
+    pub base_version: Option<u64>,
+    pub set: Option<&'a Object>,
+    pub remove: Vec<String>,
+    pub references: bool,
+    pub keys: Vec<String>,
+    pub from_version: Option<u64>,
+    pub version: Option<u64>,
+}
+
+#[derive(Response)]
+pub struct ChangeResult {
+    /// `preview`, `unchanged`, `proposed` or `written`.
+    pub outcome: String,
+    pub needs_approval: bool,
+    pub changes: Vec<ChangeRow>,
+    /// Null unless the change was proposed, or written in an emergency.
+    pub request: Option<ApprovalDetails>,
+}
+
+#[derive(Clone, Response)]
+pub struct ChangeRow {
+    #[api(flatten)]
+    pub edit: ProposedEdit,
+    pub warnings: Vec<String>,
+}

@@ -1,0 +1,100 @@
+//! Invitations and reset links.
+
+use conclave_schema::{Deferred, Request, Response};
+use zeroize::Zeroizing;
+
+use crate::identity::TotpOffer;
+use crate::review::CredentialCounts;
+
+#[derive(Default, Request)]
+#[api(client)]
+pub struct InviteRequest {
+    /// The usernames that the people will have.
+    #[api(required)]
+    pub names: Vec<String>,
+    /// The projects that they join.
+    pub projects: Deferred<Vec<String>>,
+    /// Their role in each project. Default: `developer`.
+    #[api(choice = "viewer developer maintainer")]
+    pub role: Option<String>,
+    /// Make them administrators of the cluster, in place of members of projects.
+    pub administrator: bool,
+    /// How long the links work, up to 30 days. Default: 7 days.
+    #[api(duration)]
+    pub ttl: Deferred<Option<u64>>,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct InvitationFilter {
+    /// Only those to this project.
+    pub project: Option<String>,
+}
+
+#[derive(Response)]
+pub struct Invitations<T> {
+    pub invitations: Vec<T>,
+}
+
+#[derive(Response)]
+pub struct InvitationSummary {
+    pub id: String,
+    /// The username.
+    pub name: String,
+    pub projects: Vec<String>,
+    pub role: String,
+    pub invited_by: String,
+    pub creation_time: String,
+    pub expire_time: String,
+    /// `open`, `accepted`, `expired` or `suspended`.
+    pub state: String,
+    /// It is a reset link, for an account that exists.
+    pub reset: bool,
+}
+
+#[derive(Response)]
+pub struct InvitationLink {
+    #[api(flatten)]
+    pub invitation: InvitationSummary,
+    pub code: Zeroizing<String>,
+    /// Without the cluster's address.
+    pub link: Zeroizing<String>,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct ResetRequest {
+    /// How long the link works, up to 30 days. Default: 24 hours.
+    #[api(duration)]
+    pub ttl: Deferred<Option<u64>>,
+}
+
+#[derive(Response)]
+pub struct ResetLink {
+    #[api(flatten)]
+    pub created: InvitationLink,
+    /// By type, the credentials of the person that the reset has not ended.
+    pub still_valid: CredentialCounts,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct InvitationCode {
+    /// The part of the link after the `#`.
+    #[api(required)]
+    pub code: Zeroizing<String>,
+}
+
+#[derive(Response)]
+pub struct OpenInvitation {
+    #[api(flatten)]
+    pub invitation: InvitationSummary,
+    pub totp: TotpOffer,
+}
+
+#[derive(Response)]
+pub struct AcceptedInvitation {
+    #[api(flatten)]
+    pub invitation: InvitationSummary,
+    pub login_path: String,
+}

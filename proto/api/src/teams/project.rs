@@ -1,0 +1,183 @@
+//! Projects, with their members, groups and shares.
+
+use std::collections::BTreeSet;
+
+use conclave_schema::list::KeysWithInfo;
+use conclave_schema::{Deferred, Request, Response};
+
+use super::ProjectService;
+
+const DESCRIPTION_BYTES_MAX: usize = 500;
+const GROUP_NAME_BYTES_MAX: usize = 400;
+
+#[derive(Clone, Request)]
+#[api(client)]
+pub struct ProjectRequest {
+    /// `adopt` takes a folder with secrets. Default: create or update.
+    #[api(choice = "create adopt update")]
+    pub mode: String,
+    /// What the project is for.
+    #[api(bytes_max = DESCRIPTION_BYTES_MAX)]
+    pub description: Option<String>,
+    /// The KV v2 mount that has its folder. Default: `secret`.
+    pub mount: String,
+    /// All of them. Default: `dev`, `staging` and `prod`, or those of an adopted folder.
+    pub environments: Deferred<Option<Vec<String>>>,
+    /// The environments whose values only maintainers read. Default: by their names.
+    pub production: Deferred<Option<Vec<String>>>,
+    /// The environments in which changes need approval. Default: none.
+    pub approve_changes: Deferred<Option<Vec<String>>>,
+    /// Who may skip an approval. With `developers-read`, developers may only to read. Default: `maintainers`.
+    #[api(choice = "maintainers developers-read developers nobody")]
+    pub emergency: Option<String>,
+    /// Generate its policies and groups again, also those that were edited.
+    #[api(default = false.into())]
+    pub repair: Deferred<bool>,
+    /// Show the result, and change nothing.
+    #[api(default = false)]
+    pub dry_run: bool,
+}
+
+#[derive(Response)]
+pub struct ProjectList {
+    #[api(flatten)]
+    pub projects: KeysWithInfo<ProjectSummary>,
+    pub can_create: bool,
+}
+
+#[derive(Response)]
+pub struct ProjectSummary {
+    pub name: String,
+    pub description: String,
+    pub mount: String,
+    /// In the order of promotion.
+    pub environments: Vec<ProjectEnvironment>,
+    /// Who may skip an approval.
+    pub emergency: Option<String>,
+    /// The caller's role, or `administrator`.
+    pub role: Option<String>,
+    pub member_count: usize,
+    pub service_count: usize,
+    pub creation_time: String,
+}
+
+#[derive(Response)]
+pub struct ProjectEnvironment {
+    pub name: String,
+    pub production: bool,
+    pub approve_changes: bool,
+    /// Secrets and folders elsewhere that its readers read too.
+    pub shared: Vec<String>,
+}
+
+#[derive(Response)]
+pub struct ProjectDetails {
+    #[api(flatten)]
+    pub summary: ProjectSummary,
+    pub members: Vec<ListedMember>,
+    pub groups: Vec<ProjectGroup>,
+    pub services: Vec<ProjectService>,
+    pub shared_with: BTreeSet<OutgoingShare>,
+    /// What was changed outside the project, in words.
+    pub drift: Vec<String>,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct ProjectMemberRequest {
+    /// The member's role.
+    #[api(required, choice = "viewer developer maintainer")]
+    pub role: String,
+}
+
+#[derive(Response)]
+pub struct ProjectMember {
+    pub name: String,
+    pub entity_id: String,
+    pub role: String,
+    pub disabled: bool,
+    /// Those who let them in, and so might be the same person.
+    pub sponsors: BTreeSet<String>,
+    /// The group that gives them the role. Null: they were added by name.
+    pub via: Option<String>,
+}
+
+#[derive(Response)]
+pub struct ListedMember {
+    #[api(flatten)]
+    pub member: ProjectMember,
+    /// Who gave them their present role. Null: not recorded.
+    pub granted_by: Option<String>,
+}
+
+#[derive(Request, Response)]
+#[api(client)]
+pub struct ProjectGroup {
+    /// The path of the login method, such as `oidc`.
+    #[api(required)]
+    pub mount: String,
+    /// The group's name, as the login method reports it.
+    #[api(required, bytes_max = GROUP_NAME_BYTES_MAX)]
+    pub name: String,
+    /// The role of its members.
+    #[api(required, choice = "viewer developer maintainer none")]
+    pub role: String,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct ShareRequest {
+    /// A secret with its mount, or a folder with a slash at its end.
+    #[api(required)]
+    pub path: String,
+    /// Stop sharing it.
+    #[api(default = false)]
+    pub remove: bool,
+    #[api(flatten)]
+    pub grounds: ShareGrounds,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct UnshareRequest {
+    #[api(flatten)]
+    pub share: OutgoingShare,
+    #[api(flatten)]
+    pub grounds: ShareGrounds,
+}
+
+/// Read only where changes need approval.
+#[derive(Request)]
+#[api(client)]
+pub struct ShareGrounds {
+    /// Proposes it, if changes need approval in the environment. The answer then has the request's `id`.
+    pub reason: Deferred<String>,
+    /// With `reason`: skip the approval, and raise an alert.
+    pub emergency: Deferred<bool>,
+}
+
+/// A secret of a project that the readers of an environment get.
+#[derive(PartialEq, Eq, PartialOrd, Ord, Request, Response)]
+#[api(client)]
+pub struct OutgoingShare {
+    /// The secret or folder, as `shared_with` has it.
+    #[api(required)]
+    pub path: String,
+    /// Who reads it, as `PROJECT/ENV`.
+    #[api(required)]
+    pub environment: String,
+}
+
+#[derive(Response)]
+pub struct SharedPaths {
+    /// All that is now shared with the environment.
+    pub shared: Vec<String>,
+}
+
+#[derive(Response)]
+pub struct ProposedShare {
+    /// Always `proposed`.
+    pub outcome: String,
+    /// Of the request.
+    pub id: String,
+}
