@@ -1,8 +1,15 @@
 //! `conclave pki`: sets up a certificate authority, and lists what ends soon.
 
 use clap::{Args, Subcommand};
+use conclave_api::pki::{
+    AuthorityKey, ExpiringRequest, ImportIssuersRequest, NameFields, NewCsrRequest, NewKey, PkiCluster,
+    PkiCsr, PkiDefaultIssuer, PkiExpiringCertificate, PkiExpiringIssuer, PkiFailingRole, PkiIntermediate,
+    PkiIssuer, PkiRoot, PkiUrls, RootRequest, SignIntermediateRequest, UrlLists,
+};
+use conclave_api::system::{MountConfigRequest, MountRequest, MountSettings, Mounts, TuneRequest};
 use conclave_client::{Client, Method, Request};
 use conclave_proto::duration;
+use conclave_schema::{Deferred, Response};
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 use url::Url;
@@ -97,13 +104,18 @@ pub async fn run(command: Pki, client: &Client) -> Result<Report, Failure> {
     }
 }
 
+async fn all_mounts(client: &Client) -> Result<Mounts, Failure> {
+    let answer = client.send(Request::get("sys/mounts")).await?;
+    Ok(Mounts::from_json(answer.data())?)
+}
+
 /// One run of `init`. It makes only what is missing, so a run that has failed can be repeated.
 struct Setup<'a> {
     args: &'a Init,
     /// Of the role's certificates.
     ttl_s: i64,
     client: &'a Client,
-    mounts: Value,
+    mounts: Mounts,
     /// The paths of what it has made.
     created: Vec<String>,
 }
@@ -128,7 +140,7 @@ async fn init(args: &Init, client: &Client) -> Result<Report, Failure> {
             "--ttl must be shorter than --intermediate-ttl, and best 40 % of it at most",
         ));
     }
-    let mounts = client.send(Request::get("sys/mounts")).await?.data().clone();
+    let mounts = all_mounts(client).await?;
     let mut setup = Setup { args, ttl_s, client, mounts, created: Vec::new() };
     let chain = setup.all(&root, mount).await.map_err(|failure| match setup.created.join(", ") {
         created if created.is_empty() => failure,
@@ -139,7 +151,7 @@ async fn init(args: &Init, client: &Client) -> Result<Report, Failure> {
         [] => format!("Nothing was changed: {mount}/ has an issuer and the role {}.\n", args.role),
         created => format!("Success! Created:\n  {}\n", created.join("\n  ")),
     };
-    let data = json!({ "created": setup.created, "certificate": items(&chain).last(), "ca_chain": chain });
+    let data = json!({ "created": setup.created, "certificate": chain.last(), "ca_chain": chain });
     Ok(Report::new(shown, &data)
         .with_hint(format!(
             "The chain, with the root for verifiers last: conclave read -field=ca_chain {mount}/cert/ca_chain"
@@ -152,16 +164,16 @@ async fn init(args: &Init, client: &Client) -> Result<Report, Failure> {
 
 impl Setup<'_> {
     /// Returns the chain that the role's certificates have.
-    async fn all(&mut self, root: &str, mount: &str) -> Result<Value, Failure> {
+    async fn all(&mut self, root: &str, mount: &str) -> Result<Vec<String>, Failure> {
         let args = self.args;
         for path in [mount, root] {
-            if self.mounts[format!("{path}/")]["type"].as_str().is_some_and(|kind| kind != "pki") {
+            if self.mounts.get(&format!("{path}/")).is_some_and(|mount| mount.r#type != "pki") {
                 return Err(Failure::refused(format!(
                     "another secrets engine is at {path}/: choose --mount and --root-mount"
                 )));
             }
         }
-        self.enable(mount, json!({})).await?;
+        self.enable(mount, None).await?;
         if !self.has_issuer(mount).await? {
             self.root(root).await?;
             self.intermediate(root, mount).await?;
@@ -177,10 +189,7 @@ impl Setup<'_> {
                 }
             }
             Err(error) if error.status() == Some(404) => {
-                let tune = format!("sys/mounts/{mount}/tune");
-                if self.read(&tune).await?["max_lease_ttl"].as_i64() < Some(self.ttl_s) {
-                    self.write(&tune, json!({ "max_lease_ttl": self.ttl_s })).await?;
-                }
+                self.raise_max_ttl(mount).await?;
                 // Vault's defaults would also allow localhost, wildcards and any address.
                 let settings = json!({
                     "allowed_domains": args.domains, "allow_bare_domains": true, "allow_subdomains": true,
@@ -192,16 +201,28 @@ impl Setup<'_> {
             }
             Err(error) => return Err(Failure::at(&role, error)),
         }
-        Ok(self.read(&format!("{mount}/issuer/default")).await?["ca_chain"].take())
+        Ok(self.default_issuer(mount).await?.public.ca_chain)
+    }
+
+    /// The mount's limit would cut the role's certificates short.
+    async fn raise_max_ttl(&self, mount: &str) -> Result<(), Failure> {
+        let tune = format!("sys/mounts/{mount}/tune");
+        let ttl_s = u64::try_from(self.ttl_s).unwrap_or(0);
+        if MountSettings::from_json(&self.read(&tune).await?)?.max_lease_ttl < ttl_s {
+            let config = MountConfigRequest { max_lease_ttl: Some(ttl_s).into(), ..Default::default() };
+            self.write(&tune, TuneRequest { config, ..Default::default() }.to_body()).await?;
+        }
+        Ok(())
     }
 
     async fn root(&mut self, root: &str) -> Result<(), Failure> {
-        self.enable(root, json!({ "max_lease_ttl": self.args.root_ttl })).await?;
+        self.enable(root, Some(self.args.root_ttl.clone())).await?;
         if !self.has_issuer(root).await? {
-            let mut subject = self.subject("Root");
-            subject["ttl"] = self.args.root_ttl.as_str().into();
-            let made = self.write(&format!("{root}/root/generate/internal"), subject).await?;
-            self.created.push(format!("{root}/issuer/{}", cell(&made["issuer_id"])));
+            let mut request =
+                RootRequest { names: self.names("Root"), key: self.key(), ..Default::default() };
+            request.validity.period.ttl = Deferred::from_flag(Some(self.args.root_ttl.clone()));
+            let made = self.write(&format!("{root}/root/generate/internal"), request.to_body()).await?;
+            self.created.push(format!("{root}/issuer/{}", cell(&PkiRoot::from_json(&made)?.issuer_id)));
         }
         // Only now: a root needs no URLs of its own.
         self.urls(root).await
@@ -209,56 +230,67 @@ impl Setup<'_> {
 
     async fn intermediate(&mut self, root: &str, mount: &str) -> Result<(), Failure> {
         self.urls(mount).await?;
-        let subject = self.subject("Issuing");
-        let made = self.write(&format!("{mount}/intermediate/generate/internal"), subject).await?;
-        let mut request = json!({
-            "csr": made["csr"], "format": "pem_bundle", "ttl": self.args.intermediate_ttl, "max_path_length": 0,
-            "auto_renew": true,
-        });
+        let request = NewCsrRequest { names: self.names("Issuing"), key: self.key(), ..Default::default() };
+        let made = self.write(&format!("{mount}/intermediate/generate/internal"), request.to_body()).await?;
+
+        let mut request = SignIntermediateRequest { auto_renew: true, ..Default::default() };
+        request.input.csr = PkiCsr::from_json(&made)?.csr.to_string();
+        request.encoding.format = "pem_bundle".to_owned();
+        request.validity.period.ttl = Deferred::from_flag(Some(self.args.intermediate_ttl.clone()));
+        request.constraints.max_path_length = Some(0);
         if self.args.constrain {
-            request["permitted_dns_domains"] = json!(self.args.domains);
+            request.constraints.permitted_dns_domains.clone_from(&self.args.domains);
         }
-        let signed = self.write(&format!("{root}/root/sign-intermediate"), request).await?;
-        let chain: Vec<&str> = items(&signed["ca_chain"]).iter().filter_map(Value::as_str).collect();
-        self.write(&format!("{mount}/intermediate/set-signed"), json!({ "certificate": chain.join("\n") }))
-            .await?;
-        let issuer = self.read(&format!("{mount}/issuer/default")).await?;
-        self.created.push(format!("{mount}/issuer/{}", cell(&issuer["issuer_id"])));
+        let signed = self.write(&format!("{root}/root/sign-intermediate"), request.to_body()).await?;
+
+        let chain = PkiIntermediate::from_json(&signed)?.ca_chain.join("\n");
+        let request = ImportIssuersRequest { certificate: chain.into(), ..Default::default() };
+        self.write(&format!("{mount}/intermediate/set-signed"), request.to_body()).await?;
+        let issuer = self.default_issuer(mount).await?;
+        self.created.push(format!("{mount}/issuer/{}", cell(&issuer.public.issuer_id)));
         Ok(())
     }
 
-    fn subject(&self, title: &str) -> Value {
+    fn names(&self, title: &str) -> NameFields {
         let name = self.args.name.as_ref().unwrap_or(&self.args.domains[0]);
-        json!({ "common_name": format!("{name} {title} CA"), "key_type": self.args.key_type })
+        NameFields { common_name: format!("{name} {title} CA"), ..Default::default() }
+    }
+
+    fn key(&self) -> AuthorityKey {
+        let new = NewKey { key_type: Some(self.args.key_type.clone()).into(), ..Default::default() };
+        AuthorityKey { new, ..Default::default() }
     }
 
     /// Each issuer gets a CRL address of its own, so that another can become the default.
     async fn urls(&mut self, mount: &str) -> Result<(), Failure> {
-        let (cluster, urls) = (format!("{mount}/config/cluster"), format!("{mount}/config/urls"));
-        if self.read(&urls).await?.as_object().into_iter().flatten().any(|(_, list)| !items(list).is_empty())
-        {
+        let cluster = format!("{mount}/config/cluster");
+        let urls = format!("{mount}/config/urls");
+        if !PkiUrls::from_json(&self.read(&urls).await?)?.is_empty() {
             return Ok(());
         }
-        if self.read(&cluster).await?["path"] == "" {
+        if PkiCluster::from_json(&self.read(&cluster).await?)?.path.is_empty() {
             let own = self.client.addresses().first().map(|address| (*address).to_owned());
             let address = self.args.url.clone().or(own).unwrap_or_default();
             let path = format!("{}/v1/{mount}", address.trim_end_matches('/'));
-            self.write(&cluster, json!({ "path": path })).await?;
+            self.write(&cluster, PkiCluster { path, ..Default::default() }.to_body()).await?;
         }
-        let settings = json!({
-            "enable_templating": true,
-            "issuing_certificates": "{{cluster_path}}/issuer/{{issuer_id}}/der",
-            "crl_distribution_points": "{{cluster_path}}/issuer/{{issuer_id}}/crl/der",
-            "ocsp_servers": "{{cluster_path}}/ocsp",
-        });
-        self.write(&urls, settings).await?;
+        let lists = UrlLists {
+            issuing_certificates: vec!["{{cluster_path}}/issuer/{{issuer_id}}/der".to_owned()],
+            crl_distribution_points: vec!["{{cluster_path}}/issuer/{{issuer_id}}/crl/der".to_owned()],
+            ocsp_servers: vec!["{{cluster_path}}/ocsp".to_owned()],
+            ..Default::default()
+        };
+        self.write(&urls, PkiUrls { lists, enable_templating: true }.to_body()).await?;
         self.created.push(urls);
         Ok(())
     }
 
-    async fn enable(&mut self, mount: &str, config: Value) -> Result<(), Failure> {
-        if self.mounts[format!("{mount}/")].is_null() {
-            self.write(&format!("sys/mounts/{mount}"), json!({ "type": "pki", "config": config })).await?;
+    async fn enable(&mut self, mount: &str, max_ttl: Option<String>) -> Result<(), Failure> {
+        if !self.mounts.contains_key(&format!("{mount}/")) {
+            let config =
+                MountConfigRequest { max_lease_ttl: Deferred::from_flag(max_ttl), ..Default::default() };
+            let request = MountRequest { r#type: "pki".to_owned(), config, ..Default::default() };
+            self.write(&format!("sys/mounts/{mount}"), request.to_body()).await?;
             self.created.push(format!("{mount}/"));
         }
         Ok(())
@@ -266,8 +298,12 @@ impl Setup<'_> {
 
     /// One that was imported without its key does not count.
     async fn has_issuer(&self, mount: &str) -> Result<bool, Failure> {
-        Ok(self.read(&format!("{mount}/config/issuers")).await?["default"] != ""
-            && self.read(&format!("{mount}/issuer/default")).await?["key_id"] != "")
+        let config = PkiDefaultIssuer::from_json(&self.read(&format!("{mount}/config/issuers")).await?)?;
+        Ok(!config.default.is_empty() && !self.default_issuer(mount).await?.key_id.is_empty())
+    }
+
+    async fn default_issuer(&self, mount: &str) -> Result<PkiIssuer, Failure> {
+        Ok(PkiIssuer::from_json(&self.read(&format!("{mount}/issuer/default")).await?)?)
     }
 
     async fn read(&self, path: &str) -> Result<Value, Failure> {
@@ -284,51 +320,82 @@ impl Setup<'_> {
 async fn expiring(args: Expiring, client: &Client) -> Result<Report, Failure> {
     let mut mounts = args.mounts;
     if mounts.is_empty() {
-        let answer = client.send(Request::get("sys/mounts")).await?;
-        let all = answer.data().as_object().into_iter().flatten();
-        mounts.extend(all.filter(|(_, mount)| mount["type"] == "pki").map(|(path, _)| path.clone()));
+        let all = all_mounts(client).await?.into_iter();
+        mounts.extend(all.filter(|(_, mount)| mount.r#type == "pki").map(|(path, _)| path));
     }
-    let (mut roles, mut issuers, mut certificates) = (Vec::new(), Vec::new(), Vec::new());
+    let request = ExpiringRequest {
+        within: Deferred::from_flag(Some(args.within.clone())),
+        include_replaced: Some(args.include_replaced),
+        ..Default::default()
+    };
+    let mut roles = Vec::<Row<PkiFailingRole>>::new();
+    let mut issuers = Vec::<Row<PkiExpiringIssuer>>::new();
+    let mut certificates = Vec::<Row<PkiExpiringCertificate>>::new();
     for mount in mounts.iter().map(|mount| trimmed(mount)) {
-        let fields = json!({ "within": args.within, "include_replaced": args.include_replaced });
         let path = format!("{mount}/expiring");
-        let data = Pages::ask(client, (Method::Get, &path), fields, "certificates").await?.data;
-        for (rows, name) in
-            [(&mut roles, "roles"), (&mut issuers, "issuers"), (&mut certificates, "certificates")]
-        {
-            for mut row in items(&data[name]).iter().cloned() {
-                row["mount"] = format!("{mount}/").into();
-                rows.push(row);
-            }
-        }
+        let data = Pages::ask(client, (Method::Get, &path), request.to_body(), "certificates").await?.data;
+        roles.extend(rows_of(mount, &data["roles"])?);
+        issuers.extend(rows_of(mount, &data["issuers"])?);
+        certificates.extend(rows_of(mount, &data["certificates"])?);
     }
+    roles.sort_by(|one, other| one.item.fails_from.cmp(&other.item.fails_from));
+    issuers.sort_by(|one, other| one.item.not_after.cmp(&other.item.not_after));
+    certificates.sort_by(|one, other| one.item.not_after.cmp(&other.item.not_after));
+
     let mut tables = Vec::new();
+    tables.extend(listed(&roles, ["Role fails from", "Mount", "Role", "Why"], |mount, role| {
+        [cell(&role.fails_from), mount, cell(&role.name), cell(&role.reason)]
+    }));
     tables.extend(listed(
-        &mut roles,
-        ["Role fails from", "Mount", "Role", "Why"],
-        ["fails_from", "mount", "name", "reason"],
-    ));
-    tables.extend(listed(
-        &mut issuers,
+        &issuers,
         ["Issuer ends", "Mount", "Common name", "Replaced at"],
-        ["not_after", "mount", "common_name", "replaced_at"],
+        |mount, issuer| {
+            [cell(&issuer.not_after), mount, cell(&issuer.common_name), cell(&issuer.replaced_at)]
+        },
     ));
-    tables.extend(listed(
-        &mut certificates,
-        ["Certificate ends", "Mount", "Common name", "Other names", "Role", "Serial number"],
-        ["not_after", "mount", "common_name", "alt_names", "role", "serial_number"],
-    ));
+    let headings = ["Certificate ends", "Mount", "Common name", "Other names", "Role", "Serial number"];
+    tables.extend(listed(&certificates, headings, |mount, certificate| {
+        let PkiExpiringCertificate { not_after, common_name, alt_names, role, serial_number, .. } =
+            certificate;
+        [cell(not_after), mount, cell(common_name), cell(alt_names), cell(role), cell(serial_number)]
+    }));
     let shown = match (mounts.is_empty(), tables.is_empty()) {
         (true, _) => "There is no PKI mount: `conclave pki init` makes one.\n".to_owned(),
         (_, true) => format!("Nothing ends within {}.\n", args.within),
         _ => tables.join("\n"),
     };
-    Ok(Report::new(shown, &json!({ "roles": roles, "issuers": issuers, "certificates": certificates })))
+    let data = json!({ "roles": json_of(roles), "issuers": json_of(issuers), "certificates": json_of(certificates) });
+    Ok(Report::new(shown, &data))
 }
 
-/// Sorts the rows by their first field, which is a time. `None`: there are none.
-fn listed<const N: usize>(rows: &mut [Value], headings: [&str; N], fields: [&str; N]) -> Option<String> {
-    rows.sort_by(|one, other| one[fields[0]].as_str().cmp(&other[fields[0]].as_str()));
-    let cells: Vec<_> = rows.iter().map(|row| fields.map(|field| cell(&row[field]))).collect();
-    (!cells.is_empty()).then(|| table::columns(headings, &cells))
+/// An item of one mount's answer.
+struct Row<T> {
+    mount: String,
+    item: T,
+    /// As the server has sent it.
+    json: Value,
+}
+
+fn rows_of<T: Response>(mount: &str, list: &Value) -> Result<Vec<Row<T>>, Failure> {
+    let row =
+        |json: &Value| Ok(Row { mount: format!("{mount}/"), item: T::from_json(json)?, json: json.clone() });
+    items(list).iter().map(row).collect()
+}
+
+fn json_of<T>(rows: Vec<Row<T>>) -> Value {
+    let with_mount = |mut row: Row<T>| {
+        row.json["mount"] = row.mount.into();
+        row.json
+    };
+    rows.into_iter().map(with_mount).collect()
+}
+
+/// `cells` gets the cell of the mount, and the item. `None`: there are no rows.
+fn listed<T, const N: usize>(
+    rows: &[Row<T>],
+    headings: [&str; N],
+    cells: impl Fn(String, &T) -> [String; N],
+) -> Option<String> {
+    let lines: Vec<_> = rows.iter().map(|row| cells(cell(&row.mount), &row.item)).collect();
+    (!lines.is_empty()).then(|| table::columns(headings, &lines))
 }

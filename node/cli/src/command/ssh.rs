@@ -7,9 +7,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use clap::{Args, ValueEnum};
+use conclave_api::pki::{
+    SshCertificateFields, SshHost, SshIssuer, SshOtp, SshOtpRequest, SshSignRequest, SshSignedKey,
+};
+use conclave_api::system::LeaseIdRequest;
 use conclave_client::{Answer, Client, Request};
+use conclave_schema::{Deferred, Response};
 use conclave_toolkit::failure::Failure;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tempfile::NamedTempFile;
 
 use super::{logical, trimmed};
@@ -94,38 +99,47 @@ struct Destination {
 pub async fn run(args: Ssh, client: &Client) -> Result<Report, Failure> {
     let program = setting(args.ssh_executable.as_ref(), "EXECUTABLE").unwrap_or_else(|| "ssh".to_owned());
     let destination = Destination::of(&program, &args.arguments)?;
-    let (mount, role) = (trimmed(&args.mount_point), &args.role);
+    let mount = trimmed(&args.mount_point);
+    let role = &args.role;
     match args.mode {
         Mode::Ca => {
             let (private, public) = key_paths(&args)?;
-            let extensions: Value = EXTENSIONS.into_iter().map(|name| (name, "")).collect();
-            let body = json!({
-                "public_key": input::read_file(&public)?, "cert_type": "user", "extensions": extensions,
-                "valid_principals": args.valid_principals.as_ref().unwrap_or(&destination.user),
-            });
+            let principals = args.valid_principals.clone().unwrap_or(destination.user);
+            let certificate = SshCertificateFields {
+                cert_type: "user".to_owned(),
+                valid_principals: Deferred::from_flag(Some(principals)),
+                extensions: EXTENSIONS.map(|name| (name.to_owned(), String::new())).into(),
+                ..Default::default()
+            };
+            let body = SshSignRequest { public_key: input::read_file(&public)?, certificate }.to_body();
             let signed = write(client, &format!("{mount}/sign/{role}"), body).await?;
             if args.no_exec {
                 return Ok(logical::report(&signed));
             }
-            let certificate = temporary(text(&signed, "signed_key")?.as_bytes())?;
+            let signed = SshSignedKey::from_json(signed.data())?;
+            let certificate = temporary(required(&signed.signed_key, "signed_key")?.as_bytes())?;
             let mut ssh = Command::new(&program);
             ssh.args(["-i", &private, "-o", &option("CertificateFile", certificate.path())]);
             connect(ssh, &args, client).await
         }
         Mode::Otp => {
-            let body = json!({ "username": destination.user, "ip": destination.address()? });
+            let host = SshHost { ip: destination.address()? };
+            let body = SshOtpRequest { host, username: destination.user }.to_body();
             let made = write(client, &format!("{mount}/creds/{role}"), body).await?;
             if args.no_exec {
                 return Ok(logical::report(&made));
             }
-            let mut ssh = with_password(&program, text(&made, "key")?);
+            let otp = SshOtp::from_json(made.data())?;
+            let mut ssh = with_password(&program, required(&otp.key, "key")?);
             if destination.port == "22" && !args.arguments.iter().any(|word| word == "22" || word == "-p22") {
-                ssh.args(["-p", &made.data()["port"].as_u64().unwrap_or(22).to_string()]);
+                let port = if otp.port == 0 { 22 } else { otp.port };
+                ssh.args(["-p", &port.to_string()]);
             }
             let is_typed = ssh.get_program() == SSHPASS;
             let ended = connect(ssh, &args, client).await;
             // If the login has failed, the password still works.
-            let lease = json!({ "lease_id": made.body()["lease_id"] });
+            let lease_id = made.body()["lease_id"].as_str().unwrap_or_default().to_owned();
+            let lease = LeaseIdRequest { lease_id }.to_body();
             let revoked = client.send(Request::put("sys/leases/revoke", lease)).await;
             let mut report = ended?;
             if is_typed && report.code() == CODE_UNKNOWN_HOST {
@@ -205,15 +219,17 @@ fn with_password(program: &str, password: &str) -> Command {
 
 /// Runs ssh, and ends with its exit code.
 async fn connect(mut ssh: Command, args: &Ssh, client: &Client) -> Result<Report, Failure> {
-    let (mut known_hosts, mut revoked) = (None, None);
+    let mut known_hosts = None;
+    let mut revoked = None;
     if let Some(mount) = setting(args.host_key_mount_point.as_ref(), "HOST_KEY_MOUNT_POINT") {
         let path = format!("{}/config/ca", trimmed(&mount));
         let authority = client.send(Request::get(&path)).await.map_err(|error| Failure::at(&path, error))?;
+        let authority = SshIssuer::from_json(authority.data())?;
         let hosts = setting(args.host_key_hostnames.as_ref(), "HOST_KEY_HOSTNAMES");
         let line = format!(
             "@cert-authority {} {}",
             hosts.as_deref().unwrap_or("*"),
-            text(&authority, "public_key")?
+            required(&authority.public_key, "public_key")?
         );
         let file = known_hosts.insert(temporary(line.as_bytes())?);
         // Of an option that is given twice, ssh takes the first.
@@ -236,7 +252,8 @@ async fn connect(mut ssh: Command, args: &Ssh, client: &Client) -> Result<Report
 
 /// `None`: the server is Vault, which has none.
 async fn revocation_list(client: &Client, mount: &str) -> Result<Option<Vec<u8>>, Failure> {
-    let (path, mut krl) = (format!("{mount}/krl"), Vec::new());
+    let path = format!("{mount}/krl");
+    let mut krl = Vec::new();
     match client.download(&path, &mut krl).await {
         Ok(_) => Ok(Some(krl)),
         Err(error) if matches!(error.status(), Some(403 | 404)) => Ok(None),
@@ -257,6 +274,7 @@ async fn write(client: &Client, path: &str, body: Value) -> Result<Answer, Failu
     client.send(Request::put(path, body)).await.map_err(|error| Failure::at(path, error))
 }
 
-fn text<'a>(answer: &'a Answer, field: &str) -> Result<&'a str, Failure> {
-    answer.data()[field].as_str().ok_or_else(|| Failure::refused(format!("the answer has no {field}")))
+/// A missing member is read as empty, and ssh must not run with that.
+fn required<'a>(text: &'a str, field: &str) -> Result<&'a str, Failure> {
+    if text.is_empty() { Err(Failure::refused(format!("the answer has no {field}"))) } else { Ok(text) }
 }

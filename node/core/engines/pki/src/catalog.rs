@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
+use conclave_api::pki::{PkiCluster, PkiUrls};
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::reference::Reference;
 use conclave_kernel::{Context, Error, Mount, fields, format, stored};
@@ -12,7 +13,7 @@ use quick_cache::sync::Cache;
 use serde::{Deserialize, Serialize};
 
 use crate::records::{self, after_s};
-use crate::settings::{Cluster, CrlSettings, TidySettings, Urls};
+use crate::settings::{CrlSettings, TidySettings};
 use crate::x509::certificate::Certificate;
 use crate::x509::signature::{Algorithm, PrivateKey};
 
@@ -34,8 +35,8 @@ pub struct Catalog {
     pub default_issuer: String,
     pub default_key: String,
     pub default_follows_latest_issuer: bool,
-    pub urls: Urls,
-    pub cluster: Cluster,
+    pub urls: PkiUrls,
+    pub cluster: PkiCluster,
     pub crl: CrlSettings,
     pub tidy: TidySettings,
     /// For restores: the fingerprints of deleted issuers, each until its end in Unix seconds.
@@ -129,7 +130,7 @@ pub struct Issuer {
     /// A name of an [`Algorithm`]; empty: what fits the key.
     pub revocation_algorithm: String,
     /// If it has none, those of the mount apply.
-    pub urls: Urls,
+    pub urls: PkiUrls,
     pub skips_name_constraints: bool,
     /// Unix milliseconds; 0: it is not revoked.
     pub revoked_ms: u64,
@@ -253,7 +254,7 @@ impl Catalog {
         all.find_map(|issuer| Some((issuer, self.key_for(issuer, usage).ok()?)))
     }
 
-    pub fn urls_of<'c>(&'c self, issuer: &'c Issuer) -> &'c Urls {
+    pub fn urls_of<'c>(&'c self, issuer: &'c Issuer) -> &'c PkiUrls {
         if issuer.urls.is_empty() { &self.urls } else { &issuer.urls }
     }
 
@@ -394,7 +395,7 @@ impl Catalog {
             manual_chain: Vec::new(),
             not_after_behavior: NotAfterBehavior::default(),
             revocation_algorithm: String::new(),
-            urls: Urls::default(),
+            urls: PkiUrls::default(),
             skips_name_constraints: false,
             revoked_ms: 0,
             lineage: id.clone(),

@@ -53,7 +53,7 @@ impl Issued {
     pub fn put(&self, ctx: &mut Context<'_>, txn: &mut Txn, authority: &Authority<'_>) -> Result<(), Error> {
         let Certificate { serial, not_after_s, .. } = &self.certificate;
         let key = records::serial_key(ctx, authority.mount_uuid, CERTIFICATES, serial);
-        let expires_at_ms = records::expiry_ms(ctx, *not_after_s, authority.tidy.safety_buffer);
+        let expires_at_ms = records::expiry_ms(ctx, *not_after_s, authority.tidy.run.safety_buffer);
         stored::put(ctx, txn, &key, &serial.text(), self, expires_at_ms)
     }
 }

@@ -7,6 +7,7 @@
 //! Issuing only requires the catalog and the role, and writes one record under a random serial number. So nodes never conflict.
 
 use conclave_access::identity::ResolvedEntity;
+use conclave_api::pki::UrlLists;
 use conclave_faults::{Bug, planted};
 use conclave_kernel::credential::Maker;
 use conclave_kernel::{Context, Error, Mount};
@@ -18,7 +19,7 @@ use crate::inventory::Issued;
 use crate::policy::Policy;
 use crate::records::now_s;
 use crate::role::Role;
-use crate::settings::Urls;
+use crate::settings::{filled_urls, url_extensions};
 use crate::validity::Wanted;
 use crate::x509::certificate::Certificate;
 use crate::x509::constraints;
@@ -38,7 +39,7 @@ pub struct Issuing<'a> {
     /// The same, with the other paths after cross-signing.
     pub ca_chain: Vec<&'a Certificate>,
     key: &'a PrivateKey,
-    urls: Urls,
+    urls: UrlLists,
 }
 
 impl<'a> Issuing<'a> {
@@ -66,7 +67,7 @@ impl<'a> Issuing<'a> {
                 .map(|link| &link.certificate)
                 .collect(),
             key,
-            urls: authority.urls_of(issuer).filled(&authority.cluster, &issuer.id)?,
+            urls: filled_urls(authority.urls_of(issuer), &authority.cluster, &issuer.id)?,
         })
     }
 
@@ -128,7 +129,7 @@ impl<'a> Issuing<'a> {
         algorithm: Algorithm,
     ) -> Result<Issued, Error> {
         self.authority.guard(ctx, txn);
-        template.offer(self.urls.extensions());
+        template.offer(url_extensions(&self.urls));
         let signer = Signer { key: self.key, algorithm, certificate: Some(&self.issuer.certificate) };
         let (maker, is_held) = (template.maker.clone(), template.is_held);
         Ok(Issued { maker, is_held, ..Issued::new(template.sign(ctx, key, &signer)?, &self.issuer.scope) })
@@ -209,8 +210,8 @@ impl<'a> Leaf<'a> {
         template.is_held =
             !entity_id.is_empty() && (role.no_store || names_entity(ctx, &template.identity, entity_id)?);
         template.maker = maker;
-        let issued =
-            issuing.sign(ctx, txn, template, key, issuing.algorithm(role.signature_bits, role.use_pss))?;
+        let algorithm = issuing.algorithm(role.usage.signature_bits, role.usage.use_pss);
+        let issued = issuing.sign(ctx, txn, template, key, algorithm)?;
         let issued = Issued { role: role_name.to_owned(), ..issued };
         if !role.no_store {
             issued.put(ctx, txn, issuing.authority)?;

@@ -53,8 +53,9 @@ use conclave_kernel::finding::Finding;
 use conclave_kernel::hold::Hold;
 use conclave_kernel::lease::foreign::{Adopted, ForeignLease};
 use conclave_kernel::lease::secret::SecretLease;
-use conclave_kernel::{Context, Error, Mount, MountTable, View, fields, stored};
+use conclave_kernel::{Context, Error, Mount, MountTable, View, stored};
 use conclave_proto::log::Txn;
+use conclave_schema::lenient;
 use serde_json::{Map, Value};
 
 use self::catalog::Authority;
@@ -80,7 +81,7 @@ impl Engine for Pki {
 
     /// The renewals go on after the caller's rights have ended.
     fn sudo_reason(&self, path: &str, body: &Map<String, Value>) -> Option<&'static str> {
-        let is_wanted = body.get("auto_renew").and_then(fields::boolean_of) == Some(true);
+        let is_wanted = body.get("auto_renew").and_then(lenient::boolean_of) == Some(true);
         (is_wanted && path.ends_with("/sign-intermediate")).then_some("auto_renew")
     }
 
@@ -140,7 +141,7 @@ impl Leases for Pki {
         foreign: &ForeignLease<'_>,
     ) -> Result<Adopted, Error> {
         let serial =
-            fields::text(foreign.internal, "serial_number")?.and_then(|serial| Serial::parse(&serial));
+            lenient::text(foreign.internal, "serial_number")?.and_then(|serial| Serial::parse(&serial));
         let found = serial.map(|serial| inventory::find(ctx, mount.uuid(), &serial)).transpose()?.flatten();
         let issued =
             found.ok_or_else(|| Error::invalid("its certificate is not here: import the whole mount"))?;

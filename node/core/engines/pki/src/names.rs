@@ -2,14 +2,21 @@
 
 use std::net::IpAddr;
 
-use conclave_kernel::{Error, fields};
-use serde_json::{Map, Value};
+use conclave_api::pki::{NameFields, OtherNames};
+use conclave_kernel::Error;
+use conclave_schema::Request;
 
 use crate::role::Role;
 use crate::x509::csr::Csr;
 use crate::x509::der::{self, SEQUENCE};
 use crate::x509::name::{COMMON_NAME, GeneralName, SERIAL_NUMBER, USER_ID, host_name};
 use crate::x509::template::{Identity, NAMES_MAX};
+
+#[derive(Request)]
+pub struct UserIds {
+    /// The attributes `UID` of the subject.
+    user_ids: Vec<String>,
+}
 
 /// Empty texts are absent.
 #[derive(Default)]
@@ -29,36 +36,35 @@ fn alternative_name(text: &str) -> Option<GeneralName> {
     }
 }
 
-fn list(body: &Map<String, Value>, field: &str) -> Result<Vec<String>, Error> {
-    let texts = fields::texts(body, field)?.unwrap_or_default();
+fn list(texts: &[String], field: &str) -> Result<Vec<String>, Error> {
     if texts.len() > NAMES_MAX {
         return Err(Error::invalid(format!("{field} has at most {NAMES_MAX} names")));
     }
     Ok(texts.iter().map(|text| text.trim().to_owned()).filter(|text| !text.is_empty()).collect())
 }
 
-pub fn other_names(body: &Map<String, Value>) -> Result<Vec<GeneralName>, Error> {
+pub fn other_names(given: &OtherNames) -> Result<Vec<GeneralName>, Error> {
     let other = |text: &String| {
         GeneralName::parse_other(text).map(|(oid, value)| GeneralName::Other { oid, value: value.to_owned() })
     };
-    list(body, "other_sans")?.iter().map(other).collect()
+    list(&given.other_sans, "other_sans")?.iter().map(other).collect()
 }
 
 impl Names {
     pub fn of_request(
         role: &Role,
-        body: &Map<String, Value>,
+        given: &NameFields,
+        UserIds { user_ids }: &UserIds,
         csr: Option<&Csr>,
         warnings: &mut Vec<String>,
     ) -> Result<Self, Error> {
-        let text = |field: &str| fields::text(body, field).map(Option::unwrap_or_default);
         let mut names = Self {
-            common_name: text("common_name")?,
-            serial_number: text("serial_number")?,
-            user_ids: list(body, "user_ids")?,
+            common_name: given.common_name.clone(),
+            serial_number: given.serial_number.get()?,
+            user_ids: list(user_ids, "user_ids")?,
             ..Self::default()
         };
-        let alt_names = list(body, "alt_names")?;
+        let alt_names = list(&given.alt_names.get()?, "alt_names")?;
         if let Some(csr) = csr {
             if role.use_csr_common_name && !names.common_name.is_empty() {
                 warnings.push("the common_name field was provided but the role is set with \"use_csr_common_name\" set to true".to_owned());
@@ -79,7 +85,7 @@ impl Names {
                  unless \"require_cn\" is set to false",
             ));
         }
-        let includes_common_name = fields::boolean(body, "exclude_cn_from_sans")? != Some(true);
+        let includes_common_name = !given.exclude_cn_from_sans.get()?;
         let own =
             alternative_name(&names.common_name).filter(|name| includes_common_name && name.is_well_formed());
         if let Some(csr) = csr.filter(|_| role.use_csr_sans) {
@@ -108,15 +114,17 @@ impl Names {
                     ))
                 })?);
             }
-            for address in list(body, "ip_sans")? {
+            for address in list(&given.ip_sans.get()?, "ip_sans")? {
                 let address = address
                     .parse::<IpAddr>()
                     .map_err(|_| Error::invalid("a value of ip_sans is not a valid IP address"))?;
                 names.alternative.push(GeneralName::Ip(address.to_canonical()));
             }
-            names.alternative.extend(list(body, "uri_sans")?.into_iter().map(GeneralName::Uri));
+            names
+                .alternative
+                .extend(list(&given.uri_sans.get()?, "uri_sans")?.into_iter().map(GeneralName::Uri));
         }
-        names.alternative.extend(other_names(body)?);
+        names.alternative.extend(other_names(&given.other)?);
         Ok(names)
     }
 
@@ -137,14 +145,14 @@ impl Names {
             );
             long_common_name = Some(std::mem::take(&mut self.common_name));
         }
-        let mut parts = role.subject.encode()?;
+        let mut parts = role.subject_parts()?;
         let single = [(COMMON_NAME, &self.common_name), (SERIAL_NUMBER, &self.serial_number)];
         for (attribute, value) in single.into_iter().chain(self.user_ids.iter().map(|id| (USER_ID, id))) {
             if !value.is_empty() {
                 parts.push(attribute.encode(value)?);
             }
         }
-        warnings.extend(role.subject.warning());
+        warnings.extend(role.subject_warning());
         let mut identity = Identity::new(der::list(SEQUENCE, parts), self.alternative)?;
         identity.long_common_name = long_common_name;
         Ok(identity)

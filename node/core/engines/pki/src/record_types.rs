@@ -6,6 +6,7 @@ use conclave_kernel::reference::Reference;
 use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, MountTable, stored};
 use conclave_proto::log::Txn;
+use conclave_schema::Encode;
 use serde_json::json;
 
 use crate::catalog::{Authority, CATALOG, Catalog, Issuer, Key, Stage};
@@ -36,7 +37,7 @@ const ROLE: ObjectType = ObjectType {
     patterns: &["roles/{name}"],
     read: |_, source| {
         let role: Role = source.parse()?;
-        Ok(vec![Object::new("role", format!("roles/{}", source.name()), &role, api::roles::described(&role))])
+        Ok(vec![Object::new("role", format!("roles/{}", source.name()), &role, role.to_json())])
     },
     put_back: object::put_unchanged,
 };
@@ -55,7 +56,8 @@ const IN_CATALOG: ObjectType = ObjectType {
 };
 
 fn read_catalog(ctx: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
-    let (catalog, mut objects) = (source.parse::<Catalog>()?, Vec::new());
+    let catalog = source.parse::<Catalog>()?;
+    let mut objects = Vec::new();
     let mut add = |mut object: Object, name: &str, is_default: bool, is_protected: bool| {
         let names =
             Some(name).filter(|name| !name.is_empty()).into_iter().chain(is_default.then_some("default"));
@@ -66,7 +68,12 @@ fn read_catalog(ctx: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, E
     for key in &catalog.keys {
         let is_default = key.id == catalog.default_key;
         add(
-            Object::new("key", format!("key/{}", key.id), &(key, is_default), api::keys::described(key)),
+            Object::new(
+                "key",
+                format!("key/{}", key.id),
+                &(key, is_default),
+                api::keys::described(key).to_json(),
+            ),
             &key.name,
             is_default,
             true,
@@ -74,7 +81,7 @@ fn read_catalog(ctx: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, E
     }
     for issuer in &catalog.issuers {
         let is_default = issuer.id == catalog.default_issuer;
-        let shown = api::issuers::described(ctx, &catalog, issuer);
+        let shown = api::issuers::described(ctx, &catalog, issuer).to_json();
         let mut object = Object::new("issuer", format!("issuer/{}", issuer.id), &(issuer, is_default), shown);
         object.requires.extend((!issuer.key_id.is_empty()).then(|| format!("key/{}", issuer.key_id)));
         // `tidy` deletes those that have expired, also in a protected mount.
@@ -94,7 +101,8 @@ fn read_catalog(ctx: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, E
 fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
     let mount = earlier.mount()?;
     let authority = Authority::load(ctx, mount.uuid())?;
-    let (mut catalog, mut back) = (authority.edit(), PutBack::default());
+    let mut catalog = authority.edit();
+    let mut back = PutBack::default();
     match earlier.path.split_once('/').unwrap_or_default() {
         ("config", "urls") => catalog.urls = earlier.parse()?,
         ("config", "cluster") => catalog.cluster = earlier.parse()?,
@@ -127,7 +135,8 @@ fn put_back_issuer(
     catalog: &mut Catalog,
 ) -> Result<Vec<String>, Error> {
     let (mut issuer, was_default) = earlier.parse::<(Issuer, bool)>()?;
-    let (id, mut warnings) = (issuer.id.clone(), Vec::new());
+    let id = issuer.id.clone();
+    let mut warnings = Vec::new();
     match catalog.issuer_by_id(&id) {
         Some(present) if present.certificate.der == issuer.certificate.der => return Ok(warnings),
         Some(_) => {
@@ -162,7 +171,8 @@ fn role_references(
     table: &MountTable,
     source: &Source<'_>,
 ) -> Result<Vec<(String, Reference)>, Error> {
-    let (mount, role) = (records::mount_path(table, source.mount_uuid), source.parse::<Role>()?);
+    let mount = records::mount_path(table, source.mount_uuid);
+    let role = source.parse::<Role>()?;
     let issuer = Authority::load(ctx, source.mount_uuid)?.reference(mount, &role.issuer_ref);
     Ok(vec![(format!("{mount}roles/{}", source.name()), issuer)])
 }
@@ -173,7 +183,8 @@ fn issuer_references(
     table: &MountTable,
     source: &Source<'_>,
 ) -> Result<Vec<(String, Reference)>, Error> {
-    let (mount, mut references) = (records::mount_path(table, source.mount_uuid), Vec::new());
+    let mount = records::mount_path(table, source.mount_uuid);
+    let mut references = Vec::new();
     for issuer in source.parse::<Catalog>()?.issuers {
         if issuer.stage == Stage::Current && issuer.revoked_ms == 0 && !issuer.renewing_mount.is_empty() {
             let path = format!("{mount}issuer/{}", issuer.id);

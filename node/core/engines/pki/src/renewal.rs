@@ -205,7 +205,7 @@ pub fn advance(
                 if issuer.not_after_behavior != NotAfterBehavior::Permit
                     && issuer.id != authority.default_issuer =>
             {
-                if now_s <= after_s(issuer.certificate.not_after_s, authority.tidy.safety_buffer) {
+                if now_s <= after_s(issuer.certificate.not_after_s, authority.tidy.run.safety_buffer) {
                     continue;
                 }
                 Ok(retire(authority, issuer))

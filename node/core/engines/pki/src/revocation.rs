@@ -124,7 +124,7 @@ fn record(
     };
     let (key, text) = (records::serial_key(ctx, mount_uuid, REVOKED, serial), serial.text());
     txn.require(key.clone(), ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision));
-    let expires_at_ms = records::expiry_ms(ctx, *not_after_s, authority.tidy.revoked_safety_buffer);
+    let expires_at_ms = records::expiry_ms(ctx, *not_after_s, authority.tidy.run.revoked_safety_buffer);
     stored::put(ctx, txn, &key, &text, &revocation, expires_at_ms)?;
     status::revoke(ctx, txn, authority, issued, revocation.revoked_ms)?;
     let (event_type, path, data_path) =

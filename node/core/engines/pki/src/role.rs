@@ -2,14 +2,16 @@
 
 use std::sync::Arc;
 
+use conclave_api::pki::{Organization, UsageFields};
 use conclave_kernel::{Context, Error, Mount, Stored, stored};
 use conclave_keys::key_type::{Family, KeyType};
+use conclave_schema::{Invalid, Object, Request, Response, Value, lenient};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::DEFAULT;
 use crate::records;
 use crate::x509::der;
-use crate::x509::extension::{self, Extension, KeyUsage};
+use crate::x509::extension::{self, Extension, KeyUsage, Policy};
 use crate::x509::name::{self, GeneralName};
 use crate::x509::signature::{PublicKey, family_name};
 
@@ -19,103 +21,125 @@ pub const PERMIT: &str = "permit";
 /// How far certificates are dated back, for verifiers whose clocks are behind.
 pub const BACKDATING_S: u64 = 30;
 
-/// The parts of a subject that describe an organization.
-#[derive(Clone, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Organization {
-    country: Vec<String>,
-    province: Vec<String>,
-    locality: Vec<String>,
-    street_address: Vec<String>,
-    postal_code: Vec<String>,
-    organization: Vec<String>,
-    ou: Vec<String>,
-}
-
-impl Organization {
-    pub fn warning(&self) -> Option<String> {
-        let is_code = |country: &String| country.is_empty() || country.len() == 2 && country.is_ascii();
-        (!self.country.iter().all(is_code)).then(|| "country should be a code of two letters, such as DE: strict verifiers refuse others (RFC 5280)".to_owned())
-    }
-
-    /// Its relative names, in Vault's order.
-    pub fn encode(&self) -> Result<Vec<Vec<u8>>, Error> {
-        let mut parts = Vec::new();
-        for (attribute, values) in [
-            (name::COUNTRY, &self.country),
-            (name::PROVINCE, &self.province),
-            (name::LOCALITY, &self.locality),
-            (name::STREET, &self.street_address),
-            (name::POSTAL_CODE, &self.postal_code),
-            (name::ORGANIZATION, &self.organization),
-            (name::UNIT, &self.ou),
-        ] {
-            for value in values.iter().filter(|value| !value.is_empty()) {
-                let part = attribute.encode(value)?;
-                if !parts.contains(&part) {
-                    parts.push(part);
-                }
-            }
-        }
-        Ok(parts)
-    }
-}
-
 /// Its fields have the names and types that the API has. Durations are seconds.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize, Request, Response)]
 #[serde(default)]
+#[api(settings, ignored = "name backend allow_token_displayname")]
 pub struct Role {
+    /// The issuer that signs. Default: `default`.
     pub issuer_ref: String,
+    /// Lifetime of a certificate whose request names none. Default: the mount's.
+    #[api(duration)]
     pub ttl: u64,
+    /// Limit of `ttl` in requests. Default: the mount's.
+    #[api(duration)]
     pub max_ttl: u64,
-    pub not_before: String,
-    pub not_before_bound: String,
-    pub not_before_duration: u64,
-    pub not_after: String,
-    pub not_after_bound: String,
-
-    pub allow_any_name: bool,
-    pub allow_localhost: bool,
+    /// Domains of the names. On their own they allow none.
     pub allowed_domains: Vec<String>,
-    pub allowed_domains_template: bool,
+    /// Allow `allowed_domains` themselves.
     pub allow_bare_domains: bool,
+    /// Allow the names below `allowed_domains`.
     pub allow_subdomains: bool,
+    /// Read `*` in `allowed_domains` as any text.
     pub allow_glob_domains: bool,
+    /// Fill identity templates in `allowed_domains`.
+    pub allowed_domains_template: bool,
+    /// A filled value may have `*`.
     pub allow_globs_in_identity_templates: bool,
+    /// Allow names in all domains.
+    pub allow_any_name: bool,
+    /// Allow `localhost`. Default: true.
+    pub allow_localhost: bool,
+    /// Allow names such as `*.example.com`. Default: true.
     pub allow_wildcard_certificates: bool,
+    /// Names must be well-formed host names. Default: true.
     pub enforce_hostnames: bool,
+    /// Allow IP addresses. Default: true.
     pub allow_ip_sans: bool,
+    /// Networks that they must be in. Default: any.
     pub allowed_ip_sans_cidr: Vec<String>,
+    /// Allowed URIs, as globs.
     pub allowed_uri_sans: Vec<String>,
+    /// Fill identity templates in `allowed_uri_sans`.
     pub allowed_uri_sans_template: bool,
+    /// Allowed other names, each as `OID;UTF8:GLOB`, or `*`.
     pub allowed_other_sans: Vec<String>,
+    /// Allowed values of the subject's `serialNumber`, as globs.
     pub allowed_serial_numbers: Vec<String>,
+    /// Allowed values of the subject's `UID`, as globs.
     pub allowed_user_ids: Vec<String>,
-    pub cn_validations: Vec<String>,
+    /// Each certificate needs a common name. Default: true.
     pub require_cn: bool,
+    /// What it may be: `hostname`, `email` (default: both), or `disabled` for any text.
+    pub cn_validations: Vec<String>,
+    /// Take the common name from a CSR. Default: true.
     pub use_csr_common_name: bool,
+    /// Take the alternative names from a CSR. Default: true.
     pub use_csr_sans: bool,
-    /// `json`: the subject's serial number is never taken from a CSR. Only Vault has it, so it is shown only if it is set.
+    /// With `json`, `serialNumber` never comes from a CSR.
+    ///
+    /// Only Vault has it, so it is shown only if it is set.
+    #[api(choice = "json-csr json", omit_empty)]
     pub serial_number_source: String,
-
+    /// Type of the certificates' keys. Default: `rsa`.
+    #[api(choice = "rsa ec ed25519 any")]
     pub key_type: String,
+    /// Size of new keys, and the least in a CSR. Default: 2048 for RSA, 256 for EC.
+    #[api(duration, kind = Integer)]
     pub key_bits: u64,
-    pub signature_bits: u64,
-    pub use_pss: bool,
-    pub key_usage: Vec<String>,
-    pub ext_key_usage: Vec<String>,
-    pub ext_key_usage_oids: Vec<String>,
+    /// Certificates are for TLS servers. Default: true.
     pub server_flag: bool,
+    /// Certificates are for TLS clients. Default: true.
     pub client_flag: bool,
+    /// Certificates are for signing code.
     pub code_signing_flag: bool,
+    /// Certificates are for S/MIME.
     pub email_protection_flag: bool,
+    /// Certificate policies, as OIDs.
+    #[api(with = policy_identifiers)]
     pub policy_identifiers: Vec<String>,
+    /// Add basic constraints that say `CA:FALSE`.
     pub basic_constraints_valid_for_non_ca: bool,
-    #[serde(flatten)]
-    pub subject: Organization,
-
+    /// A fixed beginning for all certificates.
+    #[api(kind = Time)]
+    pub not_before: String,
+    /// Whether requests may set `not_before`; `duration`: within the backdating. Default: `permit`.
+    #[api(choice = "permit forbid duration")]
+    pub not_before_bound: String,
+    /// A fixed end for all certificates.
+    #[api(kind = Time)]
+    pub not_after: String,
+    /// `not_after` in requests: `permit` (default), `forbid`, `ttl-limited` or a time.
+    pub not_after_bound: String,
+    /// Each certificate gets a lease, whose revocation revokes it.
     pub generate_lease: bool,
+    /// Do not store certificates. To revoke one, it must then be sent.
     pub no_store: bool,
+    /// How far the beginning is dated back. Default: 30s.
+    #[api(duration)]
+    pub not_before_duration: u64,
+    #[serde(flatten)]
+    #[api(flatten)]
+    pub subject: Organization,
+    #[serde(flatten)]
+    #[api(flatten)]
+    pub usage: UsageFields,
+    /// Always false.
+    ///
+    /// Vault shows it, though no client can set it.
+    #[serde(skip)]
+    #[api(read_only)]
+    pub allow_token_displayname: bool,
+}
+
+/// Policies with qualifiers come as JSON in a text, which must not be split at its commas.
+fn policy_identifiers(body: &Object, name: &str) -> Result<Vec<String>, Invalid> {
+    match body.get(name).and_then(Value::as_str).map(serde_json::from_str::<Vec<Policy>>) {
+        Some(Ok(policies)) => {
+            Ok(policies.iter().map(|policy| serde_json::to_string(policy).unwrap_or_default()).collect())
+        }
+        _ => Ok(lenient::texts(body, name)?.unwrap_or_default()),
+    }
 }
 
 impl Default for Role {
@@ -153,11 +177,7 @@ impl Default for Role {
             serial_number_source: String::new(),
             key_type: "rsa".to_owned(),
             key_bits: 0,
-            signature_bits: 0,
-            use_pss: false,
-            key_usage: ["DigitalSignature", "KeyAgreement", "KeyEncipherment"].map(str::to_owned).into(),
-            ext_key_usage: Vec::new(),
-            ext_key_usage_oids: Vec::new(),
+            usage: UsageFields::of_leaf(),
             server_flag: true,
             client_flag: true,
             code_signing_flag: false,
@@ -167,6 +187,7 @@ impl Default for Role {
             subject: Organization::default(),
             generate_lease: false,
             no_store: false,
+            allow_token_displayname: false,
         }
     }
 }
@@ -238,14 +259,41 @@ impl Role {
         if self.allowed_other_sans != ["*"] {
             self.allowed_other_sans.iter().try_for_each(|other| GeneralName::parse_other(other).map(drop))?;
         }
-        self.subject.encode()?;
+        self.subject_parts()?;
         self.purposes()?;
         extension::policies(&self.policy_identifiers)?;
         self.check_signature_bits()
     }
 
+    pub fn subject_warning(&self) -> Option<String> {
+        let is_code = |country: &String| country.is_empty() || country.len() == 2 && country.is_ascii();
+        (!self.subject.country.iter().all(is_code)).then(|| "country should be a code of two letters, such as DE: strict verifiers refuse others (RFC 5280)".to_owned())
+    }
+
+    /// The relative names of its subjects, in Vault's order.
+    pub fn subject_parts(&self) -> Result<Vec<Vec<u8>>, Error> {
+        let mut parts = Vec::new();
+        for (attribute, values) in [
+            (name::COUNTRY, &self.subject.country),
+            (name::PROVINCE, &self.subject.province),
+            (name::LOCALITY, &self.subject.locality),
+            (name::STREET, &self.subject.street_address),
+            (name::POSTAL_CODE, &self.subject.postal_code),
+            (name::ORGANIZATION, &self.subject.organization),
+            (name::UNIT, &self.subject.ou),
+        ] {
+            for value in values.iter().filter(|value| !value.is_empty()) {
+                let part = attribute.encode(value)?;
+                if !parts.contains(&part) {
+                    parts.push(part);
+                }
+            }
+        }
+        Ok(parts)
+    }
+
     pub fn check_signature_bits(&self) -> Result<(), Error> {
-        match self.signature_bits {
+        match self.usage.signature_bits {
             0 | 256 | 384 | 512 => Ok(()),
             _ => Err(Error::invalid(
                 "unsupported hash signature algorithm: signature_bits must be 0, 256, 384 or 512",
@@ -292,15 +340,15 @@ impl Role {
             (self.email_protection_flag, "EmailProtection"),
         ];
         let flagged = flags.into_iter().filter_map(|(is_set, name)| is_set.then_some(name));
-        let names: Vec<&str> = flagged.chain(self.ext_key_usage.iter().map(String::as_str)).collect();
-        extension::extended_key_usage(&names, &self.ext_key_usage_oids)
+        let names: Vec<&str> = flagged.chain(self.usage.ext_key_usage.iter().map(String::as_str)).collect();
+        extension::extended_key_usage(&names, &self.usage.ext_key_usage_oids)
     }
 
     /// What its certificates may be used for.
     pub fn extensions(&self, family: Family, is_authority: bool) -> Result<Vec<Extension>, Error> {
         let constraints =
             (self.basic_constraints_valid_for_non_ca && !is_authority).then(extension::leaf_constraints);
-        let usage = KeyUsage::named(&self.key_usage).extension(family, is_authority)?;
+        let usage = KeyUsage::named(&self.usage.key_usage).extension(family, is_authority)?;
         Ok([usage, self.purposes()?, constraints, extension::policies(&self.policy_identifiers)?]
             .into_iter()
             .flatten()

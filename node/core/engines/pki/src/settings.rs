@@ -1,7 +1,9 @@
 //! The settings of a mount. Their fields have the names and types that the API has.
 
+use conclave_api::pki::{PkiCluster, PkiUrls, UrlLists};
 use conclave_kernel::Error;
 use conclave_proto::duration;
+use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
 
 use crate::x509::extension::{self, Extension};
@@ -13,80 +15,57 @@ const HOUR_S: u64 = 3_600;
 const DURATION_S_MAX: u64 = 100 * 366 * 24 * HOUR_S;
 const ISSUER_ID: &str = "{{issuer_id}}";
 
-/// Where verifiers find an issuer's certificate, CRLs and OCSP responder.
-#[derive(Clone, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Urls {
-    pub issuing_certificates: Vec<String>,
-    pub crl_distribution_points: Vec<String>,
-    pub delta_crl_distribution_points: Vec<String>,
-    pub ocsp_servers: Vec<String>,
-    pub enable_templating: bool,
+/// Templates may name settings that are made later, so they are checked with examples.
+pub fn check_urls(urls: &PkiUrls) -> Result<(), Error> {
+    let example = "http://example.com".to_owned();
+    filled_urls(urls, &PkiCluster { path: example.clone(), aia_path: example }, "id").map(drop)
 }
 
-impl Urls {
-    pub fn is_empty(&self) -> bool {
-        let lists = [
-            &self.issuing_certificates,
-            &self.crl_distribution_points,
-            &self.delta_crl_distribution_points,
-            &self.ocsp_servers,
+pub fn filled_urls(urls: &PkiUrls, cluster: &PkiCluster, issuer_id: &str) -> Result<UrlLists, Error> {
+    let PkiUrls { lists, enable_templating } = urls;
+    let fill = |field: &str, urls: &[String]| -> Result<Vec<String>, Error> {
+        let mut urls = urls.to_vec();
+        let values = [
+            (ISSUER_ID, issuer_id),
+            ("{{cluster_path}}", &cluster.path),
+            ("{{cluster_aia_path}}", &cluster.aia_path),
         ];
-        lists.iter().all(|urls| urls.is_empty())
-    }
-
-    /// Templates may name settings that are made later, so they are checked with examples.
-    pub fn check(&self) -> Result<(), Error> {
-        let example = "http://example.com".to_owned();
-        self.filled(&Cluster { path: example.clone(), aia_path: example }, "id").map(drop)
-    }
-
-    pub fn filled(&self, cluster: &Cluster, issuer_id: &str) -> Result<Self, Error> {
-        let fill = |field: &str, urls: &[String]| -> Result<Vec<String>, Error> {
-            let mut urls = urls.to_vec();
-            let values = [
-                (ISSUER_ID, issuer_id),
-                ("{{cluster_path}}", &cluster.path),
-                ("{{cluster_aia_path}}", &cluster.aia_path),
-            ];
-            for url in urls.iter_mut().filter(|_| self.enable_templating) {
-                for (name, value) in values.into_iter().filter(|(_, value)| !value.is_empty()) {
-                    *url = url.replace(name, value.trim_end_matches('/'));
-                }
+        for url in urls.iter_mut().filter(|_| *enable_templating) {
+            for (name, value) in values.into_iter().filter(|(_, value)| !value.is_empty()) {
+                *url = url.replace(name, value.trim_end_matches('/'));
             }
-            // The names in Active Directory's URLs have spaces, which RFC 4516 wants encoded.
-            for url in urls.iter_mut().filter(|url| url.starts_with("ldap://")) {
-                *url = url.replace(' ', "%20");
-            }
-            if urls.len() <= URLS_MAX && urls.iter().all(|url| is_url(url)) {
-                return Ok(urls);
-            }
-            Err(Error::invalid(format!(
-                "invalid URL found in Authority Information Access (AIA) parameter {field}: it takes up to {URLS_MAX} \
-                 absolute URLs, and templates need enable_templating and the paths in config/cluster"
-            )))
-        };
-        Ok(Self {
-            issuing_certificates: fill("issuing_certificates", &self.issuing_certificates)?,
-            crl_distribution_points: fill("crl_distribution_points", &self.crl_distribution_points)?,
-            delta_crl_distribution_points: fill(
-                "delta_crl_distribution_points",
-                &self.delta_crl_distribution_points,
-            )?,
-            ocsp_servers: fill("ocsp_servers", &self.ocsp_servers)?,
-            enable_templating: false,
-        })
-    }
+        }
+        // The names in Active Directory's URLs have spaces, which RFC 4516 wants encoded.
+        for url in urls.iter_mut().filter(|url| url.starts_with("ldap://")) {
+            *url = url.replace(' ', "%20");
+        }
+        if urls.len() <= URLS_MAX && urls.iter().all(|url| is_url(url)) {
+            return Ok(urls);
+        }
+        Err(Error::invalid(format!(
+            "invalid URL found in Authority Information Access (AIA) parameter {field}: it takes up to {URLS_MAX} \
+             absolute URLs, and templates need enable_templating and the paths in config/cluster"
+        )))
+    };
+    Ok(UrlLists {
+        issuing_certificates: fill("issuing_certificates", &lists.issuing_certificates)?,
+        crl_distribution_points: fill("crl_distribution_points", &lists.crl_distribution_points)?,
+        delta_crl_distribution_points: fill(
+            "delta_crl_distribution_points",
+            &lists.delta_crl_distribution_points,
+        )?,
+        ocsp_servers: fill("ocsp_servers", &lists.ocsp_servers)?,
+    })
+}
 
-    pub fn extensions(&self) -> impl Iterator<Item = Extension> + use<> {
-        [
-            extension::authority_access(&self.ocsp_servers, &self.issuing_certificates),
-            extension::distribution_points(extension::CRL_POINTS, &self.crl_distribution_points),
-            extension::distribution_points(extension::FRESHEST_CRL, &self.delta_crl_distribution_points),
-        ]
-        .into_iter()
-        .flatten()
-    }
+pub fn url_extensions(lists: &UrlLists) -> impl Iterator<Item = Extension> + use<> {
+    [
+        extension::authority_access(&lists.ocsp_servers, &lists.issuing_certificates),
+        extension::distribution_points(extension::CRL_POINTS, &lists.crl_distribution_points),
+        extension::distribution_points(extension::FRESHEST_CRL, &lists.delta_crl_distribution_points),
+    ]
+    .into_iter()
+    .flatten()
 }
 
 fn is_url(text: &str) -> bool {
@@ -96,39 +75,41 @@ fn is_url(text: &str) -> bool {
         && url::Url::parse(text).is_ok()
 }
 
-/// The addresses of the mount, for templates.
-#[derive(Clone, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Cluster {
-    pub path: String,
-    pub aia_path: String,
-}
-
-impl Cluster {
-    pub fn check(&self) -> Result<(), Error> {
-        if [&self.path, &self.aia_path].iter().all(|url| url.is_empty() || is_url(url)) {
-            return Ok(());
-        }
-        Err(Error::invalid(
-            "path and aia_path must be URLs of the mount, such as https://conclave.example.com/v1/pki",
-        ))
+pub fn check_cluster(cluster: &PkiCluster) -> Result<(), Error> {
+    if [&cluster.path, &cluster.aia_path].iter().all(|url| url.is_empty() || is_url(url)) {
+        return Ok(());
     }
+    Err(Error::invalid(
+        "path and aia_path must be URLs of the mount, such as https://conclave.example.com/v1/pki",
+    ))
 }
 
 /// Durations are kept as they were written, since Terraform compares the texts.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize, Request, Response)]
 #[serde(default)]
+#[api(settings)]
 pub struct CrlSettings {
+    /// Lifetime of a CRL. Default: 72h.
+    #[api(kind = Duration)]
     pub expiry: String,
+    /// Publish no revocations in CRLs.
     pub disable: bool,
+    /// Turn the OCSP responder off.
     pub ocsp_disable: bool,
+    /// Lifetime of an OCSP answer; with 0 it names none. Default: 12h.
+    #[api(kind = Duration)]
     pub ocsp_expiry: String,
-    /// CRLs are renewed in any case. With this, a revocation never waits for its CRL.
+    /// A revocation does not wait for its CRL. CRLs are renewed in any case.
     pub auto_rebuild: bool,
+    /// How long before its end a CRL is renewed. Default: 12h.
+    #[api(kind = Duration)]
     pub auto_rebuild_grace_period: String,
+    /// Publish delta CRLs. Needs `auto_rebuild`.
     pub enable_delta: bool,
-    /// It has no effect: a delta CRL follows each revocation.
+    /// Must be shorter than `expiry`, and has no other effect. Default: 15m.
+    #[api(kind = Duration)]
     pub delta_rebuild_interval: String,
+    /// Expired certificates can be revoked too.
     pub allow_expired_cert_revocation: bool,
 }
 
@@ -164,8 +145,8 @@ impl CrlSettings {
 
     /// The age at which a CRL is renewed. A tenth of its lifetime always remains for that.
     pub fn renewal_s(&self) -> u64 {
-        let (expiry_s, grace_s) =
-            (self.expiry_s(), seconds_in(&self.auto_rebuild_grace_period).unwrap_or_default());
+        let expiry_s = self.expiry_s();
+        let grace_s = seconds_in(&self.auto_rebuild_grace_period).unwrap_or_default();
         let grace_s = if self.auto_rebuild { grace_s } else { grace_s.min(expiry_s / 2) };
         expiry_s.saturating_sub(grace_s.max(expiry_s.div_ceil(10))).max(1)
     }
@@ -197,58 +178,117 @@ impl CrlSettings {
 
 /// Records expire by themselves, so only the buffers, `tidy_expired_issuers` and `tidy_acme` have an effect. The rest is kept for
 /// clients that read back what they wrote.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize, Request, Response)]
 #[serde(default)]
+#[api(settings)]
 pub struct TidySettings {
+    /// Let `tidy_expired_issuers` act by itself. Default: true.
     pub enabled: bool,
+    #[api(duration, hidden)]
     pub interval_duration: u64,
-    pub safety_buffer: u64,
-    pub revoked_safety_buffer: u64,
-    pub issuer_safety_buffer: u64,
-    pub acme_account_safety_buffer: u64,
-    pub page_size: u64,
-    pub pause_duration: String,
-    pub tidy_cert_store: bool,
-    pub tidy_revoked_certs: bool,
-    pub tidy_expired_issuers: bool,
-    pub tidy_invalid_certs: bool,
-    pub tidy_revoked_cert_issuer_associations: bool,
-    pub tidy_move_legacy_ca_bundle: bool,
-    pub tidy_acme: bool,
+    #[api(hidden)]
     pub maintain_stored_certificate_counts: bool,
+    #[api(hidden)]
     pub publish_stored_certificate_count_metrics: bool,
+    #[serde(flatten)]
+    #[api(flatten)]
+    pub run: TidyRun,
 }
+
+/// The settings that are not about the schedule. `tidy-status` repeats them.
+#[derive(Clone, Serialize, Deserialize, Request, Response)]
+#[serde(default)]
+#[api(settings)]
+pub struct TidyRun {
+    /// How long certificates are kept after their end. Default: 72h.
+    #[api(duration)]
+    pub safety_buffer: u64,
+    /// How long revocations are kept after that end. Default: 72h.
+    #[api(duration)]
+    pub revoked_safety_buffer: u64,
+    /// Delete ACME accounts that are no longer used.
+    pub tidy_acme: bool,
+    /// How long they are kept first. Default: 30 days.
+    #[api(duration)]
+    pub acme_account_safety_buffer: u64,
+    #[serde(flatten)]
+    #[api(flatten)]
+    pub issuers: TidyIssuers,
+    #[api(duration, hidden)]
+    pub page_size: u64,
+    #[api(hidden)]
+    pub pause_duration: String,
+    #[api(hidden)]
+    pub tidy_cert_store: bool,
+    #[api(hidden)]
+    pub tidy_revoked_certs: bool,
+    #[api(hidden)]
+    pub tidy_invalid_certs: bool,
+    #[api(hidden)]
+    pub tidy_revoked_cert_issuer_associations: bool,
+    #[api(hidden)]
+    pub tidy_move_legacy_ca_bundle: bool,
+}
+
+/// All that has an effect in a request to `tidy`.
+#[derive(Clone, Serialize, Deserialize, Request, Response)]
+#[serde(default)]
+#[api(settings, ignored = IGNORED_BY_TIDY)]
+pub struct TidyIssuers {
+    /// Delete issuers that have expired.
+    pub tidy_expired_issuers: bool,
+    /// How long they are kept after their end. Default: 365 days.
+    #[api(duration)]
+    pub issuer_safety_buffer: u64,
+}
+
+const IGNORED_BY_TIDY: &str = "safety_buffer revoked_safety_buffer acme_account_safety_buffer tidy_acme page_size \
+                               pause_duration tidy_cert_store tidy_revoked_certs tidy_revocation_list tidy_invalid_certs \
+                               tidy_revoked_cert_issuer_associations tidy_move_legacy_ca_bundle";
 
 impl Default for TidySettings {
     fn default() -> Self {
         Self {
             enabled: true,
             interval_duration: 12 * HOUR_S,
-            safety_buffer: 72 * HOUR_S,
-            revoked_safety_buffer: 72 * HOUR_S,
-            issuer_safety_buffer: 365 * 24 * HOUR_S,
-            acme_account_safety_buffer: 30 * 24 * HOUR_S,
-            page_size: 1_000,
-            pause_duration: "0s".to_owned(),
-            tidy_cert_store: true,
-            tidy_revoked_certs: true,
-            tidy_expired_issuers: false,
-            tidy_invalid_certs: false,
-            tidy_revoked_cert_issuer_associations: false,
-            tidy_move_legacy_ca_bundle: false,
-            tidy_acme: false,
             maintain_stored_certificate_counts: false,
             publish_stored_certificate_count_metrics: false,
+            run: TidyRun::default(),
         }
     }
 }
 
-impl TidySettings {
+impl Default for TidyRun {
+    fn default() -> Self {
+        Self {
+            safety_buffer: 72 * HOUR_S,
+            revoked_safety_buffer: 72 * HOUR_S,
+            tidy_acme: false,
+            acme_account_safety_buffer: 30 * 24 * HOUR_S,
+            issuers: TidyIssuers::default(),
+            page_size: 1_000,
+            pause_duration: "0s".to_owned(),
+            tidy_cert_store: true,
+            tidy_revoked_certs: true,
+            tidy_invalid_certs: false,
+            tidy_revoked_cert_issuer_associations: false,
+            tidy_move_legacy_ca_bundle: false,
+        }
+    }
+}
+
+impl Default for TidyIssuers {
+    fn default() -> Self {
+        Self { tidy_expired_issuers: false, issuer_safety_buffer: 365 * 24 * HOUR_S }
+    }
+}
+
+impl TidyRun {
     pub fn check(&self) -> Result<(), Error> {
         let buffers = [
             self.safety_buffer,
             self.revoked_safety_buffer,
-            self.issuer_safety_buffer,
+            self.issuers.issuer_safety_buffer,
             self.acme_account_safety_buffer,
         ];
         if !buffers.iter().all(|buffer| (1..=DURATION_S_MAX).contains(buffer)) {

@@ -41,7 +41,7 @@ pub fn revoke(
         return Ok(());
     }
     let expires_at_ms =
-        records::expiry_ms(ctx, issued.certificate.not_after_s, authority.tidy.revoked_safety_buffer);
+        records::expiry_ms(ctx, issued.certificate.not_after_s, authority.tidy.run.revoked_safety_buffer);
     certificate_status::put_revoked(ctx, txn, &issued.certificate.fingerprint(), revoked_ms, expires_at_ms)
 }
 

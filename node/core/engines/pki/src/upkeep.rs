@@ -33,8 +33,9 @@ pub fn next_batch(ctx: &mut Context<'_>, table: &MountTable, mount: &Mount) -> R
         }
     }
     renewal::advance(ctx, &mut txn, table, &authority)?;
-    if txn.is_empty() && authority.tidy.enabled && authority.tidy.tidy_expired_issuers {
-        remove_expired_issuers(ctx, &mut txn, &authority, authority.tidy.issuer_safety_buffer)?;
+    let expired = &authority.tidy.run.issuers;
+    if txn.is_empty() && authority.tidy.enabled && expired.tidy_expired_issuers {
+        remove_expired_issuers(ctx, &mut txn, &authority, expired.issuer_safety_buffer)?;
     }
     Ok(Some(txn).filter(|txn| !txn.is_empty()))
 }

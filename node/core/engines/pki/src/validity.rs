@@ -1,8 +1,8 @@
 //! When a certificate begins and ends, by its request, its role and its mount.
 
-use conclave_kernel::{Context, Error, Mount, fields};
+use conclave_api::pki::ValidityFields;
+use conclave_kernel::{Context, Error, Mount};
 use conclave_proto::duration::format_s;
-use serde_json::{Map, Value};
 
 use crate::records::{after_s, now_s};
 use crate::role::{BACKDATING_S, Role};
@@ -19,12 +19,11 @@ pub struct Wanted {
 }
 
 impl Wanted {
-    pub fn of_request(body: &Map<String, Value>) -> Result<Self, Error> {
-        let time = |field: &str| time_of_field(field, &fields::text(body, field)?.unwrap_or_default());
+    pub fn of_request(given: &ValidityFields) -> Result<Self, Error> {
         Ok(Self {
-            ttl_s: fields::seconds(body, "ttl")?.unwrap_or(0),
-            not_before_s: time("not_before")?,
-            not_after_s: time("not_after")?,
+            ttl_s: given.ttl.get()?,
+            not_before_s: time_of_field("not_before", &given.not_before)?,
+            not_after_s: time_of_field("not_after", &given.not_after)?,
         })
     }
 
@@ -64,8 +63,8 @@ impl Wanted {
                 "Either ttl or not_after should be provided. Both should not be provided in the same request.",
             ));
         }
-        let (ttl_s, max_ttl_s) =
-            (if self.ttl_s > 0 { self.ttl_s } else { role.default_ttl_s(mount) }, role.max_ttl_s(mount));
+        let ttl_s = if self.ttl_s > 0 { self.ttl_s } else { role.default_ttl_s(mount) };
+        let max_ttl_s = role.max_ttl_s(mount);
         let by_ttl_s = after_s(now_s, ttl_s.min(max_ttl_s));
         let not_after_s = match (fixed_s, self.not_after_s, role.not_after_bound.as_str()) {
             (Some(fixed_s), ..) => fixed_s,

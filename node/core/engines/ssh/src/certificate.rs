@@ -4,17 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_access::identity::ResolvedEntity;
 use conclave_access::policy::{Subject, template};
-use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, fields, stored};
+use conclave_api::pki::{ExportedKey, SshCertificateFields, SshSignRequest, SshSignedKey};
+use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, stored};
 use conclave_keys::hash::HashAlgorithm;
 use conclave_proto::log::Txn;
-use serde::Serialize;
+use conclave_schema::Request;
 use ssh_key::certificate::{Builder, CertType};
 use ssh_key::public::KeyData;
 use ssh_key::{HashAlg, PublicKey};
 
 use crate::issuer::{self, Issuer};
-use crate::key;
-use crate::records::{items, text};
+use crate::key::{self, NewKey};
+use crate::records::items;
 use crate::revocation::Issued;
 use crate::role::{self, CaRole, Role};
 
@@ -26,10 +27,30 @@ const RSA_BITS: std::ops::RangeInclusive<i64> = 2_048..=16_384;
 
 type Options = BTreeMap<String, String>;
 
+#[derive(Request)]
+pub struct IssueRequest {
+    #[api(flatten)]
+    certificate: SshCertificateFields,
+    #[api(flatten)]
+    key: NewKey,
+}
+
+fn bounded(given: &Options, field: &str) -> Result<Options, Error> {
+    if given.len() > OPTIONS_MAX
+        || given.iter().any(|(name, value)| name.is_empty() || name.len() + value.len() > TEXT_BYTES_MAX)
+    {
+        return Err(Error::invalid(format!(
+            "{field} has at most {OPTIONS_MAX} entries of {TEXT_BYTES_MAX} bytes"
+        )));
+    }
+    Ok(given.clone())
+}
+
 /// What a role allows one caller.
 struct Rules<'a> {
     role: &'a CaRole,
     request: &'a Request<'a>,
+    given: &'a SshCertificateFields,
     subject: Subject,
 }
 
@@ -50,7 +71,7 @@ impl Rules<'_> {
     }
 
     fn cert_type(&self) -> Result<CertType, Error> {
-        match text(self.request, "cert_type")?.as_str() {
+        match self.given.cert_type.as_str() {
             "" | "user" if self.role.allow_user_certificates => Ok(CertType::User),
             "host" if self.role.allow_host_certificates => Ok(CertType::Host),
             "" | "user" | "host" => Err(Error::invalid("this cert_type is not allowed by role")),
@@ -59,8 +80,9 @@ impl Rules<'_> {
     }
 
     fn principals(&self, cert_type: CertType) -> Result<BTreeSet<String>, Error> {
-        let (role, is_host) = (self.role, cert_type == CertType::Host);
-        let (wanted, has_source) = match fields::texts(self.request.body, "valid_principals")? {
+        let role = self.role;
+        let is_host = cert_type == CertType::Host;
+        let (wanted, has_source) = match self.given.valid_principals.get()? {
             Some(given) => (self.list(&given.join(","), false), false),
             None if is_host => (BTreeSet::new(), false),
             None => {
@@ -101,23 +123,11 @@ impl Rules<'_> {
         Ok(wanted)
     }
 
-    fn given(&self, field: &str) -> Result<Options, Error> {
-        let given = fields::pairs(self.request.body, field)?.unwrap_or_default();
-        if given.len() > OPTIONS_MAX
-            || given.iter().any(|(name, value)| name.is_empty() || name.len() + value.len() > TEXT_BYTES_MAX)
-        {
-            return Err(Error::invalid(format!(
-                "{field} has at most {OPTIONS_MAX} entries of {TEXT_BYTES_MAX} bytes"
-            )));
-        }
-        Ok(given)
-    }
-
     /// Options restrict a certificate, so a request can add to those of the role, and replace only those that it allows by name.
     fn critical_options(&self) -> Result<Options, Error> {
-        let (mut options, allowed) =
-            (self.role.default_critical_options.clone(), &self.role.allowed_critical_options);
-        for (name, value) in self.given("critical_options")? {
+        let mut options = self.role.default_critical_options.clone();
+        let allowed = &self.role.allowed_critical_options;
+        for (name, value) in bounded(&self.given.critical_options, "critical_options")? {
             let is_listed = items(allowed).any(|item| item == name);
             let may_add = allowed.is_empty() || items(allowed).any(|item| item == "*");
             let is_added = may_add && options.get(&name).is_none_or(|own| *own == value);
@@ -132,7 +142,8 @@ impl Rules<'_> {
     }
 
     fn extensions(&self, warnings: &mut Vec<String>) -> Result<Options, Error> {
-        let (role, given) = (self.role, self.given("extensions")?);
+        let role = self.role;
+        let given = bounded(&self.given.extensions, "extensions")?;
         if role.allowed_extensions != "*"
             && !given.keys().all(|name| items(&role.allowed_extensions).any(|item| item == name))
         {
@@ -153,7 +164,7 @@ impl Rules<'_> {
 
     fn ttl_s(&self, mount: &Mount) -> Result<u64, Error> {
         let max_s = if self.role.max_ttl > 0 { self.role.max_ttl } else { mount.effective_max_lease_s() };
-        match fields::seconds(self.request.body, "ttl")?.unwrap_or(0) {
+        match self.given.ttl {
             0 => {
                 Ok(if self.role.ttl > 0 { self.role.ttl } else { mount.effective_default_lease_s() }
                     .min(max_s))
@@ -165,7 +176,7 @@ impl Rules<'_> {
 
     /// `None`: it follows from the key.
     fn given_key_id(&self) -> Result<Option<String>, Error> {
-        match text(self.request, "key_id")? {
+        match self.given.key_id.clone() {
             id if id.is_empty() => Ok(None),
             id if self.role.allow_user_key_ids
                 && id.len() <= TEXT_BYTES_MAX
@@ -237,24 +248,12 @@ struct Draft<'a> {
     warnings: Vec<String>,
 }
 
-#[derive(Serialize)]
-struct Signed<'a> {
-    serial_number: String,
-    signed_key: String,
-    /// Unix seconds. By it the agent knows when to ask for another.
-    expiration: u64,
-    issuer_id: &'a str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    private_key: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    private_key_type: Option<&'a str>,
-}
-
 impl<'a> Draft<'a> {
     fn of(
         ctx: &Context<'_>,
         mount: &Mount,
         request: &'a Request<'a>,
+        given: &'a SshCertificateFields,
         role: &'a CaRole,
     ) -> Result<Self, Error> {
         let has_templates = role.allowed_users_template
@@ -267,10 +266,9 @@ impl<'a> Draft<'a> {
         } else {
             None
         };
-        let (rules, mut warnings) = (
-            Rules { role, request, subject: entity.map(|entity| entity.subject).unwrap_or_default() },
-            Vec::new(),
-        );
+        let rules =
+            Rules { role, request, given, subject: entity.map(|entity| entity.subject).unwrap_or_default() };
+        let mut warnings = Vec::new();
         let cert_type = rules.cert_type()?;
         Ok(Self {
             cert_type,
@@ -290,10 +288,11 @@ impl<'a> Draft<'a> {
         key: &PublicKey,
         key_id: String,
     ) -> Result<Builder, ssh_key::Error> {
-        let (mut nonce, now_s) = (vec![0; 32], ctx.agreed_ms / 1_000);
+        let mut nonce = vec![0; 32];
+        let now_s = ctx.agreed_ms / 1_000;
         ctx.rng.fill_bytes(&mut nonce);
-        let (from_s, until_s) =
-            (now_s.saturating_sub(self.rules.role.not_before_duration), now_s.saturating_add(self.ttl_s));
+        let from_s = now_s.saturating_sub(self.rules.role.not_before_duration);
+        let until_s = now_s.saturating_add(self.ttl_s);
         let mut content = Builder::new(nonce, key.key_data().clone(), from_s, until_s)?;
         // A KRL cannot name the serial number 0.
         content.serial(ctx.rng.next_u64().max(1))?.cert_type(self.cert_type)?.key_id(key_id)?;
@@ -308,14 +307,13 @@ impl<'a> Draft<'a> {
         Ok(content)
     }
 
-    /// `private`: the key's text and its type.
     fn sign(
         self,
         ctx: &mut Context<'_>,
         mut txn: Txn,
         (mount, issuer): (&Mount, &Issuer),
         key: &PublicKey,
-        private: Option<(&str, &str)>,
+        private: Option<ExportedKey>,
     ) -> Result<Plan, Error> {
         self.rules.check_key(key)?;
         let key_id = self.key_id.clone().map_or_else(|| self.rules.key_id(key), Ok)?;
@@ -338,34 +336,47 @@ impl<'a> Draft<'a> {
             self.rules.request.requester.maker(),
         )?
         .put(ctx, &mut txn, mount.uuid())?;
-        let data = Signed {
+        let data = SshSignedKey {
             serial_number: format!("{:x}", certificate.serial()),
             signed_key: certificate.to_openssh().map_err(|_| stored::unknown())? + "\n",
-            expiration: certificate.valid_before(),
-            issuer_id: &issuer.id,
-            private_key: private.map(|(text, _)| text),
-            private_key_type: private.map(|(_, name)| name),
+            expiration: Some(certificate.valid_before()),
+            issuer_id: issuer.id.clone(),
+            key: private,
         };
-        Ok(Plan { txn, reply: Reply { warnings: self.warnings, ..Reply::json(&data) } })
+        Ok(Plan { txn, reply: Reply { warnings: self.warnings, ..Reply::of(&data) } })
     }
 }
 
-/// `issue` generates the key, and `sign` is given one.
+fn ca_role(role: &Role) -> Result<&CaRole, Error> {
+    match role {
+        Role::Ca(role) => Ok(role),
+        Role::Otp(_) => Err(Error::invalid("this role is for one-time passwords: use creds")),
+    }
+}
+
 pub fn sign(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
     let (issuers, mut txn) = issuer::load(ctx, mount)?;
     let role = role::of_request(ctx, &mut txn, mount, request)?;
-    let Role::Ca(role) = &*role else {
-        return Err(Error::invalid("this role is for one-time passwords: use creds"));
-    };
-    let (draft, by) = (Draft::of(ctx, mount, request, role)?, (mount, issuers.find(&role.issuer_ref)?));
-    if request.pattern.starts_with("sign/") {
-        return draft
-            .sign(ctx, txn, by, &key::parse_public(&text(request, "public_key")?)?, None)
-            .map(PlanOutcome::Ready);
-    }
-    let key_type =
-        Some(text(request, "key_type")?).filter(|name| !name.is_empty()).unwrap_or_else(|| "rsa".to_owned());
-    key::with_new(ctx, request, |ctx, key| {
-        draft.sign(ctx, txn, by, &key.public()?, Some((key.export()?.as_str(), key_type.as_str())))
+    let role = ca_role(&role)?;
+    let given = SshSignRequest::parse(request.body)?;
+    let draft = Draft::of(ctx, mount, request, &given.certificate, role)?;
+    let issuer = issuers.find(&role.issuer_ref)?;
+    let key = key::parse_public(&given.public_key)?;
+    draft.sign(ctx, txn, (mount, issuer), &key, None).map(PlanOutcome::Ready)
+}
+
+/// Also generates the key.
+pub fn issue(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
+    let (issuers, mut txn) = issuer::load(ctx, mount)?;
+    let role = role::of_request(ctx, &mut txn, mount, request)?;
+    let role = ca_role(&role)?;
+    let given = IssueRequest::parse(request.body)?;
+    let draft = Draft::of(ctx, mount, request, &given.certificate, role)?;
+    let issuer = issuers.find(&role.issuer_ref)?;
+    let private_key_type =
+        Some(given.key.key_type.get()?).filter(|name| !name.is_empty()).unwrap_or_else(|| "rsa".to_owned());
+    key::with_new(ctx, request, &given.key, |ctx, key| {
+        let private = ExportedKey { private_key: key.export()?, private_key_type };
+        draft.sign(ctx, txn, (mount, issuer), &key.public()?, Some(private))
     })
 }

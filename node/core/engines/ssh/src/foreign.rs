@@ -1,12 +1,13 @@
 //! The authorities of another server, under their IDs.
 
 use conclave_kernel::backend::importable::Importable;
-use conclave_kernel::{Context, Error, Mount, Reply, fields};
+use conclave_kernel::{Context, Error, Mount, Reply};
 use conclave_proto::log::Txn;
+use conclave_schema::{Request, lenient};
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
-use crate::issuer::{DEFAULT, Issuer, change, load};
+use crate::issuer::{DefaultIssuer, Issuer, change, load};
 use crate::key::PrivateKey;
 
 pub const ROWS: &[Importable] = &[
@@ -21,9 +22,13 @@ pub const ROWS: &[Importable] = &[
     Importable { pattern: "issuers", writes: &["config/ca"], state: None, plan: names },
 ];
 
+#[derive(Request)]
+struct ForeignIssuer {
+    private_key: Zeroizing<String>,
+}
+
 fn issuer(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
-    let key =
-        PrivateKey::parse(ctx, &Zeroizing::new(fields::text(body, "private_key")?.unwrap_or_default()))?;
+    let key = PrivateKey::parse(ctx, &ForeignIssuer::parse(body)?.private_key)?;
     let new = Issuer::new(ctx, id.to_owned(), String::new(), key)?;
     let plan = change(ctx, mount, "issuers/import", |issuers| {
         if issuers.twin_of(&new).is_none() && issuers.check_name(id, "").is_err() {
@@ -44,11 +49,11 @@ fn issuer(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Val
 fn names(ctx: &mut Context<'_>, mount: &Mount, _: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
     let plan = change(ctx, mount, "issuers", |issuers| {
         for issuer in &mut issuers.all {
-            if let Some(name) = fields::text(body, &issuer.id)? {
+            if let Some(name) = lenient::text(body, &issuer.id)? {
                 issuer.name = name;
             }
         }
-        let default = fields::text(body, DEFAULT)?.unwrap_or_default();
+        let default = DefaultIssuer::parse(body)?.default;
         let is_own = !issuers.default.is_empty() && !body.contains_key(&issuers.default);
         if !is_own && issuers.all.iter().any(|issuer| issuer.id == default) {
             issuers.default = default;

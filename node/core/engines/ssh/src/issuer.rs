@@ -3,22 +3,60 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use conclave_api::pki::SshIssuer;
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::{
     Context, Error, Mount, Plan, PlanOutcome, Reply, Request, fields, format, paging, stored,
 };
 use conclave_proto::log::Txn;
+use conclave_schema::list::KeysWithInfo;
+use conclave_schema::{Deferred, Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
-use crate::key::{self, PrivateKey};
-use crate::records::{self, text};
+use crate::key::{self, NewKey, PrivateKey};
+use crate::records;
 
 pub const ISSUERS: &str = "issuers";
 pub const DEFAULT: &str = "default";
 const ISSUERS_MAX: usize = 128;
 const NAME_BYTES_MAX: usize = 128;
+
+#[derive(Request)]
+pub struct IssuerName {
+    /// A name to use in place of the issuer's ID.
+    issuer_name: Deferred<String>,
+}
+
+#[derive(Request)]
+pub struct CreateRequest {
+    #[api(flatten)]
+    name: IssuerName,
+    /// Make a new key. Default: true, unless one is given.
+    generate_signing_key: Option<bool>,
+    /// The key to import, unencrypted, in OpenSSH's format or PEM.
+    private_key: Zeroizing<String>,
+    /// Its public key, as a line of a `.pub` file.
+    public_key: String,
+    /// Make it the default issuer. `config/ca` always does.
+    set_default: Deferred<bool>,
+    #[api(flatten)]
+    key: NewKey,
+}
+
+#[derive(Request, Response)]
+pub struct DefaultIssuer {
+    /// The issuer's name or ID.
+    #[api(required)]
+    pub default: String,
+}
+
+#[derive(Response)]
+pub struct IssuerInfo {
+    issuer_name: String,
+    is_default: bool,
+    public_key: String,
+}
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Issuer {
@@ -38,8 +76,12 @@ impl Issuer {
         Ok(Self { id, name, public_key, key, is_deletion_recorded: ctx.view.format() >= format::HISTORY })
     }
 
-    pub fn described(&self) -> Value {
-        json!({ "issuer_id": self.id, "issuer_name": self.name, "public_key": self.public_key })
+    pub fn described(&self) -> SshIssuer {
+        SshIssuer {
+            issuer_id: self.id.clone(),
+            issuer_name: self.name.clone(),
+            public_key: self.public_key.clone(),
+        }
     }
 }
 
@@ -110,7 +152,8 @@ impl Issuers {
 
 /// The issuers, and a transaction that requires them.
 pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<(Arc<Issuers>, Txn), Error> {
-    let (key, mut txn) = (records::key(ctx, mount.uuid(), &[ISSUERS]), mount.guarded_txn(ctx));
+    let key = records::key(ctx, mount.uuid(), &[ISSUERS]);
+    let mut txn = mount.guarded_txn(ctx);
     let (revision, issuers) = stored::load_shared(ctx.view, ctx.barrier, &key)?
         .map(|found| (found.revision, found.value))
         .unwrap_or_default();
@@ -125,7 +168,8 @@ pub fn change(
     path: &str,
     edit: impl FnOnce(&mut Issuers) -> Result<Reply, Error>,
 ) -> Result<Plan, Error> {
-    let ((issuers, mut txn), key) = (load(ctx, mount)?, records::key(ctx, mount.uuid(), &[ISSUERS]));
+    let (issuers, mut txn) = load(ctx, mount)?;
+    let key = records::key(ctx, mount.uuid(), &[ISSUERS]);
     let mut issuers = Arc::unwrap_or_clone(issuers);
     let reply = edit(&mut issuers)?;
     stored::put(ctx, &mut txn, &key, ISSUERS, &issuers, 0)?;
@@ -135,13 +179,12 @@ pub fn change(
 
 /// Generates or imports a key. That of `config/ca` becomes the default.
 pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
-    let name = if request.param("issuer_name").is_empty() {
-        text(request, "issuer_name")?
-    } else {
-        request.param("issuer_name").to_owned()
+    let given = CreateRequest::parse(request.body)?;
+    let name = match request.param("issuer_name") {
+        "" => given.name.issuer_name.get()?,
+        name => name.to_owned(),
     };
-    let is_default =
-        request.pattern == "config/ca" || fields::boolean(request.body, "set_default")? == Some(true);
+    let is_default = request.pattern == "config/ca" || given.set_default.get()?;
     load(ctx, mount)?.0.check_name(&name, "")?;
     let add = |ctx: &mut Context<'_>, key: PrivateKey| {
         let id = new_uuid(ctx);
@@ -151,15 +194,14 @@ pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
             if is_default {
                 issuers.default.clone_from(&issuer.id);
             }
-            Ok(Reply::json(&issuer.described()))
+            Ok(Reply::of(&issuer.described()))
         })
     };
-    let (private, public) = (Zeroizing::new(text(request, "private_key")?), text(request, "public_key")?);
-    match (fields::boolean(request.body, "generate_signing_key")?, private.is_empty(), public.is_empty()) {
-        (None | Some(true), true, true) => key::with_new(ctx, request, add),
+    match (given.generate_signing_key, given.private_key.is_empty(), given.public_key.is_empty()) {
+        (None | Some(true), true, true) => key::with_new(ctx, request, &given.key, add),
         (None | Some(false), false, false) => {
-            let key = PrivateKey::parse(ctx, &private)?;
-            if key.public()?.key_data() != key::parse_public(&public)?.key_data() {
+            let key = PrivateKey::parse(ctx, &given.private_key)?;
+            if key.public()?.key_data() != key::parse_public(&given.public_key)?.key_data() {
                 return Err(Error::invalid("public_key is not that of private_key"));
             }
             add(ctx, key).map(PlanOutcome::Ready)
@@ -172,11 +214,11 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
     let (issuers, _) = load(ctx, mount)?;
     let issuer = issuers.find(request.param("issuer_ref"))?;
     Ok(match request.pattern {
-        "config/issuers" => Reply::json(&json!({ "default": issuer.id })),
+        "config/issuers" => Reply::of(&DefaultIssuer { default: issuer.id.clone() }),
         pattern if pattern.ends_with("public_key") => {
             Reply::raw("text/plain", issuer.public_key.clone().into())
         }
-        _ => Reply::json(&issuer.described()),
+        _ => Reply::of(&issuer.described()),
     }
     .into())
 }
@@ -185,14 +227,22 @@ pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
     let (issuers, _) = load(ctx, mount)?;
     let ids = BTreeMap::from_iter(issuers.all.iter().map(|issuer| (issuer.id.clone(), issuer)));
     let page = paging::page(ids.keys().cloned().collect(), request.query)?;
-    let info = page.iter().map(|id| (id, json!({ "issuer_name": ids[id].name, "is_default": *id == issuers.default, "public_key": ids[id].public_key })));
-    Ok(Reply::json(&json!({ "key_info": BTreeMap::from_iter(info), "keys": page })).into())
+    let entries = page.into_iter().map(|id| {
+        let issuer = ids[&id];
+        let info = IssuerInfo {
+            issuer_name: issuer.name.clone(),
+            is_default: id == issuers.default,
+            public_key: issuer.public_key.clone(),
+        };
+        (id, info)
+    });
+    Ok(Reply::of(&KeysWithInfo::from_iter(entries)).into())
 }
 
 pub fn rename(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     change(ctx, mount, request.path, |issuers| {
         let renamed = Issuer {
-            name: text(request, "issuer_name")?,
+            name: IssuerName::parse(request.body)?.issuer_name.get()?,
             ..issuers.find(request.param("issuer_ref"))?.clone()
         };
         issuers.check_name(&renamed.name, &renamed.id)?;
@@ -201,16 +251,16 @@ pub fn rename(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
             .iter_mut()
             .filter(|issuer| issuer.id == renamed.id)
             .for_each(|issuer| issuer.name.clone_from(&renamed.name));
-        Ok(Reply::json(&renamed.described()))
+        Ok(Reply::of(&renamed.described()))
     })
 }
 
 pub fn set_default(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    change(ctx, mount, request.path, |issuers| match text(request, DEFAULT)?.as_str() {
+    change(ctx, mount, request.path, |issuers| match DefaultIssuer::parse(request.body)?.default.as_str() {
         "" | DEFAULT => Err(Error::invalid("default must be the name or the id of an issuer")),
         reference => {
             issuers.default = issuers.find(reference)?.id.clone();
-            Ok(Reply::json(&json!({ "default": issuers.default })))
+            Ok(Reply::of(&DefaultIssuer { default: issuers.default.clone() }))
         }
     })
 }

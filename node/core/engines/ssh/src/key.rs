@@ -5,13 +5,14 @@ use std::sync::{Arc, OnceLock};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use conclave_kernel::{Context, Error, Plan, PlanOutcome, Request, fields, stored};
+use conclave_kernel::{Context, Error, Plan, PlanOutcome, Request, stored};
 use conclave_keys::hash::HashAlgorithm;
 use conclave_keys::key_type::{Family, KeyType};
 use conclave_keys::material::Material;
 use conclave_keys::prepared::PreparedKey;
 use conclave_keys::scheme::{Marshaling, Scheme};
 use conclave_keys::{ec, pem, rsa};
+use conclave_schema::{Deferred, Request};
 use serde::{Deserialize, Serialize};
 use ssh_key::certificate::Builder;
 use ssh_key::private::{EcdsaKeypair, Ed25519Keypair, Ed25519PrivateKey, KeypairData, RsaKeypair};
@@ -19,9 +20,16 @@ use ssh_key::public::{EcdsaPublicKey, KeyData};
 use ssh_key::{Algorithm, Certificate, HashAlg, LineEnding, PublicKey, Signature};
 use zeroize::Zeroizing;
 
-use crate::records::text;
-
 const PUBLIC_BYTES_MAX: usize = 16 * 1024;
+
+/// An issuer whose key is given does not use these.
+#[derive(Request)]
+pub struct NewKey {
+    /// `rsa`, `ec`, `ed25519`, or OpenSSH's name of one of them. Default: `rsa`.
+    pub key_type: Deferred<String>,
+    /// For RSA 2048, 3072 or 4096 (default); for EC 256 (default), 384 or 521.
+    pub key_bits: Deferred<i64>,
+}
 
 /// A public key as `authorized_keys` has it, or in base64 alone.
 pub fn parse_public(text: &str) -> Result<PublicKey, Error> {
@@ -60,12 +68,10 @@ fn split_mpint(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 pub fn with_new(
     ctx: &mut Context<'_>,
     request: &Request<'_>,
+    given: &NewKey,
     then: impl FnOnce(&mut Context<'_>, PrivateKey) -> Result<Plan, Error>,
 ) -> Result<PlanOutcome, Error> {
-    let key_type = match (
-        text(request, "key_type")?.as_str(),
-        fields::integer(request.body, "key_bits")?.unwrap_or(0),
-    ) {
+    let key_type = match (given.key_type.get()?.as_str(), given.key_bits.get()?) {
         ("" | "rsa" | "ssh-rsa", 0 | 4_096) => KeyType::Rsa4096,
         ("" | "rsa" | "ssh-rsa", 3_072) => KeyType::Rsa3072,
         ("" | "rsa" | "ssh-rsa", 2_048) => KeyType::Rsa2048,
@@ -192,7 +198,8 @@ impl PrivateKey {
                 self.prepared.get_or_init(|| prepared)
             }
         };
-        let (public, family) = (self.public()?.key_data().clone(), self.key_type.family());
+        let public = self.public()?.key_data().clone();
+        let family = self.key_type.family();
         let (algorithm, scheme) = self.algorithm(&public, rsa_hash);
         let sign = |message: &[u8]| {
             let bytes = prepared.sign(scheme, message, ctx.rng).ok()?;

@@ -9,8 +9,8 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use conclave_kernel::scan::scan;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, stored};
 use conclave_proto::log::Txn;
+use conclave_schema::Response;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 
 use crate::key::string;
 use crate::{issuer, records};
@@ -32,9 +32,18 @@ pub struct Entry {
     pub revoked_ms: u64,
 }
 
+#[derive(Response)]
+pub struct Trust {
+    /// The lines for `TrustedUserCAKeys`.
+    public_keys: String,
+    /// The file for `RevokedKeys`, in base64.
+    krl: String,
+}
+
 /// Must be in each transaction that adds an entry. It requires nothing, so revocations do not conflict.
 pub fn note_change(ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str) -> Result<(), Error> {
-    let (key, now_ms) = (records::key(ctx, mount_uuid, &[KRL]), ctx.now_ms);
+    let key = records::key(ctx, mount_uuid, &[KRL]);
+    let now_ms = ctx.now_ms;
     stored::put(ctx, txn, &key, KRL, &now_ms, 0)?;
     records::announce(ctx, txn, mount_uuid, "ssh/revoke", "revoke")
 }
@@ -87,5 +96,5 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
     }
     let public_keys: String =
         issuer::load(ctx, mount)?.0.all.iter().map(|issuer| issuer.public_key.as_str()).collect();
-    Ok(Reply::json(&json!({ "public_keys": public_keys, "krl": BASE64.encode(krl) })).into())
+    Ok(Reply::of(&Trust { public_keys, krl: BASE64.encode(krl) }).into())
 }

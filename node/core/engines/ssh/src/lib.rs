@@ -23,7 +23,6 @@ mod record_types;
 mod records;
 mod revocation;
 mod role;
-mod schema;
 #[cfg(test)]
 mod tests;
 

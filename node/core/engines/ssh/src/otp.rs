@@ -2,18 +2,19 @@
 
 use std::net::IpAddr;
 
+use conclave_api::pki::{SshHost, SshOtp, SshOtpRequest};
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::credential::{CredentialType, Tracking};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::lease::secret::{self, NewSecret, SecretLease};
-use conclave_kernel::{Context, Error, Mount, Operation, Plan, Reply, Request, fields, stored};
+use conclave_kernel::{Context, Error, Mount, Operation, Plan, Reply, Request, stored};
 use conclave_proto::log::Txn;
+use conclave_schema::{Request, Response};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use zeroize::Zeroizing;
 
-use crate::records::{self, ENGINE, items, text};
+use crate::records::{self, ENGINE, items};
 use crate::role::{self, OtpRole, Role};
 
 const OTP: &str = "otp";
@@ -33,13 +34,37 @@ struct Grant {
     role_name: String,
 }
 
-#[derive(Serialize)]
-struct Created<'a> {
-    key: &'a str,
-    key_type: &'a str,
-    username: &'a str,
-    ip: IpAddr,
-    port: u16,
+#[derive(Request)]
+pub struct VerifyRequest {
+    /// The one-time password.
+    #[api(required)]
+    otp: Zeroizing<String>,
+}
+
+#[derive(Response)]
+pub struct VerifiedOtp {
+    username: String,
+    ip: String,
+    role_name: String,
+}
+
+/// For a helper that only tests its connection.
+#[derive(Response)]
+pub struct Echo {
+    message: String,
+}
+
+#[derive(Request)]
+pub struct ZeroAddressRequest {
+    /// The roles, in place of those so far.
+    #[api(required)]
+    roles: Vec<String>,
+}
+
+#[derive(Response)]
+pub struct RoleNames {
+    /// Null: there are none.
+    roles: Option<Vec<String>>,
 }
 
 /// The password is only in the record's key, as a keyed hash.
@@ -69,8 +94,11 @@ fn put_unbound_roles(
 }
 
 pub fn read_zero_address(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Plan, Error> {
-    let names = Some(unbound_roles(ctx, &mut Txn::default(), mount)?).filter(|names| !names.is_empty());
-    Ok(Reply::json(&json!({ "roles": names.ok_or(Error::NotFound)? })).into())
+    let names = unbound_roles(ctx, &mut Txn::default(), mount)?;
+    if names.is_empty() {
+        return Err(Error::NotFound);
+    }
+    Ok(Reply::of(&RoleNames { roles: Some(names) }).into())
 }
 
 pub fn write_zero_address(
@@ -78,9 +106,10 @@ pub fn write_zero_address(
     mount: &Mount,
     request: &Request<'_>,
 ) -> Result<Plan, Error> {
-    let names = fields::texts(request.body, "roles")?
-        .filter(|names| !names.is_empty())
-        .ok_or_else(|| Error::invalid("Missing roles"))?;
+    let names = ZeroAddressRequest::parse(request.body)?.roles;
+    if names.is_empty() {
+        return Err(Error::invalid("Missing roles"));
+    }
     for name in &names {
         role::find(ctx, mount, name)?.ok_or_else(|| Error::invalid("a role in roles does not exist"))?;
     }
@@ -95,15 +124,16 @@ pub fn delete_zero_address(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>
 
 /// A later role of the same name must not inherit all addresses.
 pub fn delete_role(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let (name, mut txn) = (request.param("role"), mount.guarded_txn(ctx));
+    let name = request.param("role");
+    let mut txn = mount.guarded_txn(ctx);
     role::delete(ctx, &mut txn, mount, name);
     let mut names = unbound_roles(ctx, &mut txn, mount)?;
     names.retain(|other| other != name);
     put_unbound_roles(ctx, txn, mount, &names)
 }
 
-fn address_of(request: &Request<'_>) -> Result<IpAddr, Error> {
-    text(request, "ip")?
+fn address_of(host: &SshHost) -> Result<IpAddr, Error> {
+    host.ip
         .parse::<IpAddr>()
         .map(|address| address.to_canonical())
         .map_err(|_| Error::invalid("ip must be the IP address of the host"))
@@ -117,8 +147,9 @@ fn covers(role: &OtpRole, address: IpAddr) -> bool {
 }
 
 pub fn lookup(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let (address, unbound, mut names) =
-        (address_of(request)?, unbound_roles(ctx, &mut Txn::default(), mount)?, Vec::new());
+    let address = address_of(&SshHost::parse(request.body)?)?;
+    let unbound = unbound_roles(ctx, &mut Txn::default(), mount)?;
+    let mut names = Vec::new();
     for name in role::names(ctx, mount)? {
         let is_covered = role::find(ctx, mount, &name)?
             .is_some_and(|found| matches!(&*found.value, Role::Otp(role) if covers(role, address)));
@@ -126,19 +157,20 @@ pub fn lookup(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
             names.push(name);
         }
     }
-    Ok(Reply::json(&json!({ "roles": Some(names).filter(|names| !names.is_empty()) })).into())
+    Ok(Reply::of(&RoleNames { roles: Some(names).filter(|names| !names.is_empty()) }).into())
 }
 
 pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let (role_name, ip, mut txn) =
-        (request.param("role").to_owned(), address_of(request)?, mount.guarded_txn(ctx));
+    let given = SshOtpRequest::parse(request.body)?;
+    let role_name = request.param("role").to_owned();
+    let ip = address_of(&given.host)?;
+    let mut txn = mount.guarded_txn(ctx);
     let role = role::of_request(ctx, &mut txn, mount, request)?;
     let Role::Otp(role) = &*role else {
         return Err(Error::invalid("this role is for certificates: use sign or issue"));
     };
-    let username = Some(text(request, "username")?)
-        .filter(|name| !name.is_empty())
-        .unwrap_or_else(|| role.default_user.clone());
+    let username =
+        Some(given.username).filter(|name| !name.is_empty()).unwrap_or_else(|| role.default_user.clone());
     if username != role.default_user
         && role.allowed_users != "*"
         && !items(&role.allowed_users).any(|allowed| allowed == username)
@@ -161,8 +193,13 @@ pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
         data: hex::encode(&key).into(),
     };
     let lease = secret::grant(ctx, &mut txn, mount, &request.requester, new)?;
-    let reply =
-        Reply::json(&Created { key: &password, key_type: OTP, username: &username, ip, port: role.port });
+    let reply = Reply::of(&SshOtp {
+        key: password,
+        key_type: OTP.to_owned(),
+        username: username.clone(),
+        ip: ip.to_string(),
+        port: role.port,
+    });
     let expires_at_ms = ctx.now_ms + lease.duration_s * 1_000;
     stored::put(ctx, &mut txn, &key, OTP, &Grant { username, ip, role_name }, expires_at_ms)?;
     Ok(Plan { txn, reply: Reply { lease, ..reply } })
@@ -170,17 +207,19 @@ pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
 
 /// It needs no token. A wrong password writes nothing.
 pub fn verify(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let password = Zeroizing::new(text(request, OTP)?);
+    let password = VerifyRequest::parse(request.body)?.otp;
     if password.as_str() == "verify-echo-request" {
-        return Ok(Reply::json(&json!({ "message": "verify-echo-response" })).into());
+        return Ok(Reply::of(&Echo { message: "verify-echo-response".to_owned() }).into());
     }
-    let (key, mut txn) = (record_key(ctx, mount, &password), mount.guarded_txn(ctx));
+    let key = record_key(ctx, mount, &password);
+    let mut txn = mount.guarded_txn(ctx);
     let found = stored::load::<Grant>(ctx.view, ctx.barrier, &key, ctx.now_ms)?
         .filter(|found| !ctx.is_overdue(found.revision, found.expires_at_ms))
         .ok_or_else(|| Error::invalid("OTP not found"))?;
     txn.require(key.clone(), found.revision);
     txn.delete(key);
-    Ok(Plan { txn, reply: Reply::json(&found.value) })
+    let Grant { username, ip, role_name } = found.value;
+    Ok(Plan { txn, reply: Reply::of(&VerifiedOtp { username, ip: ip.to_string(), role_name }) })
 }
 
 pub fn revoke(txn: &mut Txn, lease: &SecretLease) -> Result<(), Error> {

@@ -6,6 +6,7 @@ use conclave_kernel::reference::Reference;
 use conclave_kernel::restore::{Difference, Merge, Outcome};
 use conclave_kernel::{Context, Error, Mount, MountTable};
 use conclave_proto::log::Txn;
+use conclave_schema::Encode;
 use serde_json::json;
 
 use crate::issuer::{self, DEFAULT, ISSUERS, Issuer, Issuers};
@@ -41,7 +42,7 @@ const ROLE: ObjectType = ObjectType {
     patterns: &["roles/{role}"],
     read: |_, source| {
         let role: Role = source.parse()?;
-        Ok(vec![Object::new("role", format!("roles/{}", source.name()), &role, role.described())])
+        Ok(vec![Object::new("role", format!("roles/{}", source.name()), &role, role.described().to_json())])
     },
     put_back: object::put_unchanged,
 };
@@ -70,8 +71,12 @@ fn read_issuers(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Err
     let issuers: Issuers = source.parse()?;
     let objects = issuers.all.iter().map(|issuer| {
         let is_default = issuer.id == issuers.default;
-        let mut object =
-            Object::new("issuer", format!("issuer/{}", issuer.id), &(issuer, is_default), issuer.described());
+        let mut object = Object::new(
+            "issuer",
+            format!("issuer/{}", issuer.id),
+            &(issuer, is_default),
+            issuer.described().to_json(),
+        );
         object.aliases.extend((!issuer.name.is_empty()).then(|| format!("issuer/{}", issuer.name)));
         object.aliases.extend(is_default.then(|| format!("issuer/{DEFAULT}")));
         object.with_keys(vec![fingerprint(&issuer.public_key)])
@@ -81,7 +86,8 @@ fn read_issuers(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Err
 
 fn put_back_issuer(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
     let (issuer, was_default) = earlier.parse::<(Issuer, bool)>()?;
-    let (mut issuers, id) = (earlier.present::<Issuers>(ctx)?.unwrap_or_default(), issuer.id.clone());
+    let mut issuers = earlier.present::<Issuers>(ctx)?.unwrap_or_default();
+    let id = issuer.id.clone();
     let is_new = issuers.insert(issuer, was_default);
     let mut back = earlier.put(ctx, &issuers)?;
     if is_new {
@@ -117,7 +123,8 @@ fn merge_issuers(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Differen
         return Ok(());
     };
     let mut issuers = difference.load_restored::<Issuers>(ctx)?.map(|found| found.value).unwrap_or_default();
-    let (mount, is_present_newer) = (difference.mount.map_or("", Mount::path), difference.is_present_newer);
+    let mount = difference.mount.map_or("", Mount::path);
+    let is_present_newer = difference.is_present_newer;
     issuers.deleted.extend(present.deleted.iter().cloned());
     let is_deleted = |issuer: &Issuer| {
         present.twin_of(issuer).is_none()

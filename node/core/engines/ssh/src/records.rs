@@ -2,18 +2,13 @@
 
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::event::Announcement;
-use conclave_kernel::{Context, Error, Request, fields};
+use conclave_kernel::{Context, Error};
 use conclave_proto::log::Txn;
 
 pub const ENGINE: &str = "ssh";
 
 pub fn key(ctx: &Context<'_>, mount_uuid: &str, segments: &[&str]) -> Vec<u8> {
     ctx.barrier.key(Kind::EngineRecord, std::iter::once(mount_uuid).chain(segments.iter().copied()))
-}
-
-/// Empty if it is absent.
-pub fn text(request: &Request<'_>, field: &str) -> Result<String, Error> {
-    Ok(fields::text(request.body, field)?.unwrap_or_default())
 }
 
 /// The items of a list with commas.
@@ -29,6 +24,8 @@ pub fn announce(
     event_type: &str,
     path: &str,
 ) -> Result<(), Error> {
-    let (event_type, path, data_path) = (event_type.to_owned(), path.to_owned(), "trust".to_owned());
+    let event_type = event_type.to_owned();
+    let path = path.to_owned();
+    let data_path = "trust".to_owned();
     Announcement { event_type, path, data_path, ..Announcement::default() }.put(ctx, txn, mount_uuid)
 }

@@ -9,13 +9,14 @@ use conclave_kernel::scan::{any_below, scan};
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, paging, stored};
 use conclave_proto::log::Txn;
+use conclave_schema::list::Keys;
+use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use ssh_key::{Certificate, PublicKey};
 
 use crate::issuer;
 use crate::krl::{self, Entry, REVOKED};
-use crate::records::{self, text};
+use crate::records;
 
 pub const CERTIFICATES: &str = "certs";
 pub const HOLDERS: &str = "holders";
@@ -25,6 +26,37 @@ const BUFFER_S: u64 = 86_400;
 /// Records that one transaction revokes.
 const BATCH: usize = if cfg!(test) { 4 } else { 512 };
 const SIGNED_BYTES_MAX: usize = 64 * 1024;
+
+#[derive(Request)]
+pub struct RevokeRequest {
+    /// The serial number of the certificate, in hex.
+    serial_number: String,
+    /// Or the certificate itself.
+    signed_key: String,
+    /// Or the entity whose certificates all end.
+    entity_id: String,
+}
+
+#[derive(Response)]
+pub struct Revoked {
+    state: String,
+    /// Unix seconds.
+    revocation_time: u64,
+}
+
+#[derive(Response)]
+pub struct CertificateDetails {
+    /// In hex.
+    serial_number: String,
+    key_id: String,
+    valid_principals: Vec<String>,
+    role: String,
+    /// Its holder; empty: it ends with nobody.
+    entity_id: String,
+    valid_before: String,
+    /// Unix seconds; 0: it is not revoked.
+    revocation_time: u64,
+}
 
 #[derive(Serialize, Deserialize)]
 pub struct Issued {
@@ -76,7 +108,8 @@ impl Issued {
     }
 
     pub fn put(&self, ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str) -> Result<(), Error> {
-        let (name, expires_at_ms) = (self.name(), self.expiry_ms(ctx));
+        let name = self.name();
+        let expires_at_ms = self.expiry_ms(ctx);
         let keys = [
             records::key(ctx, mount_uuid, &[CERTIFICATES, &name]),
             records::key(ctx, mount_uuid, &[HOLDERS, &self.entity_id, &name]),
@@ -121,7 +154,8 @@ impl Issued {
     /// Returns the time of its first revocation. The caller notes the change of the KRL.
     fn revoke(&self, ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str) -> Result<u64, Error> {
         let revoked_ms = self.revoked_ms(ctx, mount_uuid)?.unwrap_or(ctx.agreed_ms);
-        let (key, expires_at_ms) = (self.revocation_key(ctx, mount_uuid), self.expiry_ms(ctx));
+        let key = self.revocation_key(ctx, mount_uuid);
+        let expires_at_ms = self.expiry_ms(ctx);
         stored::put(
             ctx,
             txn,
@@ -141,21 +175,22 @@ pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
         &records::key(ctx, mount.uuid(), &[CERTIFICATES]),
         ctx.now_ms,
     )?;
-    Ok(Reply::json(&json!({ "keys": paging::page(names, request.query)? })).into())
+    Ok(Reply::of(&Keys { keys: paging::page(names, request.query)? }).into())
 }
 
 pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let issued = Issued::find(ctx, mount.uuid(), request.param("serial"))?.ok_or(Error::NotFound)?;
-    let data = json!({
-        "serial_number": issued.name(),
-        "key_id": issued.key_id,
-        "valid_principals": issued.principals,
-        "role": issued.role,
-        "entity_id": issued.entity_id,
-        "valid_before": time_text(issued.valid_before_s.saturating_mul(1_000)),
-        "revocation_time": issued.revoked_ms(ctx, mount.uuid())?.unwrap_or(0) / 1_000,
-    });
-    Ok(Reply::json(&data).into())
+    let revoked_ms = issued.revoked_ms(ctx, mount.uuid())?.unwrap_or(0);
+    let data = CertificateDetails {
+        serial_number: issued.name(),
+        key_id: issued.key_id,
+        valid_principals: issued.principals,
+        role: issued.role,
+        entity_id: issued.entity_id,
+        valid_before: time_text(issued.valid_before_s.saturating_mul(1_000)),
+        revocation_time: revoked_ms / 1_000,
+    };
+    Ok(Reply::of(&data).into())
 }
 
 /// A certificate that one of the mount's keys has signed, perhaps before it was imported.
@@ -193,11 +228,8 @@ fn holders(ctx: &Context<'_>, mount_uuid: &str, entity: &str) -> Result<Vec<Stri
 
 pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let mut txn = mount.guarded_txn(ctx);
-    let issued = match (
-        text(request, "serial_number")?.as_str(),
-        text(request, "signed_key")?.as_str(),
-        text(request, "entity_id")?.as_str(),
-    ) {
+    let given = RevokeRequest::parse(request.body)?;
+    let issued = match (given.serial_number.as_str(), given.signed_key.as_str(), given.entity_id.as_str()) {
         (serial, "", "") if !serial.is_empty() => Issued::find(ctx, mount.uuid(), serial)?
             .ok_or_else(|| Error::invalid("no certificate has this serial_number, in hex or decimal"))?,
         ("", signed, "") if !signed.is_empty() => presented(ctx, mount, signed)?,
@@ -213,7 +245,7 @@ pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     krl::note_change(ctx, &mut txn, mount.uuid())?;
     Ok(Plan {
         txn,
-        reply: Reply::json(&json!({ "state": "revoked", "revocation_time": revoked_ms / 1_000 })),
+        reply: Reply::of(&Revoked { state: "revoked".to_owned(), revocation_time: revoked_ms / 1_000 }),
     })
 }
 
@@ -229,7 +261,8 @@ fn revoke_all_of(
 }
 
 pub fn next_batch(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, Error> {
-    let (mut txn, uuid) = (mount.guarded_txn(ctx), mount.uuid());
+    let mut txn = mount.guarded_txn(ctx);
+    let uuid = mount.uuid();
     let Some(job_key) =
         scan(ctx.view, &records::key(ctx, uuid, &[LEAVERS]), None, |_, _| Ok(ControlFlow::Break(())))?
     else {
@@ -237,7 +270,8 @@ pub fn next_batch(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, E
     };
     let job = stored::load::<String>(ctx.view, ctx.barrier, &job_key, 0)?.ok_or_else(stored::unknown)?;
     txn.require(job_key.clone(), job.revision);
-    let (view, mut count) = (ctx.view, 0);
+    let view = ctx.view;
+    let mut count = 0;
     let stopped = scan(view, &records::key(ctx, uuid, &[HOLDERS, &job.value]), None, |key, record| {
         if count == BATCH {
             return Ok(ControlFlow::Break(()));

@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, fields, paging, stored};
 use conclave_proto::log::Txn;
+use conclave_schema::list::KeysWithInfo;
+use conclave_schema::{Either, Invalid, Object, Request, Response, Value, lenient};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use crate::issuer::DEFAULT;
-use crate::records::{self, items, text};
+use crate::records::{self, items};
 
 pub const ROLES: &str = "roles";
-const KEY_LENGTHS: &str = "allowed_user_key_lengths";
 
 /// The fields have the names and types that the API has: lists are texts with commas, and durations seconds.
 #[derive(Serialize, Deserialize)]
@@ -23,52 +23,145 @@ pub enum Role {
     Otp(OtpRole),
 }
 
-#[derive(Default, Serialize, Deserialize)]
+/// It says whether the other fields of the request are those of a [`CaRole`] or of an [`OtpRole`].
+#[derive(Request)]
+pub struct RoleType {
+    /// For certificates, or for one-time passwords.
+    #[api(required, choice = "ca otp")]
+    key_type: String,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize, Request, Response)]
 #[serde(default)]
 pub struct CaRole {
-    pub issuer_ref: String,
-    pub algorithm_signer: String,
-    pub ttl: u64,
-    pub max_ttl: u64,
-    pub not_before_duration: u64,
-    pub allow_user_certificates: bool,
-    pub allow_host_certificates: bool,
+    // `OtpRole` describes these two for both types.
+    #[api(hidden)]
     pub default_user: String,
-    pub default_user_template: bool,
+    #[api(hidden)]
     pub allowed_users: String,
-    pub allowed_users_template: bool,
+    /// The issuer that signs. Default: `default`.
+    pub issuer_ref: String,
+    /// How an RSA issuer signs.
+    #[api(choice = "default rsa-sha2-256 rsa-sha2-512")]
+    pub algorithm_signer: String,
+    /// Lifetime of a certificate whose request names none. Default: the mount's.
+    #[api(duration)]
+    pub ttl: u64,
+    /// Limit of a certificate's lifetime. Default: the mount's.
+    #[api(duration)]
+    pub max_ttl: u64,
+    /// How far certificates are dated back. Default: 30s.
+    #[api(duration, default = 30)]
+    pub not_before_duration: u64,
+    /// Sign for users. The type `ca` must allow users or hosts.
+    pub allow_user_certificates: bool,
+    /// Sign for hosts.
+    pub allow_host_certificates: bool,
+    /// Domains of hosts, with commas, or `*`.
     pub allowed_domains: String,
-    pub allowed_domains_template: bool,
+    /// Allow these domains themselves.
     pub allow_bare_domains: bool,
+    /// Allow the names below them.
     pub allow_subdomains: bool,
+    /// Allow certificates without a name, which may count for all names.
     pub allow_empty_principals: bool,
-    pub allow_commas_in_identity_templates: bool,
-    pub allow_wildcards_in_identity_templates: bool,
+    /// Options that callers may set, with commas. Default: they may add any.
     pub allowed_critical_options: String,
+    /// Options that all certificates start with.
     pub default_critical_options: BTreeMap<String, String>,
+    /// Extensions that callers may ask for, with commas, or `*`.
     pub allowed_extensions: String,
+    /// Extensions of a certificate whose request names none.
     pub default_extensions: BTreeMap<String, String>,
+    /// Fill identity templates in `default_user`.
+    pub default_user_template: bool,
+    /// Fill identity templates in `allowed_users`.
+    pub allowed_users_template: bool,
+    /// Fill identity templates in `allowed_domains`.
+    pub allowed_domains_template: bool,
+    /// Fill identity templates in the values of `default_extensions`.
     pub default_extensions_template: bool,
+    /// A filled value may be a list of names.
+    pub allow_commas_in_identity_templates: bool,
+    /// A filled value may have wildcards.
+    pub allow_wildcards_in_identity_templates: bool,
+    /// Callers may choose `key_id`.
     pub allow_user_key_ids: bool,
+    /// Key IDs, with `{{role_name}}`, `{{token_display_name}}` or `{{public_key_hash}}`.
     pub key_id_format: String,
+    /// The types of keys that are signed, each with its sizes in bits.
+    #[api(with = key_lengths, kind = Object)]
     pub allowed_user_key_lengths: BTreeMap<String, Vec<i64>>,
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize, Request, Response)]
 #[serde(default)]
 pub struct OtpRole {
+    /// The user of requests that name none. The type `otp` needs it.
     pub default_user: String,
+    /// Users that callers may ask for, with commas, or `*`.
     pub allowed_users: String,
+    /// For `otp`: networks of the hosts, with commas.
     pub cidr_list: String,
+    /// For `otp`: networks to leave out of those.
     pub exclude_cidr_list: String,
+    /// For `otp`: the port that clients should connect to. Default: 22.
+    #[api(with = port, kind = Integer)]
     pub port: u16,
 }
 
+#[derive(Response)]
+pub struct RoleDetails {
+    key_type: String,
+    #[api(flatten)]
+    settings: Either<OtpRole, CaRole>,
+}
+
+#[derive(Response)]
+pub struct RoleInfo {
+    key_type: String,
+    /// Only for the type `ca`.
+    #[api(omit_empty)]
+    issuer_ref: Option<String>,
+}
+
+fn key_lengths(body: &Object, name: &str) -> Result<BTreeMap<String, Vec<i64>>, Invalid> {
+    let mut by_type = BTreeMap::new();
+    for (key_type, lengths) in lenient::object(body, name)?.into_iter().flatten() {
+        let lengths: Option<Vec<i64>> = match lengths {
+            Value::Array(lengths) => lengths.iter().map(lenient::integer_of).collect(),
+            Value::String(lengths) => items(lengths).map(|length| length.parse().ok()).collect(),
+            length => lenient::integer_of(length).map(|length| vec![length]),
+        };
+        let lengths = lengths.ok_or_else(|| {
+            Invalid::new(format!("{name} must have a number or a list of numbers for each type"))
+        })?;
+        by_type.insert(key_type.clone(), lengths);
+    }
+    Ok(by_type)
+}
+
+/// Like every number of a role, it may have the spellings of a duration.
+fn port(body: &Object, name: &str) -> Result<u16, Invalid> {
+    let port = lenient::seconds(body, name)?.unwrap_or(0);
+    port.try_into().map_err(|_| Invalid::new("a number in the request is too large"))
+}
+
 impl Role {
-    pub fn described(&self) -> Value {
-        let mut data = json!(self)[self.key_type()].take();
-        data["key_type"] = self.key_type().into();
-        data
+    pub fn described(&self) -> RoleDetails {
+        let settings = match self {
+            Self::Otp(role) => Either::Left(role.clone()),
+            Self::Ca(role) => Either::Right(CaRole::clone(role)),
+        };
+        RoleDetails { key_type: self.key_type().to_owned(), settings }
+    }
+
+    fn info(&self) -> RoleInfo {
+        let issuer_ref = match self {
+            Self::Otp(_) => None,
+            Self::Ca(role) => Some(role.issuer_ref.clone()),
+        };
+        RoleInfo { key_type: self.key_type().to_owned(), issuer_ref }
     }
 
     fn key_type(&self) -> &'static str {
@@ -101,36 +194,21 @@ pub fn names(ctx: &Context<'_>, mount: &Mount) -> Result<Vec<String>, Error> {
 }
 
 pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let (page, mut info) = (paging::page(names(ctx, mount)?, request.query)?, BTreeMap::new());
-    for name in &page {
-        info.extend(find(ctx, mount, name)?.map(|found| match &*found.value {
-            Role::Ca(role) => (name, json!({ "key_type": "ca", "issuer_ref": role.issuer_ref })),
-            Role::Otp(_) => (name, json!({ "key_type": "otp" })),
-        }));
+    let keys = paging::page(names(ctx, mount)?, request.query)?;
+    let mut key_info = BTreeMap::new();
+    for name in &keys {
+        key_info.extend(find(ctx, mount, name)?.map(|found| (name.clone(), found.value.info())));
     }
-    Ok(Reply::json(&json!({ "key_info": info, "keys": page })).into())
+    Ok(Reply::of(&KeysWithInfo { keys, key_info }).into())
 }
 
 pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let role = find(ctx, mount, request.param("role"))?.ok_or(Error::NotFound)?.value;
-    Ok(Reply::json(&role.described()).into())
+    Ok(Reply::of(&role.described()).into())
 }
 
 fn ca_role(request: &Request<'_>) -> Result<CaRole, Error> {
-    let mut body = request.body.clone();
-    body.retain(|name, value| name != KEY_LENGTHS && !value.is_null());
-    let mut role = fields::merged(&CaRole { not_before_duration: 30, ..CaRole::default() }, &body)?;
-    for (key_type, lengths) in fields::object(request.body, KEY_LENGTHS)?.into_iter().flatten() {
-        let lengths: Option<Vec<i64>> = match lengths {
-            Value::Array(lengths) => lengths.iter().map(fields::integer_of).collect(),
-            Value::String(lengths) => items(lengths).map(|length| length.parse().ok()).collect(),
-            length => fields::integer_of(length).map(|length| vec![length]),
-        };
-        let lengths = lengths.ok_or_else(|| {
-            Error::invalid(format!("{KEY_LENGTHS} must have a number or a list of numbers for each type"))
-        })?;
-        role.allowed_user_key_lengths.insert(key_type.clone(), lengths);
-    }
+    let mut role = CaRole::parse(request.body)?;
     for field in
         [&mut role.issuer_ref, &mut role.algorithm_signer].into_iter().filter(|field| field.is_empty())
     {
@@ -151,7 +229,7 @@ fn ca_role(request: &Request<'_>) -> Result<CaRole, Error> {
 }
 
 fn otp_role(request: &Request<'_>) -> Result<OtpRole, Error> {
-    let mut role = fields::merged(&OtpRole::default(), request.body)?;
+    let mut role = OtpRole::parse(request.body)?;
     if role.default_user.is_empty() {
         return Err(Error::invalid("missing default user"));
     }
@@ -166,11 +244,12 @@ fn otp_role(request: &Request<'_>) -> Result<OtpRole, Error> {
 }
 
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let (name, mut txn) = (request.param("role"), mount.guarded_txn(ctx));
+    let name = request.param("role");
+    let mut txn = mount.guarded_txn(ctx);
     if !fields::is_name(&name.replace('@', "-")) {
         return Err(Error::invalid("the name of a role has letters, digits, '_', '-', '.' and '@'"));
     }
-    let role = match text(request, "key_type")?.to_ascii_lowercase().as_str() {
+    let role = match RoleType::parse(request.body)?.key_type.to_ascii_lowercase().as_str() {
         "ca" => Role::Ca(Box::new(ca_role(request)?)),
         "otp" => Role::Otp(otp_role(request)?),
         _ => return Err(Error::invalid("missing key type: key_type must be ca or otp")),

@@ -123,7 +123,7 @@ pub fn create(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
     };
     if account.is_stranger() {
         Payer::stranger(exchange.request.from).charge(ctx, &mut exchange.store, ACCOUNT_COST)?;
-        account.expires_ms = ctx.now_ms + directory.authority.tidy.acme_account_safety_buffer * 1_000;
+        account.expires_ms = ctx.now_ms + directory.authority.tidy.run.acme_account_safety_buffer * 1_000;
     }
     account.put(ctx, &mut exchange.store)?;
     Ok(reply_with(exchange, 201, &account, jws.field(BINDING)))

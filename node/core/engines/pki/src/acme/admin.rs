@@ -3,8 +3,10 @@
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::paging::page;
 use conclave_kernel::time::agreed_time_text;
-use conclave_kernel::{Context, Error, Mount, Operation, Plan, Reply, Request, fields, stored};
-use serde_json::{Map, Value, json};
+use conclave_kernel::{Context, Error, Mount, Operation, Plan, Reply, Request, stored};
+use conclave_schema::list::{Keys, KeysWithInfo};
+use conclave_schema::{Request, Response};
+use zeroize::Zeroizing;
 
 use super::directory;
 use super::identifier::Identifier;
@@ -18,18 +20,91 @@ use crate::x509::der::time_text;
 pub const KEY_PREFIX: &str = "vault-eab-0-";
 const KEY_TYPE: &str = "hs";
 
+/// Vault sends an empty list as `null`, so the two that can be empty take the place of those in `settings`.
+#[derive(Response)]
+pub struct AcmeSettings {
+    challenge_permitted_ip_ranges: Option<Vec<String>>,
+    challenge_excluded_ip_ranges: Option<Vec<String>>,
+    #[api(flatten)]
+    settings: Settings,
+}
+
+#[derive(Response)]
+pub struct AcmeBinding {
+    key_type: String,
+    acme_directory: String,
+    created_on: String,
+}
+
+#[derive(Response)]
+pub struct AcmeNewBinding {
+    id: String,
+    /// In base64url.
+    key: Zeroizing<String>,
+    #[api(flatten)]
+    binding: AcmeBinding,
+}
+
+#[derive(Request)]
+pub struct AccountRequest {
+    /// The new status of the account.
+    #[api(required, choice = "valid revoked")]
+    status: String,
+}
+
+#[derive(Response)]
+pub struct AcmeAccount {
+    key_id: String,
+    status: String,
+    contacts: Vec<String>,
+    directory: String,
+    created_time: String,
+    /// Empty: it is not revoked.
+    revoked_time: String,
+    /// The key with which it was created; empty: it needed none.
+    eab: AcmeAccountBinding,
+    /// Only in the response to a read.
+    #[api(omit_empty)]
+    orders: Option<Vec<AcmeOrder>>,
+}
+
+/// Without a binding it is `{}`, not `null`.
+#[derive(Response)]
+struct AcmeAccountBinding {
+    #[api(flatten)]
+    used: Option<UsedBinding>,
+}
+
+#[derive(Response)]
+struct UsedBinding {
+    eab_id: String,
+    directory: String,
+    created_time: String,
+    key_type: String,
+}
+
+#[derive(Response)]
+struct AcmeOrder {
+    order_id: String,
+    status: String,
+    identifiers: Vec<String>,
+    /// Empty: it has no certificate.
+    cert_serial_number: String,
+    cert_expiry: String,
+    order_expiry: String,
+}
+
 pub fn store_of<'m>(ctx: &Context<'_>, mount: &'m Mount) -> Store<'m> {
     Store { mount_uuid: mount.uuid(), txn: mount.guarded_txn(ctx) }
 }
 
 fn describe_settings(settings: &Settings) -> Reply {
-    let mut data = json!(settings);
-    for list in
-        data.as_object_mut().into_iter().flat_map(Map::values_mut).filter(|value| **value == json!([]))
-    {
-        *list = Value::Null;
-    }
-    Reply::json(&data)
+    let listed = |ranges: &[String]| (!ranges.is_empty()).then(|| ranges.to_vec());
+    Reply::of(&AcmeSettings {
+        challenge_permitted_ip_ranges: listed(&settings.challenge_permitted_ip_ranges),
+        challenge_excluded_ip_ranges: listed(&settings.challenge_excluded_ip_ranges),
+        settings: settings.clone(),
+    })
 }
 
 pub fn read_settings(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Plan, Error> {
@@ -38,7 +113,7 @@ pub fn read_settings(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> R
 
 pub fn write_settings(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let mut store = store_of(ctx, mount);
-    let settings = fields::merged(&*Settings::load(ctx, &mut store)?, request.body)?;
+    let settings = Settings::clone(&*Settings::load(ctx, &mut store)?).updated(request.body)?;
     settings.check(&Authority::load(ctx, mount.uuid())?)?;
     // A role that was deleted must not keep ACME from being turned off.
     if settings.enabled {
@@ -59,16 +134,17 @@ pub fn write_settings(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_
     Ok(Plan { txn: store.txn, reply })
 }
 
-fn describe_binding(ctx: &Context<'_>, binding: &Binding) -> Value {
-    json!({
-        "key_type": KEY_TYPE,
-        "acme_directory": format!("{}directory", binding.directory),
-        "created_on": agreed_time_text(ctx, binding.created_ms),
-    })
+fn describe_binding(ctx: &Context<'_>, binding: &Binding) -> AcmeBinding {
+    AcmeBinding {
+        key_type: KEY_TYPE.to_owned(),
+        acme_directory: format!("{}directory", binding.directory),
+        created_on: agreed_time_text(ctx, binding.created_ms),
+    }
 }
 
 pub fn create_binding(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let (mut store, id) = (store_of(ctx, mount), new_uuid(ctx));
+    let mut store = store_of(ctx, mount);
+    let id = new_uuid(ctx);
     let key = [KEY_PREFIX, &random_text(ctx)].concat().into();
     let binding = Binding {
         directory: directory::path_of(request),
@@ -77,9 +153,8 @@ pub fn create_binding(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_
         maker: request.requester.maker(),
     };
     store.put(ctx, &[BINDINGS, &id], &binding, 0)?;
-    let mut data = describe_binding(ctx, &binding);
-    (data["id"], data["key"]) = (id.into(), binding.key.as_str().into());
-    Ok(Plan { txn: store.txn, reply: Reply::json(&data) })
+    let data = AcmeNewBinding { id, binding: describe_binding(ctx, &binding), key: binding.key };
+    Ok(Plan { txn: store.txn, reply: Reply::of(&data) })
 }
 
 fn listed(
@@ -92,17 +167,18 @@ fn listed(
 }
 
 pub fn list_bindings(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let (mut store, mut details) = (store_of(ctx, mount), Map::new());
-    let ids = listed(ctx, &store, BINDINGS, request)?;
-    for id in &ids {
-        let binding = store.get(ctx, &[BINDINGS, id])?.ok_or_else(stored::unknown)?;
-        details.insert(id.clone(), describe_binding(ctx, &binding));
+    let mut store = store_of(ctx, mount);
+    let mut entries = Vec::new();
+    for id in listed(ctx, &store, BINDINGS, request)? {
+        let binding = store.get(ctx, &[BINDINGS, &id])?.ok_or_else(stored::unknown)?;
+        entries.push((id, describe_binding(ctx, &binding)));
     }
-    Ok(Reply::json(&json!({ "keys": ids, "key_info": details })).into())
+    Ok(Reply::of(&KeysWithInfo::from_iter(entries)).into())
 }
 
 pub fn delete_binding(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let (mut store, path) = (store_of(ctx, mount), [BINDINGS, request.param("key_id")]);
+    let mut store = store_of(ctx, mount);
+    let path = [BINDINGS, request.param("key_id")];
     if store.get::<Binding>(ctx, &path)?.is_none() {
         let warning = "No key id found: it was deleted, or an account has used it.".to_owned();
         return Ok(Reply { warnings: vec![warning], ..Reply::empty(200) }.into());
@@ -112,30 +188,35 @@ pub fn delete_binding(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_
 }
 
 pub fn list_accounts(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    Ok(Reply::json(&json!({ "keys": listed(ctx, &store_of(ctx, mount), ACCOUNTS, request)? })).into())
+    Ok(Reply::of(&Keys { keys: listed(ctx, &store_of(ctx, mount), ACCOUNTS, request)? }).into())
 }
 
-fn describe_orders(ctx: &Context<'_>, store: &mut Store<'_>, account: &Account) -> Result<Value, Error> {
+fn describe_orders(
+    ctx: &Context<'_>,
+    store: &mut Store<'_>,
+    account: &Account,
+) -> Result<Vec<AcmeOrder>, Error> {
     let described = account.orders(ctx, store)?.into_iter().map(|(order, status)| {
         let outcome = order.outcome.as_ref();
-        json!({
-            "order_id": order.id,
-            "status": status,
-            "identifiers": order.identifiers.iter().map(Identifier::text).collect::<Vec<_>>(),
-            "cert_serial_number": outcome.map(|outcome| outcome.serial.text()).unwrap_or_default(),
-            "cert_expiry": outcome.map(|outcome| time_text(outcome.not_after_s)).unwrap_or_default(),
-            "order_expiry": agreed_time_text(ctx, order.expires_ms),
-        })
+        AcmeOrder {
+            order_id: order.id,
+            status: status.name().to_owned(),
+            identifiers: order.identifiers.iter().map(Identifier::text).collect(),
+            cert_serial_number: outcome.map(|outcome| outcome.serial.text()).unwrap_or_default(),
+            cert_expiry: outcome.map(|outcome| time_text(outcome.not_after_s)).unwrap_or_default(),
+            order_expiry: agreed_time_text(ctx, order.expires_ms),
+        }
     });
     Ok(described.collect())
 }
 
 /// Reads an account with its orders, or sets its status.
 pub fn account(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let (mut store, mut data) = (store_of(ctx, mount), json!({ "eab": {} }));
+    let mut store = store_of(ctx, mount);
     let mut account: Account = store.get(ctx, &[ACCOUNTS, request.param("keyid")])?.ok_or(Error::NotFound)?;
+    let mut orders = None;
     if request.operation == Operation::Write {
-        let wanted = fields::text(request.body, "status")?.unwrap_or_default();
+        let wanted = AccountRequest::parse(request.body)?.status;
         (account.status, account.revoked_ms) = match wanted.trim().to_ascii_lowercase().as_str() {
             "valid" => (Status::Valid, 0),
             "revoked" => {
@@ -145,21 +226,23 @@ pub fn account(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> R
         };
         account.put(ctx, &mut store)?;
     } else {
-        data["orders"] = describe_orders(ctx, &mut store, &account)?;
+        orders = Some(describe_orders(ctx, &mut store, &account)?);
     }
-    if let Some((id, created_ms)) = &account.binding {
-        let created = agreed_time_text(ctx, *created_ms);
-        data["eab"] = json!({ "eab_id": id, "directory": account.directory, "created_time": created, "key_type": KEY_TYPE });
-    }
-    for (name, value) in [
-        ("key_id", json!(account.id)),
-        ("status", json!(account.status)),
-        ("contacts", json!(account.contact)),
-        ("directory", json!(account.directory)),
-        ("created_time", json!(agreed_time_text(ctx, account.created_ms))),
-        ("revoked_time", json!(time_or_empty(ctx, account.revoked_ms))),
-    ] {
-        data[name] = value;
-    }
-    Ok(Plan { txn: store.txn, reply: Reply::json(&data) })
+    let used = account.binding.map(|(eab_id, created_ms)| UsedBinding {
+        eab_id,
+        directory: account.directory.clone(),
+        created_time: agreed_time_text(ctx, created_ms),
+        key_type: KEY_TYPE.to_owned(),
+    });
+    let data = AcmeAccount {
+        key_id: account.id,
+        status: account.status.name().to_owned(),
+        contacts: account.contact,
+        directory: account.directory,
+        created_time: agreed_time_text(ctx, account.created_ms),
+        revoked_time: time_or_empty(ctx, account.revoked_ms),
+        eab: AcmeAccountBinding { used },
+        orders,
+    };
+    Ok(Plan { txn: store.txn, reply: Reply::of(&data) })
 }

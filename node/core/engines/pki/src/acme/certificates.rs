@@ -56,9 +56,12 @@ fn effective_role(ctx: &Context<'_>, exchange: &Exchange<'_>, issuer: &Issuer) -
     let ttl = ttl_s.min(settings.max_ttl);
     let mut role = Role { ttl, max_ttl: ttl, not_after: String::new(), ..Role::clone(given) };
     if !settings.allow_role_ext_key_usage {
-        (role.server_flag, role.client_flag, role.code_signing_flag, role.email_protection_flag) =
-            (true, false, false, false);
-        (role.ext_key_usage, role.ext_key_usage_oids) = (Vec::new(), Vec::new());
+        role.server_flag = true;
+        role.client_flag = false;
+        role.code_signing_flag = false;
+        role.email_protection_flag = false;
+        role.usage.ext_key_usage.clear();
+        role.usage.ext_key_usage_oids.clear();
     }
     Ok(role)
 }
@@ -147,8 +150,8 @@ pub fn finalize(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
     order.payer.refund(ctx, store, order.identifiers.len() + if is_first { ACCOUNT_COST } else { 0 })?;
 
     // Few clients register again by themselves, so an account that has worked stays unless the operator says otherwise.
-    let end_ms = match tidy.tidy_acme && account.binding.is_none() {
-        true => expiry_ms(ctx, not_after_s, tidy.acme_account_safety_buffer).max(account.expires_ms),
+    let end_ms = match tidy.run.tidy_acme && account.binding.is_none() {
+        true => expiry_ms(ctx, not_after_s, tidy.run.acme_account_safety_buffer).max(account.expires_ms),
         false => 0,
     };
     if !account.has_certificate || account.expires_ms != end_ms {

@@ -4,9 +4,11 @@
 use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::endpoint::{Endpoint, Handler, on};
 use conclave_kernel::backend::schema::PAGE;
+use conclave_schema::list::KeysWithInfo;
 
 use super::exchange::{self, HEADERS, serve};
-use super::{accounts, admin, certificates, orders, schema};
+use super::settings::Settings;
+use super::{accounts, admin, certificates, orders};
 
 /// Its caller has no token. It is decided behind a read barrier, since the step before it may have been taken at another node.
 const fn open(pattern: &'static str, summary: &'static str, handlers: &'static [Handler]) -> Endpoint {
@@ -48,7 +50,7 @@ macro_rules! directory {
             Endpoint::new(
                 concat!($prefix, "acme/new-eab"),
                 "Generate a key with which one ACME account is created in this directory.",
-                &[on(Write, admin::create_binding)],
+                &[on(Write, admin::create_binding).returns::<admin::AcmeNewBinding>()],
             )
             .no_fields()
             .shares_no_record(),
@@ -61,11 +63,18 @@ pub const TABLES: [&[Endpoint]; 5] = [
         Endpoint::new(
             "config/acme",
             "The settings of the ACME server.",
-            &[on(Read, admin::read_settings), on(Write, admin::write_settings)],
+            &[
+                on(Read, admin::read_settings).returns::<admin::AcmeSettings>(),
+                on(Write, admin::write_settings).returns::<admin::AcmeSettings>(),
+            ],
         )
-        .fields(&[schema::SETTINGS]),
-        Endpoint::new("eab", "List the unused keys for ACME accounts.", &[on(List, admin::list_bindings)])
-            .parameters(&[PAGE]),
+        .fields(&[Settings::FIELDS]),
+        Endpoint::new(
+            "eab",
+            "List the unused keys for ACME accounts.",
+            &[on(List, admin::list_bindings).returns::<KeysWithInfo<admin::AcmeBinding>>()],
+        )
+        .parameters(&[PAGE]),
         Endpoint::new(
             "eab/{key_id}",
             "Delete an unused key for an ACME account.",
@@ -80,9 +89,12 @@ pub const TABLES: [&[Endpoint]; 5] = [
         Endpoint::new(
             "acme/mgmt/account/keyid/{keyid}",
             "Read an ACME account with its orders, or revoke it.",
-            &[on(Read, admin::account), on(Write, admin::account)],
+            &[
+                on(Read, admin::account).returns::<admin::AcmeAccount>(),
+                on(Write, admin::account).returns::<admin::AcmeAccount>(),
+            ],
         )
-        .fields(&[schema::ACCOUNT]),
+        .fields(&[admin::AccountRequest::FIELDS]),
     ],
     directory!(""),
     directory!("roles/{role}/"),

@@ -4,9 +4,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use conclave_kernel::backend::importable::{Importable, record_state};
 use conclave_kernel::maker::Maker;
-use conclave_kernel::{Context, Error, Mount, fields};
+use conclave_kernel::{Context, Error, Mount};
 use conclave_proto::log::Txn;
-use serde_json::{Map, Value, json};
+use conclave_schema::Request;
+use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use super::admin::store_of;
@@ -35,12 +36,68 @@ pub const ROWS: &[Importable] = &[
     Importable { pattern: "acme/cert/{name}", writes: &["revoke"], state: None, plan: holder },
 ];
 
-fn text(body: &Map<String, Value>, field: &str) -> Result<String, Error> {
-    fields::bounded_text(body, field, TEXT_BYTES_MAX)
+/// What only the first import of an account reads.
+#[derive(Request)]
+struct Registration<'a> {
+    #[api(bytes_max = TEXT_BYTES_MAX)]
+    directory: String,
+    jwk: Option<&'a Value>,
+    #[api(time)]
+    created_time: u64,
+    eab: Option<&'a Map<String, Value>>,
 }
 
-fn time_ms(body: &Map<String, Value>, field: &str) -> Result<u64, Error> {
-    Ok(fields::moment_ms(body, field)?.unwrap_or_default())
+#[derive(Request)]
+struct UsedBinding {
+    #[api(bytes_max = TEXT_BYTES_MAX)]
+    eab_id: String,
+    #[api(time)]
+    created_time: u64,
+}
+
+#[derive(Request)]
+struct AccountState {
+    #[api(bytes_max = TEXT_BYTES_MAX)]
+    status: String,
+    #[api(time)]
+    revoked_time: u64,
+    contacts: Vec<String>,
+    has_certificate: bool,
+}
+
+#[derive(Request)]
+struct UnusedBinding {
+    #[api(bytes_max = TEXT_BYTES_MAX)]
+    key: Zeroizing<String>,
+    #[api(bytes_max = TEXT_BYTES_MAX)]
+    directory: String,
+    #[api(time)]
+    created_time: u64,
+}
+
+#[derive(Request)]
+struct ForeignHolder {
+    #[api(bytes_max = TEXT_BYTES_MAX)]
+    account: String,
+}
+
+fn new_account(id: &str, given: Registration<'_>) -> Result<Account, Error> {
+    let key = Jwk::parse(given.jwk.unwrap_or(&Value::Null))
+        .map_err(|_| Error::invalid("its type of key is not supported: have its client register again"))?;
+    let binding = given.eab.map(UsedBinding::parse).transpose()?;
+    Ok(Account {
+        id: id.to_owned(),
+        directory: given.directory,
+        key,
+        status: Status::Valid,
+        contact: Vec::new(),
+        created_ms: given.created_time,
+        revoked_ms: 0,
+        expires_ms: 0,
+        binding: binding.map(|used| (used.eab_id, used.created_time)),
+        has_certificate: false,
+        maker: Maker::default(),
+    })
 }
 
 /// An account that has ended here stays so, and one that is here keeps its key: its client may have changed it.
@@ -49,24 +106,7 @@ fn account(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Va
     let mut account = match store.get::<Account>(ctx, &[ACCOUNTS, id])? {
         Some(present) if present.status != Status::Valid => return Ok(Txn::default()),
         Some(present) => present,
-        None => Account {
-            id: id.to_owned(),
-            directory: text(body, "directory")?,
-            key: Jwk::parse(body.get("jwk").unwrap_or(&Value::Null)).map_err(|_| {
-                Error::invalid("its type of key is not supported: have its client register again")
-            })?,
-            status: Status::Valid,
-            contact: Vec::new(),
-            created_ms: time_ms(body, "created_time")?,
-            revoked_ms: 0,
-            expires_ms: 0,
-            binding: match fields::object(body, "eab")? {
-                Some(bound) => Some((text(bound, "eab_id")?, time_ms(bound, "created_time")?)),
-                None => None,
-            },
-            has_certificate: false,
-            maker: Maker::default(),
-        },
+        None => new_account(id, Registration::parse(body)?)?,
     };
     if store
         .get::<String>(ctx, &[KEYS, &account.directory, &account.key.thumbprint])?
@@ -74,19 +114,21 @@ fn account(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Va
     {
         return Err(Error::invalid("another account has its key here: its client has registered again"));
     }
-    account.status = serde_json::from_value(json!(text(body, "status")?))
+    let given = AccountState::parse(body)?;
+    account.status = serde_json::from_value(given.status.into())
         .map_err(|_| Error::invalid("status must be valid, deactivated or revoked"))?;
-    account.revoked_ms = time_ms(body, "revoked_time")?;
-    account.contact = fields::texts(body, "contacts")?.unwrap_or_default();
-    account.has_certificate |= fields::boolean(body, "has_certificate")? == Some(true);
-    let buffer_ms = Authority::load(ctx, mount.uuid())?.tidy.acme_account_safety_buffer * 1_000;
+    account.revoked_ms = given.revoked_time;
+    account.contact = given.contacts;
+    account.has_certificate |= given.has_certificate;
+    let buffer_ms = Authority::load(ctx, mount.uuid())?.tidy.run.acme_account_safety_buffer * 1_000;
     account.expires_ms = if account.is_stranger() { ctx.now_ms + buffer_ms } else { 0 };
     account.put(ctx, &mut store)?;
     Ok(store.txn)
 }
 
 fn binding(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
-    let (mut store, key) = (store_of(ctx, mount), Zeroizing::new(text(body, "key")?));
+    let mut store = store_of(ctx, mount);
+    let UnusedBinding { key, directory, created_time: created_ms } = UnusedBinding::parse(body)?;
     if Zeroizing::new(URL_SAFE_NO_PAD.decode(key.as_bytes()).unwrap_or_default()).len()
         < BINDING_KEY_BYTES_MIN
     {
@@ -96,7 +138,6 @@ fn binding(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Va
     }
     // Required, since an account may be using it up right now.
     store.get::<Binding>(ctx, &[BINDINGS, id])?;
-    let (directory, created_ms) = (text(body, "directory")?, time_ms(body, "created_time")?);
     store.put(ctx, &[BINDINGS, id], &Binding { directory, created_ms, key, maker: Maker::default() }, 0)?;
     Ok(store.txn)
 }
@@ -112,10 +153,11 @@ fn holder(
         Serial::parse(serial).map(|serial| inventory::find(ctx, mount.uuid(), &serial)).transpose()?;
     let certificate =
         found.flatten().ok_or_else(|| Error::invalid("its certificate is not here"))?.certificate;
-    let (mut store, serial) = (store_of(ctx, mount), certificate.serial.text());
+    let mut store = store_of(ctx, mount);
+    let serial = certificate.serial.text();
     if store.get::<Holder>(ctx, &[HOLDERS, &serial])?.is_none() {
         let expires_ms = records::expiry_ms(ctx, certificate.not_after_s, 0);
-        let holder = Holder { account: text(body, "account")?, is_replaced: false, expires_ms };
+        let holder = Holder { account: ForeignHolder::parse(body)?.account, is_replaced: false, expires_ms };
         store.put(ctx, &[HOLDERS, &serial], &holder, expires_ms)?;
     }
     Ok(store.txn)

@@ -33,7 +33,6 @@ mod nonce;
 mod orders;
 mod problem;
 pub mod record_types;
-mod schema;
 mod settings;
 mod store;
 pub mod validation;

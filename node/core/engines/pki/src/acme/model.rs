@@ -38,6 +38,20 @@ pub enum Status {
     Revoked,
 }
 
+impl Status {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Pending => "pending",
+            Self::Ready => "ready",
+            Self::Processing => "processing",
+            Self::Valid => "valid",
+            Self::Invalid => "invalid",
+            Self::Deactivated => "deactivated",
+            Self::Revoked => "revoked",
+        }
+    }
+}
+
 /// 32 random bytes in base64url.
 pub fn random_text(ctx: &mut Context<'_>) -> Zeroizing<String> {
     let mut bytes = Zeroizing::new([0; 32]);

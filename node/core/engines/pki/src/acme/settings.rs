@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use conclave_kernel::external_call::challenge::{ChallengeType, Probe};
 use conclave_kernel::{Context, Error, stored};
+use conclave_schema::{Request, Response};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
@@ -22,18 +23,31 @@ pub const ALL: &str = "*";
 /// Entries of each list.
 const LISTED_MAX: usize = 256;
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize, Request, Response)]
 #[serde(default)]
+#[api(settings)]
 pub struct Settings {
+    /// Answer ACME clients. Needs `path` in `config/cluster`.
     pub enabled: bool,
+    /// Issuers that may sign. Default: `*`.
     pub allowed_issuers: Vec<String>,
+    /// Roles that have a directory. Default: `*`.
     pub allowed_roles: Vec<String>,
+    /// Use the role's extended key usages, not only that of TLS servers.
     pub allow_role_ext_key_usage: bool,
+    /// Without a role: `sign-verbatim` (default), `forbid` or `role:NAME`.
     pub default_directory_policy: String,
-    pub dns_resolver: String,
+    /// Which accounts need a key from `new-eab`. Default: `not-required`.
+    #[api(choice = "not-required new-account-required always-required")]
     pub eab_policy: String,
+    /// Limit of a certificate's lifetime. Default: 90 days.
+    #[api(duration)]
     pub max_ttl: u64,
+    /// `IP:PORT` of the resolver for challenges. Default: the system's.
+    pub dns_resolver: String,
+    /// The only networks that challenges may connect to.
     pub challenge_permitted_ip_ranges: Vec<String>,
+    /// Networks that challenges must not connect to.
     pub challenge_excluded_ip_ranges: Vec<String>,
 }
 

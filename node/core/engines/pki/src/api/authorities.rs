@@ -1,16 +1,21 @@
 //! Makes the certificates of authorities: roots, requests for intermediates, and signatures on those.
 
+use conclave_api::pki::{
+    AuthorityKey, Constraints, IssuerReference, NameFields, NewCsrRequest, Organization, PkiCsr,
+    PkiIntermediate, PkiRoot, RootRequest, SignIntermediateRequest, UsageFields,
+};
 use conclave_kernel::context::new_uuid;
-use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, fields, stored};
-use serde_json::json;
+use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, stored};
+use conclave_schema::{Request, Response};
 
-use super::output::{Document, NO_URLS, Output};
-use super::request::{as_invalid, flag, issuer_reference, key_type, save, text, with_new_key};
+use super::output::{NO_URLS, Output};
+use super::request::{answer, as_invalid, issuer_reference, key_type, save, with_new_key};
 use crate::catalog::{Authority, Catalog, NotAfterBehavior};
 use crate::inventory::Issued;
 use crate::issuance::{Issuing, requested_extensions};
-use crate::names::{self, Names};
+use crate::names::{self, Names, UserIds};
 use crate::role::Role;
+use crate::settings::{filled_urls, url_extensions};
 use crate::validity::Wanted;
 use crate::x509::certificate::Certificate;
 use crate::x509::csr::{self, Csr};
@@ -18,30 +23,54 @@ use crate::x509::signature::{Algorithm, PrivateKey};
 use crate::x509::template::{Identity, Signer, Template, Validity};
 use crate::x509::{constraints, extension, name};
 
-/// The fields of a role that such a request has.
-const ROLE_FIELDS: &str = "country province locality street_address postal_code organization ou not_before_duration \
-                           signature_bits use_pss key_usage ext_key_usage ext_key_usage_oids";
 const NO_INTERMEDIATES: &str = "Max path length of the certificate is zero. This certificate cannot be used to issue intermediate CA certificates.";
 
-fn role_of(request: &Request<'_>) -> Result<Role, Error> {
-    let given = request.body.iter().filter(|(name, value)| {
-        !value.is_null() && ROLE_FIELDS.split_whitespace().any(|field| field == *name)
-    });
-    let base = Role { key_usage: Vec::new(), use_csr_sans: false, ..Role::unrestricted() };
-    let mut role: Role =
-        fields::merged(&base, &given.map(|(name, value)| (name.clone(), value.clone())).collect())?;
-    role.use_csr_common_name = text(request, "common_name")?.is_empty();
+#[derive(Request)]
+pub struct SelfIssuedRequest {
+    /// The other root, in PEM.
+    #[api(required)]
+    certificate: String,
+    /// Refuse it if its type of key is not the issuer's.
+    require_matching_certificate_algorithms: bool,
+    #[api(flatten)]
+    signer: IssuerReference,
+}
+
+#[derive(Response)]
+pub struct CrossSigned {
+    certificate: String,
+    issuing_ca: String,
+}
+
+/// These requests name no role: they have some of its fields themselves.
+fn role_of(
+    names: &NameFields,
+    subject: Organization,
+    usage: UsageFields,
+    not_before_duration: u64,
+) -> Result<Role, Error> {
+    let role = Role {
+        subject,
+        usage,
+        not_before_duration,
+        use_csr_sans: false,
+        use_csr_common_name: names.common_name.is_empty(),
+        ..Role::unrestricted()
+    };
     role.check_signature_bits()?;
     Ok(role)
 }
 
 fn identity_of(
     request: &Request<'_>,
+    given: &NameFields,
     role: &Role,
     csr: Option<&Csr>,
     warnings: &mut Vec<String>,
 ) -> Result<Identity, Error> {
-    let names = Names { user_ids: Vec::new(), ..Names::of_request(role, request.body, csr, warnings)? };
+    // An authority gets no user IDs, but malformed ones are refused.
+    let user_ids = UserIds::parse(request.body)?;
+    let names = Names { user_ids: Vec::new(), ..Names::of_request(role, given, &user_ids, csr, warnings)? };
     names.without_title().into_identity(role, warnings)
 }
 
@@ -66,10 +95,8 @@ fn check_subject(identity: &Identity) -> Result<(), Error> {
 }
 
 /// `max_path_length`; `None`: it is absent. A negative number is no limit.
-fn path_length(request: &Request<'_>) -> Result<Option<Option<u64>>, Error> {
-    let given = fields::integer(request.body, "max_path_length")?
-        .filter(|_| !request.body["max_path_length"].is_null());
-    Ok(given.map(|length| u64::try_from(length).ok()))
+fn path_length(given: &Constraints) -> Option<Option<u64>> {
+    given.max_path_length.map(|length| u64::try_from(length).ok())
 }
 
 /// Calls `then` with a catalog that has the key which the path asks for, the key's id, and the key.
@@ -78,22 +105,21 @@ fn with_key(
     request: &Request<'_>,
     authority: &Authority<'_>,
     source: &str,
+    given: &AuthorityKey,
     then: impl FnOnce(&mut Context<'_>, Catalog, String, &PrivateKey) -> Result<Plan, Error>,
 ) -> Result<PlanOutcome, Error> {
     match source {
-        "existing" if request.body.contains_key("key_type") || request.body.contains_key("key_bits") => {
-            Err(Error::invalid(
-                "invalid parameter for the kms/existing path parameter, key_type nor key_bits arguments can be set in this mode",
-            ))
-        }
+        "existing" if given.new.is_given() => Err(Error::invalid(
+            "invalid parameter for the kms/existing path parameter, key_type nor key_bits arguments can be set in this mode",
+        )),
         "existing" => {
-            let key = authority.key(&text(request, "key_ref")?).map_err(as_invalid)?;
+            let key = authority.key(&given.key_ref.get()?).map_err(as_invalid)?;
             then(ctx, authority.edit(), key.id.clone(), &key.private).map(PlanOutcome::Ready)
         }
         "internal" | "exported" => {
-            let name = text(request, "key_name")?;
+            let name = given.name.key_name.get()?;
             authority.check_key_name(&name, "")?;
-            with_new_key(ctx, request, key_type(request)?, |ctx, key| {
+            with_new_key(ctx, request, key_type(&given.new)?, |ctx, key| {
                 let mut catalog = authority.edit();
                 let (id, _) = catalog.add_key(ctx, key.clone(), &name)?;
                 then(ctx, catalog, id, &key)
@@ -110,35 +136,39 @@ pub fn generate_root(
     mount: &Mount,
     request: &Request<'_>,
 ) -> Result<PlanOutcome, Error> {
-    let (authority, role, output) =
-        (Authority::load(ctx, mount.uuid())?, role_of(request)?, Output::of(request)?);
-    let (source, mut warnings) = (request.param("exported"), Vec::new());
-    let mut issuer_name = text(request, "issuer_name")?;
+    let authority = Authority::load(ctx, mount.uuid())?;
+    let given = RootRequest::parse(request.body)?;
+    let role = role_of(&given.names, given.subject, given.usage, given.validity.not_before_duration)?;
+    let output = Output::with_key(&given.encoding)?;
+    let source = request.param("exported");
+    let mut warnings = Vec::new();
+    let mut issuer_name = given.issuer_name;
     if issuer_name.is_empty() && request.path.starts_with("root/rotate/") && authority.issuer("next").is_err()
     {
         "next".clone_into(&mut issuer_name);
     }
     authority.check_issuer_name(&issuer_name, "")?;
-    let identity = identity_of(request, &role, None, &mut warnings)?;
+    let identity = identity_of(request, &given.names, &role, None, &mut warnings)?;
     check_subject(&identity)?;
-    let mut template =
-        Template::new(identity, Wanted::of_request(request.body)?.granted(ctx, mount, &role, &mut warnings)?);
-    let (issuer_id, path_length) = (new_uuid(ctx), path_length(request)?.flatten());
+    let validity = Wanted::of_request(&given.validity.period)?.granted(ctx, mount, &role, &mut warnings)?;
+    let mut template = Template::new(identity, validity);
+    let issuer_id = new_uuid(ctx);
+    let path_length = path_length(&given.constraints).flatten();
     template.offer(
         [extension::authority_constraints(path_length)]
             .into_iter()
-            .chain(constraints::of_request(request.body)?),
+            .chain(constraints::of_request(&given.constraints)?),
     );
-    template.offer(authority.urls.filled(&authority.cluster, &issuer_id)?.extensions());
+    template.offer(url_extensions(&filled_urls(&authority.urls, &authority.cluster, &issuer_id)?));
     warnings.extend(authority.urls.is_empty().then(|| NO_URLS.to_owned()));
     warnings.extend((path_length == Some(0)).then(|| NO_INTERMEDIATES.to_owned()));
 
-    with_key(ctx, request, &authority, source, |ctx, mut catalog, key_id, key| {
+    with_key(ctx, request, &authority, source, &given.key, |ctx, mut catalog, key_id, key| {
         if source == "existing" {
             template.identity = identity_of_existing(&catalog, &key_id, &template.identity)?;
         }
         template.offer(role.extensions(key.key_type.family(), true)?);
-        let algorithm = Algorithm::of_key(key.key_type, role.signature_bits, role.use_pss);
+        let algorithm = Algorithm::of_key(key.key_type, role.usage.signature_bits, role.usage.use_pss);
         let certificate =
             template.sign(ctx, &key.public()?, &Signer { key, algorithm, certificate: None })?;
         catalog.add_issuer(ctx, issuer_id.clone(), certificate.clone(), &issuer_name)?;
@@ -146,21 +176,18 @@ pub fn generate_root(
         if catalog.default_follows_latest_issuer {
             catalog.default_issuer.clone_from(&issuer_id);
         }
-        let data = json!({
-            "serial_number": certificate.serial.text(),
-            "expiration": certificate.not_after_s,
-            "issuing_ca": output.certificate(&certificate),
-            "issuer_id": issuer_id,
-            "issuer_name": issuer_name,
-            "key_name": catalog.key(&key_id)?.name,
-            "key_id": key_id,
-        });
-        let reply = output.reply(
-            data,
-            &Document::of_certificate(&certificate, &[], (source == "exported").then_some(key)),
-            warnings,
-        )?;
-        let (mut txn, scope) = (save(ctx, mount, &authority, catalog)?, certificate.scope());
+        let exported = (source == "exported").then(|| output.exported(key)).transpose()?;
+        let root = PkiRoot {
+            signed: output.signed(&certificate, &certificate, &[], exported.as_ref()),
+            issuer_id,
+            issuer_name,
+            key_name: catalog.key(&key_id)?.name.clone(),
+            key_id,
+            key: exported,
+        };
+        let reply = answer(&root, warnings);
+        let mut txn = save(ctx, mount, &authority, catalog)?;
+        let scope = certificate.scope();
         Issued { maker: request.requester.maker(), ..Issued::new(certificate, &scope) }
             .put(ctx, &mut txn, &authority)?;
         Ok(Plan { txn, reply })
@@ -173,31 +200,27 @@ pub fn generate_intermediate(
     mount: &Mount,
     request: &Request<'_>,
 ) -> Result<PlanOutcome, Error> {
-    let (authority, role, output) =
-        (Authority::load(ctx, mount.uuid())?, role_of(request)?, Output::of(request)?);
+    let authority = Authority::load(ctx, mount.uuid())?;
+    let given = NewCsrRequest::parse(request.body)?;
+    let role = role_of(&given.names, given.subject, given.usage, given.not_before_duration)?;
+    let output = Output::with_key(&given.encoding)?;
     let source = Some(request.param("exported")).filter(|source| !source.is_empty()).unwrap_or("existing");
     let mut warnings = Vec::from_iter(authority.urls.is_empty().then(|| NO_URLS.to_owned()));
-    let identity = identity_of(request, &role, None, &mut warnings)?;
+    let identity = identity_of(request, &given.names, &role, None, &mut warnings)?;
     let mut extensions = Vec::from_iter(identity.extension());
-    extensions
-        .extend(flag(request, "add_basic_constraints")?.then(|| extension::authority_constraints(None)));
+    extensions.extend(given.add_basic_constraints.then(|| extension::authority_constraints(None)));
 
-    with_key(ctx, request, &authority, source, |ctx, catalog, key_id, key| {
-        if !role.key_usage.is_empty() {
+    with_key(ctx, request, &authority, source, &given.key, |ctx, catalog, key_id, key| {
+        if !role.usage.key_usage.is_empty() {
             extensions.extend(role.extensions(key.key_type.family(), true)?);
         }
-        let algorithm = Algorithm::of_key(key.key_type, role.signature_bits, role.use_pss);
+        let algorithm = Algorithm::of_key(key.key_type, role.usage.signature_bits, role.usage.use_pss);
         let identity =
             if source == "existing" { identity_of_existing(&catalog, &key_id, &identity)? } else { identity };
         let der = csr::create(ctx, key, algorithm, identity.subject(), &extensions)?;
-        let document = Document {
-            field: "csr",
-            label: csr::LABEL,
-            der: &der,
-            chain: &[],
-            key: (source == "exported").then_some(key),
-        };
-        let reply = output.reply(json!({ "key_id": key_id }), &document, warnings)?;
+        let exported = (source == "exported").then(|| output.exported(key)).transpose()?;
+        let csr = output.document(csr::LABEL, &der, &[], exported.as_ref());
+        let reply = answer(&PkiCsr { csr, key_id, key: exported }, warnings);
         Ok(if source == "existing" {
             reply.into()
         } else {
@@ -221,25 +244,26 @@ fn inherited_path_length(issuing: &Issuing<'_>) -> Result<Option<u64>, Error> {
         .transpose()
 }
 
-fn key_id_of(request: &Request<'_>) -> Result<Option<Vec<u8>>, Error> {
-    let digits = hex::decode(text(request, "skid")?.replace([':', '-', ' '], ""));
+fn key_id_of(skid: &str) -> Result<Option<Vec<u8>>, Error> {
+    let digits = hex::decode(skid.replace([':', '-', ' '], ""));
     Ok(Some(digits.map_err(|_| Error::invalid("cannot parse requested SKID value as hex"))?)
         .filter(|id| !id.is_empty()))
 }
 
 pub fn sign_intermediate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let (authority, role, output) =
-        (Authority::load(ctx, mount.uuid())?, role_of(request)?, Output::of(request)?);
-    let issuing = Issuing::of(ctx, &authority, &issuer_reference(request)?)?;
-    let (csr, uses_csr_values) =
-        (Csr::from_pem(ctx, &text(request, "csr")?)?, flag(request, "use_csr_values")?);
+    let authority = Authority::load(ctx, mount.uuid())?;
+    let given = SignIntermediateRequest::parse(request.body)?;
+    let role = role_of(&given.names, given.subject, given.usage, given.validity.not_before_duration)?;
+    let output = Output::of(&given.encoding)?;
+    let issuing = Issuing::of(ctx, &authority, &issuer_reference(request, &given.signer)?)?;
+    let csr = Csr::from_pem(ctx, &given.input.csr)?;
     let mut warnings = Vec::from_iter((!issuing.has_urls()).then(|| NO_URLS.to_owned()));
-    let mut identity = match uses_csr_values {
+    let mut identity = match given.use_csr_values {
         true => Identity::new(
             csr.subject.clone(),
-            [csr.names.clone(), names::other_names(request.body)?].concat(),
+            [csr.names.clone(), names::other_names(&given.names.other)?].concat(),
         )?,
-        false => identity_of(request, &role, Some(&csr), &mut warnings)?,
+        false => identity_of(request, &given.names, &role, Some(&csr), &mut warnings)?,
     };
     // An authority from Vault keeps its name when it is signed again.
     if name::joined(identity.subject()).as_ref() == Some(&csr.subject) {
@@ -247,27 +271,28 @@ pub fn sign_intermediate(ctx: &mut Context<'_>, mount: &Mount, request: &Request
     }
     check_subject(&identity)?;
     issuing.check_constraints(ctx, &identity)?;
-    let mut validity = Wanted::of_request(request.body)?.granted(ctx, mount, &role, &mut warnings)?;
+    let mut validity =
+        Wanted::of_request(&given.validity.period)?.granted(ctx, mount, &role, &mut warnings)?;
     let behavior = issuing.issuer.not_after_behavior;
-    if behavior == NotAfterBehavior::AlwaysEnforceErr || flag(request, "enforce_leaf_not_after_behavior")? {
+    if behavior == NotAfterBehavior::AlwaysEnforceErr || given.enforce_leaf_not_after_behavior.get()? {
         validity.not_after_s = issuing.limit(validity.not_after_s, behavior)?;
     }
     if validity.not_after_s > issuing.issuer.certificate.not_after_s {
         warnings.push("The expiration time for the signed certificate is after the CA's expiration time: it stops being valid with the CA.".to_owned());
     }
-    let path_length = path_length(request)?.unwrap_or(inherited_path_length(&issuing)?);
+    let path_length = path_length(&given.constraints).unwrap_or(inherited_path_length(&issuing)?);
     warnings.extend((path_length == Some(0)).then(|| NO_INTERMEDIATES.to_owned()));
 
     let mut template = Template::new(identity, validity);
-    template.key_id = key_id_of(request)?;
+    template.key_id = key_id_of(&given.skid)?;
     template.maker = request.requester.maker();
     // The signer's constraints come before those that the CSR would like.
     template.offer(
         [extension::authority_constraints(path_length)]
             .into_iter()
-            .chain(constraints::of_request(request.body)?),
+            .chain(constraints::of_request(&given.constraints)?),
     );
-    if uses_csr_values {
+    if given.use_csr_values {
         template.offer(requested_extensions(&csr, true)?);
     }
     template.offer(role.extensions(csr.public_key.family(), true)?);
@@ -277,60 +302,46 @@ pub fn sign_intermediate(ctx: &mut Context<'_>, mount: &Mount, request: &Request
         &mut txn,
         template,
         &csr.public_key,
-        issuing.algorithm(role.signature_bits, role.use_pss),
+        issuing.algorithm(role.usage.signature_bits, role.usage.use_pss),
     )?;
-    if flag(request, "auto_renew")? {
+    if given.auto_renew {
         issued.renewed_by.clone_from(&issuing.issuer.lineage);
     }
     issued.put(ctx, &mut txn, &authority)?;
     let certificate = &issued.certificate;
     let chain = std::iter::once(certificate).chain(issuing.ca_chain.iter().copied());
-    let data = json!({
-        "serial_number": certificate.serial.text(),
-        "expiration": certificate.not_after_s,
-        "issuing_ca": output.certificate(&issuing.issuer.certificate),
-        "ca_chain": chain.map(|link| output.certificate(link)).collect::<Vec<_>>(),
-    });
-    Ok(Plan {
-        txn,
-        reply: output.reply(
-            data,
-            &Document::of_certificate(certificate, &issuing.ca_chain, None),
-            warnings,
-        )?,
-    })
+    let intermediate = PkiIntermediate {
+        signed: output.signed(certificate, &issuing.issuer.certificate, &issuing.ca_chain, None),
+        ca_chain: chain.map(|link| output.certificate(link)).collect(),
+    };
+    Ok(Plan { txn, reply: answer(&intermediate, warnings) })
 }
 
 /// Cross-signs another root. The result has a serial number of its own and is stored, so that it can be revoked.
 pub fn sign_self_issued(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let (authority, given) =
-        (Authority::load(ctx, mount.uuid())?, Certificate::from_pem(&text(request, "certificate")?)?);
-    if !given.is_authority() {
+    let authority = Authority::load(ctx, mount.uuid())?;
+    let given = SelfIssuedRequest::parse(request.body)?;
+    let root = Certificate::from_pem(&given.certificate)?;
+    if !root.is_authority() {
         return Err(Error::invalid("given certificate is not a CA certificate"));
     }
-    if given.issuer != given.subject {
+    if root.issuer != root.subject {
         return Err(Error::invalid("given certificate is not self-issued"));
     }
-    let issuing = Issuing::of(ctx, &authority, &issuer_reference(request)?)?;
+    let issuing = Issuing::of(ctx, &authority, &issuer_reference(request, &given.signer)?)?;
     let own = &issuing.issuer.certificate;
-    if flag(request, "require_matching_certificate_algorithms")?
-        && own.public_key.family() != given.public_key.family()
-    {
+    if given.require_matching_certificate_algorithms && own.public_key.family() != root.public_key.family() {
         return Err(Error::invalid(
             "signing certificate's public key algorithm does not match submitted certificate's",
         ));
     }
-    let mut template = Template::like(
-        &given,
-        Validity { not_before_s: given.not_before_s, not_after_s: given.not_after_s },
-    )?;
-    template.key_id = Some(given.key_id());
+    let mut template =
+        Template::like(&root, Validity { not_before_s: root.not_before_s, not_after_s: root.not_after_s })?;
+    template.key_id = Some(root.key_id());
     template.maker = request.requester.maker();
     let mut txn = mount.guarded_txn(ctx);
-    let issued = issuing.sign(ctx, &mut txn, template, &given.public_key, issuing.algorithm(0, false))?;
+    let issued = issuing.sign(ctx, &mut txn, template, &root.public_key, issuing.algorithm(0, false))?;
     issued.put(ctx, &mut txn, &authority)?;
-    Ok(Plan {
-        txn,
-        reply: Reply::json(&json!({ "certificate": issued.certificate.pem(), "issuing_ca": own.pem() })),
-    })
+    let signed = CrossSigned { certificate: issued.certificate.pem(), issuing_ca: own.pem() };
+    Ok(Plan { txn, reply: Reply::of(&signed) })
 }

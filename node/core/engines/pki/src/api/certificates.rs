@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use conclave_api::pki::PkiCertificate;
 use conclave_kernel::paging::Page;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
-use serde_json::{Value, json};
+use conclave_schema::Response;
+use conclave_schema::list::{Keys, KeysWithInfo};
 use x509_parser::prelude::{FromDer as _, X509Name};
 
 use super::request::as_invalid;
@@ -25,6 +27,18 @@ const LISTED_NAMES_MAX: usize = 5;
 /// Certificates of a detailed list at most.
 const DETAILED_MAX: usize = 10_000;
 
+#[derive(Response)]
+pub struct CertificateInfo {
+    common_name: String,
+    /// The first five; null: it has none.
+    dns_names: Option<Vec<String>>,
+    issuer: String,
+    key_type: String,
+    key_bits: u64,
+    not_before: String,
+    not_after: String,
+}
+
 /// Consul tells a mount without a CA from a missing mount by the status 204.
 pub fn raw(content_type: &str, bytes: Option<Vec<u8>>) -> Reply {
     Reply {
@@ -34,8 +48,8 @@ pub fn raw(content_type: &str, bytes: Option<Vec<u8>>) -> Reply {
 }
 
 /// How `cert/` shows what is not revoked.
-pub fn unrevoked(text: &str) -> Value {
-    json!({ "certificate": text, "revocation_time": 0, "revocation_time_rfc3339": "" })
+pub fn unrevoked(certificate: String) -> PkiCertificate {
+    PkiCertificate { certificate, ..PkiCertificate::default() }
 }
 
 /// The default issuer, or its chain.
@@ -55,11 +69,10 @@ pub fn read_authority(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_
         "ca" | "cert/ca/raw" => raw(DER, own.ok().map(|own| own.der.clone())),
         "ca/pem" | "cert/ca/raw/pem" => raw(PEM, own.ok().map(|own| own.pem().into())),
         "ca_chain" => raw(DER, chain.ok().map(String::into_bytes)),
-        "cert/ca" => Reply::json(&unrevoked(&own?.pem())),
+        "cert/ca" => Reply::of(&unrevoked(own?.pem())),
         _ => {
-            let mut data = unrevoked(&chain?);
-            data["ca_chain"] = data["certificate"].clone();
-            Reply::json(&data)
+            let chain = chain?;
+            Reply::of(&PkiCertificate { ca_chain: Some(chain.clone()), ..unrevoked(chain) })
         }
     }
     .into())
@@ -72,19 +85,15 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
         Some("raw") => raw(DER, found.map(|certificate| certificate.der)),
         Some("pem") => raw(PEM, found.map(|certificate| certificate.pem().into())),
         _ => {
-            let mut data = unrevoked(&found.ok_or(Error::NotFound)?.pem());
+            let mut data = unrevoked(found.ok_or(Error::NotFound)?.pem());
             if let Some(revocation) = revocation::find(ctx, mount.uuid(), &serial)? {
-                data["revocation_time"] = revocation.revoked_s().into();
-                data["revocation_time_rfc3339"] = time_text(revocation.revoked_ms).into();
-                if let Some(issuer) = Authority::load(ctx, mount.uuid())?
-                    .issuers
-                    .iter()
-                    .find(|issuer| issuer.scope == revocation.scope)
-                {
-                    data["issuer_id"] = issuer.id.as_str().into();
-                }
+                data.revocation_time = revocation.revoked_s();
+                data.revocation_time_rfc3339 = time_text(revocation.revoked_ms);
+                let authority = Authority::load(ctx, mount.uuid())?;
+                let issuer = authority.issuers.iter().find(|issuer| issuer.scope == revocation.scope);
+                data.issuer_id = issuer.map(|issuer| issuer.id.clone());
             }
-            Reply::json(&data)
+            Reply::of(&data)
         }
     }
     .into())
@@ -92,16 +101,15 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
 
 pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let folder = if request.pattern == "certs/revoked" { REVOKED } else { CERTIFICATES };
-    Ok(Reply::json(
-        &json!({ "keys": records::serials(ctx, mount.uuid(), folder, &Page::of(request.query)?)? }),
-    )
-    .into())
+    let keys = records::serials(ctx, mount.uuid(), folder, &Page::of(request.query)?)?;
+    Ok(Reply::of(&Keys { keys }).into())
 }
 
 pub fn list_detailed(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let page = Page::of(request.query)?;
     let page = Page { limit: Some(page.limit.unwrap_or(usize::MAX).min(DETAILED_MAX + 1)), ..page };
-    let (serials, mut info) = (records::serials(ctx, mount.uuid(), CERTIFICATES, &page)?, BTreeMap::new());
+    let serials = records::serials(ctx, mount.uuid(), CERTIFICATES, &page)?;
+    let mut info = BTreeMap::new();
     if serials.len() > DETAILED_MAX {
         return Err(Error::TooLarge(format!(
             "there are more than {DETAILED_MAX} certificates: list them with limit and after"
@@ -109,25 +117,26 @@ pub fn list_detailed(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>
     }
     for (text, serial) in serials.iter().filter_map(|text| Some((text, Serial::parse(text)?))) {
         info.extend(
-            inventory::find(ctx, mount.uuid(), &serial)?.map(|issued| (text, detailed(&issued.certificate))),
+            inventory::find(ctx, mount.uuid(), &serial)?
+                .map(|issued| (text.clone(), detailed(&issued.certificate))),
         );
     }
-    Ok(Reply::json(&json!({ "key_info": info, "keys": serials })).into())
+    Ok(Reply::of(&KeysWithInfo { keys: serials, key_info: info }).into())
 }
 
-fn detailed(certificate: &Certificate) -> Value {
+fn detailed(certificate: &Certificate) -> CertificateInfo {
     let hosts = certificate.names().into_iter().filter(|name| matches!(name, GeneralName::Dns(_)));
     let hosts: Vec<String> = hosts.filter_map(|name| name.text()).take(LISTED_NAMES_MAX).collect();
     let issuer =
         X509Name::from_der(&certificate.issuer).map(|(_, name)| name.to_string()).unwrap_or_default();
-    json!({
-        "common_name": certificate.common_name(),
-        "dns_names": Some(hosts).filter(|hosts| !hosts.is_empty()),
+    CertificateInfo {
+        common_name: certificate.common_name(),
+        dns_names: Some(hosts).filter(|hosts| !hosts.is_empty()),
         // In the order of RFC 4514.
-        "issuer": issuer.rsplit(", ").collect::<Vec<_>>().join(","),
-        "key_type": family_name(certificate.public_key.family()),
-        "key_bits": certificate.public_key.bits,
-        "not_before": der::time_text(certificate.not_before_s),
-        "not_after": der::time_text(certificate.not_after_s),
-    })
+        issuer: issuer.rsplit(", ").collect::<Vec<_>>().join(","),
+        key_type: family_name(certificate.public_key.family()).to_owned(),
+        key_bits: certificate.public_key.bits,
+        not_before: der::time_text(certificate.not_before_s),
+        not_after: der::time_text(certificate.not_after_s),
+    }
 }

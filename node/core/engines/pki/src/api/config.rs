@@ -1,52 +1,110 @@
 //! `config/`, and `tidy`, which has next to nothing to do.
 
+use conclave_api::pki::PkiDefaultIssuer;
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, fields};
-use serde_json::{Value, json};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
+use conclave_schema::{Request, Response};
 
-use super::request::{answer, as_invalid, save, text, warning};
+use super::request::{as_invalid, save, warning};
 use crate::catalog::{Authority, Catalog, DEFAULT};
-use crate::settings::TidySettings;
+use crate::settings::{TidyRun, TidySettings, check_cluster, check_urls, filled_urls};
 use crate::upkeep;
 
-fn described(catalog: &Catalog, path: &str) -> Value {
+#[derive(Request)]
+pub struct NewDefault {
+    /// The name or ID of the new default.
+    #[api(required)]
+    default: String,
+}
+
+#[derive(Request)]
+pub struct Replacement {
+    /// The issuer's name or ID. Default: `next`.
+    default: String,
+}
+
+#[derive(Request)]
+pub struct FollowsLatest {
+    /// Each new issuer with a key becomes the default.
+    default_follows_latest_issuer: Option<bool>,
+}
+
+#[derive(Response)]
+pub struct DefaultKey {
+    /// Its ID; empty: there is none.
+    default: String,
+}
+
+/// Vault's members. Nothing is counted here.
+#[derive(Default, Response)]
+pub struct TidyStatus {
+    #[api(flatten)]
+    settings: TidyRun,
+    state: String,
+    internal_backend_uuid: String,
+    time_started: String,
+    time_finished: String,
+    last_auto_tidy_finished: String,
+    error: Option<String>,
+    message: Option<String>,
+    current_cert_store_count: Option<u64>,
+    current_revoked_cert_count: Option<u64>,
+    cert_store_deleted_count: u64,
+    revoked_cert_deleted_count: u64,
+    missing_issuer_cert_count: u64,
+    total_acme_account_count: u64,
+    acme_account_deleted_count: u64,
+    acme_account_revoked_count: u64,
+    acme_orders_deleted_count: u64,
+}
+
+fn described(catalog: &Catalog, path: &str) -> Reply {
     match path {
-        "config/urls" => json!(catalog.urls),
-        "config/cluster" => json!(catalog.cluster),
-        "config/crl" => json!(catalog.crl),
-        "config/auto-tidy" => json!(catalog.tidy),
-        "config/keys" => json!({ "default": catalog.default_key }),
-        _ => {
-            json!({ "default": catalog.default_issuer, "default_follows_latest_issuer": catalog.default_follows_latest_issuer })
-        }
+        "config/urls" => Reply::of(&catalog.urls),
+        "config/cluster" => Reply::of(&catalog.cluster),
+        "config/crl" => Reply::of(&catalog.crl),
+        "config/auto-tidy" => Reply::of(&catalog.tidy),
+        "config/keys" => Reply::of(&DefaultKey { default: catalog.default_key.clone() }),
+        _ => Reply::of(&PkiDefaultIssuer {
+            default: catalog.default_issuer.clone(),
+            default_follows_latest_issuer: catalog.default_follows_latest_issuer,
+        }),
     }
 }
 
 pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
-    Ok(Reply::json(&described(&authority, request.pattern)).into())
+    Ok(described(&authority, request.pattern).into())
 }
 
 /// The field `default`, which must name something else than the default.
 fn new_default(request: &Request<'_>, kind: &str) -> Result<String, Error> {
-    match text(request, DEFAULT)? {
-        name if name.is_empty() && request.pattern == "root/replace" => Ok("next".to_owned()),
-        name if name.is_empty() || name == DEFAULT => Err(Error::invalid(format!(
+    let name = match request.pattern {
+        "root/replace" => match Replacement::parse(request.body)?.default {
+            name if name.is_empty() => "next".to_owned(),
+            name => name,
+        },
+        _ => NewDefault::parse(request.body)?.default,
+    };
+    if name.is_empty() || name == DEFAULT {
+        return Err(Error::invalid(format!(
             "Invalid {kind} specification; must be non-empty and can't be 'default'."
-        ))),
-        name => Ok(name),
+        )));
     }
+    Ok(name)
 }
 
 /// Changes the settings that it names.
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
-    let (mut catalog, mut warnings, body) = (authority.edit(), Vec::new(), request.body);
+    let mut catalog = authority.edit();
+    let mut warnings = Vec::new();
+    let body = request.body;
     match request.pattern {
         "config/urls" => {
-            catalog.urls = fields::merged(&catalog.urls, body)?;
-            catalog.urls.check()?;
-            if catalog.urls.filled(&catalog.cluster, "id").is_err() {
+            catalog.urls = catalog.urls.updated(body)?;
+            check_urls(&catalog.urls)?;
+            if filled_urls(&catalog.urls, &catalog.cluster, "id").is_err() {
                 warnings.push(
                     "Issuance will fail until config/cluster has the paths that these templates name."
                         .to_owned(),
@@ -54,16 +112,16 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
             }
         }
         "config/cluster" => {
-            catalog.cluster = fields::merged(&catalog.cluster, body)?;
-            catalog.cluster.check()?;
+            catalog.cluster = catalog.cluster.updated(body)?;
+            check_cluster(&catalog.cluster)?;
         }
         "config/crl" => {
-            catalog.crl = fields::merged(&catalog.crl, body)?;
+            catalog.crl = catalog.crl.updated(body)?;
             catalog.crl.check()?;
         }
         "config/auto-tidy" => {
-            catalog.tidy = fields::merged(&catalog.tidy, body)?;
-            catalog.tidy.check()?;
+            catalog.tidy = catalog.tidy.updated(body)?;
+            catalog.tidy.run.check()?;
         }
         "config/keys" => catalog
             .default_key
@@ -77,20 +135,22 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
                 );
             }
             catalog.default_issuer.clone_from(&issuer.id);
-            let follows = fields::boolean(body, "default_follows_latest_issuer")?;
+            let follows = FollowsLatest::parse(body)?.default_follows_latest_issuer;
             catalog.default_follows_latest_issuer = follows.unwrap_or(catalog.default_follows_latest_issuer);
         }
     }
-    let reply = answer(&described(&catalog, request.pattern), warnings);
+    let reply = Reply { warnings, ..described(&catalog, request.pattern) };
     Ok(Plan { txn: save(ctx, mount, &authority, catalog)?, reply })
 }
 
 pub fn tidy(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let (wanted, mut txn) = (fields::merged(&TidySettings::default(), request.body)?, mount.guarded_txn(ctx));
+    let mut txn = mount.guarded_txn(ctx);
+    // Also the settings that have no effect must be well-formed.
+    let wanted = TidySettings::parse(request.body)?.run;
     wanted.check()?;
-    if wanted.tidy_expired_issuers {
+    if wanted.issuers.tidy_expired_issuers {
         let authority = Authority::load(ctx, mount.uuid())?;
-        upkeep::remove_expired_issuers(ctx, &mut txn, &authority, wanted.issuer_safety_buffer)?;
+        upkeep::remove_expired_issuers(ctx, &mut txn, &authority, wanted.issuers.issuer_safety_buffer)?;
     }
     let text = "Tidy operation has finished. Expired certificates and revocations are deleted without it, by the buffers in config/auto-tidy.";
     Ok(Plan { txn, reply: warning(202, text) })
@@ -102,26 +162,15 @@ pub fn cancel_tidy(_: &mut Context<'_>, _: &Mount, _: &Request<'_>) -> Result<Pl
 
 /// Records expire all the time, so a run has always just finished.
 pub fn tidy_status(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Plan, Error> {
-    let (mut data, now) = (json!(Authority::load(ctx, mount.uuid())?.tidy), time_text(ctx.agreed_ms));
-    let of_schedule = [
-        "enabled",
-        "interval_duration",
-        "maintain_stored_certificate_counts",
-        "publish_stored_certificate_count_metrics",
-    ];
-    data.as_object_mut()
-        .into_iter()
-        .for_each(|data| data.retain(|name, _| !of_schedule.contains(&name.as_str())));
-    let counts = "cert_store_deleted_count revoked_cert_deleted_count missing_issuer_cert_count total_acme_account_count \
-                  acme_account_deleted_count acme_account_revoked_count acme_orders_deleted_count";
-    for (names, value) in [
-        (counts, json!(0)),
-        ("error message current_cert_store_count current_revoked_cert_count", Value::Null),
-        ("time_started time_finished last_auto_tidy_finished", json!(now)),
-        ("state", json!("Finished")),
-        ("internal_backend_uuid", json!(mount.uuid())),
-    ] {
-        names.split_whitespace().for_each(|name| data[name] = value.clone());
-    }
-    Ok(Reply::json(&data).into())
+    let now = time_text(ctx.agreed_ms);
+    let status = TidyStatus {
+        settings: Authority::load(ctx, mount.uuid())?.tidy.run.clone(),
+        state: "Finished".to_owned(),
+        internal_backend_uuid: mount.uuid().to_owned(),
+        time_started: now.clone(),
+        time_finished: now.clone(),
+        last_auto_tidy_finished: now,
+        ..TidyStatus::default()
+    };
+    Ok(Reply::of(&status).into())
 }

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, fields};
+use conclave_api::pki::KeyEncoding;
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
 use conclave_keys::pem;
+use conclave_schema::{Invalid, Object, Request, Response, Value, lenient};
 use jiff::fmt::rfc2822::DateTimeParser;
-use serde_json::{Map, Value, json};
 
 use super::certificates::{raw, unrevoked};
 use super::output::Output;
@@ -26,10 +27,80 @@ const DER: &str = "application/pkix-crl";
 const PEM: &str = "application/x-pem-file";
 const NEXT_UPDATE_S: u64 = 72 * 3_600;
 
+#[derive(Request)]
+pub struct ResignRequest {
+    /// CRLs that the issuer has signed, each in PEM.
+    #[api(with = lenient::pems)]
+    crls: Vec<String>,
+    #[api(flatten)]
+    header: HeaderFields,
+}
+
+#[derive(Request)]
+pub struct SignListRequest<'a> {
+    /// Entries with `serial_number`, `revocation_time` and perhaps `extensions`.
+    #[api(with = objects, kind = Objects)]
+    revoked_certs: Vec<&'a Object>,
+    /// Extensions of the CRL, with `id`, `critical`, and `value` as DER in base64.
+    #[api(with = objects, kind = Objects)]
+    extensions: Vec<&'a Object>,
+    #[api(flatten)]
+    header: HeaderFields,
+}
+
+#[derive(Request)]
+struct HeaderFields {
+    /// The number of the new CRL.
+    crl_number: u64,
+    /// Makes it a delta of the CRL with this number.
+    #[api(default = -1)]
+    delta_crl_base_number: i64,
+    /// Its lifetime. Default: 72h.
+    #[api(duration, default = NEXT_UPDATE_S)]
+    next_update: u64,
+    /// Its encoding; `der` is in base64. Default: `pem`.
+    #[api(choice = "pem der", with = output)]
+    format: Output,
+}
+
+/// An item of `revoked_certs`.
+#[derive(Request)]
+struct EntryFields<'a> {
+    serial_number: String,
+    revocation_time: String,
+    #[api(with = objects, kind = Objects)]
+    extensions: Vec<&'a Object>,
+}
+
+/// An item of `extensions`.
+#[derive(Request)]
+struct ExtensionFields {
+    id: String,
+    critical: bool,
+    value: String,
+}
+
+#[derive(Response)]
+pub struct EncodedCrl {
+    crl: String,
+}
+
+#[derive(Response)]
+pub struct CrlRotation {
+    success: bool,
+}
+
+/// It takes and refuses the same encodings as a request for a certificate.
+fn output(body: &Object, _: &str) -> Result<Output, Invalid> {
+    Output::with_key(&KeyEncoding::parse(body)?)
+}
+
 /// All paths of CRLs. Those without an issuer are the default's, and their PEM has no last line break.
 pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let (authority, path) = (Authority::load(ctx, mount.uuid())?, request.pattern);
-    let (is_of_issuer, is_pem) = (path.starts_with("issuer/"), path.ends_with("/pem"));
+    let authority = Authority::load(ctx, mount.uuid())?;
+    let path = request.pattern;
+    let is_of_issuer = path.starts_with("issuer/");
+    let is_pem = path.ends_with("/pem");
     let is_json = if is_of_issuer {
         !is_pem && !path.ends_with("/der")
     } else {
@@ -60,8 +131,8 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
     }
     let text = || der.map(|der| if is_of_issuer { pem::write(LABEL, der) } else { trimmed_pem(LABEL, der) });
     Ok(match (is_json, is_of_issuer) {
-        (true, true) => Reply::json(&json!({ "crl": text().unwrap_or_default() })),
-        (true, false) => Reply::json(&unrevoked(&text().ok_or(Error::NotFound)?)),
+        (true, true) => Reply::of(&EncodedCrl { crl: text().unwrap_or_default() }),
+        (true, false) => Reply::of(&unrevoked(text().ok_or(Error::NotFound)?)),
         _ if is_pem => raw(PEM, text().map(String::into_bytes)),
         _ => raw(DER, der.map(<[u8]>::to_vec)),
     }
@@ -70,7 +141,8 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
 
 /// The complete CRLs of all issuers in one text, as nginx and OpenSSL take them.
 pub fn read_all(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let (authority, mut text) = (Authority::load(ctx, mount.uuid())?, String::new());
+    let authority = Authority::load(ctx, mount.uuid())?;
+    let mut text = String::new();
     for scope in crl::scopes(ctx, &authority)? {
         let (_, head) = crl::head(ctx, mount.uuid(), &scope)?;
         if head.is_behind_restore(ctx)? {
@@ -82,7 +154,7 @@ pub fn read_all(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> 
         return Err(Error::invalid("the mount has no issuer with a key that signs CRLs"));
     }
     Ok(if request.pattern == "cert/crls" {
-        Reply::json(&json!({ "crl": text }))
+        Reply::of(&EncodedCrl { crl: text })
     } else {
         Reply::raw(PEM, text.into_bytes())
     }
@@ -97,25 +169,26 @@ fn try_later() -> Reply {
 
 /// Delta CRLs follow each revocation, so `crl/rotate-delta` only publishes what is queued.
 pub fn rotate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let (authority, mut txn) = (Authority::load(ctx, mount.uuid())?, mount.guarded_txn(ctx));
+    let authority = Authority::load(ctx, mount.uuid())?;
+    let mut txn = mount.guarded_txn(ctx);
     let is_delta = request.pattern == "crl/rotate-delta";
     for scope in crl::scopes(ctx, &authority)? {
         crl::Crl::load(ctx, &authority, &scope)?.publish(ctx, &mut txn, &[], !is_delta)?;
     }
-    Ok(Plan { txn, reply: Reply::json(&json!({ "success": true })) })
+    Ok(Plan { txn, reply: Reply::of(&CrlRotation { success: true }) })
 }
 
 /// Signs entries under the number that the request has. The mount's own CRL is not changed.
 fn sign(
     ctx: &mut Context<'_>,
-    request: &Request<'_>,
+    given: &HeaderFields,
     (authority, issuer): (&Authority<'_>, &Issuer),
     entries: &[u8],
     extensions: Vec<Extension>,
-) -> Result<Value, Error> {
-    let (key, body) = (authority.key_for(issuer, Usage::CrlSigning)?, request.body);
-    let lifetime_s = fields::seconds(body, "next_update")?.unwrap_or(NEXT_UPDATE_S);
-    let base_number = fields::integer(body, "delta_crl_base_number")?.unwrap_or(-1);
+) -> Result<EncodedCrl, Error> {
+    let key = authority.key_for(issuer, Usage::CrlSigning)?;
+    let lifetime_s = given.next_update;
+    let base_number = given.delta_crl_base_number;
     if lifetime_s == 0 || base_number < -1 {
         return Err(Error::invalid(
             "next_update must be greater than 0, and delta_crl_base_number -1 or greater",
@@ -125,24 +198,25 @@ fn sign(
         issuer: &issuer.certificate,
         key,
         algorithm: issuer.revocation_algorithm(key),
-        number: fields::not_negative("crl_number", fields::integer(body, "crl_number")?.unwrap_or(0))?,
+        number: given.crl_number,
         base_number: u64::try_from(base_number).ok(),
         this_update_s: now_s(ctx),
         next_update_s: after_s(now_s(ctx), lifetime_s),
         extensions,
     };
     let der = header.sign(ctx, entries)?.around(entries);
-    Ok(
-        json!({ "crl": if Output::of(request)?.is_der() { BASE64.encode(der) } else { pem::write(LABEL, &der) } }),
-    )
+    let crl = if given.format.is_der() { BASE64.encode(der) } else { pem::write(LABEL, &der) };
+    Ok(EncodedCrl { crl })
 }
 
 /// Joins CRLs of the issuer into one.
 pub fn resign(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let issuer = authority.issuer(request.param("issuer_ref")).map_err(as_invalid)?;
-    let (mut entries, mut warnings) = (BTreeMap::<Serial, (i64, Vec<u8>)>::new(), Vec::new());
-    for text in fields::pems(request.body, "crls")? {
+    let given = ResignRequest::parse(request.body)?;
+    let mut entries = BTreeMap::<Serial, (i64, Vec<u8>)>::new();
+    let mut warnings = Vec::new();
+    for text in given.crls {
         let malformed = || Error::invalid("crls must have CRLs in PEM");
         let der = pem::crl(&text).ok_or_else(malformed)?;
         let (signed, listed) = encoding::parse(&der).ok_or_else(malformed)?;
@@ -161,23 +235,23 @@ pub fn resign(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
         }
     }
     let entries: Vec<u8> = entries.into_values().flat_map(|(_, der)| der).collect();
-    Ok(answer(&sign(ctx, request, (&authority, issuer), &entries, Vec::new())?, warnings).into())
+    Ok(answer(&sign(ctx, &given.header, (&authority, issuer), &entries, Vec::new())?, warnings).into())
 }
 
-fn objects<'b>(body: &'b Map<String, Value>, field: &str) -> Result<Vec<&'b Map<String, Value>>, Error> {
+fn objects<'b>(body: &'b Object, field: &str) -> Result<Vec<&'b Object>, Invalid> {
     match body.get(field) {
         None | Some(Value::Null) => Some(Vec::new()),
         Some(value) => value.as_array().and_then(|items| items.iter().map(Value::as_object).collect()),
     }
-    .ok_or_else(|| Error::invalid(format!("{field} must be a list of objects")))
+    .ok_or_else(|| Invalid::new(format!("{field} must be a list of objects")))
 }
 
-fn extensions_in(body: &Map<String, Value>) -> Result<Vec<Extension>, Error> {
+fn extensions_in(objects: &[&Object]) -> Result<Vec<Extension>, Error> {
     const EXTENSIONS_MAX: usize = 32;
     let mut extensions = Vec::new();
-    for given in objects(body, "extensions")? {
-        let oid =
-            der::oid_of_field("the id of an extension", &fields::text(given, "id")?.unwrap_or_default())?;
+    for object in objects {
+        let given = ExtensionFields::parse(object)?;
+        let oid = der::oid_of_field("the id of an extension", &given.id)?;
         let is_reserved =
             [extension::AUTHORITY_KEY_ID, extension::CRL_NUMBER, extension::DELTA_CRL].contains(&&oid[..]);
         if is_reserved || extension::find(&extensions, &oid).is_some() || extensions.len() == EXTENSIONS_MAX {
@@ -185,16 +259,9 @@ fn extensions_in(body: &Map<String, Value>) -> Result<Vec<Extension>, Error> {
                 "extensions has too many, or one twice, or one that is reserved: the key identifier and the numbers",
             ));
         }
-        let value = BASE64
-            .decode(fields::text(given, "value")?.unwrap_or_default())
-            .ok()
-            .filter(|value| !value.is_empty());
+        let value = BASE64.decode(given.value).ok().filter(|value| !value.is_empty());
         let value = value.ok_or_else(|| Error::invalid("the value of an extension must be DER in base64"))?;
-        extensions.push(Extension {
-            oid,
-            is_critical: fields::boolean(given, "critical")? == Some(true),
-            value,
-        });
+        extensions.push(Extension { oid, is_critical: given.critical, value });
     }
     Ok(extensions)
 }
@@ -210,22 +277,22 @@ fn serial_in(text: &str) -> Option<Serial> {
 pub fn sign_list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let issuer = authority.issuer(request.param("issuer_ref")).map_err(as_invalid)?;
-    let (given, mut entries) = (objects(request.body, "revoked_certs")?, BTreeMap::new());
-    ctx.view.spend(given.len())?;
-    for revoked in given {
-        let serial = serial_in(&fields::text(revoked, "serial_number")?.unwrap_or_default());
-        let revoked_s = der::time_of_field(
-            "revocation_time",
-            &fields::text(revoked, "revocation_time")?.unwrap_or_default(),
-        )?;
+    let given = SignListRequest::parse(request.body)?;
+    let mut entries = BTreeMap::new();
+    ctx.view.spend(given.revoked_certs.len())?;
+    for object in given.revoked_certs {
+        let revoked = EntryFields::parse(object)?;
+        let serial = serial_in(&revoked.serial_number);
+        let revoked_s = der::time_of_field("revocation_time", &revoked.revocation_time)?;
         let (serial, revoked_s) = serial.zip(revoked_s).ok_or_else(|| {
             Error::invalid("each of revoked_certs needs a serial_number and a revocation_time")
         })?;
-        let entry = encoding::entry(&serial, revoked_s, &extensions_in(revoked)?)?;
+        let entry = encoding::entry(&serial, revoked_s, &extensions_in(&revoked.extensions)?)?;
         if entries.insert(serial, entry).is_some() {
             return Err(Error::invalid("revoked_certs has a duplicate serial number"));
         }
     }
     let entries: Vec<u8> = entries.into_values().flatten().collect();
-    Ok(Reply::json(&sign(ctx, request, (&authority, issuer), &entries, extensions_in(request.body)?)?).into())
+    let extensions = extensions_in(&given.extensions)?;
+    Ok(Reply::of(&sign(ctx, &given.header, (&authority, issuer), &entries, extensions)?).into())
 }

@@ -1,12 +1,34 @@
 //! The table of the engine's paths. Those that need no token only read.
 
+use conclave_api::pki::{
+    ExpiringRequest, ImportIssuersRequest, KeyName, NewCsrRequest, PkiCertificate, PkiCluster, PkiCsr,
+    PkiDefaultIssuer, PkiExpiring, PkiIntermediate, PkiIssuer, PkiIssuerInfo, PkiLeaf, PkiPublicIssuer,
+    PkiRoot, PkiUrls, RootRequest, SignIntermediateRequest,
+};
 use conclave_kernel::Operation::{Delete, List, Patch, Read, Write};
 use conclave_kernel::backend::endpoint::{Endpoint, Handler, on, with_effects};
-use conclave_kernel::backend::schema::PAGE;
+use conclave_kernel::backend::schema::{Field, PAGE, choice, text};
+use conclave_schema::Response;
+use conclave_schema::list::KeysWithInfo;
 
-use super::{
-    authorities, certificates, config, crls, expiring, import, issue, issuers, keys, revoke, roles, schema,
-};
+use super::{authorities, certificates, config, crls, expiring, import, issue, issuers, keys, revoke, roles};
+use crate::role::Role;
+use crate::settings::{CrlSettings, TidyIssuers, TidySettings};
+
+const ISSUER_IN_PATH: &[Field] = &[text("issuer_ref", "The issuer's name or ID, or `default`.")];
+
+const KEY_IN_PATH: &[Field] = &[text("key_ref", "The key's name or ID, or `default`.")];
+
+const SERIAL_IN_PATH: &[Field] = &[text("serial", "The serial number in hex, with colons or hyphens.")];
+
+const SOURCE_IN_PATH: &[Field] = &[choice(
+    "exported",
+    "internal exported existing",
+    "A new key, one that is also returned, or `key_ref`.",
+)];
+
+const EXPORT_IN_PATH: &[Field] =
+    &[choice("exported", "internal exported", "Whether the private key is returned.")];
 
 /// With `no_store` it writes nothing. Else its plan is committed as it is, so a certificate is signed only once.
 const fn issuing(pattern: &'static str, summary: &'static str, handlers: &'static [Handler]) -> Endpoint {
@@ -14,56 +36,74 @@ const fn issuing(pattern: &'static str, summary: &'static str, handlers: &'stati
 }
 
 const fn authority(pattern: &'static str, summary: &'static str) -> Endpoint {
-    const HANDLERS: &[Handler] = &[on(Read, certificates::read_authority)];
+    const HANDLERS: &[Handler] = &[on(Read, certificates::read_authority).returns::<PkiCertificate>()];
     Endpoint::new(pattern, summary, HANDLERS).open()
 }
 
-const fn crl(pattern: &'static str, summary: &'static str) -> Endpoint {
+const fn raw_authority(pattern: &'static str, summary: &'static str) -> Endpoint {
+    const HANDLERS: &[Handler] = &[on(Read, certificates::read_authority)];
+    Endpoint::new(pattern, summary, HANDLERS).open().raw_answer()
+}
+
+const fn crl<T: Response>(pattern: &'static str, summary: &'static str) -> Endpoint {
+    let handlers = const { &[on(Read, crls::read).returns::<T>()] };
+    Endpoint::new(pattern, summary, handlers).open().headers(&[crls::IF_MODIFIED_SINCE])
+}
+
+const fn raw_crl(pattern: &'static str, summary: &'static str) -> Endpoint {
     const HANDLERS: &[Handler] = &[on(Read, crls::read)];
-    Endpoint::new(pattern, summary, HANDLERS).open().headers(&[crls::IF_MODIFIED_SINCE])
+    Endpoint::new(pattern, summary, HANDLERS).open().headers(&[crls::IF_MODIFIED_SINCE]).raw_answer()
 }
 
 pub const ENDPOINTS: &[Endpoint] = &[
     issuing(
         "issue/{role}",
         "Issue a certificate and its key, by the issuer of the role.",
-        &[with_effects(Write, issue::issue)],
+        &[with_effects(Write, issue::issue).returns::<PkiLeaf>()],
     )
-    .fields(schema::ISSUE),
-    issuing("sign/{role}", "Sign a CSR, by the issuer of the role.", &[on(Write, issue::sign)])
-        .fields(schema::SIGN),
+    .fields(&[issue::IssueRequest::FIELDS]),
+    issuing(
+        "sign/{role}",
+        "Sign a CSR, by the issuer of the role.",
+        &[on(Write, issue::sign).returns::<PkiLeaf>()],
+    )
+    .fields(&[issue::SignRequest::FIELDS]),
     issuing(
         "sign-verbatim",
         "Sign a CSR with all its names and extensions.",
-        &[on(Write, issue::sign_verbatim)],
+        &[on(Write, issue::sign_verbatim).returns::<PkiLeaf>()],
     )
-    .fields(schema::SIGN_VERBATIM),
+    .fields(&[issue::VerbatimRequest::FIELDS]),
     issuing(
         "sign-verbatim/{role}",
         "Sign a CSR as it is, with the lifetime of a role.",
-        &[on(Write, issue::sign_verbatim)],
+        &[on(Write, issue::sign_verbatim).returns::<PkiLeaf>()],
     )
-    .fields(schema::SIGN_VERBATIM),
+    .fields(&[issue::VerbatimRequest::FIELDS]),
     issuing(
         "issuer/{issuer_ref}/issue/{role}",
         "Issue a certificate and its key, by this issuer.",
-        &[with_effects(Write, issue::issue)],
+        &[with_effects(Write, issue::issue).returns::<PkiLeaf>()],
     )
-    .fields(schema::ISSUE),
-    issuing("issuer/{issuer_ref}/sign/{role}", "Sign a CSR, by this issuer.", &[on(Write, issue::sign)])
-        .fields(schema::SIGN),
+    .fields(&[issue::IssueRequest::FIELDS]),
+    issuing(
+        "issuer/{issuer_ref}/sign/{role}",
+        "Sign a CSR, by this issuer.",
+        &[on(Write, issue::sign).returns::<PkiLeaf>()],
+    )
+    .fields(&[issue::SignRequest::FIELDS]),
     issuing(
         "issuer/{issuer_ref}/sign-verbatim",
         "Sign a CSR with all its names and extensions.",
-        &[on(Write, issue::sign_verbatim)],
+        &[on(Write, issue::sign_verbatim).returns::<PkiLeaf>()],
     )
-    .fields(schema::SIGN_VERBATIM),
+    .fields(&[issue::VerbatimRequest::FIELDS]),
     issuing(
         "issuer/{issuer_ref}/sign-verbatim/{role}",
         "Sign a CSR as it is, with the lifetime of a role.",
-        &[on(Write, issue::sign_verbatim)],
+        &[on(Write, issue::sign_verbatim).returns::<PkiLeaf>()],
     )
-    .fields(schema::SIGN_VERBATIM),
+    .fields(&[issue::VerbatimRequest::FIELDS]),
     Endpoint::new("ocsp", "Ask for the status of a certificate.", &[on(Write, revoke::ocsp_by_post)])
         .open()
         .raw_answer()
@@ -72,58 +112,75 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new("ocsp/{path}", "The same, with the request in base64.", &[on(Read, revoke::ocsp_by_get)])
         .open()
         .raw_answer(),
-    Endpoint::new("revoke", "Revoke a certificate.", &[on(Write, revoke::revoke)])
-        .fields(&[schema::REVOCATION])
-        .shares_no_record(),
+    Endpoint::new(
+        "revoke",
+        "Revoke a certificate.",
+        &[on(Write, revoke::revoke).returns::<revoke::Revoked>()],
+    )
+    .fields(&[revoke::RevokeRequest::FIELDS])
+    .shares_no_record(),
     Endpoint::new(
         "revoke-with-key",
         "Revoke a certificate, with its private key as the proof.",
-        &[on(Write, revoke::revoke)],
+        &[on(Write, revoke::revoke).returns::<revoke::Revoked>()],
     )
-    .fields(&[schema::REVOCATION, schema::PRIVATE_KEY])
+    .fields(&[revoke::RevokeRequest::FIELDS, revoke::KeyProof::FIELDS])
     .shares_no_record(),
-    authority("ca", "The default issuer, in DER.").raw_answer(),
-    authority("ca/pem", "The default issuer, in PEM.").raw_answer(),
+    raw_authority("ca", "The default issuer, in DER."),
+    raw_authority("ca/pem", "The default issuer, in PEM."),
     authority("cert/ca", "The default issuer, in JSON."),
-    authority("cert/ca/raw", "The default issuer, in DER.").raw_answer(),
-    authority("cert/ca/raw/pem", "The default issuer, in PEM.").raw_answer(),
-    authority("ca_chain", "The chain of the default issuer, in PEM.").raw_answer(),
+    raw_authority("cert/ca/raw", "The default issuer, in DER."),
+    raw_authority("cert/ca/raw/pem", "The default issuer, in PEM."),
+    raw_authority("ca_chain", "The chain of the default issuer, in PEM."),
     authority("cert/ca_chain", "The chain of the default issuer, in JSON."),
-    crl("crl", "The CRL of the default issuer, in DER.").raw_answer(),
-    crl("crl/pem", "The CRL of the default issuer, in PEM.").raw_answer(),
-    crl("crl/delta", "The delta CRL of the default issuer, in DER.").raw_answer(),
-    crl("crl/delta/pem", "The delta CRL of the default issuer, in PEM.").raw_answer(),
-    crl("cert/crl", "The CRL of the default issuer, in JSON."),
-    crl("cert/crl/raw", "The CRL of the default issuer, in DER.").raw_answer(),
-    crl("cert/crl/raw/pem", "The CRL of the default issuer, in PEM.").raw_answer(),
-    crl("cert/delta-crl", "The delta CRL of the default issuer, in JSON."),
-    crl("cert/delta-crl/raw", "The delta CRL of the default issuer, in DER.").raw_answer(),
-    crl("cert/delta-crl/raw/pem", "The delta CRL of the default issuer, in PEM.").raw_answer(),
-    crl("issuer/{issuer_ref}/crl", "The CRL of an issuer, in JSON."),
-    crl("issuer/{issuer_ref}/crl/der", "The CRL of an issuer, in DER.").raw_answer(),
-    crl("issuer/{issuer_ref}/crl/pem", "The CRL of an issuer, in PEM.").raw_answer(),
-    crl("issuer/{issuer_ref}/crl/delta", "The delta CRL of an issuer, in JSON."),
-    crl("issuer/{issuer_ref}/crl/delta/der", "The delta CRL of an issuer, in DER.").raw_answer(),
-    crl("issuer/{issuer_ref}/crl/delta/pem", "The delta CRL of an issuer, in PEM.").raw_answer(),
-    Endpoint::new("cert/crls", "The CRLs of all issuers, in JSON.", &[on(Read, crls::read_all)]).open(),
+    raw_crl("crl", "The CRL of the default issuer, in DER."),
+    raw_crl("crl/pem", "The CRL of the default issuer, in PEM."),
+    raw_crl("crl/delta", "The delta CRL of the default issuer, in DER."),
+    raw_crl("crl/delta/pem", "The delta CRL of the default issuer, in PEM."),
+    crl::<PkiCertificate>("cert/crl", "The CRL of the default issuer, in JSON."),
+    raw_crl("cert/crl/raw", "The CRL of the default issuer, in DER."),
+    raw_crl("cert/crl/raw/pem", "The CRL of the default issuer, in PEM."),
+    crl::<PkiCertificate>("cert/delta-crl", "The delta CRL of the default issuer, in JSON."),
+    raw_crl("cert/delta-crl/raw", "The delta CRL of the default issuer, in DER."),
+    raw_crl("cert/delta-crl/raw/pem", "The delta CRL of the default issuer, in PEM."),
+    crl::<crls::EncodedCrl>("issuer/{issuer_ref}/crl", "The CRL of an issuer, in JSON."),
+    raw_crl("issuer/{issuer_ref}/crl/der", "The CRL of an issuer, in DER."),
+    raw_crl("issuer/{issuer_ref}/crl/pem", "The CRL of an issuer, in PEM."),
+    crl::<crls::EncodedCrl>("issuer/{issuer_ref}/crl/delta", "The delta CRL of an issuer, in JSON."),
+    raw_crl("issuer/{issuer_ref}/crl/delta/der", "The delta CRL of an issuer, in DER."),
+    raw_crl("issuer/{issuer_ref}/crl/delta/pem", "The delta CRL of an issuer, in PEM."),
+    Endpoint::new(
+        "cert/crls",
+        "The CRLs of all issuers, in JSON.",
+        &[on(Read, crls::read_all).returns::<crls::EncodedCrl>()],
+    )
+    .open(),
     Endpoint::new("crls/pem", "The CRLs of all issuers, in PEM.", &[on(Read, crls::read_all)])
         .open()
         .raw_answer(),
-    Endpoint::new("crl/rotate", "Sign all CRLs again.", &[on(Read, crls::rotate)]),
-    Endpoint::new("crl/rotate-delta", "Sign all delta CRLs again.", &[on(Read, crls::rotate)]),
+    Endpoint::new(
+        "crl/rotate",
+        "Sign all CRLs again.",
+        &[on(Read, crls::rotate).returns::<crls::CrlRotation>()],
+    ),
+    Endpoint::new(
+        "crl/rotate-delta",
+        "Sign all delta CRLs again.",
+        &[on(Read, crls::rotate).returns::<crls::CrlRotation>()],
+    ),
     Endpoint::new(
         "cert/{serial}",
         "A certificate, with the time of its revocation.",
-        &[on(Read, certificates::read)],
+        &[on(Read, certificates::read).returns::<PkiCertificate>()],
     )
-    .parameters(&[schema::SERIAL_IN_PATH])
+    .parameters(&[SERIAL_IN_PATH])
     .open(),
     Endpoint::new("cert/{serial}/raw", "A certificate, in DER.", &[on(Read, certificates::read)])
-        .parameters(&[schema::SERIAL_IN_PATH])
+        .parameters(&[SERIAL_IN_PATH])
         .open()
         .raw_answer(),
     Endpoint::new("cert/{serial}/raw/pem", "A certificate, in PEM.", &[on(Read, certificates::read)])
-        .parameters(&[schema::SERIAL_IN_PATH])
+        .parameters(&[SERIAL_IN_PATH])
         .open()
         .raw_answer(),
     Endpoint::new("certs", "List the stored certificates.", &[on(List, certificates::list)])
@@ -133,120 +190,147 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "certs/detailed",
         "List the stored certificates with their names.",
-        &[on(List, certificates::list_detailed)],
+        &[on(List, certificates::list_detailed).returns::<KeysWithInfo<certificates::CertificateInfo>>()],
     )
     .parameters(&[PAGE]),
     Endpoint::new(
         "expiring",
         "The certificates and issuers that end soon, and the roles that fail then.",
-        &[on(Read, expiring::read)],
+        &[on(Read, expiring::read).returns::<PkiExpiring>()],
     )
-    .parameters(&[schema::EXPIRING]),
+    .parameters(&[ExpiringRequest::FIELDS]),
     Endpoint::new("roles", "List the roles.", &[on(List, roles::list)]).parameters(&[PAGE]),
     Endpoint::new(
         "roles/{name}",
         "Read, write or delete a role.",
-        &[on(Read, roles::read), on(Write, roles::write), on(Patch, roles::write), on(Delete, roles::delete)],
+        &[
+            on(Read, roles::read).returns::<Role>(),
+            on(Write, roles::write).returns::<Role>(),
+            on(Patch, roles::write).returns::<Role>(),
+            on(Delete, roles::delete),
+        ],
     )
-    .fields(&[schema::ROLE, schema::BACKDATING, schema::SUBJECT, schema::USAGE]),
+    .fields(&[Role::FIELDS]),
     Endpoint::new(
         "root/generate/{exported}",
         "Generate a root.",
-        &[with_effects(Write, authorities::generate_root)],
+        &[with_effects(Write, authorities::generate_root).returns::<PkiRoot>()],
     )
-    .fields(schema::ROOT)
-    .parameters(&[schema::SOURCE_IN_PATH]),
+    .fields(&[RootRequest::FIELDS])
+    .parameters(&[SOURCE_IN_PATH]),
     Endpoint::new(
         "root/rotate/{exported}",
         "Generate a root with the name next.",
-        &[with_effects(Write, authorities::generate_root)],
+        &[with_effects(Write, authorities::generate_root).returns::<PkiRoot>()],
     )
-    .fields(schema::ROOT)
-    .parameters(&[schema::SOURCE_IN_PATH]),
+    .fields(&[RootRequest::FIELDS])
+    .parameters(&[SOURCE_IN_PATH]),
     Endpoint::new(
         "issuers/generate/root/{exported}",
         "Generate a root.",
-        &[with_effects(Write, authorities::generate_root)],
+        &[with_effects(Write, authorities::generate_root).returns::<PkiRoot>()],
     )
-    .fields(schema::ROOT)
-    .parameters(&[schema::SOURCE_IN_PATH]),
+    .fields(&[RootRequest::FIELDS])
+    .parameters(&[SOURCE_IN_PATH]),
     Endpoint::new(
         "intermediate/generate/{exported}",
         "Generate the CSR of an intermediate.",
-        &[with_effects(Write, authorities::generate_intermediate)],
+        &[with_effects(Write, authorities::generate_intermediate).returns::<PkiCsr>()],
     )
-    .fields(schema::NEW_CSR)
-    .parameters(&[schema::SOURCE_IN_PATH]),
+    .fields(&[NewCsrRequest::FIELDS])
+    .parameters(&[SOURCE_IN_PATH]),
     Endpoint::new(
         "issuers/generate/intermediate/{exported}",
         "Generate the CSR of an intermediate.",
-        &[with_effects(Write, authorities::generate_intermediate)],
+        &[with_effects(Write, authorities::generate_intermediate).returns::<PkiCsr>()],
     )
-    .fields(schema::NEW_CSR)
-    .parameters(&[schema::SOURCE_IN_PATH]),
+    .fields(&[NewCsrRequest::FIELDS])
+    .parameters(&[SOURCE_IN_PATH]),
     Endpoint::new(
         "intermediate/cross-sign",
         "Generate a CSR for a key that exists.",
-        &[with_effects(Write, authorities::generate_intermediate)],
+        &[with_effects(Write, authorities::generate_intermediate).returns::<PkiCsr>()],
     )
-    .fields(schema::NEW_CSR),
+    .fields(&[NewCsrRequest::FIELDS]),
     Endpoint::new(
         "root/sign-intermediate",
         "Sign the CSR of an intermediate.",
-        &[on(Write, authorities::sign_intermediate)],
+        &[on(Write, authorities::sign_intermediate).returns::<PkiIntermediate>()],
     )
-    .fields(schema::SIGN_INTERMEDIATE),
+    .fields(&[SignIntermediateRequest::FIELDS]),
     Endpoint::new(
         "root/sign-self-issued",
         "Cross-sign another root.",
-        &[on(Write, authorities::sign_self_issued)],
+        &[on(Write, authorities::sign_self_issued).returns::<authorities::CrossSigned>()],
     )
-    .fields(&[schema::SELF_ISSUED, schema::SIGNER])
+    .fields(&[authorities::SelfIssuedRequest::FIELDS])
     .sudo(&[Write]),
     Endpoint::new(
         "issuer/{issuer_ref}/sign-intermediate",
         "Sign the CSR of an intermediate.",
-        &[on(Write, authorities::sign_intermediate)],
+        &[on(Write, authorities::sign_intermediate).returns::<PkiIntermediate>()],
     )
-    .fields(schema::SIGN_INTERMEDIATE),
+    .fields(&[SignIntermediateRequest::FIELDS]),
     Endpoint::new(
         "issuer/{issuer_ref}/sign-self-issued",
         "Cross-sign another root.",
-        &[on(Write, authorities::sign_self_issued)],
+        &[on(Write, authorities::sign_self_issued).returns::<authorities::CrossSigned>()],
     )
-    .fields(&[schema::SELF_ISSUED, schema::SIGNER]),
+    .fields(&[authorities::SelfIssuedRequest::FIELDS]),
     Endpoint::new("root", "Delete all issuers and keys.", &[on(Delete, issuers::delete_all)]).sudo(&[Delete]),
-    Endpoint::new("root/replace", "Make the issuer next the default.", &[on(Write, config::write)])
-        .fields(&[schema::REPLACEMENT]),
+    Endpoint::new(
+        "root/replace",
+        "Make the issuer next the default.",
+        &[on(Write, config::write).returns::<PkiDefaultIssuer>()],
+    )
+    .fields(&[config::Replacement::FIELDS]),
     Endpoint::new(
         "intermediate/set-signed",
         "Import the certificate of an intermediate, and its chain.",
-        &[on(Write, import::import)],
+        &[on(Write, import::import).returns::<import::ImportedIssuers>()],
     )
-    .fields(&[schema::IMPORT]),
-    Endpoint::new("issuers/import/cert", "Import issuers.", &[on(Write, import::import)])
-        .fields(&[schema::IMPORT, schema::ISSUER_ID]),
-    Endpoint::new("issuers/import/bundle", "Import issuers and keys.", &[on(Write, import::import)])
-        .fields(&[schema::IMPORT]),
-    Endpoint::new("config/ca", "Import issuers and keys.", &[on(Write, import::import)])
-        .fields(&[schema::IMPORT]),
-    Endpoint::new("issuers", "List the issuers.", &[on(List, issuers::list)]).parameters(&[PAGE]).open(),
+    .fields(&[ImportIssuersRequest::FIELDS]),
+    Endpoint::new(
+        "issuers/import/cert",
+        "Import issuers.",
+        &[on(Write, import::import).returns::<import::ImportedIssuers>()],
+    )
+    .fields(&[ImportIssuersRequest::FIELDS, import::IssuerId::FIELDS]),
+    Endpoint::new(
+        "issuers/import/bundle",
+        "Import issuers and keys.",
+        &[on(Write, import::import).returns::<import::ImportedIssuers>()],
+    )
+    .fields(&[ImportIssuersRequest::FIELDS]),
+    Endpoint::new(
+        "config/ca",
+        "Import issuers and keys.",
+        &[on(Write, import::import).returns::<import::ImportedIssuers>()],
+    )
+    .fields(&[ImportIssuersRequest::FIELDS]),
+    Endpoint::new(
+        "issuers",
+        "List the issuers.",
+        &[on(List, issuers::list).returns::<KeysWithInfo<PkiIssuerInfo>>()],
+    )
+    .parameters(&[PAGE])
+    .open(),
     Endpoint::new(
         "issuer/{issuer_ref}",
         "Read, change or delete an issuer.",
         &[
-            on(Read, issuers::read),
-            on(Write, issuers::update),
-            on(Patch, issuers::update),
+            on(Read, issuers::read).returns::<PkiIssuer>(),
+            on(Write, issuers::update).returns::<PkiIssuer>(),
+            on(Patch, issuers::update).returns::<PkiIssuer>(),
             on(Delete, issuers::delete),
         ],
     )
-    .fields(&[schema::ISSUER_NAME, schema::ISSUER, schema::URLS])
-    .parameters(&[schema::ISSUER_IN_PATH]),
+    .fields(&[issuers::Settings::FIELDS])
+    .parameters(&[ISSUER_IN_PATH]),
     Endpoint::new(
         "issuer/{issuer_ref}/json",
         "The certificate of an issuer, in JSON.",
-        &[on(Read, issuers::read_public)],
+        &[on(Read, issuers::read_public).returns::<PkiPublicIssuer>()],
     )
     .open(),
     Endpoint::new(
@@ -263,69 +347,99 @@ pub const ENDPOINTS: &[Endpoint] = &[
     )
     .open()
     .raw_answer(),
-    Endpoint::new("issuer/{issuer_ref}/revoke", "Revoke an issuer.", &[on(Write, issuers::revoke)])
-        .no_fields(),
+    Endpoint::new(
+        "issuer/{issuer_ref}/revoke",
+        "Revoke an issuer.",
+        &[on(Write, issuers::revoke).returns::<PkiIssuer>()],
+    )
+    .no_fields(),
     Endpoint::new(
         "issuer/{issuer_ref}/resign-crls",
         "Join CRLs of the issuer into one.",
-        &[on(Write, crls::resign)],
+        &[on(Write, crls::resign).returns::<crls::EncodedCrl>()],
     )
-    .fields(&[schema::CRLS, schema::CRL_HEADER])
+    .fields(&[crls::ResignRequest::FIELDS])
     .only_reads(),
     Endpoint::new(
         "issuer/{issuer_ref}/sign-revocation-list",
         "Sign a CRL with the given entries.",
-        &[on(Write, crls::sign_list)],
+        &[on(Write, crls::sign_list).returns::<crls::EncodedCrl>()],
     )
-    .fields(&[schema::CRL_ENTRIES, schema::CRL_HEADER])
+    .fields(&[crls::SignListRequest::FIELDS])
     .only_reads(),
-    Endpoint::new("keys", "List the keys.", &[on(List, keys::list)]).parameters(&[PAGE]),
-    Endpoint::new("keys/generate/{exported}", "Generate a key.", &[with_effects(Write, keys::generate)])
-        .fields(&[schema::NEW_KEY, schema::KEY_NAME, schema::FORMAT, schema::KEY_FORMAT])
-        .parameters(&[schema::EXPORT_IN_PATH]),
-    Endpoint::new("keys/import", "Import a key.", &[on(Write, keys::import)])
-        .fields(&[schema::KEY_IMPORT, schema::KEY_NAME]),
+    Endpoint::new("keys", "List the keys.", &[on(List, keys::list).returns::<KeysWithInfo<keys::KeyInfo>>()])
+        .parameters(&[PAGE]),
+    Endpoint::new(
+        "keys/generate/{exported}",
+        "Generate a key.",
+        &[with_effects(Write, keys::generate).returns::<keys::KeyDetails>()],
+    )
+    .fields(&[keys::GenerateRequest::FIELDS])
+    .parameters(&[EXPORT_IN_PATH]),
+    Endpoint::new("keys/import", "Import a key.", &[on(Write, keys::import).returns::<keys::KeyDetails>()])
+        .fields(&[keys::ImportRequest::FIELDS]),
     Endpoint::new(
         "key/{key_ref}",
         "Read, rename or delete a key.",
-        &[on(Read, keys::read), on(Write, keys::rename), on(Delete, keys::delete)],
+        &[
+            on(Read, keys::read).returns::<keys::KeyDetails>(),
+            on(Write, keys::rename).returns::<keys::KeyDetails>(),
+            on(Delete, keys::delete),
+        ],
     )
-    .fields(&[schema::KEY_NAME])
-    .parameters(&[schema::KEY_IN_PATH]),
+    .fields(&[KeyName::FIELDS])
+    .parameters(&[KEY_IN_PATH]),
     Endpoint::new(
         "config/urls",
         "The URLs that certificates have.",
-        &[on(Read, config::read), on(Write, config::write)],
+        &[on(Read, config::read).returns::<PkiUrls>(), on(Write, config::write).returns::<PkiUrls>()],
     )
-    .fields(&[schema::URLS, schema::TEMPLATING]),
+    .fields(&[PkiUrls::FIELDS]),
     Endpoint::new(
         "config/cluster",
         "The addresses of the mount.",
-        &[on(Read, config::read), on(Write, config::write)],
+        &[on(Read, config::read).returns::<PkiCluster>(), on(Write, config::write).returns::<PkiCluster>()],
     )
-    .fields(&[schema::CLUSTER]),
+    .fields(&[PkiCluster::FIELDS]),
     Endpoint::new(
         "config/crl",
         "The settings of CRLs and OCSP.",
-        &[on(Read, config::read), on(Write, config::write)],
+        &[on(Read, config::read).returns::<CrlSettings>(), on(Write, config::write).returns::<CrlSettings>()],
     )
-    .fields(&[schema::CRL_CONFIG]),
+    .fields(&[CrlSettings::FIELDS]),
     Endpoint::new(
         "config/auto-tidy",
         "How long expired records are kept.",
-        &[on(Read, config::read), on(Write, config::write)],
+        &[
+            on(Read, config::read).returns::<TidySettings>(),
+            on(Write, config::write).returns::<TidySettings>(),
+        ],
     )
-    .fields(&[schema::AUTO_TIDY, schema::TIDY]),
+    .fields(&[TidySettings::FIELDS]),
     Endpoint::new(
         "config/issuers",
         "The default issuer.",
-        &[on(Read, config::read), on(Write, config::write)],
+        &[
+            on(Read, config::read).returns::<PkiDefaultIssuer>(),
+            on(Write, config::write).returns::<PkiDefaultIssuer>(),
+        ],
     )
-    .fields(&[schema::DEFAULT, schema::FOLLOWS_LATEST]),
-    Endpoint::new("config/keys", "The default key.", &[on(Read, config::read), on(Write, config::write)])
-        .fields(&[schema::DEFAULT]),
+    .fields(&[config::NewDefault::FIELDS, config::FollowsLatest::FIELDS]),
+    Endpoint::new(
+        "config/keys",
+        "The default key.",
+        &[
+            on(Read, config::read).returns::<config::DefaultKey>(),
+            on(Write, config::write).returns::<config::DefaultKey>(),
+        ],
+    )
+    .fields(&[config::NewDefault::FIELDS]),
     Endpoint::new("tidy", "Delete expired issuers. All else expires by itself.", &[on(Write, config::tidy)])
-        .fields(&[schema::TIDY]),
+        .fields(&[TidyIssuers::FIELDS]),
     Endpoint::new("tidy-cancel", "Has no effect.", &[on(Write, config::cancel_tidy)]).no_fields(),
-    Endpoint::new("tidy-status", "Says that tidying has finished.", &[on(Read, config::tidy_status)]),
+    Endpoint::new(
+        "tidy-status",
+        "Says that tidying has finished.",
+        &[on(Read, config::tidy_status).returns::<config::TidyStatus>()],
+    ),
 ];

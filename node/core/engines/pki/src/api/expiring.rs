@@ -2,10 +2,12 @@
 
 use std::collections::HashMap;
 
-use conclave_kernel::sorted_page::SortedPage;
-use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, Request, fields};
+use conclave_api::pki::{
+    ExpiringRequest, PkiExpiring, PkiExpiringCertificate, PkiExpiringIssuer, PkiFailingRole,
+};
+use conclave_kernel::sorted_page::{Rows, SortedPage};
+use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, Request};
 use conclave_keys::hash::HashAlgorithm;
-use serde_json::{Value, json};
 
 use crate::catalog::{Authority, Stage};
 use crate::inventory::{self, Issued};
@@ -27,29 +29,33 @@ fn holder(certificate: &Certificate) -> [u8; 16] {
     hash.first_chunk().copied().unwrap_or_default()
 }
 
-fn row(Issued { certificate, role, .. }: &Issued) -> Value {
-    json!({
-        "serial_number": certificate.serial.text(),
-        "common_name": certificate.common_name(),
-        "alt_names": certificate.names().iter().filter_map(GeneralName::text).collect::<Vec<_>>(),
-        "role": role,
-        "is_ca": certificate.is_authority(),
-        "not_after": time_text(certificate.not_after_s),
-    })
+fn row(Issued { certificate, role, .. }: &Issued) -> PkiExpiringCertificate {
+    PkiExpiringCertificate {
+        serial_number: certificate.serial.text(),
+        common_name: certificate.common_name(),
+        alt_names: certificate.names().iter().filter_map(GeneralName::text).collect(),
+        role: role.clone(),
+        is_ca: certificate.is_authority(),
+        not_after: time_text(certificate.not_after_s),
+    }
 }
 
 /// There is no index: it reads all certificates of the mount, apart from the threads that answer.
 pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let (ctx, given) = (&*ctx, request.query.fields());
-    let (now_s, uuid) = (now_s(ctx), mount.uuid());
-    let horizon_s = after_s(now_s, fields::seconds(&given, "within")?.unwrap_or(WITHIN_S));
+    let ctx = &*ctx;
+    let query = request.query.fields();
+    let given = ExpiringRequest::parse(&query)?;
+    let now_s = now_s(ctx);
+    let uuid = mount.uuid();
+    let horizon_s = after_s(now_s, given.within.get()?.unwrap_or(WITHIN_S));
     let is_valid = |certificate: &Certificate| {
         Ok::<_, Error>(
             certificate.not_after_s >= now_s && revocation::find(ctx, uuid, &certificate.serial)?.is_none(),
         )
     };
-    let (mut page, mut latest) = (SortedPage::of(&given)?, HashMap::new());
-    if fields::boolean(&given, "include_replaced")? != Some(true) {
+    let mut page = SortedPage::parse(&query)?;
+    let mut latest = HashMap::new();
+    if given.include_replaced != Some(true) {
         inventory::each(ctx, uuid, |Issued { certificate, .. }| {
             if latest.len() < HOLDERS_MAX && is_valid(&certificate)? {
                 let end_s = latest.entry(holder(&certificate)).or_insert(0);
@@ -59,7 +65,8 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
         })?;
     }
     inventory::each(ctx, uuid, |issued| {
-        let (certificate, end_s) = (&issued.certificate, issued.certificate.not_after_s);
+        let certificate = &issued.certificate;
+        let end_s = issued.certificate.not_after_s;
         if end_s <= horizon_s
             && latest.get(&holder(certificate)).is_none_or(|latest_s| *latest_s <= end_s)
             && is_valid(certificate)?
@@ -69,28 +76,31 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
         Ok(())
     })?;
 
-    let (authority, table) = (Authority::load(ctx, uuid)?, MountTable::load(ctx.view, ctx.barrier)?);
+    let authority = Authority::load(ctx, uuid)?;
+    let table = MountTable::load(ctx.view, ctx.barrier)?;
     let mut issuers = Vec::new();
     for issuer in
         authority.issuers.iter().filter(|issuer| issuer.stage == Stage::Current && issuer.revoked_ms == 0)
     {
         if issuer.certificate.not_after_s <= horizon_s {
-            issuers.push(json!({
-                "issuer_id": issuer.id,
-                "issuer_name": issuer.name,
-                "common_name": issuer.certificate.common_name(),
-                "not_after": time_text(issuer.certificate.not_after_s),
-                "replaced_at": outlook::takeover_s(ctx, &table, &authority, issuer)?.ok().map(time_text),
-            }));
+            issuers.push(PkiExpiringIssuer {
+                issuer_id: issuer.id.clone(),
+                issuer_name: issuer.name.clone(),
+                common_name: issuer.certificate.common_name(),
+                not_after: time_text(issuer.certificate.not_after_s),
+                replaced_at: outlook::takeover_s(ctx, &table, &authority, issuer)?.ok().map(time_text),
+            });
         }
     }
     let failures = outlook::failures(ctx, &table, mount, &authority)?
         .into_iter()
         .filter(|failure| failure.from_s <= horizon_s);
-    let roles = failures.map(|failure| {
-        json!({ "name": failure.role, "issuer_id": failure.issuer.id, "fails_from": time_text(failure.from_s), "reason": failure.reason })
+    let roles = failures.map(|failure| PkiFailingRole {
+        name: failure.role,
+        issuer_id: failure.issuer.id.clone(),
+        fails_from: time_text(failure.from_s),
+        reason: failure.reason,
     });
-    let mut data = page.into_json("certificates");
-    (data["issuers"], data["roles"]) = (issuers.into(), roles.collect());
-    Ok(Reply::json(&data).into())
+    let Rows { rows: certificates, total, next } = page.into_rows();
+    Ok(Reply::of(&PkiExpiring { certificates, total, next, issuers, roles: roles.collect() }).into())
 }

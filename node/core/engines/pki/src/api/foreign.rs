@@ -1,9 +1,10 @@
 //! What comes from the storage of another server: keys and issuers under their IDs, certificates, and revocations with their times.
 
 use conclave_kernel::backend::importable::Importable;
-use conclave_kernel::{Context, Error, Mount, fields};
+use conclave_kernel::{Context, Error, Mount};
 use conclave_keys::pem;
 use conclave_proto::log::Txn;
+use conclave_schema::{Deferred, Request, lenient};
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
@@ -52,8 +53,40 @@ pub const ROWS: &[Importable] = &[
     Importable { pattern: "issuer/{name}/crl", writes: &["config/crl"], state: None, plan: crl_number },
 ];
 
-fn text(body: &Map<String, Value>, field: &str) -> Result<String, Error> {
-    Ok(fields::text(body, field)?.unwrap_or_default())
+#[derive(Request)]
+struct ForeignKey {
+    private_key: Zeroizing<String>,
+}
+
+#[derive(Request)]
+struct ForeignCertificate {
+    certificate: String,
+}
+
+#[derive(Request)]
+struct ForeignRevocation {
+    #[api(time)]
+    revocation_time: Option<u64>,
+}
+
+/// What stands under the ID of an issuer or a key.
+#[derive(Request)]
+struct ForeignName {
+    name: String,
+    /// Only of an issuer.
+    manual_chain: Deferred<Vec<String>>,
+}
+
+#[derive(Request)]
+struct ForeignDefaults {
+    default: String,
+    default_key: String,
+    default_follows_latest_issuer: bool,
+}
+
+#[derive(Request)]
+struct ForeignCrl {
+    number: u64,
 }
 
 fn check_id(id: &str) -> Result<(), Error> {
@@ -74,11 +107,12 @@ fn save_without_defaults(
 
 fn key(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
     check_id(id)?;
-    let der = pem::private_key(&Zeroizing::new(text(body, "private_key")?));
+    let der = pem::private_key(&ForeignKey::parse(body)?.private_key);
     let der = der.ok_or_else(|| {
         Error::invalid("its key is in a KMS or HSM: cross-sign an issuer whose key is here")
     })?;
-    let (authority, private) = (Authority::load(ctx, mount.uuid())?, PrivateKey::parse(ctx, &der)?);
+    let authority = Authority::load(ctx, mount.uuid())?;
+    let private = PrivateKey::parse(ctx, &der)?;
     let mut catalog = authority.edit();
     match catalog.add_key_as(ctx, id.to_owned(), private, "")? {
         (_, false) => Ok(Txn::default()),
@@ -90,7 +124,8 @@ fn key(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Value>
 fn issuer(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
     check_id(id)?;
     let authority = Authority::load(ctx, mount.uuid())?;
-    let (mut catalog, certificate) = (authority.edit(), Certificate::from_pem(&text(body, "certificate")?)?);
+    let mut catalog = authority.edit();
+    let certificate = Certificate::from_pem(&ForeignCertificate::parse(body)?.certificate)?;
     let (here, _) = catalog.add_issuer(ctx, id.to_owned(), certificate, "")?;
     if here != id {
         return Err(Error::invalid(format!(
@@ -113,35 +148,29 @@ fn names(ctx: &mut Context<'_>, mount: &Mount, _: &str, body: &Map<String, Value
         .for_each(|issuer| issuer.name.clear());
     catalog.keys.iter_mut().filter(|key| body.contains_key(&key.id)).for_each(|key| key.name.clear());
     for id in authority.issuers.iter().map(|issuer| &issuer.id) {
-        let Some(given) = fields::object(body, id)? else { continue };
-        let mut chain = fields::texts(given, "manual_chain")?.unwrap_or_default();
+        let Some(given) = lenient::object(body, id)? else { continue };
+        let given = ForeignName::parse(given)?;
+        let mut chain = given.manual_chain.get()?;
         chain.retain(|link| authority.issuer_by_id(link).is_some());
-        let settings = [("issuer_name", json!(text(given, "name")?)), ("manual_chain", json!(chain))];
-        issuers::configure(
-            &mut catalog,
-            id,
-            &Map::from_iter(settings.map(|(name, value)| (name.to_owned(), value))),
-        )?;
+        issuers::set_name_and_chain(&mut catalog, id, given.name, chain)?;
     }
     for (place, key) in authority.keys.iter().enumerate() {
-        let Some(given) = fields::object(body, &key.id)? else { continue };
-        let name = text(given, "name")?;
+        let Some(given) = lenient::object(body, &key.id)? else { continue };
+        let name = ForeignName::parse(given)?.name;
         catalog.check_key_name(&name, &key.id)?;
         catalog.keys[place].name = name;
     }
+    let given = ForeignDefaults::parse(body)?;
     let is_own = |id: &String| !id.is_empty() && !body.contains_key(id);
     if let Some(issuer) =
-        authority.issuer_by_id(&text(body, "default")?).filter(|_| !is_own(&authority.default_issuer))
+        authority.issuer_by_id(&given.default).filter(|_| !is_own(&authority.default_issuer))
     {
         catalog.default_issuer.clone_from(&issuer.id);
     }
-    if let Some(key) =
-        authority.key(&text(body, "default_key")?).ok().filter(|_| !is_own(&authority.default_key))
-    {
+    if let Some(key) = authority.key(&given.default_key).ok().filter(|_| !is_own(&authority.default_key)) {
         catalog.default_key.clone_from(&key.id);
     }
-    catalog.default_follows_latest_issuer =
-        fields::boolean(body, "default_follows_latest_issuer")? == Some(true);
+    catalog.default_follows_latest_issuer = given.default_follows_latest_issuer;
     save(ctx, mount, &authority, catalog)
 }
 
@@ -152,11 +181,12 @@ fn certificate(
     _: &str,
     body: &Map<String, Value>,
 ) -> Result<Txn, Error> {
-    let (authority, mut txn) = (Authority::load(ctx, mount.uuid())?, mount.guarded_txn(ctx));
-    let certificate = Certificate::try_from(text(body, "certificate")?)
+    let authority = Authority::load(ctx, mount.uuid())?;
+    let mut txn = mount.guarded_txn(ctx);
+    let certificate = Certificate::try_from(ForeignCertificate::parse(body)?.certificate)
         .map_err(|_| Error::invalid("the certificate is malformed, or its type of key is not supported"))?;
     let issued = adopt(ctx, &mut txn, &authority, certificate)?;
-    if let Some(revoked_ms) = fields::moment_ms(body, "revocation_time")? {
+    if let Some(revoked_ms) = ForeignRevocation::parse(body)?.revocation_time {
         revocation::import(ctx, &mut txn, &authority, &issued, revoked_ms)?;
     }
     Ok(txn)
@@ -201,7 +231,7 @@ fn revoked_issuer(
         return Ok(Txn::default());
     }
     let revoked_ms =
-        fields::moment_ms(body, "revocation_time")?.filter(|at_ms| *at_ms > 0).unwrap_or(ctx.agreed_ms);
+        ForeignRevocation::parse(body)?.revocation_time.filter(|at_ms| *at_ms > 0).unwrap_or(ctx.agreed_ms);
     let mut catalog = authority.edit();
     catalog.issuer_mut(id)?.mark_revoked(revoked_ms);
     let mut txn = save(ctx, mount, &authority, catalog)?;
@@ -217,9 +247,10 @@ fn crl_number(
     id: &str,
     body: &Map<String, Value>,
 ) -> Result<Txn, Error> {
-    let (authority, mut txn) = (Authority::load(ctx, mount.uuid())?, mount.guarded_txn(ctx));
+    let authority = Authority::load(ctx, mount.uuid())?;
+    let mut txn = mount.guarded_txn(ctx);
     let scope = &authority.issuer_by_id(id).ok_or_else(no_issuer)?.scope;
-    let number = fields::not_negative("number", fields::integer(body, "number")?.unwrap_or_default())?;
+    let number = ForeignCrl::parse(body)?.number;
     crl::raise_number(ctx, &mut txn, mount.uuid(), scope, number)?;
     let crl = Crl::load(ctx, &authority, scope)?;
     if txn.writes.is_empty() && crl.has_queue(ctx)? {

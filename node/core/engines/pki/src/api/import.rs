@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use conclave_api::pki::ImportIssuersRequest;
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Request};
 use conclave_keys::pem;
-use serde_json::json;
-use zeroize::Zeroizing;
+use conclave_schema::{Request, Response};
 
 use super::output::NO_URLS;
-use super::request::{answer, save, text};
+use super::request::{answer, save};
 use crate::catalog::Authority;
 use crate::renewal;
 use crate::x509::certificate::Certificate;
@@ -26,10 +26,26 @@ const UNREADABLE: [(&str, &str); 4] = [
     ("BEGIN TRUSTED", "a TRUSTED CERTIFICATE: convert it with openssl x509"),
 ];
 
+#[derive(Request)]
+pub struct IssuerId {
+    /// The UUID that a single issuer had on another server.
+    issuer_id: String,
+}
+
+/// An empty list is `null`, as in Vault.
+#[derive(Response)]
+pub struct ImportedIssuers {
+    /// The ID of each issuer's key, by the issuer's ID.
+    mapping: BTreeMap<String, String>,
+    existing_keys: Option<Vec<String>>,
+    imported_keys: Option<Vec<String>>,
+    existing_issuers: Option<Vec<String>>,
+    imported_issuers: Option<Vec<String>>,
+}
+
 /// The certificates and the keys of a request.
 fn bundle(ctx: &Context<'_>, request: &Request<'_>) -> Result<(Vec<Certificate>, Vec<PrivateKey>), Error> {
-    let (bundle, certificate) =
-        (Zeroizing::new(text(request, "pem_bundle")?), Zeroizing::new(text(request, "certificate")?));
+    let ImportIssuersRequest { pem_bundle: bundle, certificate } = ImportIssuersRequest::parse(request.body)?;
     let (given, may_have_keys) = match (bundle.is_empty(), certificate.is_empty()) {
         (true, true) => return Err(Error::invalid("'pem_bundle' and 'certificate' parameters were empty")),
         (false, false) => {
@@ -38,7 +54,8 @@ fn bundle(ctx: &Context<'_>, request: &Request<'_>) -> Result<(Vec<Certificate>,
         (false, true) => (&bundle, matches!(request.path, "config/ca" | "issuers/import/bundle")),
         (true, false) => (&certificate, false),
     };
-    let (certificates, keys) = (pem::certificates(given), pem::private_keys(given));
+    let certificates = pem::certificates(given);
+    let keys = pem::private_keys(given);
     if !keys.is_empty() && !may_have_keys {
         return Err(Error::invalid(
             "private keys found in the PEM bundle but not allowed by the path; use /issuers/import/bundle",
@@ -48,10 +65,8 @@ fn bundle(ctx: &Context<'_>, request: &Request<'_>) -> Result<(Vec<Certificate>,
         return Err(Error::invalid(format!("the bundle has {advice}")));
     }
     // No other block that cannot be read must be skipped in silence either.
-    let (count, skipped) = (
-        certificates.len() + keys.len(),
-        ["-----BEGIN EC PARAM", "-----BEGIN X509 CRL"].map(|start| given.matches(start).count()),
-    );
+    let count = certificates.len() + keys.len();
+    let skipped = ["-----BEGIN EC PARAM", "-----BEGIN X509 CRL"].map(|start| given.matches(start).count());
     if !(1..=BLOCKS_MAX).contains(&count)
         || count + skipped[0] + skipped[1] != given.matches("-----BEGIN ").count()
     {
@@ -70,7 +85,7 @@ pub fn is_uuid(id: &str) -> bool {
 
 /// The ID that an issuer had on another server, which is in the URLs of its certificates.
 fn given_id(request: &Request<'_>, certificates: &[Certificate]) -> Result<Option<String>, Error> {
-    let id = text(request, "issuer_id")?;
+    let id = IssuerId::parse(request.body)?.issuer_id;
     if id.is_empty() || request.path != "issuers/import/cert" {
         Ok(None)
     } else if is_uuid(&id) && certificates.len() == 1 {
@@ -82,15 +97,18 @@ fn given_id(request: &Request<'_>, certificates: &[Certificate]) -> Result<Optio
 
 pub fn import(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let (certificates, keys) = bundle(ctx, request)?;
-    let (authority, table) = (Authority::load(ctx, mount.uuid())?, MountTable::load(ctx.view, ctx.barrier)?);
+    let authority = Authority::load(ctx, mount.uuid())?;
+    let table = MountTable::load(ctx.view, ctx.barrier)?;
     let mut catalog = authority.edit();
     // The ids of those that were there, and of the new ones.
-    let (mut key_ids, mut issuer_ids) = ([Vec::new(), Vec::new()], [Vec::new(), Vec::new()]);
+    let mut key_ids = [Vec::new(), Vec::new()];
+    let mut issuer_ids = [Vec::new(), Vec::new()];
     for key in keys {
         let (id, is_new) = catalog.add_key(ctx, key, "")?;
         key_ids[usize::from(is_new)].push(id);
     }
-    let (mut mapping, mut able) = (BTreeMap::new(), Vec::new());
+    let mut mapping = BTreeMap::new();
+    let mut able = Vec::new();
     let given_id = given_id(request, &certificates)?;
     for certificate in certificates {
         let id = given_id.clone().unwrap_or_else(|| new_uuid(ctx));
@@ -112,12 +130,12 @@ pub fn import(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
         (!able.is_empty() && !able.contains(&catalog.default_issuer)).then(|| NOT_DEFAULT.to_owned()),
     );
     let listed = |ids: &Vec<String>| (!ids.is_empty()).then(|| ids.clone());
-    let data = json!({
-        "mapping": mapping,
-        "existing_keys": listed(&key_ids[0]),
-        "imported_keys": listed(&key_ids[1]),
-        "existing_issuers": listed(&issuer_ids[0]),
-        "imported_issuers": listed(&issuer_ids[1]),
-    });
+    let data = ImportedIssuers {
+        mapping,
+        existing_keys: listed(&key_ids[0]),
+        imported_keys: listed(&key_ids[1]),
+        existing_issuers: listed(&issuer_ids[0]),
+        imported_issuers: listed(&issuer_ids[1]),
+    };
     Ok(Plan { txn: save(ctx, mount, &authority, catalog)?, reply: answer(&data, warnings) })
 }

@@ -2,17 +2,21 @@
 
 use std::sync::Arc;
 
+use conclave_api::pki::{
+    CsrFields, Encoding, IssuerReference, KeyEncoding, NameFields, NewKey, OtherNames, PkiLeaf, UsageFields,
+    ValidityFields,
+};
 use conclave_kernel::lease::secret::{self, NewSecret};
-use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Request, fields};
+use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Request};
 use conclave_keys::key_type::Family;
 use conclave_proto::log::Txn;
-use serde_json::json;
+use conclave_schema::{Deferred, Request};
 
-use super::output::{Document, Output};
-use super::request::{flag, issuer_reference, key_type, text, with_new_key};
+use super::output::Output;
+use super::request::{answer, issuer_reference, key_type, with_new_key};
 use crate::catalog::Authority;
 use crate::issuance::{Issuing, Leaf, Order, requested_extensions};
-use crate::names::{self, Names};
+use crate::names::{self, Names, UserIds};
 use crate::policy::Policy;
 use crate::records::{ENGINE, now_s};
 use crate::role::{self, ANY, Role};
@@ -21,6 +25,86 @@ use crate::x509::csr::Csr;
 use crate::x509::extension::{self, BASIC_CONSTRAINTS};
 use crate::x509::signature::{PrivateKey, PublicKey};
 use crate::x509::template::Identity;
+
+#[derive(Request)]
+pub struct IssueRequest {
+    #[api(flatten)]
+    leaf: LeafFields,
+    /// Type of the key, only for a role with the type `any`.
+    #[api(choice = "rsa ec ed25519")]
+    key_type: Deferred<Option<String>>,
+    /// Size of that key. Default: 2048 for RSA, 256 for EC.
+    key_bits: Deferred<Option<u64>>,
+    #[api(flatten)]
+    encoding: KeyEncoding,
+}
+
+#[derive(Request)]
+pub struct SignRequest {
+    #[api(flatten)]
+    input: CsrFields,
+    #[api(flatten)]
+    leaf: LeafFields,
+    #[api(flatten)]
+    encoding: Encoding,
+}
+
+/// Only the path can overrule the role's issuer: policies are about paths.
+#[derive(Request)]
+#[api(ignored = "issuer_ref")]
+struct LeafFields {
+    #[api(flatten)]
+    names: NameFields,
+    #[api(flatten)]
+    validity: ValidityFields,
+    #[api(flatten)]
+    chain: ChainOptions,
+    #[api(flatten)]
+    user_ids: UserIds,
+}
+
+#[derive(Request)]
+struct ChainOptions {
+    /// Leave roots out of `ca_chain`.
+    remove_roots_from_chain: bool,
+}
+
+#[derive(Request)]
+#[api(ignored = "common_name alt_names ip_sans uri_sans serial_number exclude_cn_from_sans user_ids")]
+pub struct VerbatimRequest {
+    #[api(flatten)]
+    input: CsrFields,
+    /// A role to take issuer and lifetime from, unless the path names one.
+    role: Deferred<String>,
+    /// Add basic constraints that say `CA:FALSE`.
+    basic_constraints_valid_for_non_ca: Option<bool>,
+    #[api(flatten)]
+    signer: IssuerReference,
+    #[api(flatten)]
+    other_names: OtherNames,
+    #[api(flatten)]
+    validity: ValidityFields,
+    #[api(flatten)]
+    chain: ChainOptions,
+    #[api(flatten)]
+    usage: LeafUsage,
+    #[api(flatten)]
+    encoding: Encoding,
+}
+
+/// Gives the fields the defaults that they have in a role.
+#[derive(Request)]
+#[api(settings)]
+struct LeafUsage {
+    #[api(flatten)]
+    fields: UsageFields,
+}
+
+impl Default for LeafUsage {
+    fn default() -> Self {
+        Self { fields: UsageFields::of_leaf() }
+    }
+}
 
 /// One request for a certificate.
 struct Call<'a> {
@@ -38,15 +122,9 @@ impl<'a> Call<'a> {
         mount: &'a Mount,
         request: &'a Request<'a>,
         role_name: &'a str,
-    ) -> Result<Self, Error> {
-        Ok(Self {
-            mount,
-            request,
-            role_name,
-            output: Output::of(request)?,
-            txn: mount.guarded_txn(ctx),
-            warnings: Vec::new(),
-        })
+        output: Output,
+    ) -> Self {
+        Self { mount, request, role_name, output, txn: mount.guarded_txn(ctx), warnings: Vec::new() }
     }
 
     fn role(&mut self, ctx: &Context<'_>) -> Result<Arc<Role>, Error> {
@@ -71,14 +149,15 @@ impl<'a> Call<'a> {
         &mut self,
         ctx: &Context<'_>,
         role: &'r Role,
+        given: &LeafFields,
         csr: Option<&Csr>,
         family: Family,
     ) -> Result<Order<'r>, Error> {
-        let names = Names::of_request(role, self.request.body, csr, &mut self.warnings)?;
+        let names = Names::of_request(role, &given.names, &given.user_ids, csr, &mut self.warnings)?;
         Ok(Order {
             identity: names.into_identity(role, &mut self.warnings)?,
             family,
-            validity: Wanted::of_request(self.request.body)?,
+            validity: Wanted::of_request(&given.validity)?,
             policy: Some(Policy::of(ctx, role, self.request.requester.entity_id)?),
             extensions: Vec::new(),
         })
@@ -101,32 +180,28 @@ impl<'a> Call<'a> {
         leaf: Leaf<'_>,
         public: &PublicKey,
         private: Option<&PrivateKey>,
+        chain: &ChainOptions,
     ) -> Result<Plan, Error> {
         let Self { mount, request, role_name, output, mut txn, warnings } = self;
-        let (issuing, has_lease) = (leaf.issuing, leaf.role.generate_lease);
+        let issuing = leaf.issuing;
+        let has_lease = leaf.role.generate_lease;
         let certificate = leaf
             .issue(ctx, &mut txn, role_name, public, request.requester.maker(), request.requester.entity_id)?
             .certificate;
-        let mut data = json!({
-            "serial_number": certificate.serial.text(),
-            "not_before": certificate.not_before_s,
-            "expiration": certificate.not_after_s,
-            "issuing_ca": output.certificate(&issuing.issuer.certificate),
-        });
-        let without_roots = flag(request, "remove_roots_from_chain")?;
+        let without_roots = chain.remove_roots_from_chain;
         let chain = issuing.ca_chain.iter().filter(|link| !(without_roots && link.issuer == link.subject));
-        let chain: Vec<String> = chain.map(|link| output.certificate(link)).collect();
-        if !chain.is_empty() {
-            data["ca_chain"] = chain.into();
-        }
-        let mut reply = output.reply(
-            data,
-            &Document::of_certificate(&certificate, &issuing.ca_chain, private),
-            warnings,
-        )?;
+        let key = private.map(|key| output.exported(key)).transpose()?;
+        let issued = PkiLeaf {
+            signed: output.signed(&certificate, &issuing.issuer.certificate, &issuing.ca_chain, key.as_ref()),
+            not_before: certificate.not_before_s,
+            ca_chain: chain.map(|link| output.certificate(link)).collect(),
+            key,
+        };
+        let mut reply = answer(&issued, warnings);
         if has_lease {
             let ttl_s = (certificate.not_after_s - now_s(ctx)).max(1).cast_unsigned();
-            let (path, data) = (request.full_path.to_owned(), certificate.serial.text().into());
+            let path = request.full_path.to_owned();
+            let data = certificate.serial.text().into();
             let new = NewSecret { engine: ENGINE, path, group: role_name, ttl_s, max_ttl_s: ttl_s, data };
             reply.lease = secret::grant(ctx, &mut txn, mount, &request.requester, new)?;
         }
@@ -135,54 +210,59 @@ impl<'a> Call<'a> {
 }
 
 pub fn issue(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
-    let mut call = Call::new(ctx, mount, request, request.param("role"))?;
-    let (role, authority) = (call.role(ctx)?, Authority::load(ctx, mount.uuid())?);
+    let given = IssueRequest::parse(request.body)?;
+    let mut call = Call::new(ctx, mount, request, request.param("role"), Output::with_key(&given.encoding)?);
+    let role = call.role(ctx)?;
+    let authority = Authority::load(ctx, mount.uuid())?;
+    let new_key = NewKey { key_type: given.key_type, key_bits: given.key_bits };
     let key_type = if role.key_type != ANY {
-        if request.body.contains_key("key_type") || request.body.contains_key("key_bits") {
+        if new_key.is_given() {
             call.warnings
                 .push("parameters key_type and key_bits ignored as role had specific values".to_owned());
         }
         role::generated_type(&role.key_type, role.key_bits)?
-    } else if text(request, "key_type")?.is_empty() {
+    } else if new_key.key_type.get()?.unwrap_or_default().is_empty() {
         return Err(Error::invalid(
             "role key type \"any\" not allowed for issuing certificates without providing key_type and/or key_bits request parameters",
         ));
     } else {
-        key_type(request)?
+        key_type(&new_key)?
     };
     let issuing = call.issuing(ctx, &authority, &role)?;
-    let order = call.order(ctx, &role, None, key_type.family())?;
+    let order = call.order(ctx, &role, &given.leaf, None, key_type.family())?;
     // First, so that a request that is refused costs no key.
     let leaf = Leaf::checked(ctx, mount, &issuing, &role, order, &mut call.warnings)?;
-    with_new_key(ctx, request, key_type, |ctx, key| call.finish(ctx, leaf, &key.public()?, Some(&key)))
+    with_new_key(ctx, request, key_type, |ctx, key| {
+        call.finish(ctx, leaf, &key.public()?, Some(&key), &given.leaf.chain)
+    })
 }
 
 pub fn sign(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let mut call = Call::new(ctx, mount, request, request.param("role"))?;
-    let (role, authority) = (call.role(ctx)?, Authority::load(ctx, mount.uuid())?);
+    let given = SignRequest::parse(request.body)?;
+    let mut call = Call::new(ctx, mount, request, request.param("role"), Output::of(&given.encoding)?);
+    let role = call.role(ctx)?;
+    let authority = Authority::load(ctx, mount.uuid())?;
     let issuing = call.issuing(ctx, &authority, &role)?;
-    let csr = Csr::from_pem(ctx, &text(request, "csr")?)?;
+    let csr = Csr::from_pem(ctx, &given.input.csr)?;
     role.check_key(&csr.public_key)?;
-    let order = call.order(ctx, &role, Some(&csr), csr.public_key.family())?;
+    let order = call.order(ctx, &role, &given.leaf, Some(&csr), csr.public_key.family())?;
     let leaf = Leaf::checked(ctx, mount, &issuing, &role, order, &mut call.warnings)?;
     call.warn_of_constraints(&role, &csr);
-    call.finish(ctx, leaf, &csr.public_key, None)
+    call.finish(ctx, leaf, &csr.public_key, None, &given.leaf.chain)
 }
 
 /// A role gives only its issuer, its limits of time, and what is stored.
 pub fn sign_verbatim(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let role_name = if request.param("role").is_empty() {
-        text(request, "role")?
-    } else {
-        request.param("role").to_owned()
-    };
-    let mut call = Call::new(ctx, mount, request, &role_name)?;
+    let given = VerbatimRequest::parse(request.body)?;
+    let role_name =
+        if request.param("role").is_empty() { given.role.get()? } else { request.param("role").to_owned() };
+    let mut call = Call::new(ctx, mount, request, &role_name, Output::of(&given.encoding)?);
     let named = if role_name.is_empty() {
-        Arc::new(Role { issuer_ref: issuer_reference(request)?, ..Role::default() })
+        Arc::new(Role { issuer_ref: issuer_reference(request, &given.signer)?, ..Role::default() })
     } else {
         call.role(ctx)?
     };
-    let base = Role {
+    let role = Role {
         issuer_ref: named.issuer_ref.clone(),
         not_after_bound: named.not_after_bound.clone(),
         not_before_bound: named.not_before_bound.clone(),
@@ -191,35 +271,27 @@ pub fn sign_verbatim(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>
         not_before_duration: named.not_before_duration,
         generate_lease: named.generate_lease,
         no_store: named.no_store,
-        basic_constraints_valid_for_non_ca: named.basic_constraints_valid_for_non_ca,
+        basic_constraints_valid_for_non_ca: given
+            .basic_constraints_valid_for_non_ca
+            .unwrap_or(named.basic_constraints_valid_for_non_ca),
+        usage: given.usage.fields,
         ..Role::unrestricted()
     };
-    let own = [
-        "key_usage",
-        "ext_key_usage",
-        "ext_key_usage_oids",
-        "signature_bits",
-        "use_pss",
-        "basic_constraints_valid_for_non_ca",
-    ];
-    let given = request.body.iter().filter(|(name, _)| own.contains(&name.as_str()));
-    let role: Role =
-        fields::merged(&base, &given.map(|(name, value)| (name.clone(), value.clone())).collect())?;
     role.check_signature_bits()?;
     let authority = Authority::load(ctx, mount.uuid())?;
     let issuing = call.issuing(ctx, &authority, &role)?;
-    let csr = Csr::from_pem(ctx, &text(request, "csr")?)?;
+    let csr = Csr::from_pem(ctx, &given.input.csr)?;
     let order = Order {
         identity: Identity::new(
             csr.subject.clone(),
-            [csr.names.clone(), names::other_names(request.body)?].concat(),
+            [csr.names.clone(), names::other_names(&given.other_names)?].concat(),
         )?,
         family: csr.public_key.family(),
-        validity: Wanted::of_request(request.body)?,
+        validity: Wanted::of_request(&given.validity)?,
         policy: None,
         extensions: requested_extensions(&csr, false)?,
     };
     let leaf = Leaf::checked(ctx, mount, &issuing, &role, order, &mut call.warnings)?;
     call.warn_of_constraints(&role, &csr);
-    call.finish(ctx, leaf, &csr.public_key, None)
+    call.finish(ctx, leaf, &csr.public_key, None, &given.chain)
 }

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use conclave_api::pki::{PkiIssuer, PkiIssuerInfo, PkiPublicIssuer, PkiUrls, UrlLists};
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply, Request, fields, paging};
+use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply, Request, paging};
 use conclave_keys::pem;
-use serde::{Deserialize, Serialize};
+use conclave_schema::list::KeysWithInfo;
+use conclave_schema::{Deferred, Encode, Request, Response};
 use serde_json::{Map, Value, json};
 
 use super::request::{answer, as_invalid, save, warning};
@@ -13,7 +15,7 @@ use crate::catalog::{Authority, Catalog, Issuer, NotAfterBehavior, Stage, Usage}
 use crate::inventory::Issued;
 use crate::records::now_s;
 use crate::revocation::Publisher;
-use crate::settings::Urls;
+use crate::settings::check_urls;
 use crate::x509::certificate::LABEL;
 use crate::x509::signature::Algorithm;
 use crate::{renewal, withdrawal};
@@ -22,39 +24,51 @@ const READ_ONLY: &str = "read-only";
 const CHAIN_MAX: usize = 32;
 
 /// What a client can change, as the API has it.
-#[derive(Serialize, Deserialize)]
-struct Settings {
+#[derive(Request, Response)]
+#[api(settings)]
+pub struct Settings {
+    /// A name to use in place of the issuer's ID.
     issuer_name: String,
+    /// The issuers of its chain, itself first. Default: found automatically.
     manual_chain: Vec<String>,
+    /// What to do with a certificate that would outlast the issuer. Default: `err`.
+    #[api(choice = "err truncate permit always_enforce_err")]
     leaf_not_after_behavior: String,
+    /// Any of `issuing-certificates`, `crl-signing` and `ocsp-signing`. Default: all it can.
     usage: Vec<String>,
+    /// For its CRLs, such as `SHA384WithRSA`. Default: by its key.
     revocation_signature_algorithm: String,
-    issuing_certificates: Vec<String>,
-    crl_distribution_points: Vec<String>,
-    delta_crl_distribution_points: Vec<String>,
-    ocsp_servers: Vec<String>,
+    /// Fill templates in its own URLs, as `config/urls` can.
     enable_aia_url_templating: bool,
+    /// Issue also for names that its chain forbids.
     disable_name_constraint_checks: bool,
+    /// Have it renewed by the mount that has signed it with `auto_renew`.
+    #[api(write_only)]
+    auto_renew: Deferred<Option<bool>>,
+    #[api(flatten)]
+    urls: UrlLists,
 }
 
+/// What `null` stands for.
 impl Default for Settings {
     fn default() -> Self {
-        Self::of("", NotAfterBehavior::default(), &Usage::ALL, Urls::default())
+        Self {
+            auto_renew: Some(false).into(),
+            ..Self::of("", NotAfterBehavior::default(), &Usage::ALL, PkiUrls::default())
+        }
     }
 }
 
 impl Settings {
-    fn of(name: &str, behavior: NotAfterBehavior, usage: &[Usage], urls: Urls) -> Self {
+    fn of(name: &str, behavior: NotAfterBehavior, usage: &[Usage], urls: PkiUrls) -> Self {
         Self {
             issuer_name: name.to_owned(),
             manual_chain: Vec::new(),
             leaf_not_after_behavior: json!(behavior).as_str().unwrap_or_default().to_owned(),
             usage: usage.iter().map(|usage| usage.name()).chain([READ_ONLY]).map(str::to_owned).collect(),
             revocation_signature_algorithm: String::new(),
-            issuing_certificates: urls.issuing_certificates,
-            crl_distribution_points: urls.crl_distribution_points,
-            delta_crl_distribution_points: urls.delta_crl_distribution_points,
-            ocsp_servers: urls.ocsp_servers,
+            auto_renew: None.into(),
+            urls: urls.lists,
             enable_aia_url_templating: urls.enable_templating,
             disable_name_constraint_checks: false,
         }
@@ -111,24 +125,16 @@ impl Settings {
                 "manual_chain must begin with the issuer itself, and has at most {CHAIN_MAX} issuers"
             )));
         }
-        let urls = Urls {
-            issuing_certificates: self.issuing_certificates,
-            crl_distribution_points: self.crl_distribution_points,
-            delta_crl_distribution_points: self.delta_crl_distribution_points,
-            ocsp_servers: self.ocsp_servers,
-            enable_templating: self.enable_aia_url_templating,
-        };
-        urls.check()?;
-        let (name, revocation_algorithm, skips_name_constraints) =
-            (self.issuer_name, algorithm.to_owned(), self.disable_name_constraint_checks);
+        let urls = PkiUrls { lists: self.urls, enable_templating: self.enable_aia_url_templating };
+        check_urls(&urls)?;
         Ok(Issuer {
-            name,
+            name: self.issuer_name,
             manual_chain,
             not_after_behavior,
             usage,
-            revocation_algorithm,
+            revocation_algorithm: algorithm.to_owned(),
             urls,
-            skips_name_constraints,
+            skips_name_constraints: self.disable_name_constraint_checks,
             ..old.clone()
         })
     }
@@ -142,80 +148,100 @@ fn possible_usage(issuer: &Issuer) -> Vec<Usage> {
 
 /// The settings that do not depend on other issuers.
 pub fn own_settings(issuer: &Issuer) -> Value {
-    json!(Settings { issuer_name: String::new(), manual_chain: Vec::new(), ..Settings::of_issuer(issuer) })
+    Settings { issuer_name: String::new(), manual_chain: Vec::new(), ..Settings::of_issuer(issuer) }.to_json()
 }
 
-/// Changes the settings that `body` names. A usage that the issuer cannot have is left out.
+/// For an import: changes the settings that `body` names.
 pub fn configure(catalog: &mut Catalog, id: &str, body: &Map<String, Value>) -> Result<(), Error> {
+    let settings = Settings::of_issuer(catalog.issuer(id)?).updated(body)?;
+    apply_imported(catalog, id, settings)
+}
+
+/// For an import: sets what depends on other issuers.
+pub fn set_name_and_chain(
+    catalog: &mut Catalog,
+    id: &str,
+    issuer_name: String,
+    manual_chain: Vec<String>,
+) -> Result<(), Error> {
+    let settings = Settings { issuer_name, manual_chain, ..Settings::of_issuer(catalog.issuer(id)?) };
+    apply_imported(catalog, id, settings)
+}
+
+/// A usage that the issuer cannot have is left out.
+fn apply_imported(catalog: &mut Catalog, id: &str, mut settings: Settings) -> Result<(), Error> {
     let old = catalog.issuer(id)?;
-    let mut settings = fields::merged(&Settings::of_issuer(old), body)?;
     settings.usage.retain(|name| possible_usage(old).iter().any(|usage| usage.name() == name));
     let issuer = settings.applied_to(catalog, old)?;
     *catalog.issuer_mut(id)? = issuer;
     Ok(())
 }
 
-/// What anybody may read.
-fn public(ctx: &Context<'_>, catalog: &Catalog, issuer: &Issuer) -> Value {
-    let chain: Vec<_> = catalog
+fn public(ctx: &Context<'_>, catalog: &Catalog, issuer: &Issuer) -> PkiPublicIssuer {
+    let ca_chain = catalog
         .ca_chain(issuer, now_s(ctx))
         .iter()
         .map(|link| pem::write(LABEL, &link.certificate.der))
         .collect();
-    json!({ "issuer_id": issuer.id, "issuer_name": issuer.name, "certificate": pem::write(LABEL, &issuer.certificate.der), "ca_chain": chain })
+    PkiPublicIssuer {
+        issuer_id: issuer.id.clone(),
+        issuer_name: issuer.name.clone(),
+        certificate: pem::write(LABEL, &issuer.certificate.der),
+        ca_chain,
+    }
 }
 
-pub fn described(ctx: &Context<'_>, catalog: &Catalog, issuer: &Issuer) -> Value {
-    let (mut data, settings) = (public(ctx, catalog, issuer), Settings::of_issuer(issuer));
-    for (name, value) in json!(settings).as_object().into_iter().flatten() {
-        // The two flags are absent from OpenBao's answer.
-        if *value != false || name == "enable_aia_url_templating" && !issuer.urls.is_empty() {
-            data[name] = value.clone();
-        }
+pub fn described(ctx: &Context<'_>, catalog: &Catalog, issuer: &Issuer) -> PkiIssuer {
+    let settings = Settings::of_issuer(issuer);
+    let has_templates = settings.enable_aia_url_templating;
+    let revoked = issuer.revoked_ms != 0;
+    let auto_renew = !issuer.renewing_mount.is_empty();
+    let stage = match issuer.stage {
+        Stage::Current => "current",
+        Stage::Next(_) => "next",
+        Stage::Replaced => "replaced",
+    };
+    PkiIssuer {
+        public: public(ctx, catalog, issuer),
+        key_id: issuer.key_id.clone(),
+        manual_chain: Some(settings.manual_chain).filter(|chain| !chain.is_empty()),
+        leaf_not_after_behavior: settings.leaf_not_after_behavior,
+        usage: settings.usage.join(","),
+        revocation_signature_algorithm: settings.revocation_signature_algorithm,
+        urls: settings.urls,
+        // OpenBao's answer lacks it for an issuer without URLs.
+        enable_aia_url_templating: (has_templates || !issuer.urls.is_empty()).then_some(has_templates),
+        disable_name_constraint_checks: settings.disable_name_constraint_checks,
+        revoked,
+        revocation_time: revoked.then_some(issuer.revoked_ms / 1_000),
+        revocation_time_rfc3339: revoked.then(|| time_text(issuer.revoked_ms)),
+        auto_renew,
+        renewal_stage: auto_renew.then(|| stage.to_owned()),
     }
-    data["usage"] = settings.usage.join(",").into();
-    data["manual_chain"] = json!(Some(&issuer.manual_chain).filter(|chain| !chain.is_empty()));
-    data["key_id"] = issuer.key_id.as_str().into();
-    data["revoked"] = (issuer.revoked_ms != 0).into();
-    if issuer.revoked_ms != 0 {
-        data["revocation_time"] = (issuer.revoked_ms / 1_000).into();
-        data["revocation_time_rfc3339"] = time_text(issuer.revoked_ms).into();
-    }
-    if !issuer.renewing_mount.is_empty() {
-        data["auto_renew"] = true.into();
-        data["renewal_stage"] = match issuer.stage {
-            Stage::Current => "current",
-            Stage::Next(_) => "next",
-            Stage::Replaced => "replaced",
-        }
-        .into();
-    }
-    data
 }
 
 pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let ids = BTreeMap::from_iter(authority.issuers.iter().map(|issuer| (issuer.id.clone(), issuer)));
     let page = paging::page(ids.keys().cloned().collect(), request.query)?;
-    let info = page.iter().map(|id| {
-        let Issuer { name, key_id, certificate, revoked_ms, .. } = ids[id];
-        let info = json!({
-            "issuer_name": name,
-            "is_default": *id == authority.default_issuer,
-            "key_id": key_id,
-            "serial_number": certificate.serial.text(),
-            // For the agent, which replaces the certificates of an issuer that is revoked or gone.
-            "subject_key_id": hex::encode(certificate.key_id()),
-            "revoked": *revoked_ms != 0,
-        });
+    let entries = page.into_iter().map(|id| {
+        let issuer = ids[&id];
+        let info = PkiIssuerInfo {
+            issuer_name: issuer.name.clone(),
+            is_default: id == authority.default_issuer,
+            key_id: issuer.key_id.clone(),
+            serial_number: issuer.certificate.serial.text(),
+            subject_key_id: Some(hex::encode(issuer.certificate.key_id())),
+            revoked: issuer.revoked_ms != 0,
+        };
         (id, info)
     });
-    Ok(Reply::json(&json!({ "key_info": BTreeMap::from_iter(info), "keys": page })).into())
+    Ok(Reply::of(&KeysWithInfo::from_iter(entries)).into())
 }
 
 pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
-    Ok(Reply::json(&described(ctx, &authority, authority.issuer(request.param("issuer_ref"))?)).into())
+    Ok(Reply::of(&described(ctx, &authority, authority.issuer(request.param("issuer_ref"))?)).into())
 }
 
 /// `issuer/REF/json`, `/pem` and `/der`.
@@ -227,7 +253,7 @@ pub fn read_public(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) 
             Reply::raw("application/pem-certificate-chain", pem::write(LABEL, &issuer.certificate.der).into())
         }
         Some("der") => Reply::raw("application/pkix-cert", issuer.certificate.der.clone()),
-        _ => Reply::json(&public(ctx, &authority, issuer)),
+        _ => Reply::of(&public(ctx, &authority, issuer)),
     }
     .into())
 }
@@ -238,10 +264,12 @@ pub fn update(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     let old = authority.issuer(request.param("issuer_ref"))?;
     let base = match request.operation {
         Operation::Patch => Settings::of_issuer(old),
-        _ => Settings::of("", NotAfterBehavior::default(), &possible_usage(old), Urls::default()),
+        _ => Settings::of("", NotAfterBehavior::default(), &possible_usage(old), PkiUrls::default()),
     };
-    let mut issuer = fields::merged(&base, request.body)?.applied_to(&authority, old)?;
-    match fields::boolean(request.body, "auto_renew")? {
+    let settings = base.updated(request.body)?;
+    let auto_renew = settings.auto_renew.get()?;
+    let mut issuer = settings.applied_to(&authority, old)?;
+    match auto_renew {
         Some(true) => {
             let parent =
                 renewal::renewing_mount(ctx, &MountTable::load(ctx.view, ctx.barrier)?, &old.certificate)?;
@@ -256,7 +284,7 @@ pub fn update(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     }
     let mut catalog = authority.edit();
     *catalog.issuer_mut(&old.id)? = issuer.clone();
-    let reply = Reply::json(&described(ctx, &catalog, &issuer));
+    let reply = Reply::of(&described(ctx, &catalog, &issuer));
     Ok(Plan { txn: save(ctx, mount, &authority, catalog)?, reply })
 }
 
@@ -279,7 +307,8 @@ pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
 
 pub fn delete_all(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Plan, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
-    let (default_issuer, default_key) = (String::new(), String::new());
+    let default_issuer = String::new();
+    let default_key = String::new();
     let catalog =
         Catalog { issuers: Vec::new(), keys: Vec::new(), default_issuer, default_key, ..authority.edit() };
     let reply = warning(
@@ -292,12 +321,13 @@ pub fn delete_all(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Resu
 pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let old = authority.issuer(request.param("issuer_ref"))?;
-    let (mut txn, issued) = (mount.guarded_txn(ctx), Issued::new(old.certificate.clone(), &old.parent_scope));
+    let mut txn = mount.guarded_txn(ctx);
+    let issued = Issued::new(old.certificate.clone(), &old.parent_scope);
     // Also if it is revoked already: an earlier release did not tell its parent.
     let withdrawal::Withdrawal { is_listed, mut warnings } =
         withdrawal::revoke(ctx, &mut txn, mount, &issued, Publisher::Request)?;
     if old.revoked_ms != 0 {
-        return Ok(Plan { txn, reply: Reply::json(&described(ctx, &authority, old)) });
+        return Ok(Plan { txn, reply: Reply::of(&described(ctx, &authority, old)) });
     }
     let mut issuer = old.clone();
     issuer.mark_revoked(ctx.agreed_ms);

@@ -2,43 +2,89 @@
 
 use std::collections::BTreeMap;
 
+use conclave_api::pki::{KeyEncoding, KeyName, NewKey};
 use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, paging};
 use conclave_keys::pem;
-use serde_json::{Value, json};
+use conclave_schema::list::KeysWithInfo;
+use conclave_schema::{Request, Response};
 use zeroize::Zeroizing;
 
-use super::output::{Output, WithSecrets};
-use super::request::{answer, key_type, save, text, warning, with_new_key};
+use super::output::Output;
+use super::request::{answer, key_type, save, warning, with_new_key};
 use crate::catalog::{Authority, Key};
 use crate::x509::serial::with_colons;
 use crate::x509::signature::{PrivateKey, family_name};
 
-pub fn described(key: &Key) -> Value {
-    json!({ "key_id": key.id, "key_name": key.name, "key_type": family_name(key.private.key_type.family()) })
+#[derive(Request)]
+pub struct GenerateRequest {
+    #[api(flatten)]
+    key: NewKey,
+    #[api(flatten)]
+    name: KeyName,
+    #[api(flatten)]
+    encoding: KeyEncoding,
+}
+
+#[derive(Request)]
+pub struct ImportRequest {
+    /// One unencrypted private key, in PEM.
+    #[api(required)]
+    pem_bundle: Zeroizing<String>,
+    #[api(flatten)]
+    name: KeyName,
+}
+
+#[derive(Response)]
+pub struct KeyDetails {
+    key_id: String,
+    key_name: String,
+    key_type: String,
+    /// Only in the response to a read.
+    #[api(omit_empty)]
+    subject_key_id: Option<String>,
+    /// Only from `keys/generate/exported`.
+    #[api(omit_empty)]
+    private_key: Option<Zeroizing<String>>,
+}
+
+#[derive(Response)]
+pub struct KeyInfo {
+    key_name: String,
+    is_default: bool,
+}
+
+pub fn described(key: &Key) -> KeyDetails {
+    KeyDetails {
+        key_id: key.id.clone(),
+        key_name: key.name.clone(),
+        key_type: family_name(key.private.key_type.family()).to_owned(),
+        subject_key_id: None,
+        private_key: None,
+    }
 }
 
 pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let ids = BTreeMap::from_iter(authority.keys.iter().map(|key| (key.id.clone(), key)));
     let page = paging::page(ids.keys().cloned().collect(), request.query)?;
-    let info = page
-        .iter()
-        .map(|id| (id, json!({ "key_name": ids[id].name, "is_default": *id == authority.default_key })));
-    Ok(Reply::json(&json!({ "key_info": BTreeMap::from_iter(info), "keys": page })).into())
+    let entries = page.into_iter().map(|id| {
+        let info = KeyInfo { key_name: ids[&id].name.clone(), is_default: id == authority.default_key };
+        (id, info)
+    });
+    Ok(Reply::of(&KeysWithInfo::from_iter(entries)).into())
 }
 
 pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let key = authority.key(request.param("key_ref"))?;
-    let mut data = described(key);
-    data["subject_key_id"] = with_colons(&key.private.public()?.id()).into();
-    Ok(Reply::json(&data).into())
+    let subject_key_id = Some(with_colons(&key.private.public()?.id()));
+    Ok(Reply::of(&KeyDetails { subject_key_id, ..described(key) }).into())
 }
 
 pub fn rename(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
-    let renamed =
-        Key { name: text(request, "key_name")?, ..authority.key(request.param("key_ref"))?.clone() };
+    let name = KeyName::parse(request.body)?.key_name.get()?;
+    let renamed = Key { name, ..authority.key(request.param("key_ref"))?.clone() };
     authority.check_key_name(&renamed.name, &renamed.id)?;
     let mut catalog = authority.edit();
     catalog
@@ -46,7 +92,7 @@ pub fn rename(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
         .iter_mut()
         .filter(|key| key.id == renamed.id)
         .for_each(|key| key.name.clone_from(&renamed.name));
-    Ok(Plan { txn: save(ctx, mount, &authority, catalog)?, reply: Reply::json(&described(&renamed)) })
+    Ok(Plan { txn: save(ctx, mount, &authority, catalog)?, reply: Reply::of(&described(&renamed)) })
 }
 
 pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
@@ -68,8 +114,10 @@ pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
 }
 
 pub fn generate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
-    let (authority, name, output) =
-        (Authority::load(ctx, mount.uuid())?, text(request, "key_name")?, Output::of(request)?);
+    let authority = Authority::load(ctx, mount.uuid())?;
+    let given = GenerateRequest::parse(request.body)?;
+    let name = given.name.key_name.get()?;
+    let output = Output::with_key(&given.encoding)?;
     let is_exported = match request.param("exported") {
         "exported" => true,
         "internal" => false,
@@ -80,30 +128,29 @@ pub fn generate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> 
         }
     };
     authority.check_key_name(&name, "")?;
-    with_new_key(ctx, request, key_type(request)?, |ctx, key| {
-        let mut secret = BTreeMap::new();
-        if is_exported {
-            secret.insert("private_key", output.private_key(&key)?);
-        }
+    with_new_key(ctx, request, key_type(&given.key)?, |ctx, key| {
+        let private_key = is_exported.then(|| output.private_key(&key)).transpose()?;
         let mut catalog = authority.edit();
         let (id, _) = catalog.add_key(ctx, key, &name)?;
-        let reply = Reply::json(&WithSecrets { public: described(catalog.key(&id)?), secret });
+        let reply = Reply::of(&KeyDetails { private_key, ..described(catalog.key(&id)?) });
         Ok(Plan { txn: save(ctx, mount, &authority, catalog)?, reply })
     })
 }
 
 /// The only private key in a field.
-pub fn private_key(ctx: &Context<'_>, request: &Request<'_>, field: &str) -> Result<PrivateKey, Error> {
-    match &pem::private_keys(&Zeroizing::new(text(request, field)?))[..] {
+pub fn private_key(ctx: &Context<'_>, text: &str, field: &str) -> Result<PrivateKey, Error> {
+    match &pem::private_keys(text)[..] {
         [der] => PrivateKey::parse(ctx, der),
         _ => Err(Error::invalid(format!("{field} must have one unencrypted private key in PEM"))),
     }
 }
 
 pub fn import(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let (authority, key) = (Authority::load(ctx, mount.uuid())?, private_key(ctx, request, "pem_bundle")?);
+    let authority = Authority::load(ctx, mount.uuid())?;
+    let given = ImportRequest::parse(request.body)?;
+    let key = private_key(ctx, &given.pem_bundle, "pem_bundle")?;
     let mut catalog = authority.edit();
-    let (id, is_new) = catalog.add_key(ctx, key, &text(request, "key_name")?)?;
+    let (id, is_new) = catalog.add_key(ctx, key, &given.name.key_name.get()?)?;
     let warnings = Vec::from_iter(
         (!is_new).then(|| "Key already imported, use key/ endpoint to update name.".to_owned()),
     );

@@ -14,5 +14,4 @@ pub mod keys;
 mod output;
 mod request;
 mod revoke;
-pub mod roles;
-mod schema;
+mod roles;

@@ -1,15 +1,12 @@
 //! The formats in which answers have certificates and keys.
 
-use std::collections::BTreeMap;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use conclave_kernel::{Error, Reply, Request};
-use serde::Serialize;
-use serde_json::Value;
+use conclave_api::pki::{Encoding, ExportedKey, KeyEncoding, SignedCertificate};
+use conclave_kernel::Error;
+use conclave_schema::Invalid;
 use zeroize::Zeroizing;
 
-use super::request::text;
 use crate::x509::certificate::{self, Certificate};
 use crate::x509::signature::{PrivateKey, family_name, trimmed_pem};
 
@@ -30,49 +27,23 @@ pub struct Output {
     as_pkcs8: bool,
 }
 
-/// What an answer is about: a certificate or a CSR.
-pub struct Document<'a> {
-    pub field: &'static str,
-    pub label: &'static str,
-    pub der: &'a [u8],
-    /// Follows it in a bundle.
-    pub chain: &'a [&'a Certificate],
-    /// `None`: the client does not get it.
-    pub key: Option<&'a PrivateKey>,
-}
-
-impl<'a> Document<'a> {
-    pub fn of_certificate(
-        certificate: &'a Certificate,
-        chain: &'a [&'a Certificate],
-        key: Option<&'a PrivateKey>,
-    ) -> Self {
-        Self { field: "certificate", label: certificate::LABEL, der: &certificate.der, chain, key }
-    }
-}
-
-/// Keeps the texts that may have a private key out of JSON values, which are not wiped.
-#[derive(Serialize)]
-pub struct WithSecrets {
-    #[serde(flatten)]
-    pub public: Value,
-    #[serde(flatten)]
-    pub secret: BTreeMap<&'static str, Zeroizing<String>>,
-}
-
 impl Output {
-    pub fn of(request: &Request<'_>) -> Result<Self, Error> {
-        let format = match text(request, "format")?.as_str() {
+    pub fn of(given: &Encoding) -> Result<Self, Invalid> {
+        let format = match given.format.as_str() {
             "" | "pem" => Format::Pem,
             "der" => Format::Der,
             "pem_bundle" => Format::Bundle,
             _ => {
-                return Err(Error::invalid(
+                return Err(Invalid::new(
                     "the \"format\" path parameter must be \"pem\", \"der\", or \"pem_bundle\"",
                 ));
             }
         };
-        Ok(Self { format, as_pkcs8: text(request, "private_key_format")? == "pkcs8" })
+        Ok(Self { format, as_pkcs8: false })
+    }
+
+    pub fn with_key(given: &KeyEncoding) -> Result<Self, Invalid> {
+        Ok(Self { as_pkcs8: given.private_key_format == "pkcs8", ..Self::of(&given.encoding)? })
     }
 
     pub fn is_der(self) -> bool {
@@ -92,30 +63,44 @@ impl Output {
         Ok(self.encode(label, &der).into())
     }
 
-    /// `public`, with the document and its key.
-    pub fn reply(
+    pub fn exported(self, key: &PrivateKey) -> Result<ExportedKey, Error> {
+        Ok(ExportedKey {
+            private_key: self.private_key(key)?,
+            private_key_type: family_name(key.key_type.family()).to_owned(),
+        })
+    }
+
+    /// A certificate or a CSR. In a bundle, `key` comes before it, and `chain` after it.
+    pub fn document(
         self,
-        mut public: Value,
-        document: &Document<'_>,
-        warnings: Vec<String>,
-    ) -> Result<Reply, Error> {
-        let (mut main, mut secret) =
-            (Zeroizing::new(self.encode(document.label, document.der)), BTreeMap::new());
-        let private_key = document.key.map(|key| self.private_key(key)).transpose()?;
-        if self.format == Format::Bundle {
-            let chain: Vec<String> = document.chain.iter().map(|link| link.pem()).collect();
-            let parts = private_key
-                .iter()
-                .map(|key| key.as_str())
-                .chain([main.as_str()])
-                .chain(chain.iter().map(String::as_str));
-            main = parts.collect::<Vec<_>>().join("\n").into();
+        label: &str,
+        der: &[u8],
+        chain: &[&Certificate],
+        key: Option<&ExportedKey>,
+    ) -> Zeroizing<String> {
+        let main = self.encode(label, der);
+        if self.format != Format::Bundle {
+            return main.into();
         }
-        if let Some((key, text)) = document.key.zip(private_key) {
-            public["private_key_type"] = family_name(key.key_type.family()).into();
-            secret.insert("private_key", text);
+        let chain: Vec<String> = chain.iter().map(|link| link.pem()).collect();
+        let mut parts = Vec::from_iter(key.map(|key| key.private_key.as_str()));
+        parts.push(&main);
+        parts.extend(chain.iter().map(String::as_str));
+        parts.join("\n").into()
+    }
+
+    pub fn signed(
+        self,
+        certificate: &Certificate,
+        issuer: &Certificate,
+        chain: &[&Certificate],
+        key: Option<&ExportedKey>,
+    ) -> SignedCertificate {
+        SignedCertificate {
+            certificate: self.document(certificate::LABEL, &certificate.der, chain, key),
+            serial_number: certificate.serial.text(),
+            expiration: certificate.not_after_s,
+            issuing_ca: self.certificate(issuer),
         }
-        secret.insert(document.field, main);
-        Ok(Reply { warnings, ..Reply::json(&WithSecrets { public, secret }) })
     }
 }

@@ -1,28 +1,20 @@
 //! What several handlers read from a request, or do for it.
 
-use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, fields};
+use conclave_api::pki::{IssuerReference, NewKey};
+use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request};
 use conclave_keys::key_type::KeyType;
 use conclave_keys::material::Material;
 use conclave_proto::log::Txn;
-use serde_json::Value;
+use conclave_schema::Encode;
 
 use crate::catalog::{Authority, Catalog};
 use crate::x509::signature::PrivateKey;
 use crate::{crl, role};
 
-/// Empty if it is absent.
-pub fn text(request: &Request<'_>, field: &str) -> Result<String, Error> {
-    Ok(fields::text(request.body, field)?.unwrap_or_default())
-}
-
-pub fn flag(request: &Request<'_>, field: &str) -> Result<bool, Error> {
-    Ok(fields::boolean(request.body, field)? == Some(true))
-}
-
 /// The issuer that the path names, or else the body; empty: the default.
-pub fn issuer_reference(request: &Request<'_>) -> Result<String, Error> {
+pub fn issuer_reference(request: &Request<'_>, given: &IssuerReference) -> Result<String, Error> {
     match request.param("issuer_ref") {
-        "" => text(request, "issuer_ref"),
+        "" => Ok(given.issuer_ref.get()?),
         reference => Ok(reference.to_owned()),
     }
 }
@@ -35,10 +27,9 @@ pub fn as_invalid(error: Error) -> Error {
     }
 }
 
-/// The fields `key_type` and `key_bits`.
-pub fn key_type(request: &Request<'_>) -> Result<KeyType, Error> {
-    let bits = fields::not_negative("key_bits", fields::integer(request.body, "key_bits")?.unwrap_or(0))?;
-    match text(request, "key_type")?.as_str() {
+pub fn key_type(given: &NewKey) -> Result<KeyType, Error> {
+    let bits = given.key_bits.get()?.unwrap_or(0);
+    match given.key_type.get()?.unwrap_or_default().as_str() {
         "" => role::generated_type("rsa", bits),
         name => role::generated_type(name, bits),
     }
@@ -70,8 +61,8 @@ pub fn save(
     Ok(txn)
 }
 
-pub fn answer(data: &Value, warnings: Vec<String>) -> Reply {
-    Reply { warnings, ..Reply::json(data) }
+pub fn answer(data: &dyn Encode, warnings: Vec<String>) -> Reply {
+    Reply { warnings, ..Reply::of(data) }
 }
 
 /// An answer that has only a warning.

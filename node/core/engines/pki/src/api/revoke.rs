@@ -4,10 +4,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Mount, Plan, Request};
-use serde_json::json;
+use conclave_schema::{Request, Response};
+use zeroize::Zeroizing;
 
 use super::keys::private_key;
-use super::request::{answer, text, warning};
+use super::request::{answer, warning};
 use crate::catalog::Authority;
 use crate::records::confirmed_s;
 use crate::revocation::{self, Publisher};
@@ -15,9 +16,35 @@ use crate::x509::certificate::Certificate;
 use crate::x509::serial::Serial;
 use crate::{inventory, ocsp, withdrawal};
 
+#[derive(Request)]
+pub struct RevokeRequest {
+    /// The serial number in hex, with colons or hyphens.
+    serial_number: String,
+    /// Or the certificate in PEM, also one that is not stored.
+    certificate: String,
+}
+
+/// What `revoke-with-key` also has.
+#[derive(Request)]
+pub struct KeyProof {
+    /// The certificate's key, in PEM.
+    #[api(required)]
+    private_key: Zeroizing<String>,
+}
+
+#[derive(Response)]
+pub struct Revoked {
+    state: String,
+    /// Unix seconds.
+    revocation_time: u64,
+    revocation_time_rfc3339: String,
+}
+
 pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let (authority, mut txn) = (Authority::load(ctx, mount.uuid())?, mount.guarded_txn(ctx));
-    let issued = match (text(request, "serial_number")?.as_str(), text(request, "certificate")?.as_str()) {
+    let authority = Authority::load(ctx, mount.uuid())?;
+    let mut txn = mount.guarded_txn(ctx);
+    let given = RevokeRequest::parse(request.body)?;
+    let issued = match (given.serial_number.as_str(), given.certificate.as_str()) {
         ("", "") => {
             return Err(Error::invalid("The serial number or certificate to revoke must be provided."));
         }
@@ -36,10 +63,11 @@ pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
         }
     };
     let certificate = &issued.certificate;
-    if request.pattern == "revoke-with-key"
-        && private_key(ctx, request, "private_key")?.public()?.der != certificate.public_key.der
-    {
-        return Err(Error::invalid("provided private key does not match certificate's public key"));
+    if request.pattern == "revoke-with-key" {
+        let proof = KeyProof::parse(request.body)?;
+        if private_key(ctx, &proof.private_key, "private_key")?.public()?.der != certificate.public_key.der {
+            return Err(Error::invalid("provided private key does not match certificate's public key"));
+        }
     }
     if let Some(issuer) = authority.issuers.iter().find(|issuer| issuer.certificate.der == certificate.der) {
         return Err(Error::invalid(format!(
@@ -68,7 +96,11 @@ pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
         revocation::revoke(ctx, &mut txn, &authority, &[issued], 0, Publisher::Request)?;
     }
     let revoked_ms = earlier.map_or(ctx.agreed_ms, |earlier| earlier.revoked_ms);
-    let data = json!({ "state": "revoked", "revocation_time": revoked_ms / 1_000, "revocation_time_rfc3339": time_text(revoked_ms) });
+    let data = Revoked {
+        state: "revoked".to_owned(),
+        revocation_time: revoked_ms / 1_000,
+        revocation_time_rfc3339: time_text(revoked_ms),
+    };
     Ok(Plan { txn, reply: answer(&data, warnings) })
 }
 
@@ -79,8 +111,8 @@ pub fn ocsp_by_post(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>)
 
 /// The request is the rest of the path, in base64 of either alphabet.
 pub fn ocsp_by_get(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let (authority, given) =
-        (Authority::load(ctx, mount.uuid())?, request.param("path").trim_end_matches('='));
+    let authority = Authority::load(ctx, mount.uuid())?;
+    let given = request.param("path").trim_end_matches('=');
     let given = if given.len() > 2 * ocsp::REQUEST_BYTES_MAX { "" } else { given };
     let der = STANDARD_NO_PAD.decode(given.replace('-', "+").replace('_', "/")).unwrap_or_default();
     ocsp::respond(ctx, &authority, &der).map(Plan::from)

@@ -1,30 +1,20 @@
 //! `roles`.
 
 use conclave_kernel::{Context, Error, Mount, Operation, Plan, Reply, Request, fields, paging, stored};
-use serde_json::{Value, json};
+use conclave_schema::list::Keys;
 
 use super::request::answer;
 use crate::catalog::Authority;
 use crate::role::{self, Role};
-use crate::x509::extension::Policy;
-
-pub fn described(role: &Role) -> Value {
-    let mut data = json!(role);
-    // Vault shows it, though no client can set it.
-    data["allow_token_displayname"] = false.into();
-    if let Some(fields) = data.as_object_mut().filter(|_| role.serial_number_source.is_empty()) {
-        fields.remove("serial_number_source");
-    }
-    data
-}
 
 pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    Ok(Reply::json(&json!({ "keys": paging::page(Role::names(ctx, mount.uuid())?, request.query)? })).into())
+    let keys = paging::page(Role::names(ctx, mount.uuid())?, request.query)?;
+    Ok(Reply::of(&Keys { keys }).into())
 }
 
 pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let found = Role::load(ctx, mount.uuid(), request.param("name"))?.ok_or(Error::NotFound)?;
-    Ok(Reply::json(&described(&found.value)).into())
+    Ok(Reply::of(&*found.value).into())
 }
 
 /// A write resets what it does not name, and a patch keeps it.
@@ -33,7 +23,8 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     if !fields::is_name(name) {
         return Err(Error::invalid("the name of a role has letters, digits, '_', '-' and '.'"));
     }
-    let (key, mut txn) = (role::record_key(ctx, mount.uuid(), name), mount.guarded_txn(ctx));
+    let key = role::record_key(ctx, mount.uuid(), name);
+    let mut txn = mount.guarded_txn(ctx);
     let mut base = Role::default();
     if request.operation == Operation::Patch {
         let found = Role::load(ctx, mount.uuid(), name)?
@@ -41,16 +32,9 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         txn.require(key.clone(), found.revision);
         base = Role::clone(&found.value);
     }
-    let mut body = request.body.clone();
-    // Policies with qualifiers come as JSON in a text, which must not be split at its commas.
-    if let Some(policies) = body.get_mut("policy_identifiers")
-        && let Some(Ok(parsed)) = policies.as_str().map(serde_json::from_str::<Vec<Policy>>)
-    {
-        *policies = parsed.iter().map(|policy| serde_json::to_string(policy).unwrap_or_default()).collect();
-    }
-    let (mut role, mut warnings) = (fields::merged(&base, &body)?, Vec::new());
+    let mut role = base.updated(request.body)?;
     role.normalize()?;
-    warnings.extend(role.subject.warning());
+    let mut warnings = Vec::from_iter(role.subject_warning());
     if role.no_store && role.generate_lease {
         role.generate_lease = false;
         warnings.push("mutually exclusive values no_store=true and generate_lease=true were both specified; no_store=true takes priority".to_owned());
@@ -59,7 +43,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         warnings.push("The role's issuer does not exist yet, so the role cannot issue: see issuer_ref and config/issuers.".to_owned());
     }
     stored::put(ctx, &mut txn, &key, name, &role, 0)?;
-    Ok(Plan { txn, reply: answer(&described(&role), warnings) })
+    Ok(Plan { txn, reply: answer(&role, warnings) })
 }
 
 pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {

@@ -27,6 +27,7 @@ pub use self::pieces::PIECES;
 use self::pieces::{Entry, Pieces};
 use crate::catalog::{Authority, DEFAULT, Usage};
 use crate::records::{self, DAY_S, ENGINE, after_s, now_s};
+use crate::settings::filled_urls;
 use crate::x509::der::{ENUMERATED, tlv};
 use crate::x509::extension::{self, Extension};
 use crate::x509::serial::Serial;
@@ -233,7 +234,7 @@ impl<'a> Crl<'a> {
         let authority: &'a Authority<'a> = self.authority;
         let (issuer, key) = authority.signer_of(&self.head.scope, Usage::CrlSigning)?;
         // URLs that cannot be filled in stop issuing, but must not stop a CRL.
-        let urls = authority.urls_of(issuer).filled(&authority.cluster, &issuer.id).unwrap_or_default();
+        let urls = filled_urls(authority.urls_of(issuer), &authority.cluster, &issuer.id).unwrap_or_default();
         Some(Header {
             issuer: &issuer.certificate,
             key,

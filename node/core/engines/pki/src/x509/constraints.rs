@@ -1,19 +1,30 @@
 //! Name constraints (RFC 5280, 4.2.1.10): makes them from a request, and checks names against them.
 
-use conclave_kernel::{Error, fields};
-use serde_json::{Map, Value};
+use conclave_api::pki::Constraints;
+use conclave_kernel::Error;
 
 use super::der::{self, Element, SEQUENCE, constructed, list, sequence, tlv};
 use super::extension::{Extension, NAME_CONSTRAINTS};
 use super::name::{self, DNS, EMAIL, GeneralName, IP, URI, is_below};
 
-pub fn of_request(body: &Map<String, Value>) -> Result<Option<Extension>, Error> {
+pub fn of_request(given: &Constraints) -> Result<Option<Extension>, Error> {
+    let permitted = [
+        ("permitted_dns_domains", DNS, &given.permitted_dns_domains),
+        ("permitted_email_addresses", EMAIL, &given.permitted_email_addresses),
+        ("permitted_uri_domains", URI, &given.permitted_uri_domains),
+    ];
+    let excluded = [
+        ("excluded_dns_domains", DNS, &given.excluded_dns_domains),
+        ("excluded_email_addresses", EMAIL, &given.excluded_email_addresses),
+        ("excluded_uri_domains", URI, &given.excluded_uri_domains),
+    ];
     let mut halves = Vec::new();
-    for (half, number) in [("permitted", 0), ("excluded", 1)] {
+    for (number, lists, ranges) in
+        [(0, permitted, &given.permitted_ip_ranges), (1, excluded, &given.excluded_ip_ranges)]
+    {
         let mut bases = Vec::new();
-        for (kind, tag) in [("dns_domains", DNS), ("email_addresses", EMAIL), ("uri_domains", URI)] {
-            let field = format!("{half}_{kind}");
-            for base in fields::texts(body, &field)?.unwrap_or_default() {
+        for (field, tag, names) in lists {
+            for base in names {
                 let host =
                     base.split_once('@').filter(|_| tag == EMAIL).map_or(base.as_str(), |(_, host)| host);
                 if !base.is_ascii() || !host.strip_prefix('.').unwrap_or(host).split('.').all(name::is_label)
@@ -25,7 +36,7 @@ pub fn of_request(body: &Map<String, Value>) -> Result<Option<Extension>, Error>
                 bases.push(tlv(tag, &[base.as_bytes()]));
             }
         }
-        for range in fields::networks(body, &format!("{half}_ip_ranges"))?.unwrap_or_default() {
+        for range in ranges.iter().map(|range| range.network) {
             bases.push(tlv(IP, &[&name::octets(range.network()), &name::octets(range.netmask())]));
         }
         if !bases.is_empty() {

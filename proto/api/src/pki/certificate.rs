@@ -1,0 +1,197 @@
+//! What the requests for X.509 certificates share, and the responses about one certificate.
+
+use conclave_schema::{Deferred, Request, Response};
+use serde::{Deserialize, Serialize};
+use zeroize::Zeroizing;
+
+/// The deferred ones are not used if the names come from a CSR.
+#[derive(Default, Request)]
+#[api(client)]
+pub struct NameFields {
+    /// The common name (CN) of the subject.
+    pub common_name: String,
+    /// Further host names and email addresses.
+    pub alt_names: Deferred<Vec<String>>,
+    /// IP addresses, as alternative names.
+    pub ip_sans: Deferred<Vec<String>>,
+    /// URIs, as alternative names.
+    pub uri_sans: Deferred<Vec<String>>,
+    /// The attribute `serialNumber` of the subject, not the certificate's number.
+    pub serial_number: Deferred<String>,
+    /// Do not repeat the common name among the alternative names.
+    pub exclude_cn_from_sans: Deferred<bool>,
+    #[api(flatten)]
+    pub other: OtherNames,
+}
+
+#[derive(Default, Request)]
+#[api(client)]
+pub struct OtherNames {
+    /// Other alternative names, each as `OID;UTF8:VALUE`.
+    pub other_sans: Vec<String>,
+}
+
+/// The parts of a subject that describe an organization. Roles store it.
+#[derive(Clone, Default, Serialize, Deserialize, Request, Response)]
+#[serde(default)]
+#[api(settings, client)]
+pub struct Organization {
+    /// The subject's organization (O).
+    pub organization: Vec<String>,
+    /// The subject's organizational unit (OU).
+    pub ou: Vec<String>,
+    /// The subject's country (C).
+    pub country: Vec<String>,
+    /// The subject's state or province (ST).
+    pub province: Vec<String>,
+    /// The subject's town (L).
+    pub locality: Vec<String>,
+    /// The subject's street.
+    pub street_address: Vec<String>,
+    /// The subject's postal code.
+    pub postal_code: Vec<String>,
+}
+
+#[derive(Default, Request)]
+#[api(client)]
+pub struct ValidityFields {
+    /// Lifetime of the certificate. Default: the role's, or the mount's.
+    #[api(duration)]
+    pub ttl: Deferred<u64>,
+    /// When it ends, in place of `ttl`.
+    #[api(kind = Time)]
+    pub not_after: String,
+    /// When it begins. Default: a moment ago.
+    #[api(kind = Time)]
+    pub not_before: String,
+}
+
+/// What a certificate may be used for, and how it is signed. Roles store it.
+#[derive(Clone, Default, Serialize, Deserialize, Request, Response)]
+#[serde(default = "UsageFields::of_leaf")]
+#[api(settings, client)]
+pub struct UsageFields {
+    /// Key usages, such as `DigitalSignature`. Default: the usual ones.
+    pub key_usage: Vec<String>,
+    /// Extended key usages, such as `ServerAuth`.
+    pub ext_key_usage: Vec<String>,
+    /// Further extended key usages, as OIDs.
+    pub ext_key_usage_oids: Vec<String>,
+    /// Size of the signature's hash: 256, 384 or 512. Default: what suits the key.
+    #[api(duration, kind = Integer)]
+    pub signature_bits: u64,
+    /// An RSA key signs with PSS.
+    pub use_pss: bool,
+}
+
+impl UsageFields {
+    /// The defaults for a certificate that is no authority's.
+    pub fn of_leaf() -> Self {
+        let key_usage = ["DigitalSignature", "KeyAgreement", "KeyEncipherment"].map(str::to_owned).into();
+        Self { key_usage, ..Self::default() }
+    }
+}
+
+#[derive(Default, Request)]
+#[api(client)]
+pub struct CsrFields {
+    /// The certificate signing request, in PEM.
+    #[api(required)]
+    pub csr: String,
+    #[api(hidden)]
+    pub private_key_format: String,
+}
+
+#[derive(Default, Request)]
+#[api(client)]
+pub struct IssuerReference {
+    /// The issuer, unless the path or a role names one. Default: `default`.
+    pub issuer_ref: Deferred<String>,
+}
+
+#[derive(Default, Request)]
+#[api(client)]
+pub struct NewKey {
+    /// Type of a new key. Default: `rsa`.
+    #[api(choice = "rsa ec ed25519")]
+    pub key_type: Deferred<Option<String>>,
+    /// For RSA 2048 (default), 3072 or 4096; for EC 256 (default), 384 or 521.
+    pub key_bits: Deferred<Option<u64>>,
+}
+
+impl NewKey {
+    /// Whether the request has one of the fields, with any value.
+    pub fn is_given(&self) -> bool {
+        self.key_type.get() != Ok(None) || self.key_bits.get() != Ok(None)
+    }
+}
+
+#[derive(Default, Request)]
+#[api(client)]
+pub struct KeyName {
+    /// A name to use in place of the key's ID.
+    pub key_name: Deferred<String>,
+}
+
+#[derive(Default, Request)]
+#[api(client)]
+pub struct Encoding {
+    /// Encoding of the answer; `der` is in base64. Default: `pem`.
+    #[api(choice = "pem der pem_bundle")]
+    pub format: String,
+}
+
+/// For a response that may have a private key.
+#[derive(Default, Request)]
+#[api(client)]
+pub struct KeyEncoding {
+    #[api(flatten)]
+    pub encoding: Encoding,
+    /// With `pkcs8`, a returned key is in PKCS#8, not in its type's own format.
+    pub private_key_format: String,
+}
+
+#[derive(Response)]
+pub struct SignedCertificate {
+    /// With the format `pem_bundle`, also the private key, if one is returned, and the chain.
+    pub certificate: Zeroizing<String>,
+    pub serial_number: String,
+    /// Unix seconds.
+    pub expiration: i64,
+    pub issuing_ca: String,
+}
+
+#[derive(Response)]
+pub struct ExportedKey {
+    pub private_key: Zeroizing<String>,
+    pub private_key_type: String,
+}
+
+/// The response of `issue`, `sign` and `sign-verbatim`.
+#[derive(Response)]
+pub struct PkiLeaf {
+    #[api(flatten)]
+    pub signed: SignedCertificate,
+    /// Unix seconds.
+    pub not_before: i64,
+    #[api(omit_empty)]
+    pub ca_chain: Vec<String>,
+    #[api(flatten)]
+    pub key: Option<ExportedKey>,
+}
+
+/// The response of the paths below `cert/`.
+#[derive(Default, Response)]
+pub struct PkiCertificate {
+    /// In PEM. At the path of a chain or a CRL, it is that.
+    pub certificate: String,
+    /// Unix seconds; 0: it is not revoked.
+    pub revocation_time: i64,
+    pub revocation_time_rfc3339: String,
+    /// Only for a revoked certificate.
+    #[api(omit_empty)]
+    pub issuer_id: Option<String>,
+    /// Only at `cert/ca_chain`.
+    #[api(omit_empty)]
+    pub ca_chain: Option<String>,
+}

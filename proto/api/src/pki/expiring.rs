@@ -1,0 +1,57 @@
+//! What ends soon in a PKI mount. Times are in RFC 3339.
+
+use conclave_schema::{Deferred, Request, Response};
+
+#[derive(Default, Request)]
+#[api(client)]
+pub struct ExpiringRequest {
+    /// How far to look ahead. Default: 30 days.
+    #[api(duration)]
+    pub within: Deferred<Option<u64>>,
+    /// Also certificates for whose names there is a later one.
+    pub include_replaced: Option<bool>,
+    /// The value of `next` in the previous answer.
+    pub after: String,
+    /// Certificates in one answer, up to 50000. Default: 1000.
+    pub limit: Option<i64>,
+}
+
+#[derive(Response)]
+pub struct PkiExpiring {
+    pub certificates: Vec<PkiExpiringCertificate>,
+    /// Certificates of all pages.
+    pub total: u64,
+    /// The value of `after` for the next page; null: this is the last.
+    pub next: Option<String>,
+    pub issuers: Vec<PkiExpiringIssuer>,
+    pub roles: Vec<PkiFailingRole>,
+}
+
+#[derive(Response)]
+pub struct PkiExpiringCertificate {
+    pub serial_number: String,
+    pub common_name: String,
+    pub alt_names: Vec<String>,
+    pub role: String,
+    pub is_ca: bool,
+    pub not_after: String,
+}
+
+#[derive(Response)]
+pub struct PkiExpiringIssuer {
+    pub issuer_id: String,
+    pub issuer_name: String,
+    pub common_name: String,
+    pub not_after: String,
+    /// When its successor takes over; null: none will.
+    pub replaced_at: Option<String>,
+}
+
+#[derive(Response)]
+pub struct PkiFailingRole {
+    pub name: String,
+    pub issuer_id: String,
+    pub fails_from: String,
+    /// Why no renewal prevents it.
+    pub reason: String,
+}

@@ -1,0 +1,130 @@
+//! The issuers of a PKI mount, and their URLs.
+
+use conclave_schema::{Request, Response};
+use serde::{Deserialize, Serialize};
+use zeroize::Zeroizing;
+
+/// What anybody may read.
+#[derive(Response)]
+pub struct PkiPublicIssuer {
+    pub issuer_id: String,
+    pub issuer_name: String,
+    pub certificate: String,
+    pub ca_chain: Vec<String>,
+}
+
+#[derive(Response)]
+pub struct PkiIssuer {
+    #[api(flatten)]
+    pub public: PkiPublicIssuer,
+    /// Empty: the mount does not have its key.
+    pub key_id: String,
+    /// Null: the chain is found automatically.
+    pub manual_chain: Option<Vec<String>>,
+    pub leaf_not_after_behavior: String,
+    /// Separated by commas.
+    pub usage: String,
+    pub revocation_signature_algorithm: String,
+    #[api(flatten)]
+    pub urls: UrlLists,
+    #[api(omit_empty)]
+    pub enable_aia_url_templating: Option<bool>,
+    #[api(omit_empty)]
+    pub disable_name_constraint_checks: bool,
+    pub revoked: bool,
+    /// Unix seconds.
+    #[api(omit_empty)]
+    pub revocation_time: Option<u64>,
+    #[api(omit_empty)]
+    pub revocation_time_rfc3339: Option<String>,
+    #[api(omit_empty)]
+    pub auto_renew: bool,
+    /// With `auto_renew`: `current`, `next` or `replaced`.
+    #[api(omit_empty)]
+    pub renewal_stage: Option<String>,
+}
+
+/// An entry of the list of issuers.
+#[derive(Response)]
+pub struct PkiIssuerInfo {
+    pub issuer_name: String,
+    pub is_default: bool,
+    pub key_id: String,
+    pub serial_number: String,
+    /// In hex.
+    ///
+    /// For the agent, which replaces the certificates of an issuer that is revoked or gone. Vault's list does not have it.
+    #[api(omit_empty)]
+    pub subject_key_id: Option<String>,
+    pub revoked: bool,
+}
+
+#[derive(Response)]
+pub struct PkiDefaultIssuer {
+    /// Its ID; empty: there is none.
+    pub default: String,
+    pub default_follows_latest_issuer: bool,
+}
+
+#[derive(Default, Request)]
+#[api(client)]
+pub struct ImportIssuersRequest {
+    /// Certificates in PEM, and unencrypted keys where the path imports keys.
+    pub pem_bundle: Zeroizing<String>,
+    /// Or certificates only, in PEM.
+    #[api(kind = Text)]
+    pub certificate: Zeroizing<String>,
+}
+
+/// Where verifiers find an issuer's certificate, CRLs and OCSP responder.
+#[derive(Clone, Default, Serialize, Deserialize, Request, Response)]
+#[serde(default)]
+#[api(settings, client)]
+pub struct UrlLists {
+    /// URLs of the issuer's certificate.
+    pub issuing_certificates: Vec<String>,
+    /// URLs of the CRL.
+    pub crl_distribution_points: Vec<String>,
+    /// URLs of the delta CRL.
+    pub delta_crl_distribution_points: Vec<String>,
+    /// URLs of the OCSP responder.
+    pub ocsp_servers: Vec<String>,
+}
+
+impl UrlLists {
+    pub fn is_empty(&self) -> bool {
+        self.issuing_certificates.is_empty()
+            && self.crl_distribution_points.is_empty()
+            && self.delta_crl_distribution_points.is_empty()
+            && self.ocsp_servers.is_empty()
+    }
+}
+
+/// `config/urls`. Mounts and issuers store it.
+#[derive(Clone, Default, Serialize, Deserialize, Request, Response)]
+#[serde(default)]
+#[api(settings, client)]
+pub struct PkiUrls {
+    #[serde(flatten)]
+    #[api(flatten)]
+    pub lists: UrlLists,
+    /// Fill in `{{issuer_id}}`, `{{cluster_path}}` and `{{cluster_aia_path}}`.
+    pub enable_templating: bool,
+}
+
+impl PkiUrls {
+    pub fn is_empty(&self) -> bool {
+        self.lists.is_empty()
+    }
+}
+
+/// `config/cluster`: the addresses of the mount, for templates. Mounts store it.
+#[derive(Clone, Default, Serialize, Deserialize, Request, Response)]
+#[serde(default)]
+#[api(settings, client)]
+pub struct PkiCluster {
+    /// The URL at which clients reach this mount. ACME needs it.
+    pub path: String,
+    /// Another URL of it for certificates and CRLs, usually without TLS.
+    pub aia_path: String,
+}

@@ -1,0 +1,87 @@
+//! SSH certificates and one-time passwords.
+
+use std::collections::BTreeMap;
+
+use conclave_schema::{Deferred, Request, Response};
+use zeroize::Zeroizing;
+
+use super::certificate::ExportedKey;
+
+#[derive(Default, Request)]
+#[api(client)]
+pub struct SshCertificateFields {
+    /// Whose certificate it is. Default: `user`.
+    #[api(choice = "user host")]
+    pub cert_type: String,
+    /// User or host names. Default for users: `default_user` of the role.
+    pub valid_principals: Deferred<Option<Vec<String>>>,
+    /// Its lifetime. Default: the role's.
+    #[api(duration)]
+    pub ttl: u64,
+    /// The ID that sshd logs, if the role lets callers choose it.
+    pub key_id: String,
+    /// Options such as `force-command`, added to those of the role.
+    pub critical_options: BTreeMap<String, String>,
+    /// Extensions such as `permit-pty`, in place of those of the role.
+    pub extensions: BTreeMap<String, String>,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct SshSignRequest {
+    /// The key, as a line of a `.pub` file.
+    #[api(required)]
+    pub public_key: String,
+    #[api(flatten)]
+    pub certificate: SshCertificateFields,
+}
+
+#[derive(Response)]
+pub struct SshSignedKey {
+    /// In hex.
+    pub serial_number: String,
+    pub signed_key: String,
+    /// Unix seconds.
+    ///
+    /// By it the agent knows when to ask for another. Vault does not send it.
+    #[api(omit_empty)]
+    pub expiration: Option<u64>,
+    pub issuer_id: String,
+    #[api(flatten)]
+    pub key: Option<ExportedKey>,
+}
+
+#[derive(Response)]
+pub struct SshIssuer {
+    pub issuer_id: String,
+    pub issuer_name: String,
+    /// A line for `TrustedUserCAKeys`.
+    pub public_key: String,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct SshHost {
+    /// The IP address of the host.
+    #[api(required)]
+    pub ip: String,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct SshOtpRequest {
+    #[api(flatten)]
+    pub host: SshHost,
+    /// The user at the host. Default: the role's.
+    pub username: String,
+}
+
+#[derive(Response)]
+pub struct SshOtp {
+    /// The one-time password.
+    pub key: Zeroizing<String>,
+    pub key_type: String,
+    pub username: String,
+    pub ip: String,
+    pub port: u16,
+}
