@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use conclave_api::identity::{PersonEntity, PersonRequest};
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, fields, stored};
+use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, stored};
 use conclave_proto::log::Txn;
 use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::identity::{self, Alias, Entity, name};
 use crate::params::TokenParams;
@@ -109,14 +110,15 @@ pub fn create(
 
 /// `identity/person`.
 pub fn handle(ctx: &mut Context<'_>, mounts: &MountTable, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let (typed, mut txn) = (fields::text(body, "name")?.unwrap_or_default(), Txn::default());
+    let PersonRequest { name: typed, create } = PersonRequest::parse(body)?;
+    let mut txn = Txn::default();
     let entity = find_or_create(ctx, &mut txn, mounts, &typed)?;
-    if !txn.is_empty() && fields::boolean(body, "create")? != Some(true) {
+    if !txn.is_empty() && create.get()? != Some(true) {
         return Err(Error::invalid(format!(
             "{typed:?} has never logged in, and so has no entity and is in no group"
         )));
     }
-    let reply = Reply::json(&json!({ "id": entity.id, "name": entity.name, "created": !txn.is_empty() }));
+    let reply = Reply::of(&PersonEntity { id: entity.id, name: entity.name, created: !txn.is_empty() });
     Ok(Plan { txn, reply })
 }
 

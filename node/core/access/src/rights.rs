@@ -1,10 +1,16 @@
 //! Reports the rights of a caller: `sys/capabilities`, `sys/policies/explain` and
 //! `sys/internal/ui/resultant-acl`. These endpoints grant nothing.
 
-use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, fields};
-use serde_json::{Map, Value, json};
+use conclave_api::policy::{
+    AccessorCapabilitiesRequest, CapabilitiesByPath, CapabilitiesRequest, ExplainRequest,
+    TokenCapabilitiesRequest,
+};
+use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply};
+use conclave_schema::lenient;
+use serde_json::{Map, Value};
 
 use crate::identity::ResolvedEntity;
+use crate::policy::explain::{open_path, owned};
 use crate::policy::iam::{Action, Origin};
 use crate::policy::{Access, Caller, Explanation, NO_PARAMETERS, OwnRoute, Scope};
 use crate::token;
@@ -72,21 +78,23 @@ pub fn handle(
     paths: Paths<'_>,
 ) -> Result<Plan, Error> {
     match request {
-        RightsRequest::CapabilitiesSelf => capabilities(caller, body, paths),
+        RightsRequest::CapabilitiesSelf => capabilities(caller, CapabilitiesRequest::parse(body)?, paths),
         RightsRequest::Capabilities => {
-            let token = fields::text(body, "token")?.unwrap_or_default();
-            let found = token::find_token(ctx.view, ctx.barrier, &token, ctx.now_ms)?;
+            let TokenCapabilitiesRequest { token, question } = TokenCapabilitiesRequest::parse(body)?;
+            let found = token::find_token(ctx.view, ctx.barrier, &token.unwrap_or_default(), ctx.now_ms)?;
             let found = found.ok_or_else(|| Error::invalid("invalid token"))?;
-            capabilities(&holder(ctx, paths, &found)?, body, paths)
+            capabilities(&holder(ctx, paths, &found)?, question, paths)
         }
         RightsRequest::CapabilitiesAccessor => {
-            let accessor = fields::text(body, "accessor")?.filter(|accessor| !accessor.is_empty());
+            let AccessorCapabilitiesRequest { accessor, question } =
+                AccessorCapabilitiesRequest::parse(body)?;
+            let accessor = accessor.filter(|accessor| !accessor.is_empty());
             let accessor = accessor.ok_or_else(|| Error::invalid("missing accessor"))?;
             let found = token::find_by_accessor(ctx.view, ctx.barrier, &accessor, ctx.now_ms)?;
             let found = found.ok_or_else(|| Error::invalid("invalid accessor"))?;
-            capabilities(&holder(ctx, paths, &found)?, body, paths)
+            capabilities(&holder(ctx, paths, &found)?, question, paths)
         }
-        RightsRequest::ResultantAcl => Ok(Reply::json(&caller.acl().resultant()).into()),
+        RightsRequest::ResultantAcl => Ok(Reply::of(&caller.acl().resultant()).into()),
         RightsRequest::Explain => explain(ctx, caller, body, paths),
     }
 }
@@ -101,11 +109,8 @@ fn holder(ctx: &Context<'_>, paths: Paths<'_>, found: &token::StoredToken) -> Re
     token::caller_of(ctx, paths.mounts, (&found.entry, resolved.as_ref()), acl, Origin::default())
 }
 
-fn capabilities(caller: &Caller, body: &Map<String, Value>, known: Paths<'_>) -> Result<Plan, Error> {
-    let paths = match fields::texts(body, "paths")? {
-        Some(paths) if !paths.is_empty() => paths,
-        _ => fields::texts(body, "path")?.unwrap_or_default(),
-    };
+fn capabilities(caller: &Caller, question: CapabilitiesRequest, known: Paths<'_>) -> Result<Plan, Error> {
+    let paths = if question.paths.is_empty() { question.path.get()? } else { question.paths };
     if paths.is_empty() {
         return Err(Error::invalid("paths must be supplied"));
     }
@@ -115,17 +120,17 @@ fn capabilities(caller: &Caller, body: &Map<String, Value>, known: Paths<'_>) ->
     if paths.len() > PATHS_MAX {
         return Err(Error::invalid(format!("a request can name at most {PATHS_MAX} paths")));
     }
-    let mut data = Map::new();
+    let mut data = CapabilitiesByPath::new();
     for path in &paths {
         let own_route = OwnRoute::below_mount(known.mounts, path.trim_start_matches('/'), None);
         let granted =
             caller.capabilities(path, own_route.as_ref(), |access| (known.scope)(caller, access, None))?;
         if paths.len() == 1 {
-            data.insert("capabilities".to_owned(), json!(granted));
+            data.insert("capabilities".to_owned(), owned(granted.clone()));
         }
-        data.insert(path.clone(), json!(granted));
+        data.insert(path.clone(), owned(granted));
     }
-    Ok(Reply::json(&data).into())
+    Ok(Reply::of(&data).into())
 }
 
 /// Explains why a request would be allowed or denied: for the caller's token, or, for callers with
@@ -136,13 +141,13 @@ fn explain(
     body: &Map<String, Value>,
     paths: Paths<'_>,
 ) -> Result<Plan, Error> {
-    let path = fields::text(body, "path")?.unwrap_or_default();
+    let ExplainRequest { path, operation: asked, parameters, wrap_ttl, accessor } =
+        ExplainRequest::parse(body)?;
     let path = path.trim_start_matches('/').trim_start_matches("v1/");
     if path.is_empty() {
         return Err(Error::invalid("path must be supplied"));
     }
-    let asked = fields::text(body, "operation")?.unwrap_or_default();
-    let parameters = fields::object(body, "parameters")?.unwrap_or(&NO_PARAMETERS);
+    let parameters = parameters.unwrap_or(&NO_PARAMETERS);
     let action = Action::find(&asked);
     let equivalent = action.map(|action| (paths.equivalent)(action, path, parameters)).transpose()?;
     let operation = match asked.as_str() {
@@ -162,7 +167,7 @@ fn explain(
     let PathProperties { api_path, root_protected, canonical_path, distinguishes_create, is_open } =
         (paths.place_of)(operation, path);
     let api_path = equivalent.as_ref().map(|request| request.path.clone()).or(api_path);
-    let limit = fields::text(parameters, "limit").unwrap_or_default();
+    let limit = lenient::text(parameters, "limit").unwrap_or_default();
     let own_route = OwnRoute::below_mount(paths.mounts, api_path.as_deref().unwrap_or(path), None);
     let access = Access {
         operation,
@@ -172,14 +177,12 @@ fn explain(
         creates: (asked == "create" && distinguishes_create) || action == Some(Action::CreateSecret),
         root_protected,
         parameters: Some(parameters),
-        wrap_ttl_s: fields::duration_s(body, "wrap_ttl")?
-            .and_then(|seconds| u64::try_from(seconds).ok())
-            .filter(|seconds| *seconds > 0 && action.is_none()),
+        wrap_ttl_s: u64::try_from(wrap_ttl).ok().filter(|seconds| *seconds > 0 && action.is_none()),
         list_limit: limit.as_deref(),
     };
     let explain_for = |caller: &Caller| {
         if is_open && action.is_none() {
-            return Ok(Explanation::open_path());
+            return Ok(open_path());
         }
         let explain = |access: Access<'_>| {
             // Statements judge the members of AWS's request, and rules the parameters of Vault's.
@@ -190,7 +193,7 @@ fn explain(
         let first = explain(access)?;
         if first.allowed
             && operation == Operation::Read
-            && fields::boolean(parameters, "raw") != Ok(Some(true))
+            && lenient::boolean(parameters, "raw") != Ok(Some(true))
         {
             return Ok(refused_target(caller, access.path, paths)?.unwrap_or(first));
         }
@@ -199,7 +202,7 @@ fn explain(
         let further = first.allowed && asked == "write" && distinguishes_create;
         if further { explain(Access { creates: true, ..access }) } else { Ok(first) }
     };
-    let mut explanation = match fields::text(body, "accessor")?.filter(|accessor| !accessor.is_empty()) {
+    let mut explanation = match accessor.filter(|accessor| !accessor.is_empty()) {
         None => explain_for(caller)?,
         Some(_) if !caller.acl().may_sudo("sys/policies/explain") => return Err(Error::Denied),
         Some(accessor) => {
@@ -208,7 +211,7 @@ fn explain(
         }
     };
     note_approval(&mut explanation, &access, paths.mounts);
-    Ok(Reply::json(&Explanation { path: api_path, ..explanation }).into())
+    Ok(Reply::of(&Explanation { path: api_path, ..explanation }).into())
 }
 
 /// Only for those whom policies allow the change: others must not learn of the folder.

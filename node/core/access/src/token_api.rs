@@ -3,18 +3,22 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use conclave_api::token::{
+    ByAccessorRequest, ByTokenRequest, TokenCreateRequest, TokenOrOwnRequest, TokenRenewRequest,
+};
 use conclave_kernel::external_call::{ExternalResponses, Halt};
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, MountTable, Plan, Reply, Stored, fields};
 use conclave_proto::log::Txn;
-use serde_json::{Map, Value, json};
+use conclave_schema::list::Keys;
+use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use crate::identity::{self, ResolvedEntity};
 use crate::login;
 use crate::method::LoginMethods;
 use crate::policy::store as policies;
-use crate::token::create::{self, Creation, Creator, plan_create};
+use crate::token::create::{Creation, Creator, plan_create};
 use crate::token::entry::TokenEntry;
 use crate::token::identify::Identified;
 use crate::token::lookup::{AuditDetails, AuthBlock, LookupData};
@@ -89,37 +93,31 @@ pub fn handle(
             create(ctx, caller, Creation::of(body)?, Some(&role), body)
         }
         R::LookupSelf => Ok(lookup_self(ctx, caller)),
-        R::Lookup => match token_in(body)? {
-            Some(token) => lookup(ctx, caller, &token),
-            None => Ok(lookup_self(ctx, caller)),
+        R::Lookup => match TokenOrOwnRequest::parse(body)?.token {
+            Some(token) if !token.is_empty() => lookup(ctx, caller, &token),
+            _ => Ok(lookup_self(ctx, caller)),
         },
         R::LookupAccessor => {
-            let found = by_accessor(ctx, body)?.ok_or_else(invalid_accessor)?;
+            let found = by_accessor(ctx, &accessor_in(body)?)?.ok_or_else(invalid_accessor)?;
             lookup_reply(ctx, &found, "")
         }
         R::RenewSelf => return renew(ctx, caller, caller.token, body),
-        R::Renew => return renew(ctx, caller, &token_in(body)?.ok_or_else(missing_token)?, body),
+        R::Renew => return renew(ctx, caller, &token_in(body)?, body),
         R::RenewAccessor => {
-            let found = by_accessor(ctx, body)?.ok_or_else(invalid_accessor)?;
+            let found = by_accessor(ctx, &accessor_in(body)?)?.ok_or_else(invalid_accessor)?;
             return renew_found(ctx, caller, &found, "", body);
         }
         R::RevokeSelf => revoke(ctx, caller.token),
-        R::Revoke => revoke(ctx, &token_in(body)?.ok_or_else(missing_token)?),
-        R::RevokeAccessor => match by_accessor(ctx, body)? {
-            Some(found) => Ok(done(plan_revoke(ctx, &found)?)),
-            None => {
-                let accessor = fields::text(body, "accessor")?.unwrap_or_default();
-                Ok(Plan { txn: end_invalid(ctx, &accessor)?, ..warned("No token found with this accessor") })
-            }
-        },
+        R::Revoke => revoke(ctx, &token_in(body)?),
+        R::RevokeAccessor => revoke_accessor(ctx, &accessor_in(body)?),
         R::RevokeOrphan => {
-            let token = token_in(body)?.ok_or_else(missing_token)?;
+            let token = token_in(body)?;
             let found = find(ctx, &token)?.ok_or_else(|| Error::invalid("token to revoke not found"))?;
             Ok(done(plan_revoke_orphan(ctx, &found)?))
         }
         R::Accessors => {
             let keys = store::accessors(ctx.view, ctx.barrier, ctx.now_ms)?;
-            Ok(Reply::json(&json!({ "keys": keys })).into())
+            Ok(Reply::of(&Keys { keys }).into())
         }
         R::Tidy => tidy::plan_start(ctx),
         R::RoleList => role_api::list(ctx),
@@ -147,8 +145,9 @@ fn create(
             warnings.push(format!("Policy {policy:?} does not exist"));
         }
     }
-    warnings.extend(fields::unknown_warning(body.keys().map(String::as_str), &create::FIELDS));
-    let (entry, token) = (&created.entry, created.token.expose());
+    warnings.extend(fields::body_warnings(body, &[TokenCreateRequest::FIELDS]));
+    let entry = &created.entry;
+    let token = created.token.expose();
     let auth =
         AuthBlock::of(entry, token, entry.parent.is_none(), created.lasts_ms, &created.identity_policies);
     let mut reply = Reply { warnings, ..Reply::empty(200) };
@@ -208,7 +207,7 @@ fn renew_found(
     token: &str,
     body: &Map<String, Value>,
 ) -> Result<Plan, Halt> {
-    let mut increment_ms = fields::seconds(body, "increment")?.unwrap_or_default().saturating_mul(MS_PER_S);
+    let mut increment_ms = TokenRenewRequest::parse(body)?.increment.get()?.saturating_mul(MS_PER_S);
     let (held, params) =
         caller.methods.may_renew(ctx, &found.entry, caller.certificates, caller.responses)?;
     let mut found = found.clone();
@@ -216,12 +215,14 @@ fn renew_found(
     if let Some(params) = params {
         // Changes to a user or role also apply to renewals of existing tokens.
         let lifetimes = login::lifetimes(&params, issuing_mount(caller.mounts, entry), &mut Vec::new());
-        (entry.max_ttl_ms, entry.period_ms) = (lifetimes.max_ttl_ms, lifetimes.period_ms);
+        entry.max_ttl_ms = lifetimes.max_ttl_ms;
+        entry.period_ms = lifetimes.period_ms;
         if increment_ms == 0 {
             increment_ms = lifetimes.ttl_ms;
         }
     }
-    let (is_own, uses_left) = (caller.identified.hash() == found.hash, entry.uses_left);
+    let is_own = caller.identified.hash() == found.hash;
+    let uses_left = entry.uses_left;
     if is_own {
         entry.uses_left = uses_left.saturating_sub(1);
     }
@@ -264,20 +265,29 @@ fn revoke(ctx: &mut Context<'_>, token: &str) -> Result<Plan, Error> {
     }
 }
 
+fn revoke_accessor(ctx: &mut Context<'_>, accessor: &str) -> Result<Plan, Error> {
+    match by_accessor(ctx, accessor)? {
+        Some(found) => Ok(done(plan_revoke(ctx, &found)?)),
+        None => Ok(Plan { txn: end_invalid(ctx, accessor)?, ..warned("No token found with this accessor") }),
+    }
+}
+
 fn find(ctx: &Context<'_>, token: &str) -> Result<Option<StoredToken>, Error> {
     store::find_token(ctx.view, ctx.barrier, token, ctx.now_ms)
 }
 
-fn by_accessor(ctx: &Context<'_>, body: &Map<String, Value>) -> Result<Option<StoredToken>, Error> {
-    let accessor = fields::text(body, "accessor")?.unwrap_or_default();
-    if accessor.is_empty() {
-        return Err(Error::invalid("missing accessor"));
-    }
-    store::find_by_accessor(ctx.view, ctx.barrier, &accessor, ctx.now_ms)
+fn by_accessor(ctx: &Context<'_>, accessor: &str) -> Result<Option<StoredToken>, Error> {
+    store::find_by_accessor(ctx.view, ctx.barrier, accessor, ctx.now_ms)
 }
 
-fn token_in(body: &Map<String, Value>) -> Result<Option<Zeroizing<String>>, Error> {
-    Ok(fields::text(body, "token")?.filter(|token| !token.is_empty()).map(Zeroizing::new))
+fn accessor_in(body: &Map<String, Value>) -> Result<String, Error> {
+    let ByAccessorRequest { accessor } = ByAccessorRequest::parse(body)?;
+    accessor.filter(|accessor| !accessor.is_empty()).ok_or_else(|| Error::invalid("missing accessor"))
+}
+
+fn token_in(body: &Map<String, Value>) -> Result<Zeroizing<String>, Error> {
+    let ByTokenRequest { token } = ByTokenRequest::parse(body)?;
+    token.filter(|token| !token.is_empty()).ok_or_else(|| Error::invalid("missing token ID"))
 }
 
 fn done(txn: Txn) -> Plan {
@@ -290,10 +300,6 @@ fn warned(message: &str) -> Plan {
 
 fn invalid_accessor() -> Error {
     Error::invalid("invalid accessor")
-}
-
-fn missing_token() -> Error {
-    Error::invalid("missing token ID")
 }
 
 /// Counts a use of a token with a limited number of uses; the last one revokes the token. Does

@@ -6,8 +6,9 @@ use conclave_kernel::Operation::Write;
 use conclave_kernel::credential::revocation;
 use conclave_kernel::import::{Item, Outcome};
 use conclave_kernel::lease::{foreign, record};
-use conclave_kernel::{Context, Error, MountTable, fields};
+use conclave_kernel::{Context, Error, MountTable};
 use conclave_proto::log::Txn;
+use conclave_schema::lenient;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
@@ -85,7 +86,7 @@ impl TokenImport<'_> {
             &mut [&mut given.created_ms, &mut given.renewed_ms, &mut given.expires_ms],
         );
         let mut entry = given.entry(ctx.now_ms)?;
-        entry.bound_cidrs = fields::networks(item.fields, "bound_cidrs")?.unwrap_or_default();
+        entry.bound_cidrs = lenient::networks(item.fields, "bound_cidrs")?.unwrap_or_default();
         self.check_rights(&entry, given.login.is_some())?;
         let contents = given.cubbyhole(&entry)?;
         let mark = format!("{} {}", given.num_uses, fingerprint(ctx, &contents));

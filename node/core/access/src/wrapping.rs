@@ -4,6 +4,7 @@
 //! its cubbyhole, as in Vault. Unwrapping revokes the token in the same transaction, so that only
 //! one client gets the response, even if several ask different nodes at the same time.
 
+use conclave_api::token::{TokenOrOwnRequest, WrapInfo, WrappingLookup};
 use conclave_faults::{Bug, planted};
 use conclave_kernel::backend::read_rights::TARGETS_HEADER;
 use conclave_kernel::credential::Maker;
@@ -11,6 +12,7 @@ use conclave_kernel::plan::ReplyLease;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Plan, Reply, fields};
 use conclave_proto::log::Txn;
+use conclave_schema::Encode as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
@@ -173,18 +175,15 @@ fn put(
         Error::TooLarge(_) => Error::TooLarge("the response is too large to wrap".to_owned()),
         other => other,
     })?;
-    let mut data = json!({
-        "token": made.token.expose(),
-        "accessor": made.accessor,
-        "ttl": info.creation_ttl_s,
-        "creation_time": time_text(info.creation_ms),
-        "creation_path": info.creation_path,
-    });
-    if let Some(accessor) = info.wrapped_accessor {
-        data["wrapped_accessor"] = accessor.into();
-    }
-    let text = serde_json::to_vec(&data).expect("text and numbers always become JSON");
-    Ok(Reply { wrap_info: Some(Zeroizing::new(text)), ..Reply::empty(200) })
+    let wrap_info = WrapInfo {
+        token: Zeroizing::new(made.token.expose().to_owned()),
+        accessor: made.accessor,
+        ttl: info.creation_ttl_s,
+        creation_time: time_text(info.creation_ms),
+        creation_path: info.creation_path,
+        wrapped_accessor: info.wrapped_accessor,
+    };
+    Ok(Reply { wrap_info: Some(Zeroizing::new(wrap_info.view().to_bytes())), ..Reply::empty(200) })
 }
 
 /// Handles a request. `own` is the caller's token, used if the body names none. `is_wrapped`: the
@@ -211,7 +210,7 @@ pub fn handle(
     if body.get("token").and_then(Value::as_str) == Some("") {
         return Err(Error::Denied);
     }
-    let named = fields::text(body, "token")?.filter(|token| !token.is_empty()).map(Zeroizing::new);
+    let named = TokenOrOwnRequest::parse(body)?.token.filter(|token| !token.is_empty());
     let token = named.as_deref().map_or(own, String::as_str);
     let (found, wrapped) = find(ctx, token)?.ok_or_else(not_valid)?;
     match request {
@@ -229,12 +228,14 @@ pub fn handle(
             let reply = put(ctx, &mut txn, Wrapped { info, ..wrapped }, &found.entry.wrapped_for, maker)?;
             Ok(Plan { txn, reply })
         }
-        WrappingRequest::Lookup | WrappingRequest::Wrap => Ok(Reply::json(&json!({
-            "creation_path": wrapped.info.creation_path,
-            "creation_time": time_text(wrapped.info.creation_ms),
-            "creation_ttl": wrapped.info.creation_ttl_s,
-        }))
-        .into()),
+        WrappingRequest::Lookup | WrappingRequest::Wrap => {
+            let lookup = WrappingLookup {
+                creation_path: wrapped.info.creation_path,
+                creation_time: time_text(wrapped.info.creation_ms),
+                creation_ttl: wrapped.info.creation_ttl_s,
+            };
+            Ok(Reply::of(&lookup).into())
+        }
     }
 }
 

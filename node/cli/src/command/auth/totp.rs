@@ -1,12 +1,19 @@
 //! `conclave auth totp`: sets up a TOTP second factor for a user: the method, the secret and the enforcement.
 
 use clap::Args;
+use conclave_api::identity::{
+    CreatedEntity, EntityAliasRequest, EntityRequest, EntityResponse, GroupRequest, GroupResponse,
+    GroupSettings, IdentityLookupRequest, LoginEnforcementRequest, MfaMethodName, TotpAdminRequest,
+    TotpMethod, TotpMethodId, TotpMethodRequest, TotpSecret, WriteTarget,
+};
+use conclave_api::system::Mounts;
 use conclave_client::{Client, Request};
+use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use qrcode::QrCode;
 use qrcode::render::unicode::Dense1x2;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::command::trimmed;
 use crate::output::Report;
@@ -35,19 +42,20 @@ pub async fn run(args: Totp, client: &Client) -> Result<Report, Failure> {
     let Totp { user, path, remove } = args;
     let path = trimmed(&path);
     let mounts = client.send(Request::get("sys/auth")).await?;
-    let mount = &mounts.data()[format!("{path}/")];
-    let accessor = mount["accessor"].as_str().ok_or_else(|| {
+    let mount = Mounts::from_json(mounts.data())?.remove(&format!("{path}/")).ok_or_else(|| {
         Failure::refused(format!(
             "no login method is mounted at {path}/: enable it with conclave auth enable {path}"
         ))
     })?;
-    if mount["type"] == "userpass" {
+    let accessor = &mount.accessor;
+    let is_userpass = mount.r#type == "userpass";
+    if is_userpass {
         let users = format!("auth/{path}/users/{user}");
         client.send(Request::get(&users)).await.map_err(|error| Failure::at(&users, error))?;
     }
     let existing_entity = existing_entity(&user, accessor, client).await?;
     if remove {
-        let remedy = match mount["type"] == "userpass" {
+        let remedy = match is_userpass {
             true => format!(
                 "end them and demand a new device: conclave auth reset {}",
                 quoted(&format!("{path}/{user}"))
@@ -65,7 +73,7 @@ pub async fn run(args: Totp, client: &Client) -> Result<Report, Failure> {
     }
     let entity = match existing_entity {
         Some(entity) => entity,
-        None if mount["type"] == "userpass" => create_entity(&user, accessor, client).await?,
+        None if is_userpass => create_entity(&user, accessor, client).await?,
         None => {
             return Err(Failure::refused(format!(
                 "{user} has never logged in at {path}/: log in as that user once, then repeat this command"
@@ -74,16 +82,12 @@ pub async fn run(args: Totp, client: &Client) -> Result<Report, Failure> {
     };
     let method = method(client).await?;
     // Enforce the code first: a failure in a later step must not leave logins without a second factor.
-    let joining = json!({ "type": "internal", "add_member_entity_ids": [entity] });
-    client.send(Request::post(GROUP, joining)).await?;
-    let group = client.send(Request::get(GROUP)).await?;
-    let enforcement = json!({ "mfa_method_ids": [method], "identity_group_ids": [id_of(group.data())?] });
-    client.send(Request::post("identity/mfa/login-enforcement/totp", enforcement)).await?;
-    let subject = json!({ "method_id": method, "entity_id": entity });
-    let created = client.send(Request::post(format!("{METHODS}/admin-generate"), subject)).await?;
+    enforce(&method, &entity, client).await?;
+    let created = client.send(secret_request("admin-generate", &method, &entity)).await?;
+    let secret = Option::<TotpSecret>::from_json(created.data())?;
     // Authenticator apps show this name beside the code.
     let shown_name = format!(":{}?", utf8_percent_encode(&user, NON_ALPHANUMERIC));
-    let url = created.data()["url"].as_str().map(|url| url.replacen(&format!(":{entity}?"), &shown_name, 1));
+    let url = secret.map(|secret| secret.url.replacen(&format!(":{entity}?"), &shown_name, 1));
     let Some(url) = url.as_deref() else {
         return Err(Failure::refused(format!(
             "{user} already has a second factor: remove it with -remove, then set up another"
@@ -104,11 +108,40 @@ pub fn qr_code(url: &str) -> Result<String, Failure> {
     Ok(code.render::<Dense1x2>().build())
 }
 
+/// Puts the entity into the group whose logins need a code.
+async fn enforce(method: &str, entity: &str, client: &Client) -> Result<(), Failure> {
+    let joining = GroupRequest {
+        settings: GroupSettings { kind: "internal".to_owned(), ..Default::default() },
+        add_member_entity_ids: vec![entity.to_owned()],
+        ..Default::default()
+    };
+    client.send(Request::post(GROUP, joining.to_body())).await?;
+    let group = client.send(Request::get(GROUP)).await?;
+    let group_id = required_id(GroupResponse::from_json(group.data())?.id, "entity")?;
+    let enforcement = LoginEnforcementRequest {
+        mfa_method_ids: Some(vec![method.to_owned()]),
+        identity_group_ids: Some(vec![group_id]),
+        ..Default::default()
+    };
+    client.send(Request::post("identity/mfa/login-enforcement/totp", enforcement.to_body())).await?;
+    Ok(())
+}
+
+fn secret_request(action: &str, method: &str, entity: &str) -> Request {
+    let method = TotpMethodId { method_id: method.to_owned() };
+    let subject = TotpAdminRequest { method, entity_id: entity.to_owned() };
+    Request::post(format!("{METHODS}/{action}"), subject.to_body())
+}
+
 /// The entity of the user, if there is one.
 async fn existing_entity(user: &str, accessor: &str, client: &Client) -> Result<Option<String>, Failure> {
-    let alias = json!({ "alias_name": user, "alias_mount_accessor": accessor });
-    let found = client.send(Request::post("identity/lookup/entity", alias)).await?;
-    Ok(found.data()["id"].as_str().map(str::to_owned))
+    let alias = IdentityLookupRequest {
+        alias_name: Some(user.to_owned()),
+        alias_mount_accessor: Some(accessor.to_owned()),
+        ..Default::default()
+    };
+    let found = client.send(Request::post("identity/lookup/entity", alias.to_body())).await?;
+    Ok(Option::<EntityResponse>::from_json(found.data())?.map(|entity| entity.id))
 }
 
 /// Creates the entity of a user who has never logged in.
@@ -116,20 +149,26 @@ async fn create_entity(user: &str, accessor: &str, client: &Client) -> Result<St
     // The entity gets the user's name, which authenticator apps show, unless another entity has it.
     let named = client.send(Request::get(format!("identity/entity/name/{user}"))).await;
     let is_free = named.is_err_and(|error| error.status() == Some(404));
-    let entity = if is_free { json!({ "name": user }) } else { json!({}) };
-    let created = client.send(Request::post("identity/entity", entity)).await?;
-    let id = id_of(created.data())?;
-    let alias = json!({ "name": user, "canonical_id": id, "mount_accessor": accessor });
-    client.send(Request::post("identity/entity-alias", alias)).await?;
+    let target = WriteTarget { id: None, name: is_free.then(|| user.to_owned()) };
+    let entity = EntityRequest { target, ..Default::default() };
+    let created = client.send(Request::post("identity/entity", entity.to_body())).await?;
+    let id = required_id(CreatedEntity::from_json(created.data())?.id, "entity")?;
+    let alias = EntityAliasRequest {
+        name: Some(user.to_owned()),
+        canonical_id: Some(id.clone()),
+        mount_accessor: Some(accessor.to_owned()),
+        ..Default::default()
+    };
+    client.send(Request::post("identity/entity-alias", alias.to_body())).await?;
     Ok(id)
 }
 
 async fn remove_factor(user: &str, entity: Option<String>, client: &Client) -> Result<Report, Failure> {
     let group = client.send(Request::get(GROUP)).await;
     if let (Some(entity), Ok(_)) = (entity, group) {
-        client.send(Request::post(GROUP, json!({ "remove_member_entity_ids": [entity] }))).await?;
-        let subject = json!({ "method_id": method(client).await?, "entity_id": entity });
-        client.send(Request::post(format!("{METHODS}/admin-destroy"), subject)).await?;
+        let leaving = GroupRequest { remove_member_entity_ids: vec![entity.clone()], ..Default::default() };
+        client.send(Request::post(GROUP, leaving.to_body())).await?;
+        client.send(secret_request("admin-destroy", &method(client).await?, &entity)).await?;
     }
     Ok(Report::done(format!(
         "Success! {user} no longer needs a code, unless another login enforcement requires one"
@@ -144,21 +183,22 @@ async fn method(client: &Client) -> Result<String, Failure> {
     };
     for id in ids {
         let found = client.send(Request::get(format!("{METHODS}/{id}"))).await?;
-        if found.data()["name"] == METHOD {
+        if TotpMethod::from_json(found.data())?.name == METHOD {
             return Ok(id);
         }
     }
-    let body = json!({ "method_name": METHOD, "issuer": ISSUER });
-    let created = client.send(Request::post(METHODS, body)).await?;
-    created.data()["method_id"]
-        .as_str()
-        .map(str::to_owned)
-        .ok_or_else(|| Failure::refused("the server's response contains no method ID"))
+    let request = TotpMethodRequest {
+        issuer: ISSUER.to_owned(),
+        name: MfaMethodName { method_name: METHOD.to_owned() },
+        ..Default::default()
+    };
+    let created = client.send(Request::post(METHODS, request.to_body())).await?;
+    required_id(TotpMethodId::from_json(created.data())?.method_id, "method")
 }
 
-fn id_of(data: &Value) -> Result<String, Failure> {
-    data["id"]
-        .as_str()
-        .map(str::to_owned)
-        .ok_or_else(|| Failure::refused("the server's response contains no entity ID"))
+fn required_id(id: String, noun: &str) -> Result<String, Failure> {
+    if id.is_empty() {
+        return Err(Failure::refused(format!("the server's response contains no {noun} ID")));
+    }
+    Ok(id)
 }

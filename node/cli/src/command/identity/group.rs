@@ -1,12 +1,13 @@
 //! `conclave identity group`: adds people to a group and removes them, by their names.
 
 use clap::{Args, Subcommand};
-use conclave_client::{Client, Request};
+use conclave_api::identity::{GroupRequest, GroupResponse, PersonEntity, PersonRequest};
+use conclave_client::{Answer, Client, Request};
+use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
-use serde_json::json;
 
 use crate::command::common::lock_out::{self, Guard};
-use crate::command::common::pages::{counted, items};
+use crate::command::common::pages::counted;
 use crate::output::Report;
 use crate::terminal::printable;
 
@@ -32,28 +33,39 @@ pub struct Members {
 pub async fn run(command: Group, client: &Client) -> Result<Report, Failure> {
     let adds = matches!(command, Group::Add(_));
     let (Group::Add(args) | Group::Remove(args)) = command;
-    let (path, group) = (format!("identity/group/name/{}", args.group), printable(&args.group));
+    let path = format!("identity/group/name/{}", args.group);
+    let group = printable(&args.group);
     // The write would create a group whose name is mistyped.
     let before = client.send(Request::get(&path)).await.map_err(|error| Failure::at(&path, error))?;
-    let (mut ids, mut warnings) = (Vec::new(), Vec::new());
+    let members_before = member_ids(&before)?;
+    let mut ids = Vec::new();
+    let mut warnings = Vec::new();
     for name in &args.names {
-        let found =
-            client.send(Request::post("identity/person", json!({ "name": name, "create": adds }))).await?;
-        let id = found.data()["id"].clone();
-        if !adds && !items(&before.data()["member_entity_ids"]).contains(&id) {
+        let person = PersonRequest { name: name.clone(), create: Some(adds).into() };
+        let found = client.send(Request::post("identity/person", person.to_body())).await?;
+        let PersonEntity { id, created, .. } = PersonEntity::from_json(found.data())?;
+        if !adds && !members_before.contains(&id) {
             warnings.push(format!("{} was no direct member of {group}", printable(name)));
-        } else if found.data()["created"] == true && name.contains('/') {
+        } else if created && name.contains('/') {
             warnings.push(format!("{} has never logged in: check the spelling", printable(name)));
         }
         ids.push(id);
     }
-    let field = if adds { "add_member_entity_ids" } else { "remove_member_entity_ids" };
-    lock_out::pass_on_warning(&args.guard.send(client, Request::post(&path, json!({ field: ids }))).await?);
+    let change = if adds {
+        GroupRequest { add_member_entity_ids: ids, ..Default::default() }
+    } else {
+        GroupRequest { remove_member_entity_ids: ids, ..Default::default() }
+    };
+    lock_out::pass_on_warning(&args.guard.send(client, Request::post(&path, change.to_body())).await?);
     let after = client.send(Request::get(&path)).await?;
-    let members = counted(items(&after.data()["member_entity_ids"]).len() as u64, "member");
+    let members = counted(member_ids(&after)?.len() as u64, "member");
     let mut report = Report::answer(&after, format!("Success! The group {group} has {members}\n"));
     for warning in warnings {
         report.warn(warning);
     }
     Ok(report)
+}
+
+fn member_ids(group: &Answer) -> Result<Vec<String>, Failure> {
+    Ok(GroupResponse::from_json(group.data())?.member_entity_ids.unwrap_or_default())
 }

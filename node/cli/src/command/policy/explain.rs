@@ -1,12 +1,15 @@
 //! `conclave policy explain`: shows which rule decides a request, and which rule would allow it.
 
 use clap::Args;
+use conclave_api::policy::{ExplainRequest, ExplainedRule, Explanation};
 use conclave_client::{Client, Request};
+use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
-use serde_json::{Map, Value, json};
+use conclave_toolkit::json::object;
+use serde_json::Value;
 
 use crate::input;
-use crate::output::{Report, table, value};
+use crate::output::{Report, table};
 
 /// The command succeeded, and the request would be refused.
 const CODE_DENIED: u8 = 2;
@@ -31,32 +34,34 @@ pub async fn run(explain: Explain, client: &Client) -> Result<Report, Failure> {
     let parameters = input::data(&explain.data)?;
     // A trailing slash stays: it distinguishes a folder from a secret of that name.
     let path = explain.path.trim_start_matches('/');
-    let mut body = json!({ "path": path, "operation": explain.operation });
-    if !parameters.is_empty() {
-        body["parameters"] = Value::Object(parameters);
-    }
-    if let Some(accessor) = explain.accessor {
-        body["accessor"] = accessor.into();
-    }
-    let answer = client.send(Request::post("sys/policies/explain", body)).await?;
-    let code = if answer.data()["allowed"] == true { 0 } else { CODE_DENIED };
-    Ok(Report::answer(&answer, render(answer.data())).with_code(code))
+    let request = ExplainRequest {
+        path: path.to_owned(),
+        operation: explain.operation,
+        parameters: (!parameters.is_empty()).then_some(&parameters),
+        accessor: explain.accessor,
+        ..Default::default()
+    };
+    let answer = client.send(Request::post("sys/policies/explain", request.to_body())).await?;
+    let explanation = Explanation::from_json(answer.data())?;
+    let code = if explanation.allowed { 0 } else { CODE_DENIED };
+    let text = summary(answer.data()) + &rules_text(&explanation);
+    Ok(Report::answer(&answer, text).with_code(code))
 }
 
-fn render(data: &Value) -> String {
-    let mut rows = Map::new();
-    if !data["path"].is_null() {
-        rows.insert("path".to_owned(), data["path"].clone());
-    }
-    for name in ["allowed", "needed", "actions", "reason"].into_iter().filter(|name| !data[name].is_null()) {
-        rows.insert(name.to_owned(), data[name].clone());
-    }
-    let mut text = table::map(&rows);
-    let decided = list(&data["decided_by"]["rules"]).collect();
-    let outranked = list(&data["outranked"]).flat_map(|grant| list(&grant["rules"])).collect();
-    let void = list(&data["without_value"]).collect();
-    let groups: [(&str, Vec<&Value>); 4] = [
-        ("Statements", list(&data["statements"]).collect()),
+/// A table of the members that fit into a line, as the server has sent them.
+fn summary(data: &Value) -> String {
+    let mut rows = object(data).clone();
+    rows.retain(|name, _| ["path", "allowed", "needed", "actions", "reason"].contains(&name.as_str()));
+    table::map(&rows)
+}
+
+fn rules_text(explanation: &Explanation) -> String {
+    let mut text = String::new();
+    let decided = explanation.decided_by.iter().flat_map(|grant| &grant.rules).collect();
+    let outranked = explanation.outranked.iter().flat_map(|grant| &grant.rules).collect();
+    let void = explanation.without_value.iter().collect();
+    let groups: [(&str, Vec<&ExplainedRule>); 4] = [
+        ("Statements", explanation.statements.iter().collect()),
         ("Decided by", decided),
         ("Would allow it, but are less specific", outranked),
         ("Ignored, because a template in their path has no value", void),
@@ -67,26 +72,24 @@ fn render(data: &Value) -> String {
             text.push_str(&format!("  {}\n", rule_text(rule)));
         }
     }
-    if let Some(rule) = data["would_allow"].as_str() {
+    if let Some(rule) = &explanation.would_allow {
         text.push_str(&format!("\nWould allow it, in one of the token's policies:\n{rule}"));
     }
     text
 }
 
-fn list(value: &Value) -> impl Iterator<Item = &Value> {
-    value.as_array().into_iter().flatten()
-}
-
 /// `path "a/*" [read list] (policy app, line 3: why)`.
-fn rule_text(rule: &Value) -> String {
-    let plain = |name: &str| value::plain(&rule[name]);
-    let kind = if rule["statement"].is_number() { "resource" } else { "path" };
+fn rule_text(rule: &ExplainedRule) -> String {
+    let kind = if rule.statement.is_some() { "resource" } else { "path" };
     let mut text =
-        format!("{kind} \"{}\" {} (policy {}", plain("path"), plain("capabilities"), plain("policy"));
-    for place in ["line", "statement"].into_iter().filter(|place| rule[place].is_number()) {
-        text.push_str(&format!(", {place} {}", plain(place)));
+        format!("{kind} \"{}\" [{}] (policy {}", rule.path, rule.capabilities.join(" "), rule.policy);
+    if let Some(line) = rule.line {
+        text.push_str(&format!(", line {line}"));
     }
-    if let Some(comment) = rule["comment"].as_str() {
+    if let Some(statement) = rule.statement {
+        text.push_str(&format!(", statement {statement}"));
+    }
+    if let Some(comment) = &rule.comment {
         text.push_str(&format!(": {comment}"));
     }
     text + ")"

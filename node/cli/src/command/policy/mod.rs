@@ -5,7 +5,10 @@ mod explain;
 use std::io::Read as _;
 
 use clap::Subcommand;
+use conclave_api::policy::{AclPolicy, AclPolicyRequest, PolicyVersionQuery};
 use conclave_client::Request;
+use conclave_schema::list::Keys;
+use conclave_schema::{Encode as _, Response as _};
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::text_file;
 use serde_json::json;
@@ -13,6 +16,7 @@ use serde_json::json;
 use self::explain::Explain;
 use super::{access, trimmed};
 use crate::command::common::lock_out::Guard;
+use crate::command::common::pages::with_query;
 use crate::command::common::{change, deletion};
 use crate::command::undo::history;
 use crate::local::PolicyFormat;
@@ -91,30 +95,27 @@ pub async fn run(policy: Policy, session: &Session, format: PolicyFormat) -> Res
         Policy::Explain(args) => explain::run(args, &client()?).await,
         Policy::List => {
             let answer = client()?.send(Request::list("sys/policies/acl")).await?;
-            let keys = answer.data()["keys"].as_array().cloned().unwrap_or_default();
-            let names: String =
-                keys.iter().filter_map(|key| key.as_str()).map(|key| format!("{key}\n")).collect();
-            Ok(Report::new(names, &json!(keys)))
+            let Keys { keys } = Keys::from_json(answer.data())?;
+            let names: String = keys.iter().map(|key| format!("{key}\n")).collect();
+            Ok(Report::new(names, &keys.to_json()))
         }
         Policy::History { name } => history::list(&path(&name), &client()?).await,
         Policy::Diff { name, versions } => versions.run(&path(&name), &client()?).await,
         Policy::Rollback { name, rollback } => rollback.run(&path(&name), &client()?).await,
         Policy::Read { name, version } => {
             let name = trimmed(&name).to_owned();
-            let (request, shown) = match version {
-                Some(version) => (
-                    Request::get(path(&name)).query("version", version.to_string()),
-                    format!("{name}, version {version}"),
-                ),
-                None => (Request::get(path(&name)), name),
+            let request = with_query(Request::get(path(&name)), &PolicyVersionQuery { version }.to_body());
+            let shown = match version {
+                Some(version) => format!("{name}, version {version}"),
+                None => name,
             };
             let answer = client()?.send(request).await.map_err(|error| Failure::at(&shown, error))?;
+            let AclPolicy { policy, info } = AclPolicy::from_json(answer.data())?;
             // Vault and earlier releases ignore the parameter.
-            if version.is_some_and(|version| version > 0 && answer.data()["version"] != version) {
+            if version.is_some_and(|version| version > 0 && info.version != version) {
                 return Err(Failure::refused("this server keeps no earlier versions of policies"));
             }
-            let text = answer.data()["policy"].as_str().unwrap_or_default();
-            let text = format!("{}\n", text.trim_end_matches('\n'));
+            let text = format!("{}\n", policy.trim_end_matches('\n'));
             Ok(Report::new(text, &json!({ "policy": answer.data()["policy"] })))
         }
         Policy::Write { name, file, dry_run: true, .. } => {
@@ -122,7 +123,7 @@ pub async fn run(policy: Policy, session: &Session, format: PolicyFormat) -> Res
         }
         Policy::Write { name, file, dry_run: false, guard } => {
             let name = trimmed(&name).to_owned();
-            let body = json!({ "policy": text_in(&file)? });
+            let body = AclPolicyRequest { policy: Some(text_in(&file)?) }.to_body();
             let request = Request::put(path(&name), body);
             let answer = match file.as_str() {
                 "-" => guard.send_piped(&client()?, request).await?,

@@ -3,10 +3,15 @@
 mod search;
 
 use clap::{Args, Subcommand};
-use conclave_client::{Client, Request};
+use conclave_api::policy::{AccessorCapabilitiesRequest, CapabilitiesRequest, TokenCapabilitiesRequest};
+use conclave_api::system::LeaseRevokeRequest;
+use conclave_api::token::{Auth, ByAccessorRequest, ByTokenRequest, TokenCreateRequest, TokenRenewRequest};
+use conclave_client::{Answer, Client, Request};
+use conclave_schema::{Deferred, Response as _};
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::json::object;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
+use zeroize::Zeroizing;
 
 use self::search::Selection;
 use super::{logical, trimmed};
@@ -136,7 +141,7 @@ pub async fn run(token: Token, client: &Client) -> Result<Report, Failure> {
                 (None, true) => "auth/token/create-orphan".to_owned(),
                 (None, false) => "auth/token/create".to_owned(),
             };
-            let answer = client.send(Request::post(path, create.body()?)).await?;
+            let answer = client.send(Request::post(path, create.into_body()?)).await?;
             Ok(logical::report(&answer))
         }
         Token::Lookup(which) => {
@@ -145,9 +150,9 @@ pub async fn run(token: Token, client: &Client) -> Result<Report, Failure> {
         }
         Token::Renew(Renew { which, increment, fail_if_not_fulfilled }) => {
             let wanted_s = increment.as_deref().and_then(|text| conclave_proto::duration::parse_s(text).ok());
-            let increment = increment.map(|increment| ("increment".to_owned(), json!(increment)));
-            let answer = client.send(which.request("renew", increment.into_iter().collect())?).await?;
-            if fail_if_not_fulfilled && answer.body()["auth"]["lease_duration"].as_i64() < wanted_s {
+            let body = TokenRenewRequest { increment: Deferred::from_flag(increment) }.to_body();
+            let answer = client.send(which.request("renew", object(&body).clone())?).await?;
+            if fail_if_not_fulfilled && granted_s(&answer)? < wanted_s {
                 return Err(Failure::local(
                     "the token was renewed for less than the increment: log in again",
                 ));
@@ -186,42 +191,30 @@ pub async fn run(token: Token, client: &Client) -> Result<Report, Failure> {
     }
 }
 
+/// The token's new lifetime. `None`: the answer is wrapped.
+fn granted_s(answer: &Answer) -> Result<Option<i64>, Failure> {
+    let auth = Option::<Auth>::from_json(&answer.body()["auth"])?;
+    Ok(auth.and_then(|auth| i64::try_from(auth.lease_duration).ok()))
+}
+
 impl Create {
-    fn body(&self) -> Result<Value, Failure> {
-        let mut body = Map::new();
-        let mut set = |name: &str, value: Value| {
-            body.insert(name.to_owned(), value);
+    fn into_body(self) -> Result<Value, Failure> {
+        let request = TokenCreateRequest {
+            policies: self.policies,
+            no_default_policy: self.no_default_policy,
+            ttl: Deferred::from_flag(self.ttl),
+            explicit_max_ttl: Deferred::from_flag(self.explicit_max_ttl),
+            period: Deferred::from_flag(self.period),
+            renewable: self.renewable,
+            num_uses: self.use_limit,
+            kind: self.kind,
+            display_name: self.display_name,
+            meta: input::pairs(&self.metadata)?,
+            entity_alias: self.entity_alias,
+            id: self.id.map(Zeroizing::new),
+            ..Default::default()
         };
-        if !self.policies.is_empty() {
-            set("policies", json!(self.policies));
-        }
-        let texts = [
-            ("ttl", &self.ttl),
-            ("explicit_max_ttl", &self.explicit_max_ttl),
-            ("period", &self.period),
-            ("display_name", &self.display_name),
-            ("id", &self.id),
-            ("type", &self.kind),
-            ("entity_alias", &self.entity_alias),
-        ];
-        for (name, text) in texts {
-            if let Some(text) = text {
-                set(name, json!(text));
-            }
-        }
-        if let Some(renewable) = self.renewable {
-            set("renewable", json!(renewable));
-        }
-        if self.no_default_policy {
-            set("no_default_policy", json!(true));
-        }
-        if let Some(uses) = self.use_limit {
-            set("num_uses", json!(uses));
-        }
-        if !self.metadata.is_empty() {
-            set("meta", json!(input::pairs(&self.metadata)?));
-        }
-        Ok(Value::Object(body))
+        Ok(request.to_body())
     }
 }
 
@@ -233,11 +226,13 @@ impl TokenRef {
             (None, false) if verb == "lookup" => return Ok(Request::get("auth/token/lookup-self")),
             (None, false) => format!("auth/token/{verb}-self"),
             (Some(accessor), true) => {
-                body.insert("accessor".to_owned(), json!(accessor));
+                let named = ByAccessorRequest { accessor: Some(accessor) }.to_body();
+                body.extend(object(&named).clone());
                 format!("auth/token/{verb}-accessor")
             }
             (Some(token), false) => {
-                body.insert("token".to_owned(), json!(token));
+                let named = ByTokenRequest { token: Some(token.into()) }.to_body();
+                body.extend(object(&named).clone());
                 format!("auth/token/{verb}")
             }
         };
@@ -254,10 +249,12 @@ impl Revoke {
             (which, _, None) => which.request("revoke", Map::new()),
             (TokenRef { token: Some(path), accessor: false }, false, Some("path")) => {
                 let path = trimmed(&path);
-                Ok(Request::put(format!("sys/leases/revoke-prefix/{path}"), json!({ "sync": true })))
+                let body = LeaseRevokeRequest { sync: true }.to_body();
+                Ok(Request::put(format!("sys/leases/revoke-prefix/{path}"), body))
             }
             (TokenRef { token: Some(token), accessor: false }, false, Some(_)) => {
-                Ok(Request::post("auth/token/revoke-orphan", json!({ "token": token })))
+                let body = ByTokenRequest { token: Some(token.into()) }.to_body();
+                Ok(Request::post("auth/token/revoke-orphan", body))
             }
             _ => Err(Failure::usage("--mode requires a token or a path, and excludes --accessor and --self")),
         }
@@ -266,13 +263,18 @@ impl Revoke {
 
 impl Capabilities {
     fn request(self) -> Result<Request, Failure> {
+        let about = |path| CapabilitiesRequest { path: Deferred::Text(path), ..Default::default() };
         let mut words = self.words.into_iter();
         let (path, body) = match (words.next(), words.next(), self.accessor) {
             (Some(accessor), Some(path), true) => {
-                ("sys/capabilities-accessor", json!({ "accessor": accessor, "path": path }))
+                let request = AccessorCapabilitiesRequest { accessor: Some(accessor), question: about(path) };
+                ("sys/capabilities-accessor", request.to_body())
             }
-            (Some(token), Some(path), false) => ("sys/capabilities", json!({ "token": token, "path": path })),
-            (Some(path), None, false) => ("sys/capabilities-self", json!({ "path": path })),
+            (Some(token), Some(path), false) => {
+                let request = TokenCapabilitiesRequest { token: Some(token.into()), question: about(path) };
+                ("sys/capabilities", request.to_body())
+            }
+            (Some(path), None, false) => ("sys/capabilities-self", about(path).to_body()),
             _ => return Err(Failure::usage("Must give a path, after the accessor if there is one")),
         };
         Ok(Request::post(path, body))

@@ -3,40 +3,20 @@
 //! A name at a mount belongs to one entity, and an entity has one name at a mount: logins by one
 //! name always lead to the same entity, and a template that names the mount has one value.
 
+use std::collections::BTreeMap;
+
+use conclave_api::identity::EntityAliasRequest;
 use conclave_kernel::{Context, Error, Plan, Reply, Stored, fields};
 use conclave_proto::log::Txn;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::mounts::AuthMounts;
 use super::record::{Alias, Entity};
-use super::{entity, json as shape, name, store};
+use super::response::{self, AliasIds};
+use super::{entity, name, store};
 
 /// Aliases of an entity at most.
 pub const ALIASES_MAX: usize = 128;
-const FIELDS: [&str; 6] = ["id", "name", "mount_accessor", "canonical_id", "entity_id", "custom_metadata"];
-
-/// The fields of a body; `None`: it does not have the field.
-struct AliasFields {
-    id: Option<String>,
-    name: Option<String>,
-    mount_accessor: Option<String>,
-    canonical_id: Option<String>,
-    custom_metadata: Option<std::collections::BTreeMap<String, String>>,
-}
-
-impl AliasFields {
-    fn of(body: &Map<String, Value>, id: Option<&str>) -> Result<Self, Error> {
-        let text = |field| Ok::<_, Error>(fields::text(body, field)?.filter(|text| !text.is_empty()));
-        Ok(Self {
-            id: id.map(str::to_owned).or(text("id")?),
-            name: text("name")?,
-            mount_accessor: text("mount_accessor")?,
-            // The older name of the field.
-            canonical_id: text("canonical_id")?.or(text("entity_id")?),
-            custom_metadata: name::metadata(body, "custom_metadata")?,
-        })
-    }
-}
 
 /// Makes an alias, or changes what the body names of the one with this `id`, or at this mount with this name.
 pub fn write(
@@ -45,7 +25,12 @@ pub fn write(
     id: Option<&str>,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    let asked = AliasFields::of(body, id)?;
+    let mut asked = EntityAliasRequest::parse(body)?;
+    asked.id = id.map(str::to_owned).or(asked.id);
+    asked.canonical_id = asked.canonical_id.or(asked.entity_id.take());
+    if let Some(metadata) = asked.custom_metadata {
+        asked.custom_metadata = Some(name::checked_metadata(metadata, "custom_metadata")?);
+    }
     if let Some(given) = &asked.name {
         name::checked(given)?;
     }
@@ -73,7 +58,7 @@ pub fn write(
         _ => create(ctx, &asked)?,
     };
     if plan.reply.status == 200 {
-        plan.reply.warnings = fields::unknown_warning(body.keys().map(String::as_str), &FIELDS);
+        plan.reply.warnings = fields::body_warnings(body, &[EntityAliasRequest::FIELDS]);
     }
     Ok(plan)
 }
@@ -87,7 +72,7 @@ pub fn check_mount(mounts: &AuthMounts, accessor: &str) -> Result<(), Error> {
     }
 }
 
-fn create(ctx: &mut Context<'_>, asked: &AliasFields) -> Result<Plan, Error> {
+fn create(ctx: &mut Context<'_>, asked: &EntityAliasRequest) -> Result<Plan, Error> {
     let (Some(accessor), Some(given)) = (&asked.mount_accessor, &asked.name) else {
         return Err(Error::invalid("'id' or 'mount_accessor' and 'name' must be provided"));
     };
@@ -115,7 +100,7 @@ fn change(
     ctx: &mut Context<'_>,
     owner: &Stored<Entity>,
     alias: &Alias,
-    asked: &AliasFields,
+    asked: &EntityAliasRequest,
 ) -> Result<Plan, Error> {
     let mut changed = alias.clone();
     if let Some(name) = &asked.name {
@@ -180,13 +165,13 @@ pub fn add(entity: &mut Entity, alias: Alias) -> Result<(), Error> {
 }
 
 fn ids_reply(entity_id: &str, alias_id: &str) -> Reply {
-    Reply::json(&json!({ "canonical_id": entity_id, "id": alias_id }))
+    Reply::of(&AliasIds { id: alias_id.to_owned(), canonical_id: entity_id.to_owned() })
 }
 
 pub fn read(ctx: &Context<'_>, mounts: &AuthMounts, id: &str) -> Result<Plan, Error> {
     let owner = store::entity_by_alias_id(ctx, id)?.ok_or(Error::NotFound)?.value;
     let alias = owner.aliases.iter().find(|alias| alias.id == id).ok_or(Error::NotFound)?;
-    Ok(Reply::json(&shape::lone_alias(alias, &owner.id, mounts)).into())
+    Ok(Reply::of(&response::lone_alias(alias, &owner.id, mounts)).into())
 }
 
 /// Deletes an alias; it is no error if there is none. The entity stays.
@@ -201,10 +186,11 @@ pub fn delete(ctx: &mut Context<'_>, id: &str) -> Result<Plan, Error> {
 }
 
 pub fn list(ctx: &Context<'_>, mounts: &AuthMounts) -> Result<Plan, Error> {
-    let (mut keys, mut info) = (Vec::new(), Map::new());
+    let mut keys = Vec::new();
+    let mut info = BTreeMap::new();
     entity::each(ctx, |entity| {
         for alias in &entity.aliases {
-            info.insert(alias.id.clone(), shape::listed_alias(alias, &entity.id, mounts));
+            info.insert(alias.id.clone(), response::listed_alias(alias, &entity.id, mounts));
             keys.push(alias.id.clone());
         }
         entity::bounded(keys.len())

@@ -1,18 +1,24 @@
 //! `identity/entity`: creates, updates, reads and deletes entities.
 
+use std::collections::BTreeMap;
+
+use conclave_api::identity::{CreatedEntity, EntityRequest, EntityResponse, WriteTarget};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Context, Error, Plan, Reply, Stored, fields, stored};
 use conclave_proto::log::Txn;
-use serde_json::{Map, Value, json};
+use conclave_schema::list::{Keys, KeysWithInfo};
+use conclave_schema::{Request, Response};
+use serde_json::{Map, Value};
 
 use super::mounts::AuthMounts;
 use super::record::{Entity, EntityRecord};
 use super::resolved_entity::ResolvedEntity;
-use super::{former, json, member, name, policies, store};
+use super::response;
+use super::{former, member, name, policies, store};
+use crate::policy::name::Spellings;
 
 /// Entities that one request deletes at most.
 pub const BATCH_MAX: usize = 1_000;
-const FIELDS: [&str; 5] = ["id", "name", "metadata", "policies", "disabled"];
 
 /// How a request names an entity or a group.
 #[derive(Debug, Clone, Copy)]
@@ -21,6 +27,23 @@ pub enum Selector<'a> {
     Any,
     Id(&'a str),
     Name(&'a str),
+}
+
+impl<'a> Selector<'a> {
+    /// Those of a write. The path takes precedence over the body.
+    pub fn id_and_name(self, in_body: &'a WriteTarget) -> (Option<&'a str>, Option<&'a str>) {
+        match self {
+            Self::Any => (in_body.id.as_deref(), in_body.name.as_deref()),
+            Self::Id(id) => (Some(id), in_body.name.as_deref()),
+            Self::Name(name) => (None, Some(name)),
+        }
+    }
+}
+
+#[derive(Request)]
+pub struct BatchDeleteRequest {
+    /// The entities to delete.
+    entity_ids: Vec<String>,
 }
 
 pub fn find(ctx: &Context<'_>, which: Selector<'_>) -> Result<Option<Stored<Entity>>, Error> {
@@ -33,13 +56,8 @@ pub fn find(ctx: &Context<'_>, which: Selector<'_>) -> Result<Option<Stored<Enti
 
 /// Creates an entity, or updates the fields that are in the body.
 pub fn write(ctx: &mut Context<'_>, which: Selector<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let in_body = |field| Ok::<_, Error>(fields::text(body, field)?.filter(|text| !text.is_empty()));
-    let (body_id, body_name) = (in_body("id")?, in_body("name")?);
-    let (id, given_name) = match which {
-        Selector::Any => (body_id.as_deref(), body_name.as_deref()),
-        Selector::Id(id) => (Some(id), body_name.as_deref()),
-        Selector::Name(name) => (None, Some(name)),
-    };
+    let request = EntityRequest::parse(body)?;
+    let (id, given_name) = which.id_and_name(&request.target);
     if let Some(given) = given_name {
         name::checked(given)?;
     }
@@ -61,14 +79,14 @@ pub fn write(ctx: &mut Context<'_>, which: Selector<'_>, body: &Map<String, Valu
         }
         given.clone_into(&mut after.name);
     }
-    if let Some(metadata) = name::metadata(body, "metadata")? {
-        after.metadata = metadata;
+    if let Some(metadata) = request.settings.metadata {
+        after.metadata = name::checked_metadata(metadata, "metadata")?;
     }
-    if let Some(policies) = policies::from_body(body)? {
-        after.policies = policies;
-        after.spellings = policies::spellings(body)?;
+    if let Some(given) = &request.settings.policies {
+        after.policies = policies::checked(given)?;
+        after.spellings = Spellings::of(given);
     }
-    if let Some(disabled) = fields::boolean(body, "disabled")? {
+    if let Some(disabled) = request.settings.disabled {
         after.disabled = disabled;
     }
     let mut txn = Txn::default();
@@ -76,9 +94,9 @@ pub fn write(ctx: &mut Context<'_>, which: Selector<'_>, body: &Map<String, Valu
     if before.is_some() {
         return Ok(Plan { txn, reply: Reply::no_content() });
     }
-    let warnings = fields::unknown_warning(body.keys().map(String::as_str), &FIELDS);
-    let data = json!({ "aliases": null, "id": after.id, "name": after.name });
-    Ok(Plan { txn, reply: Reply { warnings, ..Reply::json(&data) } })
+    let warnings = fields::body_warnings(body, &[EntityRequest::FIELDS]);
+    let data = CreatedEntity { id: after.id, name: after.name, aliases: None };
+    Ok(Plan { txn, reply: Reply { warnings, ..Reply::of(&data) } })
 }
 
 /// An entity that is not stored yet.
@@ -89,13 +107,13 @@ pub fn fresh(ctx: &mut Context<'_>, given_name: Option<&str>) -> Result<Entity, 
 
 pub fn read(ctx: &Context<'_>, mounts: &AuthMounts, which: Selector<'_>) -> Result<Plan, Error> {
     let found = find(ctx, which)?.ok_or(Error::NotFound)?;
-    Ok(Reply::json(&describe(ctx, mounts, &found.value.id)?.ok_or(Error::NotFound)?).into())
+    Ok(Reply::of(&describe(ctx, mounts, &found.value.id)?.ok_or(Error::NotFound)?).into())
 }
 
 /// The complete answer about an entity.
-pub fn describe(ctx: &Context<'_>, mounts: &AuthMounts, id: &str) -> Result<Option<Value>, Error> {
+pub fn describe(ctx: &Context<'_>, mounts: &AuthMounts, id: &str) -> Result<Option<EntityResponse>, Error> {
     let resolved = ResolvedEntity::load(ctx.view, ctx.barrier, id)?;
-    Ok(resolved.map(|resolved| json::entity(&resolved, mounts)))
+    Ok(resolved.map(|resolved| response::entity(&resolved, mounts)))
 }
 
 /// Deletes an entity, which invalidates its tokens. It is no error if there is none.
@@ -112,7 +130,7 @@ pub fn delete_all(
     on_delete: OnDelete,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    let mut ids = fields::texts(body, "entity_ids")?.unwrap_or_default();
+    let mut ids = BatchDeleteRequest::parse(body)?.entity_ids;
     if ids.is_empty() {
         return Err(Error::invalid("missing entity ids to delete"));
     }
@@ -151,12 +169,12 @@ pub(super) fn remove(ctx: &Context<'_>, txn: &mut Txn, entity: &Stored<Entity>) 
 
 pub fn list(ctx: &Context<'_>, mounts: &AuthMounts, by_name: bool) -> Result<Plan, Error> {
     let mut keys = Vec::new();
-    let mut info = Map::new();
+    let mut info = BTreeMap::new();
     each(ctx, |entity| {
         if by_name {
             keys.push(entity.name);
         } else {
-            info.insert(entity.id.clone(), json::listed_entity(&entity, mounts));
+            info.insert(entity.id.clone(), response::listed_entity(&entity, mounts));
             keys.push(entity.id);
         }
         bounded(keys.len())
@@ -183,14 +201,18 @@ pub fn bounded(listed: usize) -> Result<(), Error> {
     Ok(())
 }
 
-/// A list, in order; without `info` if it is one of names.
-pub fn listed(mut keys: Vec<String>, info: Map<String, Value>, by_name: bool) -> Result<Plan, Error> {
+/// A list, in order; without `key_info` if it is one of names.
+pub fn listed<T: Response>(
+    mut keys: Vec<String>,
+    key_info: BTreeMap<String, T>,
+    by_name: bool,
+) -> Result<Plan, Error> {
     if keys.is_empty() {
         return Err(Error::NotFound);
     }
     keys.sort_unstable();
-    let data = if by_name { json!({ "keys": keys }) } else { json!({ "key_info": info, "keys": keys }) };
-    Ok(Reply::json(&data).into())
+    let reply = if by_name { Reply::of(&Keys { keys }) } else { Reply::of(&KeysWithInfo { keys, key_info }) };
+    Ok(reply.into())
 }
 
 /// Deletes what others store about the entity with this ID, in the same transaction: its MFA secrets.

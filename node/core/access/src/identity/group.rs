@@ -1,23 +1,19 @@
 //! `identity/group`: creates, updates, reads and deletes groups.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use conclave_api::identity::{GroupRequest, GroupResponse};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Context, Error, Plan, Reply, Stored, fields, stored};
 use conclave_proto::log::Txn;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::entity::{Selector, bounded, listed};
 use super::mounts::AuthMounts;
 use super::record::{Group, GroupKind};
-use super::{clear, graph, json, member, name, policies, store};
-
-/// Entities to add to the members, and to remove, without listing the others: two concurrent writes
-/// do not undo each other.
-const ADDED: &str = "add_member_entity_ids";
-const REMOVED: &str = "remove_member_entity_ids";
-const FIELDS: [&str; 9] =
-    ["id", "name", "type", "metadata", "policies", "member_entity_ids", "member_group_ids", ADDED, REMOVED];
+use super::response::{self, IdAndName};
+use super::{clear, graph, member, name, policies, store};
+use crate::policy::name::Spellings;
 
 pub fn find(ctx: &Context<'_>, which: Selector<'_>) -> Result<Option<Stored<Group>>, Error> {
     match which {
@@ -29,13 +25,8 @@ pub fn find(ctx: &Context<'_>, which: Selector<'_>) -> Result<Option<Stored<Grou
 
 /// Creates a group, or updates the fields that are in the body.
 pub fn write(ctx: &mut Context<'_>, which: Selector<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let in_body = |field| Ok::<_, Error>(fields::text(body, field)?.filter(|text| !text.is_empty()));
-    let (body_id, body_name) = (in_body("id")?, in_body("name")?);
-    let (id, given_name) = match which {
-        Selector::Any => (body_id.as_deref(), body_name.as_deref()),
-        Selector::Id(id) => (Some(id), body_name.as_deref()),
-        Selector::Name(name) => (None, Some(name)),
-    };
+    let request = GroupRequest::parse(body)?;
+    let (id, given_name) = which.id_and_name(&request.target);
     if let Some(given) = given_name {
         name::checked(given)?;
     }
@@ -47,7 +38,7 @@ pub fn write(ctx: &mut Context<'_>, which: Selector<'_>, body: &Map<String, Valu
         (None, Some(name)) => store::group_by_name(ctx, name)?,
         (None, None) => None,
     };
-    let kind = requested_kind(body, before.as_ref().map(|before| before.value.kind))?;
+    let kind = requested_kind(&request.settings.kind, before.as_ref().map(|before| before.value.kind))?;
     let mut after = match &before {
         Some(before) => Group { updated_ms: ctx.now_ms, ..before.value.clone() },
         None => fresh(ctx, given_name, kind),
@@ -59,23 +50,23 @@ pub fn write(ctx: &mut Context<'_>, which: Selector<'_>, body: &Map<String, Valu
         }
         given.clone_into(&mut after.name);
     }
-    if let Some(metadata) = name::metadata(body, "metadata")? {
-        after.metadata = metadata;
+    if let Some(metadata) = &request.settings.metadata {
+        after.metadata = name::checked_metadata(metadata.clone(), "metadata")?;
     }
-    if let Some(policies) = policies::from_body(body)? {
-        after.policies = policies;
-        after.spellings = policies::spellings(body)?;
+    if let Some(given) = &request.settings.policies {
+        after.policies = policies::checked(given)?;
+        after.spellings = Spellings::of(given);
     }
     let mut txn = Txn::default();
-    change_members(ctx, &mut txn, before.as_ref(), &mut after, body)?;
+    change_members(ctx, &mut txn, before.as_ref(), &mut after, &request)?;
     after.modify_index += 1;
     store::put_group(ctx, &mut txn, before.as_ref(), &after)?;
     store::begin_group_epoch(ctx, &mut txn)?;
     if before.is_some() {
         return Ok(Plan { txn, reply: Reply::no_content() });
     }
-    let warnings = fields::unknown_warning(body.keys().map(String::as_str), &FIELDS);
-    let reply = Reply::json(&json!({ "id": after.id, "name": after.name }));
+    let warnings = fields::body_warnings(body, &[GroupRequest::FIELDS]);
+    let reply = Reply::of(&IdAndName { id: after.id, name: after.name });
     Ok(Plan { txn, reply: Reply { warnings, ..reply } })
 }
 
@@ -116,15 +107,12 @@ pub fn fresh(ctx: &mut Context<'_>, given_name: Option<&str>, kind: GroupKind) -
     Group::new(name::new_id(ctx), name, kind, ctx.now_ms)
 }
 
-pub(super) fn requested_kind(
-    body: &Map<String, Value>,
-    present: Option<GroupKind>,
-) -> Result<GroupKind, Error> {
-    let asked = match fields::text(body, "type")?.as_deref() {
-        None | Some("") => return Ok(present.unwrap_or(GroupKind::Internal)),
-        Some("internal") => GroupKind::Internal,
-        Some("external") => GroupKind::External,
-        Some(_) => return Err(Error::invalid("invalid group type: it must be \"internal\" or \"external\"")),
+pub(super) fn requested_kind(given: &str, present: Option<GroupKind>) -> Result<GroupKind, Error> {
+    let asked = match given {
+        "" => return Ok(present.unwrap_or(GroupKind::Internal)),
+        "internal" => GroupKind::Internal,
+        "external" => GroupKind::External,
+        _ => return Err(Error::invalid("invalid group type: it must be \"internal\" or \"external\"")),
     };
     if present.is_some_and(|present| present != asked) {
         return Err(Error::invalid("group type cannot be changed"));
@@ -137,16 +125,17 @@ pub(super) fn change_members(
     txn: &mut Txn,
     before: Option<&Stored<Group>>,
     after: &mut Group,
-    body: &Map<String, Value>,
+    request: &GroupRequest,
 ) -> Result<(), Error> {
-    let ids = |field| Ok::<_, Error>(fields::texts(body, field)?.map(BTreeSet::<String>::from_iter));
-    let (groups, entities) = (ids("member_group_ids")?, ids("member_entity_ids")?);
-    let (added, removed) = (ids(ADDED)?.unwrap_or_default(), ids(REMOVED)?.unwrap_or_default());
+    let groups = request.member_group_ids.clone().map(BTreeSet::from_iter);
+    let entities = request.settings.member_entity_ids.get()?.map(BTreeSet::from_iter);
+    let added = BTreeSet::from_iter(request.add_member_entity_ids.iter().cloned());
+    let removed = BTreeSet::from_iter(request.remove_member_entity_ids.iter().cloned());
     let changes_some = !added.is_empty() || !removed.is_empty();
     if changes_some && (after.kind == GroupKind::External || entities.is_some()) {
-        return Err(Error::invalid(format!(
-            "{ADDED} and {REMOVED} are for internal groups, without member_entity_ids"
-        )));
+        return Err(Error::invalid(
+            "add_member_entity_ids and remove_member_entity_ids are for internal groups, without member_entity_ids",
+        ));
     }
     if after.kind == GroupKind::External {
         if groups.is_some_and(|groups| !groups.is_empty()) {
@@ -195,19 +184,19 @@ fn link(
 
 pub fn read(ctx: &Context<'_>, mounts: &AuthMounts, which: Selector<'_>) -> Result<Plan, Error> {
     let found = find(ctx, which)?.ok_or(Error::NotFound)?;
-    Ok(Reply::json(&describe(ctx, mounts, &found.value)?).into())
+    Ok(Reply::of(&describe(ctx, mounts, &found.value)?).into())
 }
 
 /// The complete answer about a group.
 ///
 /// # Errors
 /// [`Error::TooLarge`]: it has more members than one answer can name.
-pub fn describe(ctx: &Context<'_>, mounts: &AuthMounts, group: &Group) -> Result<Value, Error> {
+pub fn describe(ctx: &Context<'_>, mounts: &AuthMounts, group: &Group) -> Result<GroupResponse, Error> {
     let members = member::ids(ctx, &group.id, member::SHOWN_MAX)?;
     if members.len() > member::SHOWN_MAX {
         return Err(Error::TooLarge(format!("the group has more than {} members", member::SHOWN_MAX)));
     }
-    Ok(json::group(group, &members, mounts))
+    Ok(response::group(group, &members, mounts))
 }
 
 /// Deletes a group. Its members lose its policies at once; the records of its memberships are
@@ -236,13 +225,13 @@ pub fn delete(ctx: &mut Context<'_>, which: Selector<'_>) -> Result<Plan, Error>
 
 pub fn list(ctx: &Context<'_>, mounts: &AuthMounts, by_name: bool) -> Result<Plan, Error> {
     let mut keys = Vec::new();
-    let mut info = Map::new();
+    let mut info = BTreeMap::new();
     each(ctx, |group| {
         if by_name {
             keys.push(group.name);
         } else {
             let members = member::count(ctx, &group.id, member::SHOWN_MAX)?;
-            info.insert(group.id.clone(), json::listed_group(&group, members, mounts));
+            info.insert(group.id.clone(), response::listed_group(&group, members, mounts));
             keys.push(group.id);
         }
         bounded(keys.len())

@@ -1,16 +1,35 @@
 //! `identity/group-alias`: the name of an external group at a login mount.
 
+use std::collections::BTreeMap;
+
+use conclave_api::identity::non_empty;
 use conclave_kernel::{Context, Error, Plan, Reply, Stored, fields};
 use conclave_proto::log::Txn;
-use serde_json::{Map, Value, json};
+use conclave_schema::Request;
+use serde_json::{Map, Value};
 
 use super::alias::check_mount;
 use super::entity::{bounded, listed};
 use super::mounts::AuthMounts;
 use super::record::{Alias, Group, GroupKind};
-use super::{group, json as shape, name, store};
+use super::response::{self, AliasIds};
+use super::{group, name, store};
 
-const FIELDS: [&str; 4] = ["id", "name", "mount_accessor", "canonical_id"];
+#[derive(Request)]
+pub struct GroupAliasRequest {
+    /// Update the alias with this ID, unless the path names it.
+    #[api(with = non_empty)]
+    id: Option<String>,
+    /// The name by which the login method knows the group.
+    #[api(required, with = non_empty)]
+    name: Option<String>,
+    /// The accessor of the auth mount.
+    #[api(required, with = non_empty)]
+    mount_accessor: Option<String>,
+    /// The ID of the external group.
+    #[api(with = non_empty)]
+    canonical_id: Option<String>,
+}
 
 /// Gives an external group its alias, or changes the one with this `id`.
 pub fn write(
@@ -19,8 +38,8 @@ pub fn write(
     id: Option<&str>,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    let text = |field| Ok::<_, Error>(fields::text(body, field)?.filter(|text| !text.is_empty()));
-    let id = id.map(str::to_owned).or(text("id")?);
+    let request = GroupAliasRequest::parse(body)?;
+    let id = id.map(str::to_owned).or(request.id);
     let held_by = match &id {
         Some(id) => {
             let found = store::group_by_alias_id(ctx, id)?;
@@ -28,11 +47,11 @@ pub fn write(
         }
         None => None,
     };
-    let given = text("name")?.ok_or_else(|| Error::invalid("missing alias name"))?;
+    let given = request.name.ok_or_else(|| Error::invalid("missing alias name"))?;
     name::checked(&given)?;
-    let accessor = text("mount_accessor")?.ok_or_else(|| Error::invalid("missing mount_accessor"))?;
+    let accessor = request.mount_accessor.ok_or_else(|| Error::invalid("missing mount_accessor"))?;
     check_mount(mounts, &accessor)?;
-    let owner = owner(ctx, text("canonical_id")?, held_by.as_ref())?;
+    let owner = owner(ctx, request.canonical_id, held_by.as_ref())?;
     let owner_id = owner.as_ref().map(|owner| owner.value.id.as_str());
     let holder = store::group_by_alias(ctx, &accessor, &given)?;
     if holder.is_some_and(|holder| Some(holder.value.id.as_str()) != owner_id) {
@@ -48,8 +67,9 @@ pub fn write(
         Some(known) => Alias { updated_ms: ctx.now_ms, ..known },
         None => Alias::new(name::new_id(ctx), &accessor, &given, ctx.now_ms),
     };
-    (alias.name, alias.mount_accessor) = (given, accessor);
-    let reply = Reply::json(&json!({ "canonical_id": after.id, "id": alias.id }));
+    alias.name = given;
+    alias.mount_accessor = accessor;
+    let reply = Reply::of(&AliasIds { id: alias.id.clone(), canonical_id: after.id.clone() });
     after.alias = Some(alias);
     after.modify_index += 1;
     let mut txn = Txn::default();
@@ -61,7 +81,7 @@ pub fn write(
     }
     store::put_group(ctx, &mut txn, owner.as_ref(), &after)?;
     store::begin_group_epoch(ctx, &mut txn)?;
-    let warnings = fields::unknown_warning(body.keys().map(String::as_str), &FIELDS);
+    let warnings = fields::body_warnings(body, &[GroupAliasRequest::FIELDS]);
     Ok(Plan { txn, reply: Reply { warnings, ..reply } })
 }
 
@@ -89,7 +109,7 @@ fn owner(
 pub fn read(ctx: &Context<'_>, mounts: &AuthMounts, id: &str) -> Result<Plan, Error> {
     let owner = store::group_by_alias_id(ctx, id)?.ok_or(Error::NotFound)?.value;
     let alias = owner.alias.as_ref().ok_or(Error::NotFound)?;
-    Ok(Reply::json(&shape::lone_alias(alias, &owner.id, mounts)).into())
+    Ok(Reply::of(&response::lone_alias(alias, &owner.id, mounts)).into())
 }
 
 /// Deletes an alias; it is no error if there is none. The group stays, with its members.
@@ -106,10 +126,11 @@ pub fn delete(ctx: &mut Context<'_>, id: &str) -> Result<Plan, Error> {
 }
 
 pub fn list(ctx: &Context<'_>, mounts: &AuthMounts) -> Result<Plan, Error> {
-    let (mut keys, mut info) = (Vec::new(), Map::new());
+    let mut keys = Vec::new();
+    let mut info = BTreeMap::new();
     group::each(ctx, |group| {
         if let Some(alias) = &group.alias {
-            info.insert(alias.id.clone(), shape::listed_alias(alias, &group.id, mounts));
+            info.insert(alias.id.clone(), response::listed_alias(alias, &group.id, mounts));
             keys.push(alias.id.clone());
         }
         bounded(keys.len())

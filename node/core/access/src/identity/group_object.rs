@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use conclave_api::identity::GroupRequest;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack, Source};
 use conclave_kernel::reference::Reference;
 use conclave_kernel::{Context, Error, MountTable};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, json};
+use serde_json::json;
 
 use super::mounts::AuthMounts;
 use super::record::{Alias, Group, GroupKind};
@@ -77,7 +78,8 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
             after.name
         )));
     }
-    let (before, mut plan) = (store::group(ctx.view, ctx.barrier, &after.id)?, PutBack::default());
+    let before = store::group(ctx.view, ctx.barrier, &after.id)?;
+    let mut plan = PutBack::default();
     match before.as_ref().map(|before| &before.value) {
         Some(present) => {
             (after.parent_group_ids, after.modify_index) =
@@ -99,8 +101,8 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
         before.as_ref().and_then(|before| before.value.alias.as_ref()),
     )?;
     let groups = existing(ctx, &mut plan, "member groups", &after.member_group_ids, store::is_group)?;
-    let body = Map::from_iter([("member_group_ids".to_owned(), json!(groups))]);
-    group::change_members(ctx, &mut plan.txn, before.as_ref(), &mut after, &body)?;
+    let change = GroupRequest { member_group_ids: Some(Vec::from_iter(groups)), ..Default::default() };
+    group::change_members(ctx, &mut plan.txn, before.as_ref(), &mut after, &change)?;
     match members {
         Some(mut members) => {
             if before

@@ -6,15 +6,53 @@
 //! An alias may name an accessor that no mount has, as it does after its mount was disabled: templates in
 //! policies still read it.
 
-use conclave_kernel::fields::{self, required_id};
+use std::collections::BTreeMap;
+
+use conclave_api::identity::{EntitySettings, GroupSettings};
 use conclave_kernel::{Context, Error, Plan, Reply, format};
 use conclave_proto::log::Txn;
-use serde_json::{Map, Value, json};
+use conclave_schema::{Request, Response, lenient};
+use serde_json::{Map, Value};
 
 use super::offboarded::Offboarded;
 use super::record::{Alias, Entity, Group, GroupKind};
+use super::response::{AliasIds, IdAndName};
 use super::{alias, clear, group, login, member, name, policies, store};
-use crate::policy::name::HELD_BACK;
+use crate::policy::name::{HELD_BACK, Spellings};
+
+/// What entities, groups and aliases all have.
+#[derive(Request)]
+pub struct ImportRequest {
+    /// The ID that it had on another server.
+    #[api(required, with = name::imported_id)]
+    id: String,
+    /// Its name.
+    #[api(required)]
+    name: String,
+    /// When it was created there. Default: now.
+    #[api(time)]
+    creation_time: Option<u64>,
+}
+
+#[derive(Request)]
+pub struct AliasImportRequest {
+    /// The ID of its entity or group.
+    #[api(required, with = name::imported_id)]
+    canonical_id: String,
+    /// The accessor of the auth mount.
+    #[api(required, with = lenient::required_id)]
+    mount_accessor: String,
+    /// What the last login has noted.
+    metadata: BTreeMap<String, String>,
+    /// The operator's notes.
+    custom_metadata: BTreeMap<String, String>,
+}
+
+#[derive(Response)]
+pub struct LockedOutAlias {
+    /// Always true: the person was offboarded here, so the alias is not created.
+    offboarded: bool,
+}
 
 pub fn entity(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
     let entity = given_entity(ctx, body)?;
@@ -27,20 +65,19 @@ pub fn entity(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, 
     }
     let mut txn = Txn::default();
     store::put_entity(ctx, &mut txn, None, &entity)?;
-    Ok(Plan { txn, reply: Reply::json(&json!({ "id": entity.id, "name": entity.name })) })
+    Ok(Plan { txn, reply: Reply::of(&IdAndName { id: entity.id, name: entity.name }) })
 }
 
 pub fn entity_alias(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let alias = given_alias(ctx, body)?;
-    match Offboarded::load(ctx)?.lock_out(ctx, &name::imported_id(body, "canonical_id")?, &alias)? {
-        Some(txn) => Ok(Plan { txn, reply: Reply::json(&json!({ "offboarded": true })) }),
-        None => new_entity_alias(ctx, body),
+    let (alias, owner_id) = given_alias(ctx, body)?;
+    match Offboarded::load(ctx)?.lock_out(ctx, &owner_id, &alias)? {
+        Some(txn) => Ok(Plan { txn, reply: Reply::of(&LockedOutAlias { offboarded: true }) }),
+        None => new_entity_alias(ctx, alias, &owner_id),
     }
 }
 
-pub(super) fn new_entity_alias(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let alias = given_alias(ctx, body)?;
-    let owner = store::entity(ctx, &name::imported_id(body, "canonical_id")?)?;
+pub(super) fn new_entity_alias(ctx: &mut Context<'_>, alias: Alias, owner_id: &str) -> Result<Plan, Error> {
+    let owner = store::entity(ctx, owner_id)?;
     let owner = owner.ok_or_else(|| Error::invalid("invalid canonical ID"))?;
     if store::entity_by_alias_id(ctx, &alias.id)?.is_some() {
         return Err(Error::invalid("alias ID is already in use"));
@@ -64,7 +101,7 @@ pub(super) fn new_entity_alias(ctx: &mut Context<'_>, body: &Map<String, Value>)
     if owner.value.alias_at(&alias.mount_accessor).is_some() && ctx.view.format() < format::IMPORTED_LOGINS {
         return Err(Error::invalid("the entity already has an alias at this mount: upgrade all nodes first"));
     }
-    let reply = Reply::json(&json!({ "canonical_id": owner.value.id, "id": alias.id }));
+    let reply = Reply::of(&AliasIds { id: alias.id.clone(), canonical_id: owner.value.id.clone() });
     let mut after = owner.value.clone();
     alias::add(&mut after, alias)?;
     store::put_entity(ctx, &mut txn, Some(&owner), &after)?;
@@ -89,17 +126,17 @@ pub fn group(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, E
     if store::group_by_name(ctx, &group.name)?.is_some() {
         return Err(Error::invalid("group name is already in use"));
     }
-    let members = fields::texts(body, "member_entity_ids")?.unwrap_or_default();
+    let members = GroupSettings::parse(body)?.member_entity_ids.get()?.unwrap_or_default();
     let mut txn = Txn::default();
     member::plan_change(ctx, &mut txn, &group.id, &members.into_iter().collect())?;
     store::put_group(ctx, &mut txn, None, &group)?;
     store::begin_group_epoch(ctx, &mut txn)?;
-    Ok(Plan { txn, reply: Reply::json(&json!({ "id": group.id, "name": group.name })) })
+    Ok(Plan { txn, reply: Reply::of(&IdAndName { id: group.id, name: group.name }) })
 }
 
 pub fn group_alias(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let alias = given_alias(ctx, body)?;
-    let owner = store::group(ctx.view, ctx.barrier, &name::imported_id(body, "canonical_id")?)?;
+    let (alias, owner_id) = given_alias(ctx, body)?;
+    let owner = store::group(ctx.view, ctx.barrier, &owner_id)?;
     let owner = owner.ok_or_else(|| Error::invalid("invalid group ID given in 'canonical_id'"))?;
     if owner.value.kind == GroupKind::Internal {
         return Err(Error::invalid("alias can't be set on an internal group"));
@@ -113,7 +150,7 @@ pub fn group_alias(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<P
     if owner.value.alias.is_some() {
         return Err(Error::invalid("the group already has an alias"));
     }
-    let reply = Reply::json(&json!({ "canonical_id": owner.value.id, "id": alias.id }));
+    let reply = Reply::of(&AliasIds { id: alias.id.clone(), canonical_id: owner.value.id.clone() });
     let modify_index = owner.value.modify_index + 1;
     let after = Group { alias: Some(alias), modify_index, updated_ms: ctx.now_ms, ..owner.value.clone() };
     let mut txn = Txn::default();
@@ -123,29 +160,35 @@ pub fn group_alias(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<P
 }
 
 pub(super) fn given_entity(ctx: &Context<'_>, body: &Map<String, Value>) -> Result<Entity, Error> {
-    let (id, name) = (name::imported_id(body, "id")?, required_name(body)?);
+    let ImportRequest { id, name, creation_time } = ImportRequest::parse(body)?;
+    name::checked(&name)?;
+    let settings = EntitySettings::parse(body)?;
+    let policies = settings.policies.unwrap_or_default();
     Ok(Entity {
-        metadata: name::metadata(body, "metadata")?.unwrap_or_default(),
-        policies: given_policies(ctx, body)?,
-        spellings: policies::spellings(body)?,
-        disabled: fields::boolean(body, "disabled")?.unwrap_or(false),
-        ..Entity::new(id, name, created_ms(ctx, body)?)
+        metadata: name::checked_metadata(settings.metadata.unwrap_or_default(), "metadata")?,
+        policies: given_policies(ctx, &policies)?,
+        spellings: Spellings::of(&policies),
+        disabled: settings.disabled.unwrap_or(false),
+        ..Entity::new(id, name, created_ms(ctx, creation_time))
     })
 }
 
 pub(super) fn given_group(ctx: &Context<'_>, body: &Map<String, Value>) -> Result<Group, Error> {
-    let (id, name) = (name::imported_id(body, "id")?, required_name(body)?);
+    let ImportRequest { id, name, creation_time } = ImportRequest::parse(body)?;
+    name::checked(&name)?;
+    let settings = GroupSettings::parse(body)?;
+    let policies = settings.policies.unwrap_or_default();
     Ok(Group {
-        metadata: name::metadata(body, "metadata")?.unwrap_or_default(),
-        policies: given_policies(ctx, body)?,
-        spellings: policies::spellings(body)?,
+        metadata: name::checked_metadata(settings.metadata.unwrap_or_default(), "metadata")?,
+        policies: given_policies(ctx, &policies)?,
+        spellings: Spellings::of(&policies),
         modify_index: 1,
-        ..Group::new(id, name, group::requested_kind(body, None)?, created_ms(ctx, body)?)
+        ..Group::new(id, name, group::requested_kind(&settings.kind, None)?, created_ms(ctx, creation_time))
     })
 }
 
-fn given_policies(ctx: &Context<'_>, body: &Map<String, Value>) -> Result<Vec<String>, Error> {
-    let given = policies::from_body(body)?.unwrap_or_default();
+fn given_policies(ctx: &Context<'_>, given: &[String]) -> Result<Vec<String>, Error> {
+    let given = policies::checked(given)?;
     if given.iter().any(|name| name == HELD_BACK) && ctx.view.format() < format::IMPORTED_LOGINS {
         return Err(Error::invalid(
             "it lacks a restriction, and cannot be held back until all nodes are upgraded",
@@ -154,27 +197,27 @@ fn given_policies(ctx: &Context<'_>, body: &Map<String, Value>) -> Result<Vec<St
     Ok(given)
 }
 
-fn created_ms(ctx: &Context<'_>, body: &Map<String, Value>) -> Result<u64, Error> {
-    Ok(fields::moment_ms(body, "creation_time")?.map_or(ctx.now_ms, |given| given.min(ctx.now_ms)))
+fn created_ms(ctx: &Context<'_>, given_ms: Option<u64>) -> u64 {
+    given_ms.map_or(ctx.now_ms, |given_ms| given_ms.min(ctx.now_ms))
 }
 
-pub(super) fn given_alias(ctx: &Context<'_>, body: &Map<String, Value>) -> Result<Alias, Error> {
-    let (id, accessor) = (name::imported_id(body, "id")?, required_id(body, "mount_accessor")?);
-    let metadata = fields::pairs(body, "metadata")?.unwrap_or_default();
-    login::check_metadata(&metadata)?;
-    Ok(Alias {
-        metadata,
-        custom_metadata: name::metadata(body, "custom_metadata")?.unwrap_or_default(),
-        ..Alias::new(id, &accessor, &required_name(body)?, created_ms(ctx, body)?)
-    })
-}
-
-fn required_name(body: &Map<String, Value>) -> Result<String, Error> {
-    name::checked(&fields::text(body, "name")?.unwrap_or_default()).map(str::to_owned)
+/// The alias, and the ID of its entity or group.
+pub(super) fn given_alias(ctx: &Context<'_>, body: &Map<String, Value>) -> Result<(Alias, String), Error> {
+    let ImportRequest { id, name, creation_time } = ImportRequest::parse(body)?;
+    let request = AliasImportRequest::parse(body)?;
+    login::check_metadata(&request.metadata)?;
+    let alias = Alias {
+        metadata: request.metadata,
+        custom_metadata: name::checked_metadata(request.custom_metadata, "custom_metadata")?,
+        ..Alias::new(id, &request.mount_accessor, name::checked(&name)?, created_ms(ctx, creation_time))
+    };
+    Ok((alias, request.canonical_id))
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::identity::IdentityRequest as R;
     use crate::identity::testing::{JWT, UP, World};

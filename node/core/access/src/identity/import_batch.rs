@@ -3,9 +3,11 @@
 
 use std::str::Split;
 
+use conclave_api::identity::GroupRequest;
 use conclave_kernel::import::{Item, Outcome};
 use conclave_kernel::{Context, Error, Plan, Reply, Stored, fields};
 use conclave_proto::log::Txn;
+use conclave_schema::{Deferred, Request};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
@@ -15,6 +17,23 @@ use super::name::imported_id;
 use super::offboarded::Offboarded;
 use super::record::{Entity, EntityRecord, Group};
 use super::{former, group, import, member, store};
+
+/// Apart from the entity's other fields, so that no fault in them hides `disabled`.
+#[derive(Request)]
+struct EntityItem {
+    disabled: bool,
+    merged_entity_ids: Deferred<Vec<String>>,
+}
+
+#[derive(Request)]
+pub struct MembershipRequest {
+    /// The ID of the group.
+    #[api(required, with = imported_id)]
+    group_id: String,
+    /// The ID of an entity or a subgroup.
+    #[api(required, with = imported_id)]
+    member_id: String,
+}
 
 /// A three-way merge. An item's mark has a digest of each field as the last import brought it.
 struct Merge<'a> {
@@ -61,7 +80,7 @@ pub fn entity(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result<O
     let outcome = merge_entity(ctx, &mut whole, item);
     // A refused name or merge must not hold up the disabling.
     if matches!(outcome, Err(Error::Invalid(_)))
-        && fields::boolean(item.fields, "disabled")? == Some(true)
+        && EntityItem::parse(item.fields)?.disabled
         && let Some(before) = store::entity(ctx, &imported_id(item.fields, "id")?)?
     {
         store::put_entity(ctx, txn, Some(&before), &Entity { disabled: true, ..before.value.clone() })?;
@@ -106,7 +125,7 @@ fn add_merged(
     entity: &mut Entity,
     body: &Map<String, Value>,
 ) -> Result<(), Error> {
-    for id in fields::texts(body, "merged_entity_ids")?.unwrap_or_default() {
+    for id in EntityItem::parse(body)?.merged_entity_ids.get()? {
         if entity.ids().any(|known| *known == id) || former::is_offboarded(ctx.view, ctx.barrier, &id)? {
             continue;
         }
@@ -136,8 +155,7 @@ pub fn entity_alias(
     item: &Item<'_>,
     offboarded: &Offboarded,
 ) -> Result<Outcome, Error> {
-    let given = import::given_alias(ctx, item.fields)?;
-    let owner_id = imported_id(item.fields, "canonical_id")?;
+    let (given, owner_id) = import::given_alias(ctx, item.fields)?;
     if let Some(lock_out) = offboarded.lock_out(ctx, &owner_id, &given)? {
         txn.append(lock_out);
         return Ok(Outcome::Ended);
@@ -145,13 +163,14 @@ pub fn entity_alias(
     let owner = store::entity(ctx, &owner_id)?;
     let mut aliases = owner.iter().flat_map(|owner| &owner.value.aliases);
     let present = aliases.find(|alias| alias.id == given.id && alias.is_same_login(&given));
-    let (mut alias, mut merge) = (present.unwrap_or(&given).clone(), Merge::new(item));
+    let mut alias = present.unwrap_or(&given).clone();
+    let mut merge = Merge::new(item);
     merge.field(&mut alias.metadata, given.metadata, true);
     merge.field(&mut alias.custom_metadata, given.custom_metadata, false);
     match (&owner, present) {
         (_, None) if item.is_known => return Ok(Outcome::Ended),
         (None, _) => return Err(Error::invalid("its entity is not here")),
-        (Some(_), None) => txn.append(import::new_entity_alias(ctx, item.fields)?.txn),
+        (Some(_), None) => txn.append(import::new_entity_alias(ctx, alias, &owner_id)?.txn),
         (Some(_), Some(present)) if *present == alias => {}
         (Some(owner), Some(_)) => {
             alias.updated_ms = ctx.now_ms;
@@ -175,8 +194,8 @@ pub fn group(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result<Ou
     if before.is_none() && item.is_known {
         return Ok(Outcome::Ended);
     }
-    let (mut after, mut merge) =
-        (before.as_ref().map_or(&given, |before| &before.value).clone(), Merge::new(item));
+    let mut after = before.as_ref().map_or(&given, |before| &before.value).clone();
+    let mut merge = Merge::new(item);
     merge.field(&mut after.name, given.name, false);
     merge.field(&mut after.metadata, given.metadata, false);
     merge.field(&mut after.policies, given.policies, false);
@@ -199,8 +218,8 @@ fn update(ctx: &mut Context<'_>, txn: &mut Txn, before: &Stored<Group>, after: G
 }
 
 pub fn group_alias(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result<Outcome, Error> {
-    let given = import::given_alias(ctx, item.fields)?;
-    let owner = store::group(ctx.view, ctx.barrier, &imported_id(item.fields, "canonical_id")?)?;
+    let (given, owner_id) = import::given_alias(ctx, item.fields)?;
+    let owner = store::group(ctx.view, ctx.barrier, &owner_id)?;
     if !owner.and_then(|owner| owner.value.alias).is_some_and(|alias| alias.is_same_login(&given)) {
         if item.is_known {
             return Ok(Outcome::Ended);
@@ -236,7 +255,7 @@ fn set_member(
     body: &Map<String, Value>,
     is_member: bool,
 ) -> Result<bool, Error> {
-    let (group_id, id) = (imported_id(body, "group_id")?, imported_id(body, "member_id")?);
+    let MembershipRequest { group_id, member_id: id } = MembershipRequest::parse(body)?;
     let Some(before) = store::group(ctx.view, ctx.barrier, &group_id)? else { return Ok(false) };
     let mut after = before.value.clone();
     if let Some(entity) = store::entity(ctx, &id)? {
@@ -250,9 +269,9 @@ fn set_member(
         return Ok(false);
     } else if after.member_group_ids.contains(&id) != is_member {
         let others = after.member_group_ids.iter().filter(|other| **other != id);
-        let wanted: Value = others.chain(is_member.then_some(&id)).map(String::as_str).collect();
-        let body = Map::from_iter([("member_group_ids".to_owned(), wanted)]);
-        group::change_members(ctx, txn, Some(&before), &mut after, &body)?;
+        let wanted = others.chain(is_member.then_some(&id)).cloned().collect();
+        let change = GroupRequest { member_group_ids: Some(wanted), ..Default::default() };
+        group::change_members(ctx, txn, Some(&before), &mut after, &change)?;
         update(ctx, txn, &before, after)?;
     }
     Ok(true)

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use conclave_kernel::{Context, Error, MountTable, Plan, Reply, Stored, fields};
+use conclave_api::identity::IdentityLookupRequest;
+use conclave_kernel::{Context, Error, MountTable, Plan, Reply, Stored};
 use serde_json::{Map, Value};
 
 use super::mounts::AuthMounts;
@@ -19,9 +20,9 @@ enum LookupKey {
 
 impl LookupKey {
     fn of(body: &Map<String, Value>) -> Result<Self, Error> {
-        let text = |field| Ok::<_, Error>(fields::text(body, field)?.filter(|text| !text.is_empty()));
-        let (id, name, alias_id) = (text("id")?, text("name")?, text("alias_id")?);
-        let alias = match (text("alias_name")?, text("alias_mount_accessor")?) {
+        let IdentityLookupRequest { id, name, alias_id, alias_name, alias_mount_accessor } =
+            IdentityLookupRequest::parse(body)?;
+        let alias = match (alias_name, alias_mount_accessor) {
             (Some(name), Some(accessor)) => Some(Self::Alias { accessor, name }),
             (None, None) => None,
             _ => {
@@ -76,7 +77,7 @@ pub fn find_entity(ctx: &Context<'_>, mounts: &AuthMounts, body: &Map<String, Va
         LookupKey::Alias { accessor, name } => store::entity_by_alias(ctx, &accessor, &name)?,
     };
     let described = found.map_or(Ok(None), |found| entity::describe(ctx, mounts, &found.value.id))?;
-    Ok(described.map_or_else(Reply::no_content, |described| Reply::json(&described)).into())
+    Ok(described.map_or_else(Reply::no_content, |described| Reply::of(&described)).into())
 }
 
 /// # Errors
@@ -89,5 +90,5 @@ pub fn find_group(ctx: &Context<'_>, mounts: &AuthMounts, body: &Map<String, Val
         LookupKey::Alias { accessor, name } => store::group_by_alias(ctx, &accessor, &name)?,
     };
     let described = found.map(|found| group::describe(ctx, mounts, &found.value)).transpose()?;
-    Ok(described.map_or_else(Reply::no_content, |described| Reply::json(&described)).into())
+    Ok(described.map_or_else(Reply::no_content, |described| Reply::of(&described)).into())
 }

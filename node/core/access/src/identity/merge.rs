@@ -6,8 +6,9 @@
 
 use std::collections::BTreeSet;
 
-use conclave_kernel::{Context, Error, Plan, Reply, Stored, fields};
+use conclave_kernel::{Context, Error, Plan, Reply, Stored};
 use conclave_proto::log::Txn;
+use conclave_schema::Request;
 use serde_json::{Map, Value};
 
 use super::record::Entity;
@@ -18,13 +19,28 @@ const SOURCES_MAX: usize = 100;
 /// Entities that were ever merged into one at most.
 pub const MERGED_MAX: usize = 1_000;
 
+#[derive(Request)]
+pub struct MergeRequest {
+    /// The entities that are merged and then deleted.
+    #[api(required)]
+    from_entity_ids: Vec<String>,
+    /// The entity that gets their aliases.
+    #[api(required)]
+    to_entity_id: String,
+    /// The aliases that stay where two are of one auth mount.
+    conflicting_alias_ids_to_keep: Vec<String>,
+    /// It is about the secrets of second factors, which a merge does not touch.
+    #[api(hidden, rename = "force")]
+    _force: bool,
+}
+
 pub fn merge(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let to = fields::text(body, "to_entity_id")?.unwrap_or_default();
+    let request = MergeRequest::parse(body)?;
+    let to = request.to_entity_id;
     if to.is_empty() {
         return Err(Error::invalid("missing entity id to merge to"));
     }
-    let from: BTreeSet<String> =
-        fields::texts(body, "from_entity_ids")?.unwrap_or_default().into_iter().collect();
+    let from: BTreeSet<String> = request.from_entity_ids.into_iter().collect();
     if from.is_empty() {
         return Err(Error::invalid("missing entity ids to merge from"));
     }
@@ -34,12 +50,10 @@ pub fn merge(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, E
     if from.contains(&to) {
         return Err(Error::invalid("to_entity_id should not be present in from_entity_ids"));
     }
-    let kept = fields::texts(body, "conflicting_alias_ids_to_keep")?.unwrap_or_default();
+    let kept = request.conflicting_alias_ids_to_keep;
     if kept.len() > alias::ALIASES_MAX {
         return Err(Error::invalid(format!("at most {} aliases can be kept", alias::ALIASES_MAX)));
     }
-    // It is about the secrets of second factors, which a merge does not touch.
-    fields::boolean(body, "force")?;
     let target =
         store::entity(ctx, &to)?.ok_or_else(|| Error::invalid("entity id to merge to is invalid"))?;
     let mut after = Entity { updated_ms: ctx.now_ms, ..target.value.clone() };

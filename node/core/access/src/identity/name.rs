@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use conclave_kernel::{Context, Error, fields};
+use conclave_schema::{Invalid, lenient};
 use serde_json::{Map, Value};
 
 /// Longest name, in bytes.
@@ -59,23 +60,19 @@ pub fn new_id(ctx: &mut Context<'_>) -> String {
 }
 
 /// An ID from another server. In a namespace of OpenBao, it ends in a dot and the namespace's ID.
-pub fn imported_id(body: &Map<String, Value>, field: &str) -> Result<String, Error> {
-    match fields::text(body, field)? {
+pub fn imported_id(body: &Map<String, Value>, field: &str) -> Result<String, Invalid> {
+    match lenient::text(body, field)? {
         Some(id) if id.len() <= ID_BYTES_MAX && fields::is_name(&id) => Ok(id),
-        _ => fields::required_id(body, field),
+        _ => lenient::required_id(body, field),
     }
-}
-
-/// The metadata in a body: an object of strings, or strings `key=value`; `None`: the field is missing.
-pub fn metadata(body: &Map<String, Value>, field: &str) -> Result<Option<BTreeMap<String, String>>, Error> {
-    let Some(pairs) = fields::pairs(body, field)? else { return Ok(None) };
-    check_metadata(&pairs, field)?;
-    Ok(Some(pairs))
 }
 
 /// # Errors
 /// [`Error::Invalid`]: it exceeds a limit.
-pub fn check_metadata(pairs: &BTreeMap<String, String>, field: &str) -> Result<(), Error> {
+pub fn checked_metadata(
+    pairs: BTreeMap<String, String>,
+    field: &str,
+) -> Result<BTreeMap<String, String>, Error> {
     if pairs.len() > METADATA_ENTRIES_MAX {
         return Err(Error::invalid(format!("{field} has at most {METADATA_ENTRIES_MAX} entries")));
     }
@@ -88,7 +85,7 @@ pub fn check_metadata(pairs: &BTreeMap<String, String>, field: &str) -> Result<(
              {METADATA_VALUE_BYTES_MAX}"
         )));
     }
-    Ok(())
+    Ok(pairs)
 }
 
 #[cfg(test)]

@@ -9,11 +9,18 @@ use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::view::Folder;
 use conclave_kernel::{Context, Error, MountTable, stored};
 use conclave_proto::log::Txn;
-use serde_json::{Value, json};
+use conclave_schema::Response;
 
 use super::name::normal;
 use super::record::{Alias, Entity, EntityRecord};
 use super::{former, offboard, store};
+
+#[derive(Response)]
+pub struct OffboardedList {
+    entity_ids: BTreeSet<String>,
+    /// Names in lower case, by the accessors of their mounts.
+    logins: BTreeMap<String, BTreeSet<String>>,
+}
 
 /// Finds them by their logins.
 pub struct Offboarded {
@@ -40,8 +47,8 @@ impl Offboarded {
         Ok(Self { former_logins })
     }
 
-    /// All whose names are still known. The names are in lower case, by the accessors of their mounts.
-    pub fn list(ctx: &Context<'_>) -> Result<Value, Error> {
+    /// All whose names are still known.
+    pub fn list(ctx: &Context<'_>) -> Result<OffboardedList, Error> {
         let mut entity_ids = BTreeSet::new();
         let mut logins = BTreeMap::<_, BTreeSet<_>>::new();
         stored::each(ctx.view, ctx.barrier, Kind::FormerEntity, ctx.now_ms, |entity: Entity| {
@@ -53,7 +60,7 @@ impl Offboarded {
             }
             Ok(())
         })?;
-        Ok(json!({ "entity_ids": entity_ids, "logins": logins }))
+        Ok(OffboardedList { entity_ids, logins })
     }
 
     fn has_login(&self, ctx: &Context<'_>, accessor: &str, name: &str) -> Result<bool, Error> {
@@ -165,6 +172,7 @@ fn refusal(name: &str) -> Error {
 #[cfg(test)]
 mod tests {
     use conclave_kernel::view::{Cursor, ReadFolder, Record, View, ViewError};
+    use serde_json::json;
 
     use super::super::testing::{JWT, UP, World};
     use super::*;

@@ -2,23 +2,21 @@
 
 use std::collections::BTreeSet;
 
-use conclave_kernel::{Error, fields};
-use serde_json::{Map, Value};
+use conclave_kernel::Error;
 
-use crate::policy::name::{self, Spellings};
+use crate::policy::name;
 
 /// Policies of one entity or group at most.
 pub const POLICIES_MAX: usize = 256;
 
-/// The policies in a body, in order, each once; `None`: the field is missing. Only key shares or a
+/// The policies of a request, in order, each once. Only key shares or a
 /// root token can grant `root`: an entity cannot have it, however it is spelled.
-pub fn from_body(body: &Map<String, Value>) -> Result<Option<Vec<String>>, Error> {
-    let Some(asked) = fields::texts(body, "policies")? else { return Ok(None) };
+pub fn checked(asked: &[String]) -> Result<Vec<String>, Error> {
     if asked.len() > POLICIES_MAX {
         return Err(Error::invalid(format!("an entity or a group has at most {POLICIES_MAX} policies")));
     }
     let mut named = BTreeSet::new();
-    for policy in &asked {
+    for policy in asked {
         let policy = name::normalised(policy.trim())?;
         if policy == name::ROOT {
             return Err(Error::invalid("policies cannot contain root"));
@@ -28,19 +26,20 @@ pub fn from_body(body: &Map<String, Value>) -> Result<Option<Vec<String>>, Error
         }
         named.insert(policy);
     }
-    Ok(Some(named.into_iter().collect()))
-}
-
-pub fn spellings(body: &Map<String, Value>) -> Result<Spellings, Error> {
-    Ok(Spellings::of(&fields::texts(body, "policies")?.unwrap_or_default()))
+    Ok(named.into_iter().collect())
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use conclave_api::identity::EntitySettings;
+    use serde_json::{Map, Value, json};
 
     use super::*;
     use crate::policy::testing::SPELLINGS_OF_ROOT;
+
+    fn from_body(body: &Map<String, Value>) -> Result<Option<Vec<String>>, Error> {
+        EntitySettings::parse(body)?.policies.as_deref().map(checked).transpose()
+    }
 
     fn given_as(value: Value) -> Result<Option<Vec<String>>, Error> {
         from_body(&Map::from_iter([("policies".to_owned(), value)]))

@@ -1,6 +1,7 @@
 //! `identity/mfa/*`: requests about MFA methods, secrets and enforcements.
 
-use conclave_kernel::{Context, Error, Plan, fields};
+use conclave_api::identity::{TotpAdminRequest, TotpMethodId};
+use conclave_kernel::{Context, Error, Plan};
 use serde_json::{Map, Value};
 
 use super::{enforcement, method, secret};
@@ -46,10 +47,10 @@ pub fn handle(ctx: &mut Context<'_>, request: MfaRequest, asked: &MfaCall<'_>) -
         R::TotpCreate => method::write(ctx, None, body),
         R::TotpWrite => method::write(ctx, Some(captured), body),
         R::TotpDelete => method::delete(ctx, captured),
-        R::Generate => secret::generate(ctx, asked.entity_id, body),
+        R::Generate => secret::generate(ctx, &TotpMethodId::parse(body)?.method_id, asked.entity_id, body),
         R::AdminGenerate => {
-            let entity = fields::text(body, "entity_id")?.unwrap_or_default();
-            secret::generate(ctx, &entity, body)
+            let TotpAdminRequest { method, entity_id } = TotpAdminRequest::parse(body)?;
+            secret::generate(ctx, &method.method_id, &entity_id, body)
         }
         R::AdminDestroy => secret::destroy(ctx, body),
         R::EnforcementList => enforcement::list(ctx),

@@ -1,8 +1,9 @@
 //! Completes a login that a method has accepted: issues its token, or asks for a second factor.
 
+use conclave_api::token::{Auth, MfaChoice, MfaConstraint, MfaRequirement};
 use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Request};
 use conclave_proto::log::Txn;
-use serde_json::{Value, json};
+use conclave_schema::Encode as _;
 use zeroize::Zeroizing;
 
 use super::basis::Basis;
@@ -72,27 +73,21 @@ pub fn complete_login(
 
 /// The `auth` of a pending login: without a token, and with an `mfa_requirement`.
 fn pending_auth(id: &str, table: &Table, demanded: &[&Enforcement]) -> Zeroizing<Vec<u8>> {
-    let method = |id: &String| {
-        let name = table.methods.get(id).map_or("", |method| method.name.as_str());
-        json!({ "type": method::TYPE, "id": id, "uses_passcode": true, "name": name })
+    let choice = |id: &String| MfaChoice {
+        kind: method::TYPE.to_owned(),
+        id: id.clone(),
+        name: table.methods.get(id).map(|method| method.name.clone()).unwrap_or_default(),
+        uses_passcode: true,
     };
-    let any = |enforcement: &&Enforcement| {
-        let methods: Vec<Value> = enforcement.method_ids.iter().map(method).collect();
-        (enforcement.name.clone(), json!({ "any": methods }))
+    let constraint = |enforcement: &&Enforcement| {
+        let any = enforcement.method_ids.iter().map(choice).collect();
+        (enforcement.name.clone(), MfaConstraint { any })
     };
-    let constraints: serde_json::Map<String, Value> = demanded.iter().map(any).collect();
-    let auth = json!({
-        "client_token": "",
-        "accessor": "",
-        "policies": null,
-        "metadata": null,
-        "lease_duration": 0,
-        "renewable": false,
-        "entity_id": "",
-        "token_type": "default",
-        "orphan": false,
-        "mfa_requirement": { "mfa_request_id": id, "mfa_constraints": constraints },
-        "num_uses": 0,
-    });
-    Zeroizing::new(serde_json::to_vec(&auth).expect("text and numbers always become JSON"))
+    let requirement = MfaRequirement {
+        mfa_request_id: id.to_owned(),
+        mfa_constraints: demanded.iter().map(constraint).collect(),
+    };
+    let auth =
+        Auth { token_type: "default".to_owned(), mfa_requirement: Some(requirement), ..Auth::default() };
+    Zeroizing::new(auth.view().to_bytes())
 }

@@ -1,9 +1,11 @@
 //! `identity/mfa/login-enforcement`: manages the rules that say which logins need which MFA
 //! methods.
 
-use conclave_kernel::{Context, Error, Plan, Reply, fields};
+use conclave_api::identity::LoginEnforcementRequest;
+use conclave_kernel::{Context, Error, Plan, Reply};
 use conclave_proto::log::Txn;
-use serde_json::{Map, Value, json};
+use conclave_schema::Response;
+use serde_json::{Map, Value};
 
 use super::method::listed;
 use super::table::{Enforcement, Table};
@@ -12,23 +14,33 @@ use crate::method;
 
 /// Maximum number of entries in each list.
 const IDS_MAX: usize = 256;
-/// The fields that select logins: each write must have at least one of them.
-const SELECTORS: [&str; 4] =
-    ["auth_method_accessors", "auth_method_types", "identity_group_ids", "identity_entity_ids"];
+
+#[derive(Response)]
+pub struct LoginEnforcement {
+    id: String,
+    name: String,
+    mfa_method_ids: Vec<String>,
+    auth_method_accessors: Vec<String>,
+    auth_method_types: Vec<String>,
+    identity_entity_ids: Vec<String>,
+    identity_group_ids: Vec<String>,
+    namespace_id: String,
+    namespace_path: String,
+}
 
 impl Enforcement {
-    pub(super) fn show(&self) -> Value {
-        json!({
-            "auth_method_accessors": self.mount_accessors,
-            "auth_method_types": self.mount_types,
-            "id": self.id,
-            "identity_entity_ids": self.entity_ids,
-            "identity_group_ids": self.group_ids,
-            "mfa_method_ids": self.method_ids,
-            "name": self.name,
-            "namespace_id": "root",
-            "namespace_path": "",
-        })
+    pub(super) fn show(&self) -> LoginEnforcement {
+        LoginEnforcement {
+            id: self.id.clone(),
+            name: self.name.clone(),
+            mfa_method_ids: self.method_ids.clone(),
+            auth_method_accessors: self.mount_accessors.clone(),
+            auth_method_types: self.mount_types.clone(),
+            identity_entity_ids: self.entity_ids.clone(),
+            identity_group_ids: self.group_ids.clone(),
+            namespace_id: "root".to_owned(),
+            namespace_path: String::new(),
+        }
     }
 }
 
@@ -43,20 +55,25 @@ pub fn write(
     name: &str,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    let plan = import(ctx, name, body)?;
-    let given = |field| Ok::<_, Error>(ids(body, field)?.unwrap_or_default());
-    if given(SELECTORS[0])?.iter().any(|accessor| mounts.find(accessor).is_none()) {
+    let request = LoginEnforcementRequest::parse(body)?;
+    let plan = put(ctx, name, &request)?;
+    if request
+        .auth_method_accessors
+        .unwrap_or_default()
+        .iter()
+        .any(|accessor| mounts.find(accessor).is_none())
+    {
         return Err(Error::invalid("one of the auth method accessors provided is invalid"));
     }
-    if given(SELECTORS[1])?.iter().any(|kind| !mounts.has_kind(kind)) {
+    if request.auth_method_types.unwrap_or_default().iter().any(|kind| !mounts.has_kind(kind)) {
         return Err(Error::invalid("one of the auth method types provided is invalid"));
     }
-    for id in given(SELECTORS[2])? {
+    for id in request.identity_group_ids.unwrap_or_default() {
         if !identity::is_group(ctx, &id)? {
             return Err(Error::invalid("one of the provided group ids doesn't exist"));
         }
     }
-    for id in given(SELECTORS[3])? {
+    for id in request.identity_entity_ids.unwrap_or_default() {
         if !identity::is_entity(ctx, &id)? {
             return Err(Error::invalid("one of the provided entity ids doesn't exist"));
         }
@@ -66,6 +83,10 @@ pub fn write(
 
 /// As a write, but what it selects need not exist: that may be gone from the other server, or come with a later import.
 pub fn import(ctx: &mut Context<'_>, name: &str, body: &Map<String, Value>) -> Result<Plan, Error> {
+    put(ctx, name, &LoginEnforcementRequest::parse(body)?)
+}
+
+fn put(ctx: &mut Context<'_>, name: &str, request: &LoginEnforcementRequest) -> Result<Plan, Error> {
     method::subject(name)?;
     let mut table = Table::load(ctx)?;
     let mut after = match table.enforcements.get(name) {
@@ -80,7 +101,8 @@ pub fn import(ctx: &mut Context<'_>, name: &str, body: &Map<String, Value>) -> R
             entity_ids: Vec::new(),
         },
     };
-    after.method_ids = ids(body, "mfa_method_ids")?.ok_or_else(|| Error::invalid("missing method ids"))?;
+    let method_ids = request.mfa_method_ids.as_ref().ok_or_else(|| Error::invalid("missing method ids"))?;
+    after.method_ids = bounded("mfa_method_ids", method_ids)?;
     if after.method_ids.iter().any(|id| !table.methods.contains_key(id)) {
         return Err(Error::invalid("one of the provided method ids doesn't exist"));
     }
@@ -88,15 +110,20 @@ pub fn import(ctx: &mut Context<'_>, name: &str, body: &Map<String, Value>) -> R
         // No login could ever satisfy it; Vault accepts it, and lets every login pass.
         return Err(Error::invalid("mfa_method_ids must name at least one method"));
     }
-    let lists =
-        [&mut after.mount_accessors, &mut after.mount_types, &mut after.group_ids, &mut after.entity_ids];
-    for (field, list) in SELECTORS.into_iter().zip(lists) {
-        if let Some(given) = ids(body, field)? {
-            *list = given;
-        }
+    let selectors = [
+        ("auth_method_accessors", &request.auth_method_accessors, &mut after.mount_accessors),
+        ("auth_method_types", &request.auth_method_types, &mut after.mount_types),
+        ("identity_group_ids", &request.identity_group_ids, &mut after.group_ids),
+        ("identity_entity_ids", &request.identity_entity_ids, &mut after.entity_ids),
+    ];
+    if selectors.iter().all(|(_, given, _)| given.is_none()) {
+        let fields = selectors.map(|(field, ..)| field).join(", ");
+        return Err(Error::invalid(format!("One of {fields} must be specified")));
     }
-    if !SELECTORS.iter().any(|field| body.contains_key(*field)) {
-        return Err(Error::invalid(format!("One of {} must be specified", SELECTORS.join(", "))));
+    for (field, given, list) in selectors {
+        if let Some(given) = given {
+            *list = bounded(field, given)?;
+        }
     }
     table.enforcements.insert(name.to_owned(), after);
     let mut txn = Txn::default();
@@ -104,17 +131,16 @@ pub fn import(ctx: &mut Context<'_>, name: &str, body: &Map<String, Value>) -> R
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-fn ids(body: &Map<String, Value>, field: &str) -> Result<Option<Vec<String>>, Error> {
-    let listed = fields::texts(body, field)?;
-    if listed.as_ref().is_some_and(|listed| listed.len() > IDS_MAX) {
+fn bounded(field: &str, given: &[String]) -> Result<Vec<String>, Error> {
+    if given.len() > IDS_MAX {
         return Err(Error::invalid(format!("{field} has at most {IDS_MAX} entries")));
     }
-    Ok(listed)
+    Ok(given.to_vec())
 }
 
 pub fn read(ctx: &Context<'_>, name: &str) -> Result<Plan, Error> {
     let table = Table::load(ctx)?;
-    Ok(Reply::json(&table.enforcements.get(name).ok_or(Error::NotFound)?.show()).into())
+    Ok(Reply::of(&table.enforcements.get(name).ok_or(Error::NotFound)?.show()).into())
 }
 
 pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {

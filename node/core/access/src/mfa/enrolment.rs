@@ -3,12 +3,13 @@
 //! The secret that is offered is not stored. The client sends it back with a passcode, so a factor is required only once the device is
 //! known to work, and an earlier offer reveals nothing.
 
+use conclave_api::identity::{EnrolmentRequest, TotpMethodRequest, TotpOffer, TotpSecret};
 use conclave_kernel::backend::mfa_codes::Codes;
-use conclave_kernel::backend::schema::{self, Field};
-use conclave_kernel::{Context, Error, Mount, MountTable, fields};
+use conclave_kernel::{Context, Error, Mount, MountTable};
 use conclave_keys::totp::otpauth;
 use conclave_proto::log::Txn;
-use serde_json::{Map, Value, json};
+use conclave_schema::Encode as _;
+use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use super::table::{Enforcement, Method, Table};
@@ -17,12 +18,6 @@ use crate::identity::{self, Entity, ResolvedEntity, new_id};
 
 /// Of the method, the group and the enforcement.
 const NAME: &str = identity::SECOND_FACTOR_GROUP;
-
-pub const FIELDS: &[Field] = &[
-    schema::secret("totp_secret", "The secret that was offered, which the authenticator app now has.")
-        .required(),
-    schema::secret("passcode", "The code that the app shows for it.").required(),
-];
 
 /// What an entity's logins at one mount require, or will once it has a second factor.
 pub struct Enrolment {
@@ -45,10 +40,10 @@ impl Enrolment {
         methods.sort_by(|one, other| one.id.cmp(&other.id));
         methods.dedup();
         if methods.is_empty() {
-            let settings = Map::from_iter([("issuer".to_owned(), json!("Conclave"))]);
+            let settings = TotpMethodRequest { issuer: "Conclave".to_owned(), ..Default::default() };
             methods.push(match table.methods.values().find(|method| method.name == NAME) {
                 Some(method) => method.clone(),
-                None => Method::of_body(new_id(ctx), NAME.to_owned(), &settings)?,
+                None => Method::of(new_id(ctx), NAME.to_owned(), settings)?,
             });
         }
         Ok(Self { table, who, demanded, methods })
@@ -62,15 +57,15 @@ impl Enrolment {
     pub fn offer(&self, ctx: &mut Context<'_>, account: &str) -> Result<Value, Error> {
         let mut bytes = Zeroizing::new(vec![0; self.methods[0].key_bytes]);
         ctx.rng.fill_bytes(&mut bytes);
-        let mut offer = secret::show(&self.methods[0], account, &bytes)?;
-        let parts = offer["url"].as_str().and_then(otpauth::read).unwrap_or_default();
-        offer["secret"] = parts.secret.as_str().into();
-        Ok(offer)
+        let TotpSecret { url, barcode } = secret::show(&self.methods[0], account, &bytes)?;
+        let secret = otpauth::read(&url).unwrap_or_default().secret;
+        Ok(TotpOffer { url, barcode, secret }.to_json())
     }
 
     /// Checks a code of the present device as a login does. A refusal comes with the transaction that counts it.
     pub fn check_present(&self, ctx: &mut Context<'_>, passcode: &str) -> Result<(Txn, bool), Error> {
-        let (mut codes, mut txn) = (Codes::default(), Txn::default());
+        let mut codes = Codes::default();
+        let mut txn = Txn::default();
         for method in &self.methods {
             codes.add_header(&Zeroizing::new(format!("{}:{passcode}", method.id)))?;
         }
@@ -82,13 +77,15 @@ impl Enrolment {
     /// Stores the secret in `body` if its passcode is right, and requires it at the entity's logins. The passcode can still serve one.
     pub fn plan(&self, ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Txn, Error> {
         let Method { scheme, key_bytes, .. } = self.methods[0];
-        let text = Zeroizing::new(fields::text(body, "totp_secret")?.unwrap_or_default());
+        let request = EnrolmentRequest::parse(body)?;
+        let text = request.totp_secret.unwrap_or_default();
         let bytes = otpauth::secret(&text).filter(|bytes| bytes.len() == key_bytes).ok_or_else(|| {
             Error::invalid(format!(
                 "totp_secret must be {key_bytes} bytes in base32, as the one that was offered"
             ))
         })?;
-        if scheme.step_of(&bytes, ctx.agreed_ms, &passcode_in(body, "passcode")?).is_none() {
+        let passcode = required_passcode(&request.passcode.get()?, "passcode")?;
+        if scheme.step_of(&bytes, ctx.agreed_ms, &passcode).is_none() {
             return Err(Error::invalid(
                 "the passcode is wrong: scan the QR code that was shown last, check your device's clock, and enter a new code",
             ));
@@ -104,7 +101,8 @@ impl Enrolment {
 
     /// A device serves all logins of an entity. One that needs no code must not replace what guards another.
     fn check_other_logins(&self, ctx: &Context<'_>) -> Result<(), Error> {
-        let (entity, mounts) = (&self.who.entity, MountTable::load(ctx.view, ctx.barrier)?);
+        let entity = &self.who.entity;
+        let mounts = MountTable::load(ctx.view, ctx.barrier)?;
         let mut logins = mounts.iter().filter(|mount| entity.alias_at(mount.accessor()).is_some());
         if self.is_required() || logins.all(|mount| self.table.matching(mount, &self.who).is_empty()) {
             return Ok(());
@@ -121,7 +119,9 @@ impl Enrolment {
 
     /// Puts the entity into the group whose logins need a code, unless they need one already.
     pub fn enforce(&self, ctx: &mut Context<'_>) -> Result<Txn, Error> {
-        let (mut txn, mut table, method) = (Txn::default(), self.table.clone(), &self.methods[0]);
+        let mut txn = Txn::default();
+        let mut table = self.table.clone();
+        let method = &self.methods[0];
         table.require(&mut txn);
         if self.is_required() {
             return Ok(txn);
@@ -152,12 +152,12 @@ pub fn is_required_of(ctx: &Context<'_>, mount: &Mount, alias: &str) -> Result<b
 
 /// The keyed hash of the secret that `body` would set up.
 pub fn fingerprint_in(ctx: &Context<'_>, body: &Map<String, Value>) -> Result<Option<String>, Error> {
-    let text = fields::text(body, "totp_secret")?.map(Zeroizing::new);
+    let text = EnrolmentRequest::parse(body)?.totp_secret;
     Ok(text.and_then(|text| otpauth::secret(&text)).map(|bytes| secret::fingerprint(ctx.barrier, &bytes)))
 }
 
 /// Apps show a passcode with a space in it.
-pub fn passcode_in(body: &Map<String, Value>, field: &str) -> Result<String, Error> {
-    let passcode: String = fields::text(body, field)?.unwrap_or_default().split_whitespace().collect();
+pub fn required_passcode(given: &str, field: &str) -> Result<String, Error> {
+    let passcode: String = given.split_whitespace().collect();
     if passcode.is_empty() { Err(Error::invalid(format!("missing {field}"))) } else { Ok(passcode) }
 }

@@ -1,9 +1,12 @@
 //! `identity/mfa/method`: creates, reads, updates, lists and deletes MFA methods.
 
+use conclave_api::identity::{MfaMethodName, TotpMethod, TotpMethodId, TotpMethodRequest, TotpScheme};
 use conclave_kernel::{Context, Error, Plan, Reply, fields};
 use conclave_keys::totp::{Algorithm, Scheme};
 use conclave_proto::log::Txn;
-use serde_json::{Map, Value, json};
+use conclave_schema::Response;
+use conclave_schema::list::KeysWithInfo;
+use serde_json::{Map, Value};
 
 use super::clear;
 use super::table::{Method, Table};
@@ -13,18 +16,6 @@ use crate::identity::new_id;
 pub const TYPE: &str = "totp";
 /// There is one namespace.
 const NAMESPACE: &str = "root";
-const FIELDS: [&str; 10] = [
-    "method_name",
-    "issuer",
-    "period",
-    "digits",
-    "skew",
-    "key_size",
-    "qr_size",
-    "algorithm",
-    "max_validation_attempts",
-    "method_id",
-];
 
 const PERIOD_S_DEFAULT: i64 = 30;
 /// A code that is valid for longer is a password.
@@ -43,12 +34,11 @@ const NAME_IN_USE: &str = "a login MFA method configuration with this method nam
 impl Method {
     /// Reads a method from a request. Missing fields get their defaults, also in an update, as in
     /// Vault.
-    pub(super) fn of_body(id: String, name: String, body: &Map<String, Value>) -> Result<Self, Error> {
-        let number = |field, default| Ok::<_, Error>(fields::integer(body, field)?.unwrap_or(default));
-        let scheme = scheme_in(body)?;
-        let key_bytes = number("key_size", KEY_BYTES_DEFAULT)?;
+    pub(super) fn of(id: String, name: String, request: TotpMethodRequest) -> Result<Self, Error> {
+        let scheme = checked_scheme(&request.scheme)?;
+        let key_bytes = request.key_size.unwrap_or(KEY_BYTES_DEFAULT);
         let key_bytes = between(key_bytes, 1, KEY_BYTES_MAX, "key_size must be greater than zero")?;
-        let issuer = fields::text(body, "issuer")?.unwrap_or_default();
+        let issuer = request.issuer;
         if issuer.is_empty() {
             return Err(Error::invalid("issuer must be set"));
         }
@@ -56,13 +46,13 @@ impl Method {
             let message = format!("issuer has at most {NAME_BYTES_MAX} bytes and no control characters");
             return Err(Error::invalid(message));
         }
-        let attempts = match number("max_validation_attempts", ATTEMPTS_DEFAULT)? {
+        let attempts = match request.max_validation_attempts {
             0 => ATTEMPTS_DEFAULT,
             attempts => attempts,
         };
         let attempts_max =
             between(attempts, 1, ATTEMPTS_MAX, "max_validation_attempts must be greater than zero")?;
-        let pixels = number("qr_size", BARCODE_PIXELS_DEFAULT)?;
+        let pixels = request.qr_size.unwrap_or(BARCODE_PIXELS_DEFAULT);
         let pixels = between(pixels, 0, BARCODE_PIXELS_MAX, "qr_size must not be negative")?;
         Ok(Self {
             id,
@@ -75,39 +65,38 @@ impl Method {
         })
     }
 
-    pub(super) fn show(&self) -> Value {
-        json!({
-            "algorithm": self.scheme.algorithm.name(),
-            "digits": self.scheme.digits,
-            "id": self.id,
-            "issuer": self.issuer,
-            "key_size": self.key_bytes,
-            "max_validation_attempts": self.attempts_max,
-            "name": self.name,
-            "namespace_id": NAMESPACE,
-            "namespace_path": "",
-            "period": self.scheme.period_s,
-            "qr_size": self.barcode_pixels,
-            "skew": self.scheme.skew,
-            "type": TYPE,
-        })
+    pub(super) fn show(&self) -> TotpMethod {
+        TotpMethod {
+            id: self.id.clone(),
+            name: self.name.clone(),
+            kind: TYPE.to_owned(),
+            issuer: self.issuer.clone(),
+            algorithm: self.scheme.algorithm.name().to_owned(),
+            digits: self.scheme.digits,
+            period: self.scheme.period_s,
+            skew: self.scheme.skew,
+            key_size: self.key_bytes,
+            qr_size: self.barcode_pixels,
+            max_validation_attempts: self.attempts_max,
+            namespace_id: NAMESPACE.to_owned(),
+            namespace_path: String::new(),
+        }
     }
 }
 
-pub fn scheme_in(body: &Map<String, Value>) -> Result<Scheme, Error> {
-    let number = |field, default| Ok::<_, Error>(fields::integer(body, field)?.unwrap_or(default));
-    let algorithm = match fields::text(body, "algorithm")? {
+pub fn checked_scheme(request: &TotpScheme) -> Result<Scheme, Error> {
+    let algorithm = match &request.algorithm {
         None => Algorithm::Sha1,
-        Some(name) => Algorithm::named(&name).ok_or_else(|| Error::invalid("unrecognized algorithm"))?,
+        Some(name) => Algorithm::named(name).ok_or_else(|| Error::invalid("unrecognized algorithm"))?,
     };
-    let digits = match number("digits", 6)? {
+    let digits = match request.digits.unwrap_or(6) {
         6 => 6,
         8 => 8,
         _ => return Err(Error::invalid("digits can only be 6 or 8")),
     };
-    let period_s = fields::duration_s(body, "period")?.unwrap_or(PERIOD_S_DEFAULT);
+    let period_s = request.period.unwrap_or(PERIOD_S_DEFAULT);
     let period_s = between(period_s, 1, PERIOD_S_MAX, "period must be greater than zero")?;
-    let skew = match number("skew", 1)? {
+    let skew = match request.skew.unwrap_or(1) {
         0 => 0,
         1 => 1,
         _ => return Err(Error::invalid("skew must be 0 or 1")),
@@ -144,20 +133,21 @@ pub fn write(ctx: &mut Context<'_>, id: Option<&str>, body: &Map<String, Value>)
     let kept_name =
         if name.is_empty() { present.as_ref().map(|method| method.name.clone()) } else { Some(name) };
     let method_id = present.map_or_else(|| new_id(ctx), |present| present.id);
-    let method = Method::of_body(method_id.clone(), kept_name.unwrap_or_default(), body)?;
+    let method =
+        Method::of(method_id.clone(), kept_name.unwrap_or_default(), TotpMethodRequest::parse(body)?)?;
     table.methods.insert(method_id.clone(), method);
     let mut txn = Txn::default();
     table.put(ctx, &mut txn)?;
-    let warnings = fields::unknown_warning(body.keys().map(String::as_str), &FIELDS);
+    let warnings = fields::body_warnings(body, &[TotpMethodRequest::FIELDS]);
     let reply = match id {
         Some(_) => Reply::no_content(),
-        None => Reply { warnings, ..Reply::json(&json!({ "method_id": method_id })) },
+        None => Reply { warnings, ..Reply::of(&TotpMethodId { method_id }) },
     };
     Ok(Plan { txn, reply })
 }
 
 fn name_in(body: &Map<String, Value>) -> Result<String, Error> {
-    let name = fields::text(body, "method_name")?.unwrap_or_default();
+    let name = MfaMethodName::parse(body)?.method_name;
     if name.len() > NAME_BYTES_MAX || name.chars().any(char::is_control) {
         let message = format!("method_name has at most {NAME_BYTES_MAX} bytes and no control characters");
         return Err(Error::invalid(message));
@@ -170,11 +160,14 @@ pub fn import(ctx: &mut Context<'_>, id: &str, body: &Map<String, Value>) -> Res
     if id.len() > NAME_BYTES_MAX || !fields::is_name(id) {
         return Err(Error::invalid("the ID of a method must consist of letters, digits and '-'"));
     }
-    let (mut table, name, mut txn) = (Table::load(ctx)?, name_in(body)?, Txn::default());
+    let mut table = Table::load(ctx)?;
+    let name = name_in(body)?;
     if table.methods.values().any(|other| !name.is_empty() && other.name == name && other.id != id) {
         return Err(Error::invalid(NAME_IN_USE));
     }
-    if table.methods.insert(id.to_owned(), Method::of_body(id.to_owned(), name, body)?).is_none() {
+    let method = Method::of(id.to_owned(), name, TotpMethodRequest::parse(body)?)?;
+    let mut txn = Txn::default();
+    if table.methods.insert(id.to_owned(), method).is_none() {
         clear::cancel(ctx, &mut txn, id);
     }
     table.put(ctx, &mut txn)?;
@@ -183,7 +176,7 @@ pub fn import(ctx: &mut Context<'_>, id: &str, body: &Map<String, Value>) -> Res
 
 pub fn read(ctx: &Context<'_>, id: &str) -> Result<Plan, Error> {
     let table = Table::load(ctx)?;
-    Ok(Reply::json(&table.methods.get(id).ok_or(Error::NotFound)?.show()).into())
+    Ok(Reply::of(&table.methods.get(id).ok_or(Error::NotFound)?.show()).into())
 }
 
 pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
@@ -192,13 +185,12 @@ pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
 }
 
 /// A list response with the details of each entry.
-pub fn listed(found: impl Iterator<Item = (String, Value)>) -> Result<Plan, Error> {
-    let info: Map<String, Value> = found.collect();
-    if info.is_empty() {
+pub fn listed<T: Response>(found: impl Iterator<Item = (String, T)>) -> Result<Plan, Error> {
+    let list: KeysWithInfo<T> = found.collect();
+    if list.keys.is_empty() {
         return Err(Error::NotFound);
     }
-    let keys: Vec<&String> = info.keys().collect();
-    Ok(Reply::json(&json!({ "keys": keys, "key_info": info })).into())
+    Ok(Reply::of(&list).into())
 }
 
 /// Deletes a method that no enforcement uses, and queues the deletion of its secrets. It is no

@@ -26,7 +26,7 @@ mod table;
 
 pub use api::{MfaCall, MfaRequest, handle};
 pub use enforce::complete_login;
-pub use enforcement::import as import_enforcement;
+pub use enforcement::{LoginEnforcement, import as import_enforcement};
 pub use method::import as import_method;
 pub use pending_login::validate;
 pub use record_types::RECORD_TYPES;

@@ -1,9 +1,10 @@
 //! Logins that wait for a second factor. They are in the replicated state, so any node can complete
 //! them, also after a change of leader.
 
+use conclave_api::identity::MfaValidateRequest;
 use conclave_kernel::backend::mfa_codes::Codes;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::{Barrier, Context, Error, Mount, MountTable, Plan, PlanOutcome, Reply, fields, stored};
+use conclave_kernel::{Barrier, Context, Error, Mount, MountTable, Plan, PlanOutcome, Reply, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -62,7 +63,7 @@ pub fn validate(
     from: Option<std::net::IpAddr>,
 ) -> Result<PlanOutcome, Error> {
     let no_such = || Error::invalid("invalid request ID");
-    let id = fields::text(body, "mfa_request_id")?.unwrap_or_default();
+    let id = MfaValidateRequest::parse(body)?.mfa_request_id;
     if id.is_empty() {
         return Err(Error::invalid("missing request ID"));
     }

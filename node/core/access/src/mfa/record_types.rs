@@ -7,6 +7,7 @@ use conclave_kernel::reference::Reference;
 use conclave_kernel::restore::{Difference, Merge, Outcome, listed};
 use conclave_kernel::{Context, Error, MountTable, View, stored};
 use conclave_proto::log::Txn;
+use conclave_schema::Encode as _;
 
 use super::clear;
 use super::secret::Secret;
@@ -34,12 +35,12 @@ const SETTINGS: ObjectType = ObjectType {
 
 fn objects(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
     let table: Table = source.parse()?;
-    let methods = table
-        .methods
-        .iter()
-        .map(|(id, method)| Object::new("MFA method", format!("{METHODS}{id}"), method, method.show()));
+    let methods = table.methods.iter().map(|(id, method)| {
+        Object::new("MFA method", format!("{METHODS}{id}"), method, method.show().to_json())
+    });
     let enforcements = table.enforcements.iter().map(|(name, rule)| {
-        let object = Object::new("login enforcement", format!("{ENFORCEMENTS}{name}"), rule, rule.show());
+        let object =
+            Object::new("login enforcement", format!("{ENFORCEMENTS}{name}"), rule, rule.show().to_json());
         rule.method_ids.iter().fold(object, |object, id| object.requiring(format!("{METHODS}{id}")))
     });
     Ok(methods.chain(enforcements).collect())

@@ -3,18 +3,20 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use conclave_api::identity::{TotpAdminRequest, TotpScheme, TotpSecret};
 use conclave_faults::{Bug, planted};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::import::{Item, Outcome};
 use conclave_kernel::{Barrier, Context, Error, Plan, Reply, Stored, fields, stored};
 use conclave_keys::totp::{Scheme, barcode, otpauth};
 use conclave_proto::log::Txn;
+use conclave_schema::Request;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use zeroize::{Zeroize as _, Zeroizing};
 
 use super::check;
-use super::method::scheme_in;
+use super::method::checked_scheme;
 use super::table::{Method, Table};
 use crate::identity;
 
@@ -76,9 +78,14 @@ pub fn put_used(
 }
 
 /// `identity/mfa/method/totp/generate` and `admin-generate`.
-pub fn generate(ctx: &mut Context<'_>, entity: &str, body: &Map<String, Value>) -> Result<Plan, Error> {
+pub fn generate(
+    ctx: &mut Context<'_>,
+    method_id: &str,
+    entity: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
     let table = Table::load(ctx)?;
-    let method = method_in(&table, body)?;
+    let method = find_method(&table, method_id)?;
     if entity.is_empty() {
         return Err(Error::invalid("missing entityID"));
     }
@@ -91,23 +98,23 @@ pub fn generate(ctx: &mut Context<'_>, entity: &str, body: &Map<String, Value>) 
     }
     let mut bytes = Zeroizing::new(vec![0; method.key_bytes]);
     ctx.rng.fill_bytes(&mut bytes);
-    let reply = Reply::json(&show(method, entity, &bytes)?);
+    let reply = Reply::of(&show(method, entity, &bytes)?);
     let mut txn = Txn::default();
     table.require(&mut txn);
     txn.preconditions.extend(resolved.preconditions.iter().cloned());
     replace(ctx, &mut txn, (&method.id, entity), method.scheme, &bytes)?;
-    let warnings = fields::unknown_warning(body.keys().map(String::as_str), &["method_id", "entity_id"]);
+    let warnings = fields::body_warnings(body, &[TotpAdminRequest::FIELDS]);
     Ok(Plan { txn, reply: Reply { warnings, ..reply } })
 }
 
 /// A secret as authenticator apps read it.
-pub fn show(method: &Method, account: &str, bytes: &[u8]) -> Result<Value, Error> {
+pub fn show(method: &Method, account: &str, bytes: &[u8]) -> Result<TotpSecret, Error> {
     let url = otpauth::write(&method.issuer, account, &method.scheme, bytes);
     let picture = match method.barcode_pixels {
         0 => String::new(),
         pixels => BASE64.encode(barcode::png(&url, pixels)?.as_slice()),
     };
-    Ok(json!({ "barcode": Zeroizing::new(picture).as_str(), "url": url.as_str() }))
+    Ok(TotpSecret { url, barcode: Zeroizing::new(picture) })
 }
 
 /// Stores a secret in place of the one in the view, if there is one.
@@ -137,12 +144,21 @@ pub fn fingerprints(ctx: &Context<'_>, entity: &str) -> Result<Vec<String>, Erro
     Ok(all)
 }
 
+/// An item of an import. Its [`TotpScheme`] is read only if the secret is stored.
+#[derive(Request)]
+struct SecretItem {
+    method_id: String,
+    #[api(with = identity::imported_id)]
+    entity_id: String,
+    #[api(bytes_max = KEY_TEXT_BYTES_MAX)]
+    key: Zeroizing<String>,
+}
+
 /// The secret that a device shares with another server. Its mark is a keyed hash of it.
 pub fn import(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result<Outcome, Error> {
     let table = Table::load(ctx)?;
-    let (method, entity) =
-        (&method_in(&table, item.fields)?.id, identity::imported_id(item.fields, "entity_id")?);
-    let text = Zeroizing::new(fields::bounded_text(item.fields, "key", KEY_TEXT_BYTES_MAX)?);
+    let SecretItem { method_id, entity_id: entity, key: text } = SecretItem::parse(item.fields)?;
+    let method = &find_method(&table, &method_id)?.id;
     let bytes = otpauth::secret(&text).filter(|bytes| !bytes.is_empty());
     let bytes = bytes.ok_or_else(|| Error::invalid("key must be in base32"))?;
     let barrier = ctx.barrier;
@@ -161,8 +177,8 @@ pub fn import(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result<O
     let resolved =
         identity::ResolvedEntity::load(ctx.view, barrier, &entity)?.filter(|found| found.entity.id == entity);
     let resolved = resolved.ok_or_else(|| Error::invalid("its entity is not here"))?;
-    let secret =
-        Secret { version: VERSION, bytes: bytes.to_vec(), scheme: scheme_in(item.fields)?, used_step: 0 };
+    let scheme = checked_scheme(&TotpScheme::parse(item.fields)?)?;
+    let secret = Secret { version: VERSION, bytes: bytes.to_vec(), scheme, used_step: 0 };
     let key = key(barrier, method, &entity);
     table.require(txn);
     txn.preconditions.extend(resolved.preconditions.iter().cloned());
@@ -175,30 +191,28 @@ pub fn import(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result<O
 /// one.
 pub fn destroy(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
     let table = Table::load(ctx)?;
-    let method_id = fields::text(body, "method_id")?.unwrap_or_default();
-    if method_id.is_empty() {
+    let TotpAdminRequest { method, entity_id: entity } = TotpAdminRequest::parse(body)?;
+    if method.method_id.is_empty() {
         return Err(Error::invalid("missing method ID"));
     }
-    let entity = fields::text(body, "entity_id")?.unwrap_or_default();
     if entity.is_empty() {
         return Err(Error::invalid("missing entity ID"));
     }
     if !identity::is_entity(ctx, &entity)? {
         return Err(Error::invalid("invalid entity ID"));
     }
-    let method = method_in(&table, body)?;
+    let method = find_method(&table, &method.method_id)?;
     let mut txn = Txn::default();
     forget(ctx, &mut txn, &method.id, &entity)?;
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-fn method_in<'t>(table: &'t Table, body: &Map<String, Value>) -> Result<&'t Method, Error> {
-    let id = fields::text(body, "method_id")?.unwrap_or_default();
+fn find_method<'t>(table: &'t Table, id: &str) -> Result<&'t Method, Error> {
     if id.is_empty() {
         return Err(Error::invalid("missing method ID"));
     }
     let missing = || Error::invalid(format!("configuration for method ID {id:?} does not exist"));
-    table.methods.get(&id).ok_or_else(missing)
+    table.methods.get(id).ok_or_else(missing)
 }
 
 /// Deletes the secrets of a deleted entity, and its counts of wrong codes.

@@ -2,12 +2,15 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use conclave_api::policy::{AclPolicy, AclPolicyInfo, AclPolicyRequest};
 pub use conclave_hcl::policy::with_line_ends;
 use conclave_kernel::backend::PathRule;
-use conclave_kernel::{Context, Error, Plan, Reply, fields};
-use serde_json::{Map, Value, json};
+use conclave_kernel::{Context, Error, Plan, Reply};
+use conclave_schema::list::Keys;
+use conclave_schema::{Deferred, Request, Response};
+use serde_json::{Map, Value};
 
-use super::terms::{LEAVES, Terms};
+use super::terms::Terms;
 use super::{lint, name, store};
 
 /// The requests about policies.
@@ -28,6 +31,29 @@ pub enum Form {
     Policy,
 }
 
+/// A write of `sys/policy/NAME`.
+#[derive(Request)]
+pub struct LegacyPolicyRequest {
+    /// The rules, in HCL, JSON or IAM's language.
+    policy: String,
+    /// An older name of `policy`.
+    rules: Deferred<String>,
+}
+
+#[derive(Response)]
+pub struct LegacyPolicy {
+    rules: String,
+    #[api(flatten)]
+    info: AclPolicyInfo,
+}
+
+#[derive(Response)]
+pub struct LegacyPolicyList {
+    keys: Vec<String>,
+    /// An older name of `keys`.
+    policies: Vec<String>,
+}
+
 /// Plans what was asked of the policy `named`. `below_mount`: as for [`lint::lint`].
 pub fn handle(
     ctx: &mut Context<'_>,
@@ -43,11 +69,11 @@ pub fn handle(
                 .into_iter()
                 .filter(|policy| policy != name::RESPONSE_WRAPPING)
                 .collect();
-            let data = match form {
-                Form::Policies => json!({ "keys": keys }),
-                Form::Policy => json!({ "keys": keys, "policies": keys }),
+            let reply = match form {
+                Form::Policies => Reply::of(&Keys { keys }),
+                Form::Policy => Reply::of(&LegacyPolicyList { policies: keys.clone(), keys }),
             };
-            Ok(Reply::json(&data).into())
+            Ok(reply.into())
         }
         PolicyRequest::Read => {
             let named = name::normalised(named).map_err(|_| Error::NotFound)?;
@@ -79,25 +105,18 @@ pub fn handle(
 
 /// The answer to a read.
 pub fn show(form: Form, named: &str, stored: store::PolicyDetails) -> Reply {
-    let mut data = json!({ "name": named, "version": stored.version, "cas_required": stored.cas_required });
-    data[form.text_field()] = stored.text.into();
-    for leave in LEAVES {
-        data[leave] = false.into();
-    }
-    for (field, time) in [("modified", stored.modified), ("expiration", stored.expiration)] {
-        if let Some(time) = time {
-            data[field] = time.into();
-        }
-    }
-    Reply::json(&data)
-}
-
-impl Form {
-    fn text_field(self) -> &'static str {
-        match self {
-            Self::Policies => "policy",
-            Self::Policy => "rules",
-        }
+    let info = AclPolicyInfo {
+        name: named.to_owned(),
+        version: stored.version,
+        cas_required: stored.cas_required,
+        modified: stored.modified,
+        expiration: stored.expiration,
+        allow_slashes_in_identity_templates: false,
+        allow_wildcards_in_identity_templates: false,
+    };
+    match form {
+        Form::Policies => Reply::of(&AclPolicy { policy: stored.text, info }),
+        Form::Policy => Reply::of(&LegacyPolicy { rules: stored.text, info }),
     }
 }
 
@@ -113,13 +132,23 @@ pub fn written(form: Form, body: &Map<String, Value>) -> Option<super::Policy> {
 
 /// The policy's text, which may be in base64, and warnings for the client.
 pub(crate) fn text_in(form: Form, body: &Map<String, Value>) -> Result<(String, Vec<String>), Error> {
-    let given = |name| Ok::<_, Error>(fields::text(body, name)?.filter(|text| !text.is_empty()));
-    if let Some(text) = given("policy")? {
-        return Ok((decoded(text), Vec::new()));
+    let mut warnings = Vec::new();
+    let text = match form {
+        Form::Policies => AclPolicyRequest::parse(body)?.policy.unwrap_or_default(),
+        Form::Policy => {
+            let LegacyPolicyRequest { policy, rules } = LegacyPolicyRequest::parse(body)?;
+            if policy.is_empty() {
+                warnings.push("'rules' is deprecated, please use 'policy' instead".to_owned());
+                rules.get()?
+            } else {
+                policy
+            }
+        }
+    };
+    if text.is_empty() {
+        return Err(Error::invalid("'policy' parameter not supplied or empty"));
     }
-    let old = if form == Form::Policy { given("rules")? } else { None };
-    let text = old.ok_or_else(|| Error::invalid("'policy' parameter not supplied or empty"))?;
-    Ok((decoded(text), vec!["'rules' is deprecated, please use 'policy' instead".to_owned()]))
+    Ok((decoded(text), warnings))
 }
 
 /// A text that may come in base64.

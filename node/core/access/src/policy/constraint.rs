@@ -222,7 +222,7 @@ impl Reading {
         parameters.get(&other)
     }
 
-    /// The members of a text that is read as a list, as `fields::texts` does.
+    /// The members of a text that is read as a list, as `lenient::texts` does.
     fn members(self, given: &Value) -> impl Iterator<Item = Value> {
         let text = given.as_str().filter(|_| self == Self::Lenient).unwrap_or_default();
         text.split(',').map(str::trim).filter(|member| !member.is_empty()).map(Value::from)

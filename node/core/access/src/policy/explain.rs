@@ -3,8 +3,8 @@
 //! It reveals the rules of the caller's own policies. The endpoint decides which callers may ask
 //! about others.
 
+pub use conclave_api::policy::{ExplainedGrant, ExplainedRule, Explanation};
 use conclave_kernel::Operation;
-use serde::Serialize;
 
 use super::access::{Access, Reason};
 use super::acl::{Acl, Grant, Source};
@@ -21,73 +21,22 @@ pub const CONDITIONS_UNKNOWN: &str =
 /// Further rules that are shown besides the one that decided.
 const FURTHER_RULES_MAX: usize = 20;
 
-/// The answer to "why?".
-#[derive(Debug, Default, Serialize)]
-pub struct Explanation {
-    /// The path that was checked, if it differs from the requested one: rules must name this one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub path: Option<String>,
-    pub allowed: bool,
-    /// The capabilities that the operation needs.
-    pub needed: Vec<&'static str>,
-    /// The actions that statements in IAM's language must allow, if such statements have a say.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub actions: Vec<&'static str>,
-    /// The statements that deny it, or else those that allow it.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub statements: Vec<ExplainedRule>,
-    /// The reason, in one line.
-    pub reason: String,
-    /// The rules for the pattern that decided, from all policies that have it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub decided_by: Option<ExplainedGrant>,
-    /// A rule to add to a policy of the caller; none if no rule can help, or none is needed.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub would_allow: Option<String>,
-    /// Less specific rules that match and would grant the request.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub outranked: Vec<ExplainedGrant>,
-    /// Rules without effect for this caller, because a template in their path has no valid value.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub without_value: Vec<ExplainedRule>,
+/// For a path that needs no token.
+pub(crate) fn open_path() -> Explanation {
+    let reason = "this path needs no token, so policies do not apply".to_owned();
+    Explanation { allowed: true, reason, ..Explanation::default() }
 }
 
-impl Explanation {
-    pub(crate) fn open_path() -> Self {
-        let reason = "this path needs no token, so policies do not apply".to_owned();
-        Self { allowed: true, reason, ..Self::default() }
-    }
-}
-
-/// All rules for one pattern.
-#[derive(Debug, Serialize)]
-pub struct ExplainedGrant {
-    /// With the values of templates.
-    pub path: String,
-    pub capabilities: Vec<&'static str>,
-    pub rules: Vec<ExplainedRule>,
-}
-
-#[derive(Debug, Serialize)]
-pub struct ExplainedRule {
-    pub policy: String,
-    /// As written. Of a statement: its resources.
-    pub path: String,
-    /// The number of a statement.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub statement: Option<usize>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub line: Option<u32>,
-    pub capabilities: Vec<&'static str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub comment: Option<String>,
+/// The names of capabilities or actions, for a response.
+pub(crate) fn owned(names: Vec<&str>) -> Vec<String> {
+    names.into_iter().map(str::to_owned).collect()
 }
 
 impl From<&Grant> for ExplainedGrant {
     fn from(grant: &Grant) -> Self {
         Self {
             path: grant.pattern.to_string(),
-            capabilities: grant.capabilities.names(),
+            capabilities: owned(grant.capabilities.names()),
             rules: grant.sources.iter().map(ExplainedRule::from).collect(),
         }
     }
@@ -100,7 +49,7 @@ impl From<&Source> for ExplainedRule {
             path: source.path.clone(),
             statement: None,
             line: Some(source.line).filter(|line| *line > 0),
-            capabilities: source.capabilities.names(),
+            capabilities: owned(source.capabilities.names()),
             comment: source.comment.clone(),
         }
     }
@@ -117,7 +66,7 @@ impl From<&Cited<'_>> for ExplainedRule {
             path: policy.map_or_else(|| "*".to_owned(), |_| statement.resources_text()),
             statement: Some(statement.number),
             line: None,
-            capabilities,
+            capabilities: owned(capabilities),
             comment: policy.and(statement.sid.clone()),
         }
     }
@@ -126,7 +75,8 @@ impl From<&Cited<'_>> for ExplainedRule {
 impl Caller {
     /// Puts the decision about `access` into words.
     pub fn explain(&self, access: &Access<'_>, scope: &Scope) -> Explanation {
-        let (acl, verdict) = (self.acl(), self.decide(access, scope));
+        let acl = self.acl();
+        let verdict = self.decide(access, scope);
         let access = &Access { root_protected: verdict.needs_sudo, ..*access };
         let mut needed = vec![verdict.needed.name()];
         needed.extend(verdict.needs_sudo.then_some(Capability::Sudo.name()));
@@ -145,7 +95,7 @@ impl Caller {
         Explanation {
             path: None,
             allowed: verdict.is_allowed(),
-            actions: question.map(|question| question.needs.names()).unwrap_or_default(),
+            actions: question.map(|question| owned(question.needs.names())).unwrap_or_default(),
             statements: cited.iter().map(ExplainedRule::from).collect(),
             reason: match (shows_denial, verdict.statements.denied) {
                 (true, Truth::Yes) => {
@@ -160,7 +110,7 @@ impl Caller {
             would_allow: missing.and_then(|reason| remedy(access, &reason, verdict.grant, &needed)),
             outranked: if is_up_to_rules { acl.outranked(access, verdict.grant) } else { Vec::new() },
             without_value: acl.void().iter().take(FURTHER_RULES_MAX).map(ExplainedRule::from).collect(),
-            needed,
+            needed: owned(needed),
         }
     }
 
@@ -271,6 +221,7 @@ fn remedy(
 mod tests {
     use std::sync::Arc;
 
+    use conclave_schema::Encode as _;
     use serde_json::json;
 
     use super::super::testing::{access, acl, policy};
@@ -289,7 +240,7 @@ mod tests {
     fn the_rule_that_decided_is_named_with_its_policy_and_line() {
         let explanation = acl(&["", READER]).explain(&access(Operation::Read, "secret/data/x"));
         assert_eq!(
-            serde_json::to_value(&explanation).unwrap(),
+            explanation.to_json(),
             json!({
                 "allowed": true,
                 "needed": ["read"],

@@ -1,10 +1,12 @@
 //! `sys/policies/password`: manages password policies, and generates passwords by them.
 
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::{Barrier, Context, Error, Plan, Reply, Stored, View, fields, stored};
+use conclave_kernel::{Barrier, Context, Error, Plan, Reply, Stored, View, stored};
 use conclave_proto::log::Txn;
+use conclave_schema::list::Keys;
+use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use super::api::decoded;
@@ -24,6 +26,19 @@ pub enum PasswordRequest {
     Generate,
 }
 
+#[derive(Request, Response)]
+#[api(ignored = "name entropy_source")]
+pub struct PasswordPolicyText {
+    /// The length and the sets of characters, in HCL.
+    #[api(required)]
+    policy: String,
+}
+
+#[derive(Response)]
+pub struct GeneratedPassword {
+    password: Zeroizing<String>,
+}
+
 #[derive(Serialize, Deserialize)]
 struct Record {
     name: String,
@@ -40,15 +55,17 @@ pub fn handle(
     match request {
         PasswordRequest::List => match names(ctx)? {
             keys if keys.is_empty() => Err(Error::NotFound),
-            keys => Ok(Reply::json(&json!({ "keys": keys })).into()),
+            keys => Ok(Reply::of(&Keys { keys }).into()),
         },
         PasswordRequest::Read => {
             let stored = load(ctx.view, ctx.barrier, name::checked(named)?)?.ok_or(Error::NotFound)?;
-            Ok(Reply::json(&json!({ "policy": stored.value.text })).into())
+            Ok(Reply::of(&PasswordPolicyText { policy: stored.value.text }).into())
         }
         PasswordRequest::Write => {
-            let text = fields::text(body, "policy")?.filter(|text| !text.is_empty());
-            let text = text.ok_or_else(|| Error::invalid("missing policy"))?;
+            let text = PasswordPolicyText::parse(body)?.policy;
+            if text.is_empty() {
+                return Err(Error::invalid("missing policy"));
+            }
             Ok(Plan { txn: plan_write(ctx, usable(named)?, decoded(text))?, reply: Reply::no_content() })
         }
         PasswordRequest::Delete => {
@@ -66,7 +83,7 @@ pub fn handle(
                 return Err(Error::NotFound);
             }
             let password = generate(ctx, named)?;
-            Ok(Reply::json(&json!({ "password": password.as_str() })).into())
+            Ok(Reply::of(&GeneratedPassword { password }).into())
         }
     }
 }
@@ -129,6 +146,7 @@ mod tests {
     use conclave_kernel::crypto::testing::seeded;
     use conclave_kernel::testing::{START_MS as NOW_MS, barrier};
     use conclave_kernel::view::testing::MemoryView;
+    use serde_json::json;
 
     use super::*;
 

@@ -1,12 +1,16 @@
 //! Reports a caller's rights to clients, in Vault's shapes.
 
+use std::collections::BTreeMap;
+
+use conclave_api::policy::{ResultantAcl, ResultantRule};
 use conclave_kernel::event::TypePattern;
 use conclave_kernel::{Mount, Operation};
-use serde_json::{Map, Value, json};
+use serde_json::Value;
 
 use super::acl::{Acl, Grant};
 use super::capability::Capability;
 use super::constraint::Parameters;
+use super::explain::owned;
 use super::own_routes::{self, ANY, BUILT_IN, OwnRoute};
 use super::right::Right;
 
@@ -92,16 +96,17 @@ impl Acl {
     /// For `sys/internal/ui/resultant-acl`: every rule, by whether it stands for one path or for
     /// all that begin so. Rules with `+` have no place in this shape; the interfaces that ask do
     /// not know them.
-    pub fn resultant(&self) -> Value {
+    pub fn resultant(&self) -> ResultantAcl {
         if self.is_root() {
-            return json!({"root": true});
+            return ResultantAcl { root: true, exact_paths: None, glob_paths: None };
         }
-        let (mut exact, mut glob) = (Map::new(), Map::new());
+        let mut exact = BTreeMap::new();
+        let mut glob = BTreeMap::new();
         for grant in self.grants().iter().filter(|grant| grant.pattern.wildcards() == 0) {
             let paths = if grant.pattern.is_glob() { &mut glob } else { &mut exact };
             paths.insert(grant.pattern.stem(), rule(grant));
         }
-        json!({"root": false, "exact_paths": exact, "glob_paths": glob})
+        ResultantAcl { root: false, exact_paths: Some(exact), glob_paths: Some(glob) }
     }
 }
 
@@ -110,32 +115,29 @@ fn granted(grant: &Grant) -> Vec<&'static str> {
     if names.is_empty() { vec![Capability::Deny.name()] } else { names }
 }
 
-fn rule(grant: &Grant) -> Value {
-    let mut members = Map::from_iter([("capabilities".to_owned(), json!(granted(grant)))]);
+fn rule(grant: &Grant) -> ResultantRule {
     let constraints = &grant.constraints;
-    let mut add = |name: &str, value: Option<Value>| {
-        if let Some(value) = value {
-            members.insert(name.to_owned(), value);
-        }
-    };
-    add("min_wrapping_ttl", constraints.wrap.min_s.map(Value::from));
-    add("max_wrapping_ttl", constraints.wrap.max_s.map(Value::from));
-    add("allowed_parameters", parameters(constraints.allowed.as_ref()));
-    add("denied_parameters", parameters(constraints.denied.as_ref()));
-    add("required_parameters", (!constraints.required.is_empty()).then(|| json!(constraints.required)));
-    add("pagination_limit", constraints.list_limit.map(Value::from));
-    let event_types: Vec<_> = constraints.event_types.iter().map(TypePattern::text).collect();
-    add("subscribe_event_types", (!event_types.is_empty()).then(|| json!(event_types)));
-    members.into()
+    ResultantRule {
+        capabilities: owned(granted(grant)),
+        min_wrapping_ttl: constraints.wrap.min_s,
+        max_wrapping_ttl: constraints.wrap.max_s,
+        allowed_parameters: parameters(constraints.allowed.as_ref()),
+        denied_parameters: parameters(constraints.denied.as_ref()),
+        required_parameters: constraints.required.clone(),
+        pagination_limit: constraints.list_limit,
+        subscribe_event_types: constraints.event_types.iter().map(|kind| kind.text().to_owned()).collect(),
+    }
 }
 
-fn parameters(parameters: Option<&Parameters>) -> Option<Value> {
-    let parameters = parameters.filter(|parameters| !parameters.is_empty())?;
-    Some(parameters.iter().map(|(name, values)| (name.clone(), Value::from(values.0.clone()))).collect())
+fn parameters(parameters: Option<&Parameters>) -> BTreeMap<String, Vec<Value>> {
+    parameters.into_iter().flatten().map(|(name, values)| (name.clone(), values.0.clone())).collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use conclave_schema::Encode as _;
+    use serde_json::json;
+
     use super::super::testing::acl;
     use super::*;
 
@@ -168,7 +170,7 @@ mod tests {
             path "d" { policy = "deny" }
         "#]);
         assert_eq!(
-            acl.resultant(),
+            acl.resultant().to_json(),
             json!({
                 "root": false,
                 "exact_paths": {
@@ -185,6 +187,6 @@ mod tests {
                 },
             })
         );
-        assert_eq!(Acl::root().resultant(), json!({"root": true}));
+        assert_eq!(Acl::root().resultant().to_json(), json!({"root": true}));
     }
 }

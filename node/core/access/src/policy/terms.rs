@@ -1,12 +1,31 @@
 //! The conditions of writing a policy: the version that it replaces, and when it expires.
 
-use conclave_kernel::{Error, fields};
+use conclave_kernel::Error;
+use conclave_schema::Request;
 use serde_json::{Map, Value};
 
 /// With these, OpenBao allows special characters in the values of templates. Conclave never does:
 /// `node/docs/guides/policies.md`.
-pub const LEAVES: [&str; 2] =
-    ["allow_slashes_in_identity_templates", "allow_wildcards_in_identity_templates"];
+const LEAVES: [&str; 2] = ["allow_slashes_in_identity_templates", "allow_wildcards_in_identity_templates"];
+
+#[derive(Request)]
+#[api(ignored = "name")]
+pub struct TermsRequest {
+    /// Write only if the policy has this version. -1: only if it does not exist.
+    cas: Option<i64>,
+    /// Refuse writes that have no `cas`.
+    cas_required: bool,
+    /// When the policy ends. Default: never.
+    #[api(time)]
+    expiration: Option<u64>,
+    /// How long the policy lasts, instead of `expiration`.
+    #[api(duration)]
+    ttl: Option<i64>,
+    #[api(hidden)]
+    allow_slashes_in_identity_templates: bool,
+    #[api(hidden)]
+    allow_wildcards_in_identity_templates: bool,
+}
 
 /// The terms of one write.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -25,16 +44,18 @@ impl Terms {
     /// # Errors
     /// [`Error::Invalid`]: a condition is malformed, or the policy would already have expired.
     pub fn of(body: &Map<String, Value>, now_ms: u64) -> Result<Self, Error> {
-        for leave in LEAVES {
-            if fields::boolean(body, leave)? == Some(true) {
+        let request = TermsRequest::parse(body)?;
+        let asked =
+            [request.allow_slashes_in_identity_templates, request.allow_wildcards_in_identity_templates];
+        for (leave, is_asked) in LEAVES.into_iter().zip(asked) {
+            if is_asked {
                 return Err(Error::invalid(format!(
                     "{leave} is not supported: the value of a template is always one literal part of a path"
                 )));
             }
         }
-        let lasts_ms = fields::duration_s(body, "ttl")?
-            .map(|seconds| u64::try_from(seconds).unwrap_or(0).saturating_mul(1_000));
-        let ends_at_ms = match (lasts_ms, fields::moment_ms(body, "expiration")?) {
+        let lasts_ms = request.ttl.map(|seconds| u64::try_from(seconds).unwrap_or(0).saturating_mul(1_000));
+        let ends_at_ms = match (lasts_ms, request.expiration) {
             (Some(_), Some(_)) => {
                 return Err(Error::invalid("cannot supply both 'expiration' and 'ttl' for policies"));
             }
@@ -45,8 +66,8 @@ impl Terms {
             return Err(Error::invalid("refusing to update policy as expiration time has already elapsed"));
         }
         Ok(Self {
-            cas: fields::integer(body, "cas")?,
-            cas_required: fields::boolean(body, "cas_required")?.unwrap_or(false),
+            cas: request.cas,
+            cas_required: request.cas_required,
             expires_at_ms: ends_at_ms.unwrap_or(0),
         })
     }

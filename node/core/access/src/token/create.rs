@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use conclave_api::token::TokenCreateRequest;
 use conclave_kernel::mount::token_accessor;
-use conclave_kernel::{Context, Error, Mount, Stored, fields};
+use conclave_kernel::{Context, Error, Mount, Stored};
 use conclave_proto::duration::format_short_s;
 use conclave_proto::log::Txn;
 use conclave_proto::secret::Secret;
+use conclave_schema::lenient;
 use serde_json::{Map, Value};
 
 use super::ancestry::ANCESTORS_MAX;
@@ -75,55 +77,34 @@ pub struct Created {
     pub txn: Txn,
 }
 
-/// Fields of `auth/token/create`.
-pub(crate) const FIELDS: [&str; 15] = [
-    "id",
-    "policies",
-    "meta",
-    "no_parent",
-    "no_default_policy",
-    "renewable",
-    "lease",
-    "ttl",
-    "type",
-    "explicit_max_ttl",
-    "display_name",
-    "num_uses",
-    "period",
-    "entity_alias",
-    "format",
-];
-
 impl Creation {
     pub fn of(body: &Map<String, Value>) -> Result<Self, Error> {
-        let kind = match fields::text(body, "type")?.as_deref() {
+        let request = TokenCreateRequest::parse(body)?;
+        let kind = match request.kind.as_deref() {
             None | Some("") => None,
             Some("service") => Some(TokenKind::Service),
             Some("batch") => Some(TokenKind::Batch),
             Some(_) => return Err(Error::invalid("invalid 'token_type' value")),
         };
-        let ttl = match fields::duration_s(body, "ttl")? {
-            None | Some(0) => fields::duration_s(body, "lease")?,
+        let ttl_s = match request.ttl.get()? {
+            0 => request.lease.get()?,
             given => given,
         };
+        check_meta(&request.meta)?;
         Ok(Self {
-            id: fields::text(body, "id")?.filter(|id| !id.is_empty()).map(own_id).transpose()?,
+            id: request.id.filter(|id| !id.is_empty()).map(|id| own_id(&id)).transpose()?,
             kind,
-            policies: policies(fields::texts(body, "policies")?.unwrap_or_default())?,
-            meta: meta(fields::object(body, "meta")?)?,
-            no_parent: fields::boolean(body, "no_parent")?.unwrap_or_default(),
-            no_default_policy: fields::boolean(body, "no_default_policy")?.unwrap_or_default(),
-            renewable: fields::boolean(body, "renewable")?.unwrap_or(true),
-            ttl_ms: milliseconds("ttl", ttl)?,
-            explicit_max_ttl_ms: milliseconds(
-                "explicit_max_ttl",
-                fields::duration_s(body, "explicit_max_ttl")?,
-            )?,
-            period_ms: milliseconds("period", fields::duration_s(body, "period")?)?,
-            display_name: display_name(&fields::text(body, "display_name")?.unwrap_or_default())?,
-            uses: u64::try_from(fields::integer(body, "num_uses")?.unwrap_or_default())
-                .map_err(|_| Error::invalid("number of uses cannot be negative"))?,
-            entity_alias: fields::text(body, "entity_alias")?.filter(|alias| !alias.is_empty()),
+            policies: policies(request.policies)?,
+            meta: request.meta,
+            no_parent: request.no_parent,
+            no_default_policy: request.no_default_policy,
+            renewable: request.renewable.unwrap_or(true),
+            ttl_ms: milliseconds("ttl", ttl_s)?,
+            explicit_max_ttl_ms: milliseconds("explicit_max_ttl", request.explicit_max_ttl.get()?)?,
+            period_ms: milliseconds("period", request.period.get()?)?,
+            display_name: display_name(&request.display_name.unwrap_or_default())?,
+            uses: request.num_uses.unwrap_or_default(),
+            entity_alias: request.entity_alias.filter(|alias| !alias.is_empty()),
         })
     }
 
@@ -370,7 +351,7 @@ pub(crate) fn capped(what: &str, asked_ms: u64, longest_ms: u64) -> String {
     )
 }
 
-fn own_id(id: String) -> Result<Secret<String>, Error> {
+fn own_id(id: &str) -> Result<Secret<String>, Error> {
     if id.starts_with("s.") {
         return Err(Error::invalid("custom token ID cannot have the 's.' prefix"));
     }
@@ -384,7 +365,7 @@ fn own_id(id: String) -> Result<Secret<String>, Error> {
             "a custom token ID must have {OWN_ID_BYTES_MIN} to {TOKEN_BYTES_MAX} printable ASCII characters"
         )));
     }
-    Ok(Secret::new(id))
+    Ok(Secret::new(id.to_owned()))
 }
 
 pub(crate) fn policies(asked: Vec<String>) -> Result<Vec<String>, Error> {
@@ -399,19 +380,14 @@ pub(crate) fn policies(asked: Vec<String>) -> Result<Vec<String>, Error> {
     }
 }
 
-fn meta(given: Option<&Map<String, Value>>) -> Result<BTreeMap<String, String>, Error> {
-    let refuse = || Error::invalid("the metadata of a token must be an object of strings");
-    let mut meta = BTreeMap::new();
-    for (name, value) in given.into_iter().flatten() {
-        meta.insert(name.clone(), fields::text_of(value).ok_or_else(refuse)?);
-    }
+fn check_meta(meta: &BTreeMap<String, String>) -> Result<(), Error> {
     let bytes: usize = meta.iter().map(|(name, value)| name.len() + value.len()).sum();
     if meta.len() > META_ENTRIES_MAX || bytes > META_BYTES_MAX {
         return Err(Error::invalid(format!(
             "the metadata of a token has at most {META_ENTRIES_MAX} entries and {META_BYTES_MAX} bytes"
         )));
     }
-    Ok(meta)
+    Ok(())
 }
 
 /// `token`, followed by the requested name, in which other characters than letters and digits
@@ -426,8 +402,8 @@ fn display_name(asked: &str) -> Result<String, Error> {
     Ok(if name.is_empty() { "token".to_owned() } else { format!("token-{name}") })
 }
 
-pub(crate) fn milliseconds(field: &str, seconds: Option<i64>) -> Result<u64, Error> {
-    let seconds = fields::not_negative(field, seconds.unwrap_or_default())?;
+pub(crate) fn milliseconds(field: &str, seconds: i64) -> Result<u64, Error> {
+    let seconds = lenient::not_negative(field, seconds)?;
     if seconds > DURATION_S_MAX {
         return Err(Error::invalid(format!("{field} must not be longer than {DURATION_S_MAX} s")));
     }

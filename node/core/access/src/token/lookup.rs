@@ -1,4 +1,7 @@
 //! Formats responses about tokens as Vault does.
+//!
+//! Logins and lookups are frequent, so these writers borrow from the token's record. They must write what
+//! [`conclave_api::token::TokenLookup`] and [`conclave_api::token::Auth`] declare.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -51,7 +51,7 @@ pub use record_types::RECORD_TYPES;
 pub use renew::{Renewed, plan_renew};
 pub use revoke::{end_all, end_invalid, plan_revoke, plan_revoke_once, plan_revoke_orphan};
 pub use role::matches_glob;
-pub use role_api::has_role;
+pub use role_api::{TokenRoleRequest, TokenRoleResponse, has_role};
 pub use root::{plan_recovered_root_token, plan_root_token};
 pub use store::{
     StoredToken, accessor_in, accessor_of, accessors, find, find_by_accessor, find_token, public_id,

@@ -6,6 +6,7 @@ use conclave_kernel::crypto::Kind;
 use conclave_kernel::object::{self, Object, ObjectType};
 use conclave_kernel::reference::Reference;
 use conclave_kernel::restore::Merge;
+use conclave_schema::Encode as _;
 
 use super::role::Role;
 use super::role_api;
@@ -33,7 +34,7 @@ const ROLE: ObjectType = ObjectType {
     patterns: &["auth/token/roles/{name}"],
     read: |_, source| {
         let role: Role = source.parse()?;
-        Ok(vec![Object::new("token role", path(&role), &role, role_api::show(&role))])
+        Ok(vec![Object::new("token role", path(&role), &role, role_api::show(&role).to_json())])
     },
     put_back: object::put_unchanged,
 };

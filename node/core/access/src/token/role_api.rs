@@ -2,8 +2,10 @@
 
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields};
 use conclave_proto::log::Txn;
+use conclave_schema::list::Keys;
+use conclave_schema::{Deferred, Request, Response};
 use ipnet::IpNet;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::create::milliseconds;
 use super::role::{self, Role, RoleKind};
@@ -16,12 +18,87 @@ const PATTERN_BYTES_MAX: usize = 256;
 const SUFFIX_BYTES_MIN: usize = 3;
 const MS_PER_S: u64 = 1_000;
 
+/// An absent field keeps its value. An older name is read only if the current one is absent.
+#[derive(Request)]
+#[api(ignored = "role_name")]
+pub struct TokenRoleRequest {
+    /// Policies that tokens may have, even if their creator lacks them.
+    allowed_policies: Option<Vec<String>>,
+    /// As `allowed_policies`, with `*` for any text.
+    allowed_policies_glob: Option<Vec<String>>,
+    /// Policies that tokens must not have.
+    disallowed_policies: Option<Vec<String>>,
+    /// As `disallowed_policies`, with `*` for any text.
+    disallowed_policies_glob: Option<Vec<String>>,
+    /// The values that `entity_alias` may have, with `*` for any text.
+    allowed_entity_aliases: Option<Vec<String>>,
+    /// Tokens outlive their creator's.
+    orphan: Option<bool>,
+    /// Tokens can be renewed. Default: true.
+    renewable: Option<bool>,
+    /// Added to the path of the tokens' leases, to revoke them by prefix.
+    path_suffix: Option<String>,
+    /// The networks from which tokens work. Default: all.
+    token_bound_cidrs: Option<Vec<IpNet>>,
+    /// A lifetime that no renewal extends.
+    #[api(duration)]
+    token_explicit_max_ttl: Option<i64>,
+    /// Leave out the policy `default`.
+    token_no_default_policy: Option<bool>,
+    /// The number of requests after which a token ends. Default: no limit.
+    token_num_uses: Option<i64>,
+    /// Each renewal gives this lifetime, without a maximum.
+    #[api(duration)]
+    token_period: Option<i64>,
+    /// With `default-`, creators may choose.
+    #[api(choice = "default-service default-batch service batch")]
+    token_type: Option<String>,
+    /// An older name of `token_bound_cidrs`.
+    bound_cidrs: Deferred<Option<Vec<IpNet>>>,
+    /// An older name of `token_explicit_max_ttl`.
+    #[api(duration)]
+    explicit_max_ttl: Deferred<Option<i64>>,
+    /// An older name of `token_period`.
+    #[api(duration)]
+    period: Deferred<Option<i64>>,
+}
+
+#[derive(Response)]
+pub struct TokenRoleResponse {
+    name: String,
+    allowed_policies: Vec<String>,
+    allowed_policies_glob: Vec<String>,
+    disallowed_policies: Vec<String>,
+    disallowed_policies_glob: Vec<String>,
+    allowed_entity_aliases: Option<Vec<String>>,
+    orphan: bool,
+    renewable: bool,
+    path_suffix: String,
+    #[api(omit_empty)]
+    token_bound_cidrs: Vec<String>,
+    /// In seconds.
+    token_explicit_max_ttl: u64,
+    token_no_default_policy: bool,
+    #[api(omit_empty)]
+    token_num_uses: u64,
+    /// In seconds.
+    token_period: u64,
+    token_type: String,
+    /// Absent unless it was set by this older name.
+    #[api(omit_empty)]
+    bound_cidrs: Vec<String>,
+    /// 0 unless it was set by this older name.
+    explicit_max_ttl: u64,
+    /// 0 unless it was set by this older name.
+    period: u64,
+}
+
 pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
     let keys = role::names(ctx.view, ctx.barrier)?;
     if keys.is_empty() {
         return Err(Error::NotFound);
     }
-    Ok(Reply::json(&json!({ "keys": keys })).into())
+    Ok(Reply::of(&Keys { keys }).into())
 }
 
 /// Whether there is a role of this name, so that writing it is an update.
@@ -31,39 +108,31 @@ pub fn has_role(ctx: &Context<'_>, named: &str) -> Result<bool, Error> {
 
 pub fn read(ctx: &Context<'_>, named: &str) -> Result<Plan, Error> {
     let role = role::load(ctx.view, ctx.barrier, named)?.ok_or(Error::NotFound)?.value;
-    Ok(Reply::json(&show(&role)).into())
+    Ok(Reply::of(&show(&role)).into())
 }
 
-pub(super) fn show(role: &Role) -> Value {
-    let aliases = Some(&role.allowed_entity_aliases).filter(|aliases| !aliases.is_empty());
-    let mut data = json!({
-        "allowed_entity_aliases": aliases,
-        "allowed_policies": role.allowed_policies,
-        "allowed_policies_glob": role.allowed_policies_glob,
-        "disallowed_policies": role.disallowed_policies,
-        "disallowed_policies_glob": role.disallowed_policies_glob,
-        "explicit_max_ttl": shown_if(role.old_names.explicit_max_ttl, role.explicit_max_ttl_ms),
-        "name": role.name,
-        "orphan": role.orphan,
-        "path_suffix": role.path_suffix,
-        "period": shown_if(role.old_names.period, role.period_ms),
-        "renewable": role.renewable,
-        "token_explicit_max_ttl": role.explicit_max_ttl_ms / MS_PER_S,
-        "token_no_default_policy": role.no_default_policy,
-        "token_period": role.period_ms / MS_PER_S,
-        "token_type": role.kind.name(),
-    });
-    if !role.bound_cidrs.is_empty() {
-        let networks: Vec<String> = role.bound_cidrs.iter().map(fields::network_text).collect();
-        data["token_bound_cidrs"] = json!(networks);
-        if role.old_names.bound_cidrs {
-            data["bound_cidrs"] = json!(networks);
-        }
+pub(super) fn show(role: &Role) -> TokenRoleResponse {
+    let networks: Vec<String> = role.bound_cidrs.iter().map(fields::network_text).collect();
+    TokenRoleResponse {
+        name: role.name.clone(),
+        allowed_policies: role.allowed_policies.clone(),
+        allowed_policies_glob: role.allowed_policies_glob.clone(),
+        disallowed_policies: role.disallowed_policies.clone(),
+        disallowed_policies_glob: role.disallowed_policies_glob.clone(),
+        allowed_entity_aliases: Some(role.allowed_entity_aliases.clone()).filter(|all| !all.is_empty()),
+        orphan: role.orphan,
+        renewable: role.renewable,
+        path_suffix: role.path_suffix.clone(),
+        token_bound_cidrs: networks.clone(),
+        token_explicit_max_ttl: role.explicit_max_ttl_ms / MS_PER_S,
+        token_no_default_policy: role.no_default_policy,
+        token_num_uses: role.num_uses,
+        token_period: role.period_ms / MS_PER_S,
+        token_type: role.kind.name().to_owned(),
+        bound_cidrs: if role.old_names.bound_cidrs { networks } else { Vec::new() },
+        explicit_max_ttl: shown_if(role.old_names.explicit_max_ttl, role.explicit_max_ttl_ms),
+        period: shown_if(role.old_names.period, role.period_ms),
     }
-    if role.num_uses > 0 {
-        data["token_num_uses"] = role.num_uses.into();
-    }
-    data
 }
 
 fn shown_if(by_old_name: bool, ms: u64) -> u64 {
@@ -87,18 +156,19 @@ pub fn write(
     let before = role::load(ctx.view, ctx.barrier, named)?;
     let revision = before.as_ref().map_or(0, |before| before.revision);
     let mut role = before.map_or_else(|| Role::new(named), |before| before.value);
-    change_lists(&mut role, body)?;
-    change_limits(&mut role, body)?;
-    if let Some(orphan) = fields::boolean(body, "orphan")? {
+    let request = TokenRoleRequest::parse(body)?;
+    change_lists(&mut role, &request)?;
+    change_limits(&mut role, &request)?;
+    if let Some(orphan) = request.orphan {
         role.orphan = orphan;
     }
-    if let Some(renewable) = fields::boolean(body, "renewable")? {
+    if let Some(renewable) = request.renewable {
         role.renewable = renewable;
     }
-    if let Some(without) = fields::boolean(body, "token_no_default_policy")? {
+    if let Some(without) = request.token_no_default_policy {
         role.no_default_policy = without;
     }
-    if let Some(suffix) = fields::text(body, "path_suffix")? {
+    if let Some(suffix) = request.path_suffix {
         if !suffix.is_empty() && (suffix.len() < SUFFIX_BYTES_MIN || !role::is_name(&suffix)) {
             let message =
                 r"given role path suffix contains invalid characters; must match \w[\w-.]+\w".to_owned();
@@ -106,7 +176,7 @@ pub fn write(
         }
         role.path_suffix = suffix;
     }
-    if let Some(kind) = fields::text(body, "token_type")? {
+    if let Some(kind) = request.token_type {
         role.kind = match kind.as_str() {
             "" | "default" | "default-service" => RoleKind::DefaultService,
             "default-batch" => RoleKind::DefaultBatch,
@@ -132,23 +202,25 @@ pub fn write(
     Ok(Plan { txn: role::plan_put(ctx, &role, revision)?, reply })
 }
 
-fn change_lists(role: &mut Role, body: &Map<String, Value>) -> Result<(), Error> {
-    for (field, list) in [
-        ("allowed_policies", &mut role.allowed_policies),
-        ("disallowed_policies", &mut role.disallowed_policies),
+fn change_lists(role: &mut Role, request: &TokenRoleRequest) -> Result<(), Error> {
+    for (field, given, list) in [
+        ("allowed_policies", &request.allowed_policies, &mut role.allowed_policies),
+        ("disallowed_policies", &request.disallowed_policies, &mut role.disallowed_policies),
     ] {
-        if let Some(given) = listed(body, field)? {
+        if let Some(given) = given {
+            check_length(field, given)?;
             *list = given.iter().map(|policy| name::normalised(policy.trim())).collect::<Result<_, _>>()?;
             list.sort_unstable();
             list.dedup();
         }
     }
-    for (field, list) in [
-        ("allowed_policies_glob", &mut role.allowed_policies_glob),
-        ("disallowed_policies_glob", &mut role.disallowed_policies_glob),
-        ("allowed_entity_aliases", &mut role.allowed_entity_aliases),
+    for (field, given, list) in [
+        ("allowed_policies_glob", &request.allowed_policies_glob, &mut role.allowed_policies_glob),
+        ("disallowed_policies_glob", &request.disallowed_policies_glob, &mut role.disallowed_policies_glob),
+        ("allowed_entity_aliases", &request.allowed_entity_aliases, &mut role.allowed_entity_aliases),
     ] {
-        if let Some(given) = listed(body, field)? {
+        if let Some(given) = given {
+            check_length(field, given)?;
             let pattern = |pattern: &String| pattern.trim().to_lowercase();
             *list = given.iter().map(pattern).filter(|pattern| !pattern.is_empty()).collect();
             if list.iter().any(|pattern| pattern.len() > PATTERN_BYTES_MAX) {
@@ -162,43 +234,40 @@ fn change_lists(role: &mut Role, body: &Map<String, Value>) -> Result<(), Error>
     Ok(())
 }
 
-fn listed(body: &Map<String, Value>, field: &str) -> Result<Option<Vec<String>>, Error> {
-    let given = fields::texts(body, field)?;
-    if given.as_ref().is_some_and(|given| given.len() > LIST_MAX) {
+fn check_length(field: &str, given: &[String]) -> Result<(), Error> {
+    if given.len() > LIST_MAX {
         return Err(Error::invalid(format!("{field} has at most {LIST_MAX} entries")));
-    }
-    Ok(given)
-}
-
-fn change_limits(role: &mut Role, body: &Map<String, Value>) -> Result<(), Error> {
-    let duration = |field| fields::duration_s(body, field)?.map(|s| milliseconds(field, Some(s))).transpose();
-    if let Some((ms, is_old)) = newer("token_period", "period", duration)? {
-        (role.period_ms, role.old_names.period) = (ms, is_old);
-    }
-    if let Some((ms, is_old)) = newer("token_explicit_max_ttl", "explicit_max_ttl", duration)? {
-        (role.explicit_max_ttl_ms, role.old_names.explicit_max_ttl) = (ms, is_old);
-    }
-    let networks = |field| -> Result<Option<Vec<IpNet>>, Error> { fields::networks(body, field) };
-    if let Some((networks, is_old)) = newer("token_bound_cidrs", "bound_cidrs", networks)? {
-        (role.bound_cidrs, role.old_names.bound_cidrs) = (networks, is_old);
-    }
-    if let Some(uses) = fields::integer(body, "token_num_uses")? {
-        role.num_uses =
-            u64::try_from(uses).map_err(|_| Error::invalid("'token_num_uses' cannot be negative"))?;
     }
     Ok(())
 }
 
-/// Reads a field by its current or its deprecated name, and returns whether the deprecated one was used.
-fn newer<T>(
-    name: &'static str,
-    old_name: &'static str,
-    read: impl Fn(&'static str) -> Result<Option<T>, Error>,
-) -> Result<Option<(T, bool)>, Error> {
-    Ok(match read(name)? {
-        Some(value) => Some((value, false)),
-        None => read(old_name)?.map(|value| (value, true)),
-    })
+fn change_limits(role: &mut Role, request: &TokenRoleRequest) -> Result<(), Error> {
+    if let Some(seconds) = request.token_period {
+        role.period_ms = milliseconds("token_period", seconds)?;
+        role.old_names.period = false;
+    } else if let Some(seconds) = request.period.get()? {
+        role.period_ms = milliseconds("period", seconds)?;
+        role.old_names.period = true;
+    }
+    if let Some(seconds) = request.token_explicit_max_ttl {
+        role.explicit_max_ttl_ms = milliseconds("token_explicit_max_ttl", seconds)?;
+        role.old_names.explicit_max_ttl = false;
+    } else if let Some(seconds) = request.explicit_max_ttl.get()? {
+        role.explicit_max_ttl_ms = milliseconds("explicit_max_ttl", seconds)?;
+        role.old_names.explicit_max_ttl = true;
+    }
+    if let Some(networks) = &request.token_bound_cidrs {
+        role.bound_cidrs.clone_from(networks);
+        role.old_names.bound_cidrs = false;
+    } else if let Some(networks) = request.bound_cidrs.get()? {
+        role.bound_cidrs = networks;
+        role.old_names.bound_cidrs = true;
+    }
+    if let Some(uses) = request.token_num_uses {
+        role.num_uses =
+            u64::try_from(uses).map_err(|_| Error::invalid("'token_num_uses' cannot be negative"))?;
+    }
+    Ok(())
 }
 
 /// Checks that a role for batch tokens has no settings that need a record of the token.

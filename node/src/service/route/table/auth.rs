@@ -1,12 +1,17 @@
 //! Tokens, locked users and response wrapping.
 
+use conclave_access::token::{TokenRoleRequest, TokenRoleResponse};
 use conclave_access::token_api::{self, TokenRequest as T};
 use conclave_access::wrapping::{self, WrappingRequest as W};
-use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::backend::schema::{
-    Field, boolean, choice, duration, ignored, integer, pairs, secret, text, texts,
+use conclave_api::token::{
+    ByAccessorRequest, ByTokenRequest, TokenCreateRequest, TokenLookup as Lookup, TokenOrOwnRequest,
+    TokenRenewRequest, WrappingLookup,
 };
+use conclave_kernel::Operation::{Delete, List, Read, Write};
+use conclave_kernel::backend::schema::{Field, ignored, text};
 use conclave_kernel::{Context, Error, Plan, PlanOutcome};
+use conclave_logins::{LockedUsers, LockedUsersQuery};
+use conclave_schema::Object;
 
 use super::super::Label::{Sys, TokenCreate, TokenLookup, TokenRenew, TokenRevoke, TokenRole};
 use super::super::row::Format::Any;
@@ -27,28 +32,31 @@ pub(super) const ROUTES: &[Route] = &[
         "Create an orphan token, which is not revoked with the caller's token.",
     )
     .decide(Any, |ctx, request| token(ctx, request, T::CreateOrphan))
-    .unchecked_fields(&[CREATION]),
+    .unchecked_fields(&[TokenCreateRequest::FIELDS]),
     route(TokenCreate, &[Write], "auth/token/create", "Create a token.")
         .decide(Any, |ctx, request| token(ctx, request, T::Create))
-        .unchecked_fields(&[CREATION]),
+        .unchecked_fields(&[TokenCreateRequest::FIELDS]),
     route(TokenLookup, &[Read, Write], "auth/token/lookup-self", "Look up the caller's own token.")
         .decide(Any, |ctx, request| token(ctx, request, T::LookupSelf))
+        .returns::<Lookup>()
         .no_fields(),
     route(TokenLookup, &[Write], "auth/token/lookup-accessor", "Look up the token with this accessor.")
         .decide(Any, |ctx, request| token(ctx, request, T::LookupAccessor))
-        .unchecked_fields(&[ACCESSOR]),
+        .returns::<Lookup>()
+        .unchecked_fields(&[ByAccessorRequest::FIELDS]),
     route(TokenLookup, &[Read, Write], "auth/token/lookup", "Look up a token.")
         .decide(Any, |ctx, request| token(ctx, request, T::Lookup))
-        .unchecked_fields(&[TOKEN_OR_OWN]),
+        .returns::<Lookup>()
+        .unchecked_fields(&[TokenOrOwnRequest::FIELDS]),
     route(TokenRenew, &[Write], "auth/token/renew-self", "Renew the caller's own token.")
         .decide(Any, |ctx, request| token(ctx, request, T::RenewSelf))
-        .fields(&[INCREMENT, &[ignored("token")]]),
+        .fields(&[TokenRenewRequest::FIELDS, &[ignored("token")]]),
     route(TokenRenew, &[Write], "auth/token/renew-accessor", "Renew the token with this accessor.")
         .decide(Any, |ctx, request| token(ctx, request, T::RenewAccessor))
-        .fields(&[ACCESSOR, INCREMENT]),
+        .fields(&[ByAccessorRequest::FIELDS, TokenRenewRequest::FIELDS]),
     route(TokenRenew, &[Write], "auth/token/renew", "Renew a token.")
         .decide(Any, |ctx, request| token(ctx, request, T::Renew))
-        .fields(&[TOKEN, INCREMENT]),
+        .fields(&[ByTokenRequest::FIELDS, TokenRenewRequest::FIELDS]),
     route(
         TokenRevoke,
         &[Write],
@@ -64,39 +72,42 @@ pub(super) const ROUTES: &[Route] = &[
         "Revoke the token with this accessor and all its child tokens.",
     )
     .decide(Any, |ctx, request| token(ctx, request, T::RevokeAccessor))
-    .unchecked_fields(&[ACCESSOR]),
+    .unchecked_fields(&[ByAccessorRequest::FIELDS]),
     route(TokenRevoke, &[Write], "auth/token/revoke-orphan", "Revoke a token, but not its child tokens.")
         .decide(Any, |ctx, request| token(ctx, request, T::RevokeOrphan))
-        .unchecked_fields(&[TOKEN])
+        .unchecked_fields(&[ByTokenRequest::FIELDS])
         .sudo(),
     route(TokenRevoke, &[Write], "auth/token/revoke", "Revoke a token and all its child tokens.")
         .decide(Any, |ctx, request| token(ctx, request, T::Revoke))
-        .unchecked_fields(&[TOKEN]),
+        .unchecked_fields(&[ByTokenRequest::FIELDS]),
     route(Sys, &[Write], "sys/wrapping/wrap", "Wrap the request's data under a single-use token.")
         .plan(Any, |ctx, request| wrapping(ctx, request, W::Wrap))
         .any_fields(),
     route(Sys, &[Write], "sys/wrapping/unwrap", "Return a wrapped response, once.")
         .plan(Any, |ctx, request| wrapping(ctx, request, W::Unwrap))
+        .returns::<Object>()
         .special(Special::SpendsWrappingToken)
-        .unchecked_fields(&[TOKEN_OR_OWN]),
+        .unchecked_fields(&[TokenOrOwnRequest::FIELDS]),
     route(Sys, &[Write], "sys/wrapping/rewrap", "Move a wrapped response to a new single-use token.")
         .plan(Any, |ctx, request| wrapping(ctx, request, W::Rewrap))
         .special(Special::SpendsWrappingToken)
-        .unchecked_fields(&[TOKEN_OR_OWN]),
+        .unchecked_fields(&[TokenOrOwnRequest::FIELDS]),
     // The wrapping token itself authorizes its lookup.
     route(Sys, &[Read, Write], "sys/wrapping/lookup", "Look up the properties of a wrapping token.")
         .anonymous(Any, look_up_wrapping)
-        .unchecked_fields(&[TOKEN_OR_OWN]),
+        .returns::<WrappingLookup>()
+        .unchecked_fields(&[TokenOrOwnRequest::FIELDS]),
     route(Sys, &[Read], "sys/locked-users", "List all locked users.")
         .plan(Any, |ctx, request| conclave_logins::locked_users(ctx, request.mounts, &request.call.query))
-        .parameters(&[LOCKED]),
+        .returns::<LockedUsers>()
+        .parameters(&[LockedUsersQuery::FIELDS]),
     route(Sys, &[Write], "sys/locked-users/{path}", "Unlock a user: MOUNT_ACCESSOR/unlock/NAME.")
         .plan(Any, |ctx, request| conclave_logins::unlock_user(ctx, request.mounts, request.captured))
         .no_fields()
         .in_lower_case(),
     route(TokenCreate, &[Write], "auth/token/create/{id}", "Create a token with a token role.")
         .decide(Any, |ctx, request| token(ctx, request, T::CreateByRole))
-        .unchecked_fields(&[CREATION])
+        .unchecked_fields(&[TokenCreateRequest::FIELDS])
         .parameters(&[ROLE_NAME]),
     route(TokenRevoke, &[Write], "auth/token/tidy", "Remove what is left of expired and revoked tokens.")
         .decide(Any, |ctx, request| token(ctx, request, T::Tidy))
@@ -105,11 +116,12 @@ pub(super) const ROUTES: &[Route] = &[
         .decide(Any, |ctx, request| token(ctx, request, T::RoleList)),
     route(TokenRole, &[Read], "auth/token/roles/{id}", "Read a token role.")
         .decide(Any, |ctx, request| token(ctx, request, T::RoleRead))
+        .returns::<TokenRoleResponse>()
         .parameters(&[ROLE_NAME]),
     route(TokenRole, &[Write], "auth/token/roles/{id}", "Create or update a token role.")
         .decide(Any, |ctx, request| token(ctx, request, T::RoleWrite))
         .special(Special::WritesTokenRole)
-        .fields(&[ROLE])
+        .fields(&[TokenRoleRequest::FIELDS])
         .parameters(&[ROLE_NAME]),
     route(TokenRole, &[Delete], "auth/token/roles/{id}", "Delete a token role.")
         .decide(Any, |ctx, request| token(ctx, request, T::RoleDelete))
@@ -117,52 +129,7 @@ pub(super) const ROUTES: &[Route] = &[
         .parameters(&[ROLE_NAME]),
 ];
 
-const CREATION: &[Field] = &[
-    texts("policies", "The token's policies. Default: the role's, or else the caller's."),
-    boolean("no_default_policy", "Leave out the policy `default`."),
-    duration("ttl", "How long the token lives unless it is renewed. Default: that of `auth/token`."),
-    duration("lease", "An older name of `ttl`."),
-    duration("explicit_max_ttl", "A lifetime that no renewal extends."),
-    duration("period", "Each renewal gives this lifetime, without a maximum. Needs `sudo`."),
-    boolean("renewable", "The token can be renewed. Default: true."),
-    integer("num_uses", "The number of requests after which the token ends. Default: no limit."),
-    boolean("no_parent", "The token outlives the caller's. Needs `sudo`."),
-    choice("type", "service batch", "A batch token is not stored, renewed or revoked. Default: `service`."),
-    text("display_name", "A name for lookups and audit records."),
-    pairs("meta", "Notes for lookups and audit records."),
-    text("entity_alias", "Give the token the entity of this alias. The role must allow it."),
-    secret("id", "The token's text, instead of a random one. Needs `sudo`."),
-];
-const TOKEN: &[Field] = &[secret("token", "The token.").required()];
-const TOKEN_OR_OWN: &[Field] = &[secret("token", "The token. Default: the one in the request's header.")];
-const ACCESSOR: &[Field] = &[text("accessor", "The token's accessor.").required()];
-const INCREMENT: &[Field] = &[duration("increment", "The lifetime to ask for, from now on.")];
-const ROLE: &[Field] = &[
-    texts("allowed_policies", "Policies that tokens may have, even if their creator lacks them."),
-    texts("allowed_policies_glob", "As `allowed_policies`, with `*` for any text."),
-    texts("disallowed_policies", "Policies that tokens must not have."),
-    texts("disallowed_policies_glob", "As `disallowed_policies`, with `*` for any text."),
-    texts("allowed_entity_aliases", "The values that `entity_alias` may have, with `*` for any text."),
-    boolean("orphan", "Tokens outlive their creator's."),
-    boolean("renewable", "Tokens can be renewed. Default: true."),
-    text("path_suffix", "Added to the path of the tokens' leases, to revoke them by prefix."),
-    texts("token_bound_cidrs", "The networks from which tokens work. Default: all."),
-    duration("token_explicit_max_ttl", "A lifetime that no renewal extends."),
-    boolean("token_no_default_policy", "Leave out the policy `default`."),
-    integer("token_num_uses", "The number of requests after which a token ends. Default: no limit."),
-    duration("token_period", "Each renewal gives this lifetime, without a maximum."),
-    choice(
-        "token_type",
-        "default-service default-batch service batch",
-        "With `default-`, creators may choose.",
-    ),
-    texts("bound_cidrs", "An older name of `token_bound_cidrs`."),
-    duration("explicit_max_ttl", "An older name of `token_explicit_max_ttl`."),
-    duration("period", "An older name of `token_period`."),
-    ignored("role_name"),
-];
 const ROLE_NAME: &[Field] = &[text("id", "The name of the token role.")];
-const LOCKED: &[Field] = &[text("mount_accessor", "List only the users of this auth mount.")];
 
 fn token(ctx: &mut Context<'_>, request: &Permitted<'_>, kind: T) -> Result<PlanOutcome, Failure> {
     let caller = token_api::Caller {
@@ -184,7 +151,8 @@ fn wrapping(ctx: &mut Context<'_>, request: &Permitted<'_>, kind: W) -> Result<P
 
 fn look_up_wrapping(ctx: &mut Context<'_>, decision: &Decision<'_>) -> Result<Decided, Failure> {
     decision.admit_anonymous(ctx)?;
-    let (call, query) = (decision.call, decision.call.query.fields());
+    let call = decision.call;
+    let query = call.query.fields();
     let fields = if call.changes() { call.json()? } else { &query };
     let plan = wrapping::handle(ctx, W::Lookup, call.token().unwrap_or_default(), false, fields)?;
     Ok(Decided::new(plan, decision.route.shape))

@@ -1,22 +1,25 @@
 //! Logins and identities from another server's storage. Besides `sudo`, the caller needs the right to the ordinary route that does
 //! the same.
 
-use conclave_access::identity::{Offboarded, import_batch};
+use conclave_access::identity::import_batch::{self, MembershipRequest};
+use conclave_access::identity::{Offboarded, OffboardedList};
 use conclave_access::mfa;
 use conclave_access::policy::Right;
+use conclave_api::identity::LoginEnforcementRequest;
+use conclave_core::import::{BatchRequest, BatchResponse};
 use conclave_kernel::Operation::{Read, Write};
-use conclave_kernel::backend::schema::{Field, text};
 use conclave_kernel::format::HISTORY;
 use conclave_kernel::import::{Item, Outcome};
-use conclave_kernel::{Context, Error, Plan, Reply, fields};
+use conclave_kernel::{Context, Error, Plan, Reply};
+use conclave_logins::CrlImport;
 use conclave_proto::log::Txn;
+use conclave_schema::lenient;
 use serde_json::{Map, Value};
 
 use super::super::Label::{Identity, Sys};
 use super::super::row::Format::Since;
 use super::super::row::{Route, route};
-use super::import::BATCH;
-use super::mfa::{ENFORCEMENT, TOTP_METHOD};
+use super::mfa::METHOD_FIELDS;
 use crate::service::plan::Permitted;
 
 pub(super) const ROUTES: &[Route] = &[
@@ -26,14 +29,16 @@ pub(super) const ROUTES: &[Route] = &[
         "identity/import/offboarded",
         "List the entities and logins that no import brings back.",
     )
-    .plan(Since(HISTORY), |ctx, _| Ok(Reply::json(&Offboarded::list(ctx)?).into()))
+    .plan(Since(HISTORY), |ctx, _| Ok(Reply::of(&Offboarded::list(ctx)?).into()))
+    .returns::<OffboardedList>()
     .sudo()
     .scanning(),
     route(Identity, &[Write], "identity/import/entities", "Create or update entities with given IDs.")
         .plan(Since(HISTORY), |ctx, request| {
             batch(ctx, request, "identity/entity/id/{id}", &import_batch::entity)
         })
-        .fields(&[BATCH])
+        .fields(&[BatchRequest::FIELDS])
+        .returns::<BatchResponse>()
         .sudo()
         .scanning(),
     route(
@@ -48,26 +53,30 @@ pub(super) const ROUTES: &[Route] = &[
             import_batch::entity_alias(ctx, txn, item, &offboarded)
         })
     })
-    .fields(&[BATCH])
+    .fields(&[BatchRequest::FIELDS])
+    .returns::<BatchResponse>()
     .sudo()
     .scanning(),
     route(Identity, &[Write], "identity/import/groups", "Create or update groups with given IDs.")
         .plan(Since(HISTORY), |ctx, request| {
             batch(ctx, request, "identity/group/id/{id}", &import_batch::group)
         })
-        .fields(&[BATCH])
+        .fields(&[BatchRequest::FIELDS])
+        .returns::<BatchResponse>()
         .sudo()
         .scanning(),
     route(Identity, &[Write], "identity/import/group-aliases", "Create group aliases with given IDs.")
         .plan(Since(HISTORY), |ctx, request| {
             batch(ctx, request, "identity/group-alias/id/{id}", &import_batch::group_alias)
         })
-        .fields(&[BATCH])
+        .fields(&[BatchRequest::FIELDS])
+        .returns::<BatchResponse>()
         .sudo()
         .scanning(),
     route(Identity, &[Write], "identity/import/members", "Add members to groups, also to external ones.")
         .plan(Since(HISTORY), |ctx, request| batch(ctx, request, GROUP, &import_batch::membership))
-        .fields(&[BATCH])
+        .fields(&[BatchRequest::FIELDS])
+        .returns::<BatchResponse>()
         .sudo()
         .scanning(),
     route(
@@ -80,7 +89,7 @@ pub(super) const ROUTES: &[Route] = &[
         require_write(ctx, request, fill(GROUP, request.fields)?)?;
         import_batch::remove_member(ctx, request.fields)
     })
-    .fields(&[MEMBER])
+    .fields(&[MembershipRequest::FIELDS])
     .sudo(),
     route(
         Identity,
@@ -92,7 +101,7 @@ pub(super) const ROUTES: &[Route] = &[
         require_write(ctx, request, format!("identity/mfa/method/totp/{}", request.captured))?;
         mfa::import_method(ctx, request.captured, request.fields)
     })
-    .unchecked_fields(&[TOTP_METHOD])
+    .unchecked_fields(METHOD_FIELDS)
     .sudo(),
     route(
         Identity,
@@ -104,7 +113,7 @@ pub(super) const ROUTES: &[Route] = &[
         require_write(ctx, request, format!("identity/mfa/login-enforcement/{}", request.captured))?;
         mfa::import_enforcement(ctx, request.captured, request.fields)
     })
-    .unchecked_fields(&[ENFORCEMENT])
+    .unchecked_fields(&[LoginEnforcementRequest::FIELDS])
     .sudo(),
     route(
         Identity,
@@ -116,12 +125,14 @@ pub(super) const ROUTES: &[Route] = &[
         require_write(ctx, request, "identity/mfa/method/totp/admin-destroy".to_owned())?;
         batch(ctx, request, "identity/mfa/method/totp/admin-generate", &mfa::import_secret)
     })
-    .fields(&[BATCH])
+    .fields(&[BatchRequest::FIELDS])
+    .returns::<BatchResponse>()
     .sudo()
     .scanning(),
     route(Sys, &[Write], "sys/import/secret-ids", "Register secret IDs of AppRole by their HMACs.")
         .plan(Since(HISTORY), secret_ids)
-        .fields(&[BATCH])
+        .fields(&[BatchRequest::FIELDS])
+        .returns::<BatchResponse>()
         .sudo()
         .scanning(),
     route(
@@ -142,17 +153,11 @@ pub(super) const ROUTES: &[Route] = &[
             require_write(ctx, request, request.captured.to_owned())?;
             conclave_logins::import_crl(ctx, request.mounts, request.captured, request.fields)
         })
-        .fields(&[CRL])
+        .fields(&[CrlImport::FIELDS])
         .sudo(),
 ];
 
 const GROUP: &str = "identity/group/id/{group_id}";
-const MEMBER: &[Field] = &[
-    text("group_id", "The ID of the group.").required(),
-    text("member_id", "The ID of an entity or a subgroup.").required(),
-];
-const CRL: &[Field] =
-    &[text("serials", "In decimal, with spaces between them. They count for all issuers.").required()];
 
 type Handler<'a> = &'a dyn Fn(&mut Context<'_>, &mut Txn, &Item<'_>) -> Result<Outcome, Error>;
 
@@ -164,7 +169,7 @@ pub(super) fn require_write(ctx: &Context<'_>, request: &Permitted<'_>, path: St
 fn fill(pattern: &str, body: &Map<String, Value>) -> Result<String, Error> {
     let Some((start, rest)) = pattern.split_once('{') else { return Ok(pattern.to_owned()) };
     let (field, end) = rest.split_once('}').unwrap_or_default();
-    Ok(format!("{start}{}{end}", fields::text(body, field)?.unwrap_or_default()))
+    Ok(format!("{start}{}{end}", lenient::text(body, field)?.unwrap_or_default()))
 }
 
 fn batch(
@@ -181,7 +186,8 @@ fn batch(
 }
 
 fn secret_ids(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
-    let (acl, maker) = (request.rights(ctx)?.acl(), request.author().maker());
+    let acl = request.rights(ctx)?.acl();
+    let maker = request.author().maker();
     batch(ctx, request, "{role}/custom-secret-id", &|ctx, txn, item| {
         // Its uses and its lifetime may exceed what the role allows today.
         acl.require(&Right::new(Write, fill("{role}", item.fields)?))?;

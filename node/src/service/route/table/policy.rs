@@ -2,16 +2,20 @@
 
 use std::sync::Arc;
 
-use conclave_access::policy::api::{self, Form, PolicyRequest as P};
-use conclave_access::policy::password_api::{self, PasswordRequest};
-use conclave_access::policy::store::PolicyDetails;
-use conclave_access::rights::RightsRequest as R;
-use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::backend::schema::{
-    Field, boolean, duration, ignored, integer, object, secret, text, texts, time,
+use conclave_access::policy::api::{
+    self, Form, LegacyPolicy, LegacyPolicyList, LegacyPolicyRequest, PolicyRequest as P,
 };
+use conclave_access::policy::password_api::{self, GeneratedPassword, PasswordPolicyText, PasswordRequest};
+use conclave_access::policy::store::PolicyDetails;
+use conclave_access::policy::terms::TermsRequest;
+use conclave_access::rights::RightsRequest as R;
+use conclave_api::policy::{
+    AccessorCapabilitiesRequest, AclPolicy, AclPolicyRequest, CapabilitiesByPath, CapabilitiesRequest,
+    ExplainRequest, Explanation, PolicyVersionQuery, ResultantAcl, TokenCapabilitiesRequest,
+};
+use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::trash::DELETION;
-use conclave_kernel::{Context, Error, Plan, fields};
+use conclave_kernel::{Context, Error, Plan};
 
 use super::super::Label::Policy;
 use super::super::row::Format::{Any, ByRequest};
@@ -27,14 +31,15 @@ pub(super) const ROUTES: &[Route] = &[
         .plan(Any, |ctx, request| policy(ctx, request, P::List, Form::Policies)),
     route(Policy, &[Read], "sys/policies/acl/{path}", "Read a policy.")
         .plan(Any, |ctx, request| read(ctx, request, Form::Policies))
-        .parameters(&[VERSION])
+        .returns::<AclPolicy>()
+        .parameters(&[PolicyVersionQuery::FIELDS])
         .in_lower_case(),
     route(Policy, &[Write], "sys/policies/acl/{path}", "Create or update a policy.")
         .plan(ByRequest(|_, call| Ok(api::since_format(Form::Policies, call.json()?))), |ctx, request| {
             policy(ctx, request, P::Write, Form::Policies)
         })
         .special(Special::WritesPolicy)
-        .fields(&[POLICY, TERMS])
+        .fields(&[AclPolicyRequest::FIELDS, TermsRequest::FIELDS])
         .in_lower_case(),
     route(Policy, &[Delete], "sys/policies/acl/{path}", "Delete a policy.")
         .plan(Any, |ctx, request| policy(ctx, request, P::Delete, Form::Policies))
@@ -42,10 +47,12 @@ pub(super) const ROUTES: &[Route] = &[
         .in_lower_case(),
     route(Policy, &[Read, List], "sys/policy", "List all policies.")
         .plan(Any, |ctx, request| policy(ctx, request, P::List, Form::Policy))
+        .returns::<LegacyPolicyList>()
         .shape(Shape::Doubled),
     route(Policy, &[Read], "sys/policy/{path}", "Read a policy.")
         .plan(Any, |ctx, request| read(ctx, request, Form::Policy))
-        .parameters(&[VERSION])
+        .returns::<LegacyPolicy>()
+        .parameters(&[PolicyVersionQuery::FIELDS])
         .shape(Shape::Doubled)
         .in_lower_case(),
     route(Policy, &[Write], "sys/policy/{path}", "Create or update a policy.")
@@ -53,7 +60,7 @@ pub(super) const ROUTES: &[Route] = &[
             policy(ctx, request, P::Write, Form::Policy)
         })
         .special(Special::WritesPolicy)
-        .fields(&[OLD_POLICY, TERMS])
+        .fields(&[LegacyPolicyRequest::FIELDS, TermsRequest::FIELDS])
         .shape(Shape::Doubled)
         .in_lower_case(),
     route(Policy, &[Delete], "sys/policy/{path}", "Delete a policy.")
@@ -68,22 +75,26 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/policies/password/{path}/generate",
         "Generate a password with a password policy.",
     )
-    .plan(Any, |ctx, request| password(ctx, request, PasswordRequest::Generate)),
+    .plan(Any, |ctx, request| password(ctx, request, PasswordRequest::Generate))
+    .returns::<GeneratedPassword>(),
     route(Policy, &[Read], "sys/policies/password/{path}", "Read a password policy.")
-        .plan(Any, |ctx, request| password(ctx, request, PasswordRequest::Read)),
+        .plan(Any, |ctx, request| password(ctx, request, PasswordRequest::Read))
+        .returns::<PasswordPolicyText>(),
     route(Policy, &[Write], "sys/policies/password/{path}", "Create or update a password policy.")
         .plan(Any, |ctx, request| password(ctx, request, PasswordRequest::Write))
-        .fields(&[PASSWORD_POLICY]),
+        .fields(&[PasswordPolicyText::FIELDS]),
     route(Policy, &[Delete], "sys/policies/password/{path}", "Delete a password policy.")
         .plan(Any, |ctx, request| password(ctx, request, PasswordRequest::Delete)),
     route(Policy, &[Write], "sys/capabilities", "List a token's capabilities on paths.")
         .plan(Any, |ctx, request| request.report_rights(ctx, R::Capabilities))
-        .unchecked_fields(&[TOKEN, PATHS])
+        .returns::<CapabilitiesByPath>()
+        .unchecked_fields(&[TokenCapabilitiesRequest::FIELDS])
         .shape(Shape::Doubled),
     route(Policy, &[Write], "sys/capabilities-self", "List the caller's capabilities on paths.")
         .plan(Any, |ctx, request| request.report_rights(ctx, R::CapabilitiesSelf))
+        .returns::<CapabilitiesByPath>()
         .middleware(allow_stale)
-        .unchecked_fields(&[PATHS])
+        .unchecked_fields(&[CapabilitiesRequest::FIELDS])
         .shape(Shape::Doubled),
     route(
         Policy,
@@ -92,7 +103,8 @@ pub(super) const ROUTES: &[Route] = &[
         "List the capabilities on paths of the token with this accessor.",
     )
     .plan(Any, |ctx, request| request.report_rights(ctx, R::CapabilitiesAccessor))
-    .unchecked_fields(&[ACCESSOR, PATHS])
+    .returns::<CapabilitiesByPath>()
+    .unchecked_fields(&[AccessorCapabilitiesRequest::FIELDS])
     .shape(Shape::Doubled),
     route(
         Policy,
@@ -101,39 +113,11 @@ pub(super) const ROUTES: &[Route] = &[
         "Explain which policy rule decides a request, and what would allow it.",
     )
     .plan(Any, |ctx, request| request.report_rights(ctx, R::Explain))
-    .unchecked_fields(&[EXPLAIN]),
+    .returns::<Explanation>()
+    .unchecked_fields(&[ExplainRequest::FIELDS]),
     route(Policy, &[Read], "sys/internal/ui/resultant-acl", "Return all rules of the caller's policies.")
-        .plan(Any, |ctx, request| request.report_rights(ctx, R::ResultantAcl)),
-];
-
-const POLICY: &[Field] =
-    &[text("policy", "The rules, in HCL, JSON or IAM's language.").required(), ignored("rules")];
-const OLD_POLICY: &[Field] = &[
-    text("policy", "The rules, in HCL, JSON or IAM's language."),
-    text("rules", "An older name of `policy`."),
-];
-const VERSION: &[Field] = &[integer("version", "Read this version from the history. Default: the newest.")];
-const TERMS: &[Field] = &[
-    integer("cas", "Write only if the policy has this version. -1: only if it does not exist."),
-    boolean("cas_required", "Refuse writes that have no `cas`."),
-    time("expiration", "When the policy ends. Default: never."),
-    duration("ttl", "How long the policy lasts, instead of `expiration`."),
-    ignored("name allow_slashes_in_identity_templates allow_wildcards_in_identity_templates"),
-];
-const PASSWORD_POLICY: &[Field] = &[
-    text("policy", "The length and the sets of characters, in HCL.").required(),
-    ignored("name entropy_source"),
-];
-const PATHS: &[Field] =
-    &[texts("paths", "The API paths to ask about."), texts("path", "An older name of `paths`.")];
-const TOKEN: &[Field] = &[secret("token", "The token to ask about.").required()];
-const ACCESSOR: &[Field] = &[text("accessor", "The accessor of the token to ask about.").required()];
-const EXPLAIN: &[Field] = &[
-    text("path", "An API path, or a secret as `kv get` takes it.").required(),
-    text("operation", "A capability, `write` for create and update, or an AWS action. Default: `read`."),
-    object("parameters", "The fields of the request, for rules that restrict them."),
-    duration("wrap_ttl", "For how long the request would have its response wrapped."),
-    text("accessor", "Explain for this token instead of the caller's. Needs `sudo`."),
+        .plan(Any, |ctx, request| request.report_rights(ctx, R::ResultantAcl))
+        .returns::<ResultantAcl>(),
 ];
 
 fn policy(ctx: &mut Context<'_>, request: &Permitted<'_>, kind: P, form: Form) -> Result<Plan, Error> {
@@ -147,9 +131,9 @@ fn policy(ctx: &mut Context<'_>, request: &Permitted<'_>, kind: P, form: Form) -
 }
 
 fn read(ctx: &mut Context<'_>, request: &Permitted<'_>, form: Form) -> Result<Plan, Error> {
-    let version = match fields::integer(request.fields, "version")? {
+    let version = match PolicyVersionQuery::parse(request.fields)?.version {
         None | Some(0) => return policy(ctx, request, P::Read, form),
-        Some(version) => fields::not_negative("version", version)?,
+        Some(version) => version,
     };
     let (undo, path) = request.undo(ctx, &request.call.path)?;
     let kept = undo.read_version(ctx, path, version)?;

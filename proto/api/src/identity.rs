@@ -1,1 +1,0 @@
-//! Entities, groups and second factors.

@@ -1,0 +1,63 @@
+//! The names of entities and groups at login mounts.
+
+use std::collections::BTreeMap;
+
+use conclave_schema::{Request, Response};
+
+use super::lookup::non_empty;
+
+#[derive(Default, Request)]
+#[api(client)]
+pub struct EntityAliasRequest {
+    /// Update the alias with this ID, unless the path names it.
+    #[api(with = non_empty)]
+    pub id: Option<String>,
+    /// The name by which the login method knows the entity. A new alias needs it.
+    #[api(with = non_empty)]
+    pub name: Option<String>,
+    /// The accessor of the auth mount. A new alias needs it.
+    #[api(with = non_empty)]
+    pub mount_accessor: Option<String>,
+    /// The ID of the entity.
+    #[api(with = non_empty)]
+    pub canonical_id: Option<String>,
+    /// Another name of `canonical_id`.
+    #[api(with = non_empty)]
+    pub entity_id: Option<String>,
+    /// Notes, which policy templates can use.
+    pub custom_metadata: Option<BTreeMap<String, String>>,
+}
+
+/// What every form of an alias has.
+#[derive(Response)]
+pub struct NameAtMount {
+    pub name: String,
+    pub mount_accessor: String,
+    /// Empty: the mount is gone.
+    pub mount_path: String,
+    pub mount_type: String,
+}
+
+/// An alias below its group.
+#[derive(Response)]
+pub struct AliasDetails {
+    pub id: String,
+    /// The ID of its entity or group.
+    pub canonical_id: String,
+    #[api(flatten)]
+    pub login: NameAtMount,
+    pub metadata: Option<BTreeMap<String, String>>,
+    pub merged_from_canonical_ids: Option<Vec<String>>,
+    pub creation_time: String,
+    pub last_update_time: String,
+}
+
+/// An alias below its entity.
+#[derive(Response)]
+pub struct EntityAlias {
+    #[api(flatten)]
+    pub details: AliasDetails,
+    pub custom_metadata: Option<BTreeMap<String, String>>,
+    /// Always false.
+    pub local: bool,
+}

@@ -1,0 +1,69 @@
+//! `identity/group`.
+
+use std::collections::BTreeMap;
+
+use conclave_schema::{Deferred, Request, Response};
+
+use super::alias::AliasDetails;
+use super::lookup::WriteTarget;
+
+#[derive(Default, Request)]
+#[api(client)]
+pub struct GroupRequest {
+    #[api(flatten)]
+    pub target: WriteTarget,
+    #[api(flatten)]
+    pub settings: GroupSettings,
+    /// All subgroups of an internal group.
+    pub member_group_ids: Option<Vec<String>>,
+    /// Members to add, instead of `member_entity_ids`.
+    ///
+    /// With this field and the next, two concurrent writes do not undo each other.
+    pub add_member_entity_ids: Vec<String>,
+    /// Members to remove, instead of `member_entity_ids`.
+    pub remove_member_entity_ids: Vec<String>,
+}
+
+/// What an import has too.
+#[derive(Default, Request)]
+#[api(client)]
+pub struct GroupSettings {
+    /// Logins set the members of an external group. Default: `internal`.
+    #[api(rename = "type", choice = "internal external")]
+    pub kind: String,
+    /// Notes, which policy templates can use.
+    pub metadata: Option<BTreeMap<String, String>>,
+    /// Policies for all members, and for those of its subgroups.
+    pub policies: Option<Vec<String>>,
+    /// All members of an internal group.
+    ///
+    /// An import that updates a group does not read them.
+    pub member_entity_ids: Deferred<Option<Vec<String>>>,
+}
+
+#[derive(Response)]
+pub struct GroupResponse {
+    pub id: String,
+    pub name: String,
+    #[api(rename = "type")]
+    pub kind: String,
+    /// Empty if the group has none.
+    pub alias: GroupAlias,
+    pub policies: Option<Vec<String>>,
+    pub metadata: Option<BTreeMap<String, String>>,
+    pub member_entity_ids: Option<Vec<String>>,
+    pub member_group_ids: Option<Vec<String>>,
+    pub parent_group_ids: Option<Vec<String>>,
+    /// How often it was written.
+    pub modify_index: u64,
+    pub namespace_id: String,
+    pub creation_time: String,
+    pub last_update_time: String,
+}
+
+/// Without an alias, Vault sends an empty object instead of null.
+#[derive(Response)]
+pub struct GroupAlias {
+    #[api(flatten)]
+    pub details: Option<AliasDetails>,
+}

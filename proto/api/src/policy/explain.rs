@@ -1,0 +1,75 @@
+//! `sys/policies/explain`.
+
+use conclave_schema::{Object, Request, Response};
+
+#[derive(Default, Request)]
+#[api(client)]
+pub struct ExplainRequest<'a> {
+    /// An API path, or a secret as `kv get` takes it.
+    #[api(required)]
+    pub path: String,
+    /// A capability, `write` for create and update, or an AWS action. Default: `read`.
+    pub operation: String,
+    /// The fields of the request, for rules that restrict them.
+    pub parameters: Option<&'a Object>,
+    /// For how long the request would have its response wrapped.
+    #[api(duration)]
+    pub wrap_ttl: i64,
+    /// Explain for this token instead of the caller's. Needs `sudo`.
+    pub accessor: Option<String>,
+}
+
+/// The answer to "why?".
+#[derive(Default, Response)]
+pub struct Explanation {
+    /// The path that was checked, if it differs from the requested one: rules must name this one.
+    #[api(omit_empty)]
+    pub path: Option<String>,
+    pub allowed: bool,
+    /// The capabilities that the operation needs.
+    pub needed: Vec<String>,
+    /// The actions that statements in IAM's language must allow, if such statements have a say.
+    #[api(omit_empty)]
+    pub actions: Vec<String>,
+    /// The statements that deny it, or else those that allow it.
+    #[api(omit_empty)]
+    pub statements: Vec<ExplainedRule>,
+    /// The reason, in one line.
+    pub reason: String,
+    /// The rules for the pattern that decided, from all policies that have it.
+    #[api(omit_empty)]
+    pub decided_by: Option<ExplainedGrant>,
+    /// A rule to add to a policy of the caller; none if no rule can help, or none is needed.
+    #[api(omit_empty)]
+    pub would_allow: Option<String>,
+    /// Less specific rules that match and would grant the request.
+    #[api(omit_empty)]
+    pub outranked: Vec<ExplainedGrant>,
+    /// Rules without effect for this caller, because a template in their path has no valid value.
+    #[api(omit_empty)]
+    pub without_value: Vec<ExplainedRule>,
+}
+
+/// All rules for one pattern.
+#[derive(Response)]
+pub struct ExplainedGrant {
+    /// With the values of templates.
+    pub path: String,
+    pub capabilities: Vec<String>,
+    pub rules: Vec<ExplainedRule>,
+}
+
+#[derive(Response)]
+pub struct ExplainedRule {
+    pub policy: String,
+    /// As written. Of a statement: its resources.
+    pub path: String,
+    /// The number of a statement.
+    #[api(omit_empty)]
+    pub statement: Option<usize>,
+    #[api(omit_empty)]
+    pub line: Option<u32>,
+    pub capabilities: Vec<String>,
+    #[api(omit_empty)]
+    pub comment: Option<String>,
+}

@@ -1,0 +1,12 @@
+//! Policies.
+
+mod acl;
+mod explain;
+mod rights;
+
+pub use self::acl::{AclPolicy, AclPolicyInfo, AclPolicyRequest, PolicyVersionQuery};
+pub use self::explain::{ExplainRequest, ExplainedGrant, ExplainedRule, Explanation};
+pub use self::rights::{
+    AccessorCapabilitiesRequest, CapabilitiesByPath, CapabilitiesRequest, ResultantAcl, ResultantRule,
+    TokenCapabilitiesRequest,
+};

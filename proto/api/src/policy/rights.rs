@@ -1,0 +1,70 @@
+//! `sys/capabilities` with its variants, and `sys/internal/ui/resultant-acl`.
+
+use std::collections::BTreeMap;
+
+use conclave_schema::{Deferred, Request, Response, Value};
+use zeroize::Zeroizing;
+
+#[derive(Default, Request)]
+#[api(client)]
+pub struct CapabilitiesRequest {
+    /// The API paths to ask about.
+    pub paths: Vec<String>,
+    /// An older name of `paths`.
+    pub path: Deferred<Vec<String>>,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct TokenCapabilitiesRequest {
+    /// The token to ask about.
+    #[api(required)]
+    pub token: Option<Zeroizing<String>>,
+    #[api(flatten)]
+    pub question: CapabilitiesRequest,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct AccessorCapabilitiesRequest {
+    /// The accessor of the token to ask about.
+    #[api(required)]
+    pub accessor: Option<String>,
+    #[api(flatten)]
+    pub question: CapabilitiesRequest,
+}
+
+/// Those of a single path are also under the name `capabilities`.
+pub type CapabilitiesByPath = BTreeMap<String, Vec<String>>;
+
+#[derive(Response)]
+pub struct ResultantAcl {
+    /// The caller may do everything, so no rules are listed.
+    pub root: bool,
+    #[api(omit_empty)]
+    pub exact_paths: Option<BTreeMap<String, ResultantRule>>,
+    /// By the text before the `*`.
+    #[api(omit_empty)]
+    pub glob_paths: Option<BTreeMap<String, ResultantRule>>,
+}
+
+#[derive(Response)]
+pub struct ResultantRule {
+    pub capabilities: Vec<String>,
+    /// In seconds.
+    #[api(omit_empty)]
+    pub min_wrapping_ttl: Option<u64>,
+    /// In seconds.
+    #[api(omit_empty)]
+    pub max_wrapping_ttl: Option<u64>,
+    #[api(omit_empty)]
+    pub allowed_parameters: BTreeMap<String, Vec<Value>>,
+    #[api(omit_empty)]
+    pub denied_parameters: BTreeMap<String, Vec<Value>>,
+    #[api(omit_empty)]
+    pub required_parameters: Vec<String>,
+    #[api(omit_empty)]
+    pub pagination_limit: Option<u64>,
+    #[api(omit_empty)]
+    pub subscribe_event_types: Vec<String>,
+}

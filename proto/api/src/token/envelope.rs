@@ -1,0 +1,67 @@
+//! The members of a response's envelope that hand out a token.
+
+use std::collections::BTreeMap;
+
+use conclave_schema::Response;
+use zeroize::Zeroizing;
+
+/// The `auth` of a response that issues or renews a token.
+#[derive(Default, Response)]
+pub struct Auth {
+    /// Empty while a second factor is missing, and after a renewal by accessor.
+    pub client_token: Zeroizing<String>,
+    pub accessor: String,
+    /// Those of the token and of its entity. Null while a second factor is missing.
+    pub policies: Option<Vec<String>>,
+    #[api(omit_empty)]
+    pub token_policies: Vec<String>,
+    #[api(omit_empty)]
+    pub identity_policies: Vec<String>,
+    pub metadata: Option<BTreeMap<String, String>>,
+    /// In seconds. 0: the token never expires.
+    pub lease_duration: u64,
+    pub renewable: bool,
+    pub entity_id: String,
+    pub token_type: String,
+    pub orphan: bool,
+    /// Unless it is null, `sys/mfa/validate` must complete the login.
+    pub mfa_requirement: Option<MfaRequirement>,
+    /// 0: no limit.
+    pub num_uses: i64,
+}
+
+#[derive(Response)]
+pub struct MfaRequirement {
+    pub mfa_request_id: String,
+    /// By the name of the login enforcement. The login must satisfy all.
+    pub mfa_constraints: BTreeMap<String, MfaConstraint>,
+}
+
+#[derive(Response)]
+pub struct MfaConstraint {
+    /// The methods of which the login must pass one.
+    pub any: Vec<MfaChoice>,
+}
+
+#[derive(Response)]
+pub struct MfaChoice {
+    #[api(rename = "type")]
+    pub kind: String,
+    pub id: String,
+    pub name: String,
+    pub uses_passcode: bool,
+}
+
+/// The `wrap_info` of a wrapped response.
+#[derive(Response)]
+pub struct WrapInfo {
+    pub token: Zeroizing<String>,
+    pub accessor: String,
+    /// In seconds.
+    pub ttl: u64,
+    pub creation_time: String,
+    pub creation_path: String,
+    /// The accessor of the token or the secret ID inside.
+    #[api(omit_empty)]
+    pub wrapped_accessor: Option<String>,
+}

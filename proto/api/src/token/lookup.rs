@@ -1,0 +1,68 @@
+//! The responses to lookups of tokens.
+
+use std::collections::BTreeMap;
+
+use conclave_schema::Response;
+use zeroize::Zeroizing;
+
+#[derive(Response)]
+pub struct TokenLookup {
+    /// The token. Empty in a lookup by accessor.
+    pub id: Zeroizing<String>,
+    pub accessor: String,
+    #[api(rename = "type")]
+    pub kind: String,
+    pub display_name: String,
+    pub entity_id: String,
+    pub meta: Option<BTreeMap<String, String>>,
+    /// The API path that created it.
+    pub path: String,
+    #[api(omit_empty)]
+    pub role: String,
+    pub orphan: bool,
+    pub policies: Vec<String>,
+    #[api(omit_empty)]
+    pub identity_policies: Vec<String>,
+    /// Always empty: there is one namespace.
+    #[api(omit_empty)]
+    pub external_namespace_policies: Option<BTreeMap<String, Vec<String>>>,
+    #[api(omit_empty)]
+    pub bound_cidrs: Vec<String>,
+    /// The uses that are left. 0: no limit. -1: this request was the last.
+    pub num_uses: i64,
+    /// In Unix seconds.
+    pub creation_time: u64,
+    /// In seconds.
+    pub creation_ttl: u64,
+    #[api(omit_empty)]
+    pub issue_time: Option<String>,
+    /// Null: never.
+    pub expire_time: Option<String>,
+    /// The seconds that are left.
+    // Vault's is negative between a token's expiry and its revocation.
+    pub ttl: i64,
+    /// In seconds. 0: none.
+    pub explicit_max_ttl: u64,
+    /// In seconds.
+    #[api(omit_empty)]
+    pub period: Option<u64>,
+    #[api(omit_empty)]
+    pub renewable: Option<bool>,
+    #[api(omit_empty)]
+    pub last_renewal: Option<String>,
+    /// In Unix seconds.
+    #[api(omit_empty)]
+    pub last_renewal_time: Option<u64>,
+    /// Vault or OpenBao has issued it. Only in a lookup by accessor.
+    #[api(omit_empty)]
+    pub imported: bool,
+}
+
+#[derive(Response)]
+pub struct WrappingLookup {
+    /// The API path of the wrapped response.
+    pub creation_path: String,
+    pub creation_time: String,
+    /// In seconds.
+    pub creation_ttl: u64,
+}
