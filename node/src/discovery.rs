@@ -8,6 +8,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use conclave_proto::peer::{KnownAddress, KnownAddresses};
+use conclave_schema::Response;
 use futures::future::join_all;
 use serde::Deserialize;
 use tokio::time::Instant;
@@ -28,8 +29,8 @@ const IDLE_PERIOD: Duration = Duration::from_secs(1);
 /// How long a member may take to answer, on a new connection over a long link.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The answer of `sys/cluster/address`, as far as it is needed.
-#[derive(Deserialize)]
+/// The answer of `sys/cluster/address`.
+#[derive(Deserialize, Response)]
 pub struct MemberAddress {
     pub node_id: u64,
     pub cluster_addr: String,

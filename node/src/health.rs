@@ -4,8 +4,8 @@
 //! and does not make this one unhealthy while it has a leader. Elections take much less time than
 //! [`crate::cluster::contacts::SILENCE_MAX`].
 
+use conclave_api::cluster::node::NodeProblem;
 use conclave_proto::peer::Reason;
-use serde_json::{Value, json};
 
 use crate::backup::slot;
 use crate::cluster::Cluster;
@@ -109,8 +109,8 @@ impl Problem {
         }
     }
 
-    pub fn to_json(&self) -> Value {
-        json!({ "code": self.code(), "message": self.message() })
+    pub fn described(&self) -> NodeProblem {
+        NodeProblem { code: self.code().to_owned(), message: self.message() }
     }
 
     pub fn to_reason(&self) -> Reason {

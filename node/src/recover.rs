@@ -10,11 +10,13 @@ use std::error::Error;
 use std::path::Path;
 use std::time::Duration;
 
+use conclave_api::cluster::offline::{ExcludedMember, QuorumRecovery};
 use conclave_runtime::dns::Names;
+use conclave_schema::Encode as _;
 use conclave_storage::recover::OfflineStore;
 use conclave_storage::types::{LogId, Node};
 use conclave_storage::{EPOCH_FILE, Options, Store, durable};
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::runtime::Builder;
 use tokio::time::Instant;
 
@@ -71,23 +73,27 @@ pub fn run(data_dir: &Path, from: Option<&str>, apply: bool) -> Result<Value, St
         ));
     }
     let last = remains.last();
-    let mut report = json!({
-        "node": identity.name(),
-        "node_id": own.node_id,
-        "cluster_id": own.cluster_id.to_string(),
-        "last_term": last.map_or(0, |last| last.committed_leader_id().term),
-        "last_index": last.map_or(0, |last| last.index()),
-        "applied_index": remains.applied_index(),
-        "excluded": excluded.iter().map(|(id, node)| json!({
-            "node_id": id, "node": node.name, "cluster_addr": node.cluster_addr,
-        })).collect::<Vec<_>>(),
-        "from": from,
-        "damage": remains.damage(),
-        "recovered": apply,
-    });
+    let describe = |(node_id, node): (u64, Node)| ExcludedMember {
+        node_id,
+        node: node.name,
+        cluster_addr: node.cluster_addr,
+    };
+    let mut report = QuorumRecovery {
+        node: identity.name().to_owned(),
+        node_id: own.node_id,
+        cluster_id: own.cluster_id.to_string(),
+        last_term: last.map_or(0, |last| last.committed_leader_id().term),
+        last_index: last.map_or(0, |last| last.index()),
+        applied_index: remains.applied_index(),
+        excluded: excluded.into_iter().map(describe).collect(),
+        from: from.map(str::to_owned),
+        damage: remains.damage().map(str::to_owned),
+        recovered: apply,
+    };
     if apply {
         // Recorded first, so that no recovery can go unrecorded.
-        note(data_dir, &report).map_err(|error| format!("cannot write {RECOVERIES_FILE}: {error}"))?;
+        note(data_dir, &report.to_json())
+            .map_err(|error| format!("cannot write {RECOVERIES_FILE}: {error}"))?;
         drop(stopped);
         let forced = if from.is_none() && remains.damage().is_none() {
             drop(remains);
@@ -97,10 +103,10 @@ pub fn run(data_dir: &Path, from: Option<&str>, apply: bool) -> Result<Value, St
         };
         let forced = forced.map_err(|error| error.to_string())?;
         epoch::settle_recovery(data_dir, forced).map_err(|error| error.to_string())?;
-        report["last_term"] = forced.committed_leader_id().term.into();
-        report["last_index"] = forced.index().into();
+        report.last_term = forced.committed_leader_id().term;
+        report.last_index = forced.index();
     }
-    Ok(report)
+    Ok(report.to_json())
 }
 
 fn recover_in_place(data_dir: &Path, node_id: u64) -> Result<LogId, Box<dyn Error>> {

@@ -7,8 +7,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use clap::Parser as _;
+use conclave_api::cluster::offline::RecoveredRootToken;
 use conclave_cli::OwnNode;
 use conclave_proto::secret::Secret;
+use conclave_schema::Encode as _;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use serde::de::DeserializeOwned;
@@ -23,7 +25,7 @@ use crate::formation::transport::Http;
 use crate::identity::IdentityStore;
 use crate::service::sys::handshake::send;
 use crate::service::sys::root_recovery::{
-    CHALLENGE_PATH, CONTEXT, Challenge, PROMOTION_PATH, Proof, ProofKey, Recovered, TOKEN_PATH,
+    CHALLENGE_PATH, CONTEXT, Challenge, EncryptedRootToken, PROMOTION_PATH, Proof, ProofKey, TOKEN_PATH,
     promotion_text,
 };
 
@@ -73,9 +75,9 @@ async fn recover(own: &OwnNode, config: &Config, of_data: &ProofKey) -> Result<V
             .map(|mut answer| answer["data"].take())
             .map_err(|reason| format!("{}: {reason}", node.url()));
     }
-    let recovered: Recovered = post(&node, TOKEN_PATH, &key.prove(TOKEN_PATH, nonce)).await?;
+    let recovered: EncryptedRootToken = post(&node, TOKEN_PATH, &key.prove(TOKEN_PATH, nonce)).await?;
     let token = key.decrypt(&recovered).ok_or("the answer is not that of the node")?;
-    Ok(json!({ "token": token, "accessor": recovered.accessor, "ttl": recovered.ttl }))
+    Ok(RecoveredRootToken { token, accessor: recovered.accessor, ttl: recovered.ttl }.to_json())
 }
 
 /// From the first address at which the node with this data answers.

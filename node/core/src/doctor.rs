@@ -8,6 +8,7 @@ use conclave_access::policy::{Caller, Right};
 use conclave_access::review::Review;
 use conclave_access::review::principal::{Principal, PrincipalKind};
 use conclave_access::rights::PathProperties;
+use conclave_api::cluster::node::DoctorFinding;
 use conclave_kernel::backend::{Engines, RecordTypes};
 use conclave_kernel::failing::{self, Work};
 pub use conclave_kernel::finding::{Finding, shown};
@@ -76,6 +77,12 @@ impl Examiner<'_> {
         }));
         Ok(shown)
     }
+}
+
+/// As clients get it.
+pub fn described(finding: Finding) -> DoctorFinding {
+    let Finding { code, problem, nodes, remedy, commands, objects: _ } = finding;
+    DoctorFinding { code, problem, nodes, remedy, commands }
 }
 
 /// The cluster's own work. It takes no scan. `configured`: the backup schedule of the node's configuration.

@@ -4,9 +4,11 @@ use std::fs::File;
 use std::io::BufReader;
 use std::path::Path;
 
+use conclave_api::cluster::offline::{BackupSeal, BackupSealConfig, VerifiedBackup};
 use conclave_core::seal::{SealConfig, Slot};
 use conclave_kernel::time::time_text;
-use serde_json::{Value, json};
+use conclave_schema::Encode as _;
+use serde_json::Value;
 
 use super::contents::{Contents, verify};
 use crate::config;
@@ -24,35 +26,35 @@ pub fn run(path: &Path, configuration: Option<&Path>) -> Result<Value, String> {
     if let Some(configuration) = configuration {
         let seals = config::seals_in(configuration).map_err(|error| error.to_string())?;
         let opened = tokio::runtime::Handle::current().block_on(contents.opening_seal(&seals));
-        report["opened_by"] =
-            opened.map_err(|why| fault(&format!("the backup does not open: {why}")))?.into();
+        report.opened_by = Some(opened.map_err(|why| fault(&format!("the backup does not open: {why}")))?);
     }
-    Ok(report)
+    Ok(report.to_json())
 }
 
-fn report(contents: &Contents) -> Value {
+fn report(contents: &Contents) -> VerifiedBackup {
     let Contents { meta, records, seal, .. } = contents;
-    json!({
-        "format": meta.version,
-        "made_by": Some(&meta.made_by).filter(|version| !version.is_empty()),
-        "made_at": time_text(meta.time_ms),
-        "cluster_id": contents.cluster_id(),
-        "index": meta.index,
-        "records": records,
-        "seal": seal.as_ref().map(describe_seal),
-        "restores_anywhere": contents.restores_anywhere(),
-    })
+    VerifiedBackup {
+        format: meta.version,
+        made_by: Some(&meta.made_by).filter(|version| !version.is_empty()).cloned(),
+        made_at: time_text(meta.time_ms),
+        cluster_id: contents.cluster_id(),
+        index: meta.index,
+        records: records.iter().map(|(kind, count)| ((*kind).to_owned(), *count)).collect(),
+        seal: seal.as_ref().map(describe_seal),
+        restores_anywhere: contents.restores_anywhere(),
+        opened_by: None,
+    }
 }
 
 /// The seal that opens the backup, as far as that is no secret.
-fn describe_seal(seal: &SealConfig) -> Value {
-    let describe = |slot: Slot| json!({ "name": slot.name, "type": slot.kind, "key_name": slot.key_name, "key_version": slot.key_version });
-    json!({
-        "type": seal.seal_type(),
-        "seals": seal.slots().into_iter().map(describe).collect::<Vec<_>>(),
-        "shares": seal.shares(),
-        "threshold": seal.threshold(),
-        "shares_made_at": seal.shares_created_ms().map(time_text),
-        "static_key": seal.static_key_id(),
-    })
+fn describe_seal(seal: &SealConfig) -> BackupSealConfig {
+    let describe = |slot: Slot| BackupSeal { seal: slot.described(), key_name: slot.key_name };
+    BackupSealConfig {
+        kind: seal.seal_type().to_owned(),
+        seals: seal.slots().into_iter().map(describe).collect(),
+        shares: seal.shares(),
+        threshold: seal.threshold(),
+        shares_made_at: seal.shares_created_ms().map(time_text),
+        static_key: seal.static_key_id().map(str::to_owned),
+    }
 }

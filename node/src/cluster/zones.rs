@@ -2,23 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Serialize;
+use conclave_api::cluster::members::Zone;
 
 use super::Cluster;
 use crate::raft::membership::guard::SYNC_HUNG;
 use crate::raft::{Member, Role};
-
-#[derive(Debug, Default, Serialize)]
-pub struct Zone {
-    pub name: String,
-    pub voters: Vec<String>,
-    pub non_voters: Vec<String>,
-    /// The voters elsewhere that work now are a majority. Spares do not count: it takes a majority to give them a vote.
-    pub survives_loss: bool,
-    /// How many of its members work now.
-    #[serde(skip)]
-    pub working: usize,
-}
 
 impl Cluster {
     /// By name. Members without a zone are in none.

@@ -93,13 +93,14 @@ impl BackupSettings {
 #[cfg(test)]
 mod tests {
     use conclave_core::backup_schedule::{Destination, FIELDS};
+    use conclave_schema::field::Fields;
 
     use super::*;
 
     #[test]
     fn the_file_takes_what_the_api_takes() {
         let text = |name: &str| format!("{name} = \"x\"");
-        for name in FIELDS.into_iter().filter(|name| *name != "autoload_enabled") {
+        for name in Fields(FIELDS).names().filter(|name| *name != "autoload_enabled") {
             let settings: BackupSettings = toml::from_str(&text(name)).unwrap();
             assert_eq!(settings.into_body().keys().collect::<Vec<_>>(), [name]);
         }

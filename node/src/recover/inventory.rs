@@ -3,11 +3,12 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use conclave_core::doctor::{Finding, quoted, shown};
+use conclave_api::cluster::offline::{DataExtent, DataInventory, DataSet, RecoveryAdvice};
+use conclave_core::doctor::{Finding, described, quoted, shown};
+use conclave_schema::Encode as _;
 use conclave_storage::recover::OfflineStore;
 use conclave_storage::{DirectoryLock, StorageError};
-use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::identity::{Identity, IdentityStore, PeerIdentity};
 use crate::node::{Loss, aside, ballast};
@@ -18,26 +19,6 @@ pub struct StoppedNode<'a> {
     pub identity: Identity,
     pub peer: PeerIdentity,
     _lock: DirectoryLock,
-}
-
-/// One set of a node's data.
-#[derive(Serialize)]
-struct DataSet {
-    node: String,
-    data_dir: PathBuf,
-    /// `None`: the data that the node starts with.
-    folder: Option<String>,
-    /// `None`: no recovery can use it.
-    #[serde(flatten)]
-    extent: Option<Extent>,
-    problem: Option<String>,
-}
-
-#[derive(Serialize, PartialEq, Eq, PartialOrd, Ord)]
-struct Extent {
-    last_term: u64,
-    last_index: u64,
-    last_write: String,
 }
 
 impl<'a> StoppedNode<'a> {
@@ -87,12 +68,12 @@ impl<'a> StoppedNode<'a> {
     fn data_sets(&self) -> Result<Vec<DataSet>, String> {
         let examine = |folder: Option<String>| {
             let (extent, problem) = match self.open(folder.as_deref())? {
-                Ok((store, _)) => (Extent::of(&store), store.damage().map(str::to_owned)),
+                Ok((store, _)) => (extent_of(&store), store.damage().map(str::to_owned)),
                 Err(reason) => (None, Some(reason)),
             };
             Ok(DataSet {
                 node: self.identity.name().to_owned(),
-                data_dir: self.data_dir.to_owned(),
+                data_dir: self.data_dir.display().to_string(),
                 folder,
                 extent,
                 problem,
@@ -107,15 +88,13 @@ impl<'a> StoppedNode<'a> {
     }
 }
 
-impl Extent {
-    fn of(store: &OfflineStore) -> Option<Self> {
-        let last = store.last()?;
-        Some(Self {
-            last_term: last.leader_id.term,
-            last_index: last.index(),
-            last_write: shown(store.applied_time_ms()),
-        })
-    }
+fn extent_of(store: &OfflineStore) -> Option<DataExtent> {
+    let last = store.last()?;
+    Some(DataExtent {
+        last_term: last.leader_id.term,
+        last_index: last.index(),
+        last_write: shown(store.applied_time_ms()),
+    })
 }
 
 /// Of one node. Data that was set aside may be of an abandoned history, whose terms say nothing, so the newest folder is the last resort.
@@ -158,8 +137,9 @@ pub fn examine(data_dirs: &[PathBuf]) -> Result<Value, String> {
         .filter_map(|sets| best(sets))
         .max_by_key(|set| (is_of_present_history(set), &set.extent, set.problem.is_none()));
     findings.extend(chosen.and_then(of_older_data));
-    let recovery = chosen.map(|set| json!({ "node": set.node, "command": command(set) }));
-    Ok(json!({ "findings": findings, "data": Vec::from_iter(nodes.iter().flatten()), "recovery": recovery }))
+    let recovery = chosen.map(|set| RecoveryAdvice { node: set.node.clone(), command: command(set) });
+    let findings = findings.into_iter().map(described).collect();
+    Ok(DataInventory { findings, data: nodes.into_iter().flatten().collect(), recovery }.to_json())
 }
 
 fn of_older_data(set: &DataSet) -> Option<Finding> {
@@ -181,8 +161,5 @@ fn command(set: &DataSet) -> String {
     let owner = owner.filter(|owner| *owner != rustix::process::geteuid().as_raw());
     let sudo = owner.map(|owner| format!("sudo -u '#{owner}' ")).unwrap_or_default();
     let from = set.folder.as_ref().map(|folder| format!(" -from={}", quoted(folder))).unwrap_or_default();
-    format!(
-        "{sudo}conclave operator recover -data-dir={}{from} -apply",
-        quoted(&set.data_dir.to_string_lossy())
-    )
+    format!("{sudo}conclave operator recover -data-dir={}{from} -apply", quoted(&set.data_dir))
 }

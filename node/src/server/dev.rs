@@ -10,9 +10,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use conclave_api::cluster::init::{InitRequest, InitResult, UnsealRequest};
+use conclave_api::system::MountRequest;
 use conclave_kernel::{Operation, Query};
 use conclave_proto::secret::Secret;
-use serde_json::{Value, json};
+use conclave_schema::Response as _;
+use serde_json::Value;
 
 use self::certificates::Certificates;
 use crate::config::{ApiTls, DevArgs};
@@ -46,14 +49,21 @@ impl Dev {
     /// Returns when the node is healthy, and the root token and `secret/` exist.
     pub async fn set_up(&self, service: &Arc<Service>, address: SocketAddr) -> Result<(), StartError> {
         let write = async |path, token, body| send(service, Operation::Write, path, token, body).await;
-        let made = write("sys/init", None, json!({ "secret_shares": 1, "secret_threshold": 1 })).await?;
-        let text = |value: &Value| Secret::new(value.as_str().unwrap_or_default().to_owned());
-        let (share, token) = (text(&made["keys_base64"][0]), text(&made["root_token"]));
-        write("sys/unseal", None, json!({ "key": share.expose() })).await?;
+        let made = write("sys/init", None, InitRequest::with_shares(1, 1).to_body()).await?;
+        let mut made = InitResult::from_json(&made).map_err(|error| StartError::Dev(error.to_string()))?;
+        let share = Secret::new(made.keys_base64.pop().unwrap_or_default());
+        let token = Secret::new(made.root_token);
+        let unseal = UnsealRequest { key: share.expose().clone().into(), ..UnsealRequest::default() };
+        write("sys/unseal", None, unseal.to_body()).await?;
         let version = if self.args.dev_kv_v1 == Some(true) { "1" } else { "2" };
-        let mount = json!({ "type": "kv", "description": "key/value secret storage", "options": { "version": version } });
+        let mount = MountRequest {
+            r#type: "kv".to_owned(),
+            description: "key/value secret storage".to_owned(),
+            options: [("version".to_owned(), version.to_owned())].into(),
+            ..MountRequest::default()
+        };
         if self.args.dev_no_kv != Some(true) {
-            write("sys/mounts/secret", Some(&token), mount).await?;
+            write("sys/mounts/secret", Some(&token), mount.to_body()).await?;
         }
         let deadline = tokio::time::Instant::now() + READY_TIMEOUT;
         while let Err(error) = send(service, Operation::Read, "sys/health", None, Value::Null).await {

@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use conclave_kernel::Reply;
 use conclave_proto::wire::{HEADER_ACCESS_TTL, WARNING_NOTHING_CHANGED, WARNING_STALE};
+use conclave_schema::Encode;
 use serde::Serialize;
-use serde_json::Value;
 use tokio::sync::mpsc;
 
 use super::call::Call;
@@ -115,8 +115,8 @@ impl Answer {
         Self { body: Body::Reply(Box::new(reply), shape), ..answer }
     }
 
-    pub fn data(data: &Value, shape: Shape) -> Self {
-        Self::of(Reply::json(data), shape, None)
+    pub fn data(data: &dyn Encode, shape: Shape) -> Self {
+        Self::of(Reply::of(data), shape, None)
     }
 
     pub fn failure(failure: &Failure) -> Self {

@@ -8,8 +8,8 @@ use conclave_kernel::Operation;
 use conclave_kernel::time::time_text;
 use conclave_runtime::clock::wall_clock_ms;
 use conclave_runtime::per_cpu::PerCpu;
+use conclave_schema::Response;
 use parking_lot::Mutex;
-use serde_json::{Value, json};
 
 use super::call::Call;
 use super::route::Route;
@@ -35,6 +35,15 @@ struct Running {
     route: &'static Route,
 }
 
+#[derive(Response)]
+pub struct InFlightRequest {
+    start_time: String,
+    client_remote_address: Option<String>,
+    /// The route's pattern, without names.
+    request_path: String,
+    request_method: String,
+}
+
 /// A request is listed until this is dropped.
 pub struct Listed<'a>(&'a Mutex<Shard>, u64);
 
@@ -56,7 +65,7 @@ impl InFlight {
     }
 
     /// By the requests' ids. The route's pattern stands for the path: people send this list to others, and names are secret.
-    pub fn list(&self) -> Value {
+    pub fn list(&self) -> BTreeMap<String, InFlightRequest> {
         let mut all = Vec::new();
         for shard in self.0.iter() {
             all.extend(shard.lock().requests.values().take(LISTED_MAX).cloned());
@@ -64,19 +73,20 @@ impl InFlight {
         all.sort_by_key(|running| running.began);
         let describe = |running: Running| {
             let began_ms = wall_clock_ms().saturating_sub(running.began.elapsed().as_millis() as u64);
-            let described = json!({
-                "start_time": time_text(began_ms),
-                "client_remote_address": running.client.map(|client| client.to_string()),
-                "request_path": format!("/v1/{}", running.route.pattern),
-                "request_method": match running.operation {
+            let described = InFlightRequest {
+                start_time: time_text(began_ms),
+                client_remote_address: running.client.map(|client| client.to_string()),
+                request_path: format!("/v1/{}", running.route.pattern),
+                request_method: match running.operation {
                     Operation::Read => "GET",
                     Operation::Write => "POST",
                     Operation::Patch => "PATCH",
                     Operation::Delete => "DELETE",
                     Operation::List => "LIST",
                     Operation::Scan => "SCAN",
-                },
-            });
+                }
+                .to_owned(),
+            };
             (running.id, described)
         };
         all.into_iter().take(LISTED_MAX).map(describe).collect()

@@ -4,16 +4,22 @@
 
 use conclave_kernel::Operation::{Read, Write};
 use conclave_kernel::backend::endpoint::{on, with_effects};
-use conclave_kernel::backend::schema::text;
 use conclave_kernel::backend::{Class, Endpoint, Engine, RecordType};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::{ExternalRequest, Halt};
 use conclave_kernel::restore::Merge;
-use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, fields, stored};
+use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, stored};
 use serde_json::json;
 
 pub struct Toy;
+
+#[derive(conclave_schema::Request)]
+struct FetchRequest {
+    /// Where to fetch it from.
+    #[api(required)]
+    url: Option<String>,
+}
 
 const DER: &str = "application/pkix-cert";
 
@@ -28,7 +34,7 @@ const ENDPOINTS: &[Endpoint] = &[
         "Fetch a challenge.",
         &[with_effects(Write, |_, _, request| PlanOutcome::of(challenge(request)))],
     )
-    .fields(&[&[text("url", "Where to fetch it from.").required()]]),
+    .fields(&[FetchRequest::FIELDS]),
 ];
 
 const RECORD_TYPES: &[RecordType] =
@@ -74,7 +80,7 @@ fn read(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Plan, E
 }
 
 fn challenge(request: &Request<'_>) -> Result<Plan, Halt> {
-    let url = fields::text(request.body, "url")?.ok_or_else(|| Error::invalid("missing url"))?;
+    let url = FetchRequest::parse(request.body)?.url.ok_or_else(|| Error::invalid("missing url"))?;
     // The first decision ends here. The server fetches the document, and decides again.
     let response = request.responses().outcome(ExternalRequest::document(&url, "", true))?;
     let response = response.as_ref().map_err(|message| Error::Upstream(message.clone()))?;

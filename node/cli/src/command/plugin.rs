@@ -1,13 +1,15 @@
 //! `conclave plugin`: Vault's commands for the catalog, which has only what is built in.
 
 use clap::Subcommand;
+use conclave_api::cluster::node::PluginCatalog;
 use conclave_client::{Client, Request};
+use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::json::object;
 use serde_json::json;
 
 use crate::command::common::pages::items;
-use crate::output::{Report, table, value};
+use crate::output::{Report, table};
 
 const TYPES: [&str; 3] = ["auth", "database", "secret"];
 
@@ -34,13 +36,13 @@ pub async fn run(command: Plugin, client: &Client) -> Result<Report, Failure> {
         Plugin::List { kind } => {
             let answer = client.send(Request::get("sys/plugins/catalog")).await?;
             let is_meant = |own: &str| kind.as_deref().is_none_or(|kind| kind == own);
-            let all = items(&answer.data()["detailed"]).iter();
-            let details: Vec<_> =
-                all.filter(|plugin| plugin["type"].as_str().is_some_and(is_meant)).collect();
-            let rows: Vec<_> = details
-                .iter()
-                .map(|plugin| ["name", "type", "version"].map(|field| value::plain(&plugin[field])))
-                .collect();
+            let catalog = PluginCatalog::from_json(answer.data())?;
+            // The JSON output has each plugin as the server has sent it.
+            let all = catalog.detailed.into_iter().zip(items(&answer.data()["detailed"]));
+            let (rows, details): (Vec<_>, Vec<_>) = all
+                .filter(|(plugin, _)| is_meant(&plugin.kind))
+                .map(|(plugin, json)| ([plugin.name, plugin.kind, plugin.version], json))
+                .unzip();
             let mut data = json!({ "details": details });
             TYPES
                 .into_iter()

@@ -3,9 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use conclave_api::cluster::init::{SealStatus, UnsealRequest};
+use conclave_api::cluster::members::ClusterMembers;
 use conclave_client::{Client, Error, Request};
+use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
-use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::cluster_file::Node;
@@ -88,8 +90,9 @@ pub async fn wait_until(
 /// Provides keys until the node is unsealed, which a peer may also do at any moment.
 pub async fn unseal(client: &Client, keys: &[String]) -> Result<(), Failure> {
     for key in keys {
-        let answer = client.send(Request::put("sys/unseal", json!({ "key": key })).once()).await?;
-        if answer.data()["sealed"] == false {
+        let request = UnsealRequest { key: key.clone().into(), ..UnsealRequest::default() };
+        let answer = client.send(Request::put("sys/unseal", request.to_body()).once()).await?;
+        if !SealStatus::from_json(answer.data())?.sealed {
             return Ok(());
         }
     }
@@ -99,8 +102,6 @@ pub async fn unseal(client: &Client, keys: &[String]) -> Result<(), Failure> {
 /// How many members vote or do not, as they are meant to.
 pub async fn settled_members(client: &Client) -> usize {
     let Ok(answer) = client.send(Request::get("sys/cluster/members")).await else { return 0 };
-    let is_settled = |member: &&Value| {
-        (member["role"] == "learner") == member["suffrage"].as_str().is_some_and(|meant| meant != "voter")
-    };
-    answer.data()["members"].as_array().into_iter().flatten().filter(is_settled).count()
+    let Ok(cluster) = ClusterMembers::from_json(answer.data()) else { return 0 };
+    cluster.members.iter().filter(|member| (member.role != "learner") == member.is_meant_to_vote()).count()
 }

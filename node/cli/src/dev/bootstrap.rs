@@ -3,9 +3,14 @@
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 
+use conclave_api::cluster::init::{InitRequest, InitResult};
+use conclave_api::cluster::join::NewJoinToken;
+use conclave_api::system::{AccessKeyRequest, MountRequest, NewAccessKey};
 use conclave_client::{Client, Request};
+use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
-use serde_json::{Value, json};
+use serde_json::json;
+use zeroize::Zeroizing;
 
 use super::api::{self, Health};
 use super::cluster_file::{AwsKey, ClusterFile, Node};
@@ -161,12 +166,10 @@ async fn initialize(
     first: &Node,
     authority: &Path,
 ) -> Result<(Vec<String>, String), Failure> {
-    let body = json!({"secret_shares": shares, "secret_threshold": threshold});
+    let body = InitRequest::with_shares(shares, threshold).to_body();
     let client = api::client(first, authority, None)?;
     let answer = client.send(Request::put("sys/init", body).once()).await?;
-    let keys = answer.data()["keys_base64"].as_array().cloned().unwrap_or_default();
-    let keys: Vec<_> = keys.iter().filter_map(Value::as_str).map(str::to_owned).collect();
-    let root_token = answer.data()["root_token"].as_str().unwrap_or_default().to_owned();
+    let InitResult { keys_base64: keys, root_token, .. } = InitResult::from_json(answer.data())?;
     if keys.is_empty() || root_token.is_empty() {
         return Err(Failure::refused(
             "the first node's response to init contains no unseal keys or no root token",
@@ -184,9 +187,9 @@ pub fn copy_authority(authority: &Path, folder: &Path, no_tls: bool) -> Result<O
     }
 }
 
-async fn join_token(client: &Client) -> Result<String, Failure> {
+async fn join_token(client: &Client) -> Result<Zeroizing<String>, Failure> {
     let answer = client.send(Request::post("sys/cluster/join-token", json!({}))).await?;
-    let token = answer.data()["token"].as_str().map(str::to_owned);
+    let token = Some(NewJoinToken::from_json(answer.data())?.token).filter(|token| !token.is_empty());
     token.ok_or_else(|| Failure::refused("the first node's response contains no join token"))
 }
 
@@ -211,20 +214,28 @@ pub async fn await_members(
 }
 
 async fn enable_secrets(client: &Client) -> Result<(), Failure> {
-    let body = json!({"type": "kv", "options": {"version": "2"}});
-    client.send(Request::post("sys/mounts/secret", body)).await?;
+    let request = MountRequest {
+        r#type: "kv".to_owned(),
+        options: [("version".to_owned(), "2".to_owned())].into(),
+        ..MountRequest::default()
+    };
+    client.send(Request::post("sys/mounts/secret", request.to_body())).await?;
     Ok(())
 }
 
 /// It is no second root credential: it ends with the root token.
 async fn create_access_key(client: &Client) -> Result<AwsKey, Failure> {
-    let body = json!({"use_own_token": true, "description": "conclave dev"});
-    let answer = client.send(Request::post("sys/access-keys", body)).await?;
-    let text = |name: &str| {
-        let text = answer.data()[name].as_str().map(str::to_owned);
-        text.ok_or_else(|| Failure::refused("the first node's response contains no access key"))
+    let request = AccessKeyRequest {
+        use_own_token: true,
+        description: "conclave dev".to_owned(),
+        ..AccessKeyRequest::default()
     };
-    Ok(AwsKey { id: text("access_key_id")?, secret: text("secret_access_key")?, region: text("region")? })
+    let answer = client.send(Request::post("sys/access-keys", request.to_body())).await?;
+    let key = NewAccessKey::from_json(answer.data())?;
+    let secret = key
+        .secret_access_key
+        .ok_or_else(|| Failure::refused("the first node's response contains no access key"))?;
+    Ok(AwsKey { id: key.access_key_id, secret: secret.to_string(), region: key.region })
 }
 
 #[cfg(test)]

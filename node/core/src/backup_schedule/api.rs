@@ -1,10 +1,13 @@
 //! `sys/storage/raft/snapshot-auto`: Vault Enterprise's API, which OpenBao does not have.
 
+use conclave_api::cluster::backup::BackupScheduleStatus;
 use conclave_kernel::fields::unknown_warning;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Plan, Reply, hold};
 use conclave_proto::log::Txn;
-use serde_json::{Map, Value, json};
+use conclave_schema::field::Fields;
+use conclave_schema::list::Keys;
+use serde_json::{Map, Value};
 
 use super::schedule::is_plain;
 use super::status::{self, Status};
@@ -38,20 +41,16 @@ pub fn handle(
     let found = schedules.by_name.get(named).or(configured);
     match request {
         BackupRequest::List => {
-            let mut names: Vec<&str> = schedules.by_name.keys().map(String::as_str).collect();
-            names.extend(configured.map(|_| CONFIGURED));
+            let mut names: Vec<String> = schedules.by_name.keys().cloned().collect();
+            names.extend(configured.map(|_| CONFIGURED.to_owned()));
             names.sort_unstable();
-            if names.is_empty() {
-                Err(Error::NotFound)
-            } else {
-                Ok(Reply::json(&json!({ "keys": names })).into())
-            }
+            if names.is_empty() { Err(Error::NotFound) } else { Ok(Reply::of(&Keys { keys: names }).into()) }
         }
-        BackupRequest::Read => Ok(Reply::json(&found.ok_or(Error::NotFound)?.described()).into()),
+        BackupRequest::Read => Ok(Reply::of(&found.ok_or(Error::NotFound)?.described()).into()),
         BackupRequest::Status => {
             let (status, _) = status::load(ctx.view, ctx.barrier, named)?;
             let status = status.or_else(|| found.map(|_| Status::new(ctx.now_ms))).ok_or(Error::NotFound)?;
-            Ok(Reply::json(&status_json(&status, ctx.now_ms)).into())
+            Ok(Reply::of(&describe_status(&status, ctx.now_ms)).into())
         }
         BackupRequest::Start => found.ok_or(Error::NotFound).and_then(|_| start(ctx, named)),
         BackupRequest::Write => write(ctx, schedules, named, body),
@@ -79,7 +78,7 @@ fn start(ctx: &mut Context<'_>, named: &str) -> Result<Plan, Error> {
         status.next_ms = status.next_ms.min(ctx.now_ms);
         status::put(ctx, &mut txn, named, &status, revision)?;
     }
-    Ok(Plan { txn, reply: Reply { warnings, ..Reply::json(&status_json(&status, ctx.now_ms)) } })
+    Ok(Plan { txn, reply: Reply { warnings, ..Reply::of(&describe_status(&status, ctx.now_ms)) } })
 }
 
 fn of_configuration() -> Error {
@@ -107,7 +106,7 @@ fn write(
         return Err(Error::invalid(format!("a cluster has at most {SCHEDULES_MAX} backup schedules")));
     }
     let schedule = Schedule::parse(body, before)?;
-    let known: Vec<&str> = FIELDS.into_iter().chain(["name"]).collect();
+    let known: Vec<&str> = Fields(FIELDS).names().chain(["name"]).collect();
     let warnings = unknown_warning(body.keys().map(String::as_str), &known);
     let reply =
         if warnings.is_empty() { Reply::no_content() } else { Reply { warnings, ..Reply::empty(200) } };
@@ -138,29 +137,30 @@ fn delete(ctx: &mut Context<'_>, mut schedules: Schedules, named: &str) -> Resul
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-/// Vault's fields, and further ones for operators.
-fn status_json(status: &Status, now_ms: u64) -> Value {
+fn describe_status(status: &Status, now_ms: u64) -> BackupScheduleStatus {
     let time = |at_ms: Option<u64>| at_ms.map(time_text).unwrap_or_default();
     let text = |text: Option<&String>| text.cloned().unwrap_or_default();
-    let (run, last, failure) = (status.run.as_ref(), status.last.as_ref(), status.failure.as_ref());
-    json!({
-        "snapshot_start": time(run.map(|run| run.began_ms)),
-        "snapshot_url": text(run.map(|run| &run.url)),
-        "snapshot_node": text(run.map(|run| &run.node)),
-        "last_snapshot_start": time(last.map(|last| last.began_ms)),
-        "last_snapshot_end": time(last.map(|last| last.ended_ms)),
-        "last_snapshot_url": text(last.map(|last| &last.url)),
-        "last_snapshot_node": text(last.map(|last| &last.node)),
-        "last_snapshot_size": last.map_or(0, |last| last.bytes),
-        "last_snapshot_index": last.map_or(0, |last| last.index),
-        "last_snapshot_error": text(failure.map(|failure| &failure.error)),
-        "last_snapshot_error_node": text(failure.map(|failure| &failure.node)),
-        "failing_since": time(failure.map(|failure| failure.since_ms)),
-        "consecutive_errors": failure.map_or(0, |failure| failure.in_a_row),
-        "last_rotation_error": status.rotation_error,
-        "next_snapshot_start": time(run.is_none().then_some(status.next_ms)),
-        "age": status.age_ms(now_ms) / 1_000,
-    })
+    let run = status.run.as_ref();
+    let last = status.last.as_ref();
+    let failure = status.failure.as_ref();
+    BackupScheduleStatus {
+        snapshot_start: time(run.map(|run| run.began_ms)),
+        snapshot_url: text(run.map(|run| &run.url)),
+        snapshot_node: text(run.map(|run| &run.node)),
+        last_snapshot_start: time(last.map(|last| last.began_ms)),
+        last_snapshot_end: time(last.map(|last| last.ended_ms)),
+        last_snapshot_url: text(last.map(|last| &last.url)),
+        last_snapshot_node: text(last.map(|last| &last.node)),
+        last_snapshot_size: last.map_or(0, |last| last.bytes),
+        last_snapshot_index: last.map_or(0, |last| last.index),
+        last_snapshot_error: text(failure.map(|failure| &failure.error)),
+        last_snapshot_error_node: text(failure.map(|failure| &failure.node)),
+        failing_since: time(failure.map(|failure| failure.since_ms)),
+        consecutive_errors: failure.map_or(0, |failure| failure.in_a_row),
+        last_rotation_error: status.rotation_error.clone(),
+        next_snapshot_start: time(run.is_none().then_some(status.next_ms)),
+        age: status.age_ms(now_ms) / 1_000,
+    }
 }
 
 #[cfg(test)]

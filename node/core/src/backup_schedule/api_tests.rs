@@ -1,5 +1,7 @@
 //! Schedules as operators write, read and delete them.
 
+use serde_json::json;
+
 use super::*;
 use crate::testing::engines::Harness;
 

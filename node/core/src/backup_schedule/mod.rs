@@ -3,6 +3,7 @@
 //! ```text
 //! api:      schedules are written, read and deleted, each with its status
 //! schedule: the settings of one; also read from a node's configuration
+//! settings: the same as requests and responses spell them
 //! file:     the names of its files, by which retention knows its own
 //! status:   which node makes the next backup, and when; the results of the last ones
 //! ```
@@ -14,6 +15,7 @@
 pub mod api;
 pub mod file;
 mod schedule;
+mod settings;
 pub mod status;
 
 use std::collections::BTreeMap;
@@ -22,7 +24,8 @@ use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::{Barrier, Context, Error, View, stored};
 use conclave_proto::log::Txn;
 
-pub use self::schedule::{Destination, Encryption, FIELDS, Keys, S3, Schedule};
+pub use self::schedule::{Destination, Encryption, Keys, S3, Schedule};
+pub use self::settings::{BackupSchedule, FIELDS};
 pub use self::status::{Good, Run, Status};
 
 /// The schedule that the `[backup]` section of the nodes' configuration sets.

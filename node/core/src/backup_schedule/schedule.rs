@@ -4,45 +4,24 @@
 use std::fmt;
 use std::net::Ipv6Addr;
 
+use conclave_kernel::Error;
 use conclave_kernel::external_call::holds_authorities;
-use conclave_kernel::{Error, fields};
+use conclave_schema::Either;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use url::{Host, Url};
+
+use super::settings::{
+    BackupSchedule, LocalRequest, LocalSettings, S3Request, S3Settings, ScheduleRequest, trimmed,
+};
 
 const INTERVAL_S_MAX: i64 = 366 * 86_400;
 const RETAIN_DEFAULT: u32 = 1;
 const RETAIN_MAX: i64 = 10_000;
 const FILE_PREFIX_DEFAULT: &str = "vault-snapshot";
 const FILE_PREFIX_BYTES_MAX: usize = 128;
-/// Longest text of any other setting, in bytes; certificates may be longer.
-const TEXT_BYTES_MAX: usize = 1_024;
-const AUTHORITIES_BYTES_MAX: usize = 64 * 1024;
 /// The region for S3-compatible stores that have no regions.
 const REGION_DEFAULT: &str = "us-east-1";
-
-/// All settings, as they are spelled.
-pub const FIELDS: [&str; 19] = [
-    "interval",
-    "retain",
-    "path_prefix",
-    "file_prefix",
-    "storage_type",
-    "local_max_space",
-    "aws_s3_bucket",
-    "aws_s3_region",
-    "aws_s3_endpoint",
-    "aws_s3_disable_tls",
-    "aws_s3_force_path_style",
-    "aws_s3_server_side_encryption",
-    "aws_s3_enable_kms",
-    "aws_s3_kms_key",
-    "aws_s3_ca_certificate",
-    "aws_access_key_id",
-    "aws_secret_access_key",
-    "aws_session_token",
-    "autoload_enabled",
-];
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schedule {
@@ -110,29 +89,30 @@ impl Schedule {
     /// # Errors
     /// [`Error::Invalid`]: it says what is missing or wrong.
     pub fn parse(body: &Map<String, Value>, before: Option<&Self>) -> Result<Self, Error> {
-        let interval_s = match fields::duration_s(body, "interval")? {
+        let request = ScheduleRequest::parse(body)?;
+        let interval_s = match request.interval {
             Some(given) if (1..=INTERVAL_S_MAX).contains(&given) => given.unsigned_abs(),
             Some(_) => return Err(Error::invalid("'interval' must be from 1s to 366 days")),
             None => before.map(|before| before.interval_s).ok_or_else(|| missing("interval", "24h"))?,
         };
-        let retain = match fields::integer(body, "retain")? {
+        let retain = match request.retain {
             Some(given @ 1..=RETAIN_MAX) => u32::try_from(given).unwrap_or(RETAIN_DEFAULT),
             Some(_) => return Err(Error::invalid(format!("'retain' must be from 1 to {RETAIN_MAX}"))),
             None => before.map_or(RETAIN_DEFAULT, |before| before.retain),
         };
-        let file_prefix = text(body, "file_prefix")?
+        let file_prefix = request
+            .file_prefix
             .filter(|given| !given.is_empty())
             .or_else(|| before.map(|before| before.file_prefix.clone()))
             .unwrap_or_else(|| FILE_PREFIX_DEFAULT.to_owned());
         if file_prefix.len() > FILE_PREFIX_BYTES_MAX || !is_plain(&file_prefix) {
             return Err(Error::invalid("'file_prefix' has at most 128 letters, digits, '-', '_' and '.'"));
         }
-        if fields::boolean(body, "autoload_enabled")?.unwrap_or(false) {
+        if request.autoload_enabled {
             return Err(Error::invalid("'autoload_enabled' is not supported: leave it out"));
         }
-        let place = place(body, before.map(|before| &before.place))?;
-        let path_prefix = text(body, "path_prefix")?;
-        let path_prefix = path_prefix.or_else(|| before.map(|before| before.path_prefix.clone()));
+        let place = place(request.storage_type.as_deref(), body, before.map(|before| &before.place))?;
+        let path_prefix = request.path_prefix.or_else(|| before.map(|before| before.path_prefix.clone()));
         let path_prefix = match (&place, path_prefix.unwrap_or_default()) {
             (Destination::Local { .. }, folder) => check_folder(folder)?,
             (Destination::S3(_), prefix) => check_prefix(&prefix)?,
@@ -140,38 +120,21 @@ impl Schedule {
         Ok(Self { interval_s, retain, path_prefix, file_prefix, place })
     }
 
-    /// The settings as Vault shows them, without any credential.
-    pub(super) fn described(&self) -> Value {
-        let mut shown = json!({
-            "interval": self.interval_s,
-            "retain": self.retain,
-            "path_prefix": self.path_prefix,
-            "file_prefix": self.file_prefix,
-        });
-        match &self.place {
+    pub(super) fn described(&self) -> BackupSchedule {
+        let (storage_type, storage) = match &self.place {
             Destination::Local { max_bytes } => {
-                shown["storage_type"] = "local".into();
-                shown["local_max_space"] = (*max_bytes).into();
+                ("local", Either::Left(LocalSettings { local_max_space: *max_bytes }))
             }
-            Destination::S3(s3) => {
-                let kms_key = if let Encryption::Kms(key) = &s3.encryption { key.as_str() } else { "" };
-                for (name, value) in [
-                    ("storage_type", json!("aws-s3")),
-                    ("aws_s3_bucket", json!(s3.bucket)),
-                    ("aws_s3_region", json!(s3.region)),
-                    ("aws_s3_endpoint", json!(s3.endpoint)),
-                    ("aws_s3_disable_tls", json!(s3.disable_tls)),
-                    ("aws_s3_force_path_style", json!(s3.force_path_style)),
-                    ("aws_s3_server_side_encryption", json!(s3.encryption == Encryption::Aes256)),
-                    ("aws_s3_enable_kms", json!(matches!(s3.encryption, Encryption::Kms(_)))),
-                    ("aws_s3_kms_key", json!(kms_key)),
-                    ("aws_s3_ca_certificate", json!(s3.authorities)),
-                ] {
-                    shown[name] = value;
-                }
-            }
+            Destination::S3(s3) => ("aws-s3", Either::Right(s3.described())),
+        };
+        BackupSchedule {
+            interval: self.interval_s,
+            retain: self.retain,
+            path_prefix: self.path_prefix.clone(),
+            file_prefix: self.file_prefix.clone(),
+            storage_type: storage_type.to_owned(),
+            storage,
         }
-        shown
     }
 }
 
@@ -179,29 +142,18 @@ fn missing(name: &str, example: &str) -> Error {
     Error::invalid(format!("'{name}' is missing: set it, such as {name}={example}"))
 }
 
-fn text(body: &Map<String, Value>, name: &str) -> Result<Option<String>, Error> {
-    let given = fields::text(body, name)?.map(|text| trimmed(&text));
-    if given.as_ref().is_some_and(|text| text.len() > TEXT_BYTES_MAX || text.contains(char::is_control)) {
-        return Err(Error::invalid(format!(
-            "'{name}' has at most {TEXT_BYTES_MAX} bytes, none of them control characters"
-        )));
-    }
-    Ok(given)
-}
-
-/// Without the newline and the byte order mark that a value from a file may have.
-fn trimmed(text: &str) -> String {
-    text.trim_start_matches('\u{feff}').trim().to_owned()
-}
-
 /// Characters that every file system and every object store accepts without escapes.
 pub(super) fn is_plain(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'))
 }
 
-fn place(body: &Map<String, Value>, before: Option<&Destination>) -> Result<Destination, Error> {
-    let given = text(body, "storage_type")?.filter(|given| !given.is_empty());
-    let is_s3 = match (given.as_deref(), before) {
+fn place(
+    storage_type: Option<&str>,
+    body: &Map<String, Value>,
+    before: Option<&Destination>,
+) -> Result<Destination, Error> {
+    let given = storage_type.filter(|given| !given.is_empty());
+    let is_s3 = match (given, before) {
         (Some("local"), _) | (None, Some(Destination::Local { .. })) => false,
         (Some("aws-s3" | "s3"), _) | (None, Some(Destination::S3(_))) => true,
         (None, None) => return Err(missing("storage_type", "local, or aws-s3")),
@@ -214,9 +166,9 @@ fn place(body: &Map<String, Value>, before: Option<&Destination>) -> Result<Dest
     };
     if is_s3 {
         let before = if let Some(Destination::S3(before)) = before { Some(before) } else { None };
-        return s3(body, before).map(Destination::S3);
+        return s3(S3Request::parse(body)?, before).map(Destination::S3);
     }
-    let max_bytes = match fields::integer(body, "local_max_space")? {
+    let max_bytes = match LocalRequest::parse(body)?.local_max_space {
         Some(given) => u64::try_from(given)
             .map_err(|_| Error::invalid("'local_max_space' is a number of bytes; 0 stands for no limit"))?,
         None => {
@@ -230,21 +182,17 @@ fn place(body: &Map<String, Value>, before: Option<&Destination>) -> Result<Dest
     Ok(Destination::Local { max_bytes })
 }
 
-fn s3(body: &Map<String, Value>, before: Option<&S3>) -> Result<S3, Error> {
-    let setting = |name: &str, of: fn(&S3) -> &String| {
-        Ok::<_, Error>(
-            text(body, name)?.or_else(|| before.map(|before| of(before).clone())).unwrap_or_default(),
-        )
+fn s3(request: S3Request, before: Option<&S3>) -> Result<S3, Error> {
+    let setting = |given: &Option<String>, of: fn(&S3) -> &String| {
+        given.as_ref().or(before.map(of)).cloned().unwrap_or_default()
     };
-    let flag = |name: &str, of: fn(&S3) -> bool| {
-        Ok::<_, Error>(fields::boolean(body, name)?.unwrap_or_else(|| before.is_some_and(of)))
-    };
-    let bucket = setting("aws_s3_bucket", |s3| &s3.bucket)?;
+    let flag = |given: Option<bool>, of: fn(&S3) -> bool| given.unwrap_or_else(|| before.is_some_and(of));
+    let bucket = setting(&request.aws_s3_bucket, |s3| &s3.bucket);
     if bucket.is_empty() || !is_plain(&bucket) {
         return Err(Error::invalid("'aws_s3_bucket' is missing or not a bucket's name"));
     }
-    let endpoint = setting("aws_s3_endpoint", |s3| &s3.endpoint)?;
-    let mut region = setting("aws_s3_region", |s3| &s3.region)?;
+    let endpoint = setting(&request.aws_s3_endpoint, |s3| &s3.endpoint);
+    let mut region = setting(&request.aws_s3_region, |s3| &s3.region);
     if region.is_empty() {
         if endpoint.is_empty() {
             return Err(missing("aws_s3_region", "eu-central-1"));
@@ -254,11 +202,7 @@ fn s3(body: &Map<String, Value>, before: Option<&S3>) -> Result<S3, Error> {
     if !is_plain(&region) {
         return Err(Error::invalid("'aws_s3_region' is not a region's name"));
     }
-    let authorities = fields::bounded_text(body, "aws_s3_ca_certificate", AUTHORITIES_BYTES_MAX)?;
-    let authorities = match body.get("aws_s3_ca_certificate") {
-        Some(_) => authorities,
-        None => before.map(|before| before.authorities.clone()).unwrap_or_default(),
-    };
+    let authorities = setting(&request.aws_s3_ca_certificate, |s3| &s3.authorities);
     if !holds_authorities(&authorities) {
         return Err(Error::invalid("'aws_s3_ca_certificate' cannot be read as PEM certificates"));
     }
@@ -266,20 +210,20 @@ fn s3(body: &Map<String, Value>, before: Option<&S3>) -> Result<S3, Error> {
         bucket,
         region,
         endpoint,
-        disable_tls: flag("aws_s3_disable_tls", |s3| s3.disable_tls)?,
-        force_path_style: flag("aws_s3_force_path_style", |s3| s3.force_path_style)?,
-        encryption: encryption(body, before.map(|before| &before.encryption))?,
+        disable_tls: flag(request.aws_s3_disable_tls, |s3| s3.disable_tls),
+        force_path_style: flag(request.aws_s3_force_path_style, |s3| s3.force_path_style),
+        encryption: encryption(&request, before.map(|before| &before.encryption))?,
         authorities,
-        keys: keys(body, before.and_then(|before| before.keys.as_ref()))?,
+        keys: keys(request, before.and_then(|before| before.keys.as_ref()))?,
     };
     s3.base_url()?;
     Ok(s3)
 }
 
-fn encryption(body: &Map<String, Value>, before: Option<&Encryption>) -> Result<Encryption, Error> {
+fn encryption(request: &S3Request, before: Option<&Encryption>) -> Result<Encryption, Error> {
     let was = |expected: fn(&Encryption) -> bool| before.is_some_and(expected);
-    let aes = fields::boolean(body, "aws_s3_server_side_encryption")?;
-    let kms = fields::boolean(body, "aws_s3_enable_kms")?;
+    let aes = request.aws_s3_server_side_encryption;
+    let kms = request.aws_s3_enable_kms;
     let aes = aes.unwrap_or_else(|| was(|before| *before == Encryption::Aes256) && kms != Some(true));
     let kms = kms.unwrap_or_else(|| was(|before| matches!(before, Encryption::Kms(_))) && !aes);
     let before = if let Some(Encryption::Kms(key)) = before { key.as_str() } else { "" };
@@ -289,16 +233,17 @@ fn encryption(body: &Map<String, Value>, before: Option<&Encryption>) -> Result<
         }
         (true, false) => Ok(Encryption::Aes256),
         (false, true) => {
-            Ok(Encryption::Kms(text(body, "aws_s3_kms_key")?.unwrap_or_else(|| before.to_owned())))
+            Ok(Encryption::Kms(request.aws_s3_kms_key.get()?.unwrap_or_else(|| before.to_owned())))
         }
         (false, false) => Ok(Encryption::BucketDefault),
     }
 }
 
 /// New keys replace all of the old ones; two empty texts leave them to the environment.
-fn keys(body: &Map<String, Value>, before: Option<&Keys>) -> Result<Option<Keys>, Error> {
-    let (id, secret) = (text(body, "aws_access_key_id")?, text(body, "aws_secret_access_key")?);
-    let session_token = trimmed(&fields::bounded_text(body, "aws_session_token", 4 * TEXT_BYTES_MAX)?);
+fn keys(request: S3Request, before: Option<&Keys>) -> Result<Option<Keys>, Error> {
+    let id = request.aws_access_key_id;
+    let secret = request.aws_secret_access_key;
+    let session_token = trimmed(&request.aws_session_token);
     if (id.is_none() && secret.is_none()) && session_token.is_empty() {
         return Ok(before.cloned());
     }
@@ -333,6 +278,21 @@ fn check_prefix(prefix: &str) -> Result<String, Error> {
 }
 
 impl S3 {
+    fn described(&self) -> S3Settings {
+        let kms_key = if let Encryption::Kms(key) = &self.encryption { Some(key.clone()) } else { None };
+        S3Settings {
+            aws_s3_bucket: self.bucket.clone(),
+            aws_s3_region: self.region.clone(),
+            aws_s3_endpoint: self.endpoint.clone(),
+            aws_s3_disable_tls: self.disable_tls,
+            aws_s3_force_path_style: self.force_path_style,
+            aws_s3_server_side_encryption: self.encryption == Encryption::Aes256,
+            aws_s3_enable_kms: kms_key.is_some(),
+            aws_s3_kms_key: kms_key.unwrap_or_default(),
+            aws_s3_ca_certificate: self.authorities.clone(),
+        }
+    }
+
     /// The URL of the bucket, without a slash at its end.
     ///
     /// # Errors

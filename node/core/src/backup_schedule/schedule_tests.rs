@@ -1,5 +1,8 @@
 //! Which settings are accepted, as users write them.
 
+use conclave_schema::Encode as _;
+use serde_json::json;
+
 use super::*;
 
 fn parse(body: Value) -> Result<Schedule, Error> {
@@ -33,7 +36,7 @@ fn the_example_of_vaults_page_is_taken_and_shown_as_there() {
         "file_prefix": "vault-snapshot", "interval": 86_400, "local_max_space": 10_000_000,
         "path_prefix": "/opt/vault/snapshots/", "retain": 7, "storage_type": "local",
     });
-    assert_eq!(parse(body).unwrap().described(), expected);
+    assert_eq!(parse(body).unwrap().described().to_json(), expected);
     // As its guide writes it: all as text.
     let body = json!({
         "interval": "120m", "retain": "7", "path_prefix": "/opt/vault/", "storage_type": "local",
@@ -116,7 +119,7 @@ fn a_clouds_metadata_service_is_no_store() {
 fn credentials_are_kept_and_never_shown() {
     let first =
         parse(s3(json!({ "aws_access_key_id": "AKIACANARY", "aws_secret_access_key": "canary" }))).unwrap();
-    let shown = format!("{}{first:?}", first.described()).to_lowercase();
+    let shown = format!("{}{first:?}", first.described().to_json()).to_lowercase();
     assert!(!shown.contains("canary"), "{shown}");
     let keys = |schedule: &Schedule| match &schedule.place {
         Destination::S3(s3) => s3.keys.clone(),

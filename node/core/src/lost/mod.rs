@@ -13,6 +13,7 @@ mod tests;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use conclave_access::method::LoginMethods;
+use conclave_api::cluster::site::LostChange;
 use conclave_kernel::backend::{RecordIndex, RecordTypes};
 use conclave_kernel::mount::record::MountRecord;
 use conclave_kernel::restore::{DivergedSecret, SecretPair};
@@ -20,7 +21,6 @@ use conclave_kernel::shell::quoted;
 use conclave_kernel::time::time_text;
 use conclave_kernel::view::Record;
 use conclave_kernel::{Context, Error, Mount, MountTable};
-use serde_json::{Value, json};
 
 pub use self::replay::Replay;
 
@@ -135,17 +135,17 @@ impl Loss {
         self.path.rsplit('/').next().filter(|_| is_ended).map(|id| digest(&[id]))
     }
 
-    pub fn to_json(&self) -> Value {
-        json!({
-            "class": self.category.name(),
-            "type": self.noun,
-            "path": self.path,
-            "change": self.change,
-            "time": self.time_ms.map(time_text),
-            "by": self.by,
-            "changed_here": self.is_changed_here,
-            "advice": self.advice,
-        })
+    pub fn described(self) -> LostChange {
+        LostChange {
+            class: self.category.name().to_owned(),
+            kind: self.noun.to_owned(),
+            path: self.path,
+            change: self.change,
+            time: self.time_ms.map(time_text),
+            by: self.by,
+            changed_here: self.is_changed_here,
+            advice: self.advice,
+        }
     }
 }
 

@@ -4,6 +4,7 @@ use conclave_kernel::view::testing::MemoryView;
 use conclave_kernel::{Barrier, View};
 use conclave_logins::METHODS;
 use conclave_proto::log::Txn;
+use serde_json::json;
 
 use super::*;
 use crate::record_types;

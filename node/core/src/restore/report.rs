@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use conclave_api::cluster::backup::MergeReport;
 use conclave_kernel::restore::{Difference, Outcome};
-use serde_json::{Map, Value, json};
 
 const WARNINGS_MAX: usize = 200;
 
@@ -58,21 +58,21 @@ impl Report {
         }
     }
 
-    pub fn to_json(&self) -> Value {
-        let counts = |wanted: Outcome| -> Map<String, Value> {
+    pub fn described(&self) -> MergeReport {
+        let counts = |wanted: Outcome| {
             let counts = self.counts.iter().filter(|((outcome, _), count)| *outcome == wanted && **count > 0);
-            counts.map(|((_, name), count)| ((*name).to_owned(), json!(count))).collect()
+            counts.map(|((_, name), count)| ((*name).to_owned(), *count)).collect()
         };
-        json!({
-            "stay_ended": counts(Outcome::StaysEnded),
-            "kept": counts(Outcome::Kept),
-            "removed": counts(Outcome::Removed),
-            "unverified": counts(Outcome::Unverified),
-            "revived": self.revived,
-            "kept_mounts": self.kept_mounts,
-            "removed_mounts": self.removed_mounts,
-            "kept_for_administrator": self.for_administrator,
-            "warnings": self.warnings,
-        })
+        MergeReport {
+            stay_ended: counts(Outcome::StaysEnded),
+            kept: counts(Outcome::Kept),
+            removed: counts(Outcome::Removed),
+            unverified: counts(Outcome::Unverified),
+            revived: self.revived.iter().map(|(name, count)| ((*name).to_owned(), *count)).collect(),
+            kept_mounts: self.kept_mounts.clone(),
+            removed_mounts: self.removed_mounts.clone(),
+            kept_for_administrator: self.for_administrator.iter().cloned().collect(),
+            warnings: self.warnings.clone(),
+        }
     }
 }

@@ -2,6 +2,7 @@ use conclave_access::token;
 use conclave_kernel::restore::Outcome;
 use conclave_kernel::view::testing::MemoryView;
 use conclave_logins::METHODS;
+use conclave_schema::Encode as _;
 use serde_json::json;
 
 use super::*;
@@ -49,7 +50,7 @@ fn restore(world: &mut World, backup: &MemoryView, mode: Mode, caller: Option<&s
     let (predicted, untouched) = merge(world, backup, Mode { is_dry_run: true, ..mode }, caller);
     assert!(untouched.records().eq(backup.records()));
     let (merger, restored) = merge(world, backup, mode, caller);
-    assert_eq!(predicted.report.to_json(), merger.report.to_json());
+    assert_eq!(predicted.report.described().to_json(), merger.report.described().to_json());
     world.state = restored;
     merger.report
 }
@@ -156,7 +157,7 @@ fn an_administrator_remains_when_the_backups_root_token_was_revoked() {
         revoke(&mut world, &root);
 
         let report = restore(&mut world, &backup, Mode::default(), is_caller.then(|| before.token()));
-        assert!(report.for_administrator.contains("the policy admin"), "{}", report.to_json());
+        assert!(report.for_administrator.contains("the policy admin"), "{}", report.described().to_json());
         assert_eq!([world.holds(&root), world.holds(before.token())], [false, is_caller]);
         let after = log_in(&mut world);
         assert!(world.holds(after.token()) && after.auth["entity_id"] == before.auth["entity_id"]);

@@ -3,6 +3,7 @@
 //! So a KMS never sees the root key. The slot of a key file is *direct*: its key is the slot key. All releases
 //! know that form, and only those since [`SINCE_FORMAT`] know the other.
 
+use conclave_api::cluster::seals::SealVersion;
 use conclave_kernel::Error;
 use conclave_kernel::crypto::KEY_BYTES;
 use conclave_proto::secret::Secret;
@@ -43,6 +44,14 @@ pub struct NewSlot {
 }
 
 impl Slot {
+    pub fn described(&self) -> SealVersion {
+        SealVersion {
+            name: self.name.clone(),
+            kind: self.kind.clone(),
+            key_version: self.key_version.clone(),
+        }
+    }
+
     pub(super) fn direct(key_id: &str, wrapped_root_key: Vec<u8>) -> Self {
         Self {
             name: STATIC.to_owned(),

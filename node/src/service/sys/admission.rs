@@ -12,6 +12,7 @@ use conclave_faults::failpoint::{Point, hit};
 use conclave_kernel::{Context, Error};
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
+use conclave_schema::Response;
 use conclave_storage::format;
 use conclave_storage::types::{Node as Address, Suffrage};
 use serde::{Deserialize, Serialize};
@@ -139,7 +140,7 @@ impl JoinRequest {
 }
 
 /// The data that it needs to be a member.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, Response)]
 pub struct JoinResponse {
     pub node_id: u64,
     pub cluster_id: String,

@@ -5,15 +5,18 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use conclave_kernel::{Context, Error, Plan, Reply, fields};
+use conclave_api::cluster::autopilot::{
+    AutopilotConfig, AutopilotConfigRequest, AutopilotServer, AutopilotState, AutopilotZone,
+};
+use conclave_kernel::{Context, Error, Plan, Reply};
 use conclave_proto::duration::format_s;
 use conclave_proto::peer::StatusResponse;
 use conclave_storage::types::Suffrage;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use tokio::time::Instant;
 
-use super::membership::{role_name, with_zone};
+use super::membership::{role_name, zone_of};
 use super::registry::Registry;
 use crate::cluster::Cluster;
 use crate::envelope::Shape;
@@ -85,27 +88,19 @@ impl Settings {
         })
     }
 
-    fn with(&self, body: &Map<String, Value>) -> Result<Self, Error> {
+    fn with(&self, request: &AutopilotConfigRequest) -> Result<Self, Error> {
         // Vault's client for Go sends 0 for what its caller has not set.
         let or = |given: Option<u64>, present| given.filter(|given| *given > 0).unwrap_or(present);
-        let count =
-            |name| fields::integer(body, name)?.map(|given| fields::not_negative(name, given)).transpose();
-        let seconds = |name| fields::seconds(body, name);
         let new = Self {
-            cleanup_dead_servers: fields::boolean(body, "cleanup_dead_servers")?
-                .unwrap_or(self.cleanup_dead_servers),
-            dead_after_s: or(seconds("dead_server_last_contact_threshold")?, self.dead_after_s),
-            last_contact_s: or(seconds("last_contact_threshold")?, self.last_contact_s),
-            max_trailing_logs: or(count("max_trailing_logs")?, self.max_trailing_logs),
-            min_quorum: or(count("min_quorum")?, self.min_quorum),
+            cleanup_dead_servers: request.cleanup_dead_servers.unwrap_or(self.cleanup_dead_servers),
+            dead_after_s: or(request.dead_server_last_contact_threshold.get()?, self.dead_after_s),
+            last_contact_s: or(request.last_contact_threshold.get()?, self.last_contact_s),
+            max_trailing_logs: or(request.max_trailing_logs, self.max_trailing_logs),
+            min_quorum: or(request.min_quorum, self.min_quorum),
             // Here 0 is the default, to which there must be a way back.
-            stabilization_s: seconds("server_stabilization_time")?.unwrap_or(self.stabilization_s),
-            leader_zone: fields::text(body, "leader_zone")?
-                .as_ref()
-                .unwrap_or(&self.leader_zone)
-                .trim()
-                .to_owned(),
-            spare_after_s: or(seconds("spare_promotion_threshold")?, self.spare_after_s),
+            stabilization_s: request.server_stabilization_time.get()?.unwrap_or(self.stabilization_s),
+            leader_zone: request.leader_zone.as_ref().unwrap_or(&self.leader_zone).trim().to_owned(),
+            spare_after_s: or(request.spare_promotion_threshold.get()?, self.spare_after_s),
         };
         if new.cleanup_dead_servers && new.min_quorum < QUORUM_MIN {
             return Err(Error::invalid(format!(
@@ -125,22 +120,22 @@ impl Settings {
 
 pub fn configuration(ctx: &Context<'_>) -> Result<Reply, Error> {
     let settings = Settings::load(ctx)?;
-    Ok(Reply::json(&json!({
-        "cleanup_dead_servers": settings.cleanup_dead_servers,
-        "dead_server_last_contact_threshold": format_s(settings.dead_after_s.cast_signed()),
-        "last_contact_threshold": format_s(settings.last_contact_s.cast_signed()),
-        "max_trailing_logs": settings.max_trailing_logs,
-        "min_quorum": settings.min_quorum,
-        "server_stabilization_time": format_s(settings.stabilization_s.cast_signed()),
-        "leader_zone": settings.leader_zone,
-        "spare_promotion_threshold": format_s(settings.spare_after_s.cast_signed()),
-    })))
+    Ok(Reply::of(&AutopilotConfig {
+        cleanup_dead_servers: settings.cleanup_dead_servers,
+        dead_server_last_contact_threshold: format_s(settings.dead_after_s.cast_signed()),
+        last_contact_threshold: format_s(settings.last_contact_s.cast_signed()),
+        max_trailing_logs: settings.max_trailing_logs,
+        min_quorum: settings.min_quorum,
+        server_stabilization_time: format_s(settings.stabilization_s.cast_signed()),
+        leader_zone: Some(settings.leader_zone),
+        spare_promotion_threshold: Some(format_s(settings.spare_after_s.cast_signed())),
+    }))
 }
 
 pub fn configure(cluster: &Cluster, ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
     let (mut registry, mut txn) = Registry::load(ctx)?;
     let old = registry.autopilot.take().unwrap_or_default();
-    let new = old.with(body)?;
+    let new = old.with(&AutopilotConfigRequest::parse(body)?)?;
     if !new.leader_zone.is_empty() && new.leader_zone != old.leader_zone {
         let there = members_in(cluster, &new.leader_zone)?;
         if !there.iter().any(|member| member.node.suffrage.is_voter()) {
@@ -180,43 +175,36 @@ pub fn members_in(cluster: &Cluster, zone: &str) -> Result<Vec<Member>, Error> {
 
 /// Asks every member how it is.
 pub async fn state(cluster: &Cluster) -> Result<Answer, Error> {
-    let (settings, last_index) = (Settings::of(cluster)?, cluster.raft_metrics().last_log_index.unwrap_or(0));
+    let settings = Settings::of(cluster)?;
+    let last_index = cluster.raft_metrics().last_log_index.unwrap_or(0);
     let deadline = Instant::now() + STATUS_TIMEOUT;
     let asked = cluster.members().into_iter().map(|member| async move {
         let status = cluster.status_of(member.node_id, deadline).await;
         (member, status)
     });
-    let (mut servers, mut non_voters) = (Map::new(), Vec::new());
-    let (mut voters, mut healthy_voters, mut leader) = (Vec::new(), BTreeSet::new(), None);
-    let mut all_healthy = true;
+    let mut state = AutopilotState { healthy: true, ..AutopilotState::default() };
+    let mut healthy_voters = BTreeSet::new();
     for (member, status) in futures::future::join_all(asked).await {
         let name = member.node.name.clone();
         let healthy = settings.is_healthy(&member, status.as_ref(), last_index);
-        all_healthy &= healthy || member.awaits_vote();
+        state.healthy &= healthy || member.awaits_vote();
         if member.role == Role::Learner {
-            non_voters.push(name.clone());
+            state.non_voters.push(name.clone());
         } else {
-            voters.push(name.clone());
+            state.voters.push(name.clone());
             healthy_voters.extend(healthy.then_some(member.node_id));
         }
         if member.role == Role::Leader {
-            leader = Some(name.clone());
+            state.leader = Some(name.clone());
         }
-        servers.insert(name, with_zone(server_state(&member, status.as_ref(), healthy), &member));
+        state.servers.insert(name, server_state(&member, status.as_ref(), healthy));
     }
-    let mut data = json!({
-        "healthy": all_healthy,
-        "failure_tolerance": failure_tolerance(&cluster.membership.quorum_sets(), &healthy_voters),
-        "leader": leader,
-        "voters": voters,
-        "non_voters": non_voters,
-        "servers": servers,
-    });
+    state.failure_tolerance = failure_tolerance(&cluster.membership.quorum_sets(), &healthy_voters) as i64;
     for zone in cluster.zones() {
-        let all: BTreeSet<_> = zone.voters.iter().chain(&zone.non_voters).collect();
-        data["redundancy_zones"][&zone.name] = json!({ "servers": all, "voters": zone.voters });
+        let servers = zone.voters.iter().cloned().chain(zone.non_voters).collect();
+        state.redundancy_zones.insert(zone.name, AutopilotZone { servers, voters: zone.voters });
     }
-    Ok(Answer::data(&data, Shape::Envelope))
+    Ok(Answer::data(&state, Shape::Envelope))
 }
 
 /// How many nodes may be lost, whichever they are: in the middle of a change every set of voters needs its majority.
@@ -225,26 +213,28 @@ fn failure_tolerance(quorum_sets: &[BTreeSet<u64>], healthy: &BTreeSet<u64>) -> 
     quorum_sets.iter().map(spare).min().unwrap_or(0)
 }
 
-fn server_state(member: &Member, status: Option<&StatusResponse>, healthy: bool) -> Value {
+fn server_state(member: &Member, status: Option<&StatusResponse>, healthy: bool) -> AutopilotServer {
     let votes = member.role != Role::Learner;
-    json!({
-        "id": member.node.name,
-        "name": member.node.name,
-        "address": member.node.cluster_addr,
-        "node_status": if status.is_some() { "alive" } else { "failed" },
-        "sealed": status.map(|status| status.sealed),
-        "last_contact": member.last_contact.map(|ago| format!("{}ms", ago.as_millis())),
-        "last_term": status.map_or(0, |status| status.term),
-        "last_index": status.map_or(0, |status| status.last_log_index),
-        "healthy": healthy,
-        "status": if votes { role_name(member.role) } else { "non-voter" },
-        "version": status.map_or("", |status| status.version.as_str()),
-        "node_type": match member.node.suffrage {
+    AutopilotServer {
+        id: member.node.name.clone(),
+        name: member.node.name.clone(),
+        address: member.node.cluster_addr.clone(),
+        node_status: if status.is_some() { "alive" } else { "failed" }.to_owned(),
+        sealed: status.map(|status| status.sealed),
+        last_contact: member.last_contact.map(|ago| format!("{}ms", ago.as_millis())),
+        last_term: status.map_or(0, |status| status.term),
+        last_index: status.map_or(0, |status| status.last_log_index),
+        healthy,
+        status: if votes { role_name(member.role) } else { "non-voter" }.to_owned(),
+        version: status.map_or("", |status| status.version.as_str()).to_owned(),
+        node_type: match member.node.suffrage {
             _ if votes => "voter",
             Suffrage::Voter | Suffrage::NonVoter => "non-voter",
             Suffrage::Spare => "zone-standby",
-        },
-    })
+        }
+        .to_owned(),
+        redundancy_zone: zone_of(member),
+    }
 }
 
 #[cfg(test)]

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use conclave_api::cluster::seals::ClusterCaStatus;
 use conclave_kernel::Context;
-use conclave_kernel::fields;
 use conclave_kernel::time::time_text;
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
-use serde_json::{Value, json};
+use conclave_schema::Request;
 
 use super::membership::{load_ca, put_ca};
 use super::node_key::KeySettings;
@@ -25,6 +25,13 @@ use crate::service::question::Question;
 
 /// How long the API keeps certificates of the old CA, unless the request says otherwise.
 pub const OVERLAP_S: u64 = 30 * 86_400;
+
+#[derive(Request)]
+pub struct OverlapRequest {
+    /// How long from now the API keeps certificates of the old CA.
+    #[api(required, duration)]
+    overlap: Option<u64>,
+}
 
 /// Has each member bring its keys in line with the state. Returns those that have not, each with its reason.
 pub async fn unconfirmed_members(service: &Arc<Service>, cluster: &Cluster) -> Vec<String> {
@@ -106,13 +113,21 @@ pub async fn maintain(service: &Arc<Service>, cluster: &Cluster) -> Result<(), F
     Ok(())
 }
 
-pub fn describe(cluster: &Cluster) -> Result<Value, Failure> {
+pub fn describe(cluster: &Cluster) -> Result<ClusterCaStatus, Failure> {
     let KeySettings { authorities, .. } = KeySettings::load(cluster)?;
-    Ok(json!({
-        "certificate": authorities.trusted_by_clients(),
-        "stage": authorities.stage(),
-        "overlap_until": authorities.replacement.map(|replacement| time_text(replacement.overlap_until_ms)),
-    }))
+    Ok(ClusterCaStatus {
+        certificate: authorities.trusted_by_clients(),
+        stage: authorities.stage().map(|stage| stage_name(stage).to_owned()),
+        overlap_until: authorities.replacement.map(|replacement| time_text(replacement.overlap_until_ms)),
+    })
+}
+
+fn stage_name(stage: Stage) -> &'static str {
+    match stage {
+        Stage::Announced => "announced",
+        Stage::Issuing => "issuing",
+        Stage::Overlap => "overlap",
+    }
 }
 
 fn is_due(authorities: &Authorities, now_ms: u64) -> bool {
@@ -148,8 +163,9 @@ fn end_of(ctx: &Context<'_>, overlap_s: u64) -> u64 {
 /// `sys/cluster/ca`.
 pub async fn answer(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> Result<Answer, Failure> {
     if call.changes() {
-        let overlap_s =
-            fields::seconds(call.json()?, "overlap")?.ok_or_else(|| Failure::invalid("missing overlap"))?;
+        let overlap_s = OverlapRequest::parse(call.json()?)?
+            .overlap
+            .ok_or_else(|| Failure::invalid("missing overlap"))?;
         set_overlap(cluster, overlap_s).await?;
         advance(service, cluster).await?;
     }

@@ -12,7 +12,8 @@ use conclave_access::policy::iam::Origin;
 use conclave_access::policy::{Acl, Caller};
 use conclave_access::review::Review;
 use conclave_access::token::Identified;
-use conclave_core::doctor::{Examiner, Finding, examine_contents, examine_work, quoted, shown};
+use conclave_api::cluster::node::DoctorReport;
+use conclave_core::doctor::{Examiner, Finding, described, examine_contents, examine_work, quoted, shown};
 use conclave_kernel::time::DAY_MS;
 use conclave_kernel::{Context, Error, MountTable, Reply};
 use conclave_runtime::clock::wall_clock_ms;
@@ -45,7 +46,7 @@ const NODE_CERTIFICATE_MS: u64 = 7 * DAY_MS;
 const AUTHORITY_CERTIFICATE_MS: u64 = 90 * DAY_MS;
 const CLOCK_OFFSET_MS_MAX: u64 = 2_000;
 
-/// The data of the answer, and of a member's.
+/// A part of the answer: that from the state, or a member's.
 #[derive(Serialize, Deserialize)]
 struct Findings {
     findings: Vec<Finding>,
@@ -77,14 +78,17 @@ pub async fn answer(
     if of_state.status != 200 {
         return Ok(of_state);
     }
-    let (index, stale_for) = (of_state.index, of_state.stale_for);
+    let index = of_state.index;
+    let stale_for = of_state.stale_for;
     let reply = of_state.into_reply()?;
     let data = reply.data.as_deref().map_or(&[][..], Vec::as_slice);
     let of_state: Findings = serde_json::from_slice(data).map_err(Failure::internal)?;
     let findings = [of_nodes(service, cluster).await?, of_state.findings].concat();
-    let all =
-        json!({ "findings": findings, "notes": [node_keys::note(cluster, &KeySettings::load(cluster)?)] });
-    Ok(Answer { index, ..Answer::of(Reply::json(&all), Shape::Envelope, stale_for) })
+    let all = DoctorReport {
+        findings: Some(findings.into_iter().map(described).collect()),
+        notes: vec![node_keys::note(cluster, &KeySettings::load(cluster)?).to_owned()],
+    };
+    Ok(Answer { index, ..Answer::of(Reply::of(&all), Shape::Envelope, stale_for) })
 }
 
 /// The part of the answer that is decided as any other read.

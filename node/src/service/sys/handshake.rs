@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use conclave_core::seal::config::share_lock::ShareLock;
+use conclave_schema::{Invalid, Object, Request, Response};
 use futures::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -35,6 +36,7 @@ const LOOK_TIMEOUT: Duration = Duration::from_secs(1);
 const OFFERS_MAX: usize = 8;
 /// Characters of another node's refusal that are repeated.
 const REFUSAL_CHARS_MAX: usize = 400;
+const MALFORMED: &str = "only the program conclave sends this request";
 
 /// What a node says to anybody.
 #[derive(Serialize, Deserialize)]
@@ -63,17 +65,32 @@ pub enum Basis {
     Shares(Vec<u8>),
 }
 
-#[derive(Serialize, Deserialize)]
+/// [`parse`] reads it, strictly.
+#[derive(Serialize, Deserialize, Request)]
 pub struct Signed {
+    /// The nonce of the receiver's challenge.
+    #[api(required)]
     nonce: String,
+    /// The sender's nonce, to which the answer is bound.
+    #[api(required)]
     own_nonce: String,
+    /// Where the MAC's key comes from: `seal` or `shares`.
+    #[api(required, kind = Object, with = basis)]
     basis: Basis,
+    /// The sender's request, as JSON.
+    #[api(required)]
     message: String,
+    /// The MAC of the nonces and the message.
+    #[api(required)]
     mac: String,
 }
 
-#[derive(Serialize, Deserialize)]
-struct SignedAnswer {
+fn basis(body: &Object, name: &str) -> Result<Basis, Invalid> {
+    body.get(name).and_then(|given| Basis::deserialize(given).ok()).ok_or_else(|| Invalid::new(MALFORMED))
+}
+
+#[derive(Serialize, Deserialize, Response)]
+pub struct SignedAnswer {
     message: String,
     mac: String,
 }
@@ -264,7 +281,7 @@ pub fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
     if body.len() > MESSAGE_BYTES_MAX {
         return Err(Failure::TooLarge(format!("such a request has at most {MESSAGE_BYTES_MAX} bytes")));
     }
-    serde_json::from_slice(body).map_err(|_| Failure::invalid("only the program conclave sends this request"))
+    serde_json::from_slice(body).map_err(|_| Failure::invalid(MALFORMED))
 }
 
 impl<'a> Verified<'a> {

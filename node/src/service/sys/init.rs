@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use conclave_access::token::plan_root_token;
+use conclave_api::cluster::init::{InitRequest, InitResult, InitStatus};
 use conclave_core::seal::handout::Handout;
 use conclave_core::seal::{self, Initialized, NewSlot, Parameters};
 use conclave_faults::failpoint::{Point, hit};
@@ -16,7 +17,8 @@ use conclave_proto::secret::Secret;
 use conclave_proto::txn::Outcome;
 use conclave_runtime::blocking::run_blocking;
 use conclave_runtime::clock::wall_clock_ms;
-use serde_json::{Map, Value, json};
+use conclave_schema::Encode as _;
+use serde_json::{Map, Value};
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;
@@ -39,7 +41,7 @@ pub fn status(service: &Service) -> Answer {
     let node = service.node();
     let initialized = node.is_starting() || node.cluster().is_some_and(|cluster| cluster.is_initialized());
     let initialized = initialized || super::seal_join::awaited_shares(node).is_some();
-    Answer::bare(200, &json!({ "initialized": initialized }))
+    Answer::bare(200, &InitStatus { initialized }.view())
 }
 
 pub async fn init(service: &Service, call: &Call) -> Result<Answer, Failure> {
@@ -50,12 +52,7 @@ pub async fn init(service: &Service, call: &Call) -> Result<Answer, Failure> {
     let body = call.json()?;
     let automatic = node.config.seals.iter().any(|seal| !seal.is_disabled());
     let mut parameters = parameters(body, automatic)?;
-    let peer_unseal = match body.get("peer_unseal") {
-        None | Some(Value::Null) => true,
-        Some(choice) => {
-            choice.as_bool().ok_or_else(|| Failure::invalid("'peer_unseal' must be true or false"))?
-        }
-    };
+    let peer_unseal = InitRequest::parse(body)?.peer_unseal.unwrap_or(true);
     let mut bootstrap = node.lock_bootstrap().await;
     check_is_new(node)?;
     super::seal_join::check_init(node)?;
@@ -70,7 +67,7 @@ pub async fn init(service: &Service, call: &Call) -> Result<Answer, Failure> {
     let (root_token, txn) = first_records(node, &cluster, &keys, &ca, |_, _| Ok(Txn::default()))?;
     let answer = run_blocking(|| answer(&keys, &root_token, &recipients, automatic))?;
     commit(&cluster, keys, txn).await?;
-    Ok(Answer::bare(200, &answer))
+    Ok(Answer::bare(200, &answer.view()))
 }
 
 /// Initializes a cluster that has this node's automatic seals and no key shares, and returns its root token, with the node
@@ -203,27 +200,21 @@ impl Recipients {
 
 /// How the cluster is to be sealed, by the body of `init`. If the node has `automatic` seals, their slots are still to be added.
 pub fn parameters(body: &Map<String, Value>, automatic: bool) -> Result<Parameters, Failure> {
-    let number = |name: &str| match body.get(name) {
-        None | Some(Value::Null) => Ok(0),
-        Some(value) => value
-            .as_i64()
-            .or_else(|| value.as_str()?.parse().ok())
-            .ok_or_else(|| Failure::invalid(format!("'{name}' must be a number"))),
-    };
+    let request = InitRequest::parse(body)?;
     let (shares, threshold) = if automatic {
         // Not every client knows that a cluster which unseals itself has keys of another name: without any, a lost root token
         // could never be replaced.
-        match (number("recovery_shares")?, number("recovery_threshold")?) {
-            (0, 0) => (number("secret_shares")?, number("secret_threshold")?),
+        match (request.recovery_shares.get()?, request.recovery_threshold.get()?) {
+            (0, 0) => (request.secret_shares.get()?, request.secret_threshold.get()?),
             given => given,
         }
     } else {
-        if number("recovery_shares")? > 0 || number("recovery_threshold")? > 0 {
+        if request.recovery_shares.get()? > 0 || request.recovery_threshold.get()? > 0 {
             return Err(Failure::invalid(
                 "parameters recovery_shares,recovery_threshold not applicable to seal type shamir",
             ));
         }
-        (number("secret_shares")?, number("secret_threshold")?)
+        (request.secret_shares.get()?, request.secret_threshold.get()?)
     };
     let wrong = |message: &str| Err(Failure::invalid(format!("invalid seal configuration: {message}")));
     match (shares, threshold) {
@@ -307,7 +298,7 @@ fn answer(
     root_token: &Secret<String>,
     recipients: &Recipients,
     automatic: bool,
-) -> Result<Value, Failure> {
+) -> Result<InitResult, Failure> {
     let Handout { hex, base64 } = Handout::new(&keys.shares, &recipients.of_shares, &mut rand::rng())?;
     let root_token = match &recipients.of_root_token {
         Some(recipient) => {
@@ -315,16 +306,14 @@ fn answer(
         }
         None => root_token.expose().clone(),
     };
-    let (names, other) = if automatic {
-        (["recovery_keys", "recovery_keys_base64"], ["keys", "keys_base64"])
-    } else {
-        (["keys", "keys_base64"], ["", ""])
-    };
-    let mut answer = json!({ names[0]: hex, names[1]: base64, "root_token": root_token });
-    if automatic && let Some(fields) = answer.as_object_mut() {
-        for name in other {
-            fields.insert(name.to_owned(), json!([]));
+    Ok(if automatic {
+        InitResult {
+            recovery_keys: Some(hex),
+            recovery_keys_base64: Some(base64),
+            root_token,
+            ..InitResult::default()
         }
-    }
-    Ok(answer)
+    } else {
+        InitResult { keys: hex, keys_base64: base64, root_token, ..InitResult::default() }
+    })
 }

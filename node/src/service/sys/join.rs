@@ -7,15 +7,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use conclave_api::cluster::join::{RaftJoinRequest, RaftJoinResult};
 use conclave_core::seal::join_token::JoinToken;
 use conclave_faults::failpoint::{Point, hit};
-use conclave_kernel::fields;
+use conclave_schema::Encode as _;
 use conclave_storage::types::Suffrage;
-use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
 use super::admission::{JoinRequest, JoinResponse};
 use crate::cluster::Cluster;
+use crate::config::formation::NO_AUTO_JOIN;
 use crate::failure::Failure;
 use crate::formation::patience;
 use crate::identity::ca::certificates_in;
@@ -28,35 +29,41 @@ use crate::service::answer::Answer;
 use crate::service::call::Call;
 
 pub async fn join(service: &Service, call: &Call) -> Result<Answer, Failure> {
-    let body = call.json()?;
-    let text = |name: &str| body.get(name).and_then(Value::as_str).filter(|text| !text.is_empty());
+    let request = RaftJoinRequest::parse(call.json()?)?;
     let node = service.node();
-    super::seal_join::check_options(body)?;
-    let token = text("token").map(JoinToken::parse).transpose()?;
+    if !request.auto_join.is_empty() {
+        return Err(Failure::invalid(NO_AUTO_JOIN));
+    }
+    let token = (!request.token.is_empty()).then(|| JoinToken::parse(&request.token)).transpose()?;
     if let Some(cluster) = node.cluster()
         && is_member_of_its_cluster(node, &cluster, token.as_ref()).await?
     {
         // Clients repeat this call, so it succeeds for a node that has already joined.
-        return Ok(Answer::bare(200, &json!({ "joined": true })));
+        return Ok(answer(true));
     }
-    let addr = text("leader_api_addr").ok_or_else(|| {
-        Failure::invalid("'leader_api_addr' must be the URL of a member, such as https://node1:8200")
-    })?;
-    let asked = (fields::boolean(body, "non_voter")? == Some(true)).then_some(Suffrage::NonVoter);
+    if request.leader_api_addr.is_empty() {
+        return Err(Failure::invalid(
+            "'leader_api_addr' must be the URL of a member, such as https://node1:8200",
+        ));
+    }
+    let asked = request.non_voter.get()?.then_some(Suffrage::NonVoter);
     let before = std::mem::replace(&mut *node.formation.suffrage.lock(), asked);
     // A refused request has no say in a join that waits for key shares, or is tried in the background.
-    join_as_asked(node, addr, token, body).await.inspect_err(|_| *node.formation.suffrage.lock() = before)
+    join_as_asked(node, token, request).await.inspect_err(|_| *node.formation.suffrage.lock() = before)
+}
+
+fn answer(joined: bool) -> Answer {
+    Answer::bare(200, &RaftJoinResult { joined: Some(joined) }.view())
 }
 
 async fn join_as_asked(
     node: &Arc<Node>,
-    addr: &str,
     token: Option<JoinToken>,
-    body: &Map<String, Value>,
+    request: RaftJoinRequest,
 ) -> Result<Answer, Failure> {
     // Anybody may send this, so it takes a token to bring back a node that an operator has removed.
     if token.is_none() && node.tls.peer().is_err() {
-        return super::seal_join::raft_join(node, addr, body).await;
+        return super::seal_join::raft_join(node, &request).await.map(answer);
     }
     let token = token.ok_or_else(|| {
         Failure::invalid(
@@ -65,10 +72,10 @@ async fn join_as_asked(
         )
     })?;
     // In a task of its own, so that a caller that disconnects does not leave the node between two clusters.
-    let (node, addr) = (Arc::clone(node), addr.to_owned());
-    let joining = tokio::spawn(async move { join_at(&node, &addr, &token).await });
+    let node = Arc::clone(node);
+    let joining = tokio::spawn(async move { join_at(&node, &request.leader_api_addr, &token).await });
     joining.await.map_err(Failure::internal)??;
-    Ok(Answer::bare(200, &json!({ "joined": true })))
+    Ok(answer(true))
 }
 
 /// Whether this node is still a member of the cluster that the token names. A removed node may join it again.

@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
+use conclave_api::cluster::seals::EncryptionKeyStatus;
 use conclave_core::seal;
 use conclave_faults::failpoint::{Point, hit};
 use conclave_kernel::crypto::{Kind, SEALS_PER_TERM_MAX};
 use conclave_kernel::{Context, Error};
 use conclave_proto::duration;
 use conclave_proto::log::Txn;
+use conclave_schema::{Either, Invalid, Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::cluster::Cluster;
 use crate::failure::Failure;
@@ -63,17 +65,35 @@ impl Rotation {
     }
 }
 
-pub fn status(unsealed: &Unsealed) -> Value {
+#[derive(Request)]
+pub struct KeyRotationRequest {
+    /// Rotate the encryption key automatically. Default: true.
+    #[api(with = enabled)]
+    enabled: Option<bool>,
+    /// Rotate a key of this age, at least 24h. Default: age does not count.
+    #[api(kind = Duration, with = interval)]
+    interval: Option<Duration>,
+    /// Rotate after this many encryptions, at least a million.
+    #[api(with = max_operations)]
+    max_operations: Option<u64>,
+}
+
+#[derive(Response)]
+pub struct KeyRotationConfig {
+    enabled: bool,
+    /// A duration, or 0 if age does not count.
+    interval: Either<String, u64>,
+    max_operations: u64,
+}
+
+pub fn status(unsealed: &Unsealed) -> EncryptionKeyStatus {
     let keyring = unsealed.barrier.keyring();
-    let mut status = json!({
-        "term": keyring.active_term(),
-        "install_time": conclave_kernel::time::time_text(keyring.active_since_ms()),
-        "encryptions": unsealed.barrier.seals_done(),
-    });
-    if let Some(term) = keyring.root_key_term() {
-        status["root_key_term"] = term.into();
+    EncryptionKeyStatus {
+        term: keyring.active_term(),
+        install_time: conclave_kernel::time::time_text(keyring.active_since_ms()),
+        encryptions: unsealed.barrier.seals_done(),
+        root_key_term: keyring.root_key_term(),
     }
-    status
 }
 
 pub fn plan_rotation(cluster: &Cluster, unsealed: &Unsealed, ctx: &mut Context<'_>) -> Result<Txn, Failure> {
@@ -87,43 +107,51 @@ pub fn plan_rotation(cluster: &Cluster, unsealed: &Unsealed, ctx: &mut Context<'
     Ok(seal::plan_rotation(ctx.view, &config, &unsealed.root_key, ctx.now_ms, ctx.rng)?)
 }
 
-pub fn config(rotation: &Rotation) -> Value {
+pub fn config(rotation: &Rotation) -> KeyRotationConfig {
     let interval = match rotation.interval_ms {
-        0 => json!(0),
-        ms => json!(duration::format_s(i64::try_from(ms / 1000).unwrap_or(i64::MAX))),
+        0 => Either::Right(0),
+        ms => Either::Left(duration::format_s(i64::try_from(ms / 1000).unwrap_or(i64::MAX))),
     };
-    json!({ "enabled": rotation.enabled, "interval": interval, "max_operations": rotation.max_operations })
+    KeyRotationConfig { enabled: rotation.enabled, interval, max_operations: rotation.max_operations }
 }
 
 pub fn plan_config(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Txn, Failure> {
     let (mut rotation, revision) = Rotation::load(ctx)?;
-    if let Some(enabled) = body.get("enabled") {
-        rotation.enabled =
-            enabled.as_bool().ok_or_else(|| Failure::invalid("'enabled' must be true or false"))?;
-    }
-    if let Some(interval) = body.get("interval") {
-        let interval = duration::from_json_s(interval)
-            .ok()
-            .and_then(|seconds| u64::try_from(seconds).ok())
-            .map(Duration::from_secs)
-            .ok_or_else(|| Failure::invalid("'interval' must be a duration such as 720h"))?;
-        if !interval.is_zero() && interval < INTERVAL_MIN {
-            return Err(Failure::invalid("interval must be greater or equal to 24h0m0s"));
-        }
+    let request = KeyRotationRequest::parse(body)?;
+    rotation.enabled = request.enabled.unwrap_or(rotation.enabled);
+    if let Some(interval) = request.interval {
         rotation.interval_ms = u64::try_from(interval.as_millis()).unwrap_or(u64::MAX);
     }
-    if let Some(max) = body.get("max_operations") {
-        rotation.max_operations = max
-            .as_u64()
-            .or_else(|| max.as_str()?.parse().ok())
-            .filter(|max| (OPERATIONS_MIN..=SEALS_PER_TERM_MAX).contains(max))
-            .ok_or_else(|| {
-                Failure::invalid(format!(
-                    "max_operations must be in the range [{OPERATIONS_MIN},{SEALS_PER_TERM_MAX}]"
-                ))
-            })?;
-    }
+    rotation.max_operations = request.max_operations.unwrap_or(rotation.max_operations);
     Ok(rotation.plan(ctx, revision)?)
+}
+
+fn enabled(body: &Map<String, Value>, name: &str) -> Result<Option<bool>, Invalid> {
+    let Some(given) = body.get(name) else { return Ok(None) };
+    given.as_bool().map(Some).ok_or_else(|| Invalid::new("'enabled' must be true or false"))
+}
+
+fn interval(body: &Map<String, Value>, name: &str) -> Result<Option<Duration>, Invalid> {
+    let Some(given) = body.get(name) else { return Ok(None) };
+    let interval = duration::from_json_s(given)
+        .ok()
+        .and_then(|seconds| u64::try_from(seconds).ok())
+        .map(Duration::from_secs)
+        .ok_or_else(|| Invalid::new("'interval' must be a duration such as 720h"))?;
+    if !interval.is_zero() && interval < INTERVAL_MIN {
+        return Err(Invalid::new("interval must be greater or equal to 24h0m0s"));
+    }
+    Ok(Some(interval))
+}
+
+fn max_operations(body: &Map<String, Value>, name: &str) -> Result<Option<u64>, Invalid> {
+    let Some(given) = body.get(name) else { return Ok(None) };
+    match given.as_u64().or_else(|| given.as_str()?.parse().ok()) {
+        Some(max @ OPERATIONS_MIN..=SEALS_PER_TERM_MAX) => Ok(Some(max)),
+        _ => Err(Invalid::new(format!(
+            "max_operations must be in the range [{OPERATIONS_MIN},{SEALS_PER_TERM_MAX}]"
+        ))),
+    }
 }
 
 #[cfg(test)]

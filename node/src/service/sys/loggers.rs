@@ -1,29 +1,42 @@
 //! `sys/loggers`: the levels of this node's log, until it restarts or gets SIGHUP.
 
-use conclave_kernel::{Operation, fields};
-use serde_json::{Map, Value};
+use std::collections::BTreeMap;
+
+use conclave_kernel::Operation;
+use conclave_schema::Request;
 
 use crate::envelope::Shape;
 use crate::failure::Failure;
 use crate::logging::{level_of, loggers};
 use crate::service::{Answer, Call};
 
+#[derive(Request)]
+pub struct LevelRequest {
+    /// The least severe level to write.
+    #[api(required, choice = "trace debug info warn error")]
+    level: Option<String>,
+}
+
+/// By the logger's name.
+pub type Levels = BTreeMap<String, String>;
+
 /// `name` is empty for all loggers.
 pub fn answer(call: &Call, name: &str) -> Result<Answer, Failure> {
-    let (name, levels) = (Some(name).filter(|name| !name.is_empty()), loggers::levels());
+    let name = Some(name).filter(|name| !name.is_empty());
+    let levels = loggers::levels();
     let meant = levels.iter().filter(|(own, _)| name.is_none_or(|name| name == *own));
-    let meant: Map<_, _> = meant.map(|(own, level)| ((*own).to_owned(), level.to_string().into())).collect();
+    let meant: Levels = meant.map(|(own, level)| ((*own).to_owned(), level.to_string())).collect();
     if meant.is_empty() {
         let names = levels.map(|(name, _)| name).join(", ");
         return Err(Failure::invalid(format!("logger not found: the loggers are {names}")));
     }
     let level = match call.operation {
         Operation::Write => {
-            let level = fields::text(call.json()?, "level")?.as_deref().and_then(level_of);
+            let level = LevelRequest::parse(call.json()?)?.level.as_deref().and_then(level_of);
             Some(level.ok_or_else(|| Failure::invalid("level must be trace, debug, info, warn or error"))?)
         }
         Operation::Delete => None,
-        _ => return Ok(Answer::data(&Value::Object(meant), Shape::Envelope)),
+        _ => return Ok(Answer::data(&meant, Shape::Envelope)),
     };
     // Before the change, which may silence this line.
     let to = level.map_or_else(|| "configured".to_owned(), |level| level.to_string());

@@ -9,15 +9,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_access::policy::Right;
+use conclave_api::cluster::site::{
+    LostChanges, LostFolder, LostFolderQuery, LostFolderSummary, LostFolders, UnansweredMember,
+};
 use conclave_core::lost::{Comparison, Cut, Guard, Loss, Replay};
 use conclave_core::seal;
 use conclave_core::undo::may_name;
 use conclave_kernel::crypto::{Backup, Keyring, Kind, plain_key};
 use conclave_kernel::scan::right_after;
-use conclave_kernel::sorted_page::SortedPage;
+use conclave_kernel::sorted_page::{Rows, SortedPage};
 use conclave_kernel::{Barrier, Context, MountTable, Operation, Reply, View};
 use conclave_runtime::blocking::run_blocking;
-use serde_json::{Value, json};
+use conclave_schema::{Encode as _, Response as _};
+use serde_json::Value;
 use tokio::time::Instant;
 
 use self::folder::Folder;
@@ -48,39 +52,36 @@ const RESTORED_THERE: &str =
 
 /// The folders of all members, the most advanced first.
 pub async fn overview(service: &Arc<Service>, cluster: &Cluster) -> Result<Answer, Failure> {
-    let (mut folders, mut unanswered) = (Vec::new(), Vec::new());
+    let mut folders = Vec::new();
+    let mut unanswered = Vec::new();
     for (node, answer) in service.ask_members(cluster, &Question::SupersededFolders, ANSWER_TIMEOUT).await {
         let api_addr = cluster.find_member(&node).map(|member| member.node.api_addr);
         match answer
-            .and_then(|found| serde_json::from_value::<Vec<Value>>(found).map_err(|error| error.to_string()))
+            .and_then(|found| Vec::<LostFolderSummary>::from_json(&found).map_err(|error| error.to_string()))
         {
-            Ok(found) => folders.extend(found.into_iter().map(|mut folder| {
-                (folder["node"], folder["api_addr"]) = (json!(node), json!(api_addr));
-                folder
+            Ok(found) => folders.extend(found.into_iter().map(|summary| LostFolder {
+                node: node.clone(),
+                api_addr: api_addr.clone(),
+                summary,
             })),
-            Err(error) => unanswered.push(json!({ "node": node, "error": error })),
+            Err(error) => unanswered.push(UnansweredMember { node, error }),
         }
     }
     // Of equal ones this node's comes first, since the client is known to reach it.
-    folders.sort_by_key(|folder: &Value| {
-        std::cmp::Reverse((
-            folder["last_term"].as_u64(),
-            folder["last_index"].as_u64(),
-            folder["node"] == service.node_name(),
-        ))
+    folders.sort_by_key(|folder: &LostFolder| {
+        let last = folder.summary.extent.as_ref().map(|extent| (extent.last_term, extent.last_index));
+        std::cmp::Reverse((last, folder.node == service.node_name()))
     });
-    Ok(Answer::data(&json!({ "folders": folders, "unanswered": unanswered }), Shape::Envelope))
+    Ok(Answer::data(&LostFolders { folders, unanswered }, Shape::Envelope))
 }
 
 /// This node's part of the overview.
 pub fn folders_here(data_dir: &Path) -> Result<Value, Failure> {
-    let describe = |name: String| {
-        let failed = |failure: Failure| json!({ "error": failure.messages().concat() });
-        let mut summary = Folder::open(data_dir, &name).map_or_else(failed, |folder| folder.summary());
-        summary["folder"] = name.into();
-        summary
+    let describe = |folder: String| match Folder::open(data_dir, &folder) {
+        Ok(opened) => LostFolderSummary { folder, extent: Some(opened.extent()), error: None },
+        Err(failure) => LostFolderSummary { folder, extent: None, error: Some(failure.messages().concat()) },
     };
-    run_blocking(|| Ok(folder::names(data_dir)?.into_iter().map(describe).collect()))
+    run_blocking(|| Ok(Vec::from_iter(folder::names(data_dir)?.into_iter().map(describe)).to_json()))
 }
 
 pub async fn delete(
@@ -89,7 +90,8 @@ pub async fn delete(
     call: &Call,
     name: &str,
 ) -> Result<Answer, Failure> {
-    let node = call.query.first("node").unwrap_or(service.node_name());
+    let query = LostFolderQuery::parse(&call.query.first_fields())?;
+    let node = query.node.as_deref().unwrap_or(service.node_name());
     let member = cluster
         .find_member(node)
         .ok_or_else(|| Failure::invalid("no member has this name: see 'conclave members'"))?;
@@ -117,14 +119,16 @@ pub async fn changes(
 ) -> Result<Answer, Failure> {
     let (folder, barrier) = open(service, cluster, name).await?;
     let listed = plan::as_caller(cluster, call, |present, caller, table| {
-        let (present, caller) = (&*present, access::caller_of(present, caller, table, call.origin())?);
-        let mut page = SortedPage::of(&call.query.fields())?;
+        let present = &*present;
+        let caller = access::caller_of(present, caller, table, call.origin())?;
+        let mut page = SortedPage::parse(&call.query.fields())?;
         let (cut, has_all_deletions) = folder.cut()?;
         let sees_credentials =
             [listing_accessors(), Right::new(Operation::Write, "sys/leaked").with_sudo(true)]
                 .iter()
                 .all(|right| caller.acl().could(right));
-        let (mut counts, mut hidden) = (BTreeMap::<&str, u64>::new(), 0_u64);
+        let mut counts = BTreeMap::<String, u64>::new();
+        let mut hidden = 0;
         let compare = |view: &dyn View| {
             let old = &Context {
                 view,
@@ -148,26 +152,25 @@ pub async fn changes(
                     hidden += 1;
                     return;
                 }
-                let count = counts.entry(loss.category.name()).or_default();
+                let count = counts.entry(loss.category.name().to_owned()).or_default();
                 *count += 1;
                 // The count tells apart changes with one path.
-                page.add(format!("{} {} {count}", loss.category as u8, loss.path), || loss.to_json());
+                page.add(format!("{} {} {count}", loss.category as u8, loss.path), || loss.described());
             })
         };
         // A node that was behind lacks records without having deleted them.
         if folder.index > folder.cut_index {
             folder.view(compare)?;
         }
-        let mut data = page.into_json("changes");
-        (data["counts"], data["hidden"]) = (json!(counts), hidden.into());
-        Ok((data, has_all_deletions))
+        let Rows { rows: changes, total, next } = page.into_rows();
+        Ok((LostChanges { changes, total, next, counts, hidden }, has_all_deletions))
     });
     let (data, has_all_deletions) = listed.await?;
     let warnings =
         [(!has_all_deletions, LOG_IS_SHORT), (folder.marker.revision > folder.cut_index, RESTORED_THERE)];
     let warnings =
         warnings.iter().filter(|(applies, _)| *applies).map(|(_, text)| (*text).to_owned()).collect();
-    Ok(Answer::of(Reply { warnings, ..Reply::json(&data) }, Shape::Envelope, None))
+    Ok(Answer::of(Reply { warnings, ..Reply::of(&data) }, Shape::Envelope, None))
 }
 
 /// Up to `count` of a folder's revocations that this node's state lacks.

@@ -3,18 +3,26 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use conclave_api::cluster::join::{JoinTokenRequest, NewJoinToken};
+use conclave_api::cluster::members::{
+    ClusterMember, ClusterMembers, HaNode, HaStatus, RaftConfiguration, RaftPeer, RaftPeers,
+    RemovePeerRequest,
+};
+use conclave_api::cluster::node::NodeProblem;
 use conclave_core::seal::join_token;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Plan, Reply};
 use conclave_proto::log::Txn;
-use serde_json::{Map, Value, json};
+use conclave_schema::Encode as _;
+use serde_json::{Map, Value};
 use tokio::time::Instant;
 
 use super::admission;
 use super::registry::Registry;
 use crate::cluster::Cluster;
 use crate::cluster::contacts::Contact;
+use crate::discovery::MemberAddress;
 use crate::failure::Failure;
 use crate::health::Problem;
 use crate::identity::ClusterCa;
@@ -64,20 +72,11 @@ pub fn plan_join_token(
     ctx: &mut Context<'_>,
     body: &Map<String, Value>,
 ) -> Result<Plan, Failure> {
-    let ttl_ms = match body.get("ttl") {
-        None | Some(Value::Null) => JOIN_TOKEN_TTL_MS,
-        Some(ttl) => conclave_proto::duration::from_json_s(ttl)
-            .ok()
-            .and_then(|seconds| u64::try_from(seconds).ok()?.checked_mul(1000))
-            .ok_or_else(|| Failure::invalid("'ttl' must be a duration such as 10m"))?,
-    };
-    let replaces = match body.get("replace") {
-        None | Some(Value::Null) => None,
-        Some(name) => {
-            let member = name.as_str().and_then(|name| cluster.find_member(name));
-            let unknown = || Failure::invalid("'replace' must be the name of a lost member");
-            Some(member.ok_or_else(unknown)?.node.name)
-        }
+    let request = JoinTokenRequest::parse(body)?;
+    let ttl_ms = request.ttl_ms.get()?.unwrap_or(JOIN_TOKEN_TTL_MS);
+    let replaces = match &request.replace {
+        Some(name) => Some(cluster.find_member(name).ok_or_else(JoinTokenRequest::unknown_member)?.node.name),
+        None => None,
     };
     let ca = cluster.ca_certificate_der().map_err(Failure::internal)?;
     let (token, mut txn) = join_token::plan_create(ctx, &ca, ttl_ms)?;
@@ -88,21 +87,23 @@ pub fn plan_join_token(
         txn.preconditions.extend(changed.preconditions);
         registry.put(ctx, &mut txn)?;
     }
-    let data = json!({
-        "token": token.to_text().expose(),
-        "ttl": ttl_ms / 1000,
-        "expire_time": time_text(expires_ms),
-        "ca_sha256": hex::encode(token.ca_sha256()),
-        "api_addr": cluster.node(cluster.node_id).map(|node| node.api_addr),
-        "replaces": replaces,
-    });
-    Ok(Plan { txn, reply: Reply::json(&data) })
+    let data = NewJoinToken {
+        token: token.to_text().expose().clone().into(),
+        ttl: ttl_ms / 1000,
+        expire_time: time_text(expires_ms),
+        ca_sha256: hex::encode(token.ca_sha256()),
+        api_addr: cluster.node(cluster.node_id).map(|node| node.api_addr),
+        replaces,
+    };
+    Ok(Plan { txn, reply: Reply::of(&data) })
 }
 
 /// Removes a member for good: it is refused by the others from then on, and answers no requests.
 pub async fn remove_peer(cluster: &Arc<Cluster>, call: &Call) -> Result<Answer, AttemptError> {
-    let name = call.json()?.get("server_id").and_then(Value::as_str).filter(|name| !name.is_empty());
-    let name = name.ok_or_else(|| Failure::invalid("no server id provided"))?;
+    let name = &RemovePeerRequest::parse(call.json()?)?.server_id;
+    if name.is_empty() {
+        return Err(Failure::invalid("no server id provided").into());
+    }
     let _no_admission_meanwhile = cluster.admitting.lock().await;
     let Some(member) = cluster.find_member(name) else {
         admission::revoke(cluster, name).await?;
@@ -142,7 +143,7 @@ pub async fn leave(service: &Arc<Service>, call: &Call) -> Result<Answer, Failur
         uri: "/v1/sys/storage/raft/remove-peer".to_owned(),
         query: conclave_kernel::query::Query::default(),
         headers: crate::service::CallHeaders { token: call.headers.token.clone(), ..Default::default() },
-        body: json!({ "server_id": own.name }).to_string().into(),
+        body: RemovePeerRequest { server_id: own.name.clone() }.to_body().to_string().into(),
         unread: Default::default(),
         client: call.client,
         certificates: None,
@@ -178,8 +179,8 @@ pub fn address(service: &Service) -> Result<Answer, Failure> {
     if node.cluster().is_some_and(|cluster| cluster.fence.is_fenced()) {
         return Err(Failure::Fenced);
     }
-    let body = json!({ "node_id": peer.node_id, "cluster_addr": node.address().cluster_addr });
-    Ok(Answer::bare(200, &body))
+    let body = MemberAddress { node_id: peer.node_id, cluster_addr: node.address().cluster_addr };
+    Ok(Answer::bare(200, &body.view()))
 }
 
 /// Hands leadership to another node.
@@ -235,53 +236,47 @@ fn members_now(cluster: &Cluster) -> Vec<Member> {
 }
 
 /// `sys/storage/raft/configuration`.
-pub fn raft_configuration(cluster: &Cluster) -> Value {
-    let server = |member: Member| {
-        json!({
-            "node_id": member.node.name,
-            "address": member.node.cluster_addr,
-            "leader": member.role == Role::Leader,
-            "protocol_version": "3",
-            "voter": member.role != Role::Learner,
-        })
+pub fn raft_configuration(cluster: &Cluster) -> RaftConfiguration {
+    let server = |member: Member| RaftPeer {
+        node_id: member.node.name,
+        address: member.node.cluster_addr,
+        leader: member.role == Role::Leader,
+        protocol_version: "3".to_owned(),
+        voter: member.role != Role::Learner,
     };
     let servers: Vec<_> = members_now(cluster).into_iter().map(server).collect();
-    json!({ "config": { "servers": servers, "index": 0 } })
+    RaftConfiguration { config: RaftPeers { servers, index: 0 } }
 }
 
 /// `sys/ha-status`.
-pub fn ha_status(cluster: &Cluster) -> Value {
+pub fn ha_status(cluster: &Cluster) -> HaStatus {
     let node = |member: Member| {
         let contact = cluster.contacts.of(member.node_id);
         let heard = contact.as_ref().filter(|contact| contact.was_heard);
         // During an upgrade, the members' versions differ.
         let version = heard.map(|contact| contact.version.as_str()).filter(|version| !version.is_empty());
         let version = version.unwrap_or(VERSION);
-        let described = json!({
-            "hostname": member.node.name,
-            "api_address": member.node.api_addr,
-            "cluster_address": format!("https://{}", member.node.cluster_addr),
-            "active_node": member.role == Role::Leader,
-            "last_echo": heard.map(|contact| time_of(cluster, contact)),
-            "version": version,
-            "upgrade_version": version,
-        });
-        with_zone(described, &member)
+        HaNode {
+            redundancy_zone: zone_of(&member),
+            hostname: member.node.name,
+            api_address: member.node.api_addr,
+            cluster_address: format!("https://{}", member.node.cluster_addr),
+            active_node: member.role == Role::Leader,
+            last_echo: heard.map(|contact| time_of(cluster, contact)),
+            version: version.to_owned(),
+            upgrade_version: Some(version.to_owned()),
+        }
     };
     let nodes: Vec<_> = members_now(cluster).into_iter().map(node).collect();
-    json!({ "nodes": nodes })
+    HaStatus { nodes }
 }
 
-/// Adds a member's zone under Vault's name for it, if it has one.
-pub(super) fn with_zone(mut described: Value, member: &Member) -> Value {
-    if !member.node.zone.is_empty() {
-        described["redundancy_zone"] = member.node.zone.as_str().into();
-    }
-    described
+pub(super) fn zone_of(member: &Member) -> Option<String> {
+    Some(member.node.zone.clone()).filter(|zone| !zone.is_empty())
 }
 
 /// `sys/cluster/members`: as `raft/configuration`, with the figures that operators need first.
-pub fn members(cluster: &Cluster) -> Value {
+pub fn members(cluster: &Cluster) -> ClusterMembers {
     let describe = |member: Member| {
         let contact = cluster.contacts.of(member.node_id);
         let dead = contact.as_ref().filter(|contact| contact.is_dead());
@@ -301,41 +296,44 @@ pub fn members(cluster: &Cluster) -> Value {
             reasons
         });
         let serving = reasons.as_ref().map(|reasons| reasons.is_empty() && sealed == Some(false));
-        let reasons = reasons.iter().flatten();
+        let reasons = reasons.into_iter().flatten();
         let reasons: Vec<_> =
-            reasons.map(|why| json!({ "code": why.code, "message": why.message })).collect();
+            reasons.map(|why| NodeProblem { code: why.code, message: why.message }).collect();
         let ms = |took: Duration| took.as_micros() as f64 / 1000.0;
         let round_trips = cluster.round_trips_of(member.node_id).into_iter();
-        let round_trips: Value = round_trips.map(|(name, took)| (name, ms(took))).collect();
+        let round_trips = round_trips.map(|(name, took)| (name, ms(took))).collect();
         let warnings = cluster.warnings_of(member.node_id).into_iter();
-        let warnings: Value =
-            warnings.map(|why| json!({ "code": why.code, "message": why.message })).collect();
+        let warnings =
+            warnings.map(|why| NodeProblem { code: why.code.to_owned(), message: why.message }).collect();
         let pending = cluster.membership.pending().filter(|(node_id, _)| *node_id == member.node_id);
         let lag = cluster.lag_of(member.node_id);
-        json!({
-            "id": member.node.name,
-            "raft_id": member.node_id,
-            "api_addr": member.node.api_addr,
-            "cluster_addr": member.node.cluster_addr,
-            "role": role_name(member.role),
-            "zone": member.node.zone,
-            "suffrage": member.node.suffrage.name(),
-            "lag_entries": lag.map(|lag| lag.entries),
-            "lag_ms": lag.map(|lag| lag.time.as_millis() as u64),
-            "heavy_callers": cluster.heavy_callers_of(member.node_id),
-            "status": if dead.is_some() { "dead" } else { "alive" },
-            "dead_since": dead.map(|contact| time_of(cluster, contact)),
-            "sealed": sealed,
-            "serving": if dead.is_some() { Some(false) } else { serving },
-            "reasons": reasons,
-            "warnings": warnings,
-            "pending": pending.map(|(_, change)| change).or(member.awaits_demotion().then_some("demotion")),
-            "sync_ms": cluster.sync_latency_of(member.node_id).map(ms),
-            "round_trip_ms": round_trips,
-        })
+        ClusterMember {
+            id: member.node.name.clone(),
+            raft_id: member.node_id,
+            api_addr: member.node.api_addr.clone(),
+            cluster_addr: member.node.cluster_addr.clone(),
+            role: role_name(member.role).to_owned(),
+            zone: member.node.zone.clone(),
+            suffrage: member.node.suffrage.name().to_owned(),
+            lag_entries: lag.map(|lag| lag.entries),
+            lag_ms: lag.map(|lag| lag.time.as_millis() as u64),
+            heavy_callers: cluster.heavy_callers_of(member.node_id),
+            status: if dead.is_some() { "dead" } else { "alive" }.to_owned(),
+            dead_since: dead.map(|contact| time_of(cluster, contact)),
+            sealed,
+            serving: if dead.is_some() { Some(false) } else { serving },
+            reasons,
+            warnings,
+            pending: pending
+                .map(|(_, change)| change)
+                .or(member.awaits_demotion().then_some("demotion"))
+                .map(str::to_owned),
+            sync_ms: cluster.sync_latency_of(member.node_id).map(ms),
+            round_trip_ms: round_trips,
+        }
     };
     let members: Vec<_> = members_now(cluster).into_iter().map(describe).collect();
-    json!({ "members": members, "zones": cluster.zones() })
+    ClusterMembers { members, zones: cluster.zones() }
 }
 
 /// When a member was heard from last, by the cluster's time, in whole seconds.

@@ -2,9 +2,10 @@
 //! sealed, has no cluster yet or cannot record its callers) needs monitoring most, so it serves its health
 //! metrics, and no others, to every client.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde_json::{Value, json};
+use conclave_schema::{Encode as _, Request, Response};
 
 use crate::failure::Failure;
 use crate::service::Service;
@@ -14,6 +15,35 @@ use crate::service::route::Route;
 use crate::{gauges, metrics};
 
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+#[derive(Request)]
+pub struct MetricsQuery {
+    /// Answer in Prometheus's text format instead of JSON.
+    #[api(choice = "prometheus")]
+    format: String,
+}
+
+#[derive(Default, Response)]
+pub struct Metrics {
+    #[api(rename = "Gauges")]
+    gauges: Vec<MetricSample>,
+    #[api(rename = "Counters")]
+    counters: Vec<MetricSample>,
+    #[api(rename = "Samples")]
+    samples: Vec<MetricSample>,
+    #[api(rename = "Points")]
+    points: Vec<MetricSample>,
+}
+
+#[derive(Response)]
+struct MetricSample {
+    #[api(rename = "Name")]
+    name: String,
+    #[api(rename = "Value")]
+    value: f64,
+    #[api(rename = "Labels")]
+    labels: BTreeMap<String, String>,
+}
 
 /// Answers a request for the metrics that was let in, with its records if it is to leave any.
 pub async fn answer(
@@ -52,45 +82,48 @@ fn render_answer(service: &Service, call: &Call, filter: impl Fn(&str) -> String
     gauges::observe(node);
     let text = node.prometheus.as_ref().map(metrics::render);
     let text = filter(&text.unwrap_or_default());
-    match call.query.first("format") {
-        Some("prometheus") => Ok(Answer {
+    match MetricsQuery::parse(&call.query.first_fields())?.format.as_str() {
+        "prometheus" => Ok(Answer {
             content_type: PROMETHEUS.into(),
             ..Answer::new(200, metrics::with_vault_names(text))
         }),
-        None | Some("") => Ok(Answer::bare(200, &as_json(&text))),
-        Some(_) => Err(Failure::invalid("the query parameter 'format' must be 'prometheus' or absent")),
+        "" => Ok(Answer::bare(200, &samples_in(&text).view())),
+        _ => Err(Failure::invalid("the query parameter 'format' must be 'prometheus' or absent")),
     }
 }
 
-/// Each sample as `{"Name", "Value", "Labels"}`, under Vault's key for gauges.
-fn as_json(text: &str) -> Value {
+/// All stand under Vault's key for gauges.
+fn samples_in(text: &str) -> Metrics {
     let gauges: Vec<_> = text
         .lines()
         .filter(|line| !line.starts_with('#'))
         .filter_map(|line| {
             let (sample, value) = line.rsplit_once(' ')?;
             let (name, labels) = sample.split_once('{').unwrap_or((sample, ""));
-            let labels: serde_json::Map<_, _> = labels
+            let labels = labels
                 .trim_end_matches('}')
                 .split(',')
                 .filter_map(|label| {
                     let (name, value) = label.split_once('=')?;
-                    Some((name.to_owned(), json!(value.trim_matches('"'))))
+                    Some((name.to_owned(), value.trim_matches('"').to_owned()))
                 })
                 .collect();
-            Some(json!({ "Name": name, "Value": value.parse::<f64>().ok()?, "Labels": labels }))
+            Some(MetricSample { name: name.to_owned(), value: value.parse().ok()?, labels })
         })
         .collect();
-    json!({ "Gauges": gauges, "Counters": [], "Samples": [], "Points": [] })
+    Metrics { gauges, ..Metrics::default() }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
     fn prometheus_text_becomes_json_samples() {
-        let json = as_json("# HELP x\nx_total{operation=\"secret_read\",status=\"2xx\"} 3\ny 1.5\n");
+        let json =
+            samples_in("# HELP x\nx_total{operation=\"secret_read\",status=\"2xx\"} 3\ny 1.5\n").to_json();
         assert_eq!(json["Gauges"][0]["Labels"]["status"], "2xx");
         assert_eq!(json["Gauges"][1], json!({ "Name": "y", "Value": 1.5, "Labels": {} }));
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use conclave_api::cluster::node::MonitorQuery;
 use conclave_kernel::Operation;
 use tokio::sync::mpsc;
 
@@ -21,18 +22,21 @@ const RIGHTS_CHECKED_EVERY: Duration = Duration::from_secs(1);
 
 /// Answers with the lines from now on, for as long as the caller reads them and may.
 pub fn stream(service: &Service, call: &Call) -> Result<Answer, Failure> {
-    let level = call.query.first("log_level").filter(|word| !word.is_empty()).unwrap_or("info");
+    let query = MonitorQuery::parse(&call.query.first_fields())?;
+    let level = if query.log_level.is_empty() { "info" } else { &query.log_level };
     let level = level_of(level)
         .ok_or_else(|| Failure::invalid("log_level must be trace, debug, info, warn or error"))?;
-    let format = match call.query.first("log_format").unwrap_or_default().to_ascii_lowercase().as_str() {
+    let format = match query.log_format.to_ascii_lowercase().as_str() {
         "" | "standard" => LogFormat::Text,
         "json" => LogFormat::Json,
         _ => return Err(Failure::invalid("log_format must be standard or json")),
     };
     let mut kept =
         Call::new(Operation::Read, call.path.clone(), call.query.clone(), call.request_id.clone())?;
-    (kept.headers.token, kept.client) = (call.headers.token.clone(), call.client);
-    let (cluster, stale_max) = (service.cluster()?, service.node().config.stale_max);
+    kept.headers.token = call.headers.token.clone();
+    kept.client = call.client;
+    let cluster = service.cluster()?;
+    let stale_max = service.node().config.stale_max;
     let monitor = Monitor::open(level, format).ok_or_else(|| {
         Failure::Overloaded(format!("this node has {MONITORS_MAX} monitors already: end one of them"))
     })?;

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use conclave_kernel::fields;
+use conclave_api::cluster::members::{DemotePeerRequest, PromotePeerRequest};
+use conclave_api::cluster::site::{ZoneSwitch, ZoneSwitchRequest};
 use conclave_storage::types::Suffrage;
-use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::admission::change_registry;
@@ -29,18 +29,26 @@ const POLL: Duration = Duration::from_millis(5);
 
 /// `POST sys/storage/raft/promote`.
 pub async fn promote(cluster: &Cluster, call: &Call) -> Result<Answer, AttemptError> {
-    set_suffrage(cluster, call, Suffrage::Voter).await
+    let request = PromotePeerRequest::parse(call.json()?)?;
+    set_suffrage(cluster, call, &request.server_id, Suffrage::Voter).await
 }
 
 /// `POST sys/storage/raft/demote`.
 pub async fn demote(cluster: &Cluster, call: &Call) -> Result<Answer, AttemptError> {
-    let is_spare = fields::boolean(call.json()?, "spare")? == Some(true);
-    set_suffrage(cluster, call, if is_spare { Suffrage::Spare } else { Suffrage::NonVoter }).await
+    let request = DemotePeerRequest::parse(call.json()?)?;
+    let suffrage = if request.spare { Suffrage::Spare } else { Suffrage::NonVoter };
+    set_suffrage(cluster, call, &request.server_id, suffrage).await
 }
 
-async fn set_suffrage(cluster: &Cluster, call: &Call, suffrage: Suffrage) -> Result<Answer, AttemptError> {
-    let name = fields::text(call.json()?, "server_id")?.filter(|name| !name.is_empty());
-    let name = name.ok_or_else(|| Failure::invalid("no server id provided"))?;
+async fn set_suffrage(
+    cluster: &Cluster,
+    call: &Call,
+    name: &str,
+    suffrage: Suffrage,
+) -> Result<Answer, AttemptError> {
+    if name.is_empty() {
+        return Err(Failure::invalid("no server id provided").into());
+    }
     cluster.require_format(PLACEMENT_SINCE_FORMAT).await?;
     let _no_other_change = cluster.admitting.lock().await;
     let unknown = || Failure::invalid("no member has this name: 'conclave members' lists them");
@@ -48,7 +56,8 @@ async fn set_suffrage(cluster: &Cluster, call: &Call, suffrage: Suffrage) -> Res
     if is_settled(&member, suffrage) {
         return Ok(Answer::unchanged(call));
     }
-    let (membership, node_id) = (&cluster.membership, member.node_id);
+    let membership = &cluster.membership;
+    let node_id = member.node_id;
     let suffrages = BTreeMap::from([(node_id, suffrage)]);
     membership.set_suffrages(&suffrages).await?;
     let changed = if suffrage.is_voter() {
@@ -64,15 +73,15 @@ async fn set_suffrage(cluster: &Cluster, call: &Call, suffrage: Suffrage) -> Res
 
 /// `POST sys/cluster/switch`: the nodes of a zone become the voters, and all others non-voters. Spares stay spares.
 pub async fn switch(cluster: &Cluster, call: &Call) -> Result<Answer, AttemptError> {
-    let zone = fields::text(call.json()?, "zone")?.unwrap_or_default();
-    let (zone, is_forced) = (zone.trim(), fields::boolean(call.json()?, "force")? == Some(true));
+    let request = ZoneSwitchRequest::parse(call.json()?)?;
+    let zone = request.zone.trim();
     cluster.require_format(PLACEMENT_SINCE_FORMAT).await?;
     let _no_other_change = cluster.admitting.lock().await;
     let is_no_spare = |member: &Member| member.node.suffrage != Suffrage::Spare;
     let voters: Vec<_> = members_in(cluster, zone)?.into_iter().filter(is_no_spare).collect();
     let members: Vec<_> = cluster.members().into_iter().filter(is_no_spare).collect();
     let before = members.iter().filter(|member| member.node.suffrage.is_voter()).count();
-    check_size(before, voters.len(), is_forced)?;
+    check_size(before, voters.len(), request.force)?;
     let mut suffrages: BTreeMap<_, _> =
         members.iter().map(|member| (member.node_id, Suffrage::NonVoter)).collect();
     suffrages.extend(voters.iter().map(|voter| (voter.node_id, Suffrage::Voter)));
@@ -87,15 +96,19 @@ pub async fn switch(cluster: &Cluster, call: &Call) -> Result<Answer, AttemptErr
     let members = read_back(cluster, &suffrages).await?;
 
     tracing::info!(zone, "all voters are in one zone now, as an operator has asked");
-    let names = |roles: &[Role]| -> Vec<&String> {
-        members.iter().filter(|member| roles.contains(&member.role)).map(|member| &member.node.name).collect()
+    let names = |roles: &[Role]| -> Vec<String> {
+        members
+            .iter()
+            .filter(|member| roles.contains(&member.role))
+            .map(|member| member.node.name.clone())
+            .collect()
     };
-    let data = json!({
-        "zone": zone,
-        "leader": names(&[Role::Leader]).pop(),
-        "voters": names(&[Role::Leader, Role::Voter]),
-        "non_voters": names(&[Role::Learner]),
-    });
+    let data = ZoneSwitch {
+        zone: zone.to_owned(),
+        leader: names(&[Role::Leader]).pop(),
+        voters: names(&[Role::Leader, Role::Voter]),
+        non_voters: names(&[Role::Learner]),
+    };
     Ok(Answer::data(&data, Shape::Envelope))
 }
 

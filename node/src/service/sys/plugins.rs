@@ -2,45 +2,53 @@
 
 use std::collections::BTreeSet;
 
+use conclave_api::cluster::node::{PluginCatalog, PluginInfo};
 use conclave_kernel::mount::RUNNING_VERSION;
 use conclave_kernel::{Error, Reply};
-use serde_json::{Value, json};
+use conclave_schema::list::Keys;
 
 use crate::registry::{DATABASE_PLUGINS, ENGINES, METHODS};
 
-fn names(plugin_type: &str) -> Result<BTreeSet<&'static str>, Error> {
-    Ok(match plugin_type {
+fn names(plugin_type: &str) -> Result<Vec<String>, Error> {
+    let sorted: BTreeSet<&str> = match plugin_type {
         "auth" => METHODS.0.iter().map(|method| method.kind().name()).collect(),
         "database" => DATABASE_PLUGINS.split_whitespace().collect(),
         "secret" => ENGINES.0.iter().flat_map(|engine| engine.types()).collect(),
         _ => return Err(Error::invalid("the type of a plugin is auth, database or secret")),
-    })
+    };
+    Ok(sorted.into_iter().map(str::to_owned).collect())
 }
 
-fn described(plugin_type: &str, name: &str) -> Value {
-    json!({
-        "type": plugin_type, "name": name, "version": RUNNING_VERSION, "builtin": true, "deprecation_status": "supported",
-    })
+fn described(plugin_type: &str, name: &str) -> PluginInfo {
+    PluginInfo {
+        kind: plugin_type.to_owned(),
+        name: name.to_owned(),
+        version: RUNNING_VERSION.to_owned(),
+        builtin: true,
+        deprecation_status: "supported".to_owned(),
+    }
 }
 
 pub fn all() -> Result<Reply, Error> {
-    let (mut data, mut detailed) = (json!({}), Vec::new());
+    let mut detailed = Vec::new();
     for plugin_type in ["auth", "database", "secret"] {
-        let names = names(plugin_type)?;
-        detailed.extend(names.iter().map(|name| described(plugin_type, name)));
-        data[plugin_type] = json!(names);
+        detailed.extend(names(plugin_type)?.iter().map(|name| described(plugin_type, name)));
     }
-    data["detailed"] = detailed.into();
-    Ok(Reply::json(&data))
+    Ok(Reply::of(&PluginCatalog {
+        auth: names("auth")?,
+        database: names("database")?,
+        secret: names("secret")?,
+        detailed,
+    }))
 }
 
 pub fn list(plugin_type: &str) -> Result<Reply, Error> {
-    Ok(Reply::json(&json!({ "keys": names(plugin_type.trim_end_matches('/'))? })))
+    Ok(Reply::of(&Keys { keys: names(plugin_type.trim_end_matches('/'))? }))
 }
 
 /// `path`: TYPE/NAME.
 pub fn read(path: &str) -> Result<Reply, Error> {
     let (plugin_type, name) = path.split_once('/').ok_or(Error::NotFound)?;
-    let is_known = names(plugin_type)?.contains(name);
-    is_known.then(|| Reply::json(&described(plugin_type, name))).ok_or(Error::NotFound)
+    let is_known = names(plugin_type)?.iter().any(|known| known == name);
+    is_known.then(|| Reply::of(&described(plugin_type, name))).ok_or(Error::NotFound)
 }

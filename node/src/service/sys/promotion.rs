@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use conclave_api::cluster::site::{ZonePromotion, ZonePromotionCredential, ZonePromotionRequest};
 use conclave_core::doctor::Finding;
-use conclave_kernel::fields;
 use conclave_kernel::time::time_text;
 use conclave_proto::peer::Promotion;
-use serde_json::{Map, Value, json};
-use zeroize::Zeroizing;
+use conclave_schema::field::Fields;
+use serde_json::{Map, Value};
 
 use super::root_recovery;
 use crate::cluster::Cluster;
@@ -38,9 +38,12 @@ pub async fn promote(cluster: &Cluster, call: &Call) -> Result<Answer, Failure> 
 /// For those who could make a root token, if there were a leader.
 pub async fn promote_without_token(service: &Service, call: &Call) -> Result<Answer, Failure> {
     let cluster = service.unsealed_cluster()?;
-    let mut body = call.json()?.clone();
-    match (body.remove("keys"), body.remove("proof")) {
-        (Some(Value::String(keys)), None) => check_shares(&cluster, &Zeroizing::new(keys))?,
+    let credential = ZonePromotionCredential::parse(call.json()?)?;
+    let others =
+        call.json()?.iter().filter(|(name, _)| !Fields(&[ZonePromotionCredential::FIELDS]).has(name));
+    let body = others.map(|(name, value)| (name.clone(), value.clone())).collect();
+    match (credential.keys, credential.proof) {
+        (Some(Value::String(keys)), None) => check_shares(&cluster, keys)?,
         (None, Some(proof)) => root_recovery::check_promotion(service.node(), proof, &body)?,
         _ => return Err(Failure::invalid("this request needs either keys or proof")),
     }
@@ -59,12 +62,13 @@ fn check_shares(cluster: &Cluster, keys: &str) -> Result<(), Failure> {
 
 async fn run(cluster: &Cluster, body: &Map<String, Value>) -> Result<Answer, Failure> {
     // A dry run that is misspelt must not promote.
-    if body.keys().any(|field| field != "zone" && field != "dry_run") {
+    if body.keys().any(|field| !Fields(&[ZonePromotionRequest::FIELDS]).has(field)) {
         return Err(Failure::invalid("this request takes only the fields zone and dry_run"));
     }
-    let zone = fields::text(body, "zone")?.filter(|zone| !zone.trim().is_empty());
-    let zone = zone.ok_or_else(|| Failure::invalid("missing zone: name the zone to promote"))?;
-    let dry_run = fields::boolean(body, "dry_run")? == Some(true);
+    let ZonePromotionRequest { zone, dry_run } = ZonePromotionRequest::parse(body)?;
+    if zone.trim().is_empty() {
+        return Err(Failure::invalid("missing zone: name the zone to promote"));
+    }
     let promotion =
         cluster.raft().promotions.promote(zone.trim(), dry_run).await.map_err(|error| match error {
             PromotionError::Unfinished(_) | PromotionError::Departed(_) => {
@@ -81,21 +85,21 @@ async fn run(cluster: &Cluster, body: &Map<String, Value>) -> Result<Answer, Fai
     Ok(Answer::data(&report(cluster, &promotion), Shape::Envelope))
 }
 
-fn report(cluster: &Cluster, promotion: &Promotion) -> Value {
+fn report(cluster: &Cluster, promotion: &Promotion) -> ZonePromotion {
     let (voters, left_out): (Vec<_>, Vec<_>) =
         cluster.members().into_iter().partition(|member| member.node.zone == promotion.zone);
     let names = |members: Vec<Member>| members.into_iter().map(|member| member.node.name).collect::<Vec<_>>();
-    json!({
-        "zone": promotion.zone,
-        "promoted": cluster.epochs().current() == promotion.epoch(),
-        "epoch": promotion.epoch().number,
-        "node": cluster.membership.name(promotion.epoch().founder),
-        "voters": names(voters),
-        "left_out": names(left_out),
-        "cut_index": promotion.cut_index(),
-        "complete_until": time_text(promotion.complete_until_ms),
-        "may_be_lost": MAY_BE_LOST,
-    })
+    ZonePromotion {
+        zone: promotion.zone.clone(),
+        promoted: cluster.epochs().current() == promotion.epoch(),
+        epoch: promotion.epoch().number,
+        node: cluster.membership.name(promotion.epoch().founder),
+        voters: names(voters),
+        left_out: names(left_out),
+        cut_index: promotion.cut_index(),
+        complete_until: time_text(promotion.complete_until_ms),
+        may_be_lost: MAY_BE_LOST.map(str::to_owned).into(),
+    }
 }
 
 /// For `doctor`: the data that this node has set aside when a promotion was given up.

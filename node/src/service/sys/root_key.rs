@@ -5,14 +5,15 @@
 
 use std::sync::Arc;
 
+use conclave_api::cluster::seals::{RootKeyRotation, RootKeyRotationRequest};
 use conclave_core::seal::root_key::Replacement;
 use conclave_core::seal::wrap::{unwrap_root_key, wrap_key};
 use conclave_core::seal::{NewSlot, SealConfig, Slot};
 use conclave_kernel::crypto::RootKey;
-use conclave_kernel::{Reply, fields, format};
+use conclave_kernel::{Reply, format};
 use conclave_proto::txn::Outcome;
 use futures::future::{join, try_join_all};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::cluster_ca;
 use super::seals::{ANSWER_TIMEOUT, PATIENCE, load, prove, refusal};
@@ -33,11 +34,11 @@ const CONTEXT: &[u8] = b"conclave/next-root-key/1";
 const TRIES_MAX: usize = 3;
 
 pub async fn rotate(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> Result<Answer, Failure> {
-    let keep_batch_tokens = fields::boolean(call.json()?, "keep_batch_tokens")? == Some(true);
-    let replaces_ca = fields::boolean(call.json()?, "replace_ca")? == Some(true);
-    let overlap_s = fields::seconds(call.json()?, "ca_overlap")?.unwrap_or(cluster_ca::OVERLAP_S);
+    let RootKeyRotationRequest { keep_batch_tokens, replace_ca, ca_overlap } =
+        RootKeyRotationRequest::parse(call.json()?)?;
+    let overlap_s = ca_overlap.get()?.unwrap_or(cluster_ca::OVERLAP_S);
     cluster.require_format(format::HISTORY).await?;
-    if replaces_ca {
+    if replace_ca {
         cluster_ca::check_replaceable(service, cluster).await?;
     }
     service.record_before_effect(call).await?;
@@ -45,7 +46,7 @@ pub async fn rotate(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
         let Some(config) = replace(service, cluster, keep_batch_tokens).await? else { continue };
         tracing::warn!(request_id = %call.request_id, "replaced the root key");
         let mut missing = Vec::new();
-        if replaces_ca {
+        if replace_ca {
             cluster_ca::begin(cluster, overlap_s).await?;
             missing = cluster_ca::advance(service, cluster).await?;
         }
@@ -54,7 +55,7 @@ pub async fn rotate(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
             format!("A member still trusts the old CA: start and unseal it, or remove it ({member})")
         }));
         // OpenBao's clients expect no body.
-        return Ok(match call.headers.all_warnings || replaces_ca {
+        return Ok(match call.headers.all_warnings || replace_ca {
             true => Answer::of(reply, Shape::Envelope, None),
             false => Answer::no_content(),
         });
@@ -160,7 +161,9 @@ async fn confirm(
     keep_batch_tokens: bool,
 ) -> Result<Reply, Failure> {
     cluster.refresh_keys()?;
-    let (mut nodes, mut warnings, mut term) = (Vec::new(), Vec::new(), None);
+    let mut nodes = Vec::new();
+    let mut warnings = Vec::new();
+    let mut term = None;
     for (member, answer) in service.ask_members(cluster, &Question::RootKeyTerm, ANSWER_TIMEOUT).await {
         match answer {
             Ok(its_term) => {
@@ -172,17 +175,15 @@ async fn confirm(
             )),
         }
     }
-    let describe =
-        |slot: &Slot| json!({ "name": slot.name, "type": slot.kind, "key_version": slot.key_version });
-    let reply = Reply::json(&json!({
-        "root_key_term": term,
-        "nodes": nodes,
-        "seals": config.slots().iter().map(describe).collect::<Vec<_>>(),
-        "key_shares": config.shares(),
-        "key_shares_time": config.shares_created_ms().map(conclave_kernel::time::time_text),
-        "batch_tokens_ended": !keep_batch_tokens,
-        "ca": cluster_ca::describe(cluster)?,
-    }));
+    let reply = Reply::of(&RootKeyRotation {
+        root_key_term: term,
+        nodes: Some(nodes),
+        seals: config.slots().iter().map(Slot::described).collect(),
+        key_shares: config.shares(),
+        key_shares_time: config.shares_created_ms().map(conclave_kernel::time::time_text),
+        batch_tokens_ended: !keep_batch_tokens,
+        ca: Some(cluster_ca::describe(cluster)?),
+    });
     Ok(Reply { warnings, ..reply })
 }
 

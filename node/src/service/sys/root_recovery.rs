@@ -12,6 +12,7 @@ use conclave_faults::{Bug, planted};
 use conclave_kernel::crypto::{NONCE_BYTES, cipher, decrypt_in_place, derive_key, encrypt_in_place};
 use conclave_proto::secret::Secret;
 use conclave_proto::txn::Outcome;
+use conclave_schema::{Request, Response};
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -36,10 +37,14 @@ pub const CONTEXT: &[u8] = b"conclave/recover-root/1";
 /// Enough to repair a login. The token is printed, and terminals keep what they have shown.
 const LIFETIME_S: u64 = 3_600;
 
-/// The body of both requests.
-#[derive(Serialize, Deserialize)]
+/// The body of both requests. [`parse`] reads it, strictly.
+#[derive(Serialize, Deserialize, Request)]
 pub struct Proof {
+    /// A nonce, as `conclave operator recover-root` sends it.
+    #[api(required)]
     nonce: String,
+    /// The MAC that proves the caller's access.
+    #[api(required)]
     mac: String,
 }
 
@@ -49,9 +54,10 @@ pub struct Challenge {
     pub offers: Vec<Offer>,
 }
 
-#[derive(Serialize, Deserialize)]
-pub struct Recovered {
+#[derive(Serialize, Deserialize, Response)]
+pub struct EncryptedRootToken {
     pub accessor: String,
+    /// In seconds.
     pub ttl: u64,
     /// In hex, after its nonce.
     encrypted_token: String,
@@ -83,14 +89,14 @@ impl ProofKey {
         derive_key(self.0.0.expose(), "recovered-token", b"")
     }
 
-    fn encrypt(&self, token: &str, accessor: String) -> Recovered {
+    fn encrypt(&self, token: &str, accessor: String) -> EncryptedRootToken {
         let nonce: [u8; NONCE_BYTES] = rand::random();
         let mut text = [&nonce[..], token.as_bytes()].concat();
         encrypt_in_place(&cipher(&self.token_key()), &nonce, accessor.as_bytes(), &mut text, NONCE_BYTES);
-        Recovered { accessor, ttl: LIFETIME_S, encrypted_token: hex::encode(text) }
+        EncryptedRootToken { accessor, ttl: LIFETIME_S, encrypted_token: hex::encode(text) }
     }
 
-    pub fn decrypt(&self, recovered: &Recovered) -> Option<String> {
+    pub fn decrypt(&self, recovered: &EncryptedRootToken) -> Option<String> {
         let bytes = hex::decode(&recovered.encrypted_token).ok()?;
         let (nonce, text) = bytes.split_first_chunk::<NONCE_BYTES>()?;
         let mut text = text.to_vec();
@@ -154,7 +160,7 @@ pub fn promotion_text(request: &Map<String, Value>) -> String {
 
 pub(super) fn check_promotion(
     node: &Node,
-    proof: Value,
+    proof: &Value,
     request: &Map<String, Value>,
 ) -> Result<(), Failure> {
     let proof = Proof::deserialize(proof).map_err(|_| Failure::Denied)?;

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use conclave_api::cluster::join::BarredNodes;
 use conclave_kernel::Operation;
 use conclave_proto::log::Txn;
 use futures::StreamExt as _;
@@ -169,7 +170,10 @@ pub async fn bars(cluster: &Cluster, call: &Call, name: &str) -> Result<Answer, 
     let unsealed = cluster.seal.unsealed().ok_or(AttemptError::NotLeader)?;
     if !call.changes() {
         let (registry, _) = cluster.plan(&unsealed, |ctx| Registry::load(ctx))?;
-        return Ok(Answer::data(&json!({ "names": registry.barred() }), Shape::Envelope));
+        return Ok(Answer::data(
+            &BarredNodes { names: registry.barred().iter().cloned().collect() },
+            Shape::Envelope,
+        ));
     }
     if !is_node_name(name) {
         return Err(Failure::invalid("a node's name is 1 to 64 letters, digits, '-', '_' or '.'").into());

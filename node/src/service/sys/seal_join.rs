@@ -5,16 +5,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use conclave_api::cluster::join::RaftJoinRequest;
 use conclave_core::seal::config::share_lock::{Opened, Opening};
 use conclave_faults::{Bug, planted};
-use serde_json::{Map, Value, json};
+use serde_json::json;
 use tokio::time::Instant;
 
 use super::admission::{JoinRequest, JoinResponse};
 use super::handshake::{Basis, Challenge, Credential, enabled_seals, fetch_challenge};
 use super::seal_admission::{self, Application};
 use crate::cluster::Cluster;
-use crate::config::formation::{NO_AUTO_JOIN, Pem, Target};
+use crate::config::formation::{Pem, Target};
 use crate::failure::Failure;
 use crate::formation::PendingJoin;
 use crate::formation::patience;
@@ -23,7 +24,6 @@ use crate::formation::vote::Vote;
 use crate::identity::NodeKey;
 use crate::identity::{ClusterId, Identity, PeerIdentity};
 use crate::node::Node;
-use crate::service::answer::Answer;
 
 /// How long a member may take to admit: it greets this node, and then asks the leader.
 const ADMISSION_TIMEOUT: Duration = patience::ADMISSION.saturating_add(patience::STEP);
@@ -101,26 +101,23 @@ pub fn await_shares(
     true
 }
 
-/// `sys/storage/raft/join` as Vault's clients send it, to an empty node.
-pub async fn raft_join(
-    node: &Arc<Node>,
-    address: &str,
-    body: &Map<String, Value>,
-) -> Result<Answer, Failure> {
-    let text = |name: &str| body.get(name).and_then(Value::as_str).filter(|text| !text.is_empty());
-    let pem = |name: &str| text(name).map(|pem| Pem::Text(pem.to_owned().into()));
-    let mut member =
-        Target::at(address).map_err(|error| Failure::invalid(format!("'leader_api_addr': {error}")))?;
-    member.tls.server_name = text("leader_tls_servername").map(str::to_owned);
-    member.tls.authorities = pem("leader_ca_cert");
-    (member.tls.certificate, member.tls.key) = (pem("leader_client_cert"), pem("leader_client_key"));
+/// `sys/storage/raft/join` as Vault's clients send it, to an empty node. False: it keeps trying in the background.
+pub async fn raft_join(node: &Arc<Node>, request: &RaftJoinRequest) -> Result<bool, Failure> {
+    let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+    let pem = |text: &str| given(text).map(|pem| Pem::Text(pem.into()));
+    let mut member = Target::at(&request.leader_api_addr)
+        .map_err(|error| Failure::invalid(format!("'leader_api_addr': {error}")))?;
+    member.tls.server_name = given(&request.leader_tls_servername);
+    member.tls.authorities = pem(&request.leader_ca_cert);
+    member.tls.certificate = pem(&request.leader_client_cert);
+    member.tls.key = pem(&request.leader_client_key);
     member.tls_client().map_err(Failure::invalid)?;
     // In a task of its own, so that a caller that disconnects does not leave the node between two states.
     let attempt = tokio::spawn(join_once(Arc::clone(node), member.clone()));
     let joined = match attempt.await.map_err(Failure::internal)? {
         Ok(Some(cluster)) => super::join::wait_for_leader(node, &cluster).await.map(|()| true)?,
         Ok(None) => true,
-        Err(_) if body.get("retry") == Some(&Value::Bool(true)) => {
+        Err(_) if request.retry => {
             *node.formation.retried.lock() = Some(member);
             false
         }
@@ -128,15 +125,7 @@ pub async fn raft_join(
             return Err(Failure::invalid(format!("this node cannot join {}: {reason}", member.url())));
         }
     };
-    Ok(Answer::bare(200, &json!({ "joined": joined })))
-}
-
-/// Refuses what Vault's clients may ask for and is not done here.
-pub fn check_options(body: &Map<String, Value>) -> Result<(), Failure> {
-    match body.get("auto_join").and_then(Value::as_str) {
-        Some(provider) if !provider.is_empty() => Err(Failure::invalid(NO_AUTO_JOIN)),
-        _ => Ok(()),
-    }
+    Ok(joined)
 }
 
 /// `None`: key shares are needed next.

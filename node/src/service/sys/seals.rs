@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use conclave_api::cluster::seals::{SealChangeRequest, SealList, TestedSeal};
 use conclave_core::doctor::Finding;
 use conclave_core::seal::ceremony::plan_seal_change;
 use conclave_core::seal::slot::SINCE_FORMAT;
@@ -69,8 +70,8 @@ pub async fn change(
     change: Change,
 ) -> Result<Answer, Failure> {
     let (config, revision) = load(cluster)?;
-    let name = call.json()?.get("name").and_then(Value::as_str);
-    let name = name.ok_or_else(|| Failure::invalid("'name' must be the name of a seal"))?;
+    let name = SealChangeRequest::parse(call.json()?)?.name;
+    let name = &name.ok_or_else(|| Failure::invalid("'name' must be the name of a seal"))?;
     cluster.require_format(SINCE_FORMAT).await?;
     service.record_before_effect(call).await?;
     let (future, warnings) = if change == Change::Add {
@@ -262,26 +263,21 @@ async fn list(service: &Arc<Service>, cluster: &Cluster, config: &SealConfig) ->
     let describe = |slot: &Slot| {
         let results =
             proven().filter_map(|(member, proven)| Some((member, proven.failures.get(&slot.name)?)));
-        let failures: BTreeMap<_, _> = results.clone().filter(|(_, failure)| failure.is_some()).collect();
-        let works_at: Vec<_> =
-            results.filter(|(_, failure)| failure.is_none()).map(|(member, _)| member).collect();
-        json!({
-            "name": slot.name,
-            "type": slot.kind,
-            "key_name": slot.key_name,
-            "key_version": slot.key_version,
-            "works_at": works_at,
-            "failures": failures,
-        })
+        let failures = results
+            .clone()
+            .filter_map(|(member, failure)| Some((member.clone(), failure.clone()?)))
+            .collect();
+        let works_at =
+            results.filter(|(_, failure)| failure.is_none()).map(|(member, _)| member.clone()).collect();
+        TestedSeal { seal: slot.described(), key_name: slot.key_name.clone(), works_at, failures }
     };
-    let unused: BTreeMap<_, _> = proven().flat_map(|(_, proven)| &proven.unused).collect();
-    let mut reply = Reply::json(&json!({
-        "seals": config.slots().iter().map(describe).collect::<Vec<_>>(),
-        "not_added": unused,
-        "key_shares": config.shares(),
-        "key_threshold": config.threshold(),
-        "cold_start": proven().any(|(_, proven)| proven.failures.values().any(Option::is_none)),
-    }));
+    let mut reply = Reply::of(&SealList {
+        seals: config.slots().iter().map(describe).collect(),
+        not_added: proven().flat_map(|(_, proven)| proven.unused.clone()).collect(),
+        key_shares: config.shares(),
+        key_threshold: config.threshold(),
+        cold_start: proven().any(|(_, proven)| proven.failures.values().any(Option::is_none)),
+    });
     let disabled: BTreeMap<_, _> = proven().flat_map(|(_, proven)| &proven.disabled).collect();
     reply.warnings.extend(disabled.into_iter().map(|(name, opener)| needs_disabled_block(name, opener)));
     for (member, proven) in proven() {

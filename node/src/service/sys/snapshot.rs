@@ -7,5 +7,5 @@ mod save;
 mod upload;
 
 pub use part::restore_part;
-pub use restore::{Variant, drop_kept_state, read_kept_state, restore, undo};
+pub use restore::{KeptState, Variant, drop_kept_state, read_kept_state, restore, undo};
 pub use save::{answer_with, save};

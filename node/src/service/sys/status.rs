@@ -1,9 +1,12 @@
 //! Health, seal status and leader: open to all, without an envelope, about this node only.
 
+use conclave_api::cluster::init::SealStatus;
+use conclave_api::cluster::node::{ClusterIdentity, Readiness};
+use conclave_core::hold;
 use conclave_core::seal::SealConfig;
 use conclave_core::seal::slot::STATIC;
 use conclave_runtime::clock::wall_clock_ms;
-use serde_json::{Map, Value, json};
+use conclave_schema::{Encode as _, Invalid, Object, Request, Response, Value};
 
 use crate::auto_seal::{Seal, SealError};
 use crate::cluster::Cluster;
@@ -22,30 +25,112 @@ pub fn version() -> String {
 /// The status of an unsealed node that cannot serve; Vault's for a standby without an active node.
 const STATUS_NOT_SERVING: u16 = 474;
 
+/// All codes are checked, whichever applies, so that a mistyped one is noticed before it is needed.
+#[derive(Request)]
+pub struct HealthQuery {
+    /// A follower that serves answers with the leader's status code.
+    #[api(with = switch)]
+    standbyok: bool,
+    /// The status code of the leader. Default: 200.
+    #[api(kind = Integer, with = status_code)]
+    activecode: Option<u16>,
+    /// The status code of a follower. Default: 429.
+    #[api(kind = Integer, with = status_code)]
+    standbycode: Option<u16>,
+    /// The status code of an unsealed node that cannot serve. Default: 474.
+    #[api(kind = Integer, with = status_code)]
+    haunhealthycode: Option<u16>,
+    /// The status code of a node that serves only stale reads. Default: a follower's.
+    #[api(kind = Integer, with = status_code)]
+    stalecode: Option<u16>,
+    /// The status code of a sealed or starting node. Default: 503.
+    #[api(kind = Integer, with = status_code)]
+    sealedcode: Option<u16>,
+    /// The status code of a node without a cluster. Default: 501.
+    #[api(kind = Integer, with = status_code)]
+    uninitcode: Option<u16>,
+    /// The status code of a node that was removed. Default: 530.
+    #[api(kind = Integer, with = status_code)]
+    removedcode: Option<u16>,
+}
+
+/// The name alone turns it on.
+fn switch(query: &Object, name: &str) -> Result<bool, Invalid> {
+    Ok(matches!(
+        query.get(name).and_then(Value::as_str),
+        Some("" | "1" | "t" | "T" | "true" | "TRUE" | "True")
+    ))
+}
+
+fn status_code(query: &Object, name: &str) -> Result<Option<u16>, Invalid> {
+    match query.get(name).and_then(Value::as_str).map(str::parse) {
+        None => Ok(None),
+        Some(Ok(code @ 100..600)) => Ok(Some(code)),
+        Some(_) => Err(Invalid::new(format!("the query parameter '{name}' must be an HTTP status code"))),
+    }
+}
+
+#[derive(Response)]
+pub struct NodeHealth {
+    initialized: bool,
+    sealed: bool,
+    standby: bool,
+    performance_standby: bool,
+    replication_performance_mode: String,
+    replication_dr_mode: String,
+    /// In Unix seconds.
+    server_time_utc: u64,
+    version: String,
+    #[api(flatten)]
+    readiness: Readiness,
+    /// The node serves only stale reads, which may be this old.
+    #[api(omit_empty)]
+    stale_for_ms: Option<u64>,
+    #[api(omit_empty)]
+    warnings: Vec<String>,
+    /// Only of an unsealed follower.
+    #[api(omit_empty)]
+    ha_connection_healthy: Option<bool>,
+    #[api(omit_empty)]
+    removed_from_cluster: bool,
+    /// Why the node joins its cluster again.
+    #[api(omit_empty)]
+    rejoining: Option<String>,
+    #[api(flatten)]
+    cluster: Option<ClusterIdentity>,
+}
+
+#[derive(Response)]
+pub struct LeaderStatus {
+    ha_enabled: bool,
+    is_self: bool,
+    performance_standby: bool,
+    performance_standby_last_remote_wal: u64,
+    raft_committed_index: u64,
+    raft_applied_index: u64,
+    #[api(flatten)]
+    readiness: Readiness,
+    #[api(omit_empty)]
+    leader_address: Option<String>,
+    #[api(omit_empty)]
+    leader_cluster_address: Option<String>,
+}
+
 /// The node's health as a status code, for load balancers. Each code can be overridden in the query, and none but its own changes
 /// the answer of a node that cannot serve.
 pub fn health(service: &Service, call: &Call) -> Result<Answer, Failure> {
-    let code = |name: &str, default: u16| match call.query.first(name) {
-        None => Ok(default),
-        Some(text) => match text.parse() {
-            Ok(code) if (100..600).contains(&code) => Ok(code),
-            _ => Err(Failure::invalid(format!("the query parameter '{name}' must be an HTTP status code"))),
-        },
-    };
-    let standby_ok =
-        matches!(call.query.first("standbyok"), Some("" | "1" | "t" | "T" | "true" | "TRUE" | "True"));
+    let query = HealthQuery::parse(&call.query.first_fields())?;
     let cluster = service.node().cluster().filter(|cluster| cluster.is_initialized());
     let sealed = cluster.as_ref().is_none_or(|cluster| cluster.seal.is_sealed());
     let leads = cluster.as_ref().is_some_and(|cluster| leads(cluster));
     let fenced = cluster.as_ref().is_some_and(|cluster| cluster.fence.is_fenced());
-    // All are checked, whichever applies, so that a mistyped one is noticed before it is needed.
-    let uninitialized = code("uninitcode", 501)?;
-    let removed = code("removedcode", STATUS_REMOVED)?;
-    let sealed_code = code("sealedcode", 503)?;
-    let active = code("activecode", 200)?;
-    let standby = code("standbycode", 429)?;
-    let not_serving = code("haunhealthycode", STATUS_NOT_SERVING)?;
-    let stale = code("stalecode", if standby_ok { active } else { standby })?;
+    let uninitialized = query.uninitcode.unwrap_or(501);
+    let removed = query.removedcode.unwrap_or(STATUS_REMOVED);
+    let sealed_code = query.sealedcode.unwrap_or(503);
+    let active = query.activecode.unwrap_or(200);
+    let standby = query.standbycode.unwrap_or(429);
+    let not_serving = query.haunhealthycode.unwrap_or(STATUS_NOT_SERVING);
+    let stale = query.stalecode.unwrap_or(if query.standbyok { active } else { standby });
     let problems = health::problems(service.node());
     let allows_reads = |problem: &Problem| {
         matches!(problem, Problem::NoMajority { .. } | Problem::NoLeader { .. } | Problem::Waiting(_))
@@ -54,8 +139,9 @@ pub fn health(service: &Service, call: &Call) -> Result<Answer, Failure> {
         .as_ref()
         .and_then(|cluster| service.fallback_age(cluster))
         .filter(|_| problems.iter().all(allows_reads));
-    let (rejoining, is_starting) = (service.node().rejoining(), service.node().is_starting());
-    let is_starting = is_starting || super::seal_join::awaited_shares(service.node()).is_some();
+    let rejoining = service.node().rejoining();
+    let is_starting =
+        service.node().is_starting() || super::seal_join::awaited_shares(service.node()).is_some();
     let status = match &cluster {
         None if rejoining.is_some() || is_starting => sealed_code,
         None => uninitialized,
@@ -63,39 +149,28 @@ pub fn health(service: &Service, call: &Call) -> Result<Answer, Failure> {
         Some(_) if sealed => sealed_code,
         Some(_) if stale_for.is_some() => stale,
         Some(_) if !problems.is_empty() => not_serving,
-        Some(_) if leads || standby_ok => active,
+        Some(_) if leads || query.standbyok => active,
         Some(_) => standby,
     };
-    let mut body = json!({
-        "initialized": cluster.is_some() || rejoining.is_some() || is_starting,
-        "sealed": sealed,
-        "standby": !leads,
-        "performance_standby": false,
-        "replication_performance_mode": "disabled",
-        "replication_dr_mode": "disabled",
-        "server_time_utc": wall_clock_ms() / 1000,
-        "version": version(),
-    });
-    let fields = body.as_object_mut().expect("built as an object");
-    add_problems(fields, &problems);
-    if let Some(age) = stale_for {
-        fields.insert("serving".to_owned(), json!(false));
-        fields.insert("stale_for_ms".to_owned(), json!(age.as_millis() as u64));
-    }
-    add_warnings(fields, service);
-    if let Some(cluster) = cluster.as_ref().filter(|_| !leads && !sealed && !fenced) {
-        fields.insert("ha_connection_healthy".to_owned(), json!(!cluster.is_cut_off()));
-    }
-    if fenced {
-        fields.insert("removed_from_cluster".to_owned(), json!(true));
-    }
-    if let Some(reason) = rejoining {
-        fields.insert("rejoining".to_owned(), json!(*reason));
-    }
-    if let Some(cluster) = cluster.filter(|_| !sealed) {
-        add_cluster_name(fields, service, &cluster);
-    }
-    Ok(Answer::bare(status, &body))
+    let follower = cluster.as_ref().filter(|_| !leads && !sealed && !fenced);
+    let body = NodeHealth {
+        initialized: cluster.is_some() || rejoining.is_some() || is_starting,
+        sealed,
+        standby: !leads,
+        performance_standby: false,
+        replication_performance_mode: "disabled".to_owned(),
+        replication_dr_mode: "disabled".to_owned(),
+        server_time_utc: wall_clock_ms() / 1000,
+        version: version(),
+        readiness: Readiness { serving: problems.is_empty() && stale_for.is_none(), ..readiness(&problems) },
+        stale_for_ms: stale_for.map(|age| age.as_millis() as u64),
+        warnings: warnings(service),
+        ha_connection_healthy: follower.map(|cluster| !cluster.is_cut_off()),
+        removed_from_cluster: fenced,
+        rejoining: rejoining.as_deref().cloned(),
+        cluster: cluster.filter(|_| !sealed).map(|cluster| identity(service, &cluster)),
+    };
+    Ok(Answer::bare(status, &body.view()))
 }
 
 pub fn seal_status(service: &Service) -> Answer {
@@ -106,40 +181,32 @@ pub fn seal_status(service: &Service) -> Answer {
     // Clients that make a cluster ask for recovery keys then, and not for keys that unseal.
     let own = service.node().config.seals.iter().find(|seal| !seal.is_disabled());
     let unseals_itself = config.as_ref().map_or(own.is_some(), SealConfig::is_automatic);
-    let mut body = json!({
-        "type": config.as_ref().map_or(own.map_or("shamir", Seal::kind), SealConfig::seal_type),
-        "initialized": config.is_some(),
-        "sealed": sealed,
-        "t": config.as_ref().map_or(0, SealConfig::threshold),
-        "n": config.as_ref().map_or(0, SealConfig::shares),
-        "progress": attempt.progress,
-        "nonce": attempt.nonce,
-        "recovery_seal": unseals_itself,
-        "version": version(),
-        "migration": false,
-        "storage_type": "raft",
-    });
-    let fields = body.as_object_mut().expect("built as an object");
-    if unseals_itself {
-        fields.insert("recovery_seal_type".to_owned(), "shamir".into());
+    let mut body = SealStatus {
+        kind: config.as_ref().map_or(own.map_or("shamir", Seal::kind), SealConfig::seal_type).to_owned(),
+        initialized: config.is_some(),
+        sealed,
+        threshold: config.as_ref().map_or(0, SealConfig::threshold),
+        shares: config.as_ref().map_or(0, SealConfig::shares),
+        progress: attempt.progress.into(),
+        nonce: attempt.nonce,
+        recovery_seal: unseals_itself,
+        version: version(),
+        migration: false,
+        storage_type: "raft".to_owned(),
+        recovery_seal_type: unseals_itself.then(|| "shamir".to_owned()),
+        static_key: None,
+        hold: cluster.as_ref().and_then(|cluster| cluster.hold()).map(|hold| hold::api::status(&hold)),
+        warnings: warnings(service),
+        readiness: readiness(&health::problems(service.node())),
+        cluster: cluster.as_ref().filter(|_| !sealed).map(|cluster| identity(service, cluster)),
+    };
+    if let Some((shares, threshold, progress)) = super::seal_join::awaited_shares(service.node()) {
+        body = SealStatus { initialized: true, sealed: true, shares, threshold, progress, ..body };
     }
-    if let Some((shares, threshold, given)) = super::seal_join::awaited_shares(service.node()) {
-        let joining =
-            json!({ "initialized": true, "sealed": true, "n": shares, "t": threshold, "progress": given });
-        fields.extend(joining.as_object().cloned().unwrap_or_default());
-    }
-    if let Some(hold) = cluster.as_ref().and_then(|cluster| cluster.hold()) {
-        fields.insert("hold".to_owned(), hold.status());
-    }
-    add_warnings(fields, service);
     if let (Some(cluster), Some(config)) = (&cluster, &config) {
-        add_seals(fields, cluster, config);
+        add_seals(&mut body, cluster, config);
     }
-    add_problems(fields, &health::problems(service.node()));
-    if let Some(cluster) = cluster.filter(|_| !sealed) {
-        add_cluster_name(fields, service, &cluster);
-    }
-    Answer::bare(200, &body)
+    Answer::bare(200, &body.view())
 }
 
 pub fn leader(service: &Service) -> Result<Answer, Failure> {
@@ -153,21 +220,19 @@ pub fn leader(service: &Service) -> Result<Answer, Failure> {
     let raft = cluster.raft_metrics();
     // The node that this one last took for the leader may be long dead.
     let leader = cluster.leader().filter(|_| !cluster.is_cut_off());
-    let mut body = json!({
-        "ha_enabled": true,
-        "is_self": leader == Some(cluster.node_id),
-        "performance_standby": false,
-        "performance_standby_last_remote_wal": 0,
-        "raft_committed_index": raft.local_committed.map_or(0, |id| id.index),
-        "raft_applied_index": cluster.reader.applied_index(),
-    });
-    let fields = body.as_object_mut().expect("built as an object");
-    add_problems(fields, &health::problems(service.node()));
-    if let Some(node) = leader.and_then(|id| cluster.node(id)) {
-        fields.insert("leader_address".to_owned(), json!(node.api_addr));
-        fields.insert("leader_cluster_address".to_owned(), json!(format!("https://{}", node.cluster_addr)));
-    }
-    Ok(Answer::bare(200, &body))
+    let node = leader.and_then(|id| cluster.node(id));
+    let body = LeaderStatus {
+        ha_enabled: true,
+        is_self: leader == Some(cluster.node_id),
+        performance_standby: false,
+        performance_standby_last_remote_wal: 0,
+        raft_committed_index: raft.local_committed.map_or(0, |id| id.index),
+        raft_applied_index: cluster.reader.applied_index(),
+        readiness: readiness(&health::problems(service.node())),
+        leader_cluster_address: node.as_ref().map(|node| format!("https://{}", node.cluster_addr)),
+        leader_address: node.map(|node| node.api_addr),
+    };
+    Ok(Answer::bare(200, &body.view()))
 }
 
 /// Whether this node leads, and not only believes it.
@@ -175,16 +240,12 @@ pub fn leads(cluster: &Cluster) -> bool {
     cluster.leader() == Some(cluster.node_id) && !cluster.is_cut_off()
 }
 
-/// Whether the node can serve now, and why not.
-fn add_problems(fields: &mut Map<String, Value>, problems: &[Problem]) {
-    fields.insert("serving".to_owned(), json!(problems.is_empty()));
-    if !problems.is_empty() {
-        fields.insert("reasons".to_owned(), problems.iter().map(Problem::to_json).collect());
-    }
+fn readiness(problems: &[Problem]) -> Readiness {
+    Readiness { serving: problems.is_empty(), reasons: problems.iter().map(Problem::described).collect() }
 }
 
-/// Adds what needs an operator's attention, although the node serves.
-fn add_warnings(fields: &mut Map<String, Value>, service: &Service) {
+/// What needs an operator's attention, although the node serves.
+fn warnings(service: &Service) -> Vec<String> {
     let node = service.node();
     let mut all =
         Vec::from_iter(node.api_certificates().iter().find_map(|certificate| certificate.warning()));
@@ -193,24 +254,23 @@ fn add_warnings(fields: &mut Map<String, Value>, service: &Service) {
             crate::warnings::ALL.iter().filter(|warning| !warning.findings(node, &cluster).is_empty());
         all.extend(present.map(|warning| format!("{}: run 'conclave doctor'", warning.summary)));
     }
-    if !all.is_empty() {
-        fields.insert("warnings".to_owned(), json!(all));
-    }
+    all
 }
 
 /// Adds which automatic seals do not work. Anybody may read this, so the reasons are given only while the node waits: then
 /// nobody can show a token.
-fn add_seals(fields: &mut Map<String, Value>, cluster: &Cluster, config: &SealConfig) {
+fn add_seals(body: &mut SealStatus, cluster: &Cluster, config: &SealConfig) {
     let waits = cluster.waits_for_keys();
     for slot in config.slots() {
-        let (name, proof) = (&slot.name, cluster.seal.proofs.of(&slot.name));
+        let name = &slot.name;
+        let proof = cluster.seal.proofs.of(name);
         if let Some(proof) = proof.as_ref().filter(|_| slot.is_direct()) {
             let status = match proof {
                 Ok(_) => "present",
                 Err(SealError::WrongKey(_)) => "wrong",
                 Err(_) => "missing",
             };
-            fields.insert("static_key".to_owned(), status.into());
+            body.static_key = Some(status.to_owned());
         }
         let warning = match proof {
             Some(Err(error)) if waits => format!("this node waits for the seal {name}: {error}"),
@@ -220,14 +280,11 @@ fn add_seals(fields: &mut Map<String, Value>, cluster: &Cluster, config: &SealCo
             Some(Err(_)) => format!("the seal {name} does not work: 'conclave operator seals list' says why"),
             _ => continue,
         };
-        if let Value::Array(warnings) = fields.entry("warnings").or_insert_with(|| json!([])) {
-            warnings.push(warning.into());
-        }
+        body.warnings.push(warning);
     }
 }
 
-fn add_cluster_name(fields: &mut Map<String, Value>, service: &Service, cluster: &Cluster) {
-    let name = service.node().config.cluster_name.clone().unwrap_or_else(|| cluster.name());
-    fields.insert("cluster_name".to_owned(), json!(name));
-    fields.insert("cluster_id".to_owned(), json!(cluster.uuid()));
+fn identity(service: &Service, cluster: &Cluster) -> ClusterIdentity {
+    let cluster_name = service.node().config.cluster_name.clone().unwrap_or_else(|| cluster.name());
+    ClusterIdentity { cluster_name, cluster_id: cluster.uuid() }
 }

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_kernel::{Error, Reply, fields, format};
+use conclave_kernel::{Error, Reply, format};
 use conclave_proto::txn::Outcome;
+use conclave_schema::{Request, Response};
 use serde_json::json;
 
 use super::cluster_ca::unconfirmed_members;
@@ -23,11 +24,24 @@ use crate::service::route::Route;
 /// How long the answer to a step of a rekey waits for the members.
 const REKEY_TIMEOUT: Duration = Duration::from_secs(3);
 
+#[derive(Request)]
+pub struct StrictModeRequest {
+    /// Peers unseal nobody, and no disk has a key for the cluster port.
+    #[api(required)]
+    enabled: Option<bool>,
+}
+
+#[derive(Response)]
+pub struct StrictMode {
+    enabled: bool,
+}
+
 pub async fn answer(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> Result<Answer, Failure> {
     let mut warnings = Vec::new();
     if call.changes() {
-        let is_strict =
-            fields::boolean(call.json()?, "enabled")?.ok_or_else(|| Failure::invalid("missing enabled"))?;
+        let is_strict = StrictModeRequest::parse(call.json()?)?
+            .enabled
+            .ok_or_else(|| Failure::invalid("missing enabled"))?;
         cluster.require_format(format::NODE_KEYS).await?;
         if is_strict {
             warnings.extend(check_restarts(service, cluster).await?);
@@ -38,7 +52,7 @@ pub async fn answer(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
             format!("A member's key stays as it is until its seal or key shares have unsealed it ({member})")
         }));
     }
-    let reply = Reply::json(&json!({ "enabled": KeySettings::load(cluster)?.is_strict }));
+    let reply = Reply::of(&StrictMode { enabled: KeySettings::load(cluster)?.is_strict });
     Ok(Answer::of(Reply { warnings, ..reply }, Shape::Envelope, None))
 }
 

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use conclave_api::cluster::init::{CheckShareRequest, CheckedShare, UnsealRequest};
 use conclave_core::seal::load_config;
 use conclave_kernel::{Error, Reply};
-use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::status::seal_status;
@@ -24,15 +24,14 @@ const SHARE_BYTES_MIN: usize = 16;
 const CATCH_UP: Duration = Duration::from_secs(5);
 
 pub async fn unseal(service: &Service, call: &Call) -> Result<Answer, Failure> {
-    let body = call.json()?;
-    let reset = body.get("reset").and_then(Value::as_bool).unwrap_or(false);
-    let share = body.get("key").and_then(Value::as_str).unwrap_or_default();
+    let UnsealRequest { key, reset, migrate } = UnsealRequest::parse(call.json()?)?;
+    let share = key.as_str();
     if share.is_empty() && !reset {
         return Err(Failure::invalid(
             "'key' must be specified in request body as JSON, or 'reset' set to true",
         ));
     }
-    if body.get("migrate").and_then(Value::as_bool) == Some(true) {
+    if migrate {
         return Err(Failure::invalid(
             "seals are changed while the cluster serves, so this key was not used. Unseal without -migrate if \
              the node is sealed; then run 'conclave operator seals add NAME' for the new seal, and 'conclave \
@@ -80,17 +79,19 @@ pub async fn unseal(service: &Service, call: &Call) -> Result<Answer, Failure> {
 
 /// `sys/check-share`: only compares hashes, so an attempt to unseal stays as it is.
 pub async fn check_share(service: &Service, call: &Call) -> Result<Answer, Failure> {
-    let share = call.json()?.get("key").and_then(Value::as_str).filter(|share| !share.is_empty());
-    let share = share.ok_or_else(|| Failure::invalid("'key' must be the key share to check"))?;
+    let share = CheckShareRequest::parse(call.json()?)?.key;
+    if share.is_empty() {
+        return Err(Failure::invalid("'key' must be the key share to check"));
+    }
     let cluster = service.cluster()?;
     // A node that lags would still accept the shares that a rekey has replaced.
     let is_current = service.try_read_index(&cluster).await?.is_some();
     let config = cluster.seal_config().ok_or(Failure::NotInitialized)?;
-    let mut reply = Reply::json(&json!({
-        "number": config.check_share(share)?,
-        "shares": config.shares(),
-        "threshold": config.threshold(),
-    }));
+    let mut reply = Reply::of(&CheckedShare {
+        number: config.check_share(&share)?,
+        shares: config.shares(),
+        threshold: config.threshold(),
+    });
     if !is_current {
         let warning =
             "this node reaches no majority: the key shares may have been replaced without its knowledge";

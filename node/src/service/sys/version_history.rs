@@ -4,9 +4,10 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
+use conclave_api::cluster::node::InstalledVersion;
 use conclave_kernel::time::time_text;
 use conclave_runtime::clock::wall_clock_ns;
-use serde_json::{Map, json};
+use conclave_schema::list::KeysWithInfo;
 
 use crate::envelope::Shape;
 use crate::failure::Failure;
@@ -37,11 +38,11 @@ pub fn note(data_dir: &Path) {
 
 pub async fn list(data_dir: PathBuf) -> Result<Answer, Failure> {
     let read = tokio::task::spawn_blocking(move || releases(&data_dir)).await.map_err(Failure::internal)?;
-    let (mut keys, mut details) = (Vec::<String>::new(), Map::new());
-    for (version, time) in read.map_err(Failure::internal)? {
-        let about = json!({ "build_date": "", "previous_version": keys.last(), "timestamp_installed": time });
-        details.insert(version.clone(), about);
-        keys.push(version);
-    }
-    Ok(Answer::data(&json!({ "keys": keys, "key_info": details }), Shape::Envelope))
+    let mut previous = None;
+    let describe = |(version, timestamp_installed): (String, String)| {
+        let previous_version = previous.replace(version.clone());
+        (version, InstalledVersion { build_date: String::new(), previous_version, timestamp_installed })
+    };
+    let history: KeysWithInfo<_> = read.map_err(Failure::internal)?.into_iter().map(describe).collect();
+    Ok(Answer::data(&history, Shape::Envelope))
 }

@@ -3,10 +3,14 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use conclave_api::cluster::node::{DoctorFinding, DoctorReport, Readiness};
+use conclave_api::cluster::offline::{DataInventory, DataSet};
 use conclave_client::{Client, Request};
+use conclave_schema::{Encode as _, Response as _};
 use conclave_toolkit::failure::Failure;
-use serde_json::{Value, json};
+use serde_json::Value;
 
+use crate::command::common::pages::items;
 use crate::local::ExamineData;
 use crate::output::{Report, table};
 use crate::terminal::{Progress, printable};
@@ -53,44 +57,32 @@ pub async fn run(args: Doctor, client: &Client) -> Result<Report, Failure> {
 /// A node without keys or data can check no token, but its health says what it waits for.
 async fn of_outage(client: &Client) -> Option<Value> {
     let health = client.send(Request::get("sys/health").any_status()).await.ok()?;
-    let reasons = health.data()["reasons"].as_array()?;
-    reasons.iter().find(|reason| reason["code"] == "rejoining" || reason["code"] == "no_majority")?;
-    let reasons: Vec<_> = reasons.iter().filter_map(|reason| reason["message"].as_str()).collect();
+    let reasons = Readiness::from_json(health.data()).ok()?.reasons;
+    reasons.iter().find(|reason| reason.code == "rejoining" || reason.code == "no_majority")?;
+    let reasons: Vec<_> = reasons.into_iter().map(|reason| reason.message).collect();
     let remedy = "Start and unseal the other nodes. At a second site whose first is lost, use 'conclave operator site promote'. \
                   Otherwise, if no majority of them can serve, stop them all, and run this at each: it shows \
                   the node's data, and the command that recovers the cluster from it";
-    Some(json!({ "findings": [{
-        "code": "outage",
-        "nodes": [],
-        "problem": format!("Nothing else could be examined: {}", reasons.join("; ")),
-        "remedy": remedy,
-        "commands": ["conclave doctor -data-dir=DIR"],
-    }] }))
+    let outage = DoctorFinding {
+        code: "outage".to_owned(),
+        nodes: Vec::new(),
+        problem: format!("Nothing else could be examined: {}", reasons.join("; ")),
+        remedy: remedy.to_owned(),
+        commands: vec!["conclave doctor -data-dir=DIR".to_owned()],
+    };
+    Some(DoctorReport { findings: Some(vec![outage]), notes: Vec::new() }.to_json())
 }
 
 pub fn run_offline(args: &Doctor, examine: ExamineData) -> Result<Report, Failure> {
     let examined = examine(&args.data_dir).map_err(|reason| Failure::local(format!("Error: {reason}")))?;
-    let text = |value: &Value, absent: &str| match value {
-        Value::Null => absent.to_owned(),
-        Value::String(text) => printable(text),
-        other => other.to_string(),
-    };
-    let columns = [
-        ("node", ""),
-        ("folder", "in use"),
-        ("last_term", "n/a"),
-        ("last_index", "n/a"),
-        ("last_write", "n/a"),
-        ("problem", "none"),
-    ];
-    let sets = examined["data"].as_array().into_iter().flatten();
-    let rows: Vec<_> = sets.map(|set| columns.map(|(name, absent)| text(&set[name], absent))).collect();
+    let inventory = DataInventory::from_json(&examined)?;
+    let rows: Vec<_> = inventory.data.iter().map(data_row).collect();
     let data = table::columns(["Node", "Data", "Term", "Index", "Last Write", "Damage"], &rows);
-    let recovery = match examined["recovery"]["command"].as_str() {
-        Some(command) => format!(
+    let recovery = match inventory.recovery {
+        Some(advice) => format!(
             "Only if no majority of the nodes can serve: stop all nodes, and recover from the data with the highest term, and then\n\
              the highest index, unless you have a newer backup. Of the data above, that is:\n    {}\n",
-            printable(command)
+            printable(&advice.command)
         ),
         None => {
             "No recovery can use this data. Examine another node, or restore a backup into a new cluster.\n"
@@ -100,32 +92,48 @@ pub fn run_offline(args: &Doctor, examine: ExamineData) -> Result<Report, Failur
     report(args, examined, &format!("{data}\n{recovery}\n"))
 }
 
+fn data_row(set: &DataSet) -> [String; 6] {
+    let [term, index, time] = match &set.extent {
+        Some(extent) => {
+            [extent.last_term.to_string(), extent.last_index.to_string(), printable(&extent.last_write)]
+        }
+        None => ["n/a"; 3].map(str::to_owned),
+    };
+    let folder = printable(set.folder.as_deref().unwrap_or("in use"));
+    let damage = printable(set.problem.as_deref().unwrap_or("none"));
+    [printable(&set.node), folder, term, index, time, damage]
+}
+
 fn report(args: &Doctor, mut examined: Value, preface: &str) -> Result<Report, Failure> {
-    let all = examined["findings"].take();
-    let all = all
-        .as_array()
-        .ok_or_else(|| Failure::local("Error: the server's response has no list of findings"))?;
-    let (ignored, findings): (Vec<_>, Vec<_>) =
-        all.iter().partition(|finding| args.ignore.iter().any(|code| finding["code"] == *code));
-    examined["findings"] = json!(findings);
-    examined["ignored"] = json!(ignored);
+    let DoctorReport { findings, notes } = DoctorReport::from_json(&examined)?;
+    let all =
+        findings.ok_or_else(|| Failure::local("Error: the server's response has no list of findings"))?;
+    let is_ignored = |finding: &DoctorFinding| args.ignore.contains(&finding.code);
+    // The JSON output has each finding as the server has sent it.
+    let sent = examined["findings"].take();
+    for (name, wanted) in [("findings", false), ("ignored", true)] {
+        let chosen = all.iter().zip(items(&sent)).filter(|(finding, _)| is_ignored(finding) == wanted);
+        examined[name] = chosen.map(|(_, json)| json.clone()).collect();
+    }
+    let (ignored, findings): (Vec<_>, Vec<_>) = all.into_iter().partition(is_ignored);
     let mut report = Report::new(format!("{preface}{}", render(&findings, ignored.len())), &examined);
-    for note in examined["notes"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+    for note in notes {
         report = report.with_hint(format!("Note: {note}"));
     }
     Ok(report.with_code(if findings.is_empty() { 0 } else { CODE_FINDINGS }))
 }
 
-fn render(findings: &[&Value], ignored: usize) -> String {
-    let text = |value: &Value| printable(value.as_str().unwrap_or_default());
-    let texts = |list: &Value| list.as_array().into_iter().flatten().map(text).collect::<Vec<_>>();
+fn render(findings: &[DoctorFinding], ignored: usize) -> String {
+    let texts = |list: &[String]| list.iter().map(|text| printable(text)).collect::<Vec<_>>();
     let mut shown = String::new();
     for finding in findings {
-        let nodes = texts(&finding["nodes"]).join(", ");
+        let nodes = texts(&finding.nodes).join(", ");
         let nodes = if nodes.is_empty() { nodes } else { format!(" ({nodes})") };
-        let [code, problem, remedy] = ["code", "problem", "remedy"].map(|name| text(&finding[name]));
+        let code = printable(&finding.code);
+        let problem = printable(&finding.problem);
+        let remedy = printable(&finding.remedy);
         shown.push_str(&format!("{code}{nodes}: {problem}.\n  {remedy}.\n"));
-        shown.extend(texts(&finding["commands"]).iter().map(|command| format!("    {command}\n")));
+        shown.extend(texts(&finding.commands).iter().map(|command| format!("    {command}\n")));
         shown.push('\n');
     }
     let count = match findings.len() {
@@ -139,14 +147,21 @@ fn render(findings: &[&Value], ignored: usize) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
     fn a_finding_is_shown_with_its_nodes_and_commands_and_without_control_characters() {
+        let read = |finding: Value| DoctorFinding::from_json(&finding).unwrap();
         let finding = json!({ "code": "c", "problem": "P", "nodes": ["n1", "n2"], "remedy": "R", "commands": ["x", "y"] });
-        assert_eq!(render(&[&finding], 2), "c (n1, n2): P.\n  R.\n    x\n    y\n\n1 finding, 2 ignored.\n");
+        assert_eq!(
+            render(&[read(finding)], 2),
+            "c (n1, n2): P.\n  R.\n    x\n    y\n\n1 finding, 2 ignored.\n"
+        );
         assert!(
-            !render(&[&json!({ "problem": "\u{1b}[2J", "commands": ["\r"] })], 0).contains(['\u{1b}', '\r'])
+            !render(&[read(json!({ "problem": "\u{1b}[2J", "commands": ["\r"] }))], 0)
+                .contains(['\u{1b}', '\r'])
         );
         assert_eq!(render(&[], 0), "No findings.\n");
     }

@@ -3,11 +3,13 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use conclave_api::cluster::node::MonitorQuery;
 use conclave_client::{Client, Error};
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::json::object;
 use tokio::io::AsyncWrite;
 
-use crate::output::Report;
+use crate::output::{Report, value};
 
 const RIGHTS: &str = "The token's policies must allow \"read\" and \"sudo\" at sys/monitor.";
 /// A stream that breaks after this long has met a limit for idle or long connections, and is opened again.
@@ -39,7 +41,9 @@ pub async fn follow(
     format: &str,
     sink: &mut (impl AsyncWrite + Unpin),
 ) -> Error {
-    let query = [("log_level", level), ("log_format", format)].map(|(name, text)| (name.into(), text.into()));
+    let fields = MonitorQuery { log_level: level.to_owned(), log_format: format.to_owned() }.to_body();
+    let query: Vec<_> =
+        object(&fields).iter().map(|(name, field)| (name.clone(), value::plain(field))).collect();
     loop {
         let began = Instant::now();
         match client.download_with_query("sys/monitor", &query, sink).await {

@@ -1,11 +1,15 @@
 //! `conclave members`, `join-token`, `join` and `leave`: manages the members of the cluster.
 
 use clap::Args;
+use conclave_api::cluster::join::{JoinTokenRequest, NewJoinToken, RaftJoinRequest, RaftJoinResult};
+use conclave_api::cluster::members::{ClusterMember, ClusterMembers, HaNode, HaStatus};
+use conclave_api::cluster::node::InstalledVersion;
 use conclave_client::{Client, Method, Request, UNTRUSTED};
+use conclave_schema::list::KeysWithInfo;
+use conclave_schema::{Deferred, Encode, Response as _};
 use conclave_toolkit::failure::Failure;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::command::common::pages::items;
 use crate::command::{send_to_node, trimmed};
 use crate::output::{Report, table, value};
 
@@ -34,25 +38,25 @@ pub struct Join {
 
 pub async fn members(client: &Client) -> Result<Report, Failure> {
     let answer = client.send(Request::get("sys/cluster/members")).await?;
-    Ok(Report::answer(&answer, render(&answer.data()["members"])))
+    Ok(Report::answer(&answer, render(&ClusterMembers::from_json(answer.data())?.members)))
 }
 
 /// `operator members`, with Vault's columns and JSON.
 pub async fn ha_status(client: &Client) -> Result<Report, Failure> {
     let answer = client.send(Request::get("sys/ha-status")).await?;
-    let nodes = &answer.data()["nodes"];
-    let fields = [
-        "hostname",
-        "api_address",
-        "cluster_address",
-        "active_node",
-        "version",
-        "upgrade_version",
-        "redundancy_zone",
-        "last_echo",
-    ];
-    let rows: Vec<_> =
-        items(nodes).iter().map(|node| fields.map(|name| value::cell(name, &node[name]))).collect();
+    let row = |node: &HaNode| {
+        [
+            cell(&node.hostname),
+            cell(&node.api_address),
+            cell(&node.cluster_address),
+            cell(&node.active_node),
+            cell(&node.version),
+            cell(&node.upgrade_version),
+            cell(&node.redundancy_zone),
+            cell(&node.last_echo),
+        ]
+    };
+    let rows: Vec<_> = HaStatus::from_json(answer.data())?.nodes.iter().map(row).collect();
     let headings = [
         "Host Name",
         "API Address",
@@ -63,88 +67,84 @@ pub async fn ha_status(client: &Client) -> Result<Report, Failure> {
         "Redundancy Zone",
         "Last Echo",
     ];
-    Ok(Report::new(table::columns(headings, &rows), &json!({ "Nodes": nodes })))
+    Ok(Report::new(table::columns(headings, &rows), &json!({ "Nodes": answer.data()["nodes"] })))
 }
 
 pub async fn version_history(client: &Client) -> Result<Report, Failure> {
     let answer = client.first_node().send(Request::list("sys/version-history")).await?;
-    let row = |version: &str| {
-        [version.to_owned(), value::plain(&answer.data()["key_info"][version]["timestamp_installed"])]
+    let history = KeysWithInfo::<InstalledVersion>::from_json(answer.data())?;
+    let row = |version: &String| {
+        let time = history.key_info.get(version).map(|installed| &installed.timestamp_installed);
+        [version.clone(), value::plain(&time.to_json())]
     };
-    let rows: Vec<_> = answer.keys().into_iter().map(row).collect();
+    let rows: Vec<_> = history.keys.iter().map(row).collect();
     Ok(Report::answer(&answer, table::columns(["Version", "Installation Time"], &rows)))
 }
 
-fn render(members: &Value) -> String {
-    let text = |member: &Value, name: &str| value::cell(name, &member[name]);
-    let rows: Vec<_> = members
-        .as_array()
-        .into_iter()
-        .flatten()
-        .map(|member| {
-            let [id, api, cluster, role] =
-                ["id", "api_addr", "cluster_addr", "role"].map(|name| text(member, name));
-            let mut notes = vec![status(member)];
-            notes.extend(member["pending"].as_str().map(|change| format!("{change} pending")));
-            notes.extend(items(&member["warnings"]).iter().map(|warning| text(warning, "message")));
-            [id, api, cluster, role, notes.join("; ")]
-        })
-        .collect();
+/// As in Vault's tables.
+fn cell(field: &impl Encode) -> String {
+    value::cell("", &field.to_json())
+}
+
+fn render(members: &[ClusterMember]) -> String {
+    let row = |member: &ClusterMember| {
+        [
+            cell(&member.id),
+            cell(&member.api_addr),
+            cell(&member.cluster_addr),
+            cell(&member.role),
+            status(member),
+        ]
+    };
+    let rows: Vec<_> = members.iter().map(row).collect();
     // Scripts read the columns of a cluster that has neither zones nor non-voters.
-    if items(members).iter().all(|member| zone(member).is_none() && without_vote(member).is_none()) {
+    if members.iter().all(|member| member.zone.is_empty() && member.is_meant_to_vote()) {
         return table::columns(["Node", "API Address", "Cluster Address", "Role", "Status"], &rows);
     }
-    let widened = |([id, api, cluster, role, status], member): ([String; 5], &Value)| {
-        let role = without_vote(member).filter(|_| role == "learner").map_or(role, str::to_owned);
-        let lag = member["lag_ms"].as_u64().map_or("n/a".to_owned(), |ms| format!("{}s", ms / 1000));
-        [id, api, cluster, role, zone(member).unwrap_or("n/a").to_owned(), lag, status]
+    let widened = |([id, api, cluster, role, status], member): ([String; 5], &ClusterMember)| {
+        let role =
+            if role == "learner" && !member.is_meant_to_vote() { member.suffrage.clone() } else { role };
+        let lag = member.lag_ms.map_or("n/a".to_owned(), |ms| format!("{}s", ms / 1000));
+        [id, api, cluster, role, cell(&member.zone), lag, status]
     };
-    let mut rows: Vec<_> = rows.into_iter().zip(items(members)).map(widened).collect();
+    let mut rows: Vec<_> = rows.into_iter().zip(members).map(widened).collect();
     rows.sort_by_cached_key(|[id, .., zone, _, _]| (zone.clone(), id.clone()));
     table::columns(["Node", "API Address", "Cluster Address", "Role", "Zone", "Lag", "Status"], &rows)
 }
 
-fn zone(member: &Value) -> Option<&str> {
-    member["zone"].as_str().filter(|zone| !zone.is_empty())
+fn status(member: &ClusterMember) -> String {
+    let mut notes = vec![condition(member)];
+    notes.extend(member.heavy_callers.iter().map(|caller| format!("heavy caller: {caller}")));
+    notes.extend(member.pending.iter().map(|change| format!("{change} pending")));
+    notes.extend(member.warnings.iter().map(|warning| cell(&warning.message)));
+    notes.join("; ")
 }
 
-/// "non-voter" or "spare", if the member is meant to be one.
-fn without_vote(member: &Value) -> Option<&str> {
-    member["suffrage"].as_str().filter(|suffrage| *suffrage != "voter")
-}
-
-fn status(member: &Value) -> String {
-    let callers = member["heavy_callers"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    callers.fold(condition(member), |status, caller| format!("{status}; heavy caller: {caller}"))
-}
-
-fn condition(member: &Value) -> String {
-    match (member["status"].as_str(), member["dead_since"].as_str()) {
-        (Some(status), Some(since)) => format!("{status} since {since}"),
-        (Some(_), None) if member["sealed"] == true => "sealed".to_owned(),
-        (Some(_), None) if member["serving"] == false => {
-            let reasons = member["reasons"].as_array().into_iter().flatten();
-            let reasons: Vec<_> = reasons.filter_map(|reason| reason["message"].as_str()).collect();
+fn condition(member: &ClusterMember) -> String {
+    match &member.dead_since {
+        // Older servers do not report it.
+        _ if member.status.is_empty() => "n/a".to_owned(),
+        Some(since) => format!("{} since {since}", member.status),
+        None if member.sealed == Some(true) => "sealed".to_owned(),
+        None if member.serving == Some(false) => {
+            let reasons: Vec<_> = member.reasons.iter().map(|reason| reason.message.as_str()).collect();
             format!("not serving: {}", reasons.join("; "))
         }
-        (Some(status), None) => status.to_owned(),
-        // Older servers do not report it.
-        (None, _) => "n/a".to_owned(),
+        None => member.status.clone(),
     }
 }
 
 pub async fn join_token(args: JoinToken, client: &Client) -> Result<Report, Failure> {
-    let mut body = json!({ "ttl": args.ttl });
-    if let Some(member) = args.replace {
-        body["replace"] = member.into();
-    }
+    let body = JoinTokenRequest { ttl_ms: Deferred::from_flag(args.ttl), replace: args.replace }.to_body();
     let answer = client.send(Request::post("sys/cluster/join-token", body)).await?;
-    let token = answer.data()["token"]
-        .as_str()
-        .ok_or_else(|| Failure::refused("the server's response contains no join token"))?;
+    let made = NewJoinToken::from_json(answer.data())?;
+    let token = made.token.as_str();
+    if token.is_empty() {
+        return Err(Failure::refused("the server's response contains no join token"));
+    }
     // The client's own address may be reachable only from this machine.
     let own = client.addresses().first().copied().unwrap_or_default();
-    let address = answer.data()["api_addr"].as_str().unwrap_or(own);
+    let address = made.api_addr.as_deref().unwrap_or(own);
     let table = format!(
         "Join token: {token}\n\nIt can be used once. On the new node, while its server is running:\n\n    \
          conclave join --addr {address} --token {token}\n"
@@ -157,11 +157,13 @@ pub async fn join(args: Join, client: &Client) -> Result<Report, Failure> {
         "-" => crate::input::line(std::io::stdin().lock())?,
         _ => args.token,
     };
-    let mut body = json!({"leader_api_addr": trimmed(&args.addr), "token": token});
-    if args.non_voter {
-        body["non_voter"] = true.into();
-    }
-    let answer = send_to_node(client, Method::Put, "sys/storage/raft/join", body).await;
+    let request = RaftJoinRequest {
+        leader_api_addr: trimmed(&args.addr).to_owned(),
+        token: token.into(),
+        non_voter: args.non_voter.into(),
+        ..RaftJoinRequest::default()
+    };
+    let answer = send_to_node(client, Method::Put, "sys/storage/raft/join", request.to_body()).await;
     let answer = answer.map_err(|failure| {
         let reason = failure.to_string();
         if !reason.contains(UNTRUSTED) {
@@ -174,8 +176,8 @@ pub async fn join(args: Join, client: &Client) -> Result<Report, Failure> {
              or pass its CA certificate with --ca-cert: tls/ca.pem in its data directory"
         ))
     })?;
-    let joined = answer.get("joined").or_else(|| answer["data"].get("joined"));
-    if joined == Some(&Value::Bool(false)) {
+    let data = answer.get("data").filter(|data| data.is_object()).unwrap_or(&answer);
+    if RaftJoinResult::from_json(data)?.joined == Some(false) {
         return Err(Failure::refused("the node did not join the cluster: see its log for the cause"));
     }
     Ok(Report::done(format!("Success! The node is a member of the cluster of {}", args.addr)))
@@ -190,6 +192,10 @@ pub async fn leave(client: &Client) -> Result<Report, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn render(members: &serde_json::Value) -> String {
+        super::render(&Vec::from_json(members).unwrap())
+    }
 
     #[test]
     fn zones_bring_their_columns_and_a_role_is_what_a_node_does_now() {

@@ -3,9 +3,11 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use clap::Args;
+use conclave_api::cluster::ceremony::{RootGenerationRequest, RootGenerationStatus};
 use conclave_client::{Client, Request};
+use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::{pgp_keys, quorum};
 use crate::input;
@@ -72,21 +74,20 @@ pub async fn run(args: GenerateRoot, client: &Client) -> Result<Report, Failure>
         return Ok(report(&client.send(Request::get(ATTEMPT)).await?.into_body()));
     }
     if args.init {
-        let mut body = quorum::key_body(args.key.as_deref());
-        if let Some(otp) = args.otp {
-            body["otp"] = otp.into();
-        }
-        if let Some(path) = &args.pgp_key {
-            body["pgp_key"] = pgp_keys::read(path)?;
-        }
-        let begun = client.send(Request::put(ATTEMPT, body)).await;
+        let pgp_key = args.pgp_key.as_deref().map(pgp_keys::read).transpose()?.unwrap_or_default();
+        let request = RootGenerationRequest {
+            otp: args.otp,
+            pgp_key: pgp_key.into(),
+            credential: quorum::credential(args.key),
+        };
+        let begun = client.send(Request::put(ATTEMPT, request.to_body())).await;
         // Most operators run this command because they have no token.
         let hint = "without a token, authenticate with a key share: --init KEY. Without key shares, run \
                     'conclave operator recover-root' beside a node";
         return Ok(report(&begun.map_err(|error| Failure::with_permission_hint(error, hint))?.into_body()));
     }
     if args.cancel {
-        let body = quorum::key_body(args.key.as_deref());
+        let body = quorum::credential(args.key).to_body();
         client.send(Request::delete(ATTEMPT).body(body)).await?;
         return Ok(Report::done("Success! Root token generation canceled (if it was started)"));
     }
@@ -94,7 +95,7 @@ pub async fn run(args: GenerateRoot, client: &Client) -> Result<Report, Failure>
         Some(nonce) => nonce,
         None => running(client).await?,
     };
-    let body = json!({ "key": quorum::key(args.key)?, "nonce": nonce });
+    let body = quorum::submission(args.key, nonce)?;
     Ok(report(&client.send(Request::put(UPDATE, body)).await?.into_body()))
 }
 
@@ -109,16 +110,16 @@ async fn running(client: &Client) -> Result<String, Failure> {
         .await
         .map_err(|error| Failure::with_permission_hint(error, hint))?
         .into_body();
-    match status["nonce"].as_str().filter(|nonce| !nonce.is_empty()) {
-        Some(nonce) => Ok(nonce.to_owned()),
+    match RootGenerationStatus::from_json(&status)?.nonce.filter(|nonce| !nonce.is_empty()) {
+        Some(nonce) => Ok(nonce),
         None => Err(Failure::refused("no root token generation is in progress: start one with --init")),
     }
 }
 
 async fn generate_otp(client: &Client) -> Result<Report, Failure> {
     let status = client.send(Request::get(ATTEMPT)).await?.into_body();
-    let length = status["otp_length"].as_u64().and_then(|length| usize::try_from(length).ok());
-    let length = length
+    let length = RootGenerationStatus::from_json(&status)?
+        .otp_length
         .filter(|length| (1..=OTP_BYTES_MAX).contains(length))
         .ok_or_else(|| Failure::refused("the server did not report the length of the one-time password"))?;
     Ok(Report::text(one_time_password(length) + "\n"))

@@ -19,9 +19,13 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use conclave_api::cluster::init::{
+    CheckShareRequest, CheckedShare, InitRequest, InitResult, InitStatus, UnsealRequest,
+};
+use conclave_api::cluster::seals::EncryptionKeyStatus;
 use conclave_client::{Client, Method, Request};
+use conclave_schema::{Encode as _, Response};
 use conclave_toolkit::failure::Failure;
-use conclave_toolkit::json::object;
 use serde_json::{Value, json};
 
 use self::activate::Activate;
@@ -36,7 +40,7 @@ use self::snapshot::Snapshot;
 use self::static_seal::StaticSeal;
 use super::send_to_node;
 use crate::local::Local;
-use crate::output::{Format, Report, table};
+use crate::output::{Format, Report, table, value};
 use crate::session::Session;
 
 /// `init --status` of a node that is not initialised.
@@ -210,67 +214,71 @@ async fn init(args: Init, client: &Client) -> Result<Report, Failure> {
     if args.status {
         let answer = client.first_node().send(Request::get("sys/init")).await;
         let answer = answer.map_err(|error| Failure::from(error).into_local())?;
-        return Ok(match answer.data()["initialized"] {
-            Value::Bool(true) => Report::new("The node is initialized\n", answer.data()),
-            _ => Report::new("The node is not initialized\n", answer.data()).with_code(CODE_NOT_INITIALIZED),
+        return Ok(match InitStatus::from_json(answer.data())?.initialized {
+            true => Report::new("The node is initialized\n", answer.data()),
+            false => {
+                Report::new("The node is not initialized\n", answer.data()).with_code(CODE_NOT_INITIALIZED)
+            }
         });
     }
-    let mut body = json!({"secret_shares": args.key_shares, "secret_threshold": args.key_threshold});
-    if args.no_peer_unseal {
-        body["peer_unseal"] = false.into();
-    }
-    let (mut shares, mut threshold) = (args.key_shares, args.key_threshold);
+    let root_token_pgp_key = args.root_token_pgp_key.as_deref();
+    let mut request = InitRequest {
+        peer_unseal: args.no_peer_unseal.then_some(false),
+        pgp_keys: pgp_keys::read_all(&args.pgp_keys)?.into(),
+        recovery_pgp_keys: pgp_keys::read_all(&args.recovery_pgp_keys)?.into(),
+        root_token_pgp_key: root_token_pgp_key.map(pgp_keys::read).transpose()?.unwrap_or_default().into(),
+        ..InitRequest::with_shares(args.key_shares, args.key_threshold)
+    };
+    let mut shares = args.key_shares;
+    let mut threshold = args.key_threshold;
     if args.recovery_shares.is_some() || args.recovery_threshold.is_some() {
-        (shares, threshold) = (args.recovery_shares.unwrap_or(5), args.recovery_threshold.unwrap_or(3));
-        body["recovery_shares"] = shares.into();
-        body["recovery_threshold"] = threshold.into();
+        shares = args.recovery_shares.unwrap_or(5);
+        threshold = args.recovery_threshold.unwrap_or(3);
+        request.recovery_shares = i64::from(shares).into();
+        request.recovery_threshold = i64::from(threshold).into();
     }
-    let mut is_encrypted = args.root_token_pgp_key.is_some();
-    for (name, paths) in [("pgp_keys", &args.pgp_keys), ("recovery_pgp_keys", &args.recovery_pgp_keys)] {
-        if !paths.is_empty() {
-            body[name] = pgp_keys::read_all(paths)?;
-            is_encrypted = true;
-        }
-    }
-    if let Some(path) = &args.root_token_pgp_key {
-        body["root_token_pgp_key"] = pgp_keys::read(path)?;
-    }
-    let answer = send_to_node(client, Method::Put, "sys/init", body).await?;
-    Ok(initialized(&answer, shares, threshold, is_encrypted))
+    let is_encrypted =
+        root_token_pgp_key.is_some() || !args.pgp_keys.is_empty() || !args.recovery_pgp_keys.is_empty();
+    let answer = send_to_node(client, Method::Put, "sys/init", request.to_body()).await?;
+    Ok(initialized(InitResult::from_json(&answer)?, shares, threshold, is_encrypted))
+}
+
+/// What Vault's command prints as JSON.
+#[derive(Response)]
+struct InitOutput {
+    unseal_keys_b64: Vec<String>,
+    unseal_keys_hex: Vec<String>,
+    unseal_shares: u32,
+    unseal_threshold: u32,
+    recovery_keys_b64: Vec<String>,
+    recovery_keys_hex: Vec<String>,
+    recovery_keys_shares: u32,
+    recovery_keys_threshold: u32,
+    root_token: String,
 }
 
 /// The keys and the root token are shown here and never again.
-fn initialized(answer: &Value, shares: u32, threshold: u32, is_encrypted: bool) -> Report {
-    let list =
-        |name: &str| answer.get(name).filter(|keys| !keys.is_null()).cloned().unwrap_or_else(|| json!([]));
-    let mut json = json!({
-        "unseal_keys_b64": list("keys_base64"),
-        "unseal_keys_hex": list("keys"),
-        "unseal_shares": shares,
-        "unseal_threshold": threshold,
-        "recovery_keys_b64": list("recovery_keys_base64"),
-        "recovery_keys_hex": list("recovery_keys"),
-        "recovery_keys_shares": 0,
-        "recovery_keys_threshold": 0,
-        "root_token": answer["root_token"],
-    });
-    let recovers = json["recovery_keys_b64"].as_array().is_some_and(|keys| !keys.is_empty());
-    if recovers {
-        for (unseals, recovers) in
-            [("unseal_shares", "recovery_keys_shares"), ("unseal_threshold", "recovery_keys_threshold")]
-        {
-            json[recovers] = json[unseals].take();
-            json[unseals] = 0.into();
-        }
-    }
+fn initialized(made: InitResult, shares: u32, threshold: u32, is_encrypted: bool) -> Report {
+    let recovery_keys_b64 = made.recovery_keys_base64.unwrap_or_default();
+    let recovers = !recovery_keys_b64.is_empty();
+    let output = InitOutput {
+        unseal_keys_b64: made.keys_base64,
+        unseal_keys_hex: made.keys,
+        unseal_shares: if recovers { 0 } else { shares },
+        unseal_threshold: if recovers { 0 } else { threshold },
+        recovery_keys_b64,
+        recovery_keys_hex: made.recovery_keys.unwrap_or_default(),
+        recovery_keys_shares: if recovers { shares } else { 0 },
+        recovery_keys_threshold: if recovers { threshold } else { 0 },
+        root_token: made.root_token,
+    };
     let mut text = String::new();
-    for (title, name) in [("Unseal", "unseal_keys_b64"), ("Recovery", "recovery_keys_b64")] {
-        for (index, key) in json[name].as_array().into_iter().flatten().enumerate() {
-            text.push_str(&format!("{title} Key {}: {}\n", index + 1, key.as_str().unwrap_or_default()));
+    for (title, keys) in [("Unseal", &output.unseal_keys_b64), ("Recovery", &output.recovery_keys_b64)] {
+        for (index, key) in keys.iter().enumerate() {
+            text.push_str(&format!("{title} Key {}: {key}\n", index + 1));
         }
     }
-    let root_token = answer["root_token"].as_str().unwrap_or_default();
-    text.push_str(&format!("\nInitial Root Token: {root_token}\n\n"));
+    text.push_str(&format!("\nInitial Root Token: {}\n\n", output.root_token));
     text.push_str(&if recovers {
         format!(
             "The cluster unseals automatically. It has {shares} recovery keys, and {threshold} of them generate a\n\
@@ -291,26 +299,26 @@ fn initialized(answer: &Value, shares: u32, threshold: u32, is_encrypted: bool) 
     if is_encrypted {
         text.push_str(pgp_keys::HOW_TO_DECRYPT);
     }
-    Report::new(text, &json)
+    Report::new(text, &output.to_json())
 }
 
 async fn unseal(args: Unseal, client: &Client) -> Result<Report, Failure> {
-    let body = match (args.reset, args.key) {
-        (true, _) => json!({"reset": true}),
-        (false, key) if args.migrate => json!({ "key": quorum::key(key)?, "migrate": true }),
-        (false, key) => json!({ "key": quorum::key(key)? }),
+    let request = if args.reset {
+        UnsealRequest { reset: true, ..UnsealRequest::default() }
+    } else {
+        UnsealRequest { key: quorum::key(args.key)?.into(), reset: false, migrate: args.migrate }
     };
-    let answer = send_to_node(client, Method::Put, "sys/unseal", body).await?;
-    Ok(Report::new(status::render(object(&answer)), &answer))
+    let answer = send_to_node(client, Method::Put, "sys/unseal", request.to_body()).await?;
+    Ok(Report::new(status::render(&answer)?, &answer))
 }
 
 async fn check_share(args: CheckShare, client: &Client) -> Result<Report, Failure> {
-    let body = json!({ "key": quorum::key(args.key)? });
+    let body = CheckShareRequest { key: quorum::key(args.key)?.into() }.to_body();
     // An outage or a rate limit says nothing about the key.
     let answer = client.send(Request::post("sys/check-share", body)).await.map_err(|error| {
         if error.status() == Some(400) { Failure::from(error) } else { Failure::from(error).into_local() }
     })?;
-    let [number, shares, threshold] = ["number", "shares", "threshold"].map(|name| &answer.data()[name]);
+    let CheckedShare { number, shares, threshold } = CheckedShare::from_json(answer.data())?;
     let text =
         format!("The key is valid: it is share {number} of {shares}, with a threshold of {threshold}.\n");
     Ok(Report::answer(&answer, text))
@@ -325,10 +333,13 @@ async fn rotate(client: &Client) -> Result<Report, Failure> {
 /// The key's status as a table, and as the server's JSON.
 async fn key_status(client: &Client) -> Result<(String, Value), Failure> {
     let answer = client.send(Request::get("sys/key-status")).await?;
-    let status = answer.data();
-    let rows = [("Key Term", "term"), ("Install Time", "install_time"), ("Encryption Count", "encryptions")]
-        .map(|(title, name)| [title.to_owned(), crate::output::value::cell(name, &status[name])]);
-    Ok((table::columns(["Key", "Value"], &rows), status.clone()))
+    let status = EncryptionKeyStatus::from_json(answer.data())?;
+    let rows = [
+        ["Key Term".to_owned(), status.term.to_string()],
+        ["Install Time".to_owned(), value::cell("", &status.install_time.into())],
+        ["Encryption Count".to_owned(), status.encryptions.to_string()],
+    ];
+    Ok((table::columns(["Key", "Value"], &rows), answer.data().clone()))
 }
 
 #[cfg(test)]
@@ -336,13 +347,14 @@ mod tests {
     use super::*;
     use crate::output::Format;
 
-    fn answer() -> Value {
-        json!({"keys": ["aa", "bb"], "keys_base64": ["qg==", "uw=="], "root_token": "s.root"})
+    fn answer() -> InitResult {
+        let sent = json!({"keys": ["aa", "bb"], "keys_base64": ["qg==", "uw=="], "root_token": "s.root"});
+        InitResult::from_json(&sent).unwrap()
     }
 
     #[test]
     fn init_prints_every_key_and_the_root_token_once() {
-        let text = initialized(&answer(), 2, 2, false).render(Format::Table, None).unwrap();
+        let text = initialized(answer(), 2, 2, false).render(Format::Table, None).unwrap();
         assert!(
             text.starts_with("Unseal Key 1: qg==\nUnseal Key 2: uw==\n\nInitial Root Token: s.root\n\n"),
             "{text}"
@@ -351,7 +363,7 @@ mod tests {
 
     #[test]
     fn init_has_the_json_that_scripts_know() {
-        let report = initialized(&answer(), 2, 2, false);
+        let report = initialized(answer(), 2, 2, false);
         let json: Value = serde_json::from_str(&report.render(Format::Json, None).unwrap()).unwrap();
         let expect = json!({"unseal_keys_b64": ["qg==", "uw=="], "unseal_keys_hex": ["aa", "bb"],
             "unseal_shares": 2, "unseal_threshold": 2, "recovery_keys_b64": [], "recovery_keys_hex": [],

@@ -5,7 +5,6 @@ use std::io::Read as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use conclave_toolkit::failure::Failure;
-use serde_json::Value;
 
 /// More than the server takes of one key.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
@@ -17,7 +16,7 @@ pub const HOW_TO_DECRYPT: &str =
     "To decrypt what is encrypted to your PGP key: echo TEXT | base64 -d | gpg -dq\n";
 
 /// The key in a binary, base64 or armoured file, as the API takes it.
-pub fn read(path: &str) -> Result<Value, Failure> {
+pub fn read(path: &str) -> Result<String, Failure> {
     if path.starts_with("keybase:") {
         return Err(Failure::usage(format!(
             "{path}: keys are not fetched from Keybase: save the key in a file, and name that"
@@ -28,11 +27,10 @@ pub fn read(path: &str) -> Result<Value, Failure> {
         .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes))
         .map_err(|error| Failure::usage(format!("cannot read the PGP key {path}: {error}")))?;
     text_of(&bytes)
-        .map(Value::String)
         .map_err(|reason| Failure::usage(format!("{path} {reason}: write it with `gpg --export NAME`")))
 }
 
-pub fn read_all(paths: &[String]) -> Result<Value, Failure> {
+pub fn read_all(paths: &[String]) -> Result<Vec<String>, Failure> {
     paths.iter().map(|path| read(path.trim())).collect()
 }
 

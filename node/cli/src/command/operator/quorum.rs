@@ -2,6 +2,8 @@
 
 use std::io::{IsTerminal as _, Write as _};
 
+use conclave_api::cluster::ceremony::{KeyShareCredential, KeyShareRequest};
+use conclave_schema::Deferred;
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
@@ -32,9 +34,14 @@ fn read_key(from_input: bool) -> Result<String, Failure> {
     Ok(key.trim().to_owned())
 }
 
-/// A request body with the key share that authenticates a caller without a token.
-pub fn key_body(key: Option<&str>) -> Value {
-    key.map_or_else(|| json!({}), |key| json!({ "key": key }))
+/// The key share that authenticates a caller without a token.
+pub fn credential(key: Option<String>) -> KeyShareCredential {
+    KeyShareCredential { key: Deferred::from_flag(key) }
+}
+
+/// The request body that submits a key share. `argument`: as for [`key`].
+pub fn submission(argument: Option<String>, nonce: String) -> Result<Value, Failure> {
+    Ok(KeyShareRequest { key: key(argument)?.into(), nonce }.to_body())
 }
 
 /// In a list of titles: `progress` with the number of keys that are required, as in `2/3`.

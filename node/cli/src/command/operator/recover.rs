@@ -3,8 +3,9 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use conclave_api::cluster::offline::QuorumRecovery;
+use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
-use serde_json::Value;
 
 use crate::local::Recover;
 use crate::output::{Report, table};
@@ -27,33 +28,28 @@ pub async fn run(args: Recovery, recover: Recover) -> Result<Report, Failure> {
     let done = tokio::task::spawn_blocking(move || recover(&data_dir, from.as_deref(), apply)).await;
     let report = done.map_err(|error| Failure::local(format!("the recovery stopped early: {error}")))?;
     let report = report.map_err(Failure::refused)?;
-    Ok(Report::new(render(&report), &report))
+    Ok(Report::new(render(&QuorumRecovery::from_json(&report)?), &report))
 }
 
-fn render(report: &Value) -> String {
-    let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+fn render(report: &QuorumRecovery) -> String {
     let rows = [
-        ("Node", "node"),
-        ("Last Log Term", "last_term"),
-        ("Last Log Index", "last_index"),
-        ("Applied Index", "applied_index"),
+        ["Node".to_owned(), report.node.clone()],
+        ["Last Log Term".to_owned(), report.last_term.to_string()],
+        ["Last Log Index".to_owned(), report.last_index.to_string()],
+        ["Applied Index".to_owned(), report.applied_index.to_string()],
     ];
-    let mut shown =
-        table::columns(["Key", "Value"], &rows.map(|(title, name)| [title.to_owned(), text(&report[name])]));
-    if let Some(damage) = report["damage"].as_str() {
+    let mut shown = table::columns(["Key", "Value"], &rows);
+    if let Some(damage) = &report.damage {
         shown.push_str(&format!(
             "\nThe data is damaged: {damage}.\nThe recovery uses a repaired copy, and keeps the original. Writes and revocations after the\n\
              index above are lost, if there were any.\n"
         ));
     }
-    let node = text(&report["node"]);
-    let excluded: Vec<_> = report["excluded"].as_array().into_iter().flatten().collect();
-    let names: Vec<_> = excluded
-        .iter()
-        .map(|member| format!("{} ({})", text(&member["node"]), text(&member["cluster_addr"])))
-        .collect();
+    let node = &report.node;
+    let names: Vec<_> =
+        report.excluded.iter().map(|member| format!("{} ({})", member.node, member.cluster_addr)).collect();
     let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-    shown.push_str(&match report["recovered"] == true {
+    shown.push_str(&match report.recovered {
         true => format!(
             "\n{node} is now the only member. Removed members: {names}.\n\
              Start it; without an automatic seal, unseal it. Then join new, empty nodes. Never start a removed\n\
@@ -81,13 +77,14 @@ mod tests {
 
     #[test]
     fn the_plan_names_removed_members_and_what_could_be_lost() {
-        let mut report = json!({"node": "n1", "last_term": 3, "last_index": 9, "applied_index": 8, "recovered": false,
+        let report = json!({"node": "n1", "last_term": 3, "last_index": 9, "applied_index": 8, "recovered": false,
             "excluded": [{"node": "n2", "cluster_addr": "10.0.0.2:8201"}]});
+        let mut report = QuorumRecovery::from_json(&report).unwrap();
         let plan = render(&report);
         for part in ["Nothing was changed", "n2 (10.0.0.2:8201)", "Lost:", "--apply", "Last Log Index    9"] {
             assert!(plan.contains(part), "{part}: {plan}");
         }
-        report["recovered"] = true.into();
+        report.recovered = true;
         assert!(render(&report).contains("n1 is now the only member. Removed members: n2"));
     }
 }

@@ -4,7 +4,9 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::Args;
+use conclave_api::cluster::offline::RecoveredRootToken;
 use conclave_proto::duration::format_short_s;
+use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
 use serde_json::{Map, Value};
 
@@ -63,10 +65,11 @@ pub async fn prove(
 
 pub async fn run(args: RootRecovery, session: &Session, recover: RecoverRoot) -> Result<Report, Failure> {
     let made = prove(args, session, recover, None).await?;
+    let RecoveredRootToken { token, ttl, .. } = RecoveredRootToken::from_json(&made)?;
     let hint = format!(
         "This root token ends in {}, with its child tokens. Repair a login, and then revoke it: conclave token revoke -self",
-        format_short_s(made["ttl"].as_i64().unwrap_or_default())
+        format_short_s(ttl.cast_signed())
     );
-    let report = Report::new(format!("{}\n", made["token"].as_str().unwrap_or_default()), &made);
+    let report = Report::new(format!("{token}\n"), &made);
     Ok(report.with_fields(made.as_object().cloned().unwrap_or_default()).with_hint(hint))
 }

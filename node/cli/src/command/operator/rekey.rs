@@ -1,9 +1,12 @@
 //! `conclave operator rekey`: generates new key shares with a quorum of the old ones.
 
 use clap::{Args, ValueEnum};
+use conclave_api::cluster::ceremony::{KeyShareBackup, NewKeyShares, RekeyRequest, RekeyResult, RekeyStatus};
+use conclave_api::cluster::init::SealStatus;
 use conclave_client::{Client, Request};
+use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::{pgp_keys, quorum};
 use crate::output::Report;
@@ -94,7 +97,7 @@ impl Target {
 
 pub async fn run(args: Rekey, client: &Client) -> Result<Report, Failure> {
     if args.backup_retrieve {
-        return Ok(backed_up(client.send(Request::get(args.target.backup_path())).await?.data()));
+        return backed_up(client.send(Request::get(args.target.backup_path())).await?.data());
     }
     if args.backup_delete {
         client.send(Request::delete(args.target.backup_path())).await?;
@@ -103,26 +106,28 @@ pub async fn run(args: Rekey, client: &Client) -> Result<Report, Failure> {
     let step = if args.verify && !args.init { "verify" } else { "init" };
     let path = args.target.path(step);
     if args.init {
-        let mut body = quorum::key_body(args.key.as_deref());
-        body["secret_shares"] = args.key_shares.into();
-        body["secret_threshold"] = args.key_threshold.into();
-        body["require_verification"] = args.verify.into();
-        if !args.pgp_keys.is_empty() {
-            body["pgp_keys"] = pgp_keys::read_all(&args.pgp_keys)?;
-            body["backup"] = args.backup.into();
-        }
+        let request = RekeyRequest {
+            secret_shares: args.key_shares.into(),
+            secret_threshold: args.key_threshold.into(),
+            pgp_keys: pgp_keys::read_all(&args.pgp_keys)?.into(),
+            backup: args.backup,
+            require_verification: args.verify,
+            stored_shares: 0,
+            credential: quorum::credential(args.key),
+        };
+        let body = request.to_body();
         if matches!(args.target, Target::Recovery) && has_no_keys(client).await? {
             let answer = client.first_node().send(Request::put("sys/rotate/recovery/init", body)).await?;
-            return Ok(first_keys(answer.data()));
+            return first_keys(answer.data());
         }
         let answer = client.send(Request::put(path, body)).await?.into_body();
-        return Ok(with_warnings(report(&answer, false), &answer));
+        return Ok(with_warnings(report(&answer, false), RekeyStatus::from_json(&answer)?.warnings));
     }
     if args.status {
         return Ok(report(&client.send(Request::get(path)).await?.into_body(), args.verify));
     }
     if args.cancel {
-        let body = quorum::key_body(args.key.as_deref());
+        let body = quorum::credential(args.key).to_body();
         client.send(Request::delete(path).body(body)).await?;
         return Ok(Report::done(if args.verify {
             "Success! The verification of the new keys starts again"
@@ -134,19 +139,20 @@ pub async fn run(args: Rekey, client: &Client) -> Result<Report, Failure> {
         Some(nonce) => nonce,
         None => running(client, path).await?,
     };
-    let body = json!({ "key": quorum::key(args.key)?, "nonce": nonce });
+    let body = quorum::submission(args.key, nonce)?;
     let update = args.target.path(if args.verify { "verify" } else { "update" });
     let answer = client.send(Request::put(update, body)).await?.into_body();
-    let shown = match (answer["complete"] == true, args.verify) {
+    let result = RekeyResult::from_json(&answer)?;
+    let shown = match (result.complete, args.verify) {
         (true, true) => Report::new("Success! The new keys have replaced the old ones.\n", &answer),
-        (true, false) => new_keys(&answer),
+        (true, false) => new_keys(&answer)?,
         (false, verify) => report(&answer, verify),
     };
-    Ok(with_warnings(shown, &answer))
+    Ok(with_warnings(shown, result.warnings))
 }
 
-fn with_warnings(mut report: Report, answer: &Value) -> Report {
-    for warning in answer["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+fn with_warnings(mut report: Report, warnings: Vec<String>) -> Report {
+    for warning in warnings {
         report.warn(warning);
     }
     report
@@ -154,8 +160,12 @@ fn with_warnings(mut report: Report, answer: &Value) -> Report {
 
 async fn running(client: &Client, path: String) -> Result<String, Failure> {
     let status = client.send(Request::get(path)).await?.into_body();
-    match status["nonce"].as_str().filter(|nonce| !nonce.is_empty()) {
-        Some(nonce) => Ok(nonce.to_owned()),
+    match RekeyStatus::from_json(&status)?
+        .attempt
+        .map(|attempt| attempt.nonce)
+        .filter(|nonce| !nonce.is_empty())
+    {
+        Some(nonce) => Ok(nonce),
         None => Err(Failure::refused("no rekey is in progress: start one with --init")),
     }
 }
@@ -167,71 +177,77 @@ fn report(answer: &Value, verify: bool) -> Report {
 
 async fn has_no_keys(client: &Client) -> Result<bool, Failure> {
     let status = client.send(Request::get("sys/seal-status")).await?.into_body();
-    Ok(status["recovery_seal"] == true && status["n"] == 0)
+    let status = SealStatus::from_json(&status)?;
+    Ok(status.recovery_seal && status.shares == 0)
 }
 
 /// Of a cluster that had no recovery keys.
-fn first_keys(answer: &Value) -> Report {
-    let mut text = key_lines(answer);
+fn first_keys(answer: &Value) -> Result<Report, Failure> {
+    let made = NewKeyShares::from_json(answer)?;
+    let mut text = key_lines(&made);
     text.push_str("\nThese recovery keys are shown only now: distribute them to different people.\n");
-    if let Some(nonce) = answer["verification_nonce"].as_str().filter(|nonce| !nonce.is_empty()) {
+    if let Some(nonce) = made.verification_nonce.filter(|nonce| !nonce.is_empty()) {
         text.push_str(&format!(
             "They are valid once a quorum of them is verified:\n\
              conclave operator rekey --target=recovery --verify --nonce={nonce}\n"
         ));
     }
-    if answer["pgp_fingerprints"].is_array() {
+    if made.encryption.pgp_fingerprints.is_some() {
         text.push_str(pgp_keys::HOW_TO_DECRYPT);
     }
-    Report::new(text, answer)
+    Ok(Report::new(text, answer))
 }
 
-fn key_lines(answer: &Value) -> String {
+fn key_lines(made: &NewKeyShares) -> String {
     let mut text = String::new();
-    for (index, key) in answer["keys_base64"].as_array().into_iter().flatten().enumerate() {
-        let holder = answer["pgp_fingerprints"][index].as_str();
+    for (index, key) in made.keys_base64.iter().enumerate() {
+        let holder = made.encryption.pgp_fingerprints.as_ref().and_then(|all| all.get(index));
         let holder =
             holder.map(|fingerprint| format!(" fingerprint: {fingerprint}; value")).unwrap_or_default();
-        text.push_str(&format!("Key {}{holder}: {}\n", index + 1, key.as_str().unwrap_or_default()));
+        text.push_str(&format!("Key {}{holder}: {key}\n", index + 1));
     }
     text
 }
 
 /// The new keys are shown here and never again.
-fn new_keys(answer: &Value) -> Report {
-    let mut text = key_lines(answer);
-    match answer["verification_nonce"].as_str() {
+fn new_keys(answer: &Value) -> Result<Report, Failure> {
+    let made = NewKeyShares::from_json(answer)?;
+    let mut text = key_lines(&made);
+    match made.verification_nonce {
         Some(nonce) => text.push_str(&format!(
             "\nThe old keys stay valid until a quorum of the new ones is verified:\n\
              conclave operator rekey --verify --nonce={nonce}\n"
         )),
-        None if answer["backup"] == true => text.push_str("\nThe old keys are no longer valid.\n"),
+        None if made.encryption.backup => text.push_str("\nThe old keys are no longer valid.\n"),
         None => text.push_str(
             "\nThe old keys are no longer valid. The new ones are shown only now: distribute them to \
              different people.\n",
         ),
     }
-    if answer["backup"] == true {
+    if made.encryption.backup {
         text.push_str("The cluster keeps a copy of the new keys: --backup-retrieve shows it, --backup-delete deletes it.\n");
     }
-    if answer["pgp_fingerprints"].is_array() {
+    if made.encryption.pgp_fingerprints.is_some() {
         text.push_str(pgp_keys::HOW_TO_DECRYPT);
     }
-    Report::new(text, answer)
+    Ok(Report::new(text, answer))
 }
 
-fn backed_up(backup: &Value) -> Report {
-    let mut text = format!("Nonce: {}\n", backup["nonce"].as_str().unwrap_or_default());
-    for (fingerprint, keys) in backup["keys_base64"].as_object().into_iter().flatten() {
-        for key in keys.as_array().into_iter().flatten() {
-            text.push_str(&format!("Key of {fingerprint}: {}\n", key.as_str().unwrap_or_default()));
+fn backed_up(answer: &Value) -> Result<Report, Failure> {
+    let backup = KeyShareBackup::from_json(answer)?;
+    let mut text = format!("Nonce: {}\n", backup.nonce);
+    for (fingerprint, keys) in backup.keys_base64 {
+        for key in keys {
+            text.push_str(&format!("Key of {fingerprint}: {key}\n"));
         }
     }
-    Report::new(format!("{text}\n{}", pgp_keys::HOW_TO_DECRYPT), backup)
+    Ok(Report::new(format!("{text}\n{}", pgp_keys::HOW_TO_DECRYPT), answer))
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::output::Format;
 
@@ -239,11 +255,11 @@ mod tests {
     fn new_keys_are_shown_with_what_is_left_to_do() {
         let mut answer =
             json!({"complete": true, "keys_base64": ["qg==", "uw=="], "verification_nonce": "n-1"});
-        let text = new_keys(&answer).render(Format::Table, None).unwrap();
+        let text = new_keys(&answer).unwrap().render(Format::Table, None).unwrap();
         assert!(text.starts_with("Key 1: qg==\nKey 2: uw==\n\nThe old keys stay valid"), "{text}");
         assert!(text.contains("--nonce=n-1"), "{text}");
         answer.as_object_mut().unwrap().remove("verification_nonce");
-        assert!(new_keys(&answer).render(Format::Table, None).unwrap().contains("no longer valid"));
+        assert!(new_keys(&answer).unwrap().render(Format::Table, None).unwrap().contains("no longer valid"));
     }
 
     #[test]

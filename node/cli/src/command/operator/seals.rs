@@ -2,12 +2,16 @@
 //! `rotate-root`, which replaces the key that they wrap.
 
 use clap::Subcommand;
+use conclave_api::cluster::seals::{
+    RootKeyRotation, RootKeyRotationRequest, SealChangeRequest, SealChangeStatus, SealList, TestedSeal,
+};
 use conclave_client::{Answer, Client, Request};
+use conclave_schema::{Deferred, Response as _};
 use conclave_toolkit::failure::Failure;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::quorum;
-use crate::command::common::pages::{cell, count};
+use crate::command::common::pages::cell;
 use crate::output::{Report, table};
 
 const CHANGE: &str = "sys/seals/change";
@@ -46,32 +50,33 @@ pub async fn run(command: Seals, client: &Client) -> Result<Report, Failure> {
     // A slow KMS must not make the client give up on a node, and start the change again at the next one.
     let patient = client.first_node();
     let begin = async |path: &str, name: String| {
-        let answer = patient.send(Request::post(path, json!({ "name": name }))).await?;
-        Ok(warned(progress(answer.data()), &answer))
+        let answer =
+            patient.send(Request::post(path, SealChangeRequest { name: Some(name) }.to_body())).await?;
+        Ok(warned(progress(answer.data())?, &answer))
     };
     match command {
         Seals::List => {
             let answer = patient.send(Request::get("sys/seals")).await?;
-            Ok(warned(list(answer.data()), &answer))
+            Ok(warned(list(answer.data())?, &answer))
         }
         Seals::Add { name } => begin("sys/seals/add", name).await,
         Seals::Remove { name } => begin("sys/seals/remove", name).await,
         Seals::Approve { nonce, key } => {
             let nonce = match nonce {
-                Some(nonce) => nonce.into(),
-                None => client.send(Request::get(CHANGE)).await?.into_body()["nonce"].take(),
+                Some(nonce) => nonce,
+                None => running(client).await?.nonce.unwrap_or_default(),
             };
-            if nonce == "" {
+            if nonce.is_empty() {
                 return Err(Failure::refused(
                     "no change of the seals is in progress: start one with add or remove",
                 ));
             }
-            let body = json!({ "key": quorum::key(key)?, "nonce": nonce });
-            Ok(progress(&client.send(Request::put("sys/seals/approve", body)).await?.into_body()))
+            let body = quorum::submission(key, nonce)?;
+            progress(&client.send(Request::put("sys/seals/approve", body)).await?.into_body())
         }
-        Seals::Status => Ok(progress(&client.send(Request::get(CHANGE)).await?.into_body())),
+        Seals::Status => progress(&client.send(Request::get(CHANGE)).await?.into_body()),
         Seals::Cancel => {
-            if client.send(Request::get(CHANGE)).await?.into_body()["started"] != true {
+            if !running(client).await?.quorum.is_some_and(|quorum| quorum.started) {
                 return Ok(Report::done("No change of the seals is in progress"));
             }
             client.send(Request::delete(CHANGE)).await?;
@@ -80,26 +85,33 @@ pub async fn run(command: Seals, client: &Client) -> Result<Report, Failure> {
     }
 }
 
-#[derive(clap::Args, serde::Serialize)]
+async fn running(client: &Client) -> Result<SealChangeStatus, Failure> {
+    Ok(SealChangeStatus::from_json(client.send(Request::get(CHANGE)).await?.body())?)
+}
+
+#[derive(clap::Args)]
 pub struct RotateRootArgs {
     /// Keep batch tokens and STS sessions valid; not after a leak, since the old root key can forge them
     #[arg(long)]
     keep_batch_tokens: bool,
     /// Also replace the CA of the nodes, whose key the old root key opens on any copy of a disk
     #[arg(long)]
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     replace_ca: bool,
     /// How long the API keeps certificates of the old CA, so that clients can get the new one [default: 720h]
     #[arg(long, value_name = "DURATION", requires = "replace_ca")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     ca_overlap: Option<String>,
 }
 
 pub async fn rotate_root(client: &Client, args: RotateRootArgs) -> Result<Report, Failure> {
-    let request = Request::post("sys/rotate/root", json!(args));
+    let fields = RootKeyRotationRequest {
+        keep_batch_tokens: args.keep_batch_tokens,
+        replace_ca: args.replace_ca,
+        ca_overlap: Deferred::from_flag(args.ca_overlap),
+    };
+    let request = Request::post("sys/rotate/root", fields.to_body());
     let answer = crate::command::common::change::send(&client.first_node(), request).await?;
-    let data = answer.data();
-    let Some(nodes) = data["nodes"].as_array() else {
+    let data = RootKeyRotation::from_json(answer.data())?;
+    let Some(nodes) = data.nodes else {
         return Ok(Report::done("Success! Replaced the root key"));
     };
     let nodes = if nodes.is_empty() {
@@ -109,26 +121,22 @@ pub async fn rotate_root(client: &Client, args: RotateRootArgs) -> Result<Report
     };
     let mut text =
         format!("Success! Replaced the root key. Confirmed by {nodes}.\n\nThe new key is opened by:\n");
-    for seal in data["seals"].as_array().into_iter().flatten() {
-        text.push_str(&format!(
-            "  the seal {}, key version {}\n",
-            cell(&seal["name"]),
-            cell(&seal["key_version"])
-        ));
+    for seal in data.seals {
+        text.push_str(&format!("  the seal {}, key version {}\n", cell(&seal.name), cell(&seal.key_version)));
     }
-    if let Some(time) = data["key_shares_time"].as_str() {
-        text.push_str(&format!("  the {} key shares of {time}\n", data["key_shares"]));
+    if let Some(time) = data.key_shares_time {
+        text.push_str(&format!("  the {} key shares of {time}\n", data.key_shares));
     }
     text.push_str("If one of these has leaked, replace it, and run this command again.\n\n");
-    text.push_str(match data["batch_tokens_ended"] == true {
+    text.push_str(match data.batch_tokens_ended {
         true => "Batch tokens and STS sessions have ended.\n",
         false => "Batch tokens and STS sessions stay valid, and the old root key can forge them.\n",
     });
     text.push_str(
         "The old key still opens what was written until now. After a leak, change those secrets too.\n",
     );
-    text.push_str(&match data["ca"]["overlap_until"].as_str() {
-        _ if !args.replace_ca || data["ca"].is_null() => {
+    text.push_str(&match data.ca.as_ref().and_then(|ca| ca.overlap_until.as_ref()) {
+        _ if !args.replace_ca || data.ca.is_none() => {
             "The CA of the nodes stays. If a disk may have leaked too, run this again with -replace-ca.\n"
                 .to_owned()
         }
@@ -141,7 +149,7 @@ pub async fn rotate_root(client: &Client, args: RotateRootArgs) -> Result<Report
                 .to_owned()
         }
     });
-    Ok(warned(Report::new(text, data), &answer))
+    Ok(warned(Report::new(text, answer.data()), &answer))
 }
 
 fn warned(mut report: Report, answer: &Answer) -> Report {
@@ -149,11 +157,13 @@ fn warned(mut report: Report, answer: &Answer) -> Report {
     report
 }
 
-fn progress(change: &Value) -> Report {
+fn progress(json: &Value) -> Result<Report, Failure> {
+    let change = SealChangeStatus::from_json(json)?;
+    let quorum = change.quorum.unwrap_or_default();
     // A change that `static-seal` has started has no name.
-    let name = change["name"].as_str().unwrap_or("static");
-    let is_added = change["action"].as_str().map_or(change["static_key"] == true, |action| action == "add");
-    let text = match (change["complete"] == true, change["started"] == true) {
+    let name = change.name.as_deref().unwrap_or("static");
+    let is_added = change.action.as_deref().map_or(change.static_key, |action| action == "add");
+    let text = match (change.complete, quorum.started) {
         (true, _) if is_added => format!("Success! The seal {name} now unseals the cluster.\n"),
         (true, _) => format!(
             "Success! The seal {name} no longer unseals the cluster: take it out of the nodes' configuration.\n\
@@ -164,31 +174,26 @@ fn progress(change: &Value) -> Report {
             "The seal {name} will be {} after a quorum of key shares: {} of {} so far. For each, run:\n\
              conclave operator seals approve -nonce={}\n",
             if is_added { "added" } else { "removed" },
-            change["progress"],
-            change["required"],
-            cell(&change["nonce"]),
+            quorum.progress,
+            quorum.required,
+            cell(&change.nonce),
         ),
         (false, false) => "No change of the seals is in progress\n".to_owned(),
     };
-    Report::new(text, change)
+    Ok(Report::new(text, json))
 }
 
-fn list(data: &Value) -> Report {
-    let (mut rows, mut failures) = (Vec::new(), String::new());
-    for seal in data["seals"].as_array().into_iter().flatten() {
-        let nodes: Vec<_> = seal["works_at"].as_array().into_iter().flatten().map(cell).collect();
-        let [name, kind, key, version] =
-            ["name", "type", "key_name", "key_version"].map(|field| cell(&seal[field]));
-        for (node, why) in seal["failures"].as_object().into_iter().flatten() {
+fn list(json: &Value) -> Result<Report, Failure> {
+    let data = SealList::from_json(json)?;
+    let mut rows = Vec::new();
+    let mut failures = String::new();
+    for TestedSeal { seal, key_name, works_at, failures: by_node } in &data.seals {
+        let name = cell(&seal.name);
+        for (node, why) in by_node {
             failures.push_str(&format!("The seal {name} does not work at {node}: {}\n", cell(why)));
         }
-        rows.push([
-            name,
-            kind,
-            key,
-            version,
-            if nodes.is_empty() { "no node".to_owned() } else { nodes.join(", ") },
-        ]);
+        let nodes = if works_at.is_empty() { "no node".to_owned() } else { cell(works_at) };
+        rows.push([name, cell(&seal.kind), cell(key_name), cell(&seal.key_version), nodes]);
     }
     let mut text = match rows.is_empty() {
         true => String::new(),
@@ -196,13 +201,13 @@ fn list(data: &Value) -> Report {
             format!("{}\n{failures}", table::columns(["Name", "Type", "Key", "Version", "Works At"], &rows))
         }
     };
-    for name in data["not_added"].as_object().into_iter().flat_map(|seals| seals.keys()) {
+    for name in data.not_added.keys() {
         text.push_str(&format!(
             "The seal {name} is configured, but not added: conclave operator seals add {name}\n"
         ));
     }
-    let shares = format!("{} of the {} key shares", data["key_threshold"], data["key_shares"]);
-    text.push_str(&match (data["cold_start"] == true, count(&data["key_shares"]) > 0) {
+    let shares = format!("{} of the {} key shares", data.key_threshold, data.key_shares);
+    text.push_str(&match (data.cold_start, data.key_shares > 0) {
         (true, true) => format!("A cold start would work. Without these seals, {shares} unseal.\n"),
         (true, false) => "A cold start would work. There are no recovery keys.\n".to_owned(),
         (false, true) => format!("A cold start would wait for {shares}.\n"),
@@ -210,5 +215,5 @@ fn list(data: &Value) -> Report {
             "A cold start would NOT work, and there are no recovery keys: do not stop the nodes.\n".to_owned()
         }
     });
-    Report::new(text, data).with_code(if failures.is_empty() { 0 } else { CODE_FAILING })
+    Ok(Report::new(text, json).with_code(if failures.is_empty() { 0 } else { CODE_FAILING }))
 }

@@ -1,9 +1,11 @@
 //! `conclave operator static-seal`: adds or removes a key file that unseals the cluster automatically.
 
 use clap::Args;
+use conclave_api::cluster::seals::{SealChangeStatus, StaticSealRequest};
 use conclave_client::{Client, Request};
+use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::quorum;
 use crate::output::Report;
@@ -44,8 +46,8 @@ pub struct StaticSeal {
 
 pub async fn run(args: StaticSeal, client: &Client) -> Result<Report, Failure> {
     if args.add || args.remove {
-        let mut body = quorum::key_body(args.key.as_deref());
-        body["action"] = if args.add { "add" } else { "remove" }.into();
+        let action = if args.add { "add" } else { "remove" }.to_owned();
+        let body = StaticSealRequest { action, credential: quorum::credential(args.key) }.to_body();
         // The key file to add is that of the addressed node, so no other node may answer.
         let answer = client.first_node().send(Request::put(INIT, body)).await?.into_body();
         return Ok(report(&answer));
@@ -54,22 +56,23 @@ pub async fn run(args: StaticSeal, client: &Client) -> Result<Report, Failure> {
         return Ok(report(&client.send(Request::get(INIT)).await?.into_body()));
     }
     if args.cancel {
-        client.send(Request::delete(INIT).body(quorum::key_body(args.key.as_deref()))).await?;
+        client.send(Request::delete(INIT).body(quorum::credential(args.key).to_body())).await?;
         return Ok(Report::done("Success! Canceled the change of the static key (if it was started)"));
     }
     let nonce = match args.nonce {
         Some(nonce) => nonce,
         None => running(client).await?,
     };
-    let body = json!({ "key": quorum::key(args.key)?, "nonce": nonce });
+    let body = quorum::submission(args.key, nonce)?;
     let answer = client.send(Request::put("sys/static-seal/update", body)).await?.into_body();
-    Ok(if answer["complete"] == true { changed(&answer) } else { report(&answer) })
+    let status = SealChangeStatus::from_json(&answer)?;
+    Ok(if status.complete { Report::new(changed(&status), &answer) } else { report(&answer) })
 }
 
 async fn running(client: &Client) -> Result<String, Failure> {
     let status = client.send(Request::get(INIT)).await?.into_body();
-    match status["nonce"].as_str().filter(|nonce| !nonce.is_empty()) {
-        Some(nonce) => Ok(nonce.to_owned()),
+    match SealChangeStatus::from_json(&status)?.nonce.filter(|nonce| !nonce.is_empty()) {
+        Some(nonce) => Ok(nonce),
         None => Err(Failure::refused(
             "no change of the static key is in progress: start one with --add or --remove",
         )),
@@ -81,9 +84,9 @@ fn report(answer: &Value) -> Report {
 }
 
 /// Tells the operator what unseals the cluster from now on.
-fn changed(answer: &Value) -> Report {
-    let shares = format!("{} of the {} key shares", answer["key_threshold"], answer["key_shares"]);
-    let text = if answer["static_key"] == true {
+fn changed(status: &SealChangeStatus) -> String {
+    let shares = format!("{} of the {} key shares", status.key_threshold, status.key_shares);
+    if status.static_key {
         format!(
             "Success! Nodes with the key file now unseal automatically. {shares} still unseal\n\
              a node without it, and generate root tokens. Anyone with the key file and a node's data can read\n\
@@ -94,21 +97,21 @@ fn changed(answer: &Value) -> Report {
             "Success! The key file no longer unseals the cluster: after a full restart, {shares} do.\n\
              Remove --seal-key-file from the nodes' settings, and delete the file.\n"
         )
-    };
-    Report::new(text, answer)
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
-    use crate::output::Format;
 
     #[test]
     fn the_result_says_what_unseals_the_cluster() {
         let render = |with_key: bool| {
             let answer =
                 json!({"complete": true, "static_key": with_key, "key_shares": 5, "key_threshold": 3});
-            changed(&answer).render(Format::Table, None).unwrap()
+            changed(&SealChangeStatus::from_json(&answer).unwrap())
         };
         assert!(
             render(true).contains("unseal automatically") && render(true).contains("3 of the 5 key shares")

@@ -1,11 +1,13 @@
 //! `conclave status`: the seal status of a node and the leader that it knows.
 
+use conclave_api::cluster::init::SealStatus;
 use conclave_client::{Client, Request};
+use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::json::object;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
-use super::activate::waiting_work;
+use super::activate::held_work;
 use crate::output::{Report, table, value};
 
 /// The node is running, but sealed or not initialised.
@@ -22,13 +24,16 @@ pub async fn run(client: &Client) -> Result<Report, Failure> {
         status.extend(object(leader.data()).clone());
     }
     let code = if status.get("sealed") == Some(&Value::Bool(false)) { 0 } else { CODE_SEALED };
-    let mut report = Report::new(render(&status), &Value::Object(status)).with_code(code);
+    let status = Value::Object(status);
+    let mut report = Report::new(render(&status)?, &status).with_code(code);
     seal.warnings().into_iter().for_each(|warning| report.warn(warning));
     Ok(report)
 }
 
-/// The status as a table, with the leader if the response contains it.
-pub fn render(status: &Map<String, Value>) -> String {
+/// The status as a table, with the leader if the response contains it. Servers differ in what they leave out, and a
+/// member that is missing has no row.
+pub fn render(status: &Value) -> Result<String, Failure> {
+    let seal = SealStatus::from_json(status)?;
     let mut rows: Vec<[String; 2]> = Vec::new();
     let field =
         |title: &str, name: &str| status.get(name).map(|found| [title.to_owned(), value::cell(name, found)]);
@@ -38,9 +43,8 @@ pub fn render(status: &Map<String, Value>) -> String {
     rows.extend(field("Sealed", "sealed"));
     rows.extend(field("Total Shares", "n"));
     rows.extend(field("Threshold", "t"));
-    if status.get("sealed") == Some(&Value::Bool(true)) {
-        let number = |name: &str| status.get(name).and_then(Value::as_u64).unwrap_or(0);
-        rows.push(["Unseal Progress".to_owned(), format!("{}/{}", number("progress"), number("t"))]);
+    if seal.sealed {
+        rows.push(["Unseal Progress".to_owned(), format!("{}/{}", seal.progress, seal.threshold)]);
         rows.extend(field("Unseal Nonce", "nonce"));
     }
     rows.extend(field("Version", "version"));
@@ -59,15 +63,14 @@ pub fn render(status: &Map<String, Value>) -> String {
     rows.extend(field("Raft Committed Index", "raft_committed_index"));
     rows.extend(field("Raft Applied Index", "raft_applied_index"));
     rows.extend(field("Serving", "serving"));
-    let reasons = status.get("reasons").and_then(Value::as_array).into_iter().flatten();
-    let reasons = reasons.filter_map(|reason| reason["message"].as_str());
-    rows.extend(reasons.map(|reason| ["Not Serving Because".to_owned(), reason.to_owned()]));
-    if let Some(hold) = status.get("hold") {
-        let since = hold["since"].as_str().unwrap_or_default();
+    let reasons = seal.readiness.reasons.into_iter();
+    rows.extend(reasons.map(|reason| ["Not Serving Because".to_owned(), reason.message]));
+    if let Some(hold) = &seal.hold {
+        let since = &hold.since;
         rows.push(["Held".to_owned(), format!("since {since}, until 'conclave operator activate'")]);
-        rows.push(["Waiting".to_owned(), waiting_work(hold).to_owned()]);
+        rows.push(["Waiting".to_owned(), held_work(hold).to_owned()]);
     }
-    table::columns(["Key", "Value"], &rows)
+    Ok(table::columns(["Key", "Value"], &rows))
 }
 
 #[cfg(test)]
@@ -93,7 +96,7 @@ Unseal Nonce       n/a
 Version            0.1.0
 Storage Type       raft
 ";
-        assert_eq!(render(object(&status)), expect);
+        assert_eq!(render(&status).unwrap(), expect);
     }
 
     #[test]
@@ -109,7 +112,7 @@ Serving                false
 Not Serving Because    no majority: 1 of 3
 Not Serving Because    disk full
 ";
-        assert_eq!(render(object(&status)), expect);
+        assert_eq!(render(&status).unwrap(), expect);
     }
 
     #[test]
@@ -125,6 +128,6 @@ HA Mode                standby
 Active Node Address    https://n1:8200
 Raft Applied Index     7
 ";
-        assert_eq!(render(object(&status)), expect);
+        assert_eq!(render(&status).unwrap(), expect);
     }
 }

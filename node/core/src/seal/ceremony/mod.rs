@@ -18,10 +18,12 @@ mod seal_change;
 #[cfg(test)]
 mod tests;
 
+use conclave_api::cluster::ceremony::{KeyShareCredential, RootGenerationRequest};
 use conclave_kernel::crypto::{Kind, RootKey, plain_key};
 use conclave_kernel::{Context, Error, Operation, Plan, Reply, Stored, fields, stored};
 use conclave_keys::pgp;
 use conclave_proto::log::Txn;
+use conclave_schema::field::Groups;
 use rand::CryptoRng;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -114,7 +116,10 @@ pub fn handle(
 ) -> Result<Plan, Error> {
     let seal = Seal::load(ctx)?;
     if matches!(ceremony.caller, Caller::Keeper) {
-        let share = key_in(body)?.ok_or(Error::Denied)?;
+        let share = KeyShareCredential::parse(body)?.key.get()?;
+        if share.is_empty() {
+            return Err(Error::Denied);
+        }
         let takes_new_shares = matches!(ceremony.step, Step::RekeyVerify(_));
         // A new share is looked at where it is taken.
         if !(takes_new_shares && ceremony.operation == Operation::Write) {
@@ -144,7 +149,11 @@ pub fn handle(
 pub fn since_format(step: Step, body: &Map<String, Value>) -> Option<u32> {
     let is_new = match step {
         Step::RekeyInit(_) => pgp::is_given(body, "pgp_keys"),
-        Step::RootAttempt => pgp::is_given(body, "pgp_key") || root_generation::has_short_password(body),
+        Step::RootAttempt => {
+            pgp::is_given(body, "pgp_key")
+                || RootGenerationRequest::parse(body)
+                    .is_ok_and(|request| root_generation::has_short_password(&request))
+        }
         _ => false,
     };
     is_new.then_some(PGP_SINCE_FORMAT)
@@ -236,9 +245,9 @@ fn plan_end<T: Running>(ctx: &Context<'_>, seal: &Seal) -> Result<Txn, Error> {
 }
 
 /// With what OpenBao warns of: fields that it does not know.
-fn warned(reply: Reply, form: Form, body: &Map<String, Value>, known: &[&str]) -> Reply {
+fn warned(reply: Reply, form: Form, body: &Map<String, Value>, known: Groups) -> Reply {
     let warnings = match form {
-        Form::OpenBao => fields::unknown_warning(body.keys().map(String::as_str), known),
+        Form::OpenBao => fields::body_warnings(body, known),
         Form::Vault => Vec::new(),
     };
     Reply { warnings, ..reply }
@@ -267,14 +276,6 @@ fn begun_by(caller: &Caller) -> Option<String> {
         Caller::Token { hash, .. } => Some(hash.clone()),
         Caller::Keeper => None,
     }
-}
-
-fn key_in(body: &Map<String, Value>) -> Result<Option<zeroize::Zeroizing<String>>, Error> {
-    Ok(fields::text(body, "key")?.filter(|key| !key.is_empty()).map(zeroize::Zeroizing::new))
-}
-
-fn nonce_in(body: &Map<String, Value>) -> Result<Option<String>, Error> {
-    Ok(fields::text(body, "nonce")?.filter(|nonce| !nonce.is_empty()))
 }
 
 fn new_nonce(rng: &mut dyn CryptoRng) -> String {

@@ -6,12 +6,16 @@
 //!
 //! A cluster without shares has no quorum to ask: a token with `sudo` gets its first recovery keys at once.
 
+use conclave_api::cluster::ceremony::{
+    KeyShareEncryption, KeyShareRequest, NewKeyShares, RekeyAttempt, RekeyRequest, RekeyResult, RekeyStatus,
+    RekeyVerificationRequest, RekeyVerificationStatus,
+};
 use conclave_kernel::crypto::{Kind, plain_key};
-use conclave_kernel::{Context, Error, Operation, Plan, Reply, Stored, fields, format};
+use conclave_kernel::{Context, Error, Operation, Plan, Reply, Stored, format};
 use conclave_keys::pgp::{self, Recipient};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::super::config::SealConfig;
 use super::super::handout::Handout;
@@ -19,20 +23,9 @@ use super::super::init::replace_shares;
 use super::quorum::{SubmittedShares, recognise};
 use super::rekey_backup::Backup;
 use super::{
-    CEREMONY_MS, Caller, Ceremony, Form, Running, Seal, Step, begun_by, cancel, check_cancel, key_in, load,
-    new_nonce, nonce_in, plan_end, plan_keep, warned,
+    CEREMONY_MS, Caller, Ceremony, Form, Running, Seal, Step, begun_by, cancel, check_cancel, load,
+    new_nonce, plan_end, plan_keep, warned,
 };
-
-const INIT_FIELDS: [&str; 7] = [
-    "secret_shares",
-    "secret_threshold",
-    "stored_shares",
-    "pgp_keys",
-    "backup",
-    "require_verification",
-    "key",
-];
-const UPDATE_FIELDS: [&str; 2] = ["key", "nonce"];
 
 /// Shares that are being replaced.
 #[derive(Clone, Serialize, Deserialize)]
@@ -65,10 +58,20 @@ struct PendingShares {
 }
 
 impl Rekey {
-    /// `null` if there are none, as in Vault.
-    fn fingerprints(&self) -> Value {
-        let all = self.holders.iter().map(|holder| holder.fingerprint.as_str());
-        if self.holders.is_empty() { Value::Null } else { all.collect() }
+    fn encryption(&self) -> KeyShareEncryption {
+        let fingerprints = self.holders.iter().map(|holder| holder.fingerprint.clone());
+        KeyShareEncryption {
+            pgp_fingerprints: (!self.holders.is_empty()).then(|| fingerprints.collect()),
+            backup: self.backup,
+        }
+    }
+
+    fn verification_nonce(&self, form: Form) -> Option<String> {
+        match (&self.made, form) {
+            (Some(made), _) => Some(made.nonce.clone()),
+            (None, Form::OpenBao) => Some(String::new()),
+            (None, Form::Vault) => None,
+        }
     }
 }
 
@@ -120,16 +123,14 @@ fn begin(
     is_running: bool,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    if fields::integer(body, "stored_shares")?.is_some_and(|stored| stored != 0) {
+    let request = RekeyRequest::parse(body)?;
+    if request.stored_shares != 0 {
         return Err(Error::invalid("stored_shares is not supported: key shares are never stored in clear"));
     }
-    let (shares, threshold) = split_in(body)?;
-    // The Go clients of Vault and OpenBao send it with a capital.
-    let backup =
-        fields::boolean(body, "backup")? == Some(true) || fields::boolean(body, "Backup")? == Some(true);
+    let (shares, threshold) = check_split(request.secret_shares, request.secret_threshold)?;
     if pgp::is_given(body, "pgp_keys") {
         ctx.view.spend(pgp::STEPS)?;
-    } else if backup {
+    } else if request.backup {
         return Err(Error::invalid(
             "cannot request a backup of the new keys without providing PGP keys for encryption",
         ));
@@ -143,22 +144,27 @@ fn begin(
         nonce: new_nonce(ctx.rng),
         shares,
         threshold,
-        verify: fields::boolean(body, "require_verification")?.unwrap_or_default(),
+        verify: request.require_verification,
         begun_by: begun_by(&ceremony.caller),
         shown: if is_first { SubmittedShares::default() } else { SubmittedShares::none_of(&seal.config)? },
         made: None,
         holders,
-        backup,
+        backup: request.backup,
     };
     if is_first {
         check_first(ceremony)?;
         let Plan { txn, reply } = make_shares(ctx, ceremony, seal, rekey, ctx.now_ms + CEREMONY_MS)?;
-        return Ok(Plan { txn, reply: warned(reply, ceremony.form, body, &INIT_FIELDS) });
+        return Ok(Plan { txn, reply: warned(reply, ceremony.form, body, &[RekeyRequest::FIELDS]) });
     }
     let txn = plan_keep(ctx, seal, &rekey, ctx.now_ms + CEREMONY_MS)?;
     Ok(Plan {
         txn,
-        reply: warned(status(Some(&rekey), ceremony.form, seal), ceremony.form, body, &INIT_FIELDS),
+        reply: warned(
+            status(Some(&rekey), ceremony.form, seal),
+            ceremony.form,
+            body,
+            &[RekeyRequest::FIELDS],
+        ),
     })
 }
 
@@ -174,9 +180,7 @@ fn check_first(ceremony: &Ceremony<'_>) -> Result<(), Error> {
     }
 }
 
-fn split_in(body: &Map<String, Value>) -> Result<(u8, u8), Error> {
-    let shares = fields::integer(body, "secret_shares")?.unwrap_or_default();
-    let threshold = fields::integer(body, "secret_threshold")?.unwrap_or_default();
+fn check_split(shares: i64, threshold: i64) -> Result<(u8, u8), Error> {
     let wrong = |why: &str| Error::invalid(format!("invalid rekey seal configuration: {why}"));
     match (shares, threshold) {
         (..=0, _) => Err(wrong("shares must be at least one")),
@@ -198,20 +202,23 @@ fn update(
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
     let words = ErrorMessages(ceremony.form);
-    let share = key_in(body)?.ok_or_else(|| words.no_key())?;
+    let KeyShareRequest { key: share, nonce } = KeyShareRequest::parse(body)?;
+    if share.is_empty() {
+        return Err(words.no_key());
+    }
     let current = current.ok_or_else(|| words.none_running())?;
     let mut rekey = current.value;
     if let Some(made) = &rekey.made {
         return Err(words.already_made(&made.nonce));
     }
-    words.check_nonce(&nonce_in(body)?.unwrap_or_default(), &rekey.nonce)?;
+    words.check_nonce(&nonce, &rekey.nonce)?;
     if !rekey.shown.take(&seal.config, &share, words.repeated())? {
         let txn = plan_keep(ctx, seal, &rekey, current.expires_at_ms)?;
         let reply = status(Some(&rekey), ceremony.form, seal);
-        return Ok(Plan { txn, reply: warned(reply, ceremony.form, body, &UPDATE_FIELDS) });
+        return Ok(Plan { txn, reply: warned(reply, ceremony.form, body, &[KeyShareRequest::FIELDS]) });
     }
     let Plan { txn, reply } = make_shares(ctx, ceremony, seal, rekey, current.expires_at_ms)?;
-    Ok(Plan { txn, reply: warned(reply, ceremony.form, body, &UPDATE_FIELDS) })
+    Ok(Plan { txn, reply: warned(reply, ceremony.form, body, &[KeyShareRequest::FIELDS]) })
 }
 
 fn make_shares(
@@ -238,7 +245,7 @@ fn make_shares(
     } else {
         plan_seal(ctx, seal, &config, backup.as_ref())?
     };
-    Ok(Plan { txn, reply: handed_out(&rekey, &handout, ceremony.form) })
+    Ok(Plan { txn, reply: handed_out(&rekey, handout, ceremony.form) })
 }
 
 fn verify(
@@ -249,15 +256,17 @@ fn verify(
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
     let words = ErrorMessages(ceremony.form);
-    let share = key_in(body)?.ok_or_else(|| words.no_key())?;
+    let RekeyVerificationRequest { key: share, nonce } = RekeyVerificationRequest::parse(body)?;
+    if share.is_empty() {
+        return Err(words.no_key());
+    }
     if matches!(ceremony.caller, Caller::Keeper) {
         check_keeper(seal, current.as_ref().map(|found| &found.value), &share)?;
     }
     let current = current.ok_or_else(|| words.none_running())?;
     let mut rekey = current.value;
     let made = rekey.made.as_mut().ok_or_else(|| words.none_to_verify())?;
-    let nonce = nonce_in(body)?.unwrap_or_default();
-    if nonce != made.nonce {
+    if nonce.get()? != made.nonce {
         return Err(Error::invalid(format!(
             "incorrect nonce supplied; nonce for this verify operation is \"{}\"",
             made.nonce
@@ -266,12 +275,13 @@ fn verify(
     let config = SealConfig::from_bytes(made.config.as_bytes())?;
     let repeated = "given key has already been provided during this verify operation";
     let (txn, reply) = if made.shown.take(&config, &share, repeated)? {
-        let reply = Reply::json(&json!({ "nonce": made.nonce, "complete": true }));
+        let reply =
+            Reply::of(&RekeyResult { nonce: made.nonce.clone(), complete: true, warnings: Vec::new() });
         (plan_seal(ctx, seal, &config, made.backup.as_ref())?, reply)
     } else {
         (plan_keep(ctx, seal, &rekey, current.expires_at_ms)?, verify_status(&rekey))
     };
-    Ok(Plan { txn, reply: warned(reply, ceremony.form, body, &UPDATE_FIELDS) })
+    Ok(Plan { txn, reply: warned(reply, ceremony.form, body, &[RekeyVerificationRequest::FIELDS]) })
 }
 
 /// From here on the new shares open the seal, and the old ones do not.
@@ -319,65 +329,57 @@ fn restart_verify(
 
 fn status(rekey: Option<&Rekey>, form: Form, seal: &Seal) -> Reply {
     let required = seal.config.threshold();
+    let is_vault = form == Form::Vault;
     let Some(rekey) = rekey else {
-        return Reply::json(&match form {
-            Form::OpenBao => json!({ "n": 0, "required": required, "started": false, "t": 0 }),
-            Form::Vault => json!({
-                "nonce": "", "started": false, "t": 0, "n": 0, "progress": 0, "required": required,
-                "pgp_fingerprints": null, "backup": false, "verification_required": false,
-            }),
+        return Reply::of(&RekeyStatus {
+            required,
+            attempt: is_vault.then(RekeyAttempt::default),
+            encryption: is_vault.then(KeyShareEncryption::default),
+            ..RekeyStatus::default()
         });
     };
-    let mut progress = json!({
-        "nonce": rekey.nonce,
-        "started": true,
-        "t": rekey.threshold,
-        "n": rekey.shares,
+    let attempt = RekeyAttempt {
+        nonce: rekey.nonce.clone(),
         // The submitted shares are used up once the new ones exist.
-        "progress": if rekey.made.is_some() { 0 } else { rekey.shown.count() },
-        "required": required,
-        "verification_required": rekey.verify,
-    });
-    if form == Form::Vault || !rekey.holders.is_empty() {
-        progress["pgp_fingerprints"] = rekey.fingerprints();
-        progress["backup"] = rekey.backup.into();
-    }
-    add_verification_nonce(&mut progress, rekey, form);
-    Reply::json(&progress)
+        progress: if rekey.made.is_some() { 0 } else { rekey.shown.count() },
+        verification_required: rekey.verify,
+    };
+    Reply::of(&RekeyStatus {
+        started: true,
+        threshold: rekey.threshold,
+        shares: rekey.shares,
+        required,
+        attempt: Some(attempt),
+        encryption: (is_vault || !rekey.holders.is_empty()).then(|| rekey.encryption()),
+        verification_nonce: rekey.verification_nonce(form),
+        warnings: Vec::new(),
+    })
 }
 
 /// The answer with the new shares, which are returned only once.
-fn handed_out(rekey: &Rekey, handout: &Handout, form: Form) -> Reply {
-    let mut progress = json!({
-        "nonce": rekey.nonce,
-        "complete": true,
-        "keys": handout.hex,
-        "keys_base64": handout.base64,
-        "pgp_fingerprints": rekey.fingerprints(),
-        "backup": rekey.backup,
-        "verification_required": rekey.verify,
-    });
-    add_verification_nonce(&mut progress, rekey, form);
-    Reply::json(&progress)
-}
-
-fn add_verification_nonce(told: &mut Value, rekey: &Rekey, form: Form) {
-    match (&rekey.made, form) {
-        (Some(made), _) => told["verification_nonce"] = made.nonce.as_str().into(),
-        (None, Form::OpenBao) => told["verification_nonce"] = "".into(),
-        (None, Form::Vault) => {}
-    }
+fn handed_out(rekey: &Rekey, handout: Handout, form: Form) -> Reply {
+    Reply::of(&NewKeyShares {
+        nonce: rekey.nonce.clone(),
+        complete: true,
+        keys: handout.hex,
+        keys_base64: handout.base64,
+        encryption: rekey.encryption(),
+        verification_required: rekey.verify,
+        verification_nonce: rekey.verification_nonce(form),
+        warnings: Vec::new(),
+    })
 }
 
 fn verify_status(rekey: &Rekey) -> Reply {
     let made = rekey.made.as_ref();
-    Reply::json(&json!({
-        "nonce": made.map_or("", |made| &made.nonce),
-        "started": made.is_some(),
-        "t": rekey.threshold,
-        "n": rekey.shares,
-        "progress": made.map_or(0, |made| made.shown.count()),
-    }))
+    Reply::of(&RekeyVerificationStatus {
+        nonce: made.map(|made| made.nonce.clone()).unwrap_or_default(),
+        started: made.is_some(),
+        threshold: rekey.threshold,
+        shares: rekey.shares,
+        progress: made.map_or(0, |made| made.shown.count()),
+        warnings: Vec::new(),
+    })
 }
 
 /// The error messages, in the words of each API.

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use conclave_api::cluster::ceremony::KeyShareBackup;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::{Context, Error, Operation, Plan, Reply, stored};
 use conclave_keys::pgp::Recipient;
@@ -13,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::{Caller, Ceremony};
 use crate::seal::handout::Handout;
 
-/// As it is stored and answered. The shares are listed by their holders' fingerprints.
+/// As it is stored. The shares are listed by their holders' fingerprints.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Backup {
     nonce: String,
@@ -56,7 +57,9 @@ pub(super) fn handle(
         (_, Operation::Read) => {
             let kept = stored::load::<Backup>(ctx.view, ctx.barrier, &key, ctx.now_ms)?;
             let backup = unverified.or(kept.map(|kept| kept.value));
-            Ok(Reply::json(&backup.ok_or_else(|| Error::invalid("no backed-up keys found"))?).into())
+            let Backup { nonce, keys, keys_base64 } =
+                backup.ok_or_else(|| Error::invalid("no backed-up keys found"))?;
+            Ok(Reply::of(&KeyShareBackup { nonce, keys, keys_base64 }).into())
         }
         (_, Operation::Delete) if unverified.is_some() => Err(Error::invalid(
             "the backed-up keys are not verified yet: finish or cancel the rekey, then delete the backup",

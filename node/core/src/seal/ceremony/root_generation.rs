@@ -8,22 +8,21 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use conclave_access::token;
+use conclave_api::cluster::ceremony::{KeyShareRequest, RootGenerationRequest, RootGenerationStatus};
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::{Context, Error, Operation, Plan, Reply, Stored, base62, fields};
+use conclave_kernel::{Context, Error, Operation, Plan, Reply, Stored, base62};
 use conclave_keys::pgp::{self, Recipient};
 use conclave_proto::secret::Secret;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use super::quorum::SubmittedShares;
 use super::{
-    CEREMONY_MS, Ceremony, Form, Running, Seal, Step, begun_by, cancel, key_in, load, new_nonce, nonce_in,
-    plan_end, plan_keep, warned,
+    CEREMONY_MS, Ceremony, Form, Running, Seal, Step, begun_by, cancel, load, new_nonce, plan_end, plan_keep,
+    warned,
 };
 
-const ATTEMPT_FIELDS: [&str; 3] = ["otp", "pgp_key", "key"];
-const UPDATE_FIELDS: [&str; 2] = ["key", "nonce"];
 /// The lengths of OpenBao's and of Vault's one-time passwords, which programs have built in. Clients decode a token only if it is
 /// as long as the password, so these get a shorter token: 142 random bits at least, and no checksum.
 const SHORT_PASSWORDS: [usize; 2] = [26, 28];
@@ -84,8 +83,10 @@ fn begin(
     is_running: bool,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    let given = fields::text(body, "otp")?.filter(|otp| !otp.is_empty());
-    if given.as_ref().is_some_and(|otp| otp.len() != token::TOKEN_CHARACTERS) && !has_short_password(body) {
+    let request = RootGenerationRequest::parse(body)?;
+    let is_short = has_short_password(&request);
+    let given = request.otp.filter(|otp| !otp.is_empty());
+    if given.as_ref().is_some_and(|otp| otp.len() != token::TOKEN_CHARACTERS) && !is_short {
         return Err(Error::invalid("OTP string has incorrect length"));
     }
     if pgp::is_given(body, "pgp_key") {
@@ -106,11 +107,19 @@ fn begin(
     let txn = plan_keep(ctx, seal, &generation, ctx.now_ms + CEREMONY_MS)?;
     let progress =
         GenerationStatus { generation: Some(generation), otp: made, ..GenerationStatus::default() };
-    Ok(Plan { txn, reply: warned(progress.reply(ceremony.form, seal), ceremony.form, body, &ATTEMPT_FIELDS) })
+    Ok(Plan {
+        txn,
+        reply: warned(
+            progress.reply(ceremony.form, seal),
+            ceremony.form,
+            body,
+            &[RootGenerationRequest::FIELDS],
+        ),
+    })
 }
 
-pub(super) fn has_short_password(body: &Map<String, Value>) -> bool {
-    matches!(fields::text(body, "otp"), Ok(Some(otp)) if SHORT_PASSWORDS.contains(&otp.len()))
+pub(super) fn has_short_password(request: &RootGenerationRequest) -> bool {
+    request.otp.as_ref().is_some_and(|otp| SHORT_PASSWORDS.contains(&otp.len()))
 }
 
 fn update(
@@ -120,14 +129,15 @@ fn update(
     current: Option<Stored<Generation>>,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    let (share, nonce) = match (ceremony.form, key_in(body)?, nonce_in(body)?) {
-        (Form::OpenBao, _, None) => return Err(Error::invalid("nonce is required")),
-        (Form::OpenBao, None, _) => return Err(Error::invalid("key is required")),
-        (Form::Vault, None, _) => {
+    let KeyShareRequest { key: share, nonce } = KeyShareRequest::parse(body)?;
+    match ceremony.form {
+        Form::OpenBao if nonce.is_empty() => return Err(Error::invalid("nonce is required")),
+        Form::OpenBao if share.is_empty() => return Err(Error::invalid("key is required")),
+        Form::Vault if share.is_empty() => {
             return Err(Error::invalid("'key' must be specified in request body as JSON"));
         }
-        (_, Some(share), nonce) => (share, nonce.unwrap_or_default()),
-    };
+        _ => {}
+    }
     let current = current.ok_or_else(|| Error::invalid("no root generation in progress"))?;
     let mut generation = current.value;
     if nonce != generation.nonce {
@@ -156,7 +166,10 @@ fn update(
         plan_keep(ctx, seal, &generation, current.expires_at_ms)?
     };
     progress.generation = Some(generation);
-    Ok(Plan { txn, reply: warned(progress.reply(ceremony.form, seal), ceremony.form, body, &UPDATE_FIELDS) })
+    Ok(Plan {
+        txn,
+        reply: warned(progress.reply(ceremony.form, seal), ceremony.form, body, &[KeyShareRequest::FIELDS]),
+    })
 }
 
 /// As `bao operator generate-root -decode` reads it.
@@ -186,36 +199,23 @@ impl GenerationStatus {
         let otp = self.otp.as_deref().unwrap_or_default();
         let recipient = self.generation.as_ref().and_then(|generation| generation.recipient.as_ref());
         let fingerprint = recipient.map_or("", |recipient| recipient.fingerprint.as_str());
-        let mut answer = json!({
-            "started": nonce.is_some(),
-            "progress": progress,
-            "required": seal.config.threshold(),
-            "complete": self.encoded_token.is_some(),
-        });
-        let fields = answer.as_object_mut().expect("made as an object");
-        let mut add = |name: &str, value: Value| fields.insert(name.to_owned(), value);
-        match form {
-            Form::Vault => {
-                add("nonce", nonce.unwrap_or_default().into());
-                add("encoded_token", encoded.into());
-                add("encoded_root_token", encoded.into());
-                add("pgp_fingerprint", fingerprint.into());
-                add("otp", otp.into());
-                add("otp_length", otp_length.into());
-            }
-            Form::OpenBao => {
-                if let Some(nonce) = nonce {
-                    add("nonce", nonce.into());
-                    add("pgp_fingerprint", fingerprint.into());
-                }
-                if self.is_update {
-                    add("encoded_token", encoded.into());
-                } else {
-                    add("otp", otp.into());
-                    add("otp_length", otp_length.into());
-                }
-            }
-        }
-        Reply::json(&answer)
+        let started = nonce.is_some();
+        // Vault sends every member, and OpenBao only those that apply.
+        let is_vault = form == Form::Vault;
+        let has_attempt = is_vault || started;
+        let has_token = is_vault || self.is_update;
+        let has_password = is_vault || !self.is_update;
+        Reply::of(&RootGenerationStatus {
+            started,
+            progress,
+            required: seal.config.threshold(),
+            complete: self.encoded_token.is_some(),
+            nonce: has_attempt.then(|| nonce.unwrap_or_default().to_owned()),
+            pgp_fingerprint: has_attempt.then(|| fingerprint.to_owned()),
+            encoded_token: has_token.then(|| encoded.to_owned()),
+            encoded_root_token: is_vault.then(|| encoded.to_owned()),
+            otp: has_password.then(|| otp.to_owned()),
+            otp_length: has_password.then_some(otp_length),
+        })
     }
 }

@@ -7,18 +7,20 @@
 //! shares already, and operators who take a seal away have shown that the shares still open
 //! the cluster.
 
+use conclave_api::cluster::ceremony::KeyShareRequest;
+use conclave_api::cluster::seals::{SealChangeQuorum, SealChangeStatus, StaticSealRequest};
 use conclave_kernel::crypto::{Kind, plain_key};
-use conclave_kernel::{Context, Error, Operation, Plan, Reply, Stored, fields};
+use conclave_kernel::{Context, Error, Operation, Plan, Reply, Stored};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::super::config::SealConfig;
 use super::super::init::{with_slot, without_slot};
 use super::super::slot::STATIC;
 use super::quorum::SubmittedShares;
 use super::{
-    CEREMONY_MS, Ceremony, Running, Seal, Step, begun_by, cancel, key_in, load, new_nonce, nonce_in,
-    plan_end, plan_keep, rekey, require_none,
+    CEREMONY_MS, Ceremony, Running, Seal, Step, begun_by, cancel, load, new_nonce, plan_end, plan_keep,
+    rekey, require_none,
 };
 
 const REPEATED: &str = "given key has already been provided for this change of the seal";
@@ -49,6 +51,15 @@ impl Change {
 enum Action {
     Add,
     Remove,
+}
+
+impl Action {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Add => "add",
+            Self::Remove => "remove",
+        }
+    }
 }
 
 impl Running for Change {
@@ -102,11 +113,13 @@ pub fn plan_seal_change(
     if seal.config.shares() > 0 {
         return begin(ctx, &seal, action, Some(name.to_owned()), future, None);
     }
-    let mut data = opened_by(future);
-    data["complete"] = true.into();
-    data["action"] = json!(action);
-    data["name"] = name.into();
-    Ok(Plan { txn: future.txn(revision), reply: Reply::json(&data) })
+    let done = SealChangeStatus {
+        complete: true,
+        action: Some(action.name().to_owned()),
+        name: Some(name.to_owned()),
+        ..opened_by(future)
+    };
+    Ok(Plan { txn: future.txn(revision), reply: Reply::of(&done) })
 }
 
 fn begin_for_key_file(
@@ -115,8 +128,8 @@ fn begin_for_key_file(
     seal: &Seal,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    let (action, config) = match fields::text(body, "action")?.as_deref() {
-        Some("add") => {
+    let (action, config) = match StaticSealRequest::parse(body)?.action.as_str() {
+        "add" => {
             let key = ceremony.static_key.ok_or_else(|| {
                 Error::invalid(
                     "this node has no static key: configure the same --seal-key-file for every node, \
@@ -128,12 +141,12 @@ fn begin_for_key_file(
             }
             (Action::Add, with_slot(&seal.config, ceremony.root_key, &key.clone().into(), ctx.rng)?)
         }
-        Some("remove") if seal.config.slot(STATIC).is_none() => {
+        "remove" if seal.config.slot(STATIC).is_none() => {
             return Err(Error::invalid(
                 "this cluster has no static key: 'conclave operator seals list' shows what unseals it",
             ));
         }
-        Some("remove") => (Action::Remove, without_slot(&seal.config, STATIC)?),
+        "remove" => (Action::Remove, without_slot(&seal.config, STATIC)?),
         _ => return Err(Error::invalid("'action' must be \"add\" or \"remove\"")),
     };
     begin(ctx, seal, action, None, &config, begun_by(&ceremony.caller))
@@ -168,11 +181,13 @@ fn update(
     current: Option<Stored<Change>>,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    let share =
-        key_in(body)?.ok_or_else(|| Error::invalid("'key' must be specified in request body as JSON"))?;
+    let KeyShareRequest { key: share, nonce } = KeyShareRequest::parse(body)?;
+    if share.is_empty() {
+        return Err(Error::invalid("'key' must be specified in request body as JSON"));
+    }
     let current = current.ok_or_else(|| Error::invalid("no change of the seals is in progress"))?;
     let mut change = current.value;
-    if nonce_in(body)?.unwrap_or_default() != change.nonce {
+    if nonce != change.nonce {
         return Err(Error::Invalid(format!(
             "incorrect nonce supplied; nonce for this change of the seal is \"{}\"",
             change.nonce
@@ -194,34 +209,37 @@ fn update(
         None => config.clear_slot(change.name()),
     }
     txn.put(plain_key(Kind::SealConfig), config.to_bytes());
-    let mut data = opened_by(&config);
-    if let Some(name) = change.name {
-        data["action"] = json!(change.action);
-        data["name"] = name.into();
-    }
-    data["nonce"] = change.nonce.into();
-    data["complete"] = true.into();
-    Ok(Plan { txn, reply: Reply::json(&data) })
+    let done = SealChangeStatus {
+        complete: true,
+        action: change.name.is_some().then(|| change.action.name().to_owned()),
+        name: change.name,
+        nonce: Some(change.nonce),
+        ..opened_by(&config)
+    };
+    Ok(Plan { txn, reply: Reply::of(&done) })
 }
 
 fn status(change: Option<&Change>, config: &SealConfig) -> Reply {
-    let mut data = opened_by(config);
-    data["nonce"] = change.map_or("", |change| &change.nonce).into();
-    data["started"] = change.is_some().into();
-    data["action"] = change.map_or(json!(""), |change| json!(change.action));
-    if let Some(name) = change.and_then(|change| change.name.as_deref()) {
-        data["name"] = name.into();
-    }
-    data["progress"] = change.map_or(0, |change| change.shown.count()).into();
-    data["required"] = config.threshold().into();
-    Reply::json(&data)
+    let quorum = SealChangeQuorum {
+        started: change.is_some(),
+        progress: change.map_or(0, |change| change.shown.count()),
+        required: config.threshold(),
+    };
+    Reply::of(&SealChangeStatus {
+        nonce: Some(change.map_or("", |change| &change.nonce).to_owned()),
+        action: Some(change.map_or("", |change| change.action.name()).to_owned()),
+        name: change.and_then(|change| change.name.clone()),
+        quorum: Some(quorum),
+        ..opened_by(config)
+    })
 }
 
 /// The answer with the unseal methods of a cluster.
-fn opened_by(config: &SealConfig) -> Value {
-    json!({
-        "static_key": config.static_key_id().is_some(),
-        "key_shares": config.shares(),
-        "key_threshold": config.threshold(),
-    })
+fn opened_by(config: &SealConfig) -> SealChangeStatus {
+    SealChangeStatus {
+        static_key: config.static_key_id().is_some(),
+        key_shares: config.shares(),
+        key_threshold: config.threshold(),
+        ..SealChangeStatus::default()
+    }
 }

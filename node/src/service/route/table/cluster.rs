@@ -2,16 +2,26 @@
 
 use std::sync::Arc;
 
+use conclave_api::cluster::autopilot::{AutopilotConfig, AutopilotConfigRequest, AutopilotState};
+use conclave_api::cluster::join::{
+    BarredNodes, JoinTokenRequest, NewJoinToken, RaftJoinRequest, RaftJoinResult,
+};
+use conclave_api::cluster::members::{
+    ClusterMembers, DemotePeerRequest, HaStatus, PromotePeerRequest, RaftConfiguration, RemovePeerRequest,
+};
+use conclave_api::cluster::site::{
+    ZonePromotion, ZonePromotionCredential, ZonePromotionRequest, ZoneSwitch, ZoneSwitchRequest,
+};
 use conclave_kernel::Operation::{Delete, Read, Write};
 use conclave_kernel::Reply;
-use conclave_kernel::backend::schema::{
-    Field, boolean, duration, ignored, integer, object, secret, text, texts,
-};
+use conclave_kernel::backend::schema::{Field, integer, secret, text, texts};
+use conclave_schema::Object;
 
 use super::super::Label::Sys;
 use super::super::row::Format::Any;
 use super::super::row::{Answering, Route, Special, ready, route};
 use crate::cluster::Cluster;
+use crate::discovery::MemberAddress;
 use crate::envelope::Shape;
 use crate::service::sys::{
     admission, autopilot, clock, handshake, join, membership, placement, promotion, seal_admission,
@@ -21,15 +31,18 @@ use crate::service::{Call, Service};
 pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Write], "sys/storage/raft/join", "Join this node to a cluster.")
         .when_sealed(|service, call| Box::pin(join::join(service, call)))
-        .unchecked_fields(&[JOIN]),
+        .unchecked_fields(&[RaftJoinRequest::FIELDS])
+        .returns_bare::<RaftJoinResult>(),
     route(Sys, &[Write], "sys/cluster/join", "Admit a node that has a join token.")
         .at_leader(|node, cluster, call, _| Box::pin(admission::admit(cluster, &node.config.data_dir, call)))
         .middleware(change_members)
         .open()
-        .unchecked_fields(&[ADMISSION]),
+        .unchecked_fields(&[ADMISSION])
+        .returns::<admission::JoinResponse>(),
     route(Sys, &[Read], "sys/cluster/address", "Report the address at which other members reach this node.")
         .when_sealed(|service, _| ready(membership::address(service)))
-        .unrecorded(),
+        .unrecorded()
+        .returns_bare::<MemberAddress>(),
     route(
         Sys,
         &[Read],
@@ -37,7 +50,8 @@ pub(super) const ROUTES: &[Route] = &[
         "Give another node a challenge, with which it proves the seal.",
     )
     .when_sealed(|service, _| Box::pin(async move { Ok(handshake::challenge(service.node()).await) }))
-    .unrecorded(),
+    .unrecorded()
+    .returns_bare::<Object>(),
     route(
         Sys,
         &[Write],
@@ -45,14 +59,17 @@ pub(super) const ROUTES: &[Route] = &[
         "Tell a node that proves the seal whether this one is empty.",
     )
     .when_sealed(|service, call| Box::pin(handshake::state(service.node(), call)))
-    .unchecked_fields(&[SIGNED])
-    .unrecorded(),
+    .unchecked_fields(&[handshake::Signed::FIELDS])
+    .unrecorded()
+    .returns_bare::<handshake::SignedAnswer>(),
     route(Sys, &[Write], "sys/cluster/admit/{name}", "Admit a node that proves the seal or the key shares.")
         .when_sealed(|service, call| Box::pin(seal_admission::admit(service, call)))
-        .unchecked_fields(&[SIGNED]),
+        .unchecked_fields(&[handshake::Signed::FIELDS])
+        .returns_bare::<handshake::SignedAnswer>(),
     route(Sys, &[Read], "sys/cluster/barred", "List the names under which no node is admitted.")
         .at_leader(|_, cluster, call, name| Box::pin(seal_admission::bars(cluster, call, name)))
-        .sudo(),
+        .sudo()
+        .returns::<BarredNodes>(),
     route(
         Sys,
         &[Write, Delete],
@@ -66,11 +83,13 @@ pub(super) const ROUTES: &[Route] = &[
         .decide(Any, |ctx, request| {
             Ok(membership::plan_join_token(request.decision.cluster, ctx, request.fields)?.into())
         })
-        .fields(&[JOIN_TOKEN])
-        .sudo(),
+        .fields(&[JoinTokenRequest::FIELDS])
+        .sudo()
+        .returns::<NewJoinToken>(),
     route(Sys, &[Read], "sys/cluster/members", "List the cluster's nodes.")
-        .reply(|_, request| Ok(Reply::json(&membership::members(request.decision.cluster))))
-        .special(Special::ListsMembers),
+        .reply(|_, request| Ok(Reply::of(&membership::members(request.decision.cluster))))
+        .special(Special::ListsMembers)
+        .returns::<ClusterMembers>(),
     route(Sys, &[Write], "sys/cluster/leave", "Remove this node from the cluster.")
         .local(|service, _, call, _| Box::pin(membership::leave(service, call)))
         .no_fields()
@@ -83,8 +102,9 @@ pub(super) const ROUTES: &[Route] = &[
     )
     .local(|_, cluster, call, _| Box::pin(promotion::promote(cluster, call)))
     .special(Special::EndsOutage)
-    .unchecked_fields(&[ZONE_PROMOTION])
-    .sudo(),
+    .unchecked_fields(&[ZonePromotionRequest::FIELDS])
+    .sudo()
+    .returns::<ZonePromotion>(),
     route(
         Sys,
         &[Write],
@@ -92,7 +112,8 @@ pub(super) const ROUTES: &[Route] = &[
         "Promote this node's zone without a token: by key shares, or by its data and seal.",
     )
     .when_sealed(|service, call| Box::pin(promotion::promote_without_token(service, call)))
-    .unchecked_fields(&[ZONE_PROMOTION, PROMOTION_PROOF]),
+    .unchecked_fields(&[ZonePromotionRequest::FIELDS, ZonePromotionCredential::FIELDS])
+    .returns::<ZonePromotion>(),
     route(
         Sys,
         &[Write],
@@ -101,48 +122,54 @@ pub(super) const ROUTES: &[Route] = &[
     )
     .at_leader(|_, cluster, _, _| Box::pin(clock::accept(cluster)))
     .no_fields()
-    .sudo(),
+    .sudo()
+    .returns::<clock::AcceptedClock>(),
     route(Sys, &[Write], "sys/step-down", "Transfer leadership to another node.")
         .at_leader(|_, cluster, _, _| Box::pin(membership::step_down(cluster)))
         .middleware(change_members)
         .no_fields()
         .sudo(),
     route(Sys, &[Read], "sys/ha-status", "List the cluster's nodes in Vault's format.")
-        .reply(|_, request| Ok(Reply::json(&membership::ha_status(request.decision.cluster))))
+        .reply(|_, request| Ok(Reply::of(&membership::ha_status(request.decision.cluster))))
         .special(Special::ListsMembers)
-        .shape(Shape::Doubled),
+        .shape(Shape::Doubled)
+        .returns::<HaStatus>(),
     route(Sys, &[Read], "sys/storage/raft/configuration", "Read the Raft configuration.")
-        .reply(|_, request| Ok(Reply::json(&membership::raft_configuration(request.decision.cluster))))
-        .special(Special::ListsMembers),
+        .reply(|_, request| Ok(Reply::of(&membership::raft_configuration(request.decision.cluster))))
+        .special(Special::ListsMembers)
+        .returns::<RaftConfiguration>(),
     route(Sys, &[Write], "sys/storage/raft/remove-peer", "Remove a node from the cluster permanently.")
         .at_leader(|_, cluster, call, _| Box::pin(membership::remove_peer(cluster, call)))
         .middleware(change_members)
-        .unchecked_fields(&[SERVER])
+        .unchecked_fields(&[RemovePeerRequest::FIELDS])
         .sudo(),
     route(Sys, &[Write], "sys/storage/raft/promote", "Make a non-voter or a spare a voter.")
         .at_leader(|_, cluster, call, _| Box::pin(placement::promote(cluster, call)))
         .middleware(change_members)
-        .fields(&[SERVER])
+        .fields(&[PromotePeerRequest::FIELDS])
         .sudo(),
     route(Sys, &[Write], "sys/storage/raft/demote", "Make a node a non-voter or a spare.")
         .at_leader(|_, cluster, call, _| Box::pin(placement::demote(cluster, call)))
         .middleware(change_members)
-        .fields(&[SERVER, DEMOTION])
+        .fields(&[DemotePeerRequest::FIELDS])
         .sudo(),
     route(Sys, &[Write], "sys/cluster/switch", "Move all votes and the leadership to one zone.")
         .at_leader(|_, cluster, call, _| Box::pin(placement::switch(cluster, call)))
         .middleware(change_members)
-        .fields(&[SWITCH])
-        .sudo(),
+        .fields(&[ZoneSwitchRequest::FIELDS])
+        .sudo()
+        .returns::<ZoneSwitch>(),
     route(Sys, &[Read], "sys/storage/raft/autopilot/state", "Report the health of all nodes.")
-        .at_leader(|_, cluster, _, _| Box::pin(async move { Ok(autopilot::state(cluster).await?) })),
+        .at_leader(|_, cluster, _, _| Box::pin(async move { Ok(autopilot::state(cluster).await?) }))
+        .returns::<AutopilotState>(),
     route(
         Sys,
         &[Read],
         "sys/storage/raft/autopilot/configuration",
         "Report when a new node becomes a voter, and when a dead one is removed.",
     )
-    .reply(|ctx, _| autopilot::configuration(ctx)),
+    .reply(|ctx, _| autopilot::configuration(ctx))
+    .returns::<AutopilotConfig>(),
     route(
         Sys,
         &[Write],
@@ -150,20 +177,10 @@ pub(super) const ROUTES: &[Route] = &[
         "Set when a new node becomes a voter, and when a dead one is removed.",
     )
     .plan(Any, |ctx, request| autopilot::configure(request.decision.cluster, ctx, request.fields))
-    .fields(&[AUTOPILOT]),
+    .fields(&[AutopilotConfigRequest::FIELDS]),
 ];
 
-const JOIN: &[Field] = &[
-    text("leader_api_addr", "The API address of any member.").required(),
-    secret("token", "A join token. Without one, the node proves the seal or waits for key shares."),
-    text("leader_ca_cert", "Without a token: the CA of the member's certificate, as PEM."),
-    text("leader_tls_servername", "Without a token: the name that the member's certificate must have."),
-    text("leader_client_cert", "Without a token: a client certificate to show the member, as PEM."),
-    secret("leader_client_key", "The key of that certificate, as PEM."),
-    boolean("retry", "Without a token: keep trying in the background if this attempt fails."),
-    boolean("non_voter", "Join as a node that does not vote."),
-    ignored("auto_join"),
-];
+/// Those of [`admission::JoinRequest`], a message between nodes.
 const ADMISSION: &[Field] = &[
     secret("token", "The proof that the node has a join token, bound to this request.").required(),
     text("csr", "The request for the node's certificate, as PEM.").required(),
@@ -174,42 +191,6 @@ const ADMISSION: &[Field] = &[
     integer("storage_format", "The newest storage format that the node reads."),
     text("zone", "The node's zone."),
     text("suffrage", "`voter` (default), `non-voter` or `spare`."),
-];
-const SIGNED: &[Field] = &[
-    text("nonce", "The nonce of the receiver's challenge.").required(),
-    text("own_nonce", "The sender's nonce, to which the answer is bound.").required(),
-    object("basis", "Where the MAC's key comes from: `seal` or `shares`.").required(),
-    text("message", "The sender's request, as JSON.").required(),
-    text("mac", "The MAC of the nonces and the message.").required(),
-];
-const JOIN_TOKEN: &[Field] = &[
-    duration("ttl", "How long the token can be used. Default: 10 minutes."),
-    text("replace", "The name of a lost member whose place the new node takes."),
-];
-const SERVER: &[Field] = &[text("server_id", "The name of the node.").required()];
-const DEMOTION: &[Field] = &[boolean("spare", "Let the node take the place of a voter that dies.")];
-const SWITCH: &[Field] = &[
-    text("zone", "The zone whose nodes become the voters.").required(),
-    boolean("force", "Go ahead even if fewer than three voters remain."),
-];
-const ZONE_PROMOTION: &[Field] = &[
-    text("zone", "The zone of this node. Its members become the voters.").required(),
-    boolean("dry_run", "Only check whether it is possible, and report what may be lost."),
-];
-const PROMOTION_PROOF: &[Field] = &[
-    secret("keys", "As many key shares or recovery keys as the threshold, separated by commas."),
-    object("proof", "In their place: the proof of `conclave operator site promote -config`."),
-];
-const AUTOPILOT: &[Field] = &[
-    boolean("cleanup_dead_servers", "Remove dead members automatically."),
-    duration("dead_server_last_contact_threshold", "A member is dead after this silence. Default: 24h."),
-    duration("last_contact_threshold", "A member is unhealthy after this silence. Default: 10s."),
-    integer("max_trailing_logs", "A member that lacks more log entries is unhealthy. Default: 1000."),
-    integer("min_quorum", "The voters that a cleanup must leave. At least 3 if it is on."),
-    duration("server_stabilization_time", "How long a new node must be healthy before it votes."),
-    text("leader_zone", "The zone that leads while it has a fit voter. Empty: any."),
-    duration("spare_promotion_threshold", "A spare replaces a voter after this silence. Default: 30s."),
-    ignored("disable_upgrade_migration"),
 ];
 
 fn change_members<'a>(

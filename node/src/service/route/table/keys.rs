@@ -1,12 +1,18 @@
 //! Key rotation, and what a quorum of key shares authorizes: new shares, root tokens and automatic seals.
 
+use conclave_api::cluster::ceremony::{
+    KeyShareBackup, KeyShareRequest, NewKeyShares, RekeyRequest, RekeyResult, RekeyStatus,
+    RekeyVerificationRequest, RekeyVerificationStatus, RootGenerationRequest, RootGenerationStatus,
+};
+use conclave_api::cluster::seals::{
+    ClusterCaStatus, EncryptionKeyStatus, RootKeyRotation, RootKeyRotationRequest, SealChangeRequest,
+    SealChangeStatus, SealList, StaticSealRequest,
+};
 use conclave_core::seal::ceremony::Form::{OpenBao, Vault};
 use conclave_core::seal::ceremony::{Step, Target};
 use conclave_kernel::Operation::{Delete, Read, Write};
-use conclave_kernel::backend::schema::{
-    Field, boolean, choice, duration, ignored, integer, secret, text, texts,
-};
 use conclave_kernel::{Context, Error, Plan, PlanOutcome, Reply};
+use conclave_schema::{Either, Object};
 
 use super::super::Label::Sys;
 use super::super::row::Format::Any;
@@ -18,19 +24,22 @@ use crate::service::sys::{cluster_ca, keys, root_key, root_recovery, seals, stri
 
 pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Read], "sys/key-status", "Read the active encryption key's term.")
-        .reply(|_, request| Ok(Reply::json(&keys::status(request.decision.unsealed))))
+        .reply(|_, request| Ok(Reply::of(&keys::status(request.decision.unsealed))))
         .special(Special::ShowsKeyring)
-        .shape(Shape::Doubled),
+        .shape(Shape::Doubled)
+        .returns::<EncryptionKeyStatus>(),
     route(Sys, &[Read], "sys/rotate/config", "Read the settings of automatic key rotation.")
-        .reply(read_rotation),
+        .reply(read_rotation)
+        .returns::<keys::KeyRotationConfig>(),
     route(Sys, &[Write], "sys/rotate/config", "Configure automatic key rotation.")
         .decide(Any, write_rotation)
-        .fields(&[ROTATION]),
+        .fields(&[keys::KeyRotationRequest::FIELDS]),
     route(Sys, &[Read], "sys/rotate/keyring/config", "Read the settings of automatic key rotation.")
-        .reply(read_rotation),
+        .reply(read_rotation)
+        .returns::<keys::KeyRotationConfig>(),
     route(Sys, &[Write], "sys/rotate/keyring/config", "Configure automatic key rotation.")
         .decide(Any, write_rotation)
-        .fields(&[ROTATION]),
+        .fields(&[keys::KeyRotationRequest::FIELDS]),
     route(Sys, &[Write], "sys/rotate/keyring", "Rotate the encryption key.")
         .decide(Any, rotate)
         .no_fields()
@@ -38,20 +47,19 @@ pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Write], "sys/rotate", "Rotate the encryption key.").decide(Any, rotate).no_fields().sudo(),
     route(Sys, &[Write], "sys/rotate/root", "Replace the root key and the encryption key.")
         .local(|service, cluster, call, _| Box::pin(root_key::rotate(service, cluster, call)))
-        .fields(&[ROOT_KEY])
-        .sudo(),
+        .fields(&[RootKeyRotationRequest::FIELDS])
+        .sudo()
+        .returns::<RootKeyRotation>(),
     route(Sys, &[Read, Write], "sys/cluster/ca", "Read the cluster's CA, or move the end of its overlap.")
         .local(|service, cluster, call, _| Box::pin(cluster_ca::answer(service, cluster, call)))
-        .fields(&[&[
-            duration("overlap", "How long from now the API keeps certificates of the old CA.").required()
-        ]])
-        .sudo(),
+        .fields(&[cluster_ca::OverlapRequest::FIELDS])
+        .sudo()
+        .returns::<ClusterCaStatus>(),
     route(Sys, &[Read, Write], "sys/cluster/strict", "Read or set strict mode.")
         .local(|service, cluster, call, _| Box::pin(strict_mode::answer(service, cluster, call)))
-        .fields(&[&[
-            boolean("enabled", "Peers unseal nobody, and no disk has a key for the cluster port.").required()
-        ]])
-        .sudo(),
+        .fields(&[strict_mode::StrictModeRequest::FIELDS])
+        .sudo()
+        .returns::<strict_mode::StrictMode>(),
     route(
         Sys,
         &[Write],
@@ -59,104 +67,135 @@ pub(super) const ROUTES: &[Route] = &[
         "Prove this node's data, and get a challenge for its seal.",
     )
     .when_sealed(|service, call| Box::pin(root_recovery::challenge(service, call)))
-    .unchecked_fields(&[PROOF]),
+    .unchecked_fields(&[root_recovery::Proof::FIELDS])
+    .returns_bare::<Object>(),
     route(Sys, &[Write], "sys/recover-root/token", "Prove this node's data and seal, and get a root token.")
         .when_sealed(|service, call| Box::pin(root_recovery::token(service, call)))
-        .unchecked_fields(&[PROOF]),
+        .unchecked_fields(&[root_recovery::Proof::FIELDS])
+        .returns_bare::<root_recovery::EncryptedRootToken>(),
     route(Sys, &[Read, Write, Delete], "sys/generate-root/attempt", MAKE_ROOT)
         .ceremony(Step::RootAttempt, Vault)
-        .unchecked_fields(&[ROOT_ATTEMPT, SHARE_AS_TOKEN])
-        .shape(Shape::Bare),
+        .unchecked_fields(&[RootGenerationRequest::FIELDS])
+        .shape(Shape::Bare)
+        .returns::<RootGenerationStatus>(),
     route(Sys, &[Write], "sys/generate-root/update", GIVE_SHARE)
         .ceremony(Step::RootUpdate, Vault)
-        .unchecked_fields(&[SHARE])
-        .shape(Shape::Bare),
+        .unchecked_fields(&[KeyShareRequest::FIELDS])
+        .shape(Shape::Bare)
+        .returns::<RootGenerationStatus>(),
     route(Sys, &[Read, Write, Delete], "sys/generate-root-token/attempt", MAKE_ROOT)
         .ceremony(Step::RootAttempt, OpenBao)
-        .unchecked_fields(&[ROOT_ATTEMPT, SHARE_AS_TOKEN]),
+        .unchecked_fields(&[RootGenerationRequest::FIELDS])
+        .returns::<RootGenerationStatus>(),
     route(Sys, &[Write], "sys/generate-root-token/update", GIVE_SHARE)
         .ceremony(Step::RootUpdate, OpenBao)
-        .unchecked_fields(&[SHARE]),
+        .unchecked_fields(&[KeyShareRequest::FIELDS])
+        .returns::<RootGenerationStatus>(),
     route(Sys, &[Read, Write, Delete], "sys/rekey/init", REKEY)
         .ceremony(Step::RekeyInit(Target::Unseal), Vault)
-        .unchecked_fields(&[NEW_SHARES, SHARE_AS_TOKEN])
-        .shape(Shape::Bare),
+        .unchecked_fields(&[RekeyRequest::FIELDS])
+        .shape(Shape::Bare)
+        .returns::<RekeyStatus>(),
     route(Sys, &[Write], "sys/rekey/update", GIVE_SHARE)
         .ceremony(Step::RekeyUpdate(Target::Unseal), Vault)
-        .unchecked_fields(&[SHARE])
-        .shape(Shape::Bare),
+        .unchecked_fields(&[KeyShareRequest::FIELDS])
+        .shape(Shape::Bare)
+        .returns::<Either<RekeyStatus, NewKeyShares>>(),
     route(Sys, &[Read, Write, Delete], "sys/rekey/verify", VERIFY)
         .ceremony(Step::RekeyVerify(Target::Unseal), Vault)
-        .unchecked_fields(&[NEW_SHARE])
-        .shape(Shape::Bare),
+        .unchecked_fields(&[RekeyVerificationRequest::FIELDS])
+        .shape(Shape::Bare)
+        .returns::<Either<RekeyVerificationStatus, RekeyResult>>(),
     route(Sys, &[Read, Write, Delete], "sys/rekey-recovery-key/init", REKEY)
         .ceremony(Step::RekeyInit(Target::Recovery), Vault)
-        .unchecked_fields(&[NEW_SHARES, SHARE_AS_TOKEN])
-        .shape(Shape::Bare),
+        .unchecked_fields(&[RekeyRequest::FIELDS])
+        .shape(Shape::Bare)
+        .returns::<RekeyStatus>(),
     route(Sys, &[Write], "sys/rekey-recovery-key/update", GIVE_SHARE)
         .ceremony(Step::RekeyUpdate(Target::Recovery), Vault)
-        .unchecked_fields(&[SHARE])
-        .shape(Shape::Bare),
+        .unchecked_fields(&[KeyShareRequest::FIELDS])
+        .shape(Shape::Bare)
+        .returns::<Either<RekeyStatus, NewKeyShares>>(),
     route(Sys, &[Read, Write, Delete], "sys/rekey-recovery-key/verify", VERIFY)
         .ceremony(Step::RekeyVerify(Target::Recovery), Vault)
-        .unchecked_fields(&[NEW_SHARE])
-        .shape(Shape::Bare),
+        .unchecked_fields(&[RekeyVerificationRequest::FIELDS])
+        .shape(Shape::Bare)
+        .returns::<Either<RekeyVerificationStatus, RekeyResult>>(),
     route(Sys, &[Read, Delete], "sys/rekey/backup", BACKUP)
         .ceremony(Step::RekeyBackup, Vault)
-        .shape(Shape::Doubled),
+        .shape(Shape::Doubled)
+        .returns::<KeyShareBackup>(),
     route(Sys, &[Read, Delete], "sys/rekey/recovery-key-backup", BACKUP)
         .ceremony(Step::RekeyBackup, Vault)
-        .shape(Shape::Doubled),
-    route(Sys, &[Read, Delete], "sys/rotate/root/backup", BACKUP).ceremony(Step::RekeyBackup, OpenBao),
-    route(Sys, &[Read, Delete], "sys/rotate/recovery/backup", BACKUP).ceremony(Step::RekeyBackup, OpenBao),
+        .shape(Shape::Doubled)
+        .returns::<KeyShareBackup>(),
+    route(Sys, &[Read, Delete], "sys/rotate/root/backup", BACKUP)
+        .ceremony(Step::RekeyBackup, OpenBao)
+        .returns::<KeyShareBackup>(),
+    route(Sys, &[Read, Delete], "sys/rotate/recovery/backup", BACKUP)
+        .ceremony(Step::RekeyBackup, OpenBao)
+        .returns::<KeyShareBackup>(),
     route(Sys, &[Read, Write, Delete], "sys/static-seal/init", STATIC_SEAL)
         .ceremony(Step::SealChangeInit, Vault)
-        .unchecked_fields(&[STATIC_KEY, SHARE_AS_TOKEN])
-        .shape(Shape::Bare),
+        .unchecked_fields(&[StaticSealRequest::FIELDS])
+        .shape(Shape::Bare)
+        .returns::<SealChangeStatus>(),
     route(Sys, &[Write], "sys/static-seal/update", GIVE_SHARE)
         .ceremony(Step::SealChangeUpdate, Vault)
-        .unchecked_fields(&[SHARE])
-        .shape(Shape::Bare),
+        .unchecked_fields(&[KeyShareRequest::FIELDS])
+        .shape(Shape::Bare)
+        .returns::<SealChangeStatus>(),
     route(Sys, &[Read], "sys/seals", "Try every automatic seal at every node.")
         .local(|service, cluster, _, _| Box::pin(seals::read(service, cluster)))
-        .sudo(),
+        .sudo()
+        .returns::<SealList>(),
     route(Sys, &[Write], "sys/seals/add", "Add a seal of the nodes' configuration.")
         .local(|service, cluster, call, _| {
             Box::pin(seals::change(service, cluster, call, seals::Change::Add))
         })
-        .fields(&[SEAL])
-        .sudo(),
+        .fields(&[SealChangeRequest::FIELDS])
+        .sudo()
+        .returns::<SealChangeStatus>(),
     route(Sys, &[Write], "sys/seals/remove", "Remove an automatic seal.")
         .local(|service, cluster, call, _| {
             Box::pin(seals::change(service, cluster, call, seals::Change::Remove))
         })
-        .fields(&[SEAL])
-        .sudo(),
+        .fields(&[SealChangeRequest::FIELDS])
+        .sudo()
+        .returns::<SealChangeStatus>(),
     route(Sys, &[Read, Delete], "sys/seals/change", SEAL_CHANGE)
         .ceremony(Step::SealChangeInit, Vault)
-        .shape(Shape::Bare),
+        .shape(Shape::Bare)
+        .returns::<SealChangeStatus>(),
     route(Sys, &[Write], "sys/seals/approve", GIVE_SHARE)
         .ceremony(Step::SealChangeUpdate, Vault)
-        .unchecked_fields(&[SHARE])
-        .shape(Shape::Bare),
+        .unchecked_fields(&[KeyShareRequest::FIELDS])
+        .shape(Shape::Bare)
+        .returns::<SealChangeStatus>(),
     route(Sys, &[Read, Write, Delete], "sys/rotate/root/init", REKEY)
         .ceremony(Step::RekeyInit(Target::Unseal), OpenBao)
-        .unchecked_fields(&[NEW_SHARES, SHARE_AS_TOKEN]),
+        .unchecked_fields(&[RekeyRequest::FIELDS])
+        .returns::<RekeyStatus>(),
     route(Sys, &[Write], "sys/rotate/root/update", GIVE_SHARE)
         .ceremony(Step::RekeyUpdate(Target::Unseal), OpenBao)
-        .unchecked_fields(&[SHARE]),
+        .unchecked_fields(&[KeyShareRequest::FIELDS])
+        .returns::<Either<RekeyStatus, NewKeyShares>>(),
     route(Sys, &[Read, Write, Delete], "sys/rotate/root/verify", VERIFY)
         .ceremony(Step::RekeyVerify(Target::Unseal), OpenBao)
-        .unchecked_fields(&[NEW_SHARE]),
+        .unchecked_fields(&[RekeyVerificationRequest::FIELDS])
+        .returns::<Either<RekeyVerificationStatus, RekeyResult>>(),
     route(Sys, &[Read, Write, Delete], "sys/rotate/recovery/init", REKEY)
         .ceremony(Step::RekeyInit(Target::Recovery), OpenBao)
-        .unchecked_fields(&[NEW_SHARES, SHARE_AS_TOKEN]),
+        .unchecked_fields(&[RekeyRequest::FIELDS])
+        .returns::<Either<RekeyStatus, NewKeyShares>>(),
     route(Sys, &[Write], "sys/rotate/recovery/update", GIVE_SHARE)
         .ceremony(Step::RekeyUpdate(Target::Recovery), OpenBao)
-        .unchecked_fields(&[SHARE]),
+        .unchecked_fields(&[KeyShareRequest::FIELDS])
+        .returns::<Either<RekeyStatus, NewKeyShares>>(),
     route(Sys, &[Read, Write, Delete], "sys/rotate/recovery/verify", VERIFY)
         .ceremony(Step::RekeyVerify(Target::Recovery), OpenBao)
-        .unchecked_fields(&[NEW_SHARE]),
+        .unchecked_fields(&[RekeyVerificationRequest::FIELDS])
+        .returns::<Either<RekeyVerificationStatus, RekeyResult>>(),
 ];
 
 const MAKE_ROOT: &str = "Start, inspect or cancel the generation of a root token.";
@@ -167,50 +206,8 @@ const SEAL_CHANGE: &str = "Inspect or cancel the change of a seal that waits for
 const BACKUP: &str = "Read or delete the PGP-encrypted backup of the key shares.";
 const VERIFY: &str = "Verify the new key shares before they replace the old ones.";
 
-const ROTATION: &[Field] = &[
-    boolean("enabled", "Rotate the encryption key automatically. Default: true."),
-    duration("interval", "Rotate a key of this age, at least 24h. Default: age does not count."),
-    integer("max_operations", "Rotate after this many encryptions, at least a million."),
-];
-const ROOT_KEY: &[Field] = &[
-    boolean(
-        "keep_batch_tokens",
-        "Batch tokens and STS sessions stay valid. Not after a leak: the old root key can forge them.",
-    ),
-    boolean("replace_ca", "Also replace the CA of the nodes. All members must be unsealed."),
-    duration("ca_overlap", "How long the API keeps certificates of the old CA. Default: 30 days."),
-];
-const PROOF: &[Field] = &[
-    text("nonce", "A nonce, as `conclave operator recover-root` sends it.").required(),
-    text("mac", "The MAC that proves the caller's access.").required(),
-];
-const SHARE_AS_TOKEN: &[Field] = &[secret("key", "A current key share, from a caller that has no token.")];
-const ROOT_ATTEMPT: &[Field] = &[
-    secret("otp", "The one-time password that masks the token. Default: the server makes one."),
-    text("pgp_key", "A public PGP key to encrypt the token with, instead of a password."),
-];
-const SHARE: &[Field] = &[
-    secret("key", "One key share.").required(),
-    text("nonce", "The nonce of the running attempt.").required(),
-];
-const NEW_SHARE: &[Field] = &[
-    secret("key", "One of the new key shares.").required(),
-    text("nonce", "The nonce of the verification.").required(),
-];
-const NEW_SHARES: &[Field] = &[
-    integer("secret_shares", "The number of new shares.").required(),
-    integer("secret_threshold", "How many of them are a quorum.").required(),
-    texts("pgp_keys", "One public PGP key for each share, to encrypt it with."),
-    boolean("backup", "Keep a copy of the PGP-encrypted shares in the cluster."),
-    boolean("require_verification", "The old shares stay valid until a quorum of the new ones is shown."),
-    ignored("stored_shares"),
-];
-const STATIC_KEY: &[Field] = &[choice("action", "add remove", "What to do with the static key.").required()];
-const SEAL: &[Field] =
-    &[text("name", "The name of the seal. Without one in its block, that is its type.").required()];
-
 fn read_rotation(ctx: &mut Context<'_>, _: &Permitted<'_>) -> Result<Reply, Error> {
-    Ok(Reply::json(&keys::config(&keys::Rotation::load(ctx)?.0)))
+    Ok(Reply::of(&keys::config(&keys::Rotation::load(ctx)?.0)))
 }
 
 fn write_rotation(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<PlanOutcome, Failure> {

@@ -1,11 +1,11 @@
 //! The data that a superseded site has set aside.
 
+use conclave_api::cluster::site::{LostChanges, LostFolderQuery, LostFolders};
 use conclave_kernel::Operation::{Delete, Read};
-use conclave_kernel::backend::schema::{Field, text};
+use conclave_kernel::sorted_page::PageRequest;
 
 use super::super::Label::Sys;
 use super::super::row::{Route, route};
-use super::SORTED_PAGE;
 use crate::service::sys::lost;
 
 pub(super) const ROUTES: &[Route] = &[
@@ -16,7 +16,8 @@ pub(super) const ROUTES: &[Route] = &[
         "List the data that members have set aside after another site's promotion.",
     )
     .local(|service, cluster, _, _| Box::pin(lost::overview(service, cluster)))
-    .sudo(),
+    .sudo()
+    .returns::<LostFolders>(),
     route(
         Sys,
         &[Read],
@@ -24,11 +25,12 @@ pub(super) const ROUTES: &[Route] = &[
         "List the lost changes in a folder that this node has set aside.",
     )
     .local(|service, cluster, call, name| Box::pin(lost::changes(service, cluster, call, name)))
-    .parameters(&[SORTED_PAGE])
-    .sudo(),
+    .parameters(&[PageRequest::FIELDS])
+    .sudo()
+    .returns::<LostChanges>(),
     route(Sys, &[Delete], "sys/cluster/lost/{name}", "Delete a folder that a member has set aside.")
         .local(|service, cluster, call, name| Box::pin(lost::delete(service, cluster, call, name)))
-        .parameters(&[NODE])
+        .parameters(&[LostFolderQuery::FIELDS])
         .sudo(),
     route(
         Sys,
@@ -40,5 +42,3 @@ pub(super) const ROUTES: &[Route] = &[
     .raw_answer()
     .sudo(),
 ];
-
-const NODE: &[Field] = &[text("node", "The member that has the folder. Default: this node.")];

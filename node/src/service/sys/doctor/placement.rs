@@ -1,9 +1,9 @@
 //! The findings about zones.
 
+use conclave_api::cluster::members::Zone;
 use conclave_core::doctor::{Finding, quoted};
 
 use crate::cluster::Cluster;
-use crate::cluster::zones::Zone;
 use crate::service::sys::autopilot::Settings;
 
 pub fn examine(cluster: &Cluster) -> Vec<Finding> {

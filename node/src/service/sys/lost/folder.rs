@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use conclave_api::cluster::site::LostFolderExtent;
 use conclave_core::lost::Cut;
 use conclave_kernel::View;
 use conclave_kernel::time::time_text;
@@ -12,7 +13,6 @@ use conclave_runtime::blocking::run_blocking;
 use conclave_storage::superseded::SupersededStore;
 use conclave_storage::types::EntryPayload;
 use conclave_storage::{StateView, StorageError, Store};
-use serde_json::{Value, json};
 
 use crate::backup::slot::{RestoreMarker, Slot};
 use crate::cluster::record;
@@ -118,14 +118,14 @@ impl Folder {
         self.store.as_ref().expect("it is not dropped")
     }
 
-    pub fn summary(&self) -> Value {
-        json!({
-            "epoch": epoch::number_of(self.term),
-            "last_term": self.term,
-            "last_index": self.index,
-            "last_time": time_text(self.time_ms),
-            "cut_index": self.cut_index,
-        })
+    pub fn extent(&self) -> LostFolderExtent {
+        LostFolderExtent {
+            epoch: epoch::number_of(self.term),
+            last_term: self.term,
+            last_index: self.index,
+            last_time: time_text(self.time_ms),
+            cut_index: self.cut_index,
+        }
     }
 
     pub fn view<T>(&self, read: impl FnOnce(&dyn View) -> T) -> T {

@@ -4,7 +4,6 @@
 
 mod whole_mount;
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::BufReader;
 use std::sync::Arc;
@@ -12,20 +11,19 @@ use std::sync::Arc;
 use conclave_access::policy::Caller;
 use conclave_access::review::{Review, lock_out};
 use conclave_access::token::Identified;
+use conclave_api::cluster::backup::{PartRestoreQuery, RestoredPart};
 use conclave_core::gate::Passed;
 use conclave_core::mount::trash;
 use conclave_core::undo::{Realm, Undo, on_view};
 use conclave_kernel::crypto::{Backup, Kind, Owner, plain_key};
 use conclave_kernel::trash::SINCE_FORMAT;
-use conclave_kernel::{Barrier, Context, Error, Mount, MountTable, Reply, fields, format};
+use conclave_kernel::{Barrier, Context, Error, Mount, MountTable, Reply, format};
 use conclave_kv::Location;
 use conclave_kv::transfer::{Selection, Transfer};
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use conclave_runtime::blocking::run_blocking;
 use conclave_teams::project::audience::Audiences;
-use serde::Serialize;
-use serde_json::json;
 
 use super::upload;
 use crate::backup::{self, Contents, Excerpt, Record, room};
@@ -49,13 +47,13 @@ pub async fn restore_part(
     call: &Call,
     path: &str,
 ) -> Result<Answer, Failure> {
-    let query = call.query.fields();
-    let is_dry_run = fields::boolean(&query, "dry_run")?.unwrap_or(false);
-    let is_exact = fields::boolean(&query, "exact")?.unwrap_or(false);
-    let to = fields::text(&query, "to")?.filter(|to| !to.is_empty()).unwrap_or_else(|| path.to_owned());
+    let PartRestoreQuery { to, dry_run: is_dry_run, exact: is_exact } =
+        PartRestoreQuery::parse(&call.query.fields())?;
+    let to = if to.is_empty() { path.to_owned() } else { to };
     let (file, contents) = upload::take(service, call).await?;
     service.read_index(cluster).await?;
-    let (unsealed, data_dir) = (upload::newest_keys(cluster)?, &service.node().config.data_dir);
+    let unsealed = upload::newest_keys(cluster)?;
+    let data_dir = &service.node().config.data_dir;
     if !upload::is_own(&contents, &unsealed) {
         return Err(Failure::invalid(format!(
             "the backup was created by the cluster {}, or modified since, and this cluster's keys do not open it: restore it \
@@ -67,7 +65,8 @@ pub async fn restore_part(
     room::check(&cluster.reader, data_dir, 1).map_err(|error| Failure::invalid(error.to_string()))?;
     let scratch = || tempfile::tempfile_in(data_dir).map_err(Failure::internal);
     let mounts = run_blocking(|| mounts_of(&contents, &unsealed.barrier, scratch()?))?;
-    let ((realm, below), barrier) = (Realm::of(RECORD_TYPES, &mounts, path), &unsealed.barrier);
+    let (realm, below) = Realm::of(RECORD_TYPES, &mounts, path);
+    let barrier = &unsealed.barrier;
     let mut wanted =
         realm.mount.map_or_else(|| realm.prefixes(barrier, below), |mount| prefixes(barrier, mount));
     if wanted.is_empty() {
@@ -89,9 +88,9 @@ pub async fn restore_part(
         Some(_) => part.restore(below).await?,
         None => part.restore_objects(None, below).await?,
     };
-    let mut data = json!(restored);
-    (data["path"], data["dry_run"]) = (path.into(), is_dry_run.into());
-    let Restored { secrets, objects, is_mount, mut warnings, .. } = restored;
+    let restored = RestoredPart { path: path.to_owned(), dry_run: is_dry_run, ..restored };
+    let reply = Reply::of(&restored);
+    let RestoredPart { secrets, objects, is_mount, mut warnings, .. } = restored;
     warnings.extend(upload::old_root_key_warning(&contents, &unsealed).map(str::to_owned));
     if !is_dry_run {
         tracing::warn!(
@@ -102,7 +101,7 @@ pub async fn restore_part(
             "restored a part of a backup"
         );
     }
-    Ok(Answer::of(Reply { warnings, ..Reply::json(&data) }, Shape::Envelope, None))
+    Ok(Answer::of(Reply { warnings, ..reply }, Shape::Envelope, None))
 }
 
 fn mounts_of(contents: &Contents, barrier: &Barrier, scratch: File) -> Result<MountTable, Failure> {
@@ -138,24 +137,6 @@ fn records_of(file: File, prefixes: &[Vec<u8>], scratch: File) -> Result<Excerpt
     .map_err(|error| Failure::Internal(format!("the verified backup could not be read again: {error}")))
 }
 
-#[derive(Default, Serialize)]
-struct Restored {
-    to: String,
-    secrets: u64,
-    versions: u64,
-    objects: usize,
-    /// Of the first objects.
-    paths: Vec<String>,
-    /// Secrets and objects that were there already.
-    unchanged: u64,
-    /// Credentials of a mount that do not come back, by their type.
-    stay_ended: BTreeMap<&'static str, usize>,
-    #[serde(rename = "mount")]
-    is_mount: bool,
-    #[serde(skip)]
-    warnings: Vec<String>,
-}
-
 /// How a part comes back.
 enum Method {
     /// Object by object, into the mount with this uuid.
@@ -184,7 +165,7 @@ struct Part<'a> {
 }
 
 impl Part<'_> {
-    async fn restore(&self, below: &str) -> Result<Restored, Failure> {
+    async fn restore(&self, below: &str) -> Result<RestoredPart, Failure> {
         let is_mount = below.is_empty();
         let method = plan::as_caller(self.cluster, self.call, |ctx, caller, table| {
             // A key-value mount has a few objects beside its secrets.
@@ -197,7 +178,7 @@ impl Part<'_> {
         match method.await? {
             Method::Objects(uuid) => self.restore_objects(Some(&uuid), below).await,
             Method::Secrets => self.copy_secrets(None).await,
-            Method::NewMount(path) => Ok(Restored { is_mount, ..self.copy_secrets(Some(path)).await? }),
+            Method::NewMount(path) => Ok(RestoredPart { is_mount, ..self.copy_secrets(Some(path)).await? }),
             Method::SameMount(path) => self.restore_mount(path).await,
         }
     }
@@ -246,14 +227,15 @@ impl Part<'_> {
     }
 
     /// `uuid`: that of their mount, which may have moved since the backup.
-    async fn restore_objects(&self, uuid: Option<&str>, below: &str) -> Result<Restored, Failure> {
+    async fn restore_objects(&self, uuid: Option<&str>, below: &str) -> Result<RestoredPart, Failure> {
         if self.to != self.path {
             return Err(Failure::invalid(
                 "-to is for secrets and mounts: an object comes back at its own path",
             ));
         }
         self.cluster.require_format(format::HISTORY).await?;
-        let (mut restored, mut from) = (Restored::default(), None::<String>);
+        let mut restored = RestoredPart::default();
+        let mut from = None::<String>;
         loop {
             let step = self.commit(|ctx, caller, table| {
                 let mount =
@@ -298,7 +280,7 @@ impl Part<'_> {
             }
             from = batch.next;
             if from.is_none() {
-                return Ok(Restored { to, ..restored });
+                return Ok(RestoredPart { to, ..restored });
             }
         }
     }
@@ -335,7 +317,7 @@ impl Part<'_> {
     }
 
     /// Checks all secrets, mounts `new_mount`, and copies them.
-    async fn copy_secrets(&self, new_mount: Option<String>) -> Result<Restored, Failure> {
+    async fn copy_secrets(&self, new_mount: Option<String>) -> Result<RestoredPart, Failure> {
         let empty = |path: &String, now_ms| trash::empty_like(&self.mount.record, path.clone(), now_ms);
         let restored = plan::as_caller(self.cluster, self.call, |ctx, caller, table| {
             let planned = new_mount.as_ref().map(|path| table.mount_of(empty(path, ctx.now_ms)));
@@ -347,10 +329,14 @@ impl Part<'_> {
             let transfer = self.transfer((caller, &rights), target)?;
             let mut survey = transfer.survey(ctx)?;
             survey.warnings.extend(Audiences::load(ctx)?.warnings(self.path, self.to, true));
-            let (to, warnings) =
-                (transfer.target.shown(), transfer.warning().into_iter().chain(survey.warnings).collect());
-            let (secrets, versions, unchanged) = (survey.total, survey.versions, survey.unchanged);
-            Ok(Restored { to, secrets, versions, unchanged, warnings, ..Restored::default() })
+            Ok(RestoredPart {
+                to: transfer.target.shown(),
+                secrets: survey.total,
+                versions: survey.versions,
+                unchanged: survey.unchanged,
+                warnings: transfer.warning().into_iter().chain(survey.warnings).collect(),
+                ..RestoredPart::default()
+            })
         });
         let restored = restored.await?;
         if self.is_dry_run {

@@ -14,18 +14,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_access::policy::Right;
+use conclave_api::cluster::backup::{
+    KeptStateDeletion, RestoreDryRunQuery, RestoreOptions, RestoreQuery, RestoreReport,
+};
 use conclave_core::restore::{Lineage, Merger, Mode, Report};
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::restore::{kept_state_key, kept_state_warning};
 use conclave_kernel::time::time_text;
 use conclave_kernel::view::Record;
-use conclave_kernel::{Context, Error, Operation, Plan, Reply, View, fields};
+use conclave_kernel::{Context, Error, Operation, Plan, Reply, View};
 use conclave_proto::log::Txn;
 use conclave_proto::peer::StatusResponse;
 use conclave_proto::secret::Secret;
 use conclave_runtime::blocking::run_blocking;
+use conclave_schema::field::Fields;
+use conclave_schema::{Encode as _, Response};
 use conclave_storage::format;
-use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
 use super::import::{Import, kept_until_ms, next_batch, nothing_changed, unreadable};
@@ -76,11 +80,13 @@ pub async fn restore(
     call: &Call,
     variant: Variant,
 ) -> Result<Answer, Failure> {
-    let (query, is_dry_run) = (call.query.fields(), variant == Variant::DryRun);
-    let mut mode = mode_of(&query)?;
+    let query = call.query.fields();
+    let RestoreQuery { options, report } = RestoreQuery::parse(&query)?;
+    let is_dry_run = variant == Variant::DryRun;
+    let mut mode = mode_of(&options);
     mode.is_dry_run |= is_dry_run;
-    let is_reported = flag(&query, "report")? || mode.is_dry_run;
-    let is_forced = variant == Variant::Forced || (is_dry_run && flag(&query, "force")?);
+    let is_reported = report || mode.is_dry_run;
+    let is_forced = variant == Variant::Forced || (is_dry_run && RestoreDryRunQuery::parse(&query)?.force);
     if is_dry_run {
         check_may_restore(cluster, call).await?;
     }
@@ -134,12 +140,13 @@ pub async fn undo(cluster: &Arc<Cluster>, call: &Call) -> Result<Answer, Failure
     let mut options = call.query.fields();
     options.extend(call.json()?.clone());
     // A misspelt dry run must not be a real one.
-    if options.keys().any(|name| name != "exact" && name != "dry_run") {
+    if options.keys().any(|name| !Fields(&[RestoreOptions::FIELDS]).has(name)) {
         return Err(Failure::invalid("an undo takes only the fields dry_run and exact: nothing was changed"));
     }
     check_may_restore(cluster, call).await?;
-    let mut job = Job::new(cluster, call, mode_of(&options)?)?;
-    (job.mode.is_undo, job.mode.older_until) = (true, job.marker.revision);
+    let mut job = Job::new(cluster, call, mode_of(&RestoreOptions::parse(&options)?))?;
+    job.mode.is_undo = true;
+    job.mode.older_until = job.marker.revision;
     let kept = cluster.view_now(kept_state)?.ok_or_else(|| {
         Failure::invalid(
             "there is no restore to undo: the state that one replaces is kept for the trash's retention, until it is dropped \
@@ -156,23 +163,31 @@ pub async fn undo(cluster: &Arc<Cluster>, call: &Call) -> Result<Answer, Failure
     Ok(Answer::data(&report, Shape::Envelope))
 }
 
+#[derive(Response)]
+pub struct KeptState {
+    restore_time: String,
+    undo_until: String,
+    warning: Option<String>,
+}
+
 pub fn read_kept_state(ctx: &Context<'_>) -> Result<Reply, Error> {
     let kept = kept_state(ctx.view, ctx.now_ms)?.ok_or(Error::NotFound)?;
-    Ok(Reply::json(&json!({
-        "restore_time": time_text(restored_ms(&kept)),
-        "undo_until": time_text(kept.expires_at_ms),
-        "warning": kept_state_warning(ctx)?,
-    })))
+    Ok(Reply::of(&KeptState {
+        restore_time: time_text(restored_ms(&kept)),
+        undo_until: time_text(kept.expires_at_ms),
+        warning: kept_state_warning(ctx)?,
+    }))
 }
 
 /// The leader then deletes its records.
 pub fn drop_kept_state(ctx: &Context<'_>) -> Result<Plan, Error> {
-    let (kept, mut txn) = (kept_state(ctx.view, ctx.now_ms)?, Txn::default());
+    let kept = kept_state(ctx.view, ctx.now_ms)?;
+    let mut txn = Txn::default();
     if let Some(kept) = &kept {
         txn.require(kept_state_key(), kept.revision);
         txn.delete(kept_state_key());
     }
-    Ok(Plan { txn, reply: Reply::json(&json!({ "dropped": kept.is_some() })) })
+    Ok(Plan { txn, reply: Reply::of(&KeptStateDeletion { dropped: kept.is_some() }) })
 }
 
 fn kept_state(view: &dyn View, now_ms: u64) -> Result<Option<Record>, Error> {
@@ -183,12 +198,8 @@ fn restored_ms(kept: &Record) -> u64 {
     kept.sealed.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))
 }
 
-fn flag(options: &Map<String, Value>, name: &str) -> Result<bool, Error> {
-    Ok(fields::boolean(options, name)?.unwrap_or(false))
-}
-
-fn mode_of(options: &Map<String, Value>) -> Result<Mode, Error> {
-    Ok(Mode { is_exact: flag(options, "exact")?, is_dry_run: flag(options, "dry_run")?, ..Mode::default() })
+fn mode_of(options: &RestoreOptions) -> Mode {
+    Mode { is_exact: options.exact, is_dry_run: options.dry_run, ..Mode::default() }
 }
 
 /// For the routes that do or show what a restore does, at a path of their own.
@@ -301,7 +312,7 @@ impl Job {
     }
 
     /// The dry run. Blocks.
-    fn predict(&self, restored: &dyn View) -> Result<Value, Failure> {
+    fn predict(&self, restored: &dyn View) -> Result<RestoreReport, Failure> {
         let mut merger = self.merger(restored)?;
         while !merger.is_done() {
             next_batch(&self.cluster, restored, &mut merger)?;
@@ -310,16 +321,17 @@ impl Job {
     }
 
     /// In a task of its own: a restore must not stop halfway because the client or a proxy disconnects.
-    async fn spawn(mut self, source: Source) -> Result<Value, Failure> {
+    async fn spawn(mut self, source: Source) -> Result<RestoreReport, Failure> {
         let restored = tokio::spawn(async move {
             let (request_id, Mode { is_exact, is_undo, .. }) = (self.request_id.clone(), self.mode);
             tracing::warn!(request_id, is_exact, is_undo, "restoring a backup");
             let restored = self.run(source).await;
             match &restored {
-                Ok(report) => {
+                Ok(RestoreReport { merge, .. }) => {
                     // Vault's clients get no report. These have names of types and counts only.
-                    let [stay_ended, kept, unverified] =
-                        ["stay_ended", "kept", "unverified"].map(|name| report[name].to_string());
+                    let stay_ended = merge.stay_ended.to_json().to_string();
+                    let kept = merge.kept.to_json().to_string();
+                    let unverified = merge.unverified.to_json().to_string();
                     tracing::warn!(request_id, stay_ended, kept, unverified, "restored a backup");
                 }
                 Err(failure) => {
@@ -331,7 +343,7 @@ impl Job {
         restored.await.map_err(Failure::internal)?
     }
 
-    async fn run(&mut self, source: Source) -> Result<Value, Failure> {
+    async fn run(&mut self, source: Source) -> Result<RestoreReport, Failure> {
         let cluster = Arc::clone(&self.cluster);
         sweep::merge_after_earlier_release(&cluster).await.map_err(nothing_changed)?;
         let kept = if let Source::Kept { revision } = source { Some(revision) } else { None };
@@ -367,8 +379,9 @@ impl Job {
     }
 
     /// The answer. `merged`: `None` if the backup has other keys.
-    fn finish(&self, merged: Option<Report>) -> Result<Value, Failure> {
-        let (cluster, is_merged) = (&self.cluster, merged.is_some());
+    fn finish(&self, merged: Option<Report>) -> Result<RestoreReport, Failure> {
+        let cluster = &self.cluster;
+        let is_merged = merged.is_some();
         let until_ms = match self.mode.is_dry_run {
             _ if !is_merged => None,
             true => cluster.plan(&*newest_keys(cluster)?, |ctx| kept_until_ms(ctx))?,
@@ -376,12 +389,13 @@ impl Job {
         };
         let mut report = merged.unwrap_or_default();
         report.warnings.splice(..0, self.warnings.iter().map(ToString::to_string));
-        let mut report = report.to_json();
-        report["dry_run"] = self.mode.is_dry_run.into();
-        report["exact"] = self.mode.is_exact.into();
-        report["merged"] = is_merged.into();
-        report["undo_until"] = until_ms.map(time_text).into();
-        Ok(report)
+        Ok(RestoreReport {
+            merge: report.described(),
+            dry_run: self.mode.is_dry_run,
+            exact: self.mode.is_exact,
+            merged: is_merged,
+            undo_until: until_ms.map(time_text),
+        })
     }
 }
 

@@ -1,12 +1,13 @@
 //! `conclave operator raft autopilot`: the health of the nodes and autopilot's settings, with Vault's output.
 
 use clap::{Args, Subcommand};
+use conclave_api::cluster::autopilot::{AutopilotConfig, AutopilotConfigRequest, AutopilotState};
 use conclave_client::{Client, Request};
+use conclave_schema::{Deferred, Encode, Response as _};
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::json::object;
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use crate::command::common::pages::items;
 use crate::output::value::plain;
 use crate::output::{Report, table};
 
@@ -54,62 +55,78 @@ pub async fn run(autopilot: Autopilot, client: &Client) -> Result<Report, Failur
     match autopilot {
         Autopilot::State => {
             let answer = client.send(Request::get("sys/storage/raft/autopilot/state")).await?;
-            Ok(Report::new(state(answer.data()), &with_go_names(answer.data())))
+            let shown = state(&AutopilotState::from_json(answer.data())?);
+            Ok(Report::new(shown, &with_go_names(answer.data())))
         }
         Autopilot::SetConfig(args) => {
-            let fields = [
-                ("cleanup_dead_servers", json!(args.cleanup_dead_servers)),
-                ("dead_server_last_contact_threshold", json!(args.dead_server_last_contact_threshold)),
-                ("min_quorum", json!(args.min_quorum)),
-                ("last_contact_threshold", json!(args.last_contact_threshold)),
-                ("max_trailing_logs", json!(args.max_trailing_logs)),
-                ("server_stabilization_time", json!(args.server_stabilization_time)),
-                ("leader_zone", json!(args.leader_zone)),
-                ("spare_promotion_threshold", json!(args.spare_promotion_threshold)),
-            ];
-            let body: Value = fields.into_iter().filter(|(_, given)| !given.is_null()).collect();
+            let request = AutopilotConfigRequest {
+                cleanup_dead_servers: args.cleanup_dead_servers,
+                last_contact_threshold: Deferred::from_flag(args.last_contact_threshold),
+                dead_server_last_contact_threshold: Deferred::from_flag(
+                    args.dead_server_last_contact_threshold,
+                ),
+                server_stabilization_time: Deferred::from_flag(args.server_stabilization_time),
+                min_quorum: args.min_quorum,
+                max_trailing_logs: args.max_trailing_logs,
+                leader_zone: args.leader_zone,
+                spare_promotion_threshold: Deferred::from_flag(args.spare_promotion_threshold),
+            };
+            let body = request.to_body();
             let answer =
                 crate::command::common::change::send(client, Request::post(CONFIGURATION, body)).await?;
             Ok(crate::command::common::change::written(&answer, CONFIGURATION))
         }
         Autopilot::GetConfig => {
             let answer = client.send(Request::get(CONFIGURATION)).await?;
-            let names = [
-                "cleanup_dead_servers",
-                "last_contact_threshold",
-                "dead_server_last_contact_threshold",
-                "server_stabilization_time",
-                "min_quorum",
-                "max_trailing_logs",
-                "leader_zone",
-                "spare_promotion_threshold",
+            let config = AutopilotConfig::from_json(answer.data())?;
+            let row = |title: &str, value: &dyn Encode| [title.to_owned(), plain(&value.to_json())];
+            let rows = [
+                row("Cleanup Dead Servers", &config.cleanup_dead_servers),
+                row("Last Contact Threshold", &config.last_contact_threshold),
+                row("Dead Server Last Contact Threshold", &config.dead_server_last_contact_threshold),
+                row("Server Stabilization Time", &config.server_stabilization_time),
+                row("Min Quorum", &config.min_quorum),
+                row("Max Trailing Logs", &config.max_trailing_logs),
+                row("Leader Zone", &config.leader_zone),
+                row("Spare Promotion Threshold", &config.spare_promotion_threshold),
             ];
-            let rows = names.map(|name| [title(name, " "), plain(&answer.data()[name])]);
             Ok(Report::new(table::columns(["Key", "Value"], &rows), answer.data()))
         }
     }
 }
 
-fn state(state: &Value) -> String {
-    let line = |name: &str, value: &Value, width: usize| {
-        let shown = if value.is_null() { String::new() } else { plain(value) };
-        format!("{:width$}{shown}\n", title(name, " ") + ":")
+fn state(state: &AutopilotState) -> String {
+    let line = |title: &str, value: &dyn Encode, width: usize| {
+        let value = value.to_json();
+        let shown = if value.is_null() { String::new() } else { plain(&value) };
+        format!("{title:width$}{shown}\n")
     };
-    let mut text =
-        ["healthy", "failure_tolerance", "leader"].map(|name| line(name, &state[name], 33)).concat();
-    for list in ["voters", "non_voters"].into_iter().filter(|list| !items(&state[list]).is_empty()) {
-        text += &format!("{}:\n", title(list, " "));
-        text.extend(items(&state[list]).iter().map(|name| format!("   {}\n", plain(name))));
+    let mut text = line("Healthy:", &state.healthy, 33);
+    text += &line("Failure Tolerance:", &state.failure_tolerance, 33);
+    text += &line("Leader:", &state.leader, 33);
+    for (title, names) in [("Voters:\n", &state.voters), ("Non Voters:\n", &state.non_voters)] {
+        if !names.is_empty() {
+            text += title;
+            text.extend(names.iter().map(|name| format!("   {name}\n")));
+        }
     }
     text += "Servers:\n";
-    for (id, server) in object(&state["servers"]) {
+    for (id, server) in &state.servers {
         text += &format!("   {id}\n");
-        let names =
-            "name address status node_status healthy last_contact last_term last_index version node_type";
-        text.extend(names.split(' ').map(|name| format!("      {}", line(name, &server[name], 19))));
-        text.extend(
-            server.get("redundancy_zone").map(|zone| format!("      {}", line("redundancy_zone", zone, 19))),
-        );
+        let mut add = |title: &str, value: &dyn Encode| text += &format!("      {}", line(title, value, 19));
+        add("Name:", &server.name);
+        add("Address:", &server.address);
+        add("Status:", &server.status);
+        add("Node Status:", &server.node_status);
+        add("Healthy:", &server.healthy);
+        add("Last Contact:", &server.last_contact);
+        add("Last Term:", &server.last_term);
+        add("Last Index:", &server.last_index);
+        add("Version:", &server.version);
+        add("Node Type:", &server.node_type);
+        if let Some(zone) = &server.redundancy_zone {
+            add("Redundancy Zone:", zone);
+        }
     }
     text
 }
@@ -120,18 +137,18 @@ fn with_go_names(fields: &Value) -> Value {
         "id" => ("ID".to_owned(), value.clone()),
         "servers" | "redundancy_zones" if value.is_object() => {
             let named = object(value).iter().map(|(id, one)| (id.clone(), with_go_names(one)));
-            (title(name, ""), named.collect())
+            (go_name(name), named.collect())
         }
-        _ => (title(name, ""), value.clone()),
+        _ => (go_name(name), value.clone()),
     };
     object(fields).iter().map(renamed).collect()
 }
 
 /// The words of a field's name, each with a capital letter.
-fn title(name: &str, separator: &str) -> String {
+fn go_name(name: &str) -> String {
     let capitalized = |word: &str| match word.split_at_checked(1) {
         Some((first, rest)) => first.to_uppercase() + rest,
         None => word.to_owned(),
     };
-    name.split('_').map(capitalized).collect::<Vec<_>>().join(separator)
+    name.split('_').map(capitalized).collect()
 }

@@ -1,9 +1,11 @@
 //! `conclave operator raft join`, `bar` and `unbar`: admission without a join token, and names that get none.
 
 use clap::Args;
+use conclave_api::cluster::join::{BarredNodes, RaftJoinRequest, RaftJoinResult};
 use conclave_client::{Client, Method, Request};
+use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::command::common::change;
 use crate::command::send_to_node;
@@ -37,16 +39,17 @@ pub struct Name {
 }
 
 pub async fn join(args: Join, client: &Client) -> Result<Report, Failure> {
-    let body = json!({
-        "leader_api_addr": args.url,
-        "leader_ca_cert": pem(args.leader_ca_cert)?,
-        "leader_client_cert": pem(args.leader_client_cert)?,
-        "leader_client_key": pem(args.leader_client_key)?,
-        "retry": args.retry,
-        "non_voter": args.non_voter,
-    });
-    let answer = send_to_node(client, Method::Put, "sys/storage/raft/join", body).await?;
-    let has_joined = answer["joined"] == true;
+    let request = RaftJoinRequest {
+        leader_api_addr: args.url,
+        leader_ca_cert: pem(args.leader_ca_cert)?.unwrap_or_default(),
+        leader_client_cert: pem(args.leader_client_cert)?.unwrap_or_default(),
+        leader_client_key: pem(args.leader_client_key)?.unwrap_or_default().into(),
+        retry: args.retry,
+        non_voter: args.non_voter.into(),
+        ..RaftJoinRequest::default()
+    };
+    let answer = send_to_node(client, Method::Put, "sys/storage/raft/join", request.to_body()).await?;
+    let has_joined = RaftJoinResult::from_json(&answer)?.joined == Some(true);
     let text = table::columns(["Key", "Value"], &[["Joined".to_owned(), has_joined.to_string()]]);
     let mut report = Report::new(text, &answer);
     if !has_joined {
@@ -77,7 +80,7 @@ pub async fn unbar(Name { name }: &Name, client: &Client) -> Result<Report, Fail
 
 pub async fn list_barred(client: &Client) -> Result<Report, Failure> {
     let answer = client.send(Request::get("sys/cluster/barred")).await?;
-    let names = answer.data()["names"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    let rows: Vec<_> = names.map(|name| [name.to_owned()]).collect();
+    let names = BarredNodes::from_json(answer.data())?.names;
+    let rows: Vec<_> = names.into_iter().map(|name| [name]).collect();
     Ok(Report::answer(&answer, table::columns(["Name"], &rows)))
 }

@@ -4,9 +4,13 @@ mod autopilot;
 mod join;
 
 use clap::{Args, Subcommand};
+use conclave_api::cluster::members::{
+    DemotePeerRequest, PromotePeerRequest, RaftConfiguration, RaftPeer, RemovePeerRequest,
+};
 use conclave_client::Request;
+use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use self::autopilot::Autopilot;
 use super::snapshot::{self, Snapshot};
@@ -60,11 +64,11 @@ pub async fn run(raft: Raft, session: &Session, local: &Local) -> Result<Report,
         Raft::ListBarred => join::list_barred(&session.client()?).await,
         Raft::ListPeers => {
             let answer = session.client()?.send(Request::get("sys/storage/raft/configuration")).await?;
-            let shown = peers(&answer.data()["config"]["servers"]);
+            let shown = peers(&RaftConfiguration::from_json(answer.data())?.config.servers);
             Ok(Report::answer(&answer, shown))
         }
         Raft::RemovePeer(args) => {
-            let body = json!({ "server_id": args.server_id });
+            let body = RemovePeerRequest { server_id: args.server_id }.to_body();
             let answer = crate::command::common::change::send(
                 &session.client()?,
                 Request::post("sys/storage/raft/remove-peer", body).long_running(),
@@ -77,10 +81,16 @@ pub async fn run(raft: Raft, session: &Session, local: &Local) -> Result<Report,
             ))
         }
         Raft::Promote(server) => {
-            set_suffrage(session, "promote", json!({ "server_id": server.server_id })).await
+            set_suffrage(session, "promote", PromotePeerRequest { server_id: server.server_id }.to_body())
+                .await
         }
         Raft::Demote { server, spare } => {
-            set_suffrage(session, "demote", json!({ "server_id": server.server_id, "spare": spare })).await
+            set_suffrage(
+                session,
+                "demote",
+                DemotePeerRequest { server_id: server.server_id, spare }.to_body(),
+            )
+            .await
         }
         Raft::Autopilot(command) => autopilot::run(command, &session.client()?).await,
         Raft::Snapshot(snapshot) => snapshot::run(snapshot, session, local).await,
@@ -94,23 +104,19 @@ async fn set_suffrage(session: &Session, verb: &str, body: Value) -> Result<Repo
     Ok(crate::command::common::change::report(&answer, &format!("Server {verb}d successfully!"), &nothing))
 }
 
-fn peers(servers: &Value) -> String {
-    let text = |server: &Value, name: &str| server[name].as_str().unwrap_or("n/a").to_owned();
-    let rows: Vec<_> = servers
-        .as_array()
-        .into_iter()
-        .flatten()
-        .map(|server| {
-            let state = if server["leader"] == true { "leader" } else { "follower" };
-            let voter = (server["voter"] == true).to_string();
-            [text(server, "node_id"), text(server, "address"), state.to_owned(), voter]
-        })
-        .collect();
+fn peers(servers: &[RaftPeer]) -> String {
+    let row = |server: &RaftPeer| {
+        let state = if server.leader { "leader" } else { "follower" };
+        [server.node_id.clone(), server.address.clone(), state.to_owned(), server.voter.to_string()]
+    };
+    let rows: Vec<_> = servers.iter().map(row).collect();
     table::columns(["Node", "Address", "State", "Voter"], &rows)
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -125,6 +131,6 @@ Node    Address           State       Voter
 n1      127.0.0.1:8201    leader      true
 n2      127.0.0.1:8211    follower    false
 ";
-        assert_eq!(peers(&servers), expect);
+        assert_eq!(peers(&Vec::from_json(&servers).unwrap()), expect);
     }
 }

@@ -3,11 +3,13 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use conclave_api::cluster::site::{LostChange, LostChanges, LostFolder, LostFolderQuery, LostFolders};
 use conclave_client::{Client, Method, Request};
+use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
-use crate::command::common::pages::{Pages, cell, count, counted, items, time_cell};
+use crate::command::common::pages::{Pages, cell, counted, items, table_or, time_cell, with_query};
 use crate::command::operator::snapshot;
 use crate::output::Report;
 use crate::session::Session;
@@ -37,22 +39,21 @@ pub struct Lost {
 pub async fn run(args: Lost, session: &Session) -> Result<Report, Failure> {
     let client = session.client()?;
     let answer = client.send(Request::get(PATH).long_running()).await?;
-    let is = |wanted: &Option<String>, found: &Value| wanted.as_ref().is_none_or(|wanted| found == wanted);
-    let all = items(&answer.data()["folders"]);
+    let LostFolders { folders: all, unanswered } = LostFolders::from_json(answer.data())?;
+    let is = |wanted: &Option<String>, found: &str| wanted.as_ref().is_none_or(|wanted| found == wanted);
     let named: Vec<_> =
-        all.iter().filter(|one| is(&args.node, &one["node"]) && is(&args.folder, &one["folder"])).collect();
-    let silent = items(&answer.data()["unanswered"]).iter().filter(|one| is(&args.node, &one["node"]));
+        all.iter().filter(|one| is(&args.node, &one.node) && is(&args.folder, &one.summary.folder)).collect();
+    let silent = unanswered.iter().filter(|one| is(&args.node, &one.node));
     let mut warnings: Vec<_> = silent
-        .map(|one| format!("It is not known what {} has: {}", cell(&one["node"]), cell(&one["error"])))
+        .map(|one| format!("It is not known what {} has: {}", cell(&one.node), cell(&one.error)))
         .collect();
-    let Some(&best) = named.first() else { return nothing(&args, all, &warnings) };
-    let (chosen, mut others): (Vec<_>, Vec<_>) =
-        named.into_iter().partition(|one| one["epoch"] == best["epoch"]);
+    let Some(&best) = named.first() else { return nothing(&args, &all, &warnings) };
+    let (chosen, mut others): (Vec<_>, Vec<_>) = named.into_iter().partition(|one| epoch(one) == epoch(best));
     let is_unsure = !warnings.is_empty() || !others.is_empty();
-    others.dedup_by(|one, before| !one["epoch"].is_null() && one["epoch"] == before["epoch"]);
-    warnings.extend(others.into_iter().map(|one| match one["error"].is_null() {
-        true => format!("There is also data of an earlier epoch, with other changes: {}", flags(one)),
-        false => format!("Left out {}, which may have more: {}", flags(one), cell(&one["error"])),
+    others.dedup_by(|one, before| epoch(one).is_some() && epoch(one) == epoch(before));
+    warnings.extend(others.into_iter().map(|one| match &one.summary.error {
+        None => format!("There is also data of an earlier epoch, with other changes: {}", flags(one)),
+        Some(error) => format!("Left out {}, which may have more: {}", flags(one), cell(error)),
     }));
     // Else `chosen` may not be what was listed: now, or when the command is repeated.
     if args.drop && is_unsure && args.node.is_none() && args.folder.is_none() {
@@ -64,14 +65,17 @@ pub async fn run(args: Lost, session: &Session) -> Result<Report, Failure> {
         )));
     }
     let mut report = if args.drop {
-        drop_all(&chosen, args.yes, &client).await?
+        drop_all(&chosen, answer.data(), args.yes, &client).await?
     } else {
-        let is_reached = client.addresses().len() == 1 && answer.node() == best["node"].as_str();
-        let holder = if is_reached { client.clone() } else { session.client_at(text(&best["api_addr"]))? };
+        let is_reached = client.addresses().len() == 1 && answer.node() == Some(&best.node);
+        let holder = if is_reached {
+            client.clone()
+        } else {
+            session.client_at(best.api_addr.as_deref().unwrap_or_default())?
+        };
         match &args.save {
             Some(file) => {
-                snapshot::download(&format!("{PATH}-snapshot/{}", text(&best["folder"])), file, &holder)
-                    .await?
+                snapshot::download(&format!("{PATH}-snapshot/{}", best.summary.folder), file, &holder).await?
             }
             None => list(best, &holder, answer.data()).await?,
         }
@@ -80,15 +84,26 @@ pub async fn run(args: Lost, session: &Session) -> Result<Report, Failure> {
     Ok(report)
 }
 
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
+fn epoch(folder: &LostFolder) -> Option<u64> {
+    folder.summary.extent.as_ref().map(|extent| extent.epoch)
 }
 
-fn flags(folder: &Value) -> String {
-    format!("-node={} -folder={}", quoted(&cell(&folder["node"])), quoted(&cell(&folder["folder"])))
+/// The folder as the server has sent it, for the JSON output.
+fn as_sent(folder: &LostFolder, overview: &Value) -> Value {
+    let is_same =
+        |other: LostFolder| other.node == folder.node && other.summary.folder == folder.summary.folder;
+    items(&overview["folders"])
+        .iter()
+        .find(|json| LostFolder::from_json(json).is_ok_and(is_same))
+        .cloned()
+        .unwrap_or_default()
 }
 
-fn nothing(args: &Lost, all: &[Value], unknown: &[String]) -> Result<Report, Failure> {
+fn flags(folder: &LostFolder) -> String {
+    format!("-node={} -folder={}", quoted(&cell(&folder.node)), quoted(&cell(&folder.summary.folder)))
+}
+
+fn nothing(args: &Lost, all: &[LostFolder], unknown: &[String]) -> Result<Report, Failure> {
     const NONE: &str = "No member keeps data from before a promotion";
     if !unknown.is_empty() {
         return Err(Failure::refused(format!(
@@ -109,31 +124,31 @@ fn nothing(args: &Lost, all: &[Value], unknown: &[String]) -> Result<Report, Fai
     Ok(Report::new(format!("{NONE}.\n"), &json!({ "source": null, "folders": [] })))
 }
 
-async fn list(folder: &Value, holder: &Client, overview: &Value) -> Result<Report, Failure> {
-    let path = format!("{PATH}/{}", text(&folder["folder"]));
+async fn list(folder: &LostFolder, holder: &Client, overview: &Value) -> Result<Report, Failure> {
+    let path = format!("{PATH}/{}", folder.summary.folder);
     let mut pages = Pages::ask(holder, (Method::Get, &path), json!({}), "changes").await?;
-    pages.data["source"] = folder.clone();
+    pages.data["source"] = as_sent(folder, overview);
     for name in ["folders", "unanswered"] {
         pages.data[name] = overview[name].clone();
     }
-    let hidden = count(&pages.data["hidden"]);
+    let LostChanges { changes, hidden, .. } = LostChanges::from_json(&pages.data)?;
     if hidden > 0 {
         pages.warnings.push(format!(
             "Not shown: {} of paths or credentials that you may not list",
             counted(hidden, "change")
         ));
     }
-    let cells = |row: &Value| {
-        let both = if row["changed_here"] == true { " [also changed here]" } else { "" };
-        let change = format!("{}{both}", cell(&row["change"]));
+    let cells = |row: &LostChange| {
+        let both = if row.changed_here { " [also changed here]" } else { "" };
+        let change = format!("{}{both}", cell(&row.change));
         [
-            cell(&row["class"]),
-            cell(&row["type"]),
-            cell(&row["path"]),
+            cell(&row.class),
+            cell(&row.kind),
+            cell(&row.path),
             change,
-            time_cell(&row["time"]),
-            cell(&row["by"]),
-            cell(&row["advice"]),
+            time_cell(&row.time),
+            cell(&row.by),
+            cell(&row.advice),
         ]
     };
     let empty = if hidden > 0 {
@@ -141,18 +156,19 @@ async fn list(folder: &Value, holder: &Client, overview: &Value) -> Result<Repor
     } else {
         "No change was found that this cluster lacks."
     };
-    let table = pages.table(
+    let table = table_or(
         ["Class", "Type", "Path or ID", "At the Old Site", "Time", "By", "What to Do"],
+        &changes,
         cells,
         empty,
     );
     let mut shown = format!(
         "The data of {} ({}) reaches until {}.\n\n{table}",
-        cell(&folder["node"]),
-        cell(&folder["folder"]),
-        time_cell(&folder["last_time"])
+        cell(&folder.node),
+        cell(&folder.summary.folder),
+        time_cell(&folder.summary.extent.as_ref().map(|extent| &extent.last_time))
     );
-    if !pages.rows().is_empty() {
+    if !changes.is_empty() {
         shown.push_str(
             "\nThese are not merged by themselves. To get FILE, add -save=FILE. List again after the commands; when you are done, add -drop.\n\
              A secret that exists here is restored beside itself: 'conclave kv cp -overwrite' then makes that value the current one.\n",
@@ -161,9 +177,14 @@ async fn list(folder: &Value, holder: &Client, overview: &Value) -> Result<Repor
     Ok(pages.report(shown))
 }
 
-async fn drop_all(folders: &[&Value], yes: bool, client: &Client) -> Result<Report, Failure> {
+async fn drop_all(
+    folders: &[&LostFolder],
+    overview: &Value,
+    yes: bool,
+    client: &Client,
+) -> Result<Report, Failure> {
     let names: Vec<_> =
-        folders.iter().map(|one| format!("{} ({})", cell(&one["node"]), cell(&one["folder"]))).collect();
+        folders.iter().map(|one| format!("{} ({})", cell(&one.node), cell(&one.summary.folder))).collect();
     let names = names.join(", ");
     if !yes && !terminal::asks(yes) {
         return Err(Failure::usage(format!(
@@ -176,9 +197,10 @@ async fn drop_all(folders: &[&Value], yes: bool, client: &Client) -> Result<Repo
     )?;
     // The most advanced last, so that a failure leaves the data that has everything.
     for one in folders.iter().rev() {
-        let request =
-            Request::delete(format!("{PATH}/{}", text(&one["folder"]))).query("node", text(&one["node"]));
+        let query = LostFolderQuery { node: Some(one.node.clone()) };
+        let request = with_query(Request::delete(format!("{PATH}/{}", one.summary.folder)), &query.to_body());
         client.send(request.once().long_running()).await?;
     }
-    Ok(Report::new(format!("Success! Deleted the data of {names}\n"), &json!({ "dropped": folders })))
+    let dropped: Vec<_> = folders.iter().map(|one| as_sent(one, overview)).collect();
+    Ok(Report::new(format!("Success! Deleted the data of {names}\n"), &json!({ "dropped": dropped })))
 }

@@ -4,11 +4,11 @@ mod lost;
 mod promote;
 
 use clap::{Args, Subcommand};
+use conclave_api::cluster::site::{ZoneSwitch, ZoneSwitchRequest};
 use conclave_client::{Client, Request};
+use conclave_schema::{Encode as _, Response as _};
 use conclave_toolkit::failure::Failure;
-use serde_json::json;
 
-use crate::command::common::pages::items;
 use crate::local::Local;
 use crate::output::Report;
 use crate::output::value::plain;
@@ -42,10 +42,10 @@ pub async fn run(command: SiteCommand, session: &Session, local: &Local) -> Resu
 }
 
 async fn switch(args: Switch, client: &Client) -> Result<Report, Failure> {
-    let body = json!({ "zone": args.zone, "force": args.force });
+    let body = ZoneSwitchRequest { zone: args.zone, force: args.force }.to_body();
     let answer = client.send(Request::post("sys/cluster/switch", body).long_running()).await?;
-    let data = answer.data();
-    let voters = items(&data["voters"]).iter().map(plain).collect::<Vec<_>>().join(", ");
-    let (zone, leader) = (plain(&data["zone"]), plain(&data["leader"]));
+    let ZoneSwitch { zone, leader, voters, .. } = ZoneSwitch::from_json(answer.data())?;
+    let voters = voters.join(", ");
+    let leader = plain(&leader.to_json());
     Ok(Report::answer(&answer, format!("Success! The voters are in zone {zone}: {voters}. {leader} leads\n")))
 }

@@ -3,15 +3,16 @@
 use std::io;
 
 use clap::Args;
+use conclave_api::cluster::site::{ZonePromotion, ZonePromotionCredential, ZonePromotionRequest};
 use conclave_client::Request;
+use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::json::object;
 use serde_json::{Value, json};
 
-use crate::command::common::pages::items;
 use crate::command::operator::recover_root::{self, RootRecovery};
 use crate::local::Local;
 use crate::output::Report;
-use crate::output::value::plain;
 use crate::session::Session;
 use crate::terminal;
 
@@ -30,20 +31,23 @@ pub struct Promote {
 }
 
 pub async fn run(args: Promote, session: &Session, local: &Local) -> Result<Report, Failure> {
-    let mut body = json!({ "zone": args.zone, "dry_run": args.dry_run });
+    let request = ZonePromotionRequest { zone: args.zone, dry_run: args.dry_run };
+    let mut body = object(&request.to_body()).clone();
     if args.own_node.is_given() {
         let recover = local.require_server()?.recover_root;
-        let data = recover_root::prove(args.own_node, session, recover, body.as_object().cloned()).await?;
-        return Ok(Report::new(render(&data), &json!({ "data": data })));
+        let data = recover_root::prove(args.own_node, session, recover, Some(body)).await?;
+        return Ok(Report::new(render(&ZonePromotion::from_json(&data)?), &json!({ "data": data })));
     }
     let path = if args.with_keys { "sys/recover-root/promote" } else { "sys/cluster/promote" };
     if args.with_keys {
         let keys =
             read_keys().map_err(|error| Failure::local(format!("the keys cannot be read: {error}")))?;
-        body["keys"] = keys.join(",").into();
+        let keys = Value::from(keys.join(","));
+        let credential = ZonePromotionCredential { keys: Some(&keys), proof: None };
+        body.extend(object(&credential.to_body()).clone());
     }
-    let answer = session.client()?.send(Request::post(path, body).long_running().once()).await?;
-    Ok(Report::answer(&answer, render(answer.data())))
+    let answer = session.client()?.send(Request::post(path, body.into()).long_running().once()).await?;
+    Ok(Report::answer(&answer, render(&ZonePromotion::from_json(answer.data())?)))
 }
 
 fn read_keys() -> io::Result<Vec<String>> {
@@ -55,15 +59,14 @@ fn read_keys() -> io::Result<Vec<String>> {
     Ok(text.trim_start_matches('\u{feff}').split_whitespace().map(str::to_owned).collect())
 }
 
-fn render(data: &Value) -> String {
-    let list =
-        |field: &str, separator| items(&data[field]).iter().map(plain).collect::<Vec<_>>().join(separator);
-    let [zone, node, until] = ["zone", "node", "complete_until"].map(|field| plain(&data[field]));
-    let (voters, losses) = (list("voters", ", "), list("may_be_lost", "\n  - "));
+fn render(promotion: &ZonePromotion) -> String {
+    let ZonePromotion { zone, node, complete_until: until, .. } = promotion;
+    let voters = promotion.voters.join(", ");
+    let losses = promotion.may_be_lost.join("\n  - ");
     let extent = format!(
         "It has everything up to {until}, from {node}. What the old site did later may be lost:\n  - {losses}\n"
     );
-    if data["promoted"] != true {
+    if !promotion.promoted {
         return format!(
             "Zone {zone} can be promoted, with the voters {voters}. Nothing was changed.\n{extent}"
         );

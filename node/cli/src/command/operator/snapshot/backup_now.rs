@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use clap::Args;
+use conclave_api::cluster::backup::BackupScheduleStatus;
 use conclave_client::{Answer, Client, Request};
+use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::Instant;
 
 use crate::output::Report;
@@ -29,34 +31,37 @@ pub async fn run(args: Backup, client: &Client) -> Result<Report, Failure> {
     let before = loop {
         let asked = client.send(Request::post(format!("{API}/start/{name}"), json!({}))).await;
         let before = asked.map_err(|error| Failure::at(&format!("{API}/config/{name}"), error))?;
-        if !is_running(before.data()) {
+        let before = BackupScheduleStatus::from_json(before.data())?;
+        if !is_running(&before) {
             break before;
         }
         // That one has an earlier state.
         wait(&name, client, |status| !is_running(status)).await?;
     };
-    let differs = |status: &Value, field: &str| status[field] != before.data()[field];
-    let is_made = |status: &Value| differs(status, "last_snapshot_start");
-    let after =
-        wait(&name, client, |status| is_made(status) || differs(status, "consecutive_errors")).await?;
-    let status = after.data();
-    let text = |field: &str| status[field].as_str().unwrap_or_default();
-    if !is_made(status) {
-        let (node, error) = (text("last_snapshot_error_node"), text("last_snapshot_error"));
+    let is_made = |status: &BackupScheduleStatus| status.last_snapshot_start != before.last_snapshot_start;
+    let after = wait(&name, client, |status| {
+        is_made(status) || status.consecutive_errors != before.consecutive_errors
+    })
+    .await?;
+    let status = BackupScheduleStatus::from_json(after.data())?;
+    if !is_made(&status) {
+        let node = status.last_snapshot_error_node;
+        let error = status.last_snapshot_error;
         return Err(Failure::refused(format!("Error: the backup failed at the node {node}: {error}")));
     }
-    let (bytes, node, url) =
-        (&status["last_snapshot_size"], text("last_snapshot_node"), text("last_snapshot_url"));
+    let bytes = status.last_snapshot_size;
+    let node = status.last_snapshot_node;
+    let url = status.last_snapshot_url;
     let mut report =
         Report::answer(&after, format!("Success! The node {node} wrote and verified {bytes} bytes: {url}\n"));
-    if !text("last_rotation_error").is_empty() {
-        report.warn(format!("older backups were not deleted: {}", text("last_rotation_error")));
+    if !status.last_rotation_error.is_empty() {
+        report.warn(format!("older backups were not deleted: {}", status.last_rotation_error));
     }
     Ok(report)
 }
 
-fn is_running(status: &Value) -> bool {
-    status["snapshot_start"] != ""
+fn is_running(status: &BackupScheduleStatus) -> bool {
+    !status.snapshot_start.is_empty()
 }
 
 async fn only_schedule(client: &Client) -> Result<String, Failure> {
@@ -74,16 +79,21 @@ async fn only_schedule(client: &Client) -> Result<String, Failure> {
 }
 
 /// The first status that `is_awaited`, however long a backup takes.
-async fn wait(name: &str, client: &Client, is_awaited: impl Fn(&Value) -> bool) -> Result<Answer, Failure> {
+async fn wait(
+    name: &str,
+    client: &Client,
+    is_awaited: impl Fn(&BackupScheduleStatus) -> bool,
+) -> Result<Answer, Failure> {
     let path = format!("{API}/status/{name}");
     let mut idle_since = Instant::now();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let status = client.send(Request::get(&path)).await.map_err(|error| Failure::at(&path, error))?;
-        if is_awaited(status.data()) {
-            return Ok(status);
+        let answer = client.send(Request::get(&path)).await.map_err(|error| Failure::at(&path, error))?;
+        let status = BackupScheduleStatus::from_json(answer.data())?;
+        if is_awaited(&status) {
+            return Ok(answer);
         }
-        if is_running(status.data()) {
+        if is_running(&status) {
             idle_since = Instant::now();
         } else if idle_since.elapsed() > START_TIMEOUT {
             return Err(Failure::refused(format!(

@@ -11,17 +11,23 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use conclave_api::cluster::backup::{
+    KeptStateDeletion, PartRestoreQuery, RestoreDryRunQuery, RestoreOptions, RestoreQuery,
+};
+use conclave_api::cluster::init::SealStatus;
+use conclave_api::cluster::offline::{BackupSeal, BackupSealConfig, VerifiedBackup};
 use conclave_client::{Client, Request};
+use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::json::object;
 use serde_json::Value;
 
 use self::backup_now::Backup;
 use self::backup_source::BackupFile;
-use self::part::Part;
 use crate::command::common::pages::cell;
 use crate::command::trimmed;
 use crate::local::Local;
-use crate::output::{Report, table};
+use crate::output::{Report, table, value};
 use crate::session::Session;
 use crate::terminal::{self, Progress};
 
@@ -115,7 +121,7 @@ pub async fn run(snapshot: Snapshot, session: &Session, local: &Local) -> Result
             let report =
                 done.map_err(|error| Failure::local(format!("the verification stopped early: {error}")))?;
             let report = report.map_err(Failure::local)?;
-            Ok(Report::new(render(&report), &report))
+            Ok(Report::new(render(VerifiedBackup::from_json(&report)?), &report))
         }
         Snapshot::Restore(args) => restore(args, &session.client()?).await,
         Snapshot::Undo(args) => undo(args, &session.client()?).await,
@@ -123,30 +129,25 @@ pub async fn run(snapshot: Snapshot, session: &Session, local: &Local) -> Result
 }
 
 /// The contents of a backup as text.
-fn render(report: &Value) -> String {
-    let text = |value: &Value| match value {
-        Value::String(text) => text.clone(),
-        Value::Null => "n/a".to_owned(),
-        other => other.to_string(),
-    };
+fn render(report: VerifiedBackup) -> String {
     let mut rows = vec![
-        ["Made At".to_owned(), text(&report["made_at"])],
-        ["Made By Version".to_owned(), text(&report["made_by"])],
-        ["Format".to_owned(), text(&report["format"])],
-        ["Cluster ID".to_owned(), text(&report["cluster_id"])],
-        ["Log Index".to_owned(), text(&report["index"])],
-        ["Opened By".to_owned(), opened_by(&report["seal"])],
+        ["Made At".to_owned(), report.made_at],
+        ["Made By Version".to_owned(), report.made_by.unwrap_or_else(|| "n/a".to_owned())],
+        ["Format".to_owned(), report.format.to_string()],
+        ["Cluster ID".to_owned(), report.cluster_id],
+        ["Log Index".to_owned(), report.index.to_string()],
+        ["Opened By".to_owned(), opened_by(&report.seal.unwrap_or_default())],
     ];
-    for (name, number) in report["records"].as_object().into_iter().flatten() {
-        rows.push([capitalized(name), text(number)]);
+    for (name, number) in &report.records {
+        rows.push([capitalized(name), number.to_string()]);
     }
     let mut shown = table::columns(["Key", "Value"], &rows);
-    if let Some(seal) = report["opened_by"].as_str() {
+    if let Some(seal) = report.opened_by {
         return format!(
             "{shown}\nThe backup is complete, the seal {seal} opens it, and it was not modified.\n"
         );
     }
-    shown.push_str(match report["restores_anywhere"] == true {
+    shown.push_str(match report.restores_anywhere {
         true => {
             "\nThe backup is complete. It can be restored to its own cluster, and with -force to any other,\n\
              which the backup's keys then unseal. Tampering is detected only by a restore, or with -config,\n\
@@ -161,21 +162,16 @@ fn render(report: &Value) -> String {
     shown
 }
 
-fn opened_by(seal: &Value) -> String {
-    let shares = match seal["shares"].as_u64() {
-        None | Some(0) => None,
-        Some(shares) => {
-            let made_at = seal["shares_made_at"].as_str().unwrap_or_default();
-            Some(format!("{} of {shares} key shares, made at {made_at}", seal["threshold"]))
-        }
-    };
-    let key = seal["static_key"].as_str().map(|name| format!("the static key {name:?}"));
-    let others = seal["seals"].as_array().into_iter().flatten();
-    let others = others.filter(|other| key.is_none() || other["name"] != "static").map(|other| {
-        let parts =
-            ["type", "key_name", "key_version"].map(|field| other[field].as_str().unwrap_or_default());
+fn opened_by(config: &BackupSealConfig) -> String {
+    let made_at = config.shares_made_at.as_deref().unwrap_or_default();
+    let shares = (config.shares > 0)
+        .then(|| format!("{} of {} key shares, made at {made_at}", config.threshold, config.shares));
+    let key = config.static_key.as_ref().map(|name| format!("the static key {name:?}"));
+    let others = config.seals.iter().filter(|other| key.is_none() || other.seal.name != "static");
+    let others = others.map(|BackupSeal { seal, key_name }| {
+        let parts = [seal.kind.as_str(), key_name, &seal.key_version];
         let parts: Vec<_> = parts.into_iter().filter(|part| !part.is_empty()).collect();
-        format!("the seal {} ({})", cell(&other["name"]), parts.join(", "))
+        format!("the seal {} ({})", cell(&seal.name), parts.join(", "))
     });
     let ways: Vec<_> = key.clone().into_iter().chain(others).chain(shares).collect();
     if ways.is_empty() { "the keys of its cluster".to_owned() } else { ways.join(", or ") }
@@ -226,62 +222,65 @@ async fn restore(args: Restore, client: &Client) -> Result<Report, Failure> {
     };
     let file = open().await?;
     if let Some(only) = &args.only {
-        let part =
-            Part { path: trimmed(only), to: args.to.as_deref(), dry_run: args.dry_run, exact: args.exact };
-        return part::restore(part, file, client).await;
+        let options =
+            PartRestoreQuery { to: args.to.unwrap_or_default(), dry_run: args.dry_run, exact: args.exact };
+        return part::restore(trimmed(only), options, file, client).await;
     }
     // At a path of its own, since a server of an earlier release would ignore a parameter, and restore.
     let predict = async |file: tokio::fs::File| {
         let _progress = Progress::start(COMPARING);
-        client
-            .upload_with_query(PATH_DRY_RUN, &flags(&[("exact", args.exact), ("force", args.force)]), file)
-            .await
+        let query = RestoreDryRunQuery { exact: args.exact, force: args.force };
+        client.upload_with_query(PATH_DRY_RUN, &query_pairs(&query.to_body()), file).await
     };
     let name = args.file.display();
     if args.dry_run {
-        return Ok(restore_report::report(
+        return restore_report::report(
             &format!("Would restore the snapshot {name}"),
             predict(file).await?.data(),
             "",
-        ));
+        );
     }
     if terminal::asks(args.yes) {
         // The caller may lack the right to a dry run, and a pipe can be read only once.
         let predicted = if backup.path().is_file() { predict(open().await?).await.ok() } else { None };
-        let preview = predicted.map(|answer| restore_report::preview(answer.data())).unwrap_or_default();
+        let preview =
+            predicted.map(|answer| restore_report::preview(answer.data())).transpose()?.unwrap_or_default();
         let question = "Replace all secrets, policies and tokens of the cluster with the backup? -only=PATH restores a part instead.";
         terminal::confirm(&format!("{preview}{question}"), args.yes)?;
     }
     let progress = Progress::start("Restoring the backup");
-    let query = flags(&[("exact", args.exact), ("report", true)]);
+    let options = RestoreOptions { exact: args.exact, dry_run: false };
+    let query = query_pairs(&RestoreQuery { options, report: true }.to_body());
     let answer = client.upload_with_query(if args.force { PATH_FORCE } else { PATH }, &query, file).await?;
     drop(progress);
-    Ok(restore_report::report(
+    restore_report::report(
         &format!("Success! Restored the snapshot {name}"),
         answer.data(),
         &next_steps(client).await,
-    ))
+    )
 }
 
 /// What the operator must do if the restore has left the cluster sealed or held.
 async fn next_steps(client: &Client) -> String {
     let mut done = String::new();
     let status = client.first_node().send(Request::get("sys/seal-status")).await;
-    let status = status.map(conclave_client::Answer::into_body).unwrap_or_default();
-    if status["sealed"] == true {
+    let Some(status) = status.ok().and_then(|answer| SealStatus::from_json(answer.body()).ok()) else {
+        return done;
+    };
+    if status.sealed {
         done.push_str(
             "\n\nThe backup is from another cluster, whose keys unseal this one from now on. Nodes with a copy\n\
              of its key file or of one of its seal blocks unseal automatically.",
         );
     }
-    if status["sealed"] == true && status["n"] != 0 {
+    if status.sealed && status.shares != 0 {
         done.push_str(&format!(
             "\nOtherwise unseal one node with {} of the {} key shares that were valid when the backup was\n\
              created, and the others follow.",
-            status["t"], status["n"]
+            status.threshold, status.shares
         ));
     }
-    if status["sealed"] == true || status["hold"]["scope"] == "cluster" {
+    if status.sealed || status.hold.is_some_and(|hold| hold.scope == "cluster") {
         done.push_str(HELD);
     }
     done
@@ -291,7 +290,7 @@ async fn undo(args: Undo, client: &Client) -> Result<Report, Failure> {
     if args.drop {
         terminal::confirm("Delete the state from before the last restore for good?", args.yes)?;
         let answer = client.send(Request::delete(PATH_UNDO)).await?;
-        let shown = match answer.data()["dropped"] == true {
+        let shown = match KeptStateDeletion::from_json(answer.data())?.dropped {
             true => "Success! The state from before the last restore is being deleted\n",
             false => "Nothing to drop: no state from before a restore is kept\n",
         };
@@ -302,29 +301,26 @@ async fn undo(args: Undo, client: &Client) -> Result<Report, Failure> {
         // As an upload, it has no time limit and is never sent twice: a second undo would undo the first.
         let empty =
             tempfile::tempfile().map_err(|error| Failure::local(format!("cannot create a file: {error}")))?;
-        let query = flags(&[("dry_run", dry_run), ("exact", args.exact)]);
+        let query = query_pairs(&RestoreOptions { exact: args.exact, dry_run }.to_body());
         Ok::<_, Failure>(client.upload_with_query(PATH_UNDO, &query, empty.into()).await?)
     };
     if args.dry_run {
-        return Ok(restore_report::report("Would undo the last restore", send(true).await?.data(), ""));
+        return restore_report::report("Would undo the last restore", send(true).await?.data(), "");
     }
     if terminal::asks(args.yes) {
-        let preview = restore_report::preview(send(true).await?.data());
+        let preview = restore_report::preview(send(true).await?.data())?;
         terminal::confirm(
             &format!("{preview}Replace all data with the state from before the last restore?"),
             args.yes,
         )?;
     }
     let answer = send(false).await?;
-    Ok(restore_report::report("Success! Undid the last restore", answer.data(), &next_steps(client).await))
+    restore_report::report("Success! Undid the last restore", answer.data(), &next_steps(client).await)
 }
 
-fn flags(flags: &[(&str, bool)]) -> Vec<(String, String)> {
-    flags
-        .iter()
-        .filter(|(_, is_set)| *is_set)
-        .map(|(name, _)| ((*name).to_owned(), "true".to_owned()))
-        .collect()
+/// A request's fields as an upload takes them.
+fn query_pairs(fields: &Value) -> Vec<(String, String)> {
+    object(fields).iter().map(|(name, field)| (name.clone(), value::plain(field))).collect()
 }
 
 #[cfg(test)]
@@ -335,6 +331,8 @@ mod tests {
 
     #[test]
     fn a_backup_is_shown_with_what_opens_it_and_where_it_restores() {
+        let opened_by = |json: &Value| opened_by(&BackupSealConfig::from_json(json).unwrap());
+        let render = |json: &Value| render(VerifiedBackup::from_json(json).unwrap());
         let shares = json!({"shares": 5, "threshold": 3, "shares_made_at": "2026-01-02T00:00:00Z"});
         assert_eq!(opened_by(&shares), "3 of 5 key shares, made at 2026-01-02T00:00:00Z");
         assert_eq!(opened_by(&json!({"shares": 0, "static_key": "static"})), "the static key \"static\"");

@@ -1,53 +1,67 @@
 //! Shows what the server has counted at a restore, or at its dry run.
 
+use std::collections::BTreeMap;
+
+use conclave_api::cluster::backup::RestoreReport;
+use conclave_schema::Response as _;
+use conclave_toolkit::failure::Failure;
 use serde_json::Value;
 
 use crate::command::common::pages::cell;
 use crate::output::Report;
 
-const SECTIONS: [(&str, &str); 8] = [
-    ("stay_ended", "Revoked, replaced or deleted since, and not brought back (-exact would)"),
-    ("revived", "Revoked, replaced or deleted since, and brought back by -exact"),
-    ("unverified", "Brought back, and not known to be still valid"),
-    ("kept", "Newer, and kept"),
-    ("kept_mounts", "Newer mounts, kept for their keys, their protection or an administrator"),
-    ("kept_for_administrator", "Kept so that an administrator remains"),
-    ("removed", "Newer, and removed with all newer secrets and settings"),
-    ("removed_mounts", "Newer mounts, removed"),
-];
-
-pub fn report(headline: &str, data: &Value, next_steps: &str) -> Report {
-    let mut report = Report::new(format!("{headline}{}{next_steps}\n", sections(data)), data);
-    texts(&data["warnings"]).for_each(|warning| report.warn(warning));
-    report
+pub fn report(headline: &str, data: &Value, next_steps: &str) -> Result<Report, Failure> {
+    let restore = RestoreReport::from_json(data)?;
+    let mut report = Report::new(format!("{headline}{}{next_steps}\n", sections(&restore)), data);
+    restore.merge.warnings.iter().for_each(|warning| report.warn(cell(warning)));
+    Ok(report)
 }
 
 /// To go before a question.
-pub fn preview(data: &Value) -> String {
+pub fn preview(data: &Value) -> Result<String, Failure> {
+    let restore = RestoreReport::from_json(data)?;
     let warnings: Vec<_> =
-        texts(&data["warnings"]).map(|warning| format!("Warning: {warning}\n\n")).collect();
-    format!("{}\n\n{}", sections(data).trim_start(), warnings.concat())
+        restore.merge.warnings.iter().map(|warning| format!("Warning: {}\n\n", cell(warning))).collect();
+    Ok(format!("{}\n\n{}", sections(&restore).trim_start(), warnings.concat()))
 }
 
-fn texts(list: &Value) -> impl Iterator<Item = String> {
-    list.as_array().into_iter().flatten().map(cell)
+fn counts(by_type: &BTreeMap<String, u64>) -> Vec<String> {
+    by_type.iter().map(|(name, count)| format!("{name}: {count}")).collect()
 }
 
-fn sections(data: &Value) -> String {
+fn names(list: &[String]) -> Vec<String> {
+    list.iter().map(cell).collect()
+}
+
+fn sections(restore: &RestoreReport) -> String {
+    let merge = &restore.merge;
+    let sections = [
+        (
+            "Revoked, replaced or deleted since, and not brought back (-exact would)",
+            counts(&merge.stay_ended),
+        ),
+        ("Revoked, replaced or deleted since, and brought back by -exact", counts(&merge.revived)),
+        ("Brought back, and not known to be still valid", counts(&merge.unverified)),
+        ("Newer, and kept", counts(&merge.kept)),
+        (
+            "Newer mounts, kept for their keys, their protection or an administrator",
+            names(&merge.kept_mounts),
+        ),
+        ("Kept so that an administrator remains", names(&merge.kept_for_administrator)),
+        ("Newer, and removed with all newer secrets and settings", counts(&merge.removed)),
+        ("Newer mounts, removed", names(&merge.removed_mounts)),
+    ];
     let mut shown = String::new();
-    for (field, title) in SECTIONS {
-        let counts =
-            data[field].as_object().into_iter().flatten().map(|(name, count)| format!("{name}: {count}"));
-        let lines: Vec<_> = counts.chain(texts(&data[field])).collect();
+    for (title, lines) in sections {
         if !lines.is_empty() {
             shown.push_str(&format!("\n\n{title}:\n  {}", lines.join("\n  ")));
         }
     }
-    if let Some(until) = data["undo_until"].as_str() {
+    if let Some(until) = &restore.undo_until {
         shown.push_str(&format!(
             "\n\nThe replaced state is kept until {until}. To bring it back: conclave operator snapshot undo"
         ));
-    } else if data["merged"] == true {
+    } else if restore.merged {
         shown.push_str(
             "\n\nThe cluster has no trash, so the replaced state is not kept, and this cannot be undone.",
         );

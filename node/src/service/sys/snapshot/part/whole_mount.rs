@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
+use conclave_api::cluster::backup::RestoredPart;
 use conclave_core::mount::{purged, trash};
 use conclave_kernel::backend::{Class, RecordIndex};
 use conclave_kernel::crypto::Kind;
@@ -14,7 +15,7 @@ use conclave_kernel::scan::scan;
 use conclave_kernel::{Context, Error, Mount, MountTable, View, stored, view};
 use conclave_proto::log::Txn;
 
-use super::{Method, Part, Restored, prefixes, superseded, upload};
+use super::{Method, Part, prefixes, superseded, upload};
 use crate::failure::Failure;
 use crate::registry::{ENGINES, METHODS, RECORD_TYPES};
 use crate::service::access::requester;
@@ -40,7 +41,7 @@ type BatchFn<'f> = &'f (
     );
 
 impl Part<'_> {
-    pub(super) async fn restore_mount(&self, path: String) -> Result<Restored, Failure> {
+    pub(super) async fn restore_mount(&self, path: String) -> Result<RestoredPart, Failure> {
         let counts = plan::as_caller(self.cluster, self.call, |ctx, _, _| {
             let count = |kind| {
                 let mut count = 0_u64;
@@ -79,14 +80,14 @@ impl Part<'_> {
                 })
                 .await?;
         }
-        Ok(Restored {
+        Ok(RestoredPart {
             to: path,
             secrets: plain + versioned,
             versions: plain + versions,
             is_mount: true,
             warnings: [self.mount_warnings(&stay_ended), of_gate].concat(),
-            stay_ended,
-            ..Restored::default()
+            stay_ended: stay_ended.into_iter().map(|(name, count)| (name.to_owned(), count)).collect(),
+            ..RestoredPart::default()
         })
     }
 

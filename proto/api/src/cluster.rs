@@ -1,1 +1,0 @@
-//! Nodes, seals, backups and sites.

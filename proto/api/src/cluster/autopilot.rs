@@ -1,0 +1,87 @@
+//! Autopilot's settings, and the health of the members as it sees them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use conclave_schema::{Deferred, Request, Response};
+
+#[derive(Request)]
+#[api(client, ignored = "disable_upgrade_migration")]
+pub struct AutopilotConfigRequest {
+    /// Remove dead members automatically.
+    pub cleanup_dead_servers: Option<bool>,
+    /// A member is dead after this silence. Default: 24h.
+    #[api(duration)]
+    pub dead_server_last_contact_threshold: Deferred<Option<u64>>,
+    /// A member is unhealthy after this silence. Default: 10s.
+    #[api(duration)]
+    pub last_contact_threshold: Deferred<Option<u64>>,
+    /// A member that lacks more log entries is unhealthy. Default: 1000.
+    pub max_trailing_logs: Option<u64>,
+    /// The voters that a cleanup must leave. At least 3 if it is on.
+    pub min_quorum: Option<u64>,
+    /// How long a new node must be healthy before it votes.
+    #[api(duration)]
+    pub server_stabilization_time: Deferred<Option<u64>>,
+    /// The zone that leads while it has a fit voter. Empty: any.
+    pub leader_zone: Option<String>,
+    /// A spare replaces a voter after this silence. Default: 30s.
+    #[api(duration)]
+    pub spare_promotion_threshold: Deferred<Option<u64>>,
+}
+
+#[derive(Response)]
+pub struct AutopilotConfig {
+    pub cleanup_dead_servers: bool,
+    pub dead_server_last_contact_threshold: String,
+    pub last_contact_threshold: String,
+    pub max_trailing_logs: u64,
+    pub min_quorum: u64,
+    pub server_stabilization_time: String,
+    // Vault and OpenBao lack these two.
+    #[api(omit_empty)]
+    pub leader_zone: Option<String>,
+    #[api(omit_empty)]
+    pub spare_promotion_threshold: Option<String>,
+}
+
+#[derive(Default, Response)]
+pub struct AutopilotState {
+    pub healthy: bool,
+    /// How many nodes may be lost, whichever they are.
+    pub failure_tolerance: i64,
+    pub leader: Option<String>,
+    pub voters: Vec<String>,
+    pub non_voters: Vec<String>,
+    pub servers: BTreeMap<String, AutopilotServer>,
+    #[api(omit_empty)]
+    pub redundancy_zones: BTreeMap<String, AutopilotZone>,
+}
+
+#[derive(Response)]
+pub struct AutopilotServer {
+    pub id: String,
+    pub name: String,
+    pub address: String,
+    /// `alive` or `failed`.
+    pub node_status: String,
+    /// Null: the node does not answer.
+    pub sealed: Option<bool>,
+    /// How long ago, such as `12ms`.
+    pub last_contact: Option<String>,
+    pub last_term: u64,
+    pub last_index: u64,
+    pub healthy: bool,
+    /// `leader`, `voter` or `non-voter`.
+    pub status: String,
+    pub version: String,
+    /// `voter`, `non-voter`, or `zone-standby` for a spare.
+    pub node_type: String,
+    #[api(omit_empty)]
+    pub redundancy_zone: Option<String>,
+}
+
+#[derive(Response)]
+pub struct AutopilotZone {
+    pub servers: BTreeSet<String>,
+    pub voters: Vec<String>,
+}

@@ -1,0 +1,129 @@
+//! Scheduled backups, and restores.
+
+use std::collections::BTreeMap;
+
+use conclave_schema::{Request, Response};
+
+/// Vault's members, and further ones for operators.
+#[derive(Response)]
+pub struct BackupScheduleStatus {
+    /// Empty: no backup is being made.
+    pub snapshot_start: String,
+    pub snapshot_url: String,
+    pub snapshot_node: String,
+    pub last_snapshot_start: String,
+    pub last_snapshot_end: String,
+    pub last_snapshot_url: String,
+    pub last_snapshot_node: String,
+    /// In bytes.
+    pub last_snapshot_size: u64,
+    pub last_snapshot_index: u64,
+    pub last_snapshot_error: String,
+    pub last_snapshot_error_node: String,
+    pub failing_since: String,
+    pub consecutive_errors: u32,
+    /// Why older backups were not deleted.
+    pub last_rotation_error: String,
+    /// Empty while a backup is being made.
+    pub next_snapshot_start: String,
+    /// Seconds since the last good backup began, or else since the schedule was created.
+    pub age: u64,
+}
+
+/// Those of a restore, and of its undoing.
+#[derive(Request)]
+#[api(client)]
+pub struct RestoreOptions {
+    /// Also bring back what was revoked since, and remove newer keys.
+    pub exact: bool,
+    /// Report what would happen, and change nothing.
+    pub dry_run: bool,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct RestoreQuery {
+    #[api(flatten)]
+    pub options: RestoreOptions,
+    /// Answer with what was kept, removed and left revoked, instead of 204.
+    pub report: bool,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct RestoreDryRunQuery {
+    /// Also bring back what was revoked since, and remove newer keys.
+    pub exact: bool,
+    /// Also accept a backup with other keys.
+    pub force: bool,
+}
+
+#[derive(Response)]
+pub struct RestoreReport {
+    #[api(flatten)]
+    pub merge: MergeReport,
+    pub dry_run: bool,
+    pub exact: bool,
+    /// False: the backup has other keys, so nothing of the present state is kept.
+    pub merged: bool,
+    /// Null: the replaced state is not kept.
+    pub undo_until: Option<String>,
+}
+
+#[derive(Response)]
+pub struct MergeReport {
+    /// What was revoked, replaced or deleted since the backup, and does not come back: counts by type.
+    pub stay_ended: BTreeMap<String, u64>,
+    /// What had ended, and an exact restore brings back.
+    pub revived: BTreeMap<String, u64>,
+    /// What comes back, and is not known to be still valid.
+    pub unverified: BTreeMap<String, u64>,
+    /// What is newer than the backup, and stays.
+    pub kept: BTreeMap<String, u64>,
+    pub kept_mounts: Vec<String>,
+    /// What stays so that an administrator remains.
+    pub kept_for_administrator: Vec<String>,
+    /// What is newer than the backup, and is removed.
+    pub removed: BTreeMap<String, u64>,
+    pub removed_mounts: Vec<String>,
+    pub warnings: Vec<String>,
+}
+
+#[derive(Response)]
+pub struct KeptStateDeletion {
+    /// False: no state was kept.
+    pub dropped: bool,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct PartRestoreQuery {
+    /// Where to restore it. Default: at the same path.
+    pub to: String,
+    /// Report what would be restored, and change nothing.
+    pub dry_run: bool,
+    /// For a purged mount: also bring back credentials that may have been revoked.
+    pub exact: bool,
+}
+
+#[derive(Default, Response)]
+pub struct RestoredPart {
+    pub path: String,
+    pub to: String,
+    pub dry_run: bool,
+    pub secrets: u64,
+    pub versions: u64,
+    pub objects: usize,
+    /// Of the first objects.
+    pub paths: Vec<String>,
+    /// Secrets and objects that were there already.
+    pub unchanged: u64,
+    /// Credentials of a mount that do not come back, by their type.
+    pub stay_ended: BTreeMap<String, usize>,
+    /// The mount itself comes back.
+    #[api(rename = "mount")]
+    pub is_mount: bool,
+    /// For the envelope.
+    #[api(skip)]
+    pub warnings: Vec<String>,
+}

@@ -1,0 +1,133 @@
+//! The members of a cluster, and their votes.
+
+use std::collections::BTreeMap;
+
+use conclave_schema::{Request, Response};
+
+use super::node::NodeProblem;
+use super::strict;
+
+#[derive(Response)]
+pub struct ClusterMembers {
+    pub members: Vec<ClusterMember>,
+    pub zones: Vec<Zone>,
+}
+
+#[derive(Response)]
+pub struct ClusterMember {
+    /// The node's name.
+    pub id: String,
+    pub raft_id: u64,
+    pub api_addr: String,
+    pub cluster_addr: String,
+    /// What it does now: `leader`, `voter` or `learner`.
+    pub role: String,
+    pub zone: String,
+    /// What it is meant to be: `voter`, `non-voter` or `spare`.
+    pub suffrage: String,
+    pub lag_entries: Option<u64>,
+    pub lag_ms: Option<u64>,
+    pub heavy_callers: Vec<String>,
+    /// `alive` or `dead`.
+    pub status: String,
+    pub dead_since: Option<String>,
+    /// Null: not known.
+    pub sealed: Option<bool>,
+    /// Null: not known.
+    pub serving: Option<bool>,
+    /// Why it does not serve.
+    pub reasons: Vec<NodeProblem>,
+    pub warnings: Vec<NodeProblem>,
+    /// A change of its membership that is not complete.
+    pub pending: Option<String>,
+    /// How long a sync of its disk takes.
+    pub sync_ms: Option<f64>,
+    /// To the other members, by name.
+    pub round_trip_ms: BTreeMap<String, f64>,
+}
+
+impl ClusterMember {
+    /// Earlier releases report no suffrage, and have only voters.
+    pub fn is_meant_to_vote(&self) -> bool {
+        matches!(self.suffrage.as_str(), "" | "voter")
+    }
+}
+
+#[derive(Debug, Default, Response)]
+pub struct Zone {
+    pub name: String,
+    pub voters: Vec<String>,
+    pub non_voters: Vec<String>,
+    /// The voters elsewhere that work now are a majority. Spares do not count: it takes a majority to give them a vote.
+    pub survives_loss: bool,
+    /// How many of its members work now.
+    #[api(skip)]
+    pub working: usize,
+}
+
+#[derive(Response)]
+pub struct HaStatus {
+    pub nodes: Vec<HaNode>,
+}
+
+#[derive(Response)]
+pub struct HaNode {
+    pub hostname: String,
+    pub api_address: String,
+    pub cluster_address: String,
+    pub active_node: bool,
+    pub last_echo: Option<String>,
+    pub version: String,
+    // Vault and OpenBao may leave it out.
+    #[api(omit_empty)]
+    pub upgrade_version: Option<String>,
+    #[api(omit_empty)]
+    pub redundancy_zone: Option<String>,
+}
+
+#[derive(Response)]
+pub struct RaftConfiguration {
+    pub config: RaftPeers,
+}
+
+#[derive(Response)]
+pub struct RaftPeers {
+    pub servers: Vec<RaftPeer>,
+    /// Always 0.
+    pub index: u64,
+}
+
+#[derive(Response)]
+pub struct RaftPeer {
+    pub node_id: String,
+    pub address: String,
+    pub leader: bool,
+    pub protocol_version: String,
+    pub voter: bool,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct RemovePeerRequest {
+    /// The name of the node.
+    #[api(required, with = strict::string_or_empty)]
+    pub server_id: String,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct PromotePeerRequest {
+    /// The name of the node.
+    #[api(required)]
+    pub server_id: String,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct DemotePeerRequest {
+    /// The name of the node.
+    #[api(required)]
+    pub server_id: String,
+    /// Let the node take the place of a voter that dies.
+    pub spare: bool,
+}

@@ -1,0 +1,82 @@
+//! What a node says about itself and its cluster's condition.
+
+use conclave_schema::{Request, Response};
+
+/// Whether a node can serve now.
+#[derive(Response)]
+pub struct Readiness {
+    pub serving: bool,
+    /// Why it does not serve, the worst first.
+    #[api(omit_empty)]
+    pub reasons: Vec<NodeProblem>,
+}
+
+#[derive(Response)]
+pub struct NodeProblem {
+    pub code: String,
+    pub message: String,
+}
+
+#[derive(Response)]
+pub struct ClusterIdentity {
+    pub cluster_name: String,
+    pub cluster_id: String,
+}
+
+#[derive(Response)]
+pub struct InstalledVersion {
+    /// Always empty.
+    pub build_date: String,
+    pub previous_version: Option<String>,
+    pub timestamp_installed: String,
+}
+
+#[derive(Response)]
+pub struct PluginCatalog {
+    pub auth: Vec<String>,
+    pub database: Vec<String>,
+    pub secret: Vec<String>,
+    pub detailed: Vec<PluginInfo>,
+}
+
+#[derive(Response)]
+pub struct PluginInfo {
+    #[api(rename = "type")]
+    pub kind: String,
+    pub name: String,
+    pub version: String,
+    pub builtin: bool,
+    pub deprecation_status: String,
+}
+
+#[derive(Response)]
+pub struct DoctorReport {
+    // An answer without the list must not pass for that of a healthy cluster.
+    #[api(omit_empty)]
+    pub findings: Option<Vec<DoctorFinding>>,
+    #[api(omit_empty)]
+    pub notes: Vec<String>,
+}
+
+#[derive(Response)]
+pub struct DoctorFinding {
+    /// Stays the same, so that scripts can ignore it.
+    pub code: String,
+    pub problem: String,
+    /// The nodes that it concerns. Empty: the cluster.
+    pub nodes: Vec<String>,
+    pub remedy: String,
+    /// The remedy for a shell. A word in capitals stands for the operator's choice.
+    pub commands: Vec<String>,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct MonitorQuery {
+    /// The least severe level to send. Default: `info`.
+    #[api(choice = "trace debug info warn error")]
+    pub log_level: String,
+    /// The format of the lines. Default: `standard`.
+    #[api(choice = "standard json")]
+    pub log_format: String,
+}

@@ -1,0 +1,108 @@
+//! What the server's code reports to the commands that work on a node's files. No request is involved.
+
+use std::collections::BTreeMap;
+
+use conclave_schema::Response;
+
+use super::node::DoctorFinding;
+use super::seals::SealVersion;
+
+/// The node also keeps this in its record of recoveries.
+#[derive(Response)]
+pub struct QuorumRecovery {
+    pub node: String,
+    pub node_id: u64,
+    pub cluster_id: String,
+    pub last_term: u64,
+    pub last_index: u64,
+    pub applied_index: u64,
+    pub excluded: Vec<ExcludedMember>,
+    /// The folder of data that the node had set aside.
+    pub from: Option<String>,
+    pub damage: Option<String>,
+    pub recovered: bool,
+}
+
+#[derive(Response)]
+pub struct ExcludedMember {
+    pub node_id: u64,
+    pub node: String,
+    pub cluster_addr: String,
+}
+
+#[derive(Response)]
+pub struct DataInventory {
+    pub findings: Vec<DoctorFinding>,
+    pub data: Vec<DataSet>,
+    /// `None`: no recovery can use any of the data.
+    pub recovery: Option<RecoveryAdvice>,
+}
+
+/// One set of a node's data.
+#[derive(Response)]
+pub struct DataSet {
+    pub node: String,
+    pub data_dir: String,
+    /// `None`: the data that the node starts with.
+    pub folder: Option<String>,
+    /// `None`: no recovery can use it.
+    #[api(flatten)]
+    pub extent: Option<DataExtent>,
+    pub problem: Option<String>,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord, Response)]
+pub struct DataExtent {
+    pub last_term: u64,
+    pub last_index: u64,
+    pub last_write: String,
+}
+
+#[derive(Response)]
+pub struct RecoveryAdvice {
+    pub node: String,
+    pub command: String,
+}
+
+#[derive(Response)]
+pub struct RecoveredRootToken {
+    pub token: String,
+    pub accessor: String,
+    /// In seconds.
+    pub ttl: u64,
+}
+
+#[derive(Response)]
+pub struct VerifiedBackup {
+    pub format: u32,
+    /// The release.
+    pub made_by: Option<String>,
+    pub made_at: String,
+    pub cluster_id: String,
+    pub index: u64,
+    /// Counts by kind.
+    pub records: BTreeMap<String, u64>,
+    pub seal: Option<BackupSealConfig>,
+    pub restores_anywhere: bool,
+    /// The configured seal that has opened it.
+    #[api(omit_empty)]
+    pub opened_by: Option<String>,
+}
+
+#[derive(Default, Response)]
+pub struct BackupSealConfig {
+    #[api(rename = "type")]
+    pub kind: String,
+    pub seals: Vec<BackupSeal>,
+    pub shares: u8,
+    pub threshold: u8,
+    pub shares_made_at: Option<String>,
+    pub static_key: Option<String>,
+}
+
+#[derive(Response)]
+pub struct BackupSeal {
+    #[api(flatten)]
+    pub seal: SealVersion,
+    pub key_name: String,
+}

@@ -1,0 +1,131 @@
+//! Automatic seals, and the keys that they protect.
+
+use std::collections::BTreeMap;
+
+use conclave_schema::{Deferred, Request, Response};
+
+use super::ceremony::KeyShareCredential;
+use super::strict;
+
+#[derive(Request)]
+#[api(client)]
+pub struct StaticSealRequest {
+    /// What to do with the static key.
+    #[api(required, choice = "add remove")]
+    pub action: String,
+    #[api(flatten)]
+    pub credential: KeyShareCredential,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct SealChangeRequest {
+    /// The name of the seal. Without one in its block, that is its type.
+    #[api(required, with = strict::string)]
+    pub name: Option<String>,
+}
+
+#[derive(Default, Response)]
+pub struct SealChangeStatus {
+    /// A key file unseals the cluster.
+    pub static_key: bool,
+    pub key_shares: u8,
+    pub key_threshold: u8,
+    #[api(omit_empty)]
+    pub complete: bool,
+    /// `add` or `remove`. Empty: no change is in progress.
+    #[api(omit_empty)]
+    pub action: Option<String>,
+    /// The seal. A change that `sys/static-seal` has started has none.
+    #[api(omit_empty)]
+    pub name: Option<String>,
+    #[api(omit_empty)]
+    pub nonce: Option<String>,
+    #[api(flatten)]
+    pub quorum: Option<SealChangeQuorum>,
+}
+
+#[derive(Default, Response)]
+pub struct SealChangeQuorum {
+    pub started: bool,
+    /// How many key shares were submitted.
+    pub progress: u8,
+    pub required: u8,
+}
+
+#[derive(Response)]
+pub struct SealList {
+    pub seals: Vec<TestedSeal>,
+    /// The types of the configured seals that the cluster does not have, by name.
+    pub not_added: BTreeMap<String, String>,
+    pub key_shares: u8,
+    pub key_threshold: u8,
+    /// After a restart of all nodes, one would unseal by itself.
+    pub cold_start: bool,
+}
+
+#[derive(Response)]
+pub struct SealVersion {
+    pub name: String,
+    #[api(rename = "type")]
+    pub kind: String,
+    pub key_version: String,
+}
+
+#[derive(Response)]
+pub struct TestedSeal {
+    #[api(flatten)]
+    pub seal: SealVersion,
+    pub key_name: String,
+    pub works_at: Vec<String>,
+    /// Why it does not work, by node.
+    pub failures: BTreeMap<String, String>,
+}
+
+#[derive(Response)]
+pub struct EncryptionKeyStatus {
+    pub term: u32,
+    pub install_time: String,
+    pub encryptions: u64,
+    #[api(omit_empty)]
+    pub root_key_term: Option<u32>,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct RootKeyRotationRequest {
+    /// Batch tokens and STS sessions stay valid. Not after a leak: the old root key can forge them.
+    pub keep_batch_tokens: bool,
+    /// Also replace the CA of the nodes. All members must be unsealed.
+    pub replace_ca: bool,
+    /// How long the API keeps certificates of the old CA. Default: 30 days.
+    #[api(duration)]
+    pub ca_overlap: Deferred<Option<u64>>,
+}
+
+#[derive(Response)]
+pub struct RootKeyRotation {
+    pub root_key_term: Option<u64>,
+    /// The members that have confirmed the new key.
+    ///
+    /// OpenBao reports nothing.
+    #[api(omit_empty)]
+    pub nodes: Option<Vec<String>>,
+    pub seals: Vec<SealVersion>,
+    pub key_shares: u8,
+    /// When the key shares were made.
+    pub key_shares_time: Option<String>,
+    pub batch_tokens_ended: bool,
+    // Earlier releases cannot replace the CA.
+    #[api(omit_empty)]
+    pub ca: Option<ClusterCaStatus>,
+}
+
+#[derive(Response)]
+pub struct ClusterCaStatus {
+    /// The CAs that clients should trust, as PEM.
+    pub certificate: String,
+    /// `announced`, `issuing` or `overlap`. Null: the CA is not being replaced.
+    pub stage: Option<String>,
+    pub overlap_until: Option<String>,
+}

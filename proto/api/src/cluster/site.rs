@@ -1,0 +1,138 @@
+//! Moving a cluster between its zones, and the data that a superseded site has set aside.
+
+use std::collections::BTreeMap;
+
+use conclave_schema::{Request, Response, Value};
+
+#[derive(Request)]
+#[api(client)]
+pub struct ZoneSwitchRequest {
+    /// The zone whose nodes become the voters.
+    #[api(required)]
+    pub zone: String,
+    /// Go ahead even if fewer than three voters remain.
+    pub force: bool,
+}
+
+#[derive(Response)]
+pub struct ZoneSwitch {
+    pub zone: String,
+    pub leader: Option<String>,
+    pub voters: Vec<String>,
+    pub non_voters: Vec<String>,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct ZonePromotionRequest {
+    /// The zone of this node. Its members become the voters.
+    #[api(required)]
+    pub zone: String,
+    /// Only check whether it is possible, and report what may be lost.
+    pub dry_run: bool,
+}
+
+/// What a caller without a token adds to a [`ZonePromotionRequest`]. Exactly one must be there, and `null` counts as there.
+#[derive(Request)]
+#[api(client)]
+pub struct ZonePromotionCredential<'a> {
+    /// As many key shares or recovery keys as the threshold, separated by commas.
+    #[api(secret)]
+    pub keys: Option<&'a Value>,
+    /// In their place: the proof of `conclave operator site promote -config`.
+    pub proof: Option<&'a Value>,
+}
+
+#[derive(Response)]
+pub struct ZonePromotion {
+    pub zone: String,
+    pub promoted: bool,
+    pub epoch: u64,
+    /// The member whose data the zone goes on with.
+    pub node: String,
+    pub voters: Vec<String>,
+    /// The members in other zones.
+    pub left_out: Vec<String>,
+    /// The last log entry that the zone has of the old site.
+    pub cut_index: u64,
+    pub complete_until: String,
+    pub may_be_lost: Vec<String>,
+}
+
+#[derive(Response)]
+pub struct LostFolders {
+    /// The most advanced first.
+    pub folders: Vec<LostFolder>,
+    pub unanswered: Vec<UnansweredMember>,
+}
+
+#[derive(Response)]
+pub struct UnansweredMember {
+    pub node: String,
+    pub error: String,
+}
+
+#[derive(Response)]
+pub struct LostFolder {
+    pub node: String,
+    pub api_addr: Option<String>,
+    #[api(flatten)]
+    pub summary: LostFolderSummary,
+}
+
+/// Members also send this to each other.
+#[derive(Response)]
+pub struct LostFolderSummary {
+    pub folder: String,
+    #[api(flatten)]
+    pub extent: Option<LostFolderExtent>,
+    /// Why the folder cannot be opened.
+    #[api(omit_empty)]
+    pub error: Option<String>,
+}
+
+#[derive(Response)]
+pub struct LostFolderExtent {
+    pub epoch: u64,
+    pub last_term: u64,
+    pub last_index: u64,
+    pub last_time: String,
+    /// The last log entry that both sites have.
+    pub cut_index: u64,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct LostFolderQuery {
+    /// The member that has the folder. Default: this node.
+    pub node: Option<String>,
+}
+
+#[derive(Response)]
+pub struct LostChanges {
+    pub changes: Vec<LostChange>,
+    /// Of all pages.
+    pub total: u64,
+    /// The value of `after` for the next page. Null: this is the last.
+    pub next: Option<String>,
+    /// Of all pages, by class.
+    pub counts: BTreeMap<String, u64>,
+    /// How many changes the caller may not see.
+    pub hidden: u64,
+}
+
+#[derive(Response)]
+pub struct LostChange {
+    pub class: String,
+    #[api(rename = "type")]
+    pub kind: String,
+    /// For a credential, its ID.
+    pub path: String,
+    pub change: String,
+    /// Null: not known.
+    pub time: Option<String>,
+    pub by: Option<String>,
+    /// The promoted site has written the same record since.
+    pub changed_here: bool,
+    pub advice: String,
+}
