@@ -3,11 +3,13 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use conclave_api::auth::{AwsLogin, AwsSignedRequest};
 use conclave_client::Request;
 use conclave_cloud::Variables;
 use conclave_cloud::aws::{self, Chain, Credentials};
 use conclave_proto::aws_signature::{self, Scope, Unsigned};
-use serde_json::{Map, Value, json};
+use conclave_schema::Either;
+use serde_json::{Map, Value};
 
 use crate::failure::Failure;
 
@@ -49,9 +51,9 @@ async fn request_in(mount: &str, mut options: Options, variables: Variables) -> 
             "header_value must consist of printable ASCII characters, without spaces",
         ));
     }
-    let mut body = signed_request(&chain.credentials().await?, &region, server);
-    body.insert("role".to_owned(), options.role.take().unwrap_or_default().into());
-    Ok(Request::put(format!("auth/{mount}/login"), Value::Object(body)))
+    let signed = signed_request(&chain.credentials().await?, &region, server);
+    let login = AwsLogin { role: Some(options.role.unwrap_or_default()), signed };
+    Ok(Request::put(format!("auth/{mount}/login"), login.to_body()))
 }
 
 fn own_keys(options: &mut Options) -> Result<Option<Credentials>, Failure> {
@@ -70,7 +72,7 @@ fn own_keys(options: &mut Options) -> Result<Option<Credentials>, Failure> {
 }
 
 /// The signed request as the fields of a login.
-fn signed_request(credentials: &Credentials, region: &str, server: Option<String>) -> Map<String, Value> {
+fn signed_request(credentials: &Credentials, region: &str, server: Option<String>) -> AwsSignedRequest {
     let host = aws::sts_host(region);
     let server = server.as_deref().map(|server| (SERVER_ID, server));
     let headers: Vec<_> = [("content-type", FORM)].into_iter().chain(server).collect();
@@ -79,12 +81,12 @@ fn signed_request(credentials: &Credentials, region: &str, server: Option<String
     let headers = credentials.sign(Scope { service: SERVICE, region, host: &host }, request);
     let headers: Map<String, Value> =
         headers.into_iter().map(|(name, value)| (name, value.as_str().into())).collect();
-    Map::from_iter([
-        ("iam_http_request_method".to_owned(), json!("POST")),
-        ("iam_request_url".to_owned(), json!(STANDARD.encode(format!("https://{host}/")))),
-        ("iam_request_body".to_owned(), json!(STANDARD.encode(BODY))),
-        ("iam_request_headers".to_owned(), json!(STANDARD.encode(Value::Object(headers).to_string()))),
-    ])
+    AwsSignedRequest {
+        iam_http_request_method: "POST".to_owned(),
+        iam_request_url: STANDARD.encode(format!("https://{host}/")),
+        iam_request_body: STANDARD.encode(BODY),
+        iam_request_headers: Either::Right(STANDARD.encode(Value::Object(headers).to_string())),
+    }
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! The logins with this machine's identity in Google Cloud or Azure: a token that the platform signs.
 
+use conclave_api::auth::{AzureLogin, GcpLogin};
 use conclave_client::{Request, Secret};
 use conclave_cloud::{Variables, azure, google};
-use serde_json::json;
 
 use crate::failure::Failure;
 
@@ -32,7 +32,8 @@ impl Gcp {
             None | Some("iam") => chain.account_identity(account, &audience, lifetime_s).await?,
             Some(_) => return Err(Failure::usage("the type of a gcp login must be iam or gce")),
         };
-        Ok(login(mount, &self.role, &jwt))
+        let login = GcpLogin { role: Some(self.role), jwt: Some(jwt.expose().clone().into()) };
+        Ok(Request::put(format!("auth/{mount}/login"), login.to_body()))
     }
 }
 
@@ -61,10 +62,8 @@ impl Azure {
             resource_id: None,
         };
         let chain = azure::Chain::new(options, Variables::of_process()).with_object_id(self.object_id);
-        Ok(login(mount, &self.role, &chain.token().await?))
+        let jwt = chain.token().await?;
+        let login = AzureLogin { role: Some(self.role), jwt: Some(jwt.expose().clone().into()) };
+        Ok(Request::put(format!("auth/{mount}/login"), login.to_body()))
     }
-}
-
-fn login(mount: &str, role: &str, jwt: &Secret<String>) -> Request {
-    Request::put(format!("auth/{mount}/login"), json!({ "role": role, "jwt": jwt.expose() }))
 }

@@ -3,11 +3,14 @@
 use std::path::Path;
 use std::time::Duration;
 
+use conclave_api::auth::{AppRoleLogin, CertLogin, JwtLogin, KubernetesLogin, LdapLogin};
+use conclave_api::token::{TokenOrOwnRequest, WrappingLookup};
 use conclave_client::{Client, Environment, Request, Secret};
+use conclave_schema::{Deferred, Response};
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::{aws_login, platform_login};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use crate::cache::{Cause, Fault};
 use crate::config::Method;
@@ -147,19 +150,23 @@ impl<'c> Credentials<'c> {
     pub async fn request(&self, client: &Client, consumed: &mut Consumed) -> Result<Request, Fault> {
         let body = match self.method.kind.as_str() {
             "approle" => self.approle(client, consumed).await?,
-            "cert" => self.option("name").map_or_else(|| json!({}), |name| json!({ "name": name })),
+            "cert" => CertLogin { name: self.option("name").map(str::to_owned) }.to_body(),
             "jwt" => {
-                let (file, role) = (self.required("path")?, self.required("role")?);
+                let file = self.required("path")?;
+                let role = Some(self.required("role")?.to_owned());
                 self.consume("jwt", file, &mut consumed.jwt)?;
-                json!({ "role": role, "jwt": consumed.jwt })
+                JwtLogin { role, jwt: consumed.jwt.clone().map(Into::into), ..JwtLogin::default() }.to_body()
             }
             "ldap" => {
                 let path = format!("{}/login/{}", self.method.mount, self.required("username")?);
                 self.consume("password", self.required("password_file_path")?, &mut consumed.password)?;
-                return Ok(Request::put(path, json!({ "password": consumed.password })).long_running());
+                let login = LdapLogin { password: consumed.password.clone().map(Into::into) };
+                return Ok(Request::put(path, login.to_body()).long_running());
             }
             "kubernetes" => {
-                json!({ "role": self.required("role")?, "jwt": read(self.option("token_path").unwrap_or(POD_TOKEN))? })
+                let role = self.required("role")?.to_owned();
+                let jwt = read(self.option("token_path").unwrap_or(POD_TOKEN))?;
+                KubernetesLogin { role: Some(role), jwt: Some(jwt.into()) }.to_body()
             }
             "aws" => return Ok(self.aws().await?),
             "gcp" => return Ok(self.gcp()?.request(self.mount()).await?),
@@ -209,9 +216,8 @@ impl<'c> Credentials<'c> {
                 Err(fault) => return Err(fault),
             }
         }
-        let mut body = Map::from_iter([("role_id".to_owned(), role_id.into())]);
-        body.extend(consumed.secret_id.clone().map(|secret_id| ("secret_id".to_owned(), secret_id.into())));
-        Ok(body.into())
+        let secret_id = Deferred::from_flag(consumed.secret_id.clone());
+        Ok(AppRoleLogin { role_id: role_id.into(), secret_id }.to_body())
     }
 
     async fn aws(&self) -> Result<Request, Failure> {
@@ -290,8 +296,9 @@ fn remove(path: &Path) {
 
 /// Unwraps a secret ID. Its creation path is checked first, to detect a substituted wrapping token.
 async fn unwrap_secret_id(client: &Client, token: &str, creation_path: &str) -> Result<String, Fault> {
-    let found = client.send(Request::post("sys/wrapping/lookup", json!({ "token": token }))).await?;
-    let path = found.data()["creation_path"].as_str().unwrap_or_default();
+    let lookup = TokenOrOwnRequest { token: Some(token.to_owned().into()) };
+    let found = client.send(Request::post("sys/wrapping/lookup", lookup.to_body())).await?;
+    let path = WrappingLookup::from_json(found.data()).map(|found| found.creation_path).unwrap_or_default();
     if creation_path.trim_matches('/') != path.trim_matches('/') {
         return Err(Fault::new(
             Cause::Other,
@@ -302,6 +309,7 @@ async fn unwrap_secret_id(client: &Client, token: &str, creation_path: &str) -> 
         .with_token(&Secret::new(token.to_owned()))?
         .send(Request::post("sys/wrapping/unwrap", json!({})))
         .await?;
+    // Any response can be wrapped, also a user's own data: only this member counts.
     unwrapped.data()["secret_id"]
         .as_str()
         .map(str::to_owned)

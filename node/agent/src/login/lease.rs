@@ -2,7 +2,9 @@
 
 use std::time::{Duration, SystemTime};
 
+use conclave_api::token::{Auth, TokenLookup};
 use conclave_client::{Client, Request};
+use conclave_schema::Response;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -28,16 +30,18 @@ pub struct TokenLease {
 impl TokenLease {
     /// `auth`: of the answer to a login or a renewal that began at this time.
     pub fn granted(auth: &Value, at: SystemTime) -> Self {
-        let ttl = seconds(&auth["lease_duration"]).unwrap_or_default();
-        Self { ttl, ends_at: (!ttl.is_zero()).then(|| at + ttl), is_renewable: auth["renewable"] == true }
+        let auth = Auth::from_json(auth).unwrap_or_default();
+        let ttl = seconds(&auth.lease_duration.into()).unwrap_or_default();
+        Self { ttl, ends_at: (!ttl.is_zero()).then(|| at + ttl), is_renewable: auth.renewable }
     }
 
     /// `data`: of the answer to a lookup. In its last second, a token has the same TTL as one that never expires.
     pub fn looked_up(data: &Value) -> Self {
-        let ttl = seconds(&data["ttl"]).unwrap_or_default();
-        let expires = !ttl.is_zero() || data["expire_time"].is_string();
+        let Ok(token) = TokenLookup::from_json(data) else { return Self::default() };
+        let ttl = seconds(&token.ttl.into()).unwrap_or_default();
+        let expires = !ttl.is_zero() || token.expire_time.is_some();
         let ends_at = expires.then(|| SystemTime::now() + ttl.max(SECOND));
-        Self { ttl, ends_at, is_renewable: data["renewable"] == true }
+        Self { ttl, ends_at, is_renewable: token.renewable == Some(true) }
     }
 
     pub fn has_ended(&self) -> bool {

@@ -2,11 +2,48 @@
 //! returned if a client has used them.
 
 use conclave_kernel::{Error, fields};
+use conclave_schema::{Deferred, Request};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
-use crate::params::{TokenParams, lifetime_s, nets, policies_of};
+use crate::params::{TokenParams, TokenRequest, TokenSettings, lifetime_s, nets, policies_of};
 use crate::policy::name::Spellings;
+
+#[derive(Request)]
+pub struct OldTtls {
+    /// Older name of `token_ttl`.
+    #[api(duration)]
+    ttl: Deferred<i64>,
+    /// Older name of `token_max_ttl`.
+    #[api(duration)]
+    max_ttl: Deferred<i64>,
+}
+
+#[derive(Request)]
+pub struct OldPeriod {
+    /// Older name of `token_period`.
+    #[api(duration)]
+    period: Deferred<i64>,
+}
+
+#[derive(Request)]
+pub struct OldCidrs {
+    /// Older name of `token_bound_cidrs`.
+    bound_cidrs: Deferred<Vec<String>>,
+}
+
+/// All but `policies`, which every method has. A value is checked only if the method has its name, and the current one is absent.
+#[derive(Request)]
+pub struct AllOldFields {
+    #[api(flatten)]
+    ttls: OldTtls,
+    #[api(flatten)]
+    period: OldPeriod,
+    #[api(flatten)]
+    cidrs: OldCidrs,
+    /// Older name of `token_num_uses`.
+    num_uses: Deferred<i64>,
+}
 
 /// The deprecated names that a client used. Answers have them beside the current ones.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,8 +62,12 @@ impl OldNames {
         body: &Map<String, Value>,
         names: &[&str],
     ) -> Result<(), Error> {
+        let given = TokenRequest::parse(body)?;
+        let AllOldFields { ttls, period, cidrs, num_uses } = AllOldFields::parse(body)?;
         for old in names.iter().copied() {
-            let (has_new, has_old) = (body.contains_key(&format!("token_{old}")), body.contains_key(old));
+            // A name counts as used even if its value is `null`.
+            let has_new = body.contains_key(&format!("token_{old}"));
+            let has_old = body.contains_key(old);
             if has_new || has_old {
                 self.0.retain(|name| name != old);
             }
@@ -36,35 +77,38 @@ impl OldNames {
             if has_new || !has_old {
                 continue;
             }
-            let listed = || Ok::<_, Error>(fields::texts(body, old)?.unwrap_or_default());
-            let seconds = || lifetime_s(fields::duration_s(body, old)?.unwrap_or(0), old);
             match old {
                 "policies" => {
-                    params.policies = policies_of(&listed()?)?;
+                    params.policies = policies_of(&given.policies.get()?)?;
                     params.spellings = Spellings::default();
                 }
-                "bound_cidrs" => params.bound_cidrs = nets(&listed()?, old)?,
+                "bound_cidrs" => params.bound_cidrs = nets(&cidrs.bound_cidrs.get()?, old)?,
                 "num_uses" => {
-                    let uses = u64::try_from(fields::integer(body, old)?.unwrap_or(0));
+                    let uses = u64::try_from(num_uses.get()?);
                     params.num_uses = uses.map_err(|_| Error::invalid("'num_uses' cannot be negative"))?;
                 }
-                "ttl" => params.ttl_s = seconds()?,
-                "max_ttl" => params.max_ttl_s = seconds()?,
-                _ => params.period_s = seconds()?,
+                "ttl" => params.ttl_s = lifetime_s(ttls.ttl.get()?, old)?,
+                "max_ttl" => params.max_ttl_s = lifetime_s(ttls.max_ttl.get()?, old)?,
+                _ => params.period_s = lifetime_s(period.period.get()?, old)?,
             }
         }
-        params.apply(body)
+        params.apply(given)
     }
 
-    /// Adds the deprecated names whose values are not empty; `shown` must have the current names
-    /// already.
-    pub fn show(&self, shown: &mut Map<String, Value>) {
+    /// The `params` under their current names, and under the deprecated ones that were used.
+    pub fn show(&self, params: &TokenParams) -> TokenSettings {
+        let mut shown = params.show();
         for name in &self.0 {
-            let value = shown.get(&format!("token_{name}")).cloned().unwrap_or_default();
-            if value != json!(0) && value != json!([]) {
-                shown.insert(name.clone(), value);
+            match name.as_str() {
+                "policies" => shown.policies.clone_from(&shown.token_policies),
+                "bound_cidrs" => shown.bound_cidrs.clone_from(&shown.token_bound_cidrs),
+                "num_uses" => shown.num_uses = shown.token_num_uses,
+                "ttl" => shown.ttl = shown.token_ttl,
+                "max_ttl" => shown.max_ttl = shown.token_max_ttl,
+                _ => shown.period = shown.token_period,
             }
         }
+        shown
     }
 
     pub fn forget(&mut self, names: &[&str]) {

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use conclave_kernel::{Error, Mount, fields};
+use conclave_kernel::{Error, Mount};
+use conclave_schema::{Deferred, Request, Response};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
 
 use crate::identity::login::check_metadata;
 use crate::policy::name::{self, Spellings};
@@ -40,6 +40,80 @@ pub struct TokenParams {
     pub kind: ConfiguredTokenKind,
 }
 
+/// [`TokenParams`] in a request.
+#[derive(Request)]
+pub struct TokenRequest {
+    /// Policies of the tokens.
+    token_policies: Option<Vec<String>>,
+    /// Lifetime of a token at first. Default: the mount's.
+    #[api(duration)]
+    token_ttl: Option<i64>,
+    /// Limit of a token's lifetime, with renewals. Default: the mount's.
+    #[api(duration)]
+    token_max_ttl: Option<i64>,
+    /// A limit that is fixed at the login. It ends periodic tokens too.
+    #[api(duration)]
+    token_explicit_max_ttl: Option<i64>,
+    /// Makes tokens periodic: each renewal gives this long, without an end.
+    #[api(duration)]
+    token_period: Option<i64>,
+    /// How many requests a token is good for. Default: any number.
+    token_num_uses: Option<i64>,
+    /// Type of the tokens. Default: the mount decides.
+    #[api(choice = "default service batch")]
+    token_type: Option<String>,
+    /// Leave out the policy `default`.
+    token_no_default_policy: Option<bool>,
+    /// Networks from which clients may log in and use their tokens.
+    token_bound_cidrs: Option<Vec<String>>,
+    /// A token works only from the address that has logged in.
+    token_strictly_bind_ip: Option<bool>,
+    /// Older name of `token_policies`.
+    pub(crate) policies: Deferred<Vec<String>>,
+    /// The custom metadata of an alias that a login creates.
+    alias_metadata: Option<BTreeMap<String, String>>,
+}
+
+/// [`TokenParams`] in a response.
+#[derive(Default, Response)]
+pub struct TokenSettings {
+    #[api(omit_empty)]
+    pub alias_metadata: BTreeMap<String, String>,
+    pub token_bound_cidrs: Vec<String>,
+    /// In seconds. 0: none.
+    pub token_explicit_max_ttl: u64,
+    /// In seconds. 0: the mount's.
+    pub token_max_ttl: u64,
+    pub token_no_default_policy: bool,
+    /// 0: any number.
+    pub token_num_uses: u64,
+    /// In seconds. 0: tokens are not periodic.
+    pub token_period: u64,
+    pub token_policies: Vec<String>,
+    pub token_strictly_bind_ip: bool,
+    /// In seconds. 0: the mount's.
+    pub token_ttl: u64,
+    pub token_type: String,
+    /// `token_policies`, if it was written under this name.
+    #[api(omit_empty)]
+    pub policies: Vec<String>,
+    /// `token_bound_cidrs`, if it was written under this name.
+    #[api(omit_empty)]
+    pub bound_cidrs: Vec<String>,
+    /// `token_num_uses`, if it was written under this name.
+    #[api(omit_empty)]
+    pub num_uses: u64,
+    /// `token_ttl`, if it was written under this name.
+    #[api(omit_empty)]
+    pub ttl: u64,
+    /// `token_max_ttl`, if it was written under this name.
+    #[api(omit_empty)]
+    pub max_ttl: u64,
+    /// `token_period`, if it was written under this name.
+    #[api(omit_empty)]
+    pub period: u64,
+}
+
 /// The type of token that a user or role is configured for.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -71,40 +145,36 @@ impl ConfiguredTokenKind {
 }
 
 impl TokenParams {
-    /// Sets the fields that `body` has.
-    pub fn apply(&mut self, body: &Map<String, Value>) -> Result<(), Error> {
-        if let Some(metadata) = fields::pairs(body, "alias_metadata")? {
+    /// Sets the fields that are given under their current names.
+    pub fn apply(&mut self, given: TokenRequest) -> Result<(), Error> {
+        if let Some(metadata) = given.alias_metadata {
             check_metadata(&metadata)?;
             self.alias_metadata = metadata;
         }
-        if let Some(cidrs) = fields::texts(body, "token_bound_cidrs")? {
+        if let Some(cidrs) = given.token_bound_cidrs {
             self.bound_cidrs = nets(&cidrs, "token_bound_cidrs")?;
         }
-        for (name, seconds) in [
-            ("token_explicit_max_ttl", &mut self.explicit_max_ttl_s),
-            ("token_max_ttl", &mut self.max_ttl_s),
-            ("token_period", &mut self.period_s),
-            ("token_ttl", &mut self.ttl_s),
+        for (name, given, seconds) in [
+            ("token_explicit_max_ttl", given.token_explicit_max_ttl, &mut self.explicit_max_ttl_s),
+            ("token_max_ttl", given.token_max_ttl, &mut self.max_ttl_s),
+            ("token_period", given.token_period, &mut self.period_s),
+            ("token_ttl", given.token_ttl, &mut self.ttl_s),
         ] {
-            if let Some(given) = fields::duration_s(body, name)? {
+            if let Some(given) = given {
                 *seconds = lifetime_s(given, name)?;
             }
         }
-        if let Some(no_default_policy) = fields::boolean(body, "token_no_default_policy")? {
-            self.no_default_policy = no_default_policy;
-        }
-        if let Some(uses) = fields::integer(body, "token_num_uses")? {
+        self.no_default_policy = given.token_no_default_policy.unwrap_or(self.no_default_policy);
+        if let Some(uses) = given.token_num_uses {
             self.num_uses =
                 u64::try_from(uses).map_err(|_| Error::invalid("'token_num_uses' cannot be negative"))?;
         }
-        if let Some(policies) = fields::texts(body, "token_policies")? {
+        if let Some(policies) = given.token_policies {
             self.policies = policies_of(&policies)?;
             self.spellings = Spellings::of(&policies);
         }
-        if let Some(strictly_bind_ip) = fields::boolean(body, "token_strictly_bind_ip")? {
-            self.strictly_bind_ip = strictly_bind_ip;
-        }
-        if let Some(kind) = fields::text(body, "token_type")? {
+        self.strictly_bind_ip = given.token_strictly_bind_ip.unwrap_or(self.strictly_bind_ip);
+        if let Some(kind) = given.token_type {
             self.kind = ConfiguredTokenKind::named(&kind).ok_or_else(|| {
                 Error::invalid("invalid 'token_type' value: it must be \"service\", \"batch\" or \"default\"")
             })?;
@@ -138,25 +208,21 @@ impl TokenParams {
         Ok(())
     }
 
-    /// Adds the fields with their values to a response.
-    pub fn show(&self, shown: &mut Map<String, Value>) {
-        let fields = json!({
-            "token_bound_cidrs": net_texts(&self.bound_cidrs),
-            "token_explicit_max_ttl": self.explicit_max_ttl_s,
-            "token_max_ttl": self.max_ttl_s,
-            "token_no_default_policy": self.no_default_policy,
-            "token_num_uses": self.num_uses,
-            "token_period": self.period_s,
-            "token_policies": self.spellings.apply(&self.policies),
-            "token_strictly_bind_ip": self.strictly_bind_ip,
-            "token_ttl": self.ttl_s,
-            "token_type": self.kind.name(),
-        });
-        if let Value::Object(fields) = fields {
-            shown.extend(fields);
-        }
-        if !self.alias_metadata.is_empty() {
-            shown.insert("alias_metadata".to_owned(), json!(self.alias_metadata));
+    /// Under the current names only.
+    pub fn show(&self) -> TokenSettings {
+        TokenSettings {
+            alias_metadata: self.alias_metadata.clone(),
+            token_bound_cidrs: net_texts(&self.bound_cidrs),
+            token_explicit_max_ttl: self.explicit_max_ttl_s,
+            token_max_ttl: self.max_ttl_s,
+            token_no_default_policy: self.no_default_policy,
+            token_num_uses: self.num_uses,
+            token_period: self.period_s,
+            token_policies: self.spellings.apply(&self.policies),
+            token_strictly_bind_ip: self.strictly_bind_ip,
+            token_ttl: self.ttl_s,
+            token_type: self.kind.name().to_owned(),
+            ..TokenSettings::default()
         }
     }
 

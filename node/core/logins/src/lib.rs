@@ -17,7 +17,8 @@ mod objects;
 mod outcome;
 mod platform;
 mod role_id;
-mod schema;
+mod rows;
+mod setting;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
@@ -26,17 +27,18 @@ mod userpass;
 
 use conclave_access::method::LoginMethods;
 use conclave_access::token::Method;
-use conclave_kernel::{fields, format};
+use conclave_kernel::format;
 use conclave_proto::policy_name::HELD_BACK;
+use conclave_schema::lenient;
 use serde_json::{Map, Value};
 
 pub use self::approle::clear::next_batch as clear_approles;
 pub use self::approle::import::import_secret_id;
 pub use self::aws::import_role as import_aws_role;
-pub use self::cert::import_crl;
+pub use self::cert::{CrlImport, import_crl};
 pub use self::jwt::{github_actions, is_pending, service_role, trust_issuer};
-pub use self::lockout::locked::{locked_users, unlock_user};
-pub use self::role_id::import_role_id;
+pub use self::lockout::locked::{LockedUsers, LockedUsersQuery, locked_users, unlock_user};
+pub use self::role_id::{RoleIdImport, import_role_id};
 pub use self::userpass::invited;
 
 pub const METHODS: LoginMethods = LoginMethods(&[
@@ -55,7 +57,8 @@ pub const METHODS: LoginMethods = LoginMethods(&[
 
 /// The storage format since which releases know the settings in `body`; `None`: all do.
 pub fn since_format(body: &Map<String, Value>) -> Option<u32> {
-    let lists = ["policies", "value"].into_iter().filter_map(|name| fields::texts(body, name).ok().flatten());
+    let lists =
+        ["policies", "value"].into_iter().filter_map(|name| lenient::texts(body, name).ok().flatten());
     if lists.flatten().any(|name| name == HELD_BACK) {
         Some(format::IMPORTED_LOGINS)
     } else {

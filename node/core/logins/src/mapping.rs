@@ -12,8 +12,9 @@ use conclave_kernel::object::{Object, Source};
 use conclave_kernel::reference::Reference;
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, Request, Stored, paging};
 use conclave_proto::log::{Precondition, Txn};
+use conclave_schema::Encode;
+use conclave_schema::list::Keys;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use crate::named::{self, Named};
 use crate::objects;
@@ -66,14 +67,14 @@ impl<const IS_GROUP: bool> Mapping<IS_GROUP> {
         Ok(Plan { txn: named::put(ctx, mount, &self.name, revision, self)?, reply: Reply::no_content() })
     }
 
-    pub fn read(
+    pub fn read<S: Encode>(
         ctx: &Context<'_>,
         mount: &Mount,
         name: &str,
-        show: fn(&Self) -> Value,
+        show: fn(&Self) -> S,
     ) -> Result<Plan, Error> {
         let found = named::load::<Self>(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
-        Ok(Reply::json(&show(&found.value)).into())
+        Ok(Reply::of(&show(&found.value)).into())
     }
 
     pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
@@ -83,12 +84,17 @@ impl<const IS_GROUP: bool> Mapping<IS_GROUP> {
             Ok(())
         })?;
         names.sort_unstable();
-        Ok(Reply::json(&json!({ "keys": paging::page(names, request.query)? })).into())
+        Ok(Reply::of(&Keys { keys: paging::page(names, request.query)? }).into())
     }
 
-    pub fn object(source: &Source<'_>, folder: &str, show: fn(&Self) -> Value) -> Result<Vec<Object>, Error> {
-        let (mapping, noun) = (source.parse::<Self>()?, if IS_GROUP { "group" } else { "user" });
-        Ok(vec![Object::new(noun, format!("{folder}/{}", mapping.name), &mapping, show(&mapping))])
+    pub fn object<S: Encode>(
+        source: &Source<'_>,
+        folder: &str,
+        show: fn(&Self) -> S,
+    ) -> Result<Vec<Object>, Error> {
+        let mapping = source.parse::<Self>()?;
+        let noun = if IS_GROUP { "group" } else { "user" };
+        Ok(vec![Object::new(noun, format!("{folder}/{}", mapping.name), &mapping, show(&mapping).to_json())])
     }
 
     /// An empty one if there is none. `txn` requires it either way: a new one may deny something.

@@ -6,11 +6,12 @@ use conclave_access::method::subject;
 use conclave_access::token::LoginOrigin;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::scan::scan;
-use conclave_kernel::{Context, Error, Mount, Plan, Query, Reply, Request, Stored, fields, paging, stored};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, Stored, paging, stored};
 use conclave_proto::log::{Precondition, Txn};
+use conclave_schema::list::Keys;
+use conclave_schema::{Response, lenient};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::json;
 
 /// A role or a user.
 pub(crate) trait Named: Serialize + DeserializeOwned + Clone + Send + Sync + 'static {
@@ -25,6 +26,13 @@ pub(crate) trait Named: Serialize + DeserializeOwned + Clone + Send + Sync + 'st
     fn has_known_version(&self) -> bool {
         self.version() == Self::VERSION
     }
+}
+
+/// A record as a read and its history show it: without secrets.
+pub(crate) trait Shown: Named {
+    type Response: Response;
+
+    fn show(&self) -> Self::Response;
 }
 
 /// The prefix of the keys of all such records of a mount.
@@ -52,6 +60,17 @@ pub(crate) fn load<T: Named>(
         Some(found) if !found.value.has_known_version() => Err(stored::unknown()),
         found => Ok(found),
     }
+}
+
+/// The record and its revision, or else a new one and 0, as [`put`] takes them.
+pub(crate) fn load_or<T: Named>(
+    ctx: &Context<'_>,
+    mount_uuid: &str,
+    name: &str,
+    new: impl FnOnce() -> T,
+) -> Result<(T, u64), Error> {
+    let found = load::<T>(ctx, mount_uuid, name)?;
+    Ok(found.map_or_else(|| (new(), 0), |found| (found.value, found.revision)))
 }
 
 /// The user or role of a login, and the precondition that it is unchanged; `None`: it no longer
@@ -106,9 +125,13 @@ pub(crate) fn delete<T: Named>(ctx: &Context<'_>, mount: &Mount, name: &str) -> 
 ///
 /// # Errors
 /// [`Error::NotFound`]: there are none. As [`stored::names_below`].
-pub(crate) fn list<T: Named>(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Error> {
+pub(crate) fn list<T: Named>(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Plan, Error> {
     let names = stored::names_below(ctx.view, ctx.barrier, &prefix::<T>(ctx, mount.uuid()), ctx.now_ms)?;
-    Ok(Reply::json(&json!({ "keys": paging::page(names, query)? })).into())
+    Ok(Reply::of(&Keys { keys: paging::page(names, request.query)? }).into())
 }
 
 /// Calls `visit` with all of a mount, and their names.
@@ -136,7 +159,7 @@ pub fn in_path(request: &Request<'_>) -> Result<String, Error> {
 
 /// The user or role in a field of a login, if there is one.
 pub fn in_field(request: &Request<'_>, field: &str) -> Option<String> {
-    fields::text(request.body, field).ok().flatten().filter(|name| !name.is_empty())
+    lenient::text(request.body, field).ok().flatten().filter(|name| !name.is_empty())
 }
 
 /// Whether a write to `path` would create a user or role in `folder`.
@@ -145,13 +168,7 @@ pub fn creates<T: Named>(ctx: &Context<'_>, mount: &Mount, folder: &str, path: &
     Ok(!exists::<T>(ctx, mount, &name)?)
 }
 
-/// Answers with the user or role that the path names.
-pub fn read<T: Named, S: Serialize>(
-    ctx: &Context<'_>,
-    mount: &Mount,
-    request: &Request<'_>,
-    show: fn(T) -> S,
-) -> Result<Plan, Error> {
-    let found = load::<T>(ctx, mount.uuid(), &in_path(request)?)?.ok_or(Error::NotFound)?;
-    Ok(Reply::json(&show(found.value)).into())
+/// The reply to a write: without content, unless it has warnings.
+pub fn done(warnings: Vec<String>) -> Reply {
+    if warnings.is_empty() { Reply::no_content() } else { Reply { warnings, ..Reply::empty(200) } }
 }

@@ -6,10 +6,11 @@ use conclave_kernel::reference::Reference;
 use conclave_kernel::restore::{Difference, Outcome};
 use conclave_kernel::{Context, Error, Mount, MountTable};
 use conclave_proto::log::Txn;
+use conclave_schema::Encode;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::named::Named;
+use crate::named::Shown;
 
 pub const ROLE_PATTERNS: &[&str] = &["role/{name}"];
 /// The names of rows.
@@ -17,13 +18,13 @@ pub const ROLES: &str = "login roles";
 pub const SETTINGS: &str = "settings of login methods";
 
 /// The object in the record of a role.
-pub fn role<T: Named, S: Serialize>(source: &Source<'_>, show: fn(&T) -> S) -> Result<Vec<Object>, Error> {
+pub fn role<T: Shown>(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
     let role: T = source.parse()?;
-    Ok(vec![Object::new("role", format!("role/{}", source.name()), &role, show(&role))])
+    Ok(vec![Object::new("role", format!("role/{}", source.name()), &role, role.show().to_json())])
 }
 
-pub fn settings(path: &str, whole: &impl Serialize, shown: impl Serialize) -> Object {
-    Object::new("configuration", path.to_owned(), whole, shown)
+pub fn settings(path: &str, whole: &impl Serialize, shown: impl Encode) -> Object {
+    Object::new("configuration", path.to_owned(), whole, shown.to_json())
 }
 
 pub fn role_references(

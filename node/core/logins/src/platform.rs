@@ -3,7 +3,7 @@
 use conclave_access::method;
 use conclave_access::params::{TokenParams, is_within};
 use conclave_kernel::external_call::{Halt, is_secret, is_url};
-use conclave_kernel::{Context, Error, Mount, Reply, Request, Stored, fields};
+use conclave_kernel::{Context, Error, Mount, Request, Stored};
 use conclave_keys::jose::document::{FetchError, Library};
 use conclave_keys::jose::{Algorithm, Expected, LEEWAY_S_MAX, Leeways, Unverified, verify_by};
 use serde_json::{Map, Value};
@@ -11,6 +11,7 @@ use url::Url;
 use zeroize::Zeroizing;
 
 use crate::named::{self, Named};
+use crate::setting;
 
 /// Matches all names, and must be the only entry of its list.
 pub const ANY: &str = "*";
@@ -36,10 +37,12 @@ impl<R: Named> Attempt<R> {
         ctx: &Context<'_>,
         mount: &Mount,
         request: &Request<'_>,
+        role: Option<String>,
+        jwt: Option<Zeroizing<String>>,
         params: fn(&R) -> &TokenParams,
     ) -> Result<Self, Error> {
-        let named = named::in_field(request, "role").ok_or_else(|| Error::invalid("role is required"))?;
-        let token = fields::jwt(request.body, "jwt")?.ok_or_else(|| Error::invalid("jwt is required"))?;
+        let named = role.filter(|name| !name.is_empty()).ok_or_else(|| Error::invalid("role is required"))?;
+        let token = jwt.ok_or_else(|| Error::invalid("jwt is required"))?;
         let role_name = method::subject(&named).map_err(|_| Error::invalid("no role has such a name"))?;
         let role = named::load::<R>(ctx, mount.uuid(), &role_name)?;
         let role = role.ok_or_else(|| Error::invalid(format!("role {role_name:?} not found")))?;
@@ -113,10 +116,8 @@ pub fn endpoint(name: &str, url: &str) -> Result<String, Error> {
 }
 
 /// Replaces a list of bindings, if the request has it.
-pub fn update(list: &mut Vec<String>, body: &Map<String, Value>, name: &str) -> Result<(), Error> {
-    if let Some(given) = fields::texts(body, name)? {
-        *list = given;
-    }
+pub fn update(list: &mut Vec<String>, given: Option<Vec<String>>, name: &str) -> Result<(), Error> {
+    setting::update(list, given);
     check(list, name)
 }
 
@@ -161,9 +162,4 @@ pub fn unused_credentials(body: &Map<String, Value>, names: &[&str]) -> Vec<Stri
     let warning =
         |name| format!("{name} is not needed and was not stored: this server reads public keys only");
     names.iter().filter(is_given).map(warning).collect()
-}
-
-/// The reply to a write: without content, unless it has warnings.
-pub fn done(warnings: Vec<String>) -> Reply {
-    if warnings.is_empty() { Reply::no_content() } else { Reply { warnings, ..Reply::empty(200) } }
 }

@@ -2,12 +2,19 @@
 
 use conclave_access::method;
 use conclave_access::token::Method;
-use conclave_kernel::fields::required_id;
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, stored};
+use conclave_schema::{Request, lenient};
 use serde_json::{Map, Value};
 
 use crate::named::{self, Named};
 use crate::{aws, gcp};
+
+#[derive(Request)]
+pub struct RoleIdImport {
+    /// The ID that the role had on another server.
+    #[api(required, with = lenient::required_id)]
+    role_id: String,
+}
 
 /// `POST sys/import/role-id/PATH`: gives the role at this path the ID that it had on another server. The route needs `sudo`.
 ///
@@ -36,7 +43,7 @@ fn replace<R: Named>(
     id_of: fn(&mut R) -> &mut String,
 ) -> Result<Plan, Error> {
     let mut found = named::load::<R>(ctx, mount.uuid(), name)?.ok_or_else(unknown)?;
-    let role_id = required_id(body, "role_id")?;
+    let role_id = RoleIdImport::parse(body)?.role_id;
     stored::each::<R>(ctx.view, ctx.barrier, R::KIND, 0, |mut role| {
         if *id_of(&mut role) == role_id { Err(Error::invalid("role_id is already in use")) } else { Ok(()) }
     })?;

@@ -1,10 +1,10 @@
 use conclave_access::policy::testing::permit;
 use conclave_access::token::{self, clear, tidy};
-use conclave_core::mount::housekeeping;
+use conclave_core::mount::{self, housekeeping};
 use conclave_core::testing::logins::renew;
 use conclave_kernel::backend::Engines;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::{Error, Operation, mount};
+use conclave_kernel::{Error, Operation};
 use conclave_keys::jose::testing::Signer;
 use serde_json::{Value, json};
 
@@ -345,7 +345,7 @@ fn auth_mounts_are_no_engines_and_engines_no_auth_mounts() {
         assert_eq!(world.enable(path, body).err(), Some(Error::invalid(message)), "{path}");
     }
     let table = world.table();
-    let paths = |listed: &serde_json::Map<String, Value>| listed.keys().cloned().collect::<Vec<_>>();
+    let paths = |listed: &conclave_api::system::Mounts| listed.keys().cloned().collect::<Vec<_>>();
     assert_eq!(
         paths(&mount::list_auth(&table, |_| true)),
         [
@@ -363,13 +363,11 @@ fn auth_mounts_are_no_engines_and_engines_no_auth_mounts() {
             "userpass/"
         ]
     );
-    assert_eq!(paths(&mount::list_json(&table, |_| true)), ["cubbyhole/", "identity/", "sys/"]);
+    assert_eq!(paths(&mount::list_engines(&table, |_| true)), ["cubbyhole/", "identity/", "sys/"]);
     for path in ["auth/userpass", "auth/token"] {
         let permit = permit(Operation::Delete);
         let refusal = world
-            .plan(|ctx| {
-                conclave_core::mount::disable(ctx, &permit, &table, path, &Default::default()).map(drop)
-            })
+            .plan(|ctx| mount::disable(ctx, &permit, &table, path, &Default::default()).map(drop))
             .unwrap_err();
         assert_eq!(refusal, Error::invalid(format!("cannot unmount \"{path}/\"")), "it needs no sudo there");
     }

@@ -1,7 +1,9 @@
 //! `conclave auth change-password`: a user changes their own password.
 
 use clap::Args;
+use conclave_api::token::TokenLookup;
 use conclave_client::{Client, Request};
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 
 use crate::input;
@@ -23,7 +25,8 @@ pub async fn run(args: ChangePassword, client: &Client) -> Result<Report, Failur
         return Err(Failure::usage("the command takes only current_password= and password="));
     }
     let own = client.send(Request::get("auth/token/lookup-self")).await?;
-    let Some((mount, user)) = own.data()["path"].as_str().and_then(|path| path.rsplit_once("/login/")) else {
+    let own = TokenLookup::from_json(own.data())?;
+    let Some((mount, user)) = own.path.rsplit_once("/login/") else {
         return Err(Failure::usage(
             "the current token is not from a login with a password: conclave login -method=userpass username=NAME",
         ));

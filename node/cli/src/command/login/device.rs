@@ -2,26 +2,31 @@
 
 use std::time::Duration;
 
+use conclave_api::auth::{OidcAuthUrl, OidcPoll};
 use conclave_client::{Answer, Client, Request};
 use conclave_toolkit::failure::Failure;
-use serde_json::{Value, json};
 
 /// The usual pause, and what `slow_down` adds to it (RFC 8628, 3.5).
 const STEP_S: u64 = 5;
 /// Polls in a row that may fail because the cluster or the provider is away.
 const OUTAGES_MAX: u32 = 3;
 
-/// `begun` is the data of `oidc/auth_url`. The server ends the wait when the code expires.
-pub async fn wait(mount: &str, begun: &Value, nonce: &str, client: &Client) -> Result<Answer, Failure> {
-    if let Some(code) = begun["user_code"].as_str() {
+/// The server ends the wait when the code expires.
+pub async fn wait(mount: &str, begun: OidcAuthUrl, nonce: &str, client: &Client) -> Result<Answer, Failure> {
+    if let Some(code) = begun.user_code.flatten() {
         eprintln!("When prompted, enter code {}\n", code.escape_debug());
     }
     eprintln!("Waiting for OIDC authentication to complete...");
-    let mut pause_s = begun["poll_interval"].as_str().and_then(|text| text.parse().ok()).unwrap_or(STEP_S);
+    let mut pause_s = begun.poll_interval.and_then(|text| text.parse().ok()).unwrap_or(STEP_S);
     let mut outages = 0;
+    let poll = OidcPoll {
+        state: begun.state.unwrap_or_default(),
+        client_nonce: nonce.to_owned(),
+        ..OidcPoll::default()
+    };
     loop {
         tokio::time::sleep(Duration::from_secs(pause_s.max(1))).await;
-        let body = json!({ "state": begun["state"], "client_nonce": nonce });
+        let body = poll.to_body();
         let error = match client.send(Request::put(format!("auth/{mount}/oidc/poll"), body)).await {
             Ok(answer) => return Ok(answer),
             Err(error) => error,

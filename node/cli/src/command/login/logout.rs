@@ -1,11 +1,12 @@
 //! `conclave logout`: revokes the token that a login has stored, and forgets it.
 
 use clap::Args;
+use conclave_api::token::TokenLookup;
 use conclave_client::{Client, Error, Request};
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use serde_json::json;
 
-use crate::command::common::pages::items;
 use crate::command::common::{change, lock_out};
 use crate::output::Report;
 use crate::session::Session;
@@ -54,7 +55,7 @@ async fn revoke(client: &Client, yes: bool) -> Result<Option<&'static str>, Fail
     // Without the right to look itself up, it is no root token.
     if terminal::asks(yes)
         && let Ok(own) = client.send(Request::get("auth/token/lookup-self")).await
-        && items(&own.data()["policies"]).iter().any(|policy| policy == "root")
+        && TokenLookup::from_json(own.data())?.policies.iter().any(|policy| policy == "root")
     {
         terminal::confirm(ROOT_QUESTION, yes)?;
     }

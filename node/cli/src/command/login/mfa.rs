@@ -1,40 +1,44 @@
 //! The MFA step of a login: the server issues the token only after the codes that it requires.
 
+use conclave_api::identity::MfaValidateRequest;
+use conclave_api::token::{Auth, MfaRequirement};
 use conclave_client::{Answer, Client, Request};
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
-use serde_json::{Map, Value, json};
+use serde_json::Map;
 
 use super::read_hidden;
 
 /// The response with the token: `answer` itself, or that to the codes that it requires.
 pub async fn complete(client: &Client, answer: Answer, passcode: Option<String>) -> Result<Answer, Failure> {
-    let Some((id, methods)) = requirement(&answer) else { return Ok(answer) };
+    let Some(requirement) = Auth::from_json(&answer.body()["auth"])?.mfa_requirement else {
+        return Ok(answer);
+    };
+    let Some(methods) = first_methods(&requirement) else { return Ok(answer) };
     let mut payload = Map::new();
     for (method, name) in methods {
         let code = match &passcode {
             Some(code) => code.trim().to_owned(),
             None => read_hidden(&format!("Passcode of {name} (will be hidden): "), "give passcode=CODE")?,
         };
-        payload.insert(method, json!([code]));
+        payload.insert(method.to_owned(), vec![code].into());
     }
-    let body = json!({ "mfa_request_id": id, "mfa_payload": payload });
+    let body =
+        MfaValidateRequest { mfa_request_id: requirement.mfa_request_id, mfa_payload: Some(&payload.into()) }
+            .to_body();
     Ok(client.send(Request::put("sys/mfa/validate", body)).await?)
 }
 
-/// The id of the pending login, and the first accepted method of each MFA constraint, with its name.
-fn requirement(answer: &Answer) -> Option<(String, Vec<(String, String)>)> {
-    let requirement = answer.auth()?.get("mfa_requirement")?;
-    let id = requirement.get("mfa_request_id")?.as_str()?.to_owned();
-    let first = |constraint: &Value| {
-        let method = constraint.get("any")?.get(0)?;
-        let id = method.get("id")?.as_str()?.to_owned();
-        let name = method.get("name").and_then(Value::as_str).filter(|name| !name.is_empty());
-        Some((id.clone(), name.map_or(id, str::to_owned)))
-    };
-    let mut methods: Vec<_> =
-        requirement.get("mfa_constraints")?.as_object()?.values().map(first).collect::<Option<_>>()?;
+/// The ID and the name of the first accepted method of each MFA constraint.
+fn first_methods(requirement: &MfaRequirement) -> Option<Vec<(&str, &str)>> {
+    let mut methods = Vec::new();
+    for constraint in requirement.mfa_constraints.values() {
+        let method = constraint.any.first()?;
+        let name = if method.name.is_empty() { &method.id } else { &method.name };
+        methods.push((method.id.as_str(), name.as_str()));
+    }
     // Two constraints with the same method need its code once.
     methods.sort_unstable();
     methods.dedup();
-    Some((id, methods))
+    Some(methods)
 }

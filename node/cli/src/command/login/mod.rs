@@ -11,11 +11,11 @@ mod oidc;
 mod options;
 
 use clap::Args;
+use conclave_api::auth::UserpassLogin;
 use conclave_client::{Request, Secret};
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::login::token_of;
 use conclave_toolkit::{aws_login, platform_login};
-use serde_json::json;
 
 use self::options::Options;
 use super::{logical, trimmed};
@@ -235,7 +235,9 @@ fn by_password(method: &str, mount: &str, mut options: Options) -> Result<Reques
     }
     options.or_prompt("password", "Password (will be hidden): ")?;
     let password = options.text("password").unwrap_or_default();
-    Ok(Request::put(format!("auth/{mount}/login/{name}"), json!({ "password": password })))
+    // The body of `ldap` is the same.
+    let login = UserpassLogin { password: Some(password.into()) };
+    Ok(Request::put(format!("auth/{mount}/login/{name}"), login.to_body()))
 }
 
 async fn by_aws(mount: &str, mut options: Options) -> Result<Request, Failure> {

@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use conclave_api::auth::{OidcAuthUrl, OidcAuthUrlRequest};
 use conclave_client::{Answer, Client, Request};
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
-use serde_json::json;
 use tokio::process::Command;
 use url::Url;
 
@@ -61,15 +62,18 @@ pub async fn login(mount: &str, mut options: Options, client: &Client) -> Result
     );
     let nonce = random();
     let role = options.text("role").unwrap_or_default();
-    let body = json!({ "role": role, "redirect_uri": back, "client_nonce": nonce });
+    let body =
+        OidcAuthUrlRequest { role: Some(role), redirect_uri: back.clone(), client_nonce: nonce.clone() }
+            .to_body();
     let answer = client.send(Request::put(format!("auth/{mount}/oidc/auth_url"), body)).await?;
-    if let Some(url) = page(&answer).filter(|_| answer.data()["state"].is_string()) {
+    let begun = OidcAuthUrl::from_json(answer.data())?;
+    if let Some(url) = page(&begun).filter(|_| begun.state.is_some()) {
         drop(server);
         show(&url, opens);
-        return device::wait(mount, answer.data(), &nonce, client).await;
+        return device::wait(mount, begun, &nonce, client).await;
     }
     let mut server = server?;
-    let (url, state) = provider_url(&answer).ok_or_else(|| match answer.warnings().first() {
+    let (url, state) = provider_url(&begun).ok_or_else(|| match answer.warnings().first() {
         Some(cause) => Failure::refused((*cause).to_owned()),
         None => Failure::refused(format!(
             "the server returned no login URL for this role and the redirect URI {back}: the role must list \
@@ -131,15 +135,13 @@ fn show(url: &Url, opens: bool) {
 }
 
 /// It is opened in a browser, so only web pages are allowed.
-fn page(answer: &Answer) -> Option<Url> {
-    Url::parse(answer.data()["auth_url"].as_str()?)
-        .ok()
-        .filter(|url| matches!(url.scheme(), "https" | "http"))
+fn page(begun: &OidcAuthUrl) -> Option<Url> {
+    Url::parse(&begun.auth_url).ok().filter(|url| matches!(url.scheme(), "https" | "http"))
 }
 
 /// The provider's URL, and the state that the redirect must return.
-fn provider_url(answer: &Answer) -> Option<(Url, String)> {
-    let url = page(answer)?;
+fn provider_url(begun: &OidcAuthUrl) -> Option<(Url, String)> {
+    let url = page(begun)?;
     let state = url.query_pairs().find(|(name, value)| name == "state" && !value.is_empty());
     let state = state.map(|(_, value)| value.into_owned())?;
     Some((url, state))

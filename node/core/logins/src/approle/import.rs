@@ -1,12 +1,14 @@
 //! Secret IDs from the storage of Vault or OpenBao, which has only their HMACs. The role keeps the key of these.
 
+use std::collections::BTreeMap;
+
 use conclave_access::params::nets;
 use conclave_access::token::Method;
 use conclave_kernel::credential::Maker;
-use conclave_kernel::fields::{self, required_id};
 use conclave_kernel::import::{Item, Outcome};
 use conclave_kernel::{Context, Error, Mount, MountTable};
 use conclave_proto::log::Txn;
+use conclave_schema::{Request, lenient};
 use serde_json::{Map, Value};
 
 use super::role::Role;
@@ -16,6 +18,41 @@ use crate::{import, named};
 
 const MS_PER_S: u64 = 1_000;
 
+#[derive(Request)]
+struct Owner {
+    /// The path of the role.
+    role: String,
+}
+
+#[derive(Request)]
+struct Hmac {
+    #[api(with = lenient::required_id)]
+    hmac_key: String,
+    #[api(with = lenient::required_id)]
+    secret_id_hmac: String,
+}
+
+#[derive(Request)]
+struct Limits {
+    secret_id_num_uses: u64,
+    #[api(time)]
+    creation_time: Option<u64>,
+    #[api(time)]
+    expiration_time: Option<u64>,
+}
+
+/// Not read if the secret ID has expired.
+#[derive(Request)]
+struct Details {
+    #[api(with = lenient::required_id)]
+    secret_id_accessor: String,
+    #[api(time)]
+    last_updated_time: Option<u64>,
+    metadata: BTreeMap<String, String>,
+    cidr_list: Vec<String>,
+    token_bound_cidrs: Vec<String>,
+}
+
 /// One item of `sys/import/secret-ids`. Its mark is the number of uses that it had left on the other server.
 pub fn import_secret_id(
     ctx: &mut Context<'_>,
@@ -24,13 +61,14 @@ pub fn import_secret_id(
     maker: &Maker,
     item: &Item<'_>,
 ) -> Result<Outcome, Error> {
-    let path = fields::text(item.fields, "role")?.unwrap_or_default();
+    let path = Owner::parse(item.fields)?.role;
     let (mount, name) = import::resolve(table, &path, Method::AppRole, "role/")?;
     let found = named::load::<Role>(ctx, mount.uuid(), &name)?
         .ok_or_else(|| Error::invalid("its role is not here"))?;
     let mut role = found.value;
-    let key = Some(required_id(item.fields, "hmac_key")?);
-    let hash = secret_id::imported_hash(ctx.barrier, &role, &required_id(item.fields, "secret_id_hmac")?);
+    let Hmac { hmac_key, secret_id_hmac } = Hmac::parse(item.fields)?;
+    let key = Some(hmac_key);
+    let hash = secret_id::imported_hash(ctx.barrier, &role, &secret_id_hmac);
     let Some(given) = parse(ctx, item.fields, maker)? else { return Ok(Outcome::Ended) };
     let brought = Outcome::Brought(given.uses_left.to_string());
     match secret_id::by_accessor(ctx, mount, &role, &given.accessor)? {
@@ -78,32 +116,27 @@ fn follow_uses(
 
 /// `None`: it has expired.
 fn parse(ctx: &mut Context<'_>, body: &Map<String, Value>, maker: &Maker) -> Result<Option<SecretId>, Error> {
-    let networks = |name| nets(&fields::texts(body, name)?.unwrap_or_default(), name);
-    let uses = fields::not_negative(
-        "secret_id_num_uses",
-        fields::integer(body, "secret_id_num_uses")?.unwrap_or(0),
-    )?;
-    let created_ms =
-        fields::moment_ms(body, "creation_time")?.ok_or_else(|| Error::invalid("missing creation_time"))?;
+    let limits = Limits::parse(body)?;
+    let created_ms = limits.creation_time.ok_or_else(|| Error::invalid("missing creation_time"))?;
     // Vault's `secret_id_ttl` can be longer: it is not cut to the limit of the mount.
-    let ttl_s = match fields::moment_ms(body, "expiration_time")? {
+    let ttl_s = match limits.expiration_time {
         None => 0,
         Some(ends_ms) if ends_ms <= ctx.agreed_ms || ends_ms < created_ms + MS_PER_S => return Ok(None),
         Some(ends_ms) => (ends_ms - created_ms) / MS_PER_S,
     };
     // The cluster's time may be ahead of the clocks. Whole seconds, so that the times usually stay as they were.
     let ahead_ms = ctx.now_ms.saturating_sub(ctx.agreed_ms) / MS_PER_S * MS_PER_S;
-    let metadata = fields::pairs(body, "metadata")?.unwrap_or_default();
-    check_metadata(&metadata)?;
+    let details = Details::parse(body)?;
+    check_metadata(&details.metadata)?;
     Ok(Some(SecretId {
-        accessor: required_id(body, "secret_id_accessor")?,
+        accessor: details.secret_id_accessor,
         created_ms: created_ms + ahead_ms,
-        updated_ms: fields::moment_ms(body, "last_updated_time")?.unwrap_or(created_ms) + ahead_ms,
-        metadata,
-        cidr_list: networks("cidr_list")?,
-        token_bound_cidrs: networks("token_bound_cidrs")?,
+        updated_ms: details.last_updated_time.unwrap_or(created_ms) + ahead_ms,
+        metadata: details.metadata,
+        cidr_list: nets(&details.cidr_list, "cidr_list")?,
+        token_bound_cidrs: nets(&details.token_bound_cidrs, "token_bound_cidrs")?,
         maker: maker.clone(),
-        ..SecretId::new(ctx, uses, ttl_s)
+        ..SecretId::new(ctx, limits.secret_id_num_uses, ttl_s)
     }))
 }
 

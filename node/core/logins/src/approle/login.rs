@@ -6,15 +6,15 @@ use std::collections::BTreeMap;
 use conclave_access::login::{Accepted, AcceptedLogin, plan_login};
 use conclave_access::params::is_within;
 use conclave_access::token::{LoginOrigin, Method};
-use conclave_kernel::fields::{self, body_warnings};
+use conclave_api::auth::AppRoleLogin;
+use conclave_kernel::fields::body_warnings;
 use conclave_kernel::{Context, Error, Mount, Request, stored};
 use serde_json::{Map, Value};
-use zeroize::Zeroizing;
 
 use super::role::{self, ById};
-use super::schema::LOGIN;
 use super::secret_id;
 use crate::named;
+use crate::setting::{required, trimmed};
 
 /// Plans the login.
 ///
@@ -23,7 +23,8 @@ use crate::named;
 /// which. [`Error::Denied`]: the token could not be used from the client's address.
 pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<AcceptedLogin, Error> {
     let invalid = || Error::invalid("invalid role or secret ID");
-    let role_id = field(request.body, "role_id")?;
+    let given = AppRoleLogin::parse(request.body)?;
+    let role_id = required(Some(trimmed(&given.role_id)), "role_id")?;
     let id_key = role::id_key(ctx.barrier, mount.uuid(), &role_id);
     let by_id =
         stored::load_cached::<ById>(ctx.view, ctx.barrier, &id_key, ctx.now_ms)?.ok_or_else(invalid)?;
@@ -32,7 +33,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     let role = &found.value;
 
     let secret_id = if role.bind_secret_id {
-        let given = field(request.body, "secret_id")?;
+        let given = required(Some(trimmed(&given.secret_id.get()?)), "secret_id")?;
         let found = secret_id::find(ctx, mount, role, &given)?.ok_or_else(invalid)?;
         if ctx.is_overdue(found.stored.revision, found.stored.expires_at_ms) {
             return Err(invalid());
@@ -71,7 +72,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         bound_cidrs: entry.map(|entry| entry.token_bound_cidrs.as_slice()).unwrap_or_default(),
         path: request.full_path,
         from: request.from,
-        warnings: body_warnings(request.body, &[LOGIN]),
+        warnings: body_warnings(request.body, &[AppRoleLogin::FIELDS]),
     };
     let mut plan = plan_login(ctx, mount, accepted)?;
     plan.txn.require(id_key, by_id.revision);
@@ -86,14 +87,11 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
 
 /// The role whose ID a login request has.
 pub fn role_of(ctx: &Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Option<String>, Error> {
-    let Ok(role_id) = field(body, "role_id") else { return Ok(None) };
-    let key = role::id_key(ctx.barrier, mount.uuid(), &role_id);
+    let Ok(given) = AppRoleLogin::parse(body) else { return Ok(None) };
+    let role_id = given.role_id.trim();
+    if role_id.is_empty() {
+        return Ok(None);
+    }
+    let key = role::id_key(ctx.barrier, mount.uuid(), role_id);
     Ok(stored::load_cached::<ById>(ctx.view, ctx.barrier, &key, ctx.now_ms)?.map(|by_id| by_id.value.name))
-}
-
-fn field(body: &Map<String, Value>, name: &str) -> Result<Zeroizing<String>, Error> {
-    let given = fields::text(body, name)?.map(Zeroizing::new);
-    // Clients that read the field from a file may send its trailing newline too.
-    let given = given.map(|text| Zeroizing::new(text.trim().to_owned())).filter(|text| !text.is_empty());
-    given.ok_or_else(|| Error::invalid(format!("missing {name}")))
 }

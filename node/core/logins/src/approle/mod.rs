@@ -6,14 +6,16 @@ mod login;
 mod record_types;
 mod role;
 mod role_field;
-mod schema;
 mod secret_id;
 mod secret_id_api;
 #[cfg(test)]
 mod tests;
 
 use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubject};
+use conclave_access::old_names::OldPeriod;
+use conclave_access::params::TokenRequest;
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
+use conclave_api::auth::{AppRoleLogin, NewSecretId};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::endpoint::{on, with_effects};
 use conclave_kernel::backend::schema::PAGE;
@@ -21,10 +23,14 @@ use conclave_kernel::backend::{Endpoint, RecordType};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::{Context, Error, Mount, Reply, Request};
 
-use self::role::Role;
-use crate::named;
+use self::role::{Role, RoleRequest};
+use self::role_field::RoleSetting;
+use self::secret_id::SecretIdResponse;
+use self::secret_id_api::{
+    AccessorQuery, AccessorRequest, NewSecretIdRequest, SecretIdQuery, SecretIdRequest,
+};
 use crate::outcome::LoginOutcome;
-use crate::schema::{OLD_PERIOD, TOKEN};
+use crate::{named, rows};
 
 pub struct AppRole;
 
@@ -39,72 +45,69 @@ const ENDPOINTS: &[Endpoint] = &[
             LoginOutcome::Accepted(login::login(ctx, mount, request)?).complete(ctx, mount, request)
         })],
     )
-    .unchecked_fields(&[schema::LOGIN])
+    .unchecked_fields(&[AppRoleLogin::FIELDS])
     .open(),
-    Endpoint::new(
-        "role",
-        "List roles.",
-        &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))],
-    )
-    .parameters(&[PAGE]),
+    rows::list_roles::<Role>("role"),
     Endpoint::new(
         "role/{name}",
         "Create, read, update or delete a role.",
         &[
-            on(Read, |ctx, mount, request| {
-                Ok(Reply::json(&role::expect(ctx, mount, &named::in_path(request)?)?.value.show()).into())
-            }),
+            rows::read::<Role>(),
             on(Write, |ctx, mount, request| role::write(ctx, mount, &named::in_path(request)?, request.body)),
             on(Delete, |ctx, mount, request| role::delete(ctx, mount, &named::in_path(request)?)),
         ],
     )
-    .fields(&[schema::ROLE, TOKEN, OLD_PERIOD]),
+    .fields(&[RoleRequest::FIELDS, TokenRequest::FIELDS, OldPeriod::FIELDS]),
     Endpoint::new(
         "role/{name}/secret-id",
         "Create a secret ID, or list the accessors of all.",
-        &[on(Write, secret_id_api::create), on(List, secret_id_api::list)],
+        &[on(Write, secret_id_api::create).returns::<NewSecretId>(), on(List, secret_id_api::list)],
     )
-    .unchecked_fields(&[schema::NEW_SECRET_ID])
+    .unchecked_fields(&[NewSecretIdRequest::FIELDS])
     .parameters(&[PAGE]),
     Endpoint::new(
         "role/{name}/custom-secret-id",
         "Register a secret ID that the operator chooses.",
-        &[on(Write, secret_id_api::register)],
+        &[on(Write, secret_id_api::register).returns::<NewSecretId>()],
     )
-    .unchecked_fields(&[schema::SECRET_ID, schema::NEW_SECRET_ID]),
+    .unchecked_fields(&[SecretIdRequest::FIELDS, NewSecretIdRequest::FIELDS]),
     Endpoint::new(
         "role/{name}/{field}",
         "Read, change or reset one setting of a role.",
-        &[on(Read, role_field::handle), on(Write, role_field::handle), on(Delete, role_field::handle)],
+        &[
+            on(Read, role_field::handle).returns::<RoleSetting>(),
+            on(Write, role_field::handle),
+            on(Delete, role_field::handle),
+        ],
     )
-    .fields(&[schema::ROLE, schema::SETTING, OLD_PERIOD])
-    .parameters(&[schema::SETTING_IN_PATH]),
+    .fields(&[RoleRequest::FIELDS, role_field::SETTING, OldPeriod::FIELDS])
+    .parameters(&[role_field::SETTING_IN_PATH]),
     Endpoint::new(
         "role/{name}/secret-id/lookup",
         "Look up a secret ID.",
-        &[on(Write, secret_id_api::look_up)],
+        &[on(Write, secret_id_api::look_up).returns::<SecretIdResponse>()],
     )
-    .unchecked_fields(&[schema::SECRET_ID]),
+    .unchecked_fields(&[SecretIdRequest::FIELDS]),
     Endpoint::new(
         "role/{name}/secret-id/destroy",
         "Destroy a secret ID.",
         &[on(Write, secret_id_api::destroy_by_id), on(Delete, secret_id_api::destroy_by_id)],
     )
-    .unchecked_fields(&[schema::SECRET_ID])
-    .parameters(&[schema::SECRET_ID_IN_QUERY]),
+    .unchecked_fields(&[SecretIdRequest::FIELDS])
+    .parameters(&[SecretIdQuery::FIELDS]),
     Endpoint::new(
         "role/{name}/secret-id-accessor/lookup",
         "Look up a secret ID by its accessor.",
-        &[on(Write, secret_id_api::look_up_accessor)],
+        &[on(Write, secret_id_api::look_up_accessor).returns::<SecretIdResponse>()],
     )
-    .unchecked_fields(&[schema::ACCESSOR]),
+    .unchecked_fields(&[AccessorRequest::FIELDS]),
     Endpoint::new(
         "role/{name}/secret-id-accessor/destroy",
         "Destroy a secret ID by its accessor.",
         &[on(Write, secret_id_api::destroy_by_accessor), on(Delete, secret_id_api::destroy_by_accessor)],
     )
-    .unchecked_fields(&[schema::ACCESSOR])
-    .parameters(&[schema::ACCESSOR_IN_QUERY]),
+    .unchecked_fields(&[AccessorRequest::FIELDS])
+    .parameters(&[AccessorQuery::FIELDS]),
     Endpoint::new(
         "tidy/secret-id",
         "Accepted for compatibility; has no effect: secret IDs are deleted when they expire.",

@@ -12,10 +12,12 @@ use conclave_kernel::restore::{Difference, Merge, Outcome};
 use conclave_kernel::scan::scan;
 use conclave_kernel::{Context, Error, Mount, stored};
 use conclave_proto::log::Txn;
+use conclave_schema::Encode;
 
 use super::role::{self, ById, Role};
 use super::secret_id::{self, SecretId};
-use crate::{named, objects};
+use crate::named::{self, Shown};
+use crate::objects;
 
 pub const RECORD_TYPES: &[RecordType] = &[
     RecordType::new(Kind::AppRole, objects::ROLES, Class::Configuration(&ROLE, Merge::With(merge)))
@@ -38,7 +40,7 @@ const ROLE: ObjectType = ObjectType {
         // The key is no setting: it ends with the secret IDs.
         let mut role: Role = source.parse()?;
         role.imported_key = None;
-        Ok(vec![Object::new("role", format!("role/{}", source.name()), &role, role.show())])
+        Ok(vec![Object::new("role", format!("role/{}", source.name()), &role, role.show().to_json())])
     },
     put_back,
 };

@@ -1,22 +1,58 @@
 //! Roles: the conditions for logins, and the settings of their tokens.
 
 use conclave_access::old_names::OldNames;
-use conclave_access::params::{TokenParams, lifetime_s};
+use conclave_access::params::{TokenParams, TokenSettings, lifetime_s};
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Stored, fields, stored};
+use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Stored, stored};
 use conclave_proto::log::Txn;
+use conclave_schema::{Request, Response};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::clear;
-use crate::named::{self, Named};
+use crate::named::{self, Named, Shown};
+use crate::setting::{null_if_empty, update};
 
 /// Longest role ID, in bytes.
 const ROLE_ID_BYTES_MAX: usize = 4_096;
 /// Networks of a role at most.
 const CIDRS_MAX: usize = 256;
+
+#[derive(Default, Request)]
+#[api(ignored = "role_name")]
+pub struct RoleRequest {
+    /// What clients name the role by. Default: a random ID.
+    pub role_id: Option<String>,
+    /// Logins need a secret ID. Default: true.
+    bind_secret_id: Option<bool>,
+    /// Networks from which clients may log in.
+    secret_id_bound_cidrs: Option<Vec<String>>,
+    /// How many logins a secret ID is good for. Default: any number.
+    secret_id_num_uses: Option<i64>,
+    /// Lifetime of a secret ID. Default: no end.
+    #[api(duration)]
+    secret_id_ttl: Option<i64>,
+    /// Older name of `secret_id_bound_cidrs`.
+    bound_cidr_list: Option<Vec<String>>,
+    #[api(hidden)]
+    local_secret_ids: Option<bool>,
+}
+
+#[derive(Response)]
+pub struct RoleResponse {
+    #[api(flatten)]
+    token: TokenSettings,
+    bind_secret_id: bool,
+    local_secret_ids: bool,
+    /// `null`: any.
+    secret_id_bound_cidrs: Option<Vec<String>>,
+    /// 0: any number.
+    secret_id_num_uses: u64,
+    /// In seconds. 0: no end.
+    secret_id_ttl: u64,
+}
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Role {
@@ -53,6 +89,21 @@ impl Named for Role {
     }
 }
 
+impl Shown for Role {
+    type Response = RoleResponse;
+
+    fn show(&self) -> RoleResponse {
+        RoleResponse {
+            token: self.old_names.show(&self.params),
+            bind_secret_id: self.bind_secret_id,
+            local_secret_ids: false,
+            secret_id_bound_cidrs: null_if_empty(&self.secret_id_bound_cidrs),
+            secret_id_num_uses: self.secret_id_num_uses,
+            secret_id_ttl: self.secret_id_ttl_s,
+        }
+    }
+}
+
 /// Maps a role ID to the role's name.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct ById {
@@ -83,34 +134,22 @@ impl Role {
         }
     }
 
-    /// The settings without the role ID, as Vault returns them.
-    pub fn show(&self) -> Map<String, Value> {
-        let mut shown = Map::new();
-        self.params.show(&mut shown);
-        shown.insert("bind_secret_id".to_owned(), self.bind_secret_id.into());
-        shown.insert("local_secret_ids".to_owned(), false.into());
-        shown.insert("secret_id_bound_cidrs".to_owned(), cidr_value(&self.secret_id_bound_cidrs));
-        shown.insert("secret_id_num_uses".to_owned(), self.secret_id_num_uses.into());
-        shown.insert("secret_id_ttl".to_owned(), self.secret_id_ttl_s.into());
-        self.old_names.show(&mut shown);
-        shown
-    }
-
-    /// Sets the fields that `body` has.
-    pub fn apply(&mut self, body: &Map<String, Value>) -> Result<(), Error> {
-        if let Some(bind) = fields::boolean(body, "bind_secret_id")? {
-            self.bind_secret_id = bind;
-        }
-        for name in ["bound_cidr_list", "secret_id_bound_cidrs"] {
-            if let Some(cidrs) = fields::texts(body, name)? {
+    /// Sets the given fields but the role ID, and the token settings that `body` has.
+    pub fn apply(&mut self, given: RoleRequest, body: &Map<String, Value>) -> Result<(), Error> {
+        update(&mut self.bind_secret_id, given.bind_secret_id);
+        for (name, cidrs) in [
+            ("bound_cidr_list", given.bound_cidr_list),
+            ("secret_id_bound_cidrs", given.secret_id_bound_cidrs),
+        ] {
+            if let Some(cidrs) = cidrs {
                 self.secret_id_bound_cidrs = cidr_blocks(&cidrs, name)?;
             }
         }
-        if let Some(uses) = fields::integer(body, "secret_id_num_uses")? {
+        if let Some(uses) = given.secret_id_num_uses {
             self.secret_id_num_uses =
                 u64::try_from(uses).map_err(|_| Error::invalid("secret_id_num_uses cannot be negative"))?;
         }
-        if let Some(ttl_s) = fields::duration_s(body, "secret_id_ttl")? {
+        if let Some(ttl_s) = given.secret_id_ttl {
             self.secret_id_ttl_s = lifetime_s(ttl_s, "secret_id_ttl")?;
         }
         self.old_names.apply(&mut self.params, body, &["policies", "period"])?;
@@ -130,7 +169,8 @@ pub fn write(
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
     let found = named::load::<Role>(ctx, mount.uuid(), name)?;
-    if let Some(local) = fields::boolean(body, "local_secret_ids")? {
+    let mut given = RoleRequest::parse(body)?;
+    if let Some(local) = given.local_secret_ids {
         if found.is_some() {
             return Err(Error::invalid("local_secret_ids can only be modified during role creation"));
         }
@@ -142,14 +182,13 @@ pub fn write(
         Some(found) => (found.revision, Some(found.value.role_id.clone()), found.value),
         None => (0, None, Role::new(ctx)),
     };
-    if let Some(role_id) = fields::text(body, "role_id")?.filter(|role_id| !role_id.is_empty()) {
+    if let Some(role_id) = given.role_id.take().filter(|role_id| !role_id.is_empty()) {
         role.role_id = role_id;
     }
-    role.apply(body)?;
+    role.apply(given, body)?;
     let warnings = role.params.warnings(mount);
     let txn = put(ctx, mount, name, revision, old_id.as_deref(), &role)?;
-    let status = if warnings.is_empty() { 204 } else { 200 };
-    Ok(Plan { txn, reply: Reply { warnings, ..Reply::empty(status) } })
+    Ok(Plan { txn, reply: named::done(warnings) })
 }
 
 /// Deletes a role, which invalidates its secret IDs. It is no error if there is no such role.
@@ -178,11 +217,7 @@ pub fn put(
     old_id: Option<&str>,
     role: &Role,
 ) -> Result<Txn, Error> {
-    let mut txn = mount.guarded_txn(ctx);
-    let key = named::key::<Role>(ctx, mount.uuid(), name);
-    txn.require(key.clone(), revision);
-    let path = format!("{}/{name}", mount.uuid());
-    stored::put(ctx, &mut txn, &key, &path, role, 0)?;
+    let mut txn = named::put(ctx, mount, name, revision, role)?;
     if old_id == Some(&role.role_id) {
         return Ok(txn);
     }
@@ -194,6 +229,7 @@ pub fn put(
         return Err(Error::invalid("role_id already in use"));
     }
     txn.require(new_key.clone(), 0);
+    let path = format!("{}/{name}", mount.uuid());
     stored::put(ctx, &mut txn, &new_key, &path, &ById { name: name.to_owned() }, 0)?;
     if let Some(old_id) = old_id {
         txn.delete(id_key(ctx.barrier, mount.uuid(), old_id));
@@ -211,12 +247,4 @@ pub fn cidr_blocks(given: &[String], field: &str) -> Result<Vec<IpNet>, Error> {
     blocks.map_err(|_| {
         Error::invalid(format!("failed to validate CIDR blocks: each entry of {field} must be a CIDR block"))
     })
-}
-
-/// An empty list is `null`, as in Vault.
-pub fn cidr_value(blocks: &[IpNet]) -> Value {
-    if blocks.is_empty() {
-        return Value::Null;
-    }
-    json!(blocks.iter().map(ToString::to_string).collect::<Vec<_>>())
 }

@@ -1,11 +1,71 @@
 //! `role/NAME/FIELD`: one setting of a role.
 
-use conclave_access::params::{TokenParams, net_texts};
-use conclave_kernel::{Context, Error, Mount, Operation, Plan, Reply, Request, fields, known_fields};
+use conclave_access::params::TokenParams;
+use conclave_kernel::backend::schema::{Field, choice, duration, integer, texts};
+use conclave_kernel::{Context, Error, Mount, Operation, Plan, Reply, Request, known_fields};
+use conclave_schema::Response;
 use serde_json::{Map, Value};
 
-use super::role::{self, Role, cidr_value};
+use super::role::{self, Role, RoleRequest};
 use crate::named;
+use crate::setting::{null_if_empty, update};
+
+/// The token settings that have a path. They are read as in a write of the whole role.
+pub const SETTING: &[Field] = &[
+    texts("token_policies", "At `policies`: the policies of the tokens."),
+    texts("policies", "Older name of `token_policies`."),
+    duration("token_period", "At `period`: how long each renewal of a token gives."),
+    duration("token_ttl", "At `token-ttl`: the lifetime of a token at first."),
+    duration("token_max_ttl", "At `token-max-ttl`: the limit of a token's lifetime."),
+    integer("token_num_uses", "At `token-num-uses`: how many requests a token is good for."),
+    texts("token_bound_cidrs", "At `token-bound-cidrs`: networks from which tokens work."),
+];
+
+pub const SETTING_IN_PATH: &[Field] =
+    &[choice("field", SETTINGS, "The setting. A write has only the field for this one.")];
+
+const SETTINGS: &str = "role-id policies period bind-secret-id secret-id-bound-cidrs secret-id-num-uses \
+    secret-id-ttl token-bound-cidrs token-num-uses token-ttl token-max-ttl bound-cidr-list local-secret-ids";
+
+/// Has only the setting that the path names. An empty list of networks is `null`.
+#[derive(Default, Response)]
+pub struct RoleSetting {
+    #[api(omit_empty)]
+    token_policies: Option<Vec<String>>,
+    #[api(omit_empty)]
+    policies: Vec<String>,
+    #[api(omit_empty)]
+    local_secret_ids: Option<bool>,
+    #[api(omit_empty)]
+    secret_id_bound_cidrs: Option<Option<Vec<String>>>,
+    #[api(omit_empty)]
+    bound_cidr_list: Option<Option<Vec<String>>>,
+    #[api(omit_empty)]
+    token_bound_cidrs: Option<Option<Vec<String>>>,
+    #[api(omit_empty)]
+    bind_secret_id: Option<bool>,
+    #[api(omit_empty)]
+    secret_id_num_uses: Option<u64>,
+    /// In seconds.
+    #[api(omit_empty)]
+    secret_id_ttl: Option<u64>,
+    /// In seconds.
+    #[api(omit_empty)]
+    token_period: Option<u64>,
+    /// In seconds.
+    #[api(omit_empty)]
+    period: u64,
+    #[api(omit_empty)]
+    token_num_uses: Option<u64>,
+    /// In seconds.
+    #[api(omit_empty)]
+    token_ttl: Option<u64>,
+    /// In seconds.
+    #[api(omit_empty)]
+    token_max_ttl: Option<u64>,
+    #[api(omit_empty)]
+    role_id: Option<String>,
+}
 
 /// A setting with a path of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,17 +144,32 @@ impl RoleField {
         }
     }
 
-    fn show(self, role: &Role) -> Map<String, Value> {
-        let mut all = role.show();
-        all.insert("role_id".to_owned(), role.role_id.clone().into());
-        all.insert("bound_cidr_list".to_owned(), cidr_value(&role.secret_id_bound_cidrs));
-        if role.params.bound_cidrs.is_empty() {
-            all.insert("token_bound_cidrs".to_owned(), Value::Null);
-        } else {
-            all.insert("token_bound_cidrs".to_owned(), net_texts(&role.params.bound_cidrs).into());
+    fn show(self, role: &Role) -> RoleSetting {
+        let token = role.old_names.show(&role.params);
+        let networks = null_if_empty(&role.secret_id_bound_cidrs);
+        let mut shown = RoleSetting::default();
+        match self {
+            Self::Policies => {
+                shown.token_policies = Some(token.token_policies);
+                shown.policies = token.policies;
+            }
+            Self::Period => {
+                shown.token_period = Some(token.token_period);
+                shown.period = token.period;
+            }
+            Self::LocalSecretIds => shown.local_secret_ids = Some(false),
+            Self::SecretIdBoundCidrs => shown.secret_id_bound_cidrs = Some(networks),
+            Self::BoundCidrList => shown.bound_cidr_list = Some(networks),
+            Self::TokenBoundCidrs => shown.token_bound_cidrs = Some(null_if_empty(&token.token_bound_cidrs)),
+            Self::BindSecretId => shown.bind_secret_id = Some(role.bind_secret_id),
+            Self::SecretIdNumUses => shown.secret_id_num_uses = Some(role.secret_id_num_uses),
+            Self::SecretIdTtl => shown.secret_id_ttl = Some(role.secret_id_ttl_s),
+            Self::TokenNumUses => shown.token_num_uses = Some(token.token_num_uses),
+            Self::TokenTtl => shown.token_ttl = Some(token.token_ttl),
+            Self::TokenMaxTtl => shown.token_max_ttl = Some(token.token_max_ttl),
+            Self::RoleId => shown.role_id = Some(role.role_id.clone()),
         }
-        let named = |name: &&&str| all.contains_key(**name);
-        self.names().iter().filter(named).map(|name| ((*name).to_owned(), all[*name].clone())).collect()
+        shown
     }
 
     /// Resets the setting to its default.
@@ -127,22 +202,21 @@ pub fn handle(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     let field = RoleField::named(request.param("field")).ok_or(Error::NotFound)?;
     let found = named::load::<role::Role>(ctx, mount.uuid(), name)?;
     match request.operation {
-        Operation::Read => Ok(Reply::json(&field.show(&found.ok_or(Error::NotFound)?.value)).into()),
+        Operation::Read => Ok(Reply::of(&field.show(&found.ok_or(Error::NotFound)?.value)).into()),
         Operation::Write if field != RoleField::LocalSecretIds => {
             let found = found.ok_or(Error::NotFound)?;
-            let given: Map<String, Value> = field
+            let body: Map<String, Value> = field
                 .names()
                 .iter()
                 .filter_map(|name| Some(((*name).to_owned(), request.body.get(*name)?.clone())))
                 .collect();
             let mut role = found.value.clone();
-            if field == RoleField::RoleId {
-                role.role_id = fields::text(&given, "role_id")?.unwrap_or_default();
-            }
-            if given.is_empty() || role.role_id.is_empty() {
+            let mut given = RoleRequest::parse(&body)?;
+            update(&mut role.role_id, given.role_id.take());
+            if body.is_empty() || role.role_id.is_empty() {
                 return Err(Error::invalid(format!("missing {}", field.names()[0])));
             }
-            role.apply(&given)?;
+            role.apply(given, &body)?;
             // At this path, OpenBao keeps no capitals.
             if field == RoleField::Policies {
                 role.params.spellings = TokenParams::default().spellings;
@@ -157,7 +231,7 @@ pub fn handle(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
             let Some(found) = found else { return Ok(Reply::no_content().into()) };
             let mut role = found.value.clone();
             field.reset(&mut role);
-            role.apply(&Map::new())?;
+            role.apply(RoleRequest::default(), &Map::new())?;
             change(ctx, mount, name, found.revision, &found.value.role_id, &role)
         }
         _ => Err(Error::Unsupported),

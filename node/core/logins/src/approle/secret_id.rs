@@ -11,9 +11,9 @@ use conclave_kernel::time::time_text;
 use conclave_kernel::{Barrier, Context, Error, Mount, Stored, stored};
 use conclave_keys::hash::HashAlgorithm::Sha2_256;
 use conclave_proto::log::Txn;
+use conclave_schema::Response;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use super::role::Role;
 
@@ -50,6 +50,22 @@ impl fmt::Debug for SecretId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("SecretId")
     }
+}
+
+#[derive(Response)]
+pub struct SecretIdResponse {
+    cidr_list: Vec<String>,
+    creation_time: String,
+    /// In the year 1 if it does not expire.
+    expiration_time: String,
+    last_updated_time: String,
+    metadata: BTreeMap<String, String>,
+    secret_id_accessor: String,
+    /// Logins that are left. 0: any number.
+    secret_id_num_uses: u64,
+    /// In seconds, from its creation.
+    secret_id_ttl: u64,
+    token_bound_cidrs: Vec<String>,
 }
 
 /// Maps an accessor to the hash of its secret ID.
@@ -126,19 +142,23 @@ impl SecretId {
     }
 
     /// The answer to a lookup.
-    pub fn show(&self) -> Value {
+    pub fn show(&self) -> SecretIdResponse {
         let ends_ms = self.ends_ms();
-        json!({
-            "cidr_list": texts(&self.cidr_list),
-            "creation_time": time_text(self.created_ms),
-            "expiration_time": if ends_ms == 0 { "0001-01-01T00:00:00Z".to_owned() } else { time_text(ends_ms) },
-            "last_updated_time": time_text(self.updated_ms),
-            "metadata": self.metadata,
-            "secret_id_accessor": self.accessor,
-            "secret_id_num_uses": self.uses_left,
-            "secret_id_ttl": self.ttl_s,
-            "token_bound_cidrs": texts(&self.token_bound_cidrs),
-        })
+        SecretIdResponse {
+            cidr_list: texts(&self.cidr_list),
+            creation_time: time_text(self.created_ms),
+            expiration_time: if ends_ms == 0 {
+                "0001-01-01T00:00:00Z".to_owned()
+            } else {
+                time_text(ends_ms)
+            },
+            last_updated_time: time_text(self.updated_ms),
+            metadata: self.metadata.clone(),
+            secret_id_accessor: self.accessor.clone(),
+            secret_id_num_uses: self.uses_left,
+            secret_id_ttl: self.ttl_s,
+            token_bound_cidrs: texts(&self.token_bound_cidrs),
+        }
     }
 
     pub fn ends_ms(&self) -> u64 {
@@ -249,6 +269,6 @@ pub fn revoke(ctx: &Context<'_>, txn: &mut Txn, mount: &Mount, role: &Role, foun
     txn.delete(accessor_key(ctx.barrier, mount, role, &found.stored.value.accessor));
 }
 
-fn texts(nets: &[IpNet]) -> Value {
-    json!(nets.iter().map(ToString::to_string).collect::<Vec<_>>())
+fn texts(nets: &[IpNet]) -> Vec<String> {
+    nets.iter().map(ToString::to_string).collect()
 }

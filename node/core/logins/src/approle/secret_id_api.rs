@@ -3,16 +3,20 @@
 use std::collections::BTreeMap;
 
 use conclave_access::params::{lifetime_s, nets};
+use conclave_api::auth::NewSecretId;
+use conclave_api::auth::readers::exact_text;
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, Stored, fields, paging, restore};
+use conclave_schema::list::Keys;
+use conclave_schema::{Invalid, Request, Response, lenient};
 use ipnet::IpNet;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use super::role::{self, Role, cidr_blocks};
-use super::schema::NEW_SECRET_ID;
 use super::secret_id::{self, SecretId, SecretIdEntry};
 use crate::named;
+use crate::setting::required;
 
 /// Longest secret ID that an operator can choose, in bytes.
 const SECRET_ID_BYTES_MAX: usize = 4_096;
@@ -21,6 +25,57 @@ const METADATA_ENTRIES_MAX: usize = 64;
 const METADATA_BYTES_MAX: usize = 16 * 1024;
 /// The error for an accessor that the role has no secret ID for.
 const NO_ACCESSOR: &str = "failed to find accessor entry for secret_id_accessor";
+
+#[derive(Request)]
+#[api(ignored = "secret_id")]
+pub struct NewSecretIdRequest {
+    /// A JSON object of strings, as text. Tokens get it as their metadata.
+    #[api(kind = Text, with = metadata)]
+    metadata: BTreeMap<String, String>,
+    /// Networks from which it logs in, within those of the role.
+    cidr_list: Vec<String>,
+    /// Networks from which its tokens work, within those of the role.
+    token_bound_cidrs: Vec<String>,
+    /// How many logins it is good for. Default and limit: the role's.
+    num_uses: Option<i64>,
+    /// Its lifetime. Default and limit: the role's.
+    #[api(duration)]
+    ttl: Option<i64>,
+}
+
+#[derive(Request)]
+pub struct SecretIdRequest {
+    /// The secret ID.
+    #[api(required)]
+    secret_id: Option<Zeroizing<String>>,
+}
+
+#[derive(Request)]
+pub struct SecretIdQuery {
+    /// The secret ID, if there is no body.
+    #[api(only_for = Delete, with = exact_text)]
+    secret_id: Zeroizing<String>,
+}
+
+#[derive(Request)]
+pub struct AccessorRequest {
+    /// The accessor of the secret ID.
+    #[api(required)]
+    secret_id_accessor: Option<String>,
+}
+
+#[derive(Request)]
+pub struct AccessorQuery {
+    /// The accessor, if there is no body.
+    #[api(only_for = Delete)]
+    secret_id_accessor: Option<String>,
+}
+
+/// Vault's `data` with the status 404.
+#[derive(Response)]
+struct UnknownAccessor {
+    error: String,
+}
 
 pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let name = &named::in_path(request)?;
@@ -32,7 +87,7 @@ pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
 pub fn register(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let name = &named::in_path(request)?;
     let role = named::load::<Role>(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
-    let secret_id = given(request, "secret_id")?;
+    let secret_id = secret_id_in(request)?;
     if secret_id.len() > SECRET_ID_BYTES_MAX {
         return Err(Error::invalid(format!("a secret_id has at most {SECRET_ID_BYTES_MAX} bytes")));
     }
@@ -46,12 +101,12 @@ pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
     let name = &named::in_path(request)?;
     let role = existing_role(ctx, mount, name)?;
     let accessors = secret_id::accessors(ctx, mount, &role.value)?;
-    Ok(Reply::json(&json!({ "keys": paging::page(accessors, request.query)? })).into())
+    Ok(Reply::of(&Keys { keys: paging::page(accessors, request.query)? }).into())
 }
 
 pub fn look_up(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let name = &named::in_path(request)?;
-    let secret_id = given(request, "secret_id")?;
+    let secret_id = secret_id_in(request)?;
     let role = existing_role(ctx, mount, name)?;
     let found = secret_id::find(ctx, mount, &role.value, &secret_id)?;
     Ok(found.map_or_else(Reply::no_content, |found| shown(&found)).into())
@@ -59,7 +114,7 @@ pub fn look_up(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> R
 
 pub fn destroy_by_id(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let name = &named::in_path(request)?;
-    let secret_id = given(request, "secret_id")?;
+    let secret_id = secret_id_in(request)?;
     let role = existing_role(ctx, mount, name)?;
     let mut plan = Plan::from(Reply::no_content());
     for hash in secret_id::hashes(ctx.barrier, &role.value, &secret_id)? {
@@ -76,11 +131,11 @@ pub fn destroy_by_id(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>
 
 pub fn look_up_accessor(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let name = &named::in_path(request)?;
-    let accessor = given(request, "secret_id_accessor")?;
+    let accessor = accessor_in(request)?;
     let role = existing_role(ctx, mount, name)?;
     Ok(match secret_id::by_accessor(ctx, mount, &role.value, &accessor)? {
         Some(found) => shown(&found).into(),
-        None => Reply { status: 404, ..Reply::json(&json!({ "error": NO_ACCESSOR })) }.into(),
+        None => Reply { status: 404, ..Reply::of(&UnknownAccessor { error: NO_ACCESSOR.to_owned() }) }.into(),
     })
 }
 
@@ -90,7 +145,7 @@ pub fn destroy_by_accessor(
     request: &Request<'_>,
 ) -> Result<Plan, Error> {
     let name = &named::in_path(request)?;
-    let accessor = given(request, "secret_id_accessor")?;
+    let accessor = accessor_in(request)?;
     let role = existing_role(ctx, mount, name)?;
     let found = secret_id::by_accessor(ctx, mount, &role.value, &accessor)?;
     let found = found.ok_or_else(|| Error::invalid(NO_ACCESSOR))?;
@@ -102,15 +157,22 @@ fn existing_role(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Stored<
         .ok_or_else(|| Error::invalid(format!("role {name:?} does not exist")))
 }
 
-/// A required field, from the body or the query: many clients send no body with a DELETE.
-fn given(request: &Request<'_>, name: &str) -> Result<Zeroizing<String>, Error> {
-    let in_body = fields::text(request.body, name)?;
-    let given = in_body.or_else(|| request.query.first(name).map(str::to_owned)).map(Zeroizing::new);
-    given.filter(|text| !text.is_empty()).ok_or_else(|| Error::invalid(format!("missing {name}")))
+/// From the body or the query: many clients send no body with a DELETE.
+fn secret_id_in(request: &Request<'_>) -> Result<Zeroizing<String>, Error> {
+    let in_body = SecretIdRequest::parse(request.body)?.secret_id;
+    let in_query = SecretIdQuery::parse(&request.query.first_fields())?.secret_id;
+    required(in_body.or(Some(in_query)), "secret_id")
+}
+
+/// As [`secret_id_in`].
+fn accessor_in(request: &Request<'_>) -> Result<String, Error> {
+    let in_body = AccessorRequest::parse(request.body)?.secret_id_accessor;
+    let in_query = AccessorQuery::parse(&request.query.first_fields())?.secret_id_accessor;
+    required(in_body.or(in_query), "secret_id_accessor")
 }
 
 fn shown(found: &SecretIdEntry) -> Reply {
-    Reply::json(&found.stored.value.show())
+    Reply::of(&found.stored.value.show())
 }
 
 fn destroy(ctx: &Context<'_>, mount: &Mount, role: &Role, found: Option<SecretIdEntry>) -> Plan {
@@ -133,11 +195,11 @@ fn make(
     if !role.bind_secret_id {
         return Err(Error::invalid("bind_secret_id is not set on the role"));
     }
-    let uses = num_uses(role, body)?;
-    let ttl_s = ttl_s(role, mount, body)?;
-    let cidr_list = cidr_blocks(&fields::texts(body, "cidr_list")?.unwrap_or_default(), "cidr_list")?;
-    let token_cidrs = fields::texts(body, "token_bound_cidrs")?.unwrap_or_default();
-    let token_bound_cidrs = nets(&token_cidrs, "token_bound_cidrs")?;
+    let given = NewSecretIdRequest::parse(body)?;
+    let uses = num_uses(role, given.num_uses)?;
+    let ttl_s = ttl_s(role, mount, given.ttl)?;
+    let cidr_list = cidr_blocks(&given.cidr_list, "cidr_list")?;
+    let token_bound_cidrs = nets(&given.token_bound_cidrs, "token_bound_cidrs")?;
     let is_subset = |blocks: &[IpNet], of: &[IpNet]| {
         of.is_empty() || blocks.iter().all(|block| of.iter().any(|bound| bound.contains(block)))
     };
@@ -146,8 +208,9 @@ fn make(
     {
         return Err(Error::invalid("the CIDR blocks of the secret ID must be a subset of those of the role"));
     }
+    check_metadata(&given.metadata)?;
     let entry = SecretId {
-        metadata: metadata(body)?,
+        metadata: given.metadata,
         cidr_list,
         token_bound_cidrs,
         maker: request.requester.maker(),
@@ -158,18 +221,18 @@ fn make(
     txn.require(named::key::<role::Role>(ctx, mount.uuid(), name), *revision);
     let hash = secret_id::hash(ctx.barrier, role, secret_id);
     secret_id::put_new(ctx, &mut txn, mount, role, &hash, &entry)?;
-    let made = json!({
-        "secret_id": secret_id,
-        "secret_id_accessor": entry.accessor,
-        "secret_id_num_uses": uses,
-        "secret_id_ttl": ttl_s,
-    });
-    let warnings = fields::body_warnings(body, &[NEW_SECRET_ID]);
-    Ok(Plan { txn, reply: Reply { warnings, ..Reply::json(&made) } })
+    let made = NewSecretId {
+        secret_id: Zeroizing::new(secret_id.to_owned()),
+        secret_id_accessor: entry.accessor,
+        secret_id_num_uses: uses,
+        secret_id_ttl: ttl_s,
+    };
+    let warnings = fields::body_warnings(body, &[NewSecretIdRequest::FIELDS]);
+    Ok(Plan { txn, reply: Reply { warnings, ..Reply::of(&made) } })
 }
 
-fn num_uses(role: &Role, body: &Map<String, Value>) -> Result<u64, Error> {
-    let Some(asked) = fields::integer(body, "num_uses")? else { return Ok(role.secret_id_num_uses) };
+fn num_uses(role: &Role, asked: Option<i64>) -> Result<u64, Error> {
+    let Some(asked) = asked else { return Ok(role.secret_id_num_uses) };
     let asked = u64::try_from(asked).map_err(|_| Error::invalid("num_uses cannot be negative"))?;
     if role.secret_id_num_uses > 0 && (asked == 0 || asked > role.secret_id_num_uses) {
         return Err(Error::invalid("num_uses cannot be higher than the role's secret_id_num_uses"));
@@ -177,9 +240,9 @@ fn num_uses(role: &Role, body: &Map<String, Value>) -> Result<u64, Error> {
     Ok(asked)
 }
 
-fn ttl_s(role: &Role, mount: &Mount, body: &Map<String, Value>) -> Result<u64, Error> {
+fn ttl_s(role: &Role, mount: &Mount, asked: Option<i64>) -> Result<u64, Error> {
     let longest_s = mount.effective_max_lease_s();
-    let Some(asked) = fields::duration_s(body, "ttl")? else {
+    let Some(asked) = asked else {
         return Ok(role.secret_id_ttl_s.min(longest_s));
     };
     let asked = lifetime_s(asked, "ttl")?;
@@ -191,11 +254,10 @@ fn ttl_s(role: &Role, mount: &Mount, body: &Map<String, Value>) -> Result<u64, E
 
 /// The `metadata` field: a JSON object of strings, encoded as a string, or `key=value` pairs
 /// separated by commas.
-fn metadata(body: &Map<String, Value>) -> Result<BTreeMap<String, String>, Error> {
-    let refuse = || {
-        Error::invalid("failed to parse metadata: it must be a JSON object of strings, encoded as a string")
-    };
-    let text = fields::text(body, "metadata").map_err(|_| refuse())?.unwrap_or_default();
+fn metadata(body: &Map<String, Value>, name: &str) -> Result<BTreeMap<String, String>, Invalid> {
+    let refuse =
+        || Invalid::new("failed to parse metadata: it must be a JSON object of strings, encoded as a string");
+    let text = lenient::text(body, name).map_err(|_| refuse())?.unwrap_or_default();
     let metadata: BTreeMap<String, String> = if text.is_empty() {
         BTreeMap::new()
     } else if text.trim_start().starts_with('{') {
@@ -206,7 +268,6 @@ fn metadata(body: &Map<String, Value>) -> Result<BTreeMap<String, String>, Error
         };
         text.split(',').map(pair).collect::<Option<_>>().ok_or_else(refuse)?
     };
-    check_metadata(&metadata)?;
     Ok(metadata)
 }
 

@@ -5,13 +5,14 @@
 //! arn:aws:iam::123456789012:role/services/*    all ARNs with this prefix, including their path
 //! ```
 
+use conclave_kernel::Error;
 use conclave_kernel::external_call::Halt;
-use conclave_kernel::{Error, fields};
+use conclave_schema::Request;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 
 use super::arn::{self, Principal};
 use super::iam::Entry;
+use crate::setting::update;
 
 /// Maximum number of principals of a role.
 const PRINCIPALS_MAX: usize = 256;
@@ -20,6 +21,14 @@ const LOOKUPS_MAX: usize = 8;
 const NAME: &str = "bound_iam_principal_arn";
 /// Matches any text at the end of an ARN.
 const ANY: char = '*';
+
+#[derive(Request)]
+pub struct BoundRequest {
+    /// ARNs that may log in; a new role needs one. Each may end in `*`.
+    bound_iam_principal_arn: Option<Vec<String>>,
+    /// Bind to unique IDs, so that a reused name fails. Default: true.
+    resolve_aws_unique_ids: Option<bool>,
+}
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Bound {
@@ -60,19 +69,19 @@ impl Holder {
 }
 
 impl Bound {
-    /// Sets the fields that `body` has; `look_up` asks IAM.
+    /// Sets the given fields; `look_up` asks IAM.
     ///
     /// # Errors
     /// [`Halt::Blocked`]: IAM must be asked first. [`Error::Invalid`]: the role would match no
     /// principal, or a principal does not exist.
     pub fn apply(
         &mut self,
-        body: &Map<String, Value>,
+        given: BoundRequest,
         is_new: bool,
         look_up: impl Fn(&Principal) -> Result<Entry, Halt>,
     ) -> Result<(), Halt> {
         let resolved = self.resolves;
-        match fields::boolean(body, "resolve_aws_unique_ids")? {
+        match given.resolve_aws_unique_ids {
             Some(false) if resolved => {
                 let message = "changing resolve_aws_unique_ids from true to false is not allowed";
                 return Err(Error::invalid(message).into());
@@ -81,11 +90,8 @@ impl Bound {
             None if is_new => self.resolves = true,
             None => {}
         }
-        let given = fields::texts(body, NAME)?;
-        let is_changed = given.is_some() || self.resolves != resolved;
-        if let Some(arns) = given {
-            self.arns = arns;
-        }
+        let is_changed = given.bound_iam_principal_arn.is_some() || self.resolves != resolved;
+        update(&mut self.arns, given.bound_iam_principal_arn);
         if self.arns.is_empty() {
             let message = "at least one bound parameter should be specified on the role";
             return Err(Error::invalid(message).into());
@@ -98,11 +104,11 @@ impl Bound {
     }
 
     /// With the unique IDs that another server has looked up. IAM could by now name a new principal of the same name.
-    pub fn imported(body: &Map<String, Value>) -> Result<Self, Error> {
+    pub fn imported(given: BoundRequest, ids: Vec<String>) -> Result<Self, Error> {
         let bound = Self {
-            arns: fields::texts(body, NAME)?.unwrap_or_default(),
-            resolves: fields::boolean(body, "resolve_aws_unique_ids")?.unwrap_or(true),
-            ids: fields::texts(body, "bound_iam_principal_id")?.unwrap_or_default(),
+            arns: given.bound_iam_principal_arn.unwrap_or_default(),
+            resolves: given.resolve_aws_unique_ids.unwrap_or(true),
+            ids,
         };
         if bound.arns.is_empty() || bound.ids.len() > PRINCIPALS_MAX {
             return Err(Error::invalid(format!(

@@ -7,17 +7,18 @@ use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::{ExternalRequest, Task, is_secret};
 use conclave_kernel::object::ObjectType;
 use conclave_kernel::restore::Merge;
-use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Stored, fields, stored};
+use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Stored, stored};
 use conclave_proto::aws_partition::{self, GLOBAL_STS_HOST, Partition};
 use conclave_proto::aws_signature::Key;
+use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use url::Url;
 use zeroize::Zeroizing;
 
 use super::signed::Signed;
-
 use crate::objects::{self, keep};
+use crate::setting::{null_if_empty, update};
 
 /// Version of the record's form: every field that came later has a default.
 const VERSION: u32 = 1;
@@ -40,6 +41,45 @@ const NOT_USED: [&str; 8] = [
     "rotation_period",
     "disable_automated_rotation",
 ];
+
+#[derive(Request)]
+#[api(ignored = "endpoint identity_token_audience identity_token_ttl role_arn rotation_period \
+    rotation_schedule rotation_window rotation_policy disable_automated_rotation")]
+pub struct ClientRequest {
+    /// ID of the access key with which principals are looked up in IAM.
+    access_key: Option<String>,
+    /// The secret of that key.
+    #[api(secret)]
+    secret_key: Option<String>,
+    /// URL of IAM. Default: that of the principal's partition.
+    iam_endpoint: Option<String>,
+    /// URL of STS. Default: the global endpoint.
+    sts_endpoint: Option<String>,
+    /// The region of `sts_endpoint`. Logins must be signed for it.
+    sts_region: Option<String>,
+    /// Ask STS in the region that each login is signed for.
+    use_sts_region_from_client: Option<bool>,
+    /// Logins must sign `X-Vault-AWS-IAM-Server-ID` with this value.
+    iam_server_id_header_value: Option<String>,
+    /// Further `X-Amz-` headers that a signed request may have.
+    allowed_sts_header_values: Option<Vec<String>>,
+    #[api(hidden)]
+    max_retries: Option<i64>,
+}
+
+#[derive(Response)]
+pub struct ClientResponse {
+    access_key: String,
+    allowed_sts_header_values: Option<Vec<String>>,
+    endpoint: String,
+    iam_endpoint: String,
+    iam_server_id_header_value: String,
+    max_retries: i64,
+    role_arn: String,
+    sts_endpoint: String,
+    sts_region: String,
+    use_sts_region_from_client: bool,
+}
 
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -112,23 +152,22 @@ pub const OBJECT: ObjectType = ObjectType {
 
 pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
     let config = load(ctx, mount)?.ok_or(Error::NotFound)?.value;
-    Ok(Reply::json(&show(&config)).into())
+    Ok(Reply::of(&show(&config)).into())
 }
 
-fn show(config: &ClientConfig) -> Value {
-    let headers = Some(&config.allowed_sts_header_values).filter(|headers| !headers.is_empty());
-    json!({
-        "access_key": config.access_key,
-        "allowed_sts_header_values": headers,
-        "endpoint": "",
-        "iam_endpoint": config.iam_endpoint,
-        "iam_server_id_header_value": config.iam_server_id_header_value,
-        "max_retries": RETRIES_DEFAULT,
-        "role_arn": "",
-        "sts_endpoint": config.sts_endpoint,
-        "sts_region": config.sts_region,
-        "use_sts_region_from_client": config.use_sts_region_from_client,
-    })
+fn show(config: &ClientConfig) -> ClientResponse {
+    ClientResponse {
+        access_key: config.access_key.clone(),
+        allowed_sts_header_values: null_if_empty(&config.allowed_sts_header_values),
+        endpoint: String::new(),
+        iam_endpoint: config.iam_endpoint.clone(),
+        iam_server_id_header_value: config.iam_server_id_header_value.clone(),
+        max_retries: RETRIES_DEFAULT,
+        role_arn: String::new(),
+        sts_endpoint: config.sts_endpoint.clone(),
+        sts_region: config.sts_region.clone(),
+        use_sts_region_from_client: config.use_sts_region_from_client,
+    }
 }
 
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
@@ -162,18 +201,23 @@ impl ClientConfig {
             &NOT_USED,
             "only STS and IAM are called, with the configured access key",
         )?;
-        if fields::integer(body, "max_retries")?.is_some_and(|retries| retries != RETRIES_DEFAULT) {
+        let given = ClientRequest::parse(body)?;
+        if given.max_retries.is_some_and(|retries| retries != RETRIES_DEFAULT) {
             return Err(Error::invalid("max_retries is not supported: the client can retry the login"));
         }
-        for (name, place) in [
-            ("access_key", &mut self.access_key),
-            ("secret_key", &mut self.secret_key),
-            ("iam_endpoint", &mut self.iam_endpoint),
-            ("sts_endpoint", &mut self.sts_endpoint),
-            ("sts_region", &mut self.sts_region),
-            ("iam_server_id_header_value", &mut self.iam_server_id_header_value),
+        for (name, text, place) in [
+            ("access_key", given.access_key, &mut self.access_key),
+            ("secret_key", given.secret_key, &mut self.secret_key),
+            ("iam_endpoint", given.iam_endpoint, &mut self.iam_endpoint),
+            ("sts_endpoint", given.sts_endpoint, &mut self.sts_endpoint),
+            ("sts_region", given.sts_region, &mut self.sts_region),
+            (
+                "iam_server_id_header_value",
+                given.iam_server_id_header_value,
+                &mut self.iam_server_id_header_value,
+            ),
         ] {
-            if let Some(text) = fields::text(body, name)? {
+            if let Some(text) = text {
                 if text.len() > TEXT_BYTES_MAX || text.trim() != text || text.chars().any(char::is_control) {
                     return Err(Error::invalid(format!(
                         "{name} has at most {TEXT_BYTES_MAX} bytes, no control characters, and no leading or \
@@ -183,10 +227,8 @@ impl ClientConfig {
                 *place = text;
             }
         }
-        if let Some(from_client) = fields::boolean(body, "use_sts_region_from_client")? {
-            self.use_sts_region_from_client = from_client;
-        }
-        if let Some(headers) = fields::texts(body, "allowed_sts_header_values")? {
+        update(&mut self.use_sts_region_from_client, given.use_sts_region_from_client);
+        if let Some(headers) = given.allowed_sts_header_values {
             if headers.len() > HEADERS_MAX || headers.iter().any(|name| name.len() > TEXT_BYTES_MAX) {
                 return Err(Error::invalid(format!(
                     "allowed_sts_header_values has at most {HEADERS_MAX} headers"

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::object::{self, ObjectType};
-use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Stored, fields, stored};
+use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Stored, stored};
+use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 /// Version of the record's form: every field that came later has a default.
 const VERSION: u32 = 1;
@@ -47,6 +48,27 @@ impl IamAlias {
     fn name(self) -> &'static str {
         Self::ALL.into_iter().find(|(_, alias)| *alias == self).map_or("", |(name, _)| name)
     }
+}
+
+#[derive(Request)]
+pub struct IdentityRequest {
+    /// What names the alias. Default: `role_id`.
+    #[api(choice = "role_id unique_id canonical_arn full_arn")]
+    iam_alias: Option<String>,
+    /// Metadata of tokens: `default` (`account_id`, `auth_type`), or a choice of these, `canonical_arn`, `client_arn` and `client_user_id`.
+    iam_metadata: Option<Vec<String>>,
+    #[api(hidden)]
+    ec2_alias: Option<String>,
+    #[api(hidden)]
+    ec2_metadata: Option<Vec<String>>,
+}
+
+#[derive(Response)]
+pub struct IdentityResponse {
+    ec2_alias: String,
+    ec2_metadata: Vec<String>,
+    iam_alias: String,
+    iam_metadata: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -115,27 +137,28 @@ pub const OBJECT: ObjectType = ObjectType {
 
 pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
     let config = load(ctx, mount)?.map(|found| found.value).unwrap_or_default();
-    Ok(Reply::json(&show(&config)).into())
+    Ok(Reply::of(&show(&config)).into())
 }
 
-fn show(config: &IdentityConfig) -> Value {
+fn show(config: &IdentityConfig) -> IdentityResponse {
     let ec2_metadata = if config.ec2_tells_nothing { &[][..] } else { &METADATA_DEFAULT[..] };
-    json!({
-        "ec2_alias": EC2_ALIAS,
-        "ec2_metadata": ec2_metadata,
-        "iam_alias": config.iam_alias.name(),
-        "iam_metadata": config.metadata_names(),
-    })
+    IdentityResponse {
+        ec2_alias: EC2_ALIAS.to_owned(),
+        ec2_metadata: ec2_metadata.iter().copied().map(str::to_owned).collect(),
+        iam_alias: config.iam_alias.name().to_owned(),
+        iam_metadata: config.metadata_names().into_iter().map(str::to_owned).collect(),
+    }
 }
 
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
     let found = load(ctx, mount)?;
     let revision = found.as_ref().map_or(0, |found| found.revision);
     let mut config = found.map(|found| found.value).unwrap_or_default();
-    if fields::text(body, "ec2_alias")?.is_some_and(|alias| alias != EC2_ALIAS) {
+    let given = IdentityRequest::parse(body)?;
+    if given.ec2_alias.is_some_and(|alias| alias != EC2_ALIAS) {
         return Err(Error::invalid("ec2_alias is not supported: logins of the type ec2 are not supported"));
     }
-    match fields::texts(body, "ec2_metadata")?.as_deref() {
+    match given.ec2_metadata.as_deref() {
         None => {}
         Some([]) => config.ec2_tells_nothing = true,
         Some([reset]) if reset == RESET => config.ec2_tells_nothing = false,
@@ -146,13 +169,13 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) ->
             ));
         }
     }
-    if let Some(alias) = fields::text(body, "iam_alias")? {
+    if let Some(alias) = given.iam_alias {
         config.iam_alias = IamAlias::named(&alias).ok_or_else(|| {
             let names = IamAlias::ALL.map(|(name, _)| name).join(" ");
             Error::invalid(format!("iam_alias not in set of allowed values: [{names}]"))
         })?;
     }
-    if let Some(mut names) = fields::texts(body, "iam_metadata")? {
+    if let Some(mut names) = given.iam_metadata {
         names.sort_unstable();
         names.dedup();
         config.iam_metadata = if names == [RESET] { None } else { Some(names) };

@@ -4,8 +4,9 @@
 use conclave_access::login::{Accepted, AcceptedLogin, plan_login};
 use conclave_access::method;
 use conclave_access::token::{LoginOrigin, Method};
+use conclave_api::auth::{AwsLogin, AwsSignedRequest};
 use conclave_kernel::external_call::Halt;
-use conclave_kernel::fields::{self, body_warnings};
+use conclave_kernel::fields::body_warnings;
 use conclave_kernel::{Context, Error, Mount, Request};
 use serde_json::{Map, Value};
 
@@ -15,13 +16,10 @@ use super::client::{self, ClientConfig};
 use super::iam::Entry;
 use super::identity_config::{self, IamAlias};
 use super::role::{self, IAM};
-use super::schema::LOGIN;
 use super::signed::Signed;
 use super::sts::CallerIdentity;
 use crate::named;
 
-const SIGNED: [&str; 4] =
-    ["iam_http_request_method", "iam_request_url", "iam_request_body", "iam_request_headers"];
 /// Fields of logins of the type `ec2`.
 const EC2: [&str; 5] = ["pkcs7", "identity", "signature", "nonce", "ec2_login"];
 /// The metadata key for the ID of the token's role.
@@ -38,7 +36,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     let VerifiedCaller { caller, principal, config, config_revision } = proven(ctx, mount, request)?;
 
     let unknown = || Error::invalid("entry for the role not found");
-    let name = fields::text(request.body, "role")?.filter(|name| !name.is_empty());
+    let name = AwsLogin::parse(request.body)?.role.filter(|name| !name.is_empty());
     let name = method::subject(name.as_deref().unwrap_or(&principal.name)).map_err(|_| unknown())?;
     let found = named::load::<role::Role>(ctx, mount.uuid(), &name)?.ok_or_else(unknown)?;
     let role = &found.value;
@@ -93,7 +91,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         bound_cidrs: &[],
         path: request.full_path,
         from: request.from,
-        warnings: body_warnings(request.body, &[LOGIN]),
+        warnings: body_warnings(request.body, &[AwsLogin::FIELDS]),
     };
     let mut plan = plan_login(ctx, mount, accepted)?;
     plan.txn.require(named::key::<role::Role>(ctx, mount.uuid(), &name), found.revision);
@@ -136,7 +134,7 @@ fn check_type(body: &Map<String, Value>) -> Result<(), Error> {
     if EC2.iter().any(|name| body.contains_key(*name)) {
         return Err(Error::invalid("logins of the type ec2 are not supported: sign a request for STS"));
     }
-    if !SIGNED.iter().any(|name| body.contains_key(*name)) {
+    if !AwsSignedRequest::FIELDS.iter().any(|field| body.contains_key(field.name)) {
         return Err(Error::invalid("didn't supply required authentication values"));
     }
     Ok(())

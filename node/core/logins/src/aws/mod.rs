@@ -18,7 +18,6 @@ mod identity_config;
 mod login;
 mod refusal;
 mod role;
-mod schema;
 mod signed;
 mod sts;
 #[cfg(test)]
@@ -28,10 +27,12 @@ mod tests;
 mod xml;
 
 use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubject};
+use conclave_access::old_names::{OldPeriod, OldTtls};
+use conclave_access::params::TokenRequest;
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
-use conclave_kernel::Operation::{Delete, List, Read, Write};
+use conclave_api::auth::AwsLogin;
+use conclave_kernel::Operation::{Delete, Read, Write};
 use conclave_kernel::backend::endpoint::{on, with_effects};
-use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{Class, Endpoint, RecordType};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::crypto::Kind;
@@ -41,10 +42,12 @@ use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
 use serde_json::{Map, Value};
 
 use self::bound::Holder;
+use self::client::{ClientRequest, ClientResponse};
+use self::identity_config::{IdentityRequest, IdentityResponse};
+use self::role::RoleRequest;
 pub use self::role::{Role, import as import_role};
 use crate::outcome::LoginOutcome;
-use crate::schema::{OLD_PERIOD, OLD_TTLS, TOKEN};
-use crate::{named, objects};
+use crate::{named, objects, rows};
 
 pub struct Aws;
 
@@ -58,51 +61,41 @@ const ENDPOINTS: &[Endpoint] = &[
             LoginOutcome::of(login::login(ctx, mount, request))?.complete(ctx, mount, request)
         })],
     )
-    .unchecked_fields(&[schema::LOGIN])
+    .unchecked_fields(&[AwsLogin::FIELDS])
     .open(),
     Endpoint::new(
         CLIENT_PATH,
         "Read, change or delete the settings for requests to AWS.",
         &[
-            on(Read, |ctx, mount, _| client::read(ctx, mount)),
+            on(Read, |ctx, mount, _| client::read(ctx, mount)).returns::<ClientResponse>(),
             on(Write, |ctx, mount, request| client::write(ctx, mount, request.body)),
             on(Delete, |ctx, mount, _| client::delete(ctx, mount)),
         ],
     )
-    .fields(&[schema::CLIENT]),
+    .fields(&[ClientRequest::FIELDS]),
     Endpoint::new(
         "config/identity",
         "Read or change which property of a principal identifies its entity.",
         &[
-            on(Read, |ctx, mount, _| identity_config::read(ctx, mount)),
+            on(Read, |ctx, mount, _| identity_config::read(ctx, mount)).returns::<IdentityResponse>(),
             on(Write, |ctx, mount, request| identity_config::write(ctx, mount, request.body)),
         ],
     )
-    .fields(&[schema::IDENTITY]),
-    Endpoint::new(
-        "role",
-        "List roles.",
-        &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))],
-    )
-    .parameters(&[PAGE]),
-    Endpoint::new(
-        "roles",
-        "List roles.",
-        &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))],
-    )
-    .parameters(&[PAGE]),
+    .fields(&[IdentityRequest::FIELDS]),
+    rows::list_roles::<Role>("role"),
+    rows::list_roles::<Role>("roles"),
     Endpoint::new(
         "role/{name}",
         "Create, read, update or delete a role.",
         &[
-            on(Read, |ctx, mount, request| role::read(ctx, mount, &named::in_path(request)?)),
+            rows::read::<Role>(),
             with_effects(Write, |ctx, mount, request| {
                 PlanOutcome::of(role::write(ctx, mount, &named::in_path(request)?, request))
             }),
-            on(Delete, |ctx, mount, request| named::delete::<Role>(ctx, mount, &named::in_path(request)?)),
+            rows::delete::<Role>(),
         ],
     )
-    .fields(&[schema::ROLE, TOKEN, OLD_TTLS, OLD_PERIOD]),
+    .fields(&[RoleRequest::FIELDS, TokenRequest::FIELDS, OldTtls::FIELDS, OldPeriod::FIELDS]),
 ];
 
 const RECORD_TYPES: &[RecordType] = &[
@@ -118,7 +111,7 @@ const RECORD_TYPES: &[RecordType] = &[
 
 const ROLE: ObjectType = ObjectType {
     patterns: objects::ROLE_PATTERNS,
-    read: |_, source| objects::role(source, Role::show),
+    read: objects::role::<Role>,
     put_back: |ctx, earlier| {
         let mut role: Role = earlier.parse()?;
         // The ID decides the entity of its logins.

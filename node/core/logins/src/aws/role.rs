@@ -1,20 +1,20 @@
 //! `role/NAME`: which IAM principals can log in, and the settings of their tokens.
 
 use conclave_access::old_names::OldNames;
-use conclave_access::params::TokenParams;
+use conclave_access::params::{TokenParams, TokenSettings};
 use conclave_access::token::Method;
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::Halt;
-use conclave_kernel::fields;
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, Request};
+use conclave_schema::{Invalid, Request, Response, lenient};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
-use super::bound::Bound;
+use super::bound::{Bound, BoundRequest};
 use super::client::{self, refuse_unless_default};
 use super::iam::Entry;
-use crate::named::{self, Named};
+use crate::named::{self, Named, Shown};
 
 /// The only supported type of logins: with a signed request.
 pub const IAM: &str = "iam";
@@ -38,6 +38,61 @@ const EC2_OTHERS: [&str; 5] = [
 ];
 const OLD_NAMES: [&str; 4] = ["policies", "period", "ttl", "max_ttl"];
 
+#[derive(Request)]
+#[api(ignored = "role allow_instance_migration bound_account_id bound_ami_id bound_ec2_instance_id \
+    bound_iam_instance_profile_arn bound_iam_role_arn bound_region bound_subnet_id \
+    bound_vpc_id disallow_reauthentication inferred_aws_region inferred_entity_type role_tag")]
+pub struct RoleRequest {
+    #[api(flatten)]
+    bound: BoundRequest,
+    /// The type of logins.
+    #[api(choice = "iam")]
+    auth_type: Option<String>,
+}
+
+/// What only an import can set.
+#[derive(Request)]
+struct ImportedIds {
+    #[api(with = optional_id)]
+    role_id: Option<String>,
+    bound_iam_principal_id: Vec<String>,
+}
+
+fn optional_id(body: &Map<String, Value>, name: &str) -> Result<Option<String>, Invalid> {
+    body.contains_key(name).then(|| lenient::required_id(body, name)).transpose()
+}
+
+/// Always empty, but Vault's clients expect them.
+#[derive(Default, Response)]
+struct Ec2Settings {
+    bound_account_id: Vec<String>,
+    bound_ami_id: Vec<String>,
+    bound_ec2_instance_id: Vec<String>,
+    bound_iam_instance_profile_arn: Vec<String>,
+    bound_iam_role_arn: Vec<String>,
+    bound_region: Vec<String>,
+    bound_subnet_id: Vec<String>,
+    bound_vpc_id: Vec<String>,
+    allow_instance_migration: bool,
+    disallow_reauthentication: bool,
+    inferred_aws_region: String,
+    inferred_entity_type: String,
+    role_tag: String,
+}
+
+#[derive(Response)]
+pub struct RoleResponse {
+    #[api(flatten)]
+    token: TokenSettings,
+    #[api(flatten)]
+    ec2: Ec2Settings,
+    auth_type: String,
+    bound_iam_principal_arn: Vec<String>,
+    bound_iam_principal_id: Vec<String>,
+    resolve_aws_unique_ids: bool,
+    role_id: String,
+}
+
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Role {
     version: u32,
@@ -59,16 +114,30 @@ impl Named for Role {
     }
 }
 
-pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
-    let role = named::load::<Role>(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
-    Ok(Reply::json(&role.value.show()).into())
+impl Shown for Role {
+    type Response = RoleResponse;
+
+    fn show(&self) -> RoleResponse {
+        RoleResponse {
+            token: self.old_names.show(&self.params),
+            ec2: Ec2Settings::default(),
+            auth_type: IAM.to_owned(),
+            bound_iam_principal_arn: self.bound.arns.clone(),
+            bound_iam_principal_id: self.bound.ids.clone(),
+            resolve_aws_unique_ids: self.bound.resolves,
+            role_id: self.role_id.clone(),
+        }
+    }
 }
 
 /// Creates or updates a role.
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, name: &str, request: &Request<'_>) -> Result<Plan, Halt> {
-    let (body, found) = (request.body, named::load::<Role>(ctx, mount.uuid(), name)?);
-    refuse_ec2(body)?;
-    let (is_new, revision) = (found.is_none(), found.as_ref().map_or(0, |found| found.revision));
+    let body = request.body;
+    let found = named::load::<Role>(ctx, mount.uuid(), name)?;
+    let given = RoleRequest::parse(body)?;
+    refuse_ec2(&given, body)?;
+    let is_new = found.is_none();
+    let revision = found.as_ref().map_or(0, |found| found.revision);
     let mut role = match found {
         Some(found) => found.value,
         None => Role {
@@ -83,18 +152,18 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, name: &str, request: &Request
     let (config_revision, config) =
         config.map_or_else(Default::default, |found| (found.revision, found.value));
     let now_ms = ctx.agreed_ms;
-    role.bound
-        .apply(body, is_new, |principal| Entry::look_up(principal, &config, request.responses(), now_ms))?;
+    role.bound.apply(given.bound, is_new, |principal| {
+        Entry::look_up(principal, &config, request.responses(), now_ms)
+    })?;
     role.old_names.apply(&mut role.params, body, &OLD_NAMES)?;
     let warnings = role.params.warnings(mount);
     let mut txn = named::put(ctx, mount, name, revision, &role)?;
     txn.require(client::key(ctx.barrier, mount.uuid()), config_revision);
-    let status = if warnings.is_empty() { 204 } else { 200 };
-    Ok(Plan { txn, reply: Reply { warnings, ..Reply::empty(status) } })
+    Ok(Plan { txn, reply: named::done(warnings) })
 }
 
-fn refuse_ec2(body: &Map<String, Value>) -> Result<(), Error> {
-    if fields::text(body, "auth_type")?.is_some_and(|kind| kind != IAM) {
+fn refuse_ec2(given: &RoleRequest, body: &Map<String, Value>) -> Result<(), Error> {
+    if given.auth_type.as_ref().is_some_and(|kind| kind != IAM) {
         return Err(Error::invalid("auth_type must be \"iam\": other types are not supported"));
     }
     refuse_unless_default(body, &EC2_LISTS, "it restricts logins of the type ec2")?;
@@ -109,13 +178,12 @@ pub fn import(
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
     let (mount, name) = crate::import::resolve(table, path, Method::Aws, "role/")?;
-    refuse_ec2(body)?;
+    let given = RoleRequest::parse(body)?;
+    refuse_ec2(&given, body)?;
     let found = named::load::<Role>(ctx, mount.uuid(), &name)?;
-    let role_id = if body.contains_key("role_id") {
-        fields::required_id(body, "role_id")?
-    } else {
-        found.as_ref().map_or_else(|| new_uuid(ctx), |found| found.value.role_id.clone())
-    };
+    let ids = ImportedIds::parse(body)?;
+    let present_id = found.as_ref().map(|found| found.value.role_id.clone());
+    let role_id = ids.role_id.or(present_id).unwrap_or_else(|| new_uuid(ctx));
     named::each(ctx, mount, |other, role: Role| {
         if other != name && role.role_id == role_id {
             Err(Error::invalid("role_id is already in use"))
@@ -123,35 +191,11 @@ pub fn import(
             Ok(())
         }
     })?;
-    let (mut params, mut old_names) = (TokenParams::default(), OldNames::default());
+    let mut params = TokenParams::default();
+    let mut old_names = OldNames::default();
     old_names.apply(&mut params, body, &OLD_NAMES)?;
-    let role = Role { version: Role::VERSION, role_id, bound: Bound::imported(body)?, params, old_names };
+    let bound = Bound::imported(given.bound, ids.bound_iam_principal_id)?;
+    let role = Role { version: Role::VERSION, role_id, bound, params, old_names };
     let txn = named::put(ctx, mount, &name, found.map_or(0, |found| found.revision), &role)?;
     Ok(Plan { txn, reply: Reply::no_content() })
-}
-
-impl Role {
-    pub fn show(&self) -> Map<String, Value> {
-        let mut shown = Map::new();
-        self.params.show(&mut shown);
-        self.old_names.show(&mut shown);
-        for name in EC2_LISTS {
-            shown.insert(name.to_owned(), json!([]));
-        }
-        for (name, value) in [
-            ("allow_instance_migration", json!(false)),
-            ("auth_type", json!(IAM)),
-            ("bound_iam_principal_arn", json!(self.bound.arns)),
-            ("bound_iam_principal_id", json!(self.bound.ids)),
-            ("disallow_reauthentication", json!(false)),
-            ("inferred_aws_region", json!("")),
-            ("inferred_entity_type", json!("")),
-            ("resolve_aws_unique_ids", json!(self.bound.resolves)),
-            ("role_id", json!(self.role_id)),
-            ("role_tag", json!("")),
-        ] {
-            shown.insert(name.to_owned(), value);
-        }
-        shown
-    }
 }

@@ -5,11 +5,14 @@ use std::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use conclave_kernel::{Error, fields, strict_json};
+use conclave_api::auth::AwsSignedRequest;
+use conclave_kernel::{Error, strict_json};
+use conclave_schema::Either;
 use serde_json::{Map, Value};
 use url::Url;
 
 use super::client::{ClientConfig, SERVER_ID};
+use crate::setting::required;
 
 /// Longest field of the request before decoding, in bytes.
 const FIELD_BYTES_MAX: usize = 64 * 1024;
@@ -79,18 +82,19 @@ impl Signed {
     /// # Errors
     /// [`Error::Invalid`]: it is not a `GetCallerIdentity` request that the mount's settings allow.
     pub fn read(fields: &Map<String, Value>, config: &ClientConfig) -> Result<Self, Error> {
-        match field(fields, "iam_http_request_method")?.as_str() {
+        let given = AwsSignedRequest::parse(fields)?;
+        match field(&given.iam_http_request_method, "iam_http_request_method")? {
             METHOD => {}
             _ => {
                 let message = "invalid iam_http_request_method; currently only 'POST' is supported";
                 return Err(Error::invalid(message));
             }
         }
-        let url = decoded(&field(fields, "iam_request_url")?, "iam_request_url")?;
+        let url = decoded(field(&given.iam_request_url, "iam_request_url")?, "iam_request_url")?;
         let host = host_of(&url)?;
-        let body = decoded(&field(fields, "iam_request_body")?, "iam_request_body")?;
+        let body = decoded(field(&given.iam_request_body, "iam_request_body")?, "iam_request_body")?;
         check_body(&body)?;
-        let headers = headers_of(fields)?;
+        let headers = headers_of(given.iam_request_headers)?;
         let find = |wanted: &str| headers.iter().find(|(name, _)| name == wanted).map(|(_, value)| value);
         let authorization =
             find("authorization").ok_or_else(|| Error::invalid("missing Authorization header"));
@@ -127,9 +131,8 @@ impl Signed {
     }
 }
 
-fn field(fields: &Map<String, Value>, name: &str) -> Result<String, Error> {
-    let given = fields::text(fields, name)?.filter(|text| !text.is_empty());
-    let given = given.ok_or_else(|| Error::invalid(format!("missing {name}")))?;
+fn field<'a>(given: &'a str, name: &str) -> Result<&'a str, Error> {
+    required(Some(given), name)?;
     if given.len() > FIELD_BYTES_MAX {
         return Err(Error::invalid(format!("{name} has at most {FIELD_BYTES_MAX} bytes")));
     }
@@ -179,26 +182,19 @@ fn check_body(body: &str) -> Result<(), Error> {
 
 /// Reads the headers: an object whose values are strings or lists with one string, as JSON or in
 /// base64.
-fn headers_of(fields: &Map<String, Value>) -> Result<Vec<(String, String)>, Error> {
+fn headers_of(given: Either<Map<String, Value>, String>) -> Result<Vec<(String, String)>, Error> {
     const NAME: &str = "iam_request_headers";
-    let missing = || Error::invalid(format!("missing {NAME}"));
-    let pairs: Vec<(String, Value)> = match fields.get(NAME) {
-        None | Some(Value::Null) => return Err(missing()),
-        Some(Value::Object(object)) => {
-            object.iter().map(|(name, value)| (name.clone(), value.clone())).collect()
-        }
-        Some(_) => {
-            let given = field(fields, NAME)?;
-            let text = if given.starts_with('{') { given } else { decoded(&given, NAME)? };
-            let object = strict_json::object(text.as_bytes());
-            object
+    let pairs = match given {
+        Either::Left(object) => object,
+        Either::Right(text) => {
+            field(&text, NAME)?;
+            let text = if text.starts_with('{') { text } else { decoded(&text, NAME)? };
+            strict_json::object(text.as_bytes())
                 .ok_or_else(|| Error::invalid(format!("failed to JSON decode {NAME}")))?
-                .into_iter()
-                .collect()
         }
     };
     if pairs.is_empty() {
-        return Err(missing());
+        return Err(Error::invalid(format!("missing {NAME}")));
     }
     if pairs.len() > HEADERS_MAX {
         return Err(Error::invalid(format!("{NAME} has at most {HEADERS_MAX} headers")));

@@ -2,13 +2,44 @@
 
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::object::{self, ObjectType};
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply};
 use conclave_keys::jose::document::WELL_KNOWN;
+use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::named::{self, Named};
 use crate::platform::{self, CONFIG, TEXT_BYTES_MAX};
+use crate::setting::update;
+
+#[derive(Request)]
+#[api(ignored = "client_secret")]
+pub struct ConfigRequest {
+    /// ID or domain of the tenant whose tokens are trusted. The first write needs it.
+    #[api(bytes_max = TEXT_BYTES_MAX)]
+    tenant_id: Option<String>,
+    /// The audience that tokens must have. The first write needs it.
+    #[api(bytes_max = TEXT_BYTES_MAX)]
+    resource: Option<String>,
+    /// The cloud of the tenant. Default: `AzurePublicCloud`.
+    #[api(bytes_max = TEXT_BYTES_MAX)]
+    environment: Option<String>,
+    /// URL of the login service, in place of that of the environment.
+    #[api(bytes_max = TEXT_BYTES_MAX)]
+    authority_host: Option<String>,
+    #[api(hidden, bytes_max = TEXT_BYTES_MAX)]
+    client_id: Option<String>,
+}
+
+#[derive(Response)]
+pub struct ConfigResponse {
+    tenant_id: String,
+    resource: String,
+    environment: String,
+    client_id: String,
+    #[api(omit_empty)]
+    authority_host: String,
+}
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Config {
@@ -60,36 +91,31 @@ pub const OBJECT: ObjectType = ObjectType {
 
 pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
     let config = named::load::<Config>(ctx, mount.uuid(), CONFIG)?.ok_or(Error::NotFound)?.value;
-    Ok(Reply::json(&show(&config)).into())
+    Ok(Reply::of(&show(&config)).into())
 }
 
-fn show(config: &Config) -> Value {
-    let mut shown = json!({
-        "tenant_id": config.tenant_id,
-        "resource": config.resource,
-        "environment": config.environment,
-        "client_id": config.client_id,
-    });
-    if !config.authority_host.is_empty() {
-        shown["authority_host"] = config.authority_host.as_str().into();
+fn show(config: &Config) -> ConfigResponse {
+    ConfigResponse {
+        tenant_id: config.tenant_id.clone(),
+        resource: config.resource.clone(),
+        environment: config.environment.clone(),
+        client_id: config.client_id.clone(),
+        authority_host: config.authority_host.clone(),
     }
-    shown
 }
 
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let found = named::load::<Config>(ctx, mount.uuid(), CONFIG)?;
-    let (mut config, revision) = found.map(|found| (found.value, found.revision)).unwrap_or_default();
+    let (mut config, revision) = named::load_or(ctx, mount.uuid(), CONFIG, Config::default)?;
+    let given = ConfigRequest::parse(body)?;
     config.version = Config::VERSION;
-    for (name, setting) in [
-        ("tenant_id", &mut config.tenant_id),
-        ("resource", &mut config.resource),
-        ("environment", &mut config.environment),
-        ("authority_host", &mut config.authority_host),
-        ("client_id", &mut config.client_id),
+    for (text, setting) in [
+        (given.tenant_id, &mut config.tenant_id),
+        (given.resource, &mut config.resource),
+        (given.environment, &mut config.environment),
+        (given.authority_host, &mut config.authority_host),
+        (given.client_id, &mut config.client_id),
     ] {
-        if body.contains_key(name) {
-            fields::bounded_text(body, name, TEXT_BYTES_MAX)?.trim().clone_into(setting);
-        }
+        update(setting, text.map(|text| text.trim().to_owned()));
     }
     config.authority_host = platform::endpoint("authority_host", &config.authority_host)?;
     config.discovery_url()?;
@@ -103,5 +129,5 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) ->
         return Err(Error::invalid("resource is required: what clients ask their tokens for"));
     }
     let txn = named::put(ctx, mount, CONFIG, revision, &config)?;
-    Ok(Plan { txn, reply: platform::done(platform::unused_credentials(body, &["client_secret"])) })
+    Ok(Plan { txn, reply: named::done(platform::unused_credentials(body, &["client_secret"])) })
 }

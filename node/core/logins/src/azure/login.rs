@@ -2,6 +2,7 @@
 
 use conclave_access::login::{Accepted, AcceptedLogin, plan_login};
 use conclave_access::token::{LoginOrigin, Method};
+use conclave_api::auth::AzureLogin;
 use conclave_kernel::external_call::Halt;
 use conclave_kernel::fields::body_warnings;
 use conclave_kernel::{Context, Error, Mount, Request};
@@ -10,12 +11,13 @@ use serde_json::{Value, json};
 use super::caller::Caller;
 use super::config::Config;
 use super::role::Role;
-use super::schema::LOGIN;
 use crate::named;
 use crate::platform::{self, Attempt, CONFIG, Claims};
 
 pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<AcceptedLogin, Halt> {
-    let Attempt { role_name, role, token } = Attempt::<Role>::of(ctx, mount, request, |role| &role.params)?;
+    let AzureLogin { role, jwt } = AzureLogin::parse(request.body)?;
+    let Attempt { role_name, role, token } =
+        Attempt::<Role>::of(ctx, mount, request, role, jwt, |role| &role.params)?;
     let config = named::load::<Config>(ctx, mount.uuid(), CONFIG)?;
     let config =
         config.ok_or_else(|| Error::invalid("write tenant_id and resource to this mount's config first"))?;
@@ -45,7 +47,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         bound_cidrs: &[],
         path: request.full_path,
         from: request.from,
-        warnings: body_warnings(request.body, &[LOGIN]),
+        warnings: body_warnings(request.body, &[AzureLogin::FIELDS]),
     };
     let mut plan = plan_login(ctx, mount, accepted)?;
     plan.txn.require(named::key::<Config>(ctx, mount.uuid(), CONFIG), config.revision);

@@ -5,15 +5,16 @@ mod caller;
 mod config;
 mod login;
 mod role;
-mod schema;
 #[cfg(test)]
 pub mod tests;
 
 use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubject};
+use conclave_access::old_names::AllOldFields;
+use conclave_access::params::TokenRequest;
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
-use conclave_kernel::Operation::{Delete, List, Read, Write};
+use conclave_api::auth::AzureLogin;
+use conclave_kernel::Operation::{Delete, Read, Write};
 use conclave_kernel::backend::endpoint::{on, with_effects};
-use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{Class, Endpoint, RecordType};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::crypto::Kind;
@@ -21,12 +22,11 @@ use conclave_kernel::object::{self, ObjectType};
 use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, Request};
 
-use self::config::Config;
-use self::role::Role;
+use self::config::{Config, ConfigRequest, ConfigResponse};
+use self::role::{Role, RoleRequest};
 use crate::outcome::LoginOutcome;
 use crate::platform::CONFIG;
-use crate::schema::{OLD_CIDRS, OLD_PERIOD, OLD_TTLS, OLD_USES, TOKEN};
-use crate::{named, objects};
+use crate::{named, objects, rows};
 
 pub struct Azure;
 
@@ -38,34 +38,29 @@ const ENDPOINTS: &[Endpoint] = &[
             LoginOutcome::of(login::login(ctx, mount, request))?.complete(ctx, mount, request)
         })],
     )
-    .unchecked_fields(&[schema::LOGIN])
+    .unchecked_fields(&[AzureLogin::FIELDS])
     .open(),
     Endpoint::new(
         "config",
         "Read, change or delete the tenant and the audience of tokens.",
         &[
-            on(Read, |ctx, mount, _| config::read(ctx, mount)),
+            on(Read, |ctx, mount, _| config::read(ctx, mount)).returns::<ConfigResponse>(),
             on(Write, |ctx, mount, request| config::write(ctx, mount, request.body)),
             on(Delete, |ctx, mount, _| named::delete::<Config>(ctx, mount, CONFIG)),
         ],
     )
-    .fields(&[schema::CONFIG]),
-    Endpoint::new(
-        "role",
-        "List roles.",
-        &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))],
-    )
-    .parameters(&[PAGE]),
+    .fields(&[ConfigRequest::FIELDS]),
+    rows::list_roles::<Role>("role"),
     Endpoint::new(
         "role/{name}",
         "Create, read, update or delete a role.",
         &[
-            on(Read, |ctx, mount, request| named::read(ctx, mount, request, |role: Role| role.show())),
+            rows::read::<Role>(),
             on(Write, |ctx, mount, request| role::write(ctx, mount, &named::in_path(request)?, request.body)),
-            on(Delete, |ctx, mount, request| named::delete::<Role>(ctx, mount, &named::in_path(request)?)),
+            rows::delete::<Role>(),
         ],
     )
-    .fields(&[schema::ROLE, TOKEN, OLD_TTLS, OLD_PERIOD, OLD_CIDRS, OLD_USES]),
+    .fields(&[RoleRequest::FIELDS, TokenRequest::FIELDS, AllOldFields::FIELDS]),
 ];
 
 const RECORD_TYPES: &[RecordType] = &[
@@ -80,7 +75,7 @@ const RECORD_TYPES: &[RecordType] = &[
 
 const ROLE: ObjectType = ObjectType {
     patterns: objects::ROLE_PATTERNS,
-    read: |_, source| objects::role(source, Role::show),
+    read: objects::role::<Role>,
     put_back: object::put_unchanged,
 };
 

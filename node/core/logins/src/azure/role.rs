@@ -1,14 +1,15 @@
 //! Roles: which identities of the tenant can log in, and the settings of their tokens.
 
 use conclave_access::old_names::OldNames;
-use conclave_access::params::TokenParams;
+use conclave_access::params::{TokenParams, TokenSettings};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply};
+use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::caller::{Caller, ResourceId};
-use crate::named::{self, Named};
+use crate::named::{self, Named, Shown};
 use crate::platform::{self, allows, restricts};
 
 const PRINCIPALS: &str = "bound_service_principal_ids";
@@ -17,6 +18,33 @@ const SUBSCRIPTIONS: &str = "bound_subscription_ids";
 const RESOURCE_GROUPS: &str = "bound_resource_groups";
 const SCALE_SETS: &str = "bound_scale_sets";
 const LOCATIONS: &str = "bound_locations";
+
+#[derive(Request)]
+#[api(ignored = "name bound_locations")]
+pub struct RoleRequest {
+    /// Object IDs that may log in.
+    bound_service_principal_ids: Option<Vec<String>>,
+    /// The caller must be in one of these groups.
+    bound_group_ids: Option<Vec<String>>,
+    /// The caller must be in one of these subscriptions.
+    bound_subscription_ids: Option<Vec<String>>,
+    /// The caller must also be in one of these resource groups.
+    bound_resource_groups: Option<Vec<String>>,
+    /// The caller must also be one of these scale sets.
+    bound_scale_sets: Option<Vec<String>>,
+}
+
+#[derive(Response)]
+pub struct RoleResponse {
+    #[api(flatten)]
+    token: TokenSettings,
+    bound_service_principal_ids: Vec<String>,
+    bound_group_ids: Vec<String>,
+    bound_subscription_ids: Vec<String>,
+    bound_resource_groups: Vec<String>,
+    bound_scale_sets: Vec<String>,
+    bound_locations: Vec<String>,
+}
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Role {
@@ -39,6 +67,22 @@ impl Named for Role {
     }
 }
 
+impl Shown for Role {
+    type Response = RoleResponse;
+
+    fn show(&self) -> RoleResponse {
+        RoleResponse {
+            token: self.old_names.show(&self.params),
+            bound_service_principal_ids: self.principals.clone(),
+            bound_group_ids: self.groups.clone(),
+            bound_subscription_ids: self.subscriptions.clone(),
+            bound_resource_groups: self.resource_groups.clone(),
+            bound_scale_sets: self.scale_sets.clone(),
+            bound_locations: Vec::new(),
+        }
+    }
+}
+
 /// Creates or updates a role.
 pub fn write(
     ctx: &mut Context<'_>,
@@ -46,20 +90,16 @@ pub fn write(
     name: &str,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    let found = named::load::<Role>(ctx, mount.uuid(), name)?;
-    let (mut role, revision) = found.map(|found| (found.value, found.revision)).unwrap_or_default();
+    let (mut role, revision) = named::load_or(ctx, mount.uuid(), name, Role::default)?;
+    let given = RoleRequest::parse(body)?;
     role.version = Role::VERSION;
     role.old_names.apply(&mut role.params, body, &OldNames::ALL)?;
     platform::refuse_unchecked(body, LOCATIONS, RESOURCE_GROUPS)?;
-    for (name, list) in [
-        (PRINCIPALS, &mut role.principals),
-        (GROUPS, &mut role.groups),
-        (SUBSCRIPTIONS, &mut role.subscriptions),
-        (RESOURCE_GROUPS, &mut role.resource_groups),
-        (SCALE_SETS, &mut role.scale_sets),
-    ] {
-        platform::update(list, body, name)?;
-    }
+    platform::update(&mut role.principals, given.bound_service_principal_ids, PRINCIPALS)?;
+    platform::update(&mut role.groups, given.bound_group_ids, GROUPS)?;
+    platform::update(&mut role.subscriptions, given.bound_subscription_ids, SUBSCRIPTIONS)?;
+    platform::update(&mut role.resource_groups, given.bound_resource_groups, RESOURCE_GROUPS)?;
+    platform::update(&mut role.scale_sets, given.bound_scale_sets, SCALE_SETS)?;
     // Any subscription of the tenant can have a resource group or scale set of the same name.
     if ![&role.principals, &role.groups, &role.subscriptions].iter().any(|list| restricts(list)) {
         return Err(Error::invalid(format!(
@@ -96,21 +136,5 @@ impl Role {
             Some((name, _)) => Err(Error::invalid(format!("the token shows none of the role's {name}"))),
             None => Ok(()),
         }
-    }
-
-    pub fn show(&self) -> Map<String, Value> {
-        let mut shown = Map::new();
-        self.params.show(&mut shown);
-        self.old_names.show(&mut shown);
-        let lists = [
-            (PRINCIPALS, &self.principals),
-            (GROUPS, &self.groups),
-            (SUBSCRIPTIONS, &self.subscriptions),
-            (RESOURCE_GROUPS, &self.resource_groups),
-            (SCALE_SETS, &self.scale_sets),
-            (LOCATIONS, &Vec::new()),
-        ];
-        shown.extend(lists.map(|(name, list)| (name.to_owned(), json!(list))));
-        shown
     }
 }

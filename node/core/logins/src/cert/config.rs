@@ -6,17 +6,37 @@ use std::ops::RangeInclusive;
 
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::object::ObjectType;
-use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, fields, format, stored};
+use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, format, stored};
 use conclave_proto::log::Txn;
+use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::objects;
+use crate::setting::update;
 
 /// Version of the record's form: every field that came later has a default.
 const VERSION: u32 = 1;
 /// The cache sizes that OpenBao accepts.
 const CACHE_SIZES: RangeInclusive<i64> = 2..=100_000;
+
+#[derive(Request)]
+#[api(ignored = "enable_metadata_on_failures role_cache_size")]
+pub struct ConfigRequest {
+    /// Tokens can be renewed without the key that has logged in.
+    disable_binding: Option<bool>,
+    /// The alias gets the metadata of the token, for policy templates.
+    enable_identity_alias_metadata: Option<bool>,
+    #[api(hidden)]
+    ocsp_cache_size: Option<i64>,
+}
+
+#[derive(Response)]
+pub struct ConfigResponse {
+    disable_binding: bool,
+    enable_identity_alias_metadata: bool,
+    ocsp_cache_size: i64,
+}
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Settings {
@@ -69,12 +89,12 @@ impl Settings {
         }
     }
 
-    fn show(&self) -> Value {
-        json!({
-            "disable_binding": self.disable_binding,
-            "enable_identity_alias_metadata": self.has_alias_metadata,
-            "ocsp_cache_size": self.ocsp_cache_size,
-        })
+    fn show(&self) -> ConfigResponse {
+        ConfigResponse {
+            disable_binding: self.disable_binding,
+            enable_identity_alias_metadata: self.has_alias_metadata,
+            ocsp_cache_size: self.ocsp_cache_size,
+        }
     }
 
     /// Requires that the settings are unchanged.
@@ -90,12 +110,13 @@ impl Settings {
 }
 
 pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
-    Ok(Reply::json(&load(ctx, mount.uuid())?.show()).into())
+    Ok(Reply::of(&load(ctx, mount.uuid())?.show()).into())
 }
 
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
     let mut settings = load(ctx, mount.uuid())?;
-    if let Some(is_enabled) = fields::boolean(body, "enable_identity_alias_metadata")? {
+    let given = ConfigRequest::parse(body)?;
+    if let Some(is_enabled) = given.enable_identity_alias_metadata {
         if is_enabled && ctx.view.format() < format::HISTORY {
             return Err(Error::invalid(
                 "enable_identity_alias_metadata needs all nodes at this release: upgrade them first",
@@ -103,16 +124,15 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) ->
         }
         settings.has_alias_metadata = is_enabled;
     }
-    if let Some(size) = fields::integer(body, "ocsp_cache_size")? {
+    if let Some(size) = given.ocsp_cache_size {
         if !CACHE_SIZES.contains(&size) {
-            let (least, most) = (CACHE_SIZES.start(), CACHE_SIZES.end());
+            let least = CACHE_SIZES.start();
+            let most = CACHE_SIZES.end();
             return Err(Error::invalid(format!("invalid cache size, must be >= {least} and <= {most}")));
         }
         settings.ocsp_cache_size = size;
     }
-    if let Some(disable_binding) = fields::boolean(body, "disable_binding")? {
-        settings.disable_binding = disable_binding;
-    }
+    update(&mut settings.disable_binding, given.disable_binding);
     let mut txn = mount.guarded_txn(ctx);
     settings.put(ctx, &mut txn, mount.uuid())?;
     Ok(Plan { txn, reply: Reply::no_content() })

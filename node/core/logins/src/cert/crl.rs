@@ -1,20 +1,21 @@
 //! `crls`: certificate revocation lists (CRLs). As in Vault, an operator uploads them, so neither
 //! their signatures nor their age are checked.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_access::token::Method;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::restore::{Difference, Outcome};
 use conclave_kernel::{
-    Barrier, Context, Error, Mount, MountTable, Operation, Plan, Query, Reply, Request, fields, paging,
-    stored,
+    Barrier, Context, Error, Mount, MountTable, Operation, Plan, Query, Reply, Request, paging, stored,
 };
 use conclave_proto::log::Txn;
+use conclave_schema::list::Keys;
+use conclave_schema::{Request, Response};
 use rustls_pki_types::CertificateRevocationListDer;
 use rustls_pki_types::pem::PemObject as _;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::config::{self, Settings};
 use super::parsed::Certificate;
@@ -25,6 +26,29 @@ const VERSION: u32 = 1;
 /// Maximum number of CRLs of a mount: each login checks all of them.
 const CRLS_MAX: usize = 16;
 pub const NAME: &str = "CRLs of certificate logins";
+
+#[derive(Request)]
+#[api(ignored = "name url")]
+pub struct CrlRequest {
+    /// One revocation list, in PEM.
+    #[api(required)]
+    crl: Option<String>,
+}
+
+#[derive(Request)]
+pub struct CrlImport {
+    /// In decimal, with spaces between them. They count for all issuers.
+    #[api(required)]
+    serials: Option<String>,
+}
+
+#[derive(Response)]
+pub struct CrlResponse {
+    /// Always `null`: no CRL is fetched from a distribution point.
+    cdp: Option<Map<String, Value>>,
+    /// An empty object for each serial number, in decimal.
+    serials: BTreeMap<String, Map<String, Value>>,
+}
 
 /// A certificate revocation list.
 #[derive(Serialize, Deserialize)]
@@ -91,7 +115,7 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
 
 pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Error> {
     let names = config::load(ctx, mount.uuid())?.crls;
-    Ok(Reply::json(&json!({ "keys": paging::page(names, query)? })).into())
+    Ok(Reply::of(&Keys { keys: paging::page(names, query)? }).into())
 }
 
 /// # Errors
@@ -103,9 +127,9 @@ pub fn handle(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     match request.operation {
         Operation::Read => {
             let crl = find(ctx, mount.uuid(), name)?.ok_or_else(no_such)?;
-            let serials: Map<String, Value> =
-                crl.serials.split_whitespace().map(|serial| (serial.to_owned(), json!({}))).collect();
-            Ok(Reply::json(&json!({ "cdp": null, "serials": serials })).into())
+            let serials =
+                crl.serials.split_whitespace().map(|serial| (serial.to_owned(), Map::new())).collect();
+            Ok(Reply::of(&CrlResponse { cdp: None, serials }).into())
         }
         Operation::Write => put(ctx, mount, name, &parse(request.body)?),
         Operation::Delete => {
@@ -147,14 +171,14 @@ pub fn import(
 ) -> Result<Plan, Error> {
     let (mount, name) = crate::import::resolve(table, path, Method::Cert, "crls/")?;
     let is_decimal = |text: &String| text.bytes().all(|byte| byte.is_ascii_digit() || byte == b' ');
-    let serials = fields::text(body, "serials")?.filter(is_decimal);
+    let serials = CrlImport::parse(body)?.serials.filter(is_decimal);
     let serials =
         serials.ok_or_else(|| Error::invalid("serials must be decimal numbers with spaces between them"))?;
     put(ctx, mount, &name, &Crl { version: VERSION, issuer: String::new(), serials: format!(" {serials} ") })
 }
 
 fn parse(body: &Map<String, Value>) -> Result<Crl, Error> {
-    let Some(text) = fields::text(body, "crl")? else {
+    let Some(text) = CrlRequest::parse(body)?.crl else {
         if body.contains_key("url") {
             return Err(Error::invalid(
                 "fetching a CRL from a URL is not supported: send the CRL itself as 'crl'",

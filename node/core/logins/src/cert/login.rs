@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use conclave_access::login::{Accepted, AcceptedLogin, plan_login};
 use conclave_access::method;
 use conclave_access::token::{LoginOrigin, Method};
+use conclave_api::auth::CertLogin;
 use conclave_kernel::credential::Maker;
 use conclave_kernel::external_call::Halt;
-use conclave_kernel::fields::{self, body_warnings};
+use conclave_kernel::fields::body_warnings;
 use conclave_kernel::{Context, Error, Mount, Request};
 
 use super::parsed::Certificate;
 use super::role::{self, Role};
-use super::schema::LOGIN;
 use super::trust::PeerChain;
 use super::{config, trial};
 use crate::named;
@@ -26,15 +26,16 @@ use crate::named;
 pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<AcceptedLogin, Halt> {
     let settings = config::load(ctx, mount.uuid())?;
     let shown = PeerChain::read(request.certificates, ctx.agreed_ms)?;
-    let name = fields::text(request.body, "name")?.filter(|name| !name.is_empty());
+    let name = CertLogin::parse(request.body)?.name.filter(|name| !name.is_empty());
     // With an invalid role name, the login finds no role.
     let name = name.map(|name| method::subject(&name).unwrap_or_default());
     let taken = trial::role(ctx, mount.uuid(), &shown, &settings, name.as_deref(), request.responses())?;
-    let (leaf, role) = (&shown.leaf, &taken.role);
+    let leaf = &shown.leaf;
+    let role = &taken.role;
     if leaf.common_name.is_empty() {
         return Err(Error::invalid("missing name in alias: the certificate has no common name").into());
     }
-    let mut warnings = body_warnings(request.body, &[LOGIN]);
+    let mut warnings = body_warnings(request.body, &[CertLogin::FIELDS]);
     warnings.extend(taken.warning());
     let meta = metadata(leaf, &role.value);
     let accepted = Accepted {

@@ -10,7 +10,6 @@ mod ocsp;
 mod parsed;
 mod renewal;
 mod role;
-mod schema;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -20,7 +19,10 @@ mod trust;
 use bytes::Bytes;
 use conclave_access::login::policies_of;
 use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubject};
+use conclave_access::old_names::{OldCidrs, OldPeriod, OldTtls};
+use conclave_access::params::TokenRequest;
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
+use conclave_api::auth::CertLogin;
 use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::endpoint::{on, with_effects};
 use conclave_kernel::backend::schema::PAGE;
@@ -32,13 +34,16 @@ use conclave_kernel::object::{self, Object, ObjectType};
 use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, Request};
 use conclave_proto::log::Precondition;
+use conclave_schema::Encode;
 use serde_json::{Map, Value};
 
-pub use self::crl::import as import_crl;
-use self::role::Role;
+use self::config::{ConfigRequest, ConfigResponse};
+pub use self::crl::{CrlImport, import as import_crl};
+use self::crl::{CrlRequest, CrlResponse};
+use self::role::{Role, RoleRequest};
+use crate::named::{self, Shown};
 use crate::outcome::LoginOutcome;
-use crate::schema::{OLD_CIDRS, OLD_PERIOD, OLD_TTLS, TOKEN};
-use crate::{named, objects};
+use crate::{objects, rows};
 
 pub struct Cert;
 
@@ -50,33 +55,34 @@ const ENDPOINTS: &[Endpoint] = &[
             LoginOutcome::of(login::login(ctx, mount, request))?.complete(ctx, mount, request)
         })],
     )
-    .unchecked_fields(&[schema::LOGIN])
+    .unchecked_fields(&[CertLogin::FIELDS])
     .open(),
     Endpoint::new(
         "config",
         "Read or change the settings for all roles.",
         &[
-            on(Read, |ctx, mount, _| config::read(ctx, mount)),
+            on(Read, |ctx, mount, _| config::read(ctx, mount)).returns::<ConfigResponse>(),
             on(Write, |ctx, mount, request| config::write(ctx, mount, request.body)),
         ],
     )
-    .fields(&[schema::CONFIG]),
-    Endpoint::new(
-        "certs",
-        "List roles.",
-        &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))],
-    )
-    .parameters(&[PAGE]),
+    .fields(&[ConfigRequest::FIELDS]),
+    rows::list_roles::<Role>("certs"),
     Endpoint::new(
         "certs/{name}",
         "Create, read, update or delete a role.",
         &[
-            on(Read, |ctx, mount, request| named::read(ctx, mount, request, Role::show)),
+            rows::read::<Role>(),
             on(Write, |ctx, mount, request| role::write(ctx, mount, &named::in_path(request)?, request.body)),
-            on(Delete, |ctx, mount, request| named::delete::<Role>(ctx, mount, &named::in_path(request)?)),
+            rows::delete::<Role>(),
         ],
     )
-    .fields(&[schema::ROLE, TOKEN, OLD_TTLS, OLD_PERIOD, OLD_CIDRS]),
+    .fields(&[
+        RoleRequest::FIELDS,
+        TokenRequest::FIELDS,
+        OldTtls::FIELDS,
+        OldPeriod::FIELDS,
+        OldCidrs::FIELDS,
+    ]),
     Endpoint::new(
         "crls",
         "List certificate revocation lists (CRLs).",
@@ -86,9 +92,9 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "crls/{name}",
         "Create, read, replace or delete a CRL.",
-        &[on(Read, crl::handle), on(Write, crl::handle), on(Delete, crl::handle)],
+        &[on(Read, crl::handle).returns::<CrlResponse>(), on(Write, crl::handle), on(Delete, crl::handle)],
     )
-    .fields(&[schema::CRL]),
+    .fields(&[CrlRequest::FIELDS]),
 ];
 
 const RECORD_TYPES: &[RecordType] = &[
@@ -106,7 +112,7 @@ const ROLE: ObjectType = ObjectType {
     patterns: &["certs/{name}"],
     read: |_, source| {
         let role: Role = source.parse()?;
-        Ok(vec![Object::new("role", format!("certs/{}", source.name()), &role, role.clone().show())])
+        Ok(vec![Object::new("role", format!("certs/{}", source.name()), &role, role.show().to_json())])
     },
     put_back: object::put_unchanged,
 };

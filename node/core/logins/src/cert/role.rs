@@ -1,17 +1,19 @@
 //! Roles: which certificates can log in, and the settings of their tokens.
 
 use conclave_access::old_names::OldNames;
-use conclave_access::params::{TokenParams, lifetime_s};
+use conclave_access::params::{TokenParams, TokenSettings, lifetime_s};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::restore::Difference;
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields};
+use conclave_kernel::{Context, Error, Mount, Plan};
 use conclave_proto::log::Txn;
+use conclave_schema::{Deferred, Invalid, Request, Response, lenient};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
-use super::ocsp;
+use super::ocsp::{self, OcspSettings, OcspSettingsRequest};
 use super::parsed::{self, Certificate};
-use crate::named::{self, Named};
+use crate::named::{self, Named, Shown};
+use crate::setting::{null_if_empty, update};
 
 /// Maximum size of a role's certificates in PEM, in bytes, and their maximum number.
 const PEM_BYTES_MAX: usize = 128 * 1024;
@@ -19,22 +21,83 @@ const CERTIFICATES_MAX: usize = 16;
 /// Maximum number of entries in each list, and maximum size of an entry in bytes.
 const ENTRIES_MAX: usize = 256;
 const ENTRY_BYTES_MAX: usize = 1_024;
-/// Fields that hold lists of texts, in the order of [`Role::lists`].
-const LISTS: [&str; 9] = [
-    "allowed_names",
-    "allowed_common_names",
-    "allowed_dns_sans",
-    "allowed_email_sans",
-    "allowed_uri_sans",
-    "allowed_organizational_units",
-    "allowed_organizations",
-    "required_extensions",
-    "allowed_metadata_extensions",
-];
 /// The version of a role that has `organizations`. Releases up to 0.3.0 refuse it, where they would ignore the field.
 const VERSION_WITH_ORGANIZATIONS: u32 = 2;
 /// Deprecated field names.
 const OLD_NAMES: [&str; 5] = ["policies", "ttl", "max_ttl", "period", "bound_cidrs"];
+
+#[derive(Request)]
+#[api(ignored = "name ocsp_max_retries")]
+pub struct RoleRequest {
+    /// Trusted authorities, or one client's certificate, in PEM. A new role needs it.
+    certificate: Option<String>,
+    /// The display name of tokens. Default: the role's name.
+    display_name: Option<String>,
+    /// The common name must match one of these globs.
+    #[api(with = bounded_list)]
+    allowed_common_names: Option<Vec<String>>,
+    /// A DNS name must match one of these globs.
+    #[api(with = bounded_list)]
+    allowed_dns_sans: Option<Vec<String>>,
+    /// An email address must match one of these globs.
+    #[api(with = bounded_list)]
+    allowed_email_sans: Option<Vec<String>>,
+    /// A URI must match one of these globs.
+    #[api(with = bounded_list)]
+    allowed_uri_sans: Option<Vec<String>>,
+    /// An organizational unit must match one of these globs.
+    #[api(with = bounded_list)]
+    allowed_organizational_units: Option<Vec<String>>,
+    /// The common name, a DNS name or an email address must match one of these.
+    #[api(with = bounded_list)]
+    allowed_names: Option<Vec<String>>,
+    /// Extensions that the certificate must have, each as `OID:GLOB`.
+    #[api(with = bounded_list)]
+    required_extensions: Option<Vec<String>>,
+    /// OIDs of extensions whose values become metadata of the token.
+    #[api(with = bounded_list)]
+    allowed_metadata_extensions: Option<Vec<String>>,
+    #[api(flatten)]
+    ocsp: OcspSettingsRequest,
+    /// Older name of `token_ttl`, in seconds.
+    lease: Deferred<Option<i64>>,
+    /// An organization must match one of these globs.
+    #[api(with = bounded_list)]
+    allowed_organizations: Option<Vec<String>>,
+    /// How old the `thisUpdate` of an answer may be. Default: any age.
+    #[api(duration)]
+    ocsp_this_update_max_age: Option<u64>,
+}
+
+fn bounded_list(body: &Map<String, Value>, name: &str) -> Result<Option<Vec<String>>, Invalid> {
+    let Some(list) = lenient::texts(body, name)? else { return Ok(None) };
+    if list.len() > ENTRIES_MAX || list.iter().any(|entry| entry.len() > ENTRY_BYTES_MAX) {
+        let message = format!("{name} has at most {ENTRIES_MAX} entries of {ENTRY_BYTES_MAX} bytes");
+        return Err(Invalid::new(message));
+    }
+    Ok(Some(list))
+}
+
+#[derive(Response)]
+pub struct RoleResponse {
+    #[api(flatten)]
+    token: TokenSettings,
+    #[api(flatten)]
+    ocsp: OcspSettings,
+    certificate: String,
+    display_name: String,
+    allowed_names: Option<Vec<String>>,
+    allowed_common_names: Option<Vec<String>>,
+    allowed_dns_sans: Option<Vec<String>>,
+    allowed_email_sans: Option<Vec<String>>,
+    allowed_uri_sans: Option<Vec<String>>,
+    allowed_organizational_units: Option<Vec<String>>,
+    // A role that does not use it reads the same at every release.
+    #[api(omit_empty)]
+    allowed_organizations: Vec<String>,
+    required_extensions: Option<Vec<String>>,
+    allowed_metadata_extensions: Option<Vec<String>>,
+}
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Role {
@@ -84,6 +147,28 @@ impl Named for Role {
     }
 }
 
+impl Shown for Role {
+    type Response = RoleResponse;
+
+    fn show(&self) -> RoleResponse {
+        RoleResponse {
+            token: self.old_names.show(&self.params),
+            ocsp: self.ocsp.show(),
+            certificate: self.certificate.clone(),
+            display_name: self.display_name.clone(),
+            allowed_names: null_if_empty(&self.allowed_names),
+            allowed_common_names: null_if_empty(&self.common_names),
+            allowed_dns_sans: null_if_empty(&self.dns_names),
+            allowed_email_sans: null_if_empty(&self.emails),
+            allowed_uri_sans: null_if_empty(&self.uris),
+            allowed_organizational_units: null_if_empty(&self.units),
+            allowed_organizations: self.organizations.clone(),
+            required_extensions: null_if_empty(&self.required_extensions),
+            allowed_metadata_extensions: null_if_empty(&self.metadata_extensions),
+        }
+    }
+}
+
 impl Role {
     fn new(name: &str) -> Self {
         Self {
@@ -106,73 +191,38 @@ impl Role {
         }
     }
 
-    /// In the order of [`LISTS`].
-    fn lists(&mut self) -> [&mut Vec<String>; 9] {
-        [
-            &mut self.allowed_names,
-            &mut self.common_names,
-            &mut self.dns_names,
-            &mut self.emails,
-            &mut self.uris,
-            &mut self.units,
-            &mut self.organizations,
-            &mut self.required_extensions,
-            &mut self.metadata_extensions,
-        ]
-    }
-
-    pub fn show(mut self) -> Map<String, Value> {
-        let mut shown = Map::new();
-        self.params.show(&mut shown);
-        shown.insert("certificate".to_owned(), self.certificate.as_str().into());
-        shown.insert("display_name".to_owned(), self.display_name.as_str().into());
-        for (name, list) in LISTS.into_iter().zip(self.lists()) {
-            shown.insert(name.to_owned(), if list.is_empty() { Value::Null } else { json!(list) });
-        }
-        if self.organizations.is_empty() {
-            // A role that does not use it reads the same at every release.
-            shown.retain(|name, _| name != "allowed_organizations");
-        }
-        self.ocsp.show(&mut shown);
-        self.old_names.show(&mut shown);
-        shown
-    }
-
     /// Sets the fields that `body` has, also under their deprecated names.
     fn apply(&mut self, body: &Map<String, Value>) -> Result<(), Error> {
-        self.ocsp.apply(body)?;
-        if let Some(certificate) = fields::text(body, "certificate")? {
-            self.certificate = certificate;
-        }
-        if let Some(display_name) = fields::text(body, "display_name")? {
+        let given = RoleRequest::parse(body)?;
+        self.ocsp.apply(given.ocsp, given.ocsp_this_update_max_age)?;
+        update(&mut self.certificate, given.certificate);
+        if let Some(display_name) = given.display_name {
             if display_name.len() > ENTRY_BYTES_MAX || display_name.chars().any(char::is_control) {
                 return Err(Error::invalid("display_name is too long, or has control characters"));
             }
             self.display_name = display_name;
         }
-        for (name, list) in LISTS.into_iter().zip(self.lists()) {
-            let Some(given) = fields::texts(body, name)? else { continue };
-            if given.len() > ENTRIES_MAX || given.iter().any(|entry| entry.len() > ENTRY_BYTES_MAX) {
-                let message = format!("{name} has at most {ENTRIES_MAX} entries of {ENTRY_BYTES_MAX} bytes");
-                return Err(Error::invalid(message));
-            }
-            *list = given;
-        }
+        update(&mut self.allowed_names, given.allowed_names);
+        update(&mut self.common_names, given.allowed_common_names);
+        update(&mut self.dns_names, given.allowed_dns_sans);
+        update(&mut self.emails, given.allowed_email_sans);
+        update(&mut self.uris, given.allowed_uri_sans);
+        update(&mut self.units, given.allowed_organizational_units);
+        update(&mut self.organizations, given.allowed_organizations);
+        update(&mut self.required_extensions, given.required_extensions);
+        update(&mut self.metadata_extensions, given.allowed_metadata_extensions);
         self.version = if self.organizations.is_empty() { Self::VERSION } else { VERSION_WITH_ORGANIZATIONS };
         if !self.required_extensions.iter().all(|required| required.contains(':')) {
             return Err(Error::invalid(
                 "each entry of required_extensions must be an OID, a colon and a pattern",
             ));
         }
-        self.apply_params(body)
-    }
 
-    fn apply_params(&mut self, body: &Map<String, Value>) -> Result<(), Error> {
         self.old_names.apply(&mut self.params, body, &OLD_NAMES)?;
         // `lease` is an even older name of `ttl`.
         if !body.contains_key("token_ttl")
             && !body.contains_key("ttl")
-            && let Some(lease_s) = fields::integer(body, "lease")?
+            && let Some(lease_s) = given.lease.get()?
         {
             self.params.ttl_s = lifetime_s(lease_s, "lease")?;
         }
@@ -259,9 +309,7 @@ pub fn write(
     name: &str,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    let found = named::load::<Role>(ctx, mount.uuid(), name)?;
-    let revision = found.as_ref().map_or(0, |found| found.revision);
-    let mut role = found.map_or_else(|| Role::new(name), |found| found.value);
+    let (mut role, revision) = named::load_or(ctx, mount.uuid(), name, || Role::new(name))?;
     role.apply(body)?;
     if role.display_name.is_empty() {
         name.clone_into(&mut role.display_name);
@@ -269,12 +317,14 @@ pub fn write(
     role.check()?;
     let txn = named::put(ctx, mount, name, revision, &role)?;
     let warnings = role.warnings(mount);
-    let status = if warnings.is_empty() { 204 } else { 200 };
-    Ok(Plan { txn, reply: Reply { warnings, ..Reply::empty(status) } })
+    Ok(Plan { txn, reply: named::done(warnings) })
 }
 
 #[cfg(test)]
 mod tests {
+    use conclave_schema::Encode;
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -287,7 +337,7 @@ mod tests {
             assert_eq!((&stored["version"], stored.get("organizations")), (&json!(version), kept.as_ref()));
             let opened: Role = serde_json::from_value(stored).unwrap();
             assert!(opened.has_known_version());
-            assert_eq!(opened.show().get("allowed_organizations"), kept.as_ref());
+            assert_eq!(opened.show().to_json().get("allowed_organizations"), kept.as_ref());
         }
         role.version = 3;
         assert!(!role.has_known_version());

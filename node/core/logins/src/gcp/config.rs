@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::object::{self, ObjectType};
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply};
+use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::named::{self, Named};
 use crate::platform::{self, CONFIG};
@@ -24,6 +25,33 @@ const GCE_METADATA: &[&str] = &[
     "service_account_email",
     "zone",
 ];
+
+#[derive(Request)]
+#[api(ignored = "credentials")]
+pub struct ConfigRequest {
+    /// Under `api`: the URL to use in place of `https://www.googleapis.com`.
+    custom_endpoint: BTreeMap<String, String>,
+    /// What names the alias of a service account.
+    #[api(choice = "role_id")]
+    iam_alias: Option<String>,
+    /// What names the alias of an instance. Default: `role_id`.
+    #[api(choice = "role_id instance_id")]
+    gce_alias: Option<String>,
+    /// Metadata of service accounts' tokens, such as `project_id`. Default: all.
+    iam_metadata: Option<Vec<String>>,
+    /// Metadata of instances' tokens, such as `zone`. Default: all.
+    gce_metadata: Option<Vec<String>>,
+}
+
+#[derive(Response)]
+pub struct ConfigResponse {
+    iam_metadata: Vec<String>,
+    gce_metadata: Vec<String>,
+    #[api(omit_empty)]
+    gce_alias: Option<String>,
+    #[api(omit_empty)]
+    custom_endpoint: BTreeMap<String, String>,
+}
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Config {
@@ -61,8 +89,7 @@ pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<(Config, u64), Error> {
         iam_metadata: owned(IAM_METADATA),
         gce_metadata: owned(GCE_METADATA),
     };
-    let found = named::load::<Config>(ctx, mount.uuid(), CONFIG)?;
-    Ok(found.map_or_else(|| (default(), 0), |found| (found.value, found.revision)))
+    named::load_or(ctx, mount.uuid(), CONFIG, default)
 }
 
 pub const OBJECT: ObjectType = ObjectType {
@@ -76,34 +103,33 @@ pub const OBJECT: ObjectType = ObjectType {
 
 pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
     let (config, _) = load(ctx, mount)?;
-    Ok(Reply::json(&show(&config)).into())
+    Ok(Reply::of(&show(&config)).into())
 }
 
-fn show(config: &Config) -> Value {
-    let mut shown = json!({ "iam_metadata": config.iam_metadata, "gce_metadata": config.gce_metadata });
-    if config.alias_by_instance {
-        shown["gce_alias"] = "instance_id".into();
+fn show(config: &Config) -> ConfigResponse {
+    ConfigResponse {
+        iam_metadata: config.iam_metadata.clone(),
+        gce_metadata: config.gce_metadata.clone(),
+        gce_alias: config.alias_by_instance.then(|| "instance_id".to_owned()),
+        custom_endpoint: config.endpoints.clone(),
     }
-    if !config.endpoints.is_empty() {
-        shown["custom_endpoint"] = json!(config.endpoints);
-    }
-    shown
 }
 
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
     let (mut config, revision) = load(ctx, mount)?;
-    if !matches!(fields::text(body, "iam_alias")?.as_deref(), None | Some("" | "role_id")) {
+    let given = ConfigRequest::parse(body)?;
+    if !matches!(given.iam_alias.as_deref(), None | Some("" | "role_id")) {
         return Err(Error::invalid(
             "iam_alias must be role_id: a token of a service account does not prove its unique ID. Give each account a role",
         ));
     }
-    match fields::text(body, "gce_alias")?.as_deref() {
+    match given.gce_alias.as_deref() {
         None => {}
         Some("" | "role_id") => config.alias_by_instance = false,
         Some("instance_id") => config.alias_by_instance = true,
         Some(_) => return Err(Error::invalid("gce_alias must be role_id or instance_id")),
     }
-    for (service, url) in fields::pairs(body, "custom_endpoint")?.unwrap_or_default() {
+    for (service, url) in given.custom_endpoint {
         if !["api", "iam", "crm", "compute"].contains(&service.as_str()) {
             return Err(Error::invalid("the keys of custom_endpoint are api, iam, crm and compute"));
         }
@@ -112,20 +138,20 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) ->
             url => config.endpoints.insert(service, url),
         };
     }
-    choose(&mut config.iam_metadata, body, "iam_metadata", IAM_METADATA)?;
-    choose(&mut config.gce_metadata, body, "gce_metadata", GCE_METADATA)?;
+    choose(&mut config.iam_metadata, given.iam_metadata, "iam_metadata", IAM_METADATA)?;
+    choose(&mut config.gce_metadata, given.gce_metadata, "gce_metadata", GCE_METADATA)?;
     let txn = named::put(ctx, mount, CONFIG, revision, &config)?;
-    Ok(Plan { txn, reply: platform::done(platform::unused_credentials(body, &["credentials"])) })
+    Ok(Plan { txn, reply: named::done(platform::unused_credentials(body, &["credentials"])) })
 }
 
 /// Replaces a choice among `all`, for which `default` stands.
 fn choose(
     chosen: &mut Vec<String>,
-    body: &Map<String, Value>,
+    given: Option<Vec<String>>,
     name: &str,
     all: &[&str],
 ) -> Result<(), Error> {
-    let Some(given) = fields::texts(body, name)? else { return Ok(()) };
+    let Some(given) = given else { return Ok(()) };
     if given.iter().any(|one| one != "default" && !all.contains(&one.as_str())) {
         return Err(Error::invalid(format!("{name} takes default, or some of {}", all.join(", "))));
     }

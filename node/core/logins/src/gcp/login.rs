@@ -2,6 +2,7 @@
 
 use conclave_access::login::{Accepted, AcceptedLogin, plan_login};
 use conclave_access::token::{LoginOrigin, Method};
+use conclave_api::auth::GcpLogin;
 use conclave_kernel::external_call::Halt;
 use conclave_kernel::fields::body_warnings;
 use conclave_kernel::{Context, Error, Mount, Request};
@@ -11,7 +12,6 @@ use serde_json::{Value, json};
 use super::caller::Caller;
 use super::config::{self, Config};
 use super::role::{JWT_LIFETIME_S_MAX, Role, RoleType};
-use super::schema::LOGIN;
 use crate::named;
 use crate::platform::{self, Attempt, CONFIG, Claims};
 
@@ -20,7 +20,8 @@ const GOOGLE: &str = "https://accounts.google.com";
 const CLOCK_SKEW_S: u64 = 60;
 
 pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<AcceptedLogin, Halt> {
-    let attempt = Attempt::<Role>::of(ctx, mount, request, |role| &role.params)?;
+    let GcpLogin { role, jwt } = GcpLogin::parse(request.body)?;
+    let attempt = Attempt::<Role>::of(ctx, mount, request, role, jwt, |role| &role.params)?;
     let (config, config_revision) = config::load(ctx, mount)?;
     let caller = prove(ctx, request, &config, &attempt)?;
     let Attempt { role_name, role, .. } = attempt;
@@ -51,7 +52,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         bound_cidrs: &[],
         path: request.full_path,
         from: request.from,
-        warnings: body_warnings(request.body, &[LOGIN]),
+        warnings: body_warnings(request.body, &[GcpLogin::FIELDS]),
     };
     let mut plan = plan_login(ctx, mount, accepted)?;
     plan.txn.require(named::key::<Config>(ctx, mount.uuid(), CONFIG), config_revision);

@@ -5,15 +5,16 @@ mod caller;
 mod config;
 mod login;
 mod role;
-mod schema;
 #[cfg(test)]
 pub mod tests;
 
 use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubject};
+use conclave_access::old_names::AllOldFields;
+use conclave_access::params::TokenRequest;
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
-use conclave_kernel::Operation::{Delete, List, Read, Write};
+use conclave_api::auth::GcpLogin;
+use conclave_kernel::Operation::{Read, Write};
 use conclave_kernel::backend::endpoint::{on, with_effects};
-use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{Class, Endpoint, RecordType};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::crypto::Kind;
@@ -22,10 +23,11 @@ use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, Request, stored};
 use serde_json::{Map, Value, json};
 
+use self::config::{ConfigRequest, ConfigResponse};
 pub use self::role::Role;
+use self::role::{AccountsRequest, RoleRequest};
 use crate::outcome::LoginOutcome;
-use crate::schema::{OLD_CIDRS, OLD_PERIOD, OLD_TTLS, OLD_USES, TOKEN};
-use crate::{named, objects};
+use crate::{named, objects, rows};
 
 pub struct Gcp;
 
@@ -37,39 +39,29 @@ const ENDPOINTS: &[Endpoint] = &[
             LoginOutcome::of(login::login(ctx, mount, request))?.complete(ctx, mount, request)
         })],
     )
-    .unchecked_fields(&[schema::LOGIN])
+    .unchecked_fields(&[GcpLogin::FIELDS])
     .open(),
     Endpoint::new(
         "config",
         "Read or change where Google's keys are, and what names an entity's alias.",
         &[
-            on(Read, |ctx, mount, _| config::read(ctx, mount)),
+            on(Read, |ctx, mount, _| config::read(ctx, mount)).returns::<ConfigResponse>(),
             on(Write, |ctx, mount, request| config::write(ctx, mount, request.body)),
         ],
     )
-    .fields(&[schema::CONFIG]),
-    Endpoint::new(
-        "role",
-        "List roles.",
-        &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))],
-    )
-    .parameters(&[PAGE]),
-    Endpoint::new(
-        "roles",
-        "List roles.",
-        &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))],
-    )
-    .parameters(&[PAGE]),
+    .fields(&[ConfigRequest::FIELDS]),
+    rows::list_roles::<Role>("role"),
+    rows::list_roles::<Role>("roles"),
     Endpoint::new(
         "role/{name}",
         "Create, read, update or delete a role.",
         &[
-            on(Read, |ctx, mount, request| named::read(ctx, mount, request, |role: Role| role.show())),
+            rows::read::<Role>(),
             on(Write, |ctx, mount, request| role::write(ctx, mount, &named::in_path(request)?, request.body)),
-            on(Delete, |ctx, mount, request| named::delete::<Role>(ctx, mount, &named::in_path(request)?)),
+            rows::delete::<Role>(),
         ],
     )
-    .fields(&[schema::ROLE, TOKEN, OLD_TTLS, OLD_PERIOD, OLD_CIDRS, OLD_USES]),
+    .fields(&[RoleRequest::FIELDS, TokenRequest::FIELDS, AllOldFields::FIELDS]),
     Endpoint::new(
         "role/{name}/service-accounts",
         "Add service accounts to a role, or remove them.",
@@ -77,7 +69,7 @@ const ENDPOINTS: &[Endpoint] = &[
             role::edit_accounts(ctx, mount, &named::in_path(request)?, request.body)
         })],
     )
-    .fields(&[schema::ACCOUNTS]),
+    .fields(&[AccountsRequest::FIELDS]),
 ];
 
 const RECORD_TYPES: &[RecordType] = &[
@@ -88,7 +80,7 @@ const RECORD_TYPES: &[RecordType] = &[
 
 const ROLE: ObjectType = ObjectType {
     patterns: objects::ROLE_PATTERNS,
-    read: |_, source| objects::role(source, Role::show),
+    read: objects::role::<Role>,
     put_back: |ctx, earlier| {
         let mut role: Role = earlier.parse()?;
         // The ID decides the entity of its logins.

@@ -1,15 +1,16 @@
 //! Roles: which service accounts or instances can log in, and the settings of their tokens.
 
 use conclave_access::old_names::OldNames;
-use conclave_access::params::TokenParams;
+use conclave_access::params::{TokenParams, TokenSettings};
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply};
+use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::caller::Caller;
-use crate::named::{self, Named};
+use crate::named::{self, Named, Shown};
 use crate::platform::{self, allows, restricts};
 
 /// No token may last longer, in seconds: those of instances last so long.
@@ -22,6 +23,72 @@ const ACCOUNTS: &str = "bound_service_accounts";
 pub enum RoleType {
     Iam,
     Gce,
+}
+
+#[derive(Request)]
+#[api(ignored = "name bound_instance_groups bound_instance_group bound_labels")]
+pub struct RoleRequest {
+    /// For service accounts, or for instances. A new role needs it, and keeps it.
+    #[api(rename = "type", choice = "iam gce")]
+    role_type: Option<String>,
+    /// Service accounts that may log in, or `*`.
+    bound_service_accounts: Option<Vec<String>>,
+    /// The caller must be in one of these projects.
+    bound_projects: Option<Vec<String>>,
+    /// An instance must be in one of these zones.
+    bound_zones: Option<Vec<String>>,
+    /// An instance must be in one of these regions.
+    bound_regions: Option<Vec<String>>,
+    /// How long a token that an account signs may last, up to 1h. Default: 15m.
+    #[api(duration)]
+    max_jwt_exp: Option<u64>,
+    /// A role of the type `iam` takes instances' tokens too. Default: true.
+    allow_gce_inference: Option<bool>,
+    /// Older name of `bound_service_accounts`.
+    service_accounts: Option<Vec<String>>,
+    /// Older name of `bound_projects`.
+    #[api(kind = Text)]
+    project_id: Option<Vec<String>>,
+    /// Older name of `bound_zones`.
+    #[api(kind = Text)]
+    bound_zone: Option<Vec<String>>,
+    /// Older name of `bound_regions`.
+    #[api(kind = Text)]
+    bound_region: Option<Vec<String>>,
+    #[api(hidden)]
+    add_group_aliases: bool,
+}
+
+#[derive(Request)]
+#[api(ignored = "name")]
+pub struct AccountsRequest {
+    /// Service accounts that may log in from now on.
+    add: Vec<String>,
+    /// Service accounts that no longer may.
+    remove: Vec<String>,
+}
+
+#[derive(Response)]
+pub struct RoleResponse {
+    #[api(flatten)]
+    token: TokenSettings,
+    role_id: String,
+    #[api(rename = "type")]
+    role_type: String,
+    add_group_aliases: bool,
+    /// In seconds.
+    #[api(omit_empty)]
+    max_jwt_exp: Option<u64>,
+    #[api(omit_empty)]
+    allow_gce_inference: Option<bool>,
+    #[api(omit_empty)]
+    bound_projects: Vec<String>,
+    #[api(omit_empty)]
+    bound_service_accounts: Vec<String>,
+    #[api(omit_empty)]
+    bound_zones: Vec<String>,
+    #[api(omit_empty)]
+    bound_regions: Vec<String>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -49,6 +116,26 @@ impl Named for Role {
     }
 }
 
+impl Shown for Role {
+    type Response = RoleResponse;
+
+    fn show(&self) -> RoleResponse {
+        let is_iam = self.role_type == RoleType::Iam;
+        RoleResponse {
+            token: self.old_names.show(&self.params),
+            role_id: self.role_id.clone(),
+            role_type: if is_iam { "iam" } else { "gce" }.to_owned(),
+            add_group_aliases: false,
+            max_jwt_exp: is_iam.then_some(self.jwt_lifetime_s_max),
+            allow_gce_inference: is_iam.then_some(self.allow_gce_inference),
+            bound_projects: self.projects.clone(),
+            bound_service_accounts: self.accounts.clone(),
+            bound_zones: self.zones.clone(),
+            bound_regions: self.regions.clone(),
+        }
+    }
+}
+
 /// Creates or updates a role.
 pub fn write(
     ctx: &mut Context<'_>,
@@ -56,7 +143,8 @@ pub fn write(
     name: &str,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    let role_type = match fields::text(body, "type")?.as_deref() {
+    let given = RoleRequest::parse(body)?;
+    let role_type = match given.role_type.as_deref() {
         None => None,
         Some("iam") => Some(RoleType::Iam),
         Some("gce") => Some(RoleType::Gce),
@@ -70,7 +158,7 @@ pub fn write(
         (None, Some(given)) => (Role::new(new_uuid(ctx), given), 0),
         (None, None) => return Err(Error::invalid("role type cannot be empty: it is iam or gce")),
     };
-    role.apply(body)?;
+    role.apply(given, body)?;
     role.check()?;
     Ok(Plan { txn: named::put(ctx, mount, name, revision, &role)?, reply: role.reply() })
 }
@@ -82,8 +170,7 @@ pub fn edit_accounts(
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
     let found = named::load::<Role>(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
-    let add = fields::texts(body, "add")?.unwrap_or_default();
-    let remove = fields::texts(body, "remove")?.unwrap_or_default();
+    let AccountsRequest { add, remove } = AccountsRequest::parse(body)?;
     platform::check(&remove, "remove")?;
     let mut role = found.value;
     // Without its last account, a role of the type `gce` would allow all.
@@ -116,34 +203,38 @@ impl Role {
         }
     }
 
-    fn apply(&mut self, body: &Map<String, Value>) -> Result<(), Error> {
+    fn apply(&mut self, given: RoleRequest, body: &Map<String, Value>) -> Result<(), Error> {
         self.old_names.apply(&mut self.params, body, &OldNames::ALL)?;
         for name in ["bound_labels", "bound_instance_groups", "bound_instance_group"] {
             platform::refuse_unchecked(body, name, "a service account of their own for these instances")?;
         }
-        if fields::boolean(body, "add_group_aliases")? == Some(true) {
+        if given.add_group_aliases {
             platform::refuse_unchecked(body, "add_group_aliases", "a role for each project")?;
         }
-        for (list, name, deprecated) in [
-            (&mut self.projects, "bound_projects", "project_id"),
-            (&mut self.accounts, ACCOUNTS, "service_accounts"),
-            (&mut self.zones, "bound_zones", "bound_zone"),
-            (&mut self.regions, "bound_regions", "bound_region"),
-        ] {
-            if body.contains_key(name) && body.contains_key(deprecated) {
-                return Err(Error::invalid(format!("only one of {name} and {deprecated} can be given")));
-            }
-            platform::update(list, body, if body.contains_key(deprecated) { deprecated } else { name })?;
-        }
+        update_list(
+            &mut self.projects,
+            ("bound_projects", given.bound_projects),
+            ("project_id", given.project_id),
+        )?;
+        update_list(
+            &mut self.accounts,
+            (ACCOUNTS, given.bound_service_accounts),
+            ("service_accounts", given.service_accounts),
+        )?;
+        update_list(&mut self.zones, ("bound_zones", given.bound_zones), ("bound_zone", given.bound_zone))?;
+        update_list(
+            &mut self.regions,
+            ("bound_regions", given.bound_regions),
+            ("bound_region", given.bound_region),
+        )?;
         // They may be given as links.
         for place in self.zones.iter_mut().chain(&mut self.regions) {
             *place = place.rsplit('/').next().unwrap_or_default().to_owned();
         }
-        if let Some(seconds) = fields::seconds(body, "max_jwt_exp")?.filter(|seconds| *seconds > 0) {
+        if let Some(seconds) = given.max_jwt_exp.filter(|seconds| *seconds > 0) {
             self.jwt_lifetime_s_max = seconds;
         }
-        self.allow_gce_inference =
-            fields::boolean(body, "allow_gce_inference")?.unwrap_or(self.allow_gce_inference);
+        self.allow_gce_inference = given.allow_gce_inference.unwrap_or(self.allow_gce_inference);
         Ok(())
     }
 
@@ -215,30 +306,17 @@ impl Role {
         }
         Ok(())
     }
+}
 
-    pub fn show(&self) -> Map<String, Value> {
-        let mut shown = Map::new();
-        self.params.show(&mut shown);
-        self.old_names.show(&mut shown);
-        let mut own = vec![
-            ("role_id", json!(self.role_id)),
-            ("type", json!(self.role_type)),
-            ("add_group_aliases", json!(false)),
-        ];
-        if self.role_type == RoleType::Iam {
-            own.push(("max_jwt_exp", json!(self.jwt_lifetime_s_max)));
-            own.push(("allow_gce_inference", json!(self.allow_gce_inference)));
-        }
-        let lists = [
-            ("bound_projects", &self.projects),
-            (ACCOUNTS, &self.accounts),
-            ("bound_zones", &self.zones),
-            ("bound_regions", &self.regions),
-        ];
-        own.extend(
-            lists.iter().filter(|(_, list)| !list.is_empty()).map(|(name, list)| (*name, json!(list))),
-        );
-        shown.extend(own.into_iter().map(|(name, value)| (name.to_owned(), value)));
-        shown
+/// Replaces a list of bindings that has a current and a deprecated name.
+fn update_list(
+    list: &mut Vec<String>,
+    (name, given): (&str, Option<Vec<String>>),
+    (old_name, old_given): (&str, Option<Vec<String>>),
+) -> Result<(), Error> {
+    match (given, old_given) {
+        (Some(_), Some(_)) => Err(Error::invalid(format!("only one of {name} and {old_name} can be given"))),
+        (given, None) => platform::update(list, given, name),
+        (None, given) => platform::update(list, given, old_name),
     }
 }

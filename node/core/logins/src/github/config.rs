@@ -1,18 +1,37 @@
 //! The settings of a mount: the organization whose members may log in.
 
 use conclave_access::old_names::OldNames;
-use conclave_access::params::TokenParams;
+use conclave_access::params::{TokenParams, TokenSettings};
 use conclave_access::token::Method;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::Halt;
-use conclave_kernel::{Context, Error, Mount, Plan, Request, fields};
+use conclave_kernel::{Context, Error, Mount, Plan, Request};
+use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 
 use super::api::{Account, Api};
 use crate::mapping::Rules;
-use crate::named::{self, Named};
+use crate::named::{self, Named, Shown};
 use crate::platform::{self, CONFIG, TEXT_BYTES_MAX};
+
+#[derive(Request)]
+pub struct ConfigRequest {
+    /// The organization whose members may log in. The first write needs it.
+    organization: Option<String>,
+    /// Its ID. Default: GitHub is asked for it.
+    organization_id: Option<u64>,
+    /// The API of GitHub Enterprise, such as `https://git.example.com/api/v3/`.
+    base_url: Option<String>,
+}
+
+#[derive(Response)]
+pub struct ConfigResponse {
+    #[api(flatten)]
+    token: TokenSettings,
+    organization: String,
+    organization_id: u64,
+    base_url: String,
+}
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Config {
@@ -34,6 +53,19 @@ impl Named for Config {
     }
 }
 
+impl Shown for Config {
+    type Response = ConfigResponse;
+
+    fn show(&self) -> ConfigResponse {
+        ConfigResponse {
+            token: self.old_names.show(&self.params),
+            organization: self.organization.clone(),
+            organization_id: self.organization_id,
+            base_url: self.base_url.clone(),
+        }
+    }
+}
+
 impl Config {
     pub fn rules(&self) -> Rules<'_> {
         Rules {
@@ -43,25 +75,14 @@ impl Config {
             default_name: Some("default"),
         }
     }
-
-    pub fn show(&self) -> Map<String, Value> {
-        let mut shown = Map::from_iter([
-            ("organization".to_owned(), self.organization.as_str().into()),
-            ("organization_id".to_owned(), self.organization_id.into()),
-            ("base_url".to_owned(), self.base_url.as_str().into()),
-        ]);
-        self.params.show(&mut shown);
-        self.old_names.show(&mut shown);
-        shown
-    }
 }
 
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Halt> {
-    let (body, found) = (request.body, named::load::<Config>(ctx, mount.uuid(), CONFIG)?);
-    let (mut config, revision) = found.map(|found| (found.value, found.revision)).unwrap_or_default();
+    let (mut config, revision) = named::load_or(ctx, mount.uuid(), CONFIG, Config::default)?;
+    let given = ConfigRequest::parse(request.body)?;
     config.version = Config::VERSION;
     let before = (config.organization.to_lowercase(), config.base_url.clone());
-    config.organization = fields::text(body, "organization")?.unwrap_or(config.organization);
+    config.organization = given.organization.unwrap_or(config.organization);
     let is_plain =
         config.organization.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
     if !is_plain || !(1..=TEXT_BYTES_MAX).contains(&config.organization.len()) {
@@ -69,12 +90,12 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
             Error::invalid("organization is a required parameter: its name, as in GitHub's URLs").into()
         );
     }
-    if let Some(url) = fields::text(body, "base_url")? {
+    if let Some(url) = given.base_url {
         config.base_url = if url.is_empty() { url } else { platform::endpoint("base_url", &url)? + "/" };
     }
-    config.old_names.apply(&mut config.params, body, &["policies", "ttl", "max_ttl"])?;
-    match fields::integer(body, "organization_id")?.filter(|id| *id != 0) {
-        Some(id) => config.organization_id = fields::not_negative("organization_id", id)?,
+    config.old_names.apply(&mut config.params, request.body, &["policies", "ttl", "max_ttl"])?;
+    match given.organization_id.filter(|id| *id != 0) {
+        Some(id) => config.organization_id = id,
         None if before == (config.organization.to_lowercase(), config.base_url.clone()) => {}
         None => {
             let api = Api { base_url: &config.base_url, token: "", responses: request.responses() };
@@ -82,5 +103,5 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         }
     }
     let txn = named::put(ctx, mount, CONFIG, revision, &config)?;
-    Ok(Plan { txn, reply: platform::done(config.params.warnings(mount)) })
+    Ok(Plan { txn, reply: named::done(config.params.warnings(mount)) })
 }

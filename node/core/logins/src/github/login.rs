@@ -3,24 +3,32 @@
 use conclave_access::identity;
 use conclave_access::login::AcceptedLogin;
 use conclave_kernel::external_call::{ExternalResponses, Halt};
-use conclave_kernel::fields::{self, body_warnings};
+use conclave_kernel::fields::body_warnings;
 use conclave_kernel::{Context, Error, Mount, Request};
+use conclave_schema::{Request, lenient};
+use zeroize::Zeroizing;
 
 use super::api::{Account, Api, Team};
 use super::config::Config;
-use super::schema::LOGIN;
 use crate::mapping::{self, Member};
 use crate::platform::TEXT_BYTES_MAX;
 
 const USER_ID: &str = "user_id";
 
+#[derive(Request)]
+pub struct GithubLogin {
+    /// A personal access token with the scope `read:org`.
+    #[api(required, with = lenient::jwt)]
+    token: Option<Zeroizing<String>>,
+}
+
 pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<AcceptedLogin, Halt> {
     let (config, unchanged) = mapping::config::<Config>(ctx, mount.uuid())?;
     config.rules().expect_from(request)?;
-    let token = fields::jwt(request.body, "token")?.unwrap_or_default();
+    let token = GithubLogin::parse(request.body)?.token.unwrap_or_default();
     let mut member = member(&config, &token, request.responses())?;
     refuse_namesake(ctx, mount, &member)?;
-    member.warnings.extend(body_warnings(request.body, &[LOGIN]));
+    member.warnings.extend(body_warnings(request.body, &[GithubLogin::FIELDS]));
     let mut login = config.rules().accept(ctx, mount, request, "login", member, &token)?;
     login.txn.preconditions.push(unchanged);
     Ok(login)

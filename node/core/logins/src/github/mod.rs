@@ -3,11 +3,12 @@
 mod api;
 mod config;
 mod login;
-mod schema;
 #[cfg(test)]
 pub mod tests;
 
 use conclave_access::method::{LoginMethod, RenewalTerms, VisitSubject};
+use conclave_access::old_names::OldTtls;
+use conclave_access::params::TokenRequest;
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::endpoint::{on, with_effects};
@@ -18,16 +19,18 @@ use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::{ExternalResponses, Halt};
 use conclave_kernel::object::{self, ObjectType};
 use conclave_kernel::restore::Merge;
-use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, fields};
+use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request};
 use conclave_proto::log::Txn;
-use serde_json::{Map, Value, json};
+use conclave_schema::{Invalid, Request, Response, lenient};
+use serde_json::{Map, Value};
 
-use self::config::Config;
+use self::config::{Config, ConfigRequest, ConfigResponse};
+use self::login::GithubLogin;
 use crate::mapping::{self, Group, MAPPINGS, Mapping, User};
+use crate::named::{self, Shown};
+use crate::objects;
 use crate::outcome::LoginOutcome;
 use crate::platform::CONFIG;
-use crate::schema::{OLD_TTLS, TOKEN};
-use crate::{named, objects};
 
 pub struct Github;
 
@@ -42,7 +45,7 @@ const ENDPOINTS: &[Endpoint] = &[
             LoginOutcome::of(login::login(ctx, mount, request))?.complete(ctx, mount, request)
         })],
     )
-    .unchecked_fields(&[schema::LOGIN])
+    .unchecked_fields(&[GithubLogin::FIELDS])
     .open(),
     Endpoint::new(
         CONFIG,
@@ -50,12 +53,13 @@ const ENDPOINTS: &[Endpoint] = &[
         &[
             on(Read, |ctx, mount, _| {
                 let found = named::load::<Config>(ctx, mount.uuid(), CONFIG)?.ok_or(Error::NotFound)?;
-                Ok(Reply::json(&found.value.show()).into())
-            }),
+                Ok(Reply::of(&found.value.show()).into())
+            })
+            .returns::<ConfigResponse>(),
             with_effects(Write, |ctx, mount, request| PlanOutcome::of(config::write(ctx, mount, request))),
         ],
     )
-    .fields(&[schema::CONFIG, TOKEN, OLD_TTLS]),
+    .fields(&[ConfigRequest::FIELDS, TokenRequest::FIELDS, OldTtls::FIELDS]),
     Endpoint::new(
         TEAMS,
         "List the teams that have policies.",
@@ -66,25 +70,50 @@ const ENDPOINTS: &[Endpoint] = &[
         "map/teams/{name}",
         "Read, replace or delete the policies of a team, by its slug.",
         &[
-            on(Read, |ctx, mount, request| Group::read(ctx, mount, &name(request), show)),
+            on(Read, |ctx, mount, request| Group::read(ctx, mount, &name(request), show))
+                .returns::<MappingResponse>(),
             on(Write, write::<true>),
             on(Delete, |ctx, mount, request| named::delete::<Group>(ctx, mount, &name(request))),
         ],
     )
-    .fields(&[schema::MAPPING]),
+    .fields(&[MappingRequest::FIELDS]),
     Endpoint::new(USERS, "List the users that have policies.", &[on(Read, User::list), on(List, User::list)])
         .parameters(&[PAGE]),
     Endpoint::new(
         "map/users/{name}",
         "Read, replace or delete the policies of a user.",
         &[
-            on(Read, |ctx, mount, request| User::read(ctx, mount, &name(request), show)),
+            on(Read, |ctx, mount, request| User::read(ctx, mount, &name(request), show))
+                .returns::<MappingResponse>(),
             on(Write, write::<false>),
             on(Delete, |ctx, mount, request| named::delete::<User>(ctx, mount, &name(request))),
         ],
     )
-    .fields(&[schema::MAPPING]),
+    .fields(&[MappingRequest::FIELDS]),
 ];
+
+#[derive(Request)]
+#[api(ignored = "key")]
+struct MappingRequest {
+    /// Policies, with commas between them.
+    #[api(kind = Text, with = list_and_text)]
+    value: (Vec<String>, String),
+}
+
+#[derive(Response)]
+struct MappingResponse {
+    /// The name of the team or user.
+    key: String,
+    /// The policies, as they were written.
+    value: String,
+}
+
+/// A read shows the list as it was written.
+fn list_and_text(body: &Map<String, Value>, name: &str) -> Result<(Vec<String>, String), Invalid> {
+    let list = lenient::texts(body, name)?.unwrap_or_default();
+    let text = lenient::text(body, name)?.unwrap_or_default();
+    Ok((list, text))
+}
 
 fn name(request: &Request<'_>) -> String {
     request.param("name").to_lowercase()
@@ -95,14 +124,14 @@ fn write<const IS_GROUP: bool>(
     mount: &Mount,
     request: &Request<'_>,
 ) -> Result<Plan, Error> {
-    let policies = fields::texts(request.body, "value")?.unwrap_or_default();
+    let (policies, written) = MappingRequest::parse(request.body)?.value;
     let mut mapping = Mapping::<IS_GROUP>::new(name(request), &policies)?;
-    mapping.written = fields::text(request.body, "value")?.unwrap_or_default();
+    mapping.written = written;
     mapping.write(ctx, mount)
 }
 
-fn show<const IS_GROUP: bool>(mapping: &Mapping<IS_GROUP>) -> Value {
-    json!({ "key": mapping.name, "value": mapping.written })
+fn show<const IS_GROUP: bool>(mapping: &Mapping<IS_GROUP>) -> MappingResponse {
+    MappingResponse { key: mapping.name.clone(), value: mapping.written.clone() }
 }
 
 const RECORD_TYPES: &[RecordType] = &[
@@ -204,7 +233,7 @@ impl LoginMethod for Github {
         _: &mut LoginOrigin,
         entry: &mut TokenEntry,
     ) -> Result<(), Error> {
-        entry.login_secret = fields::text(internal, "token")?.unwrap_or_default();
+        entry.login_secret = lenient::text(internal, "token")?.unwrap_or_default();
         Ok(())
     }
 }

@@ -6,14 +6,16 @@ use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::{Halt, holds_authorities, is_url};
 use conclave_kernel::object::ObjectType;
 use conclave_kernel::restore::Merge;
-use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Request, Stored, fields, format, stored};
+use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Request, Stored, format, stored};
 use conclave_keys::jose::document::{FetchError, Library, WELL_KNOWN};
 use conclave_keys::jose::{Algorithm, Key};
+use conclave_schema::{Invalid, Request, Response, lenient};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::provider::{self, Provider};
 use super::provider_config::ProviderConfig;
+use crate::named;
 use crate::objects::{self, keep};
 
 /// Version of the record's form: every field that came later has a default.
@@ -31,6 +33,84 @@ pub const FORM_POST: &str = "form_post";
 const FORM_POST_SINCE_FORMAT: u32 = 7;
 /// That of releases that know `provider_config` and the device flow.
 const PROVIDERS_SINCE_FORMAT: u32 = 8;
+
+#[derive(Default, Request)]
+#[api(ignored = "unsupported_critical_cert_extensions")]
+pub struct ConfigRequest {
+    /// URL of the provider. Give this, `jwks_url` or `jwt_validation_pubkeys`.
+    #[api(bytes_max = TEXT_BYTES_MAX)]
+    oidc_discovery_url: String,
+    /// Authorities of the provider's TLS, in PEM. Default: the system's.
+    #[api(bytes_max = PEM_BYTES_MAX)]
+    oidc_discovery_ca_pem: String,
+    /// This mount's client ID at the provider, for logins in a browser.
+    #[api(bytes_max = TEXT_BYTES_MAX)]
+    oidc_client_id: String,
+    /// The secret of that client.
+    #[api(secret, bytes_max = TEXT_BYTES_MAX)]
+    oidc_client_secret: String,
+    /// That client has no secret, as in the device flow of Entra ID.
+    oidc_public_client: bool,
+    /// How the provider returns the code. Default: `query`.
+    #[api(choice = "query form_post", bytes_max = TEXT_BYTES_MAX)]
+    oidc_response_mode: String,
+    /// Only `code` is possible.
+    oidc_response_types: Vec<String>,
+    /// URL of the issuer's JSON Web Key Set.
+    #[api(bytes_max = TEXT_BYTES_MAX)]
+    jwks_url: String,
+    /// Authorities of that URL's TLS, in PEM. Default: the system's.
+    #[api(bytes_max = PEM_BYTES_MAX)]
+    jwks_ca_pem: String,
+    /// In place of those two: several objects with `jwks_url` and `jwks_ca_pem`.
+    #[api(kind = Objects, with = jwks_pairs)]
+    jwks_pairs: Vec<JwksPair>,
+    /// The issuer's public keys, each in PEM.
+    #[api(with = lenient::pems)]
+    jwt_validation_pubkeys: Vec<String>,
+    /// Algorithms that tokens may be signed with, such as `RS256`.
+    jwt_supported_algs: Vec<String>,
+    /// The claim `iss` that tokens must have.
+    #[api(bytes_max = TEXT_BYTES_MAX)]
+    bound_issuer: String,
+    /// The role of logins that name none.
+    #[api(bytes_max = TEXT_BYTES_MAX)]
+    default_role: String,
+    /// Store the settings even if the issuer cannot be read now.
+    skip_jwks_validation: bool,
+    /// How groups are fetched from Google Workspace or Entra ID.
+    #[api(kind = Object, with = ProviderConfig::read)]
+    provider_config: ProviderConfig,
+    #[api(hidden)]
+    namespace_in_state: Option<bool>,
+    #[api(hidden)]
+    override_allowed_server_names: Vec<String>,
+}
+
+#[derive(Default, Response)]
+pub struct ConfigResponse {
+    bound_issuer: String,
+    default_role: String,
+    jwks_ca_pem: String,
+    jwks_url: String,
+    #[api(omit_empty)]
+    jwks_pairs: Vec<JwksPair>,
+    jwt_supported_algs: Vec<String>,
+    jwt_validation_pubkeys: Vec<String>,
+    namespace_in_state: bool,
+    oidc_client_id: String,
+    #[api(omit_empty)]
+    oidc_public_client: bool,
+    oidc_discovery_ca_pem: String,
+    oidc_discovery_url: String,
+    oidc_response_mode: String,
+    oidc_response_types: Vec<String>,
+    override_allowed_server_names: Vec<String>,
+    provider_config: Map<String, Value>,
+    /// `invalid` if the provider's discovery document cannot be read, else `valid`.
+    #[api(omit_empty)]
+    status: String,
+}
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Config {
@@ -64,11 +144,12 @@ pub enum Signer {
     Discovered { url: String, ca_pem: String },
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize, Response)]
 #[serde(deny_unknown_fields)]
 pub struct JwksPair {
     pub jwks_url: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[api(omit_empty)]
     pub jwks_ca_pem: Option<String>,
 }
 
@@ -88,7 +169,9 @@ pub struct Client {
 
 /// The storage format since which releases know the settings in `body`; `None`: all do.
 pub fn since_format(body: &Map<String, Value>) -> Option<u32> {
-    if is_public_client(body) == Ok(true) || jwks_pairs(body).is_ok_and(|pairs| !pairs.is_empty()) {
+    // The body is that of any write below an auth mount, so each field is read by itself.
+    let is_public_client = lenient::boolean(body, "oidc_public_client") == Ok(Some(true));
+    if is_public_client || jwks_pairs(body, "jwks_pairs").is_ok_and(|pairs| !pairs.is_empty()) {
         return Some(format::IMPORTED_LOGINS);
     }
     if body.get("provider_config").is_some_and(|config| config.get("provider").is_some())
@@ -139,7 +222,7 @@ pub const OBJECT: ObjectType = ObjectType {
         let mut config: Config = earlier.parse()?;
         if let Some(present) = earlier.present::<Config>(ctx)? {
             // The present secret must not be sent to another provider.
-            let provider = |config: &Config| config.show().remove("oidc_discovery_url");
+            let provider = |config: &Config| config.show().oidc_discovery_url;
             if config.client.is_some()
                 && (present.client.is_none() || provider(&config) != provider(&present))
             {
@@ -161,7 +244,6 @@ pub const OBJECT: ObjectType = ObjectType {
 /// read.
 pub fn read(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Halt> {
     let config = load(ctx, mount)?.ok_or(Error::NotFound)?.value;
-    let mut shown = config.show();
     let checked = match &config.signer {
         Signer::Discovered { url, ca_pem } => {
             let library =
@@ -178,8 +260,8 @@ pub fn read(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<P
             ("invalid", vec![format!("{before}: {message}")])
         }
     };
-    shown.insert("status".to_owned(), status.into());
-    Ok(Reply { warnings, ..Reply::json(&shown) }.into())
+    let shown = ConfigResponse { status: status.to_owned(), ..config.show() };
+    Ok(Reply { warnings, ..Reply::of(&shown) }.into())
 }
 
 /// Replaces the settings. The issuer's documents must be readable now, unless
@@ -187,8 +269,9 @@ pub fn read(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<P
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Halt> {
     let found = load(ctx, mount)?;
     let mut warnings = Vec::new();
-    let config = Config::of(request.body, found.as_ref().map(|found| &found.value), &mut warnings)?;
-    let skip = fields::boolean(request.body, "skip_jwks_validation")?.unwrap_or(false);
+    let given = ConfigRequest::parse(request.body)?;
+    let skip = given.skip_jwks_validation;
+    let config = Config::of(given, found.as_ref().map(|found| &found.value), &mut warnings)?;
     match provider::check(&config, request.responses()) {
         Ok(()) => {}
         Err(FetchError::Halt(halt)) => return Err(halt),
@@ -207,9 +290,12 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
 
 /// The first settings of a mount, for a well-known issuer. It is not asked before the first login.
 pub fn trust_issuer(ctx: &mut Context<'_>, mount: &Mount, url: &str) -> Result<Plan, Error> {
-    let body =
-        Map::from_iter(["oidc_discovery_url", "bound_issuer"].map(|field| (field.to_owned(), url.into())));
-    put(ctx, mount, 0, &Config::of(&body, None, &mut Vec::new())?, Vec::new())
+    let given = ConfigRequest {
+        oidc_discovery_url: url.to_owned(),
+        bound_issuer: url.to_owned(),
+        ..ConfigRequest::default()
+    };
+    put(ctx, mount, 0, &Config::of(given, None, &mut Vec::new())?, Vec::new())
 }
 
 fn put(
@@ -223,8 +309,7 @@ fn put(
     let key = key(ctx.barrier, mount.uuid());
     txn.require(key.clone(), revision);
     stored::put(ctx, &mut txn, &key, mount.uuid(), config, 0)?;
-    let status = if warnings.is_empty() { 204 } else { 200 };
-    Ok(Plan { txn, reply: Reply { warnings, ..Reply::empty(status) } })
+    Ok(Plan { txn, reply: named::done(warnings) })
 }
 
 impl Config {
@@ -237,104 +322,80 @@ impl Config {
         self.response_mode == FORM_POST
     }
 
-    fn of(
-        body: &Map<String, Value>,
-        before: Option<&Self>,
-        warnings: &mut Vec<String>,
-    ) -> Result<Self, Error> {
-        let client = match (text(body, "oidc_client_id")?, text(body, "oidc_client_secret")?) {
-            (id, secret) if id.is_empty() && secret.is_empty() => None,
-            (id, secret) => Some(Client { id, secret }),
-        };
-        let signer = Signer::of(body, client.as_ref(), warnings)?;
-        if fields::texts(body, "override_allowed_server_names")?.is_some_and(|names| !names.is_empty()) {
+    fn of(given: ConfigRequest, before: Option<&Self>, warnings: &mut Vec<String>) -> Result<Self, Error> {
+        let client = Client { id: given.oidc_client_id.clone(), secret: given.oidc_client_secret.clone() };
+        let client = Some(client).filter(|client| !client.id.is_empty() || !client.secret.is_empty());
+        let signer = Signer::of(&given, client.as_ref(), warnings)?;
+        if !given.override_allowed_server_names.is_empty() {
             return Err(Error::invalid("override_allowed_server_names is not supported"));
         }
-        let response_types = fields::texts(body, "oidc_response_types")?.unwrap_or_default();
-        if response_types.iter().any(|kind| kind != "code") {
+        if given.oidc_response_types.iter().any(|kind| kind != "code") {
             return Err(Error::invalid("invalid response_types: only 'code' is supported"));
         }
-        let response_mode = text(body, "oidc_response_mode")?;
-        if !matches!(response_mode.as_str(), "" | "query" | FORM_POST) {
+        if !matches!(given.oidc_response_mode.as_str(), "" | "query" | FORM_POST) {
             return Err(Error::invalid("invalid response_mode: it must be query or form_post"));
         }
-        let default_role = text(body, "default_role")?;
-        let default_role = match default_role.as_str() {
-            "" => default_role,
+        let default_role = match given.default_role.as_str() {
+            "" => String::new(),
             name => {
                 method::subject(name).map_err(|_| Error::invalid("default_role is not a valid role name"))?
             }
         };
-        let namespace_in_state = fields::boolean(body, "namespace_in_state")?;
         Ok(Self {
             version: VERSION,
             signer,
-            algorithms: algorithms(body)?,
-            bound_issuer: text(body, "bound_issuer")?,
+            algorithms: algorithms(&given.jwt_supported_algs)?,
+            bound_issuer: given.bound_issuer,
             default_role,
             client,
-            provider: ProviderConfig::of(body)?,
-            response_mode,
-            response_types,
-            namespace_in_state: namespace_in_state
+            provider: given.provider_config,
+            response_mode: given.oidc_response_mode,
+            response_types: given.oidc_response_types,
+            namespace_in_state: given
+                .namespace_in_state
                 .unwrap_or_else(|| before.is_none_or(|before| before.namespace_in_state)),
         })
     }
 
-    fn show(&self) -> Map<String, Value> {
-        let (mut discovered, mut published, mut given) = (("", ""), ("", ""), &[][..]);
-        match &self.signer {
-            Signer::Given { pems } => given = pems,
-            Signer::Pairs { .. } => {}
-            Signer::Published { url, ca_pem } => published = (url, ca_pem),
-            Signer::Discovered { url, ca_pem } => discovered = (url, ca_pem),
-        }
-        let mut shown = json!({
-            "bound_issuer": self.bound_issuer,
-            "default_role": self.default_role,
-            "jwks_ca_pem": published.1,
-            "jwks_url": published.0,
-            "jwt_supported_algs": self.algorithms,
-            "jwt_validation_pubkeys": given,
-            "namespace_in_state": self.namespace_in_state,
-            "oidc_client_id": self.client.as_ref().map_or("", |client| &client.id),
-            "oidc_discovery_ca_pem": discovered.1,
-            "oidc_discovery_url": discovered.0,
-            "oidc_response_mode": self.response_mode,
-            "oidc_response_types": self.response_types,
-            "override_allowed_server_names": [],
-            "provider_config": self.provider.without_key(),
-        });
-        if let Signer::Pairs { pairs } = &self.signer {
-            shown["jwks_pairs"] = json!(pairs);
-        }
-        if self.client.as_ref().is_some_and(|client| client.secret.is_empty()) {
-            shown["oidc_public_client"] = true.into();
-        }
-        match shown {
-            Value::Object(shown) => shown,
-            _ => Map::new(),
+    fn show(&self) -> ConfigResponse {
+        let shown = ConfigResponse {
+            bound_issuer: self.bound_issuer.clone(),
+            default_role: self.default_role.clone(),
+            jwt_supported_algs: self.algorithms.iter().map(|algorithm| algorithm.name().to_owned()).collect(),
+            namespace_in_state: self.namespace_in_state,
+            oidc_client_id: self.client.as_ref().map(|client| client.id.clone()).unwrap_or_default(),
+            oidc_public_client: self.client.as_ref().is_some_and(|client| client.secret.is_empty()),
+            oidc_response_mode: self.response_mode.clone(),
+            oidc_response_types: self.response_types.clone(),
+            provider_config: self.provider.without_key().into_members(),
+            ..ConfigResponse::default()
+        };
+        match self.signer.clone() {
+            Signer::Given { pems } => ConfigResponse { jwt_validation_pubkeys: pems, ..shown },
+            Signer::Pairs { pairs } => ConfigResponse { jwks_pairs: pairs, ..shown },
+            Signer::Published { url, ca_pem } => {
+                ConfigResponse { jwks_url: url, jwks_ca_pem: ca_pem, ..shown }
+            }
+            Signer::Discovered { url, ca_pem } => {
+                ConfigResponse { oidc_discovery_url: url, oidc_discovery_ca_pem: ca_pem, ..shown }
+            }
         }
     }
 }
 
 impl Signer {
-    fn of(
-        body: &Map<String, Value>,
-        client: Option<&Client>,
-        warnings: &mut Vec<String>,
-    ) -> Result<Self, Error> {
-        let (discovered, published) = (text(body, "oidc_discovery_url")?, text(body, "jwks_url")?);
-        let pems = fields::pems(body, "jwt_validation_pubkeys")?;
-        let (discovered_ca, published_ca) = (pem(body, "oidc_discovery_ca_pem")?, pem(body, "jwks_ca_pem")?);
-        let pairs = jwks_pairs(body)?;
+    fn of(given: &ConfigRequest, client: Option<&Client>, warnings: &mut Vec<String>) -> Result<Self, Error> {
+        let discovered = given.oidc_discovery_url.clone();
+        let published = given.jwks_url.clone();
+        let pems = given.jwt_validation_pubkeys.clone();
+        let pairs = given.jwks_pairs.clone();
         let ways = [!discovered.is_empty(), !published.is_empty(), !pems.is_empty(), !pairs.is_empty()];
         if ways.into_iter().filter(|is_given| *is_given).count() != 1 {
             return Err(Error::invalid(
                 "exactly one of 'jwt_validation_pubkeys', 'jwks_url' or 'oidc_discovery_url' must be set",
             ));
         }
-        let is_public = is_public_client(body)?;
+        let is_public = given.oidc_public_client;
         if is_public && client.is_none_or(|client| !client.secret.is_empty()) {
             return Err(Error::invalid(
                 "oidc_public_client needs an oidc_client_id, and no oidc_client_secret",
@@ -353,7 +414,7 @@ impl Signer {
                 }
                 None => discovered,
             };
-            if !holds_authorities(&discovered_ca) {
+            if !holds_authorities(&given.oidc_discovery_ca_pem) {
                 return Err(Error::invalid(
                     "error checking oidc discovery URL: oidc_discovery_ca_pem must be certificates in PEM",
                 ));
@@ -361,7 +422,7 @@ impl Signer {
             if !is_url(&url) {
                 return Err(Error::invalid("error checking oidc discovery URL"));
             }
-            return Ok(Self::Discovered { url, ca_pem: discovered_ca });
+            return Ok(Self::Discovered { url, ca_pem: given.oidc_discovery_ca_pem.clone() });
         }
         if client.is_some() {
             return Err(Error::invalid("'oidc_discovery_url' must be set for OIDC"));
@@ -370,13 +431,13 @@ impl Signer {
             return Ok(Self::Pairs { pairs });
         }
         if !published.is_empty() {
-            if !holds_authorities(&published_ca) {
+            if !holds_authorities(&given.jwks_ca_pem) {
                 return Err(Error::invalid("error checking jwks_ca_pem"));
             }
             if !is_url(&published) {
                 return Err(Error::invalid("error checking jwks URL"));
             }
-            return Ok(Self::Published { url: published, ca_pem: published_ca });
+            return Ok(Self::Published { url: published, ca_pem: given.jwks_ca_pem.clone() });
         }
         if pems.len() > KEYS_MAX || pems.iter().any(|pem| pem.len() > PEM_BYTES_MAX) {
             return Err(Error::invalid(format!(
@@ -391,36 +452,23 @@ impl Signer {
     }
 }
 
-fn is_public_client(body: &Map<String, Value>) -> Result<bool, Error> {
-    Ok(fields::boolean(body, "oidc_public_client")? == Some(true))
-}
-
-fn jwks_pairs(body: &Map<String, Value>) -> Result<Vec<JwksPair>, Error> {
-    let Some(given) = body.get("jwks_pairs").filter(|given| !given.is_null() && *given != "") else {
+fn jwks_pairs(body: &Map<String, Value>, name: &str) -> Result<Vec<JwksPair>, Invalid> {
+    let Some(given) = body.get(name).filter(|given| !given.is_null() && *given != "") else {
         return Ok(Vec::new());
     };
     let is_usable = |pair: &JwksPair| is_url(&pair.jwks_url) && holds_authorities(pair.authorities());
     match Vec::deserialize(given) {
         Ok(pairs) if pairs.len() <= KEYS_MAX && pairs.iter().all(is_usable) => Ok(pairs),
-        _ => Err(Error::invalid(format!(
+        _ => Err(Invalid::new(format!(
             "jwks_pairs must list at most {KEYS_MAX} objects with a jwks_url, and optionally a jwks_ca_pem"
         ))),
     }
 }
 
-fn algorithms(body: &Map<String, Value>) -> Result<Vec<Algorithm>, Error> {
-    let named = fields::texts(body, "jwt_supported_algs")?.unwrap_or_default();
+fn algorithms(named: &[String]) -> Result<Vec<Algorithm>, Error> {
     let known: Option<Vec<Algorithm>> = named.iter().map(|name| Algorithm::named(name)).collect();
     known.ok_or_else(|| {
         let all: Vec<&str> = Algorithm::ALL.iter().map(|algorithm| algorithm.name()).collect();
         Error::invalid(format!("invalid jwt_supported_algs: supported algorithms are {}", all.join(", ")))
     })
-}
-
-fn text(body: &Map<String, Value>, name: &str) -> Result<String, Error> {
-    fields::bounded_text(body, name, TEXT_BYTES_MAX)
-}
-
-fn pem(body: &Map<String, Value>, name: &str) -> Result<String, Error> {
-    fields::bounded_text(body, name, PEM_BYTES_MAX)
 }

@@ -5,9 +5,10 @@
 //! oidc/poll      -> asks the provider with that device code, and logs the user in once they have agreed
 //! ```
 
+use conclave_api::auth::OidcAuthUrl;
 use conclave_kernel::external_call::{ExternalResult, Halt, is_url};
 use conclave_kernel::{Error, Request, strict_json};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::config::Client;
 use super::provider::Provider;
@@ -32,7 +33,7 @@ pub struct Authorization {
     pub device_code: String,
     pub lifetime_s: u64,
     /// For the client, but for the state.
-    pub shown: Value,
+    pub shown: OidcAuthUrl,
 }
 
 pub fn authorize(
@@ -58,10 +59,13 @@ pub fn authorize(
         page.zip(device_code).ok_or_else(|| Error::Upstream(failed("the answer is malformed")))?;
     let seconds = |name: &str| answer[name].as_u64().filter(|seconds| *seconds > 0);
     let interval_s = Some(role.poll_interval_s).filter(|seconds| *seconds > 0).or(seconds("interval"));
-    let mut shown =
-        json!({ "auth_url": page, "poll_interval": interval_s.unwrap_or(INTERVAL_S).to_string() });
-    // Also if the link has it: users compare it with the page, against phishing (RFC 8628, 3.3.1).
-    shown["user_code"] = text("user_code").into();
+    let shown = OidcAuthUrl {
+        auth_url: page.to_owned(),
+        state: None,
+        poll_interval: Some(interval_s.unwrap_or(INTERVAL_S).to_string()),
+        // Also if the link has it: users compare it with the page, against phishing (RFC 8628, 3.3.1).
+        user_code: Some(text("user_code").map(str::to_owned)),
+    };
     let lifetime_s = seconds("expires_in").map_or(LIFETIME_S_MAX, |seconds| seconds.min(LIFETIME_S_MAX));
     Ok(Authorization { device_code: device_code.to_owned(), lifetime_s, shown })
 }

@@ -4,9 +4,10 @@ use conclave_access::login::AcceptedLogin;
 use conclave_access::method;
 use conclave_access::params::is_within;
 use conclave_access::token::Method;
+use conclave_api::auth::JwtLogin;
 use conclave_faults::{Bug, planted};
 use conclave_kernel::external_call::{ExternalResponses, Halt};
-use conclave_kernel::fields::{self, body_warnings};
+use conclave_kernel::fields::body_warnings;
 use conclave_kernel::{Context, Error, Mount, Request, Stored};
 use conclave_keys::jose::document::FetchError;
 use conclave_keys::jose::{Expected, Unverified, Verified, audiences, verify_by};
@@ -14,9 +15,9 @@ use serde_json::Value;
 
 use super::config::{self, Config, Signer};
 use super::role::{self, Role, RoleType};
-use super::schema::LOGIN;
 use super::{identity, provider};
 use crate::named;
+use crate::setting::trimmed;
 
 const MS_PER_S: u64 = 1_000;
 /// Begins the error message for a token that is refused.
@@ -35,12 +36,12 @@ pub fn login(
     request: &Request<'_>,
 ) -> Result<AcceptedLogin, Halt> {
     let config = config::load(ctx, mount)?.ok_or_else(|| Error::invalid("could not load configuration"))?;
-    let (name, mut role) = role_of(ctx, mount, &config.value, request)?;
+    let given = JwtLogin::parse(request.body)?;
+    let (name, mut role) = role_of(ctx, mount, &config.value, given.role)?;
     if role.value.role_type == RoleType::Oidc {
         return Err(Error::invalid("role with oidc role_type is not allowed").into());
     }
-    let token = fields::jwt(request.body, "jwt")?;
-    let token = token.ok_or_else(|| Error::invalid("missing token"))?;
+    let token = given.jwt.ok_or_else(|| Error::invalid("missing token"))?;
     expect_from(&role.value, request)?;
     let (algorithm, claims) = verify(&config.value, request.responses(), &token)?;
     let audiences_bound = role.value.bound_audiences.as_deref().unwrap_or_default();
@@ -58,7 +59,7 @@ pub fn login(
         let message = "audience claim found in JWT but no audiences bound to the role";
         return Err(Error::invalid(message).into());
     }
-    let access_token = fields::jwt(request.body, "distributed_claim_access_token")?.unwrap_or_default();
+    let access_token = trimmed(&given.distributed_claim_access_token.get()?);
     let mut claims = Value::Object(claims);
     let has_new_ids = match (&role.value.github_actions, &mut role.value.bound_claims) {
         (Some(checks), Some(bound)) => checks.prepare(bound, &mut claims)?,
@@ -66,7 +67,7 @@ pub fn login(
     };
     let proof = identity::Proof { claims, access_token, is_from_provider: false };
     let known = identity::known(ctx, &config.value, (&name, &role.value), request, proof, Error::Invalid)?;
-    let warnings = body_warnings(request.body, &[LOGIN]);
+    let warnings = body_warnings(request.body, &[JwtLogin::FIELDS]);
     let mut plan = identity::plan(ctx, mount, method, request, (&name, &role.value), known, warnings)?;
     if !planted::is(Bug::SignerUnguarded) {
         plan.txn.require(config::key(ctx.barrier, mount.uuid()), config.revision);
@@ -83,9 +84,9 @@ pub fn role_of(
     ctx: &Context<'_>,
     mount: &Mount,
     config: &Config,
-    request: &Request<'_>,
+    named: Option<String>,
 ) -> Result<(String, Stored<Role>), Error> {
-    let named = fields::text(request.body, "role")?.filter(|name| !name.is_empty());
+    let named = named.filter(|name| !name.is_empty());
     let named = named.unwrap_or_else(|| config.default_role.clone());
     if named.is_empty() {
         return Err(Error::invalid("missing role"));

@@ -13,16 +13,17 @@ mod oidc;
 mod provider;
 mod provider_config;
 mod role;
-mod schema;
 pub mod service_role;
 #[cfg(test)]
 mod tests;
 
 use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubject};
+use conclave_access::old_names::AllOldFields;
+use conclave_access::params::TokenRequest;
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
-use conclave_kernel::Operation::{Delete, List, Read, Write};
+use conclave_api::auth::{JwtLogin, OidcAuthUrl, OidcAuthUrlRequest, OidcPoll};
+use conclave_kernel::Operation::{Read, Write};
 use conclave_kernel::backend::endpoint::{on, with_effects};
-use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{Class, Endpoint, RecordType};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::crypto::Kind;
@@ -31,12 +32,13 @@ use conclave_kernel::reference::Reference;
 use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, MountTable, PlanOutcome, Request};
 
+use self::config::{ConfigRequest, ConfigResponse};
 pub use self::config::{since_format, trust_issuer};
 pub use self::device::is_pending;
-use self::role::Role;
+use self::oidc::{Callback, CallbackQuery, PostedCode};
+use self::role::{Role, RoleRequest};
 use crate::outcome::LoginOutcome;
-use crate::schema::{OLD_CIDRS, OLD_PERIOD, OLD_TTLS, OLD_USES, TOKEN};
-use crate::{named, objects};
+use crate::{named, objects, rows};
 
 /// With the name that it is mounted by.
 pub struct Jwt(pub Method);
@@ -51,14 +53,15 @@ const ENDPOINTS: &[Endpoint] = &[
             LoginOutcome::of(login::login(ctx, mount, kind(mount)?, request))?.complete(ctx, mount, request)
         })],
     )
-    .unchecked_fields(&[schema::LOGIN])
+    .unchecked_fields(&[JwtLogin::FIELDS])
     .open(),
     Endpoint::new(
         "oidc/auth_url",
         "Return the URL for a login at the OpenID Connect provider.",
-        &[with_effects(Write, |ctx, mount, request| PlanOutcome::of(oidc::auth_url(ctx, mount, request)))],
+        &[with_effects(Write, |ctx, mount, request| PlanOutcome::of(oidc::auth_url(ctx, mount, request)))
+            .returns::<OidcAuthUrl>()],
     )
-    .unchecked_fields(&[schema::AUTH_URL])
+    .unchecked_fields(&[OidcAuthUrlRequest::FIELDS])
     .open(),
     Endpoint::new(
         CALLBACK,
@@ -67,11 +70,11 @@ const ENDPOINTS: &[Endpoint] = &[
             with_effects(Read, |ctx, mount, request| {
                 oidc::callback(ctx, mount, kind(mount)?, request)?.complete(ctx, mount, request)
             }),
-            on(Write, |ctx, mount, request| oidc::posted(ctx, mount, request)),
+            on(Write, |ctx, mount, request| oidc::posted(ctx, mount, request)).returns::<PostedCode>(),
         ],
     )
-    .unchecked_fields(&[schema::CALLBACK])
-    .parameters(&[schema::CALLBACK, schema::NONCE])
+    .unchecked_fields(&[Callback::FIELDS])
+    .parameters(&[CallbackQuery::FIELDS])
     .open(),
     Endpoint::new(
         oidc::POLL,
@@ -80,33 +83,29 @@ const ENDPOINTS: &[Endpoint] = &[
             oidc::callback(ctx, mount, kind(mount)?, request)?.complete(ctx, mount, request)
         })],
     )
-    .unchecked_fields(&[schema::POLL, schema::NONCE])
+    .unchecked_fields(&[OidcPoll::FIELDS])
     .open(),
     Endpoint::new(
         "config",
         "Read or change the trusted issuer or OpenID Connect provider.",
         &[
-            with_effects(Read, |ctx, mount, request| PlanOutcome::of(config::read(ctx, mount, request))),
+            with_effects(Read, |ctx, mount, request| PlanOutcome::of(config::read(ctx, mount, request)))
+                .returns::<ConfigResponse>(),
             with_effects(Write, |ctx, mount, request| PlanOutcome::of(config::write(ctx, mount, request))),
         ],
     )
-    .fields(&[schema::CONFIG]),
-    Endpoint::new(
-        "role",
-        "List roles.",
-        &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))],
-    )
-    .parameters(&[PAGE]),
+    .fields(&[ConfigRequest::FIELDS]),
+    rows::list_roles::<Role>("role"),
     Endpoint::new(
         "role/{name}",
         "Create, read, update or delete a role.",
         &[
-            on(Read, |ctx, mount, request| named::read(ctx, mount, request, |role: Role| role.show())),
+            rows::read::<Role>(),
             on(Write, |ctx, mount, request| role::write(ctx, mount, &named::in_path(request)?, request.body)),
-            on(Delete, |ctx, mount, request| named::delete::<Role>(ctx, mount, &named::in_path(request)?)),
+            rows::delete::<Role>(),
         ],
     )
-    .fields(&[schema::ROLE, TOKEN, OLD_TTLS, OLD_PERIOD, OLD_CIDRS, OLD_USES]),
+    .fields(&[RoleRequest::FIELDS, TokenRequest::FIELDS, AllOldFields::FIELDS]),
 ];
 
 fn kind(mount: &Mount) -> Result<Method, Error> {
@@ -126,7 +125,7 @@ const RECORD_TYPES: &[RecordType] = &[
 
 const ROLE: ObjectType = ObjectType {
     patterns: objects::ROLE_PATTERNS,
-    read: |_, source| objects::role(source, Role::show),
+    read: objects::role::<Role>,
     put_back: service_role::put_back,
 };
 

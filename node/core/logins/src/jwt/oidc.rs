@@ -11,12 +11,15 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use conclave_access::login::AcceptedLogin;
 use conclave_access::token::Method;
+use conclave_api::auth::readers::exact_text;
+use conclave_api::auth::{OidcAuthUrl, OidcAuthUrlRequest, OidcPoll};
 use conclave_kernel::crypto::{Carried, Kind};
 use conclave_kernel::external_call::{Halt, URL_BYTES_MAX};
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, Stored, fields, stored};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, Stored, stored};
 use conclave_keys::jose::document::{FetchError, Library};
+use conclave_schema::input::bounded;
+use conclave_schema::{Invalid, Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 use url::Url;
@@ -56,6 +59,34 @@ const REFUSALS: [&str; 7] = [
     "server_error",
     "temporarily_unavailable",
 ];
+
+/// What the provider sends back, in a query or a form.
+#[derive(Request)]
+pub struct Callback {
+    /// The state that the provider has sent back.
+    #[api(required)]
+    state: String,
+    /// The authorization code.
+    #[api(secret)]
+    code: String,
+    /// The provider's error, in place of a code.
+    error: String,
+}
+
+#[derive(Request)]
+pub struct CallbackQuery {
+    #[api(flatten)]
+    callback: Callback,
+    /// The one that `oidc/auth_url` was given.
+    #[api(secret, with = exact_text)]
+    client_nonce: String,
+}
+
+#[derive(Response)]
+pub struct PostedCode {
+    code: String,
+    state: String,
+}
 
 /// A login that was started with `oidc/auth_url`. Its encrypted form is the `state` parameter, so
 /// that clients without a token store nothing in the cluster.
@@ -131,9 +162,10 @@ struct UsedState {}
 pub fn auth_url(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Halt> {
     let config = config::load(ctx, mount)?.ok_or_else(|| Error::invalid("could not load configuration"))?;
     let flow = Flow::of(&config.value)?;
-    let (role_name, role) = role_of(ctx, mount, &config.value, request)?;
-    let client_nonce = fields::bounded_text(request.body, "client_nonce", CLIENT_NONCE_BYTES_MAX)?;
-    let redirect_uri = fields::bounded_text(request.body, "redirect_uri", URL_BYTES_MAX)?;
+    let given = OidcAuthUrlRequest::parse(request.body)?;
+    let (role_name, role) = role_of(ctx, mount, &config.value, given.role)?;
+    let client_nonce = bounded(given.client_nonce, "client_nonce", CLIENT_NONCE_BYTES_MAX)?;
+    let redirect_uri = bounded(given.redirect_uri, "redirect_uri", URL_BYTES_MAX)?;
     let sent = LoginState {
         version: VERSION,
         mount_uuid: mount.uuid().to_owned(),
@@ -151,7 +183,7 @@ pub fn auth_url(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> 
     if sent.redirect_uri.is_empty() {
         return Err(Error::invalid("missing redirect_uri").into());
     }
-    let nowhere = || -> Plan { Reply::json(&json!({ "auth_url": "" })).into() };
+    let nowhere = || -> Plan { Reply::of(&OidcAuthUrl::default()).into() };
     if !is_allowed(&sent.redirect_uri, role.value.redirect_uris.as_deref().unwrap_or_default()) {
         return Ok(nowhere());
     }
@@ -173,7 +205,7 @@ pub fn auth_url(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> 
     if config.value.is_form_post() {
         url.query_pairs_mut().append_pair("response_mode", config::FORM_POST);
     }
-    Ok(Reply::json(&json!({ "auth_url": url.as_str() })).into())
+    Ok(Reply::of(&OidcAuthUrl { auth_url: url.into(), ..OidcAuthUrl::default() }).into())
 }
 
 fn begin_at_device(
@@ -192,9 +224,8 @@ fn begin_at_device(
     let device::Authorization { device_code, lifetime_s, mut shown } =
         device::authorize(flow.client, flow.authorities, &provider, role, request)?;
     let until_ms = ctx.now_ms.saturating_add(lifetime_s * 1_000);
-    shown["state"] =
-        LoginState { device_code, until_ms, redirect_uri: String::new(), ..sent }.seal(ctx).into();
-    Ok(Reply::json(&shown).into())
+    shown.state = Some(LoginState { device_code, until_ms, redirect_uri: String::new(), ..sent }.seal(ctx));
+    Ok(Reply::of(&shown).into())
 }
 
 fn complete(url: &mut Url, flow: &Flow<'_>, role: &Role, state: &str, sent: &LoginState) {
@@ -279,15 +310,16 @@ pub fn posted(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result
     if !config.value.is_form_post() {
         return Err(Error::Unsupported);
     }
-    let state = fields::bounded_text(request.body, "state", STATE_BYTES_MAX)?;
+    let given = Callback::parse(request.body)?;
+    let state = bounded(given.state, "state", STATE_BYTES_MAX)?;
     LoginState::open(ctx, mount, &state).ok_or_else(|| failed("Expired or missing OAuth state."))?;
-    expect_no_refusal(&fields::text(request.body, "error")?.unwrap_or_default())?;
-    let code = fields::bounded_text(request.body, "code", CODE_BYTES_MAX)?;
+    expect_no_refusal(&given.error)?;
+    let code = bounded(given.code, "code", CODE_BYTES_MAX)?;
     if code.is_empty() {
         return Err(failed("No code or id_token received."));
     }
     let warning = "the login is not complete yet: send code and state to this path with GET".to_owned();
-    Ok(Reply { warnings: vec![warning], ..Reply::json(&json!({ "code": code, "state": state })) }.into())
+    Ok(Reply { warnings: vec![warning], ..Reply::of(&PostedCode { code, state }) }.into())
 }
 
 /// Fails if the provider has sent an error code. Only known codes are repeated.
@@ -301,11 +333,13 @@ fn expect_no_refusal(error: &str) -> Result<(), Error> {
     Err(failed(known.copied().unwrap_or(unknown)))
 }
 
-/// A field of a poll, or a parameter of a callback.
-fn given<'r>(request: &Request<'r>, name: &str) -> &'r str {
-    let field = || request.body.get(name)?.as_str();
-    let given = if is_poll(request) { field() } else { request.query.first(name) };
-    given.unwrap_or_default()
+/// The parameters of a callback, or the fields of a poll in the same form.
+fn callback_in(request: &Request<'_>) -> Result<CallbackQuery, Invalid> {
+    if !is_poll(request) {
+        return CallbackQuery::parse(&request.query.first_fields());
+    }
+    let OidcPoll { state, client_nonce, error } = OidcPoll::parse(request.body)?;
+    Ok(CallbackQuery { callback: Callback { state, code: String::new(), error }, client_nonce })
 }
 
 fn is_poll(request: &Request<'_>) -> bool {
@@ -314,8 +348,9 @@ fn is_poll(request: &Request<'_>) -> bool {
 
 /// The started login in the request's `state`, if it is of the request's flow.
 fn sent(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Option<LoginState> {
-    let state = Some(given(request, "state")).filter(|state| state.len() <= STATE_BYTES_MAX)?;
-    LoginState::open(ctx, mount, state).filter(|sent| sent.is_device() == is_poll(request))
+    let state =
+        Some(callback_in(request).ok()?.callback.state).filter(|state| state.len() <= STATE_BYTES_MAX)?;
+    LoginState::open(ctx, mount, &state).filter(|sent| sent.is_device() == is_poll(request))
 }
 
 /// The role in the request's `state`.
@@ -337,14 +372,14 @@ fn finish(
     if sent.is_device() != role.value.is_device {
         return Err(failed("The role's callback_mode has changed.").into());
     }
-    let given = |name: &str| given(request, name);
-    expect_no_refusal(given("error"))?;
-    let is_same = sent.client_nonce.as_bytes().ct_eq(given("client_nonce").as_bytes());
+    let CallbackQuery { callback, client_nonce } = callback_in(request)?;
+    expect_no_refusal(&callback.error)?;
+    let is_same = sent.client_nonce.as_bytes().ct_eq(client_nonce.as_bytes());
     if !sent.client_nonce.is_empty() && !bool::from(is_same) {
         return Err(Error::invalid("invalid client_nonce").into());
     }
     expect_from(&role.value, request)?;
-    let code = if sent.is_device() { sent.device_code.as_str() } else { given("code") };
+    let code = if sent.is_device() { &sent.device_code } else { &callback.code };
     if code.is_empty() || code.len() > CODE_BYTES_MAX {
         return Err(failed("No code or id_token received.").into());
     }

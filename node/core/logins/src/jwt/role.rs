@@ -3,17 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_access::old_names::OldNames;
-use conclave_access::params::{TokenParams, lifetime_s};
+use conclave_access::params::{TokenParams, TokenSettings, lifetime_s};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::URL_BYTES_MAX;
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields};
+use conclave_kernel::{Context, Error, Mount, Plan};
 use conclave_keys::jose::{CLOCK_SKEW_S_MAX, LEEWAY_S_MAX, Leeways};
+use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::claims::{Comparison, listed};
 use super::github_actions::{GithubActions, keep_ids};
-use crate::named::{self, Named};
+use crate::named::{self, Named, Shown};
+use crate::setting;
 
 /// Maximum number of entries in a list or map.
 const ENTRIES_MAX: usize = 256;
@@ -37,6 +39,100 @@ pub enum RoleType {
     Jwt,
     /// At the OpenID Connect provider.
     Oidc,
+}
+
+#[derive(Request)]
+#[api(ignored = "name oauth2_metadata oidc_disable_confirmation token_policies_template_claims")]
+pub struct RoleRequest<'a> {
+    /// Logins in a browser, or with a token. Default, also in updates: `oidc`.
+    #[api(choice = "oidc jwt")]
+    role_type: Option<String>,
+    /// The claim that names the user's alias. A new role needs it.
+    #[api(bytes_max = TEXT_BYTES_MAX)]
+    user_claim: Option<String>,
+    /// Read `user_claim` as a JSON pointer.
+    user_claim_json_pointer: Option<bool>,
+    /// The claim that lists the user's groups.
+    #[api(bytes_max = TEXT_BYTES_MAX)]
+    groups_claim: Option<String>,
+    /// The claim `aud` must have one of these.
+    bound_audiences: Option<Vec<String>>,
+    /// The claim `sub` that tokens must have.
+    #[api(bytes_max = TEXT_BYTES_MAX)]
+    bound_subject: Option<String>,
+    #[api(flatten)]
+    claims: ClaimsRequest<'a>,
+    /// Where the provider may send users back to. The type `oidc` needs one.
+    allowed_redirect_uris: Option<Vec<String>>,
+    /// Scopes to ask for besides `openid`.
+    oidc_scopes: Option<Vec<String>>,
+    /// How long ago the user may have logged in at the provider. Default: any time.
+    #[api(duration)]
+    max_age: Option<i64>,
+    /// How long a token without `exp` is valid. Default: 150s.
+    #[api(duration)]
+    expiration_leeway: Option<i64>,
+    /// Without `nbf` and `iat`: how long before `exp` it works. Default: 150s.
+    #[api(duration)]
+    not_before_leeway: Option<i64>,
+    /// How far the issuer's clock may differ. Negative: not at all. Default: 1m.
+    #[api(duration)]
+    clock_skew_leeway: Option<i64>,
+    /// `device`: the device flow. Default, also in updates: `client`.
+    #[api(choice = "client device")]
+    callback_mode: Option<String>,
+    /// Between the polls of the device flow. Default: the provider's.
+    #[api(duration)]
+    poll_interval: Option<u64>,
+    #[api(hidden)]
+    verbose_oidc_logging: Option<bool>,
+}
+
+#[derive(Request)]
+struct ClaimsRequest<'a> {
+    /// Claims that tokens must have, each with a value or a list of allowed values.
+    bound_claims: Option<&'a Map<String, Value>>,
+    /// How they are compared. Default, also in updates: `string`.
+    #[api(choice = "string glob")]
+    bound_claims_type: Option<String>,
+    /// Claims to copy, each with its name in the token's metadata.
+    claim_mappings: Option<BTreeMap<String, String>>,
+}
+
+#[derive(Response)]
+pub struct RoleResponse {
+    #[api(flatten)]
+    token: TokenSettings,
+    allowed_redirect_uris: Option<Vec<String>>,
+    bound_audiences: Option<Vec<String>>,
+    bound_claims: Option<BTreeMap<String, Value>>,
+    bound_claims_type: String,
+    bound_subject: String,
+    callback_mode: String,
+    claim_mappings: Option<BTreeMap<String, String>>,
+    /// In seconds.
+    clock_skew_leeway: i64,
+    /// In seconds.
+    expiration_leeway: i64,
+    groups_claim: String,
+    /// In seconds.
+    max_age: u64,
+    /// In seconds.
+    not_before_leeway: i64,
+    oauth2_metadata: Option<Vec<String>>,
+    oidc_disable_confirmation: bool,
+    oidc_scopes: Option<Vec<String>>,
+    /// In seconds.
+    #[api(omit_empty)]
+    poll_interval: u64,
+    /// Of a project's service: the events of GitHub Actions whose jobs cannot log in.
+    #[api(omit_empty)]
+    refused_events: Option<Vec<String>>,
+    role_type: String,
+    token_policies_template_claims: bool,
+    user_claim: String,
+    user_claim_json_pointer: bool,
+    verbose_oidc_logging: bool,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -83,6 +179,46 @@ impl Named for Role {
     }
 }
 
+impl Shown for Role {
+    type Response = RoleResponse;
+
+    fn show(&self) -> RoleResponse {
+        let role_type = match self.role_type {
+            RoleType::Jwt => "jwt",
+            RoleType::Oidc => "oidc",
+        };
+        let bound_claims_type = match self.comparison {
+            Comparison::String => "string",
+            Comparison::Glob => "glob",
+        };
+        RoleResponse {
+            token: self.old_names.show(&self.params),
+            allowed_redirect_uris: self.redirect_uris.clone(),
+            bound_audiences: self.bound_audiences.clone(),
+            bound_claims: self.bound_claims.clone(),
+            bound_claims_type: bound_claims_type.to_owned(),
+            bound_subject: self.bound_subject.clone(),
+            callback_mode: if self.is_device { "device" } else { "client" }.to_owned(),
+            claim_mappings: self.claim_mappings.clone(),
+            clock_skew_leeway: self.leeways.clock_skew_s,
+            expiration_leeway: self.leeways.expiration_s,
+            groups_claim: self.groups_claim.clone(),
+            max_age: self.max_age_s,
+            not_before_leeway: self.leeways.not_before_s,
+            oauth2_metadata: None,
+            oidc_disable_confirmation: false,
+            oidc_scopes: self.scopes.clone(),
+            poll_interval: self.poll_interval_s,
+            refused_events: self.github_actions.as_ref().map(|checks| checks.refused_events.clone()),
+            role_type: role_type.to_owned(),
+            token_policies_template_claims: false,
+            user_claim: self.user_claim.clone(),
+            user_claim_json_pointer: self.user_claim_is_pointer,
+            verbose_oidc_logging: self.verbose_oidc_logging,
+        }
+    }
+}
+
 /// Creates or updates a role.
 pub fn write(
     ctx: &mut Context<'_>,
@@ -90,9 +226,8 @@ pub fn write(
     name: &str,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    let found = named::load::<Role>(ctx, mount.uuid(), name)?;
-    let revision = found.as_ref().map_or(0, |found| found.revision);
-    update(ctx, mount, name, (revision, found.map_or_else(Role::new, |found| found.value)), body)
+    let (role, revision) = named::load_or(ctx, mount.uuid(), name, Role::new)?;
+    update(ctx, mount, name, (revision, role), body)
 }
 
 pub fn update(
@@ -113,8 +248,7 @@ pub fn update(
                        issued tokens' max TTL value will be truncated";
         warnings.push(message.to_owned());
     }
-    let status = if warnings.is_empty() { 204 } else { 200 };
-    Ok(Plan { txn, reply: Reply { warnings, ..Reply::empty(status) } })
+    Ok(Plan { txn, reply: named::done(warnings) })
 }
 
 impl Role {
@@ -146,19 +280,20 @@ impl Role {
     /// Sets the fields that `body` has. `role_type`, `callback_mode` and `bound_claims_type` are reset to their
     /// defaults if `body` does not have them. A service's role keeps both types, which its project has chosen.
     fn apply(&mut self, body: &Map<String, Value>) -> Result<(), Error> {
-        self.role_type = match fields::text(body, "role_type")?.as_deref() {
+        let given = RoleRequest::parse(body)?;
+        self.role_type = match given.role_type.as_deref() {
             None if self.github_actions.is_some() => self.role_type,
             None | Some("" | "oidc") => RoleType::Oidc,
             Some("jwt") => RoleType::Jwt,
             Some(_) => return Err(Error::invalid("invalid 'role_type': it must be jwt or oidc")),
         };
         self.old_names.apply(&mut self.params, body, &OldNames::ALL)?;
-        for (name, seconds, max_s) in [
-            ("expiration_leeway", &mut self.leeways.expiration_s, LEEWAY_S_MAX),
-            ("not_before_leeway", &mut self.leeways.not_before_s, LEEWAY_S_MAX),
-            ("clock_skew_leeway", &mut self.leeways.clock_skew_s, CLOCK_SKEW_S_MAX),
+        for (name, given, seconds, max_s) in [
+            ("expiration_leeway", given.expiration_leeway, &mut self.leeways.expiration_s, LEEWAY_S_MAX),
+            ("not_before_leeway", given.not_before_leeway, &mut self.leeways.not_before_s, LEEWAY_S_MAX),
+            ("clock_skew_leeway", given.clock_skew_leeway, &mut self.leeways.clock_skew_s, CLOCK_SKEW_S_MAX),
         ] {
-            match fields::duration_s(body, name)? {
+            match given {
                 Some(given) if given > max_s => {
                     return Err(Error::invalid(format!("{name} is at most {max_s} seconds")));
                 }
@@ -166,54 +301,44 @@ impl Role {
                 None => {}
             }
         }
-        for (name, list) in [
-            ("bound_audiences", &mut self.bound_audiences),
-            ("oidc_scopes", &mut self.scopes),
-            ("allowed_redirect_uris", &mut self.redirect_uris),
+        for (name, given, list) in [
+            ("bound_audiences", given.bound_audiences, &mut self.bound_audiences),
+            ("oidc_scopes", given.oidc_scopes, &mut self.scopes),
+            ("allowed_redirect_uris", given.allowed_redirect_uris, &mut self.redirect_uris),
         ] {
-            if let Some(given) = fields::texts(body, name)? {
+            if let Some(given) = given {
                 if given.len() > ENTRIES_MAX || given.iter().any(|text| text.len() > URL_BYTES_MAX) {
                     return Err(Error::invalid(format!("{name} has too many or too long entries")));
                 }
                 *list = Some(given);
             }
         }
-        for (name, text) in [
-            ("bound_subject", &mut self.bound_subject),
-            ("user_claim", &mut self.user_claim),
-            ("groups_claim", &mut self.groups_claim),
-        ] {
-            if body.contains_key(name) {
-                *text = fields::bounded_text(body, name, TEXT_BYTES_MAX)?;
-            }
-        }
-        if let Some(is_pointer) = fields::boolean(body, "user_claim_json_pointer")? {
-            self.user_claim_is_pointer = is_pointer;
-        }
-        if let Some(verbose) = fields::boolean(body, "verbose_oidc_logging")? {
-            self.verbose_oidc_logging = verbose;
-        }
-        if let Some(max_age_s) = fields::duration_s(body, "max_age")? {
+        setting::update(&mut self.bound_subject, given.bound_subject);
+        setting::update(&mut self.user_claim, given.user_claim);
+        setting::update(&mut self.groups_claim, given.groups_claim);
+        setting::update(&mut self.user_claim_is_pointer, given.user_claim_json_pointer);
+        setting::update(&mut self.verbose_oidc_logging, given.verbose_oidc_logging);
+        if let Some(max_age_s) = given.max_age {
             self.max_age_s = lifetime_s(max_age_s, "max_age")?;
         }
-        self.is_device = match fields::text(body, "callback_mode")?.as_deref() {
+        self.is_device = match given.callback_mode.as_deref() {
             None | Some("" | "client") => false,
             Some("device") => true,
             Some(_) => return Err(Error::invalid("callback_mode can only be client or device")),
         };
-        self.poll_interval_s = fields::seconds(body, "poll_interval")?.unwrap_or(self.poll_interval_s);
-        self.apply_claims(body)?;
+        self.poll_interval_s = given.poll_interval.unwrap_or(self.poll_interval_s);
+        self.apply_claims(given.claims)?;
         FIXED.iter().try_for_each(|(name, values)| fixed(body, name, values))
     }
 
-    fn apply_claims(&mut self, body: &Map<String, Value>) -> Result<(), Error> {
-        self.comparison = match fields::text(body, "bound_claims_type")?.as_deref() {
+    fn apply_claims(&mut self, given: ClaimsRequest<'_>) -> Result<(), Error> {
+        self.comparison = match given.bound_claims_type.as_deref() {
             None if self.github_actions.is_some() => self.comparison,
             None | Some("string") => Comparison::String,
             Some("glob") => Comparison::Glob,
             Some(_) => return Err(Error::invalid("invalid 'bound_claims_type': it must be string or glob")),
         };
-        if let Some(bound) = fields::object(body, "bound_claims")? {
+        if let Some(bound) = given.bound_claims {
             if bound.len() > ENTRIES_MAX {
                 return Err(Error::invalid(format!("bound_claims has at most {ENTRIES_MAX} entries")));
             }
@@ -224,7 +349,7 @@ impl Role {
             self.bound_claims =
                 Some(bound.iter().map(|(name, value)| (name.clone(), value.clone())).collect());
         }
-        if let Some(mappings) = fields::pairs(body, "claim_mappings")? {
+        if let Some(mappings) = given.claim_mappings {
             let mut targets = BTreeSet::new();
             for target in mappings.values() {
                 if target == RESERVED_METADATA {
@@ -279,44 +404,6 @@ impl Role {
     pub fn scope(&self) -> String {
         let scopes = self.scopes.iter().flatten().map(String::as_str).filter(|scope| *scope != "openid");
         std::iter::once("openid").chain(scopes).collect::<Vec<_>>().join(" ")
-    }
-
-    pub fn show(&self) -> Map<String, Value> {
-        let own = json!({
-            "allowed_redirect_uris": self.redirect_uris,
-            "bound_audiences": self.bound_audiences,
-            "bound_claims": self.bound_claims,
-            "bound_claims_type": self.comparison,
-            "bound_subject": self.bound_subject,
-            "callback_mode": if self.is_device { "device" } else { "client" },
-            "claim_mappings": self.claim_mappings,
-            "clock_skew_leeway": self.leeways.clock_skew_s,
-            "expiration_leeway": self.leeways.expiration_s,
-            "groups_claim": self.groups_claim,
-            "max_age": self.max_age_s,
-            "not_before_leeway": self.leeways.not_before_s,
-            "oauth2_metadata": Value::Null,
-            "oidc_disable_confirmation": false,
-            "oidc_scopes": self.scopes,
-            "role_type": self.role_type,
-            "token_policies_template_claims": false,
-            "user_claim": self.user_claim,
-            "user_claim_json_pointer": self.user_claim_is_pointer,
-            "verbose_oidc_logging": self.verbose_oidc_logging,
-        });
-        let mut shown = Map::new();
-        self.params.show(&mut shown);
-        self.old_names.show(&mut shown);
-        if self.poll_interval_s > 0 {
-            shown.insert("poll_interval".to_owned(), self.poll_interval_s.into());
-        }
-        if let Some(checks) = &self.github_actions {
-            shown.insert("refused_events".to_owned(), json!(checks.refused_events));
-        }
-        if let Value::Object(own) = own {
-            shown.extend(own);
-        }
-        shown
     }
 }
 

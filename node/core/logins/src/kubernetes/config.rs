@@ -4,15 +4,15 @@ use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::{Halt, holds_authorities, is_secret, is_url};
 use conclave_kernel::object::ObjectType;
 use conclave_kernel::restore::Merge;
-use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Request, Stored, fields, format, stored};
+use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Request, Stored, format, stored};
 use conclave_keys::jose::Key;
+use conclave_schema::{Request, Response, lenient};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
 use url::Url;
+use zeroize::Zeroizing;
 
 use super::access::Access;
 use super::keys;
-
 use crate::objects::{self, keep};
 
 /// Version of the record's form: every field that came later has a default.
@@ -23,7 +23,53 @@ const KEYS_MAX: usize = 32;
 const PEM_BYTES_MAX: usize = 64 * 1024;
 /// Longest other text, in bytes.
 const TEXT_BYTES_MAX: usize = 2_048;
-const ANNOTATIONS: &str = "use_annotations_as_alias_metadata";
+
+#[derive(Request)]
+pub struct ConfigRequest {
+    /// The API server: a URL, a host, or `HOST:PORT`.
+    #[api(required, bytes_max = TEXT_BYTES_MAX)]
+    kubernetes_host: String,
+    /// Its authorities, in PEM. Default: those of the node's pod.
+    #[api(bytes_max = PEM_BYTES_MAX)]
+    kubernetes_ca_cert: String,
+    /// The token that asks for reviews. Default: the pod's, or else the caller's.
+    #[api(bytes_max = PEM_BYTES_MAX)]
+    token_reviewer_jwt: Zeroizing<String>,
+    /// Take neither authorities nor a token from the node's pod.
+    disable_local_ca_jwt: bool,
+    /// Public keys that tokens must be signed by, each in PEM.
+    #[api(with = lenient::pems)]
+    pem_keys: Vec<String>,
+    /// Where Kubernetes publishes these keys.
+    #[api(bytes_max = TEXT_BYTES_MAX)]
+    jwks_url: String,
+    /// Trust a valid signature alone. Default: true with `jwks_url`.
+    disable_token_review: Option<bool>,
+    /// The claim `iss` that tokens must have, if that is checked.
+    #[api(bytes_max = TEXT_BYTES_MAX)]
+    issuer: String,
+    /// Do not check it. Default: true if tokens are reviewed.
+    disable_iss_validation: Option<bool>,
+    /// The alias gets the account's annotations `vault.hashicorp.com/alias-metadata-NAME`.
+    use_annotations_as_alias_metadata: bool,
+}
+
+#[derive(Response)]
+pub struct ConfigResponse {
+    disable_iss_validation: bool,
+    disable_local_ca_jwt: bool,
+    issuer: String,
+    kubernetes_ca_cert: String,
+    kubernetes_host: String,
+    pem_keys: Vec<String>,
+    token_reviewer_jwt_set: bool,
+    #[api(omit_empty)]
+    disable_token_review: Option<bool>,
+    #[api(omit_empty)]
+    jwks_url: Option<String>,
+    #[api(omit_empty)]
+    use_annotations_as_alias_metadata: bool,
+}
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Config {
@@ -97,33 +143,29 @@ pub const OBJECT: ObjectType = ObjectType {
 /// The settings, without the token.
 pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
     let config = load(ctx, mount)?.ok_or(Error::NotFound)?.value;
-    Ok(Reply::json(&show(&config)).into())
+    Ok(Reply::of(&show(&config)).into())
 }
 
-fn show(config: &Config) -> Value {
-    let mut shown = json!({
-        "disable_iss_validation": !config.checks_issuer,
-        "disable_local_ca_jwt": config.disable_local_ca_jwt,
-        "issuer": config.issuer,
-        "kubernetes_ca_cert": config.ca_cert,
-        "kubernetes_host": config.host,
-        "pem_keys": config.pem_keys,
-        "token_reviewer_jwt_set": !config.reviewer_token.is_empty(),
-    });
-    if config.disable_token_review || !config.jwks_url.is_empty() {
-        shown["disable_token_review"] = config.disable_token_review.into();
-        shown["jwks_url"] = config.jwks_url.as_str().into();
+fn show(config: &Config) -> ConfigResponse {
+    let has_either = config.disable_token_review || !config.jwks_url.is_empty();
+    ConfigResponse {
+        disable_iss_validation: !config.checks_issuer,
+        disable_local_ca_jwt: config.disable_local_ca_jwt,
+        issuer: config.issuer.clone(),
+        kubernetes_ca_cert: config.ca_cert.clone(),
+        kubernetes_host: config.host.clone(),
+        pem_keys: config.pem_keys.clone(),
+        token_reviewer_jwt_set: !config.reviewer_token.is_empty(),
+        disable_token_review: has_either.then_some(config.disable_token_review),
+        jwks_url: has_either.then(|| config.jwks_url.clone()),
+        use_annotations_as_alias_metadata: config.uses_annotations,
     }
-    if config.uses_annotations {
-        shown[ANNOTATIONS] = true.into();
-    }
-    shown
 }
 
 /// Replaces the settings. Missing ones must be available from the pod that this node runs in.
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Halt> {
     let revision = load(ctx, mount)?.map_or(0, |found| found.revision);
-    let mut config = Config::of(request.body)?;
+    let mut config = Config::of(ConfigRequest::parse(request.body)?)?;
     // Logins at earlier releases would take the metadata away again.
     config.uses_annotations &= ctx.view.format() >= format::HISTORY;
     if !config.disable_token_review || keys::is_at_cluster(&config) {
@@ -165,17 +207,17 @@ impl Config {
         url_of(&self.host)
     }
 
-    fn of(body: &Map<String, Value>) -> Result<Self, Error> {
-        let host = fields::bounded_text(body, "kubernetes_host", TEXT_BYTES_MAX)?;
+    fn of(given: ConfigRequest) -> Result<Self, Error> {
+        let host = given.kubernetes_host;
         if host.is_empty() {
             return Err(Error::invalid("no host provided"));
         }
-        let ca_cert = fields::bounded_text(body, "kubernetes_ca_cert", PEM_BYTES_MAX)?;
-        let disable_local_ca_jwt = fields::boolean(body, "disable_local_ca_jwt")?.unwrap_or(false);
+        let ca_cert = given.kubernetes_ca_cert;
+        let disable_local_ca_jwt = given.disable_local_ca_jwt;
         if disable_local_ca_jwt && ca_cert.is_empty() {
             return Err(Error::invalid("kubernetes_ca_cert must be given when disable_local_ca_jwt is true"));
         }
-        let pem_keys = fields::pems(body, "pem_keys")?;
+        let pem_keys = given.pem_keys;
         if pem_keys.len() > KEYS_MAX || pem_keys.iter().any(|pem| pem.len() > PEM_BYTES_MAX) {
             return Err(Error::invalid(format!(
                 "pem_keys has at most {KEYS_MAX} keys of {PEM_BYTES_MAX} bytes"
@@ -184,12 +226,11 @@ impl Config {
         for pem in &pem_keys {
             Key::of_pem(pem).map_err(Error::invalid)?;
         }
-        let jwks_url = fields::bounded_text(body, "jwks_url", TEXT_BYTES_MAX)?;
+        let jwks_url = given.jwks_url;
         if !jwks_url.is_empty() && (!is_url(&jwks_url) || Url::parse(&jwks_url).is_err()) {
             return Err(Error::invalid("jwks_url must be a URL"));
         }
-        let disable_token_review =
-            fields::boolean(body, "disable_token_review")?.unwrap_or(!jwks_url.is_empty());
+        let disable_token_review = given.disable_token_review.unwrap_or(!jwks_url.is_empty());
         check_keys(&pem_keys, &jwks_url, disable_token_review)?;
         if disable_token_review && Url::parse(&jwks_url).is_ok_and(|url| !is_secret(&url)) {
             return Err(Error::invalid(
@@ -197,9 +238,8 @@ impl Config {
                  logins as any service account",
             ));
         }
-        let issuer = fields::bounded_text(body, "issuer", TEXT_BYTES_MAX)?;
-        let disable_iss_validation =
-            fields::boolean(body, "disable_iss_validation")?.unwrap_or(!disable_token_review);
+        let issuer = given.issuer;
+        let disable_iss_validation = given.disable_iss_validation.unwrap_or(!disable_token_review);
         if disable_token_review && !disable_iss_validation && issuer.is_empty() {
             return Err(Error::invalid(
                 "issuer must be set when the cluster does not review tokens: it is the issuer in the \
@@ -216,16 +256,14 @@ impl Config {
             version: VERSION,
             host,
             ca_cert,
-            reviewer_token: fields::bounded_text(body, "token_reviewer_jwt", PEM_BYTES_MAX)?
-                .trim()
-                .to_owned(),
+            reviewer_token: given.token_reviewer_jwt.trim().to_owned(),
             pem_keys,
             jwks_url,
             disable_token_review,
             issuer,
             checks_issuer: !disable_iss_validation,
             disable_local_ca_jwt,
-            uses_annotations: fields::boolean(body, ANNOTATIONS)?.unwrap_or(false),
+            uses_annotations: given.use_annotations_as_alias_metadata,
         })
     }
 }

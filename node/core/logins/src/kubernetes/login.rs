@@ -6,21 +6,20 @@ use conclave_access::login::{Accepted, AcceptedLogin, plan_login};
 use conclave_access::method;
 use conclave_access::params::is_within;
 use conclave_access::token::{LoginOrigin, Method};
+use conclave_api::auth::KubernetesLogin;
 use conclave_kernel::external_call::{ExternalResponses, Halt};
-use conclave_kernel::fields::{self, body_warnings, glob};
+use conclave_kernel::fields::{body_warnings, glob};
 use conclave_kernel::{Context, Error, Mount, Request};
 use conclave_keys::jose::{Algorithm, Compact, Expected, Leeways, Verified, verify_by};
-use serde_json::{Map, Value};
-use zeroize::Zeroizing;
 
 use super::access::Access;
 use super::account::Account;
 use super::config::{self, Config};
 use super::keys::keys;
 use super::role::{self, AliasSource, Role};
-use super::schema::LOGIN;
 use super::{annotations, review};
 use crate::named;
+use crate::setting::required;
 
 const MS_PER_S: u64 = 1_000;
 /// The signature algorithms of Kubernetes clusters.
@@ -39,8 +38,9 @@ const ALGORITHMS: [Algorithm; 6] = [
 /// [`Halt::Blocked`]: the cluster must be asked first. [`Error::Invalid`], [`Error::Refused`],
 /// [`Error::Denied`]: the login is refused.
 pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<AcceptedLogin, Halt> {
-    let named = field(request.body, "role")?;
-    let token = fields::jwt(request.body, "jwt")?.ok_or_else(|| Error::invalid("missing jwt"))?;
+    let given = KubernetesLogin::parse(request.body)?;
+    let named = required(given.role, "role")?;
+    let token = required(given.jwt, "jwt")?;
     let name = method::subject(&named).map_err(|_| Error::invalid("no role has such a name"))?;
     let role = named::load::<role::Role>(ctx, mount.uuid(), &name)?;
     let role = role.ok_or_else(|| Error::invalid(format!("invalid role name {:?}", named.as_str())))?;
@@ -59,11 +59,6 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     plan.txn.require(config::key(ctx.barrier, mount.uuid()), config.revision);
     plan.txn.require(named::key::<role::Role>(ctx, mount.uuid(), &name), role.revision);
     Ok(plan)
-}
-
-fn field(body: &Map<String, Value>, name: &str) -> Result<Zeroizing<String>, Error> {
-    let given = fields::text(body, name)?.map(Zeroizing::new).filter(|text| !text.is_empty());
-    given.ok_or_else(|| Error::invalid(format!("missing {name}")))
 }
 
 /// Checks that the cluster confirms the token.
@@ -180,7 +175,7 @@ fn accept(
         bound_cidrs: &[],
         path: request.full_path,
         from: request.from,
-        warnings: body_warnings(request.body, &[LOGIN]),
+        warnings: body_warnings(request.body, &[KubernetesLogin::FIELDS]),
     };
     plan_login(ctx, mount, accepted)
 }

@@ -9,15 +9,16 @@ mod keys;
 mod login;
 mod review;
 mod role;
-mod schema;
 #[cfg(test)]
 mod tests;
 
 use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubject};
+use conclave_access::old_names::AllOldFields;
+use conclave_access::params::TokenRequest;
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
-use conclave_kernel::Operation::{Delete, List, Read, Write};
+use conclave_api::auth::KubernetesLogin;
+use conclave_kernel::Operation::{Read, Write};
 use conclave_kernel::backend::endpoint::{on, with_effects};
-use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{Class, Endpoint, RecordType};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::crypto::Kind;
@@ -25,10 +26,10 @@ use conclave_kernel::object::{self, ObjectType};
 use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
 
-use self::role::Role;
+use self::config::{ConfigRequest, ConfigResponse};
+use self::role::{Role, RoleRequest};
 use crate::outcome::LoginOutcome;
-use crate::schema::{OLD_CIDRS, OLD_PERIOD, OLD_TTLS, OLD_USES, TOKEN};
-use crate::{named, objects};
+use crate::{named, objects, rows};
 
 pub struct Kubernetes;
 
@@ -40,33 +41,28 @@ const ENDPOINTS: &[Endpoint] = &[
             LoginOutcome::of(login::login(ctx, mount, request))?.complete(ctx, mount, request)
         })],
     )
-    .unchecked_fields(&[schema::LOGIN])
+    .unchecked_fields(&[KubernetesLogin::FIELDS])
     .open(),
     Endpoint::new(
         "config",
         "Read or change how to reach the Kubernetes cluster, and how tokens are verified.",
         &[
-            on(Read, |ctx, mount, _| config::read(ctx, mount)),
+            on(Read, |ctx, mount, _| config::read(ctx, mount)).returns::<ConfigResponse>(),
             with_effects(Write, |ctx, mount, request| PlanOutcome::of(config::write(ctx, mount, request))),
         ],
     )
-    .fields(&[schema::CONFIG]),
-    Endpoint::new(
-        "role",
-        "List roles.",
-        &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))],
-    )
-    .parameters(&[PAGE]),
+    .fields(&[ConfigRequest::FIELDS]),
+    rows::list_roles::<Role>("role"),
     Endpoint::new(
         "role/{name}",
         "Create, read, update or delete a role.",
         &[
-            on(Read, |ctx, mount, request| named::read(ctx, mount, request, |role: Role| role.show())),
+            rows::read::<Role>(),
             on(Write, |ctx, mount, request| role::write(ctx, mount, &named::in_path(request)?, request.body)),
-            on(Delete, |ctx, mount, request| named::delete::<Role>(ctx, mount, &named::in_path(request)?)),
+            rows::delete::<Role>(),
         ],
     )
-    .fields(&[schema::ROLE, TOKEN, OLD_TTLS, OLD_PERIOD, OLD_CIDRS, OLD_USES]),
+    .fields(&[RoleRequest::FIELDS, TokenRequest::FIELDS, AllOldFields::FIELDS]),
 ];
 
 const RECORD_TYPES: &[RecordType] = &[
@@ -81,7 +77,7 @@ const RECORD_TYPES: &[RecordType] = &[
 
 const ROLE: ObjectType = ObjectType {
     patterns: objects::ROLE_PATTERNS,
-    read: |_, source| objects::role(source, Role::show),
+    read: objects::role::<Role>,
     put_back: object::put_unchanged,
 };
 

@@ -1,13 +1,15 @@
 //! Roles: which service accounts can log in, and the settings of their tokens.
 
 use conclave_access::old_names::OldNames;
-use conclave_access::params::TokenParams;
+use conclave_access::params::{TokenParams, TokenSettings};
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply};
+use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
-use crate::named::{self, Named};
+use crate::named::{self, Named, Shown};
+use crate::setting::update;
 
 /// Entries of a list at most.
 const ENTRIES_MAX: usize = 256;
@@ -29,6 +31,35 @@ pub enum AliasSource {
     /// The account's namespace and name.
     #[serde(rename = "serviceaccount_name")]
     Name,
+}
+
+#[derive(Request)]
+#[api(ignored = "name")]
+pub struct RoleRequest {
+    /// Accounts that may log in, or `*`. A new role needs it.
+    bound_service_account_names: Option<Vec<String>>,
+    /// Their namespaces, or `*`. A new role needs it.
+    bound_service_account_namespaces: Option<Vec<String>>,
+    /// The audience that tokens must have. Default: any.
+    #[api(bytes_max = TEXT_BYTES_MAX)]
+    audience: Option<String>,
+    /// What names the alias. Default: `serviceaccount_uid`.
+    #[api(choice = "serviceaccount_uid serviceaccount_name")]
+    alias_name_source: Option<String>,
+    #[api(hidden, bytes_max = TEXT_BYTES_MAX)]
+    bound_service_account_namespace_selector: String,
+}
+
+#[derive(Response)]
+pub struct RoleResponse {
+    #[api(flatten)]
+    token: TokenSettings,
+    alias_name_source: String,
+    #[api(omit_empty)]
+    audience: String,
+    bound_service_account_names: Vec<String>,
+    bound_service_account_namespaces: Vec<String>,
+    bound_service_account_namespace_selector: String,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -54,6 +85,25 @@ impl Named for Role {
     }
 }
 
+impl Shown for Role {
+    type Response = RoleResponse;
+
+    fn show(&self) -> RoleResponse {
+        let alias_name_source = match self.alias_source {
+            AliasSource::Uid => "serviceaccount_uid",
+            AliasSource::Name => "serviceaccount_name",
+        };
+        RoleResponse {
+            token: self.old_names.show(&self.params),
+            alias_name_source: alias_name_source.to_owned(),
+            audience: self.audience.clone(),
+            bound_service_account_names: self.names.clone(),
+            bound_service_account_namespaces: self.namespaces.clone(),
+            bound_service_account_namespace_selector: String::new(),
+        }
+    }
+}
+
 /// Creates or updates a role.
 pub fn write(
     ctx: &mut Context<'_>,
@@ -61,9 +111,7 @@ pub fn write(
     name: &str,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    let found = named::load::<Role>(ctx, mount.uuid(), name)?;
-    let revision = found.as_ref().map_or(0, |found| found.revision);
-    let mut role = found.map_or_else(Role::new, |found| found.value);
+    let (mut role, revision) = named::load_or(ctx, mount.uuid(), name, Role::new)?;
     role.apply(body)?;
     let txn = named::put(ctx, mount, name, revision, &role)?;
     if role.params.max_ttl_s <= mount.effective_max_lease_s() {
@@ -88,18 +136,15 @@ impl Role {
     }
 
     fn apply(&mut self, body: &Map<String, Value>) -> Result<(), Error> {
+        let given = RoleRequest::parse(body)?;
         self.old_names.apply(&mut self.params, body, &OldNames::ALL)?;
-        if let Some(names) = fields::texts(body, NAMES)? {
-            self.names = names;
-        }
+        update(&mut self.names, given.bound_service_account_names);
         if self.names.is_empty() {
             return Err(Error::invalid(format!("{NAMES:?} can not be empty")));
         }
         alone(&self.names)?;
-        if let Some(namespaces) = fields::texts(body, NAMESPACES)? {
-            self.namespaces = namespaces;
-        }
-        if !fields::bounded_text(body, SELECTOR, TEXT_BYTES_MAX)?.is_empty() {
+        update(&mut self.namespaces, given.bound_service_account_namespaces);
+        if !given.bound_service_account_namespace_selector.is_empty() {
             return Err(Error::invalid(format!("{SELECTOR} is not supported")));
         }
         if self.namespaces.is_empty() {
@@ -108,10 +153,8 @@ impl Role {
             )));
         }
         alone(&self.namespaces)?;
-        if body.contains_key("audience") {
-            self.audience = fields::bounded_text(body, "audience", TEXT_BYTES_MAX)?;
-        }
-        match fields::text(body, "alias_name_source")?.as_deref() {
+        update(&mut self.audience, given.audience);
+        match given.alias_name_source.as_deref() {
             None => {}
             Some("serviceaccount_uid") => self.alias_source = AliasSource::Uid,
             Some("serviceaccount_name") => self.alias_source = AliasSource::Name,
@@ -122,25 +165,6 @@ impl Role {
             }
         }
         Ok(())
-    }
-
-    pub fn show(&self) -> Map<String, Value> {
-        let own = json!({
-            "alias_name_source": self.alias_source,
-            NAMES: self.names,
-            NAMESPACES: self.namespaces,
-            SELECTOR: "",
-        });
-        let mut shown = Map::new();
-        self.params.show(&mut shown);
-        self.old_names.show(&mut shown);
-        if let Value::Object(own) = own {
-            shown.extend(own);
-        }
-        if !self.audience.is_empty() {
-            shown.insert("audience".to_owned(), self.audience.clone().into());
-        }
-        shown
     }
 }
 

@@ -1,22 +1,25 @@
 //! The settings of a mount: where the directory is, and how users and groups are found in it.
 
 use conclave_access::old_names::OldNames;
-use conclave_access::params::TokenParams;
+use conclave_access::params::{TokenParams, TokenSettings};
 use conclave_access::token::Method;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::holds_authorities;
 use conclave_kernel::object::ObjectType;
 use conclave_kernel::restore::Merge;
-use conclave_kernel::{Context, Error, Mount, Plan, Request, fields};
+use conclave_kernel::{Context, Error, Mount, Plan, Request};
+use conclave_schema::Response;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::Value;
 use url::Url;
 
+use super::config_request::ConfigRequest;
 use super::filter::{Filter, is_attribute};
 use crate::mapping::Rules;
-use crate::named::{self, Named};
+use crate::named::{self, Named, Shown};
 use crate::objects::{self, keep};
-use crate::platform::{self, CONFIG};
+use crate::platform::CONFIG;
+use crate::setting::update;
 
 const USER_FILTER: &str = "({{.UserAttr}}={{.Username}})";
 const GROUP_FILTER: &str = "(|(memberUid={{.Username}})(member={{.UserDN}})(uniqueMember={{.UserDN}}))";
@@ -26,6 +29,15 @@ const TLS_VERSIONS: [&str; 4] = ["tls10", "tls11", "tls12", "tls13"];
 const URLS_MAX: usize = 16;
 /// Longest setting, in bytes.
 const TEXT_BYTES_MAX: usize = 64 * 1024;
+
+#[derive(Response)]
+pub struct ConfigResponse {
+    #[api(flatten)]
+    token: TokenSettings,
+    #[api(flatten)]
+    settings: Settings,
+    max_page_size: i64,
+}
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Config {
@@ -38,7 +50,7 @@ pub struct Config {
 }
 
 /// Under the names of the API, whose fields say what they mean.
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize, Response)]
 pub struct Settings {
     pub url: String,
     pub starttls: bool,
@@ -46,7 +58,9 @@ pub struct Settings {
     pub certificate: String,
     pub tls_min_version: String,
     tls_max_version: String,
+    /// In seconds.
     pub connection_timeout: u64,
+    /// In seconds.
     pub request_timeout: u64,
     pub binddn: String,
     pub discoverdn: bool,
@@ -84,6 +98,18 @@ impl Named for Config {
     }
 }
 
+impl Shown for Config {
+    type Response = ConfigResponse;
+
+    fn show(&self) -> ConfigResponse {
+        ConfigResponse {
+            token: self.params.show(),
+            settings: self.settings.clone(),
+            max_page_size: self.max_page_size,
+        }
+    }
+}
+
 pub const MERGE: Merge = Merge::With(|ctx, txn, difference| {
     objects::merge_settings(ctx, txn, difference, |config: &mut Config, present| {
         config.shares_account_with(&present) && keep(&mut config.secrets, present.secrets)
@@ -114,24 +140,23 @@ pub const OBJECT: ObjectType = ObjectType {
 
 /// With its revision. A mount without settings has the defaults.
 pub fn load(ctx: &Context<'_>, mount_uuid: &str) -> Result<(Config, u64), Error> {
-    let found = named::load::<Config>(ctx, mount_uuid, CONFIG)?;
-    Ok(found.map_or_else(|| (Config::new(), 0), |found| (found.value, found.revision)))
+    named::load_or(ctx, mount_uuid, CONFIG, Config::new)
 }
 
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let (body, (mut config, revision)) = (request.body, load(ctx, mount.uuid())?);
+    let body = request.body;
+    let (mut config, revision) = load(ctx, mount.uuid())?;
     if body.values().filter_map(Value::as_str).any(|text| text.len() > TEXT_BYTES_MAX) {
         return Err(Error::invalid(format!("a setting has at most {TEXT_BYTES_MAX} bytes")));
     }
-    config.settings = fields::merged(&config.settings, body)?;
-    config.secrets = fields::merged(&config.secrets, body)?;
-    config.max_page_size = fields::integer(body, "max_page_size")?.unwrap_or(config.max_page_size);
+    let given = ConfigRequest::parse(body)?;
+    let rotates = given.rotation_period > 0
+        || given.rotation_schedule.as_ref().is_some_and(|schedule| !schedule.is_empty());
+    config.apply(given);
     OldNames::default().apply(&mut config.params, body, &["policies"])?;
     config.settings.complete();
     config.check()?;
     let mut warnings = config.params.warnings(mount);
-    let rotates = fields::seconds(body, "rotation_period")?.is_some_and(|seconds| seconds > 0)
-        || named::in_field(request, "rotation_schedule").is_some();
     for (applies, warning) in [
         (rotates, "bindpass is not rotated here: change it in the directory, and write it again"),
         (!config.settings.deny_null_bind, "deny_null_bind has no effect: empty passwords are always refused"),
@@ -142,7 +167,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     ] {
         warnings.extend(applies.then(|| warning.to_owned()));
     }
-    Ok(Plan { txn: named::put(ctx, mount, CONFIG, revision, &config)?, reply: platform::done(warnings) })
+    Ok(Plan { txn: named::put(ctx, mount, CONFIG, revision, &config)?, reply: named::done(warnings) })
 }
 
 impl Settings {
@@ -181,6 +206,39 @@ impl Config {
         };
         settings.complete();
         Self { version: Self::VERSION, settings, ..Self::default() }
+    }
+
+    fn apply(&mut self, given: ConfigRequest) {
+        let Self { settings, secrets, max_page_size, .. } = self;
+        update(&mut settings.url, given.url);
+        update(&mut settings.starttls, given.starttls);
+        update(&mut settings.insecure_tls, given.insecure_tls);
+        update(&mut settings.certificate, given.certificate);
+        update(&mut settings.tls_min_version, given.tls_min_version);
+        update(&mut settings.tls_max_version, given.tls_max_version);
+        update(&mut settings.connection_timeout, given.connection_timeout);
+        update(&mut settings.request_timeout, given.request_timeout);
+        update(&mut settings.binddn, given.binddn);
+        update(&mut settings.discoverdn, given.discoverdn);
+        update(&mut settings.userdn, given.userdn);
+        update(&mut settings.userattr, given.userattr);
+        update(&mut settings.userfilter, given.userfilter);
+        update(&mut settings.upndomain, given.upndomain);
+        update(&mut settings.enable_samaccountname_login, given.enable_samaccountname_login);
+        update(&mut settings.username_as_alias, given.username_as_alias);
+        update(&mut settings.case_sensitive_names, given.case_sensitive_names);
+        update(&mut settings.deny_null_bind, given.deny_null_bind);
+        update(&mut settings.groupdn, given.groupdn);
+        update(&mut settings.groupattr, given.groupattr);
+        update(&mut settings.groupfilter, given.groupfilter);
+        update(&mut settings.anonymous_group_search, given.anonymous_group_search);
+        update(&mut settings.use_token_groups, given.use_token_groups);
+        update(&mut settings.use_pre111_group_cn_behavior, given.use_pre111_group_cn_behavior);
+        update(&mut settings.dereference_aliases, given.dereference_aliases);
+        update(&mut secrets.bindpass, given.bindpass);
+        update(&mut secrets.client_tls_cert, given.client_tls_cert);
+        update(&mut secrets.client_tls_key, given.client_tls_key);
+        update(max_page_size, given.max_page_size);
     }
 
     fn check(&self) -> Result<(), Error> {
@@ -263,12 +321,5 @@ impl Config {
     pub fn rules(&self) -> Rules<'_> {
         let is_case_sensitive = self.settings.case_sensitive_names;
         Rules { method: Method::Ldap, params: &self.params, is_case_sensitive, default_name: None }
-    }
-
-    pub fn show(&self) -> Map<String, Value> {
-        let mut shown = json!(self.settings).as_object().cloned().unwrap_or_default();
-        shown.insert("max_page_size".to_owned(), self.max_page_size.into());
-        self.params.show(&mut shown);
-        shown
     }
 }

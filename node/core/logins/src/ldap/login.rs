@@ -2,16 +2,15 @@
 
 use conclave_access::identity::entity_by_alias;
 use conclave_access::token::{LoginOrigin, TokenEntry};
+use conclave_api::auth::LdapLogin;
 use conclave_kernel::external_call::{ExternalResponses, Halt};
-use conclave_kernel::fields::{self, body_warnings};
+use conclave_kernel::fields::body_warnings;
 use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
 use conclave_proto::log::Txn;
-use zeroize::Zeroizing;
 
 use super::config::{Config, Settings};
 use super::directory::Directory;
 use super::names::leading;
-use super::schema::LOGIN;
 use super::user::{User, squeezed};
 use crate::lockout::failures;
 use crate::mapping::{self, Member};
@@ -19,13 +18,12 @@ use crate::outcome::LoginOutcome;
 
 /// For every wrong name and wrong password.
 const REFUSED: &str = "invalid credentials";
-const PASSWORD_BYTES_MAX: usize = 4_096;
 
 pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<LoginOutcome, Halt> {
     let (config, unchanged) = mapping::config::<Config>(ctx, mount.uuid())?;
     let rules = config.rules();
     rules.expect_from(request)?;
-    let password = Zeroizing::new(fields::bounded_text(request.body, "password", PASSWORD_BYTES_MAX)?);
+    let password = LdapLogin::parse(request.body)?.password.unwrap_or_default();
     // Servers that are written in C may take a password for empty if it begins with a zero byte.
     if password.is_empty() || password.starts_with('\0') {
         return Err(Error::invalid("missing password").into());
@@ -56,7 +54,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         return Ok(PlanOutcome::Denied(txn, Error::invalid(REFUSED)).into());
     };
     let mut member = member(&alias(ctx, mount.accessor(), &config, &name, &user)?, &typed, &user, groups);
-    member.warnings = body_warnings(request.body, &[LOGIN]);
+    member.warnings = body_warnings(request.body, &[LdapLogin::FIELDS]);
     if member.groups.is_empty() && !config.settings.groupdn.is_empty() {
         member
             .warnings

@@ -1,17 +1,19 @@
 //! `ldap`: logins with a name and a password that a directory knows, such as OpenLDAP or Active Directory.
 
 mod config;
+mod config_request;
 mod directory;
 mod filter;
 mod login;
 mod names;
-mod schema;
 #[cfg(test)]
 pub mod tests;
 mod user;
 
 use conclave_access::method::{LoginMethod, RenewalTerms, VisitSubject};
+use conclave_access::params::TokenRequest;
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
+use conclave_api::auth::LdapLogin;
 use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::endpoint::{on, with_effects};
 use conclave_kernel::backend::schema::PAGE;
@@ -21,16 +23,18 @@ use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::{ExternalResponses, Halt};
 use conclave_kernel::object::{self, ObjectType};
 use conclave_kernel::restore::Merge;
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, fields};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
 use conclave_proto::log::Txn;
-use serde_json::{Map, Value, json};
+use conclave_schema::{Request, Response, lenient};
+use serde_json::{Map, Value};
 
-use self::config::Config;
+use self::config::{Config, ConfigResponse};
+use self::config_request::ConfigRequest;
 use crate::mapping::{self, Group, MAPPINGS, Mapping, User};
+use crate::named::{self, Shown};
+use crate::objects;
 use crate::outcome::LoginOutcome;
 use crate::platform::{self, CONFIG};
-use crate::schema::TOKEN;
-use crate::{named, objects};
 
 pub struct Ldap;
 
@@ -46,42 +50,66 @@ const ENDPOINTS: &[Endpoint] = &[
             outcome.complete(ctx, mount, request)
         })],
     )
-    .unchecked_fields(&[schema::LOGIN])
+    .unchecked_fields(&[LdapLogin::FIELDS])
     .open(),
     Endpoint::new(
         CONFIG,
         "Read or change the directory, its searches, and the settings of all tokens.",
         &[
-            on(Read, |ctx, mount, _| Ok(Reply::json(&config::load(ctx, mount.uuid())?.0.show()).into())),
+            on(Read, |ctx, mount, _| Ok(Reply::of(&config::load(ctx, mount.uuid())?.0.show()).into()))
+                .returns::<ConfigResponse>(),
             on(Write, config::write),
         ],
     )
-    .fields(&[schema::CONFIG, TOKEN]),
+    .fields(&[ConfigRequest::FIELDS, TokenRequest::FIELDS]),
     Endpoint::new(GROUPS, "List the groups that have policies.", &[on(List, Group::list)])
         .parameters(&[PAGE]),
     Endpoint::new(
         "groups/{path}",
         "Read, replace or delete the policies of a group.",
         &[
-            on(Read, |ctx, mount, request| Group::read(ctx, mount, &name(ctx, mount, request)?, show)),
+            on(Read, |ctx, mount, request| Group::read(ctx, mount, &name(ctx, mount, request)?, show))
+                .returns::<MappingResponse>(),
             on(Write, write::<true>),
             on(Delete, |ctx, mount, request| named::delete::<Group>(ctx, mount, &name(ctx, mount, request)?)),
         ],
     )
-    .fields(&[schema::POLICIES]),
+    .fields(&[PoliciesRequest::FIELDS]),
     Endpoint::new(USERS, "List the users that have policies or groups here.", &[on(List, User::list)])
         .parameters(&[PAGE]),
     Endpoint::new(
         "users/{path}",
         "Read, replace or delete the policies and further groups of a user.",
         &[
-            on(Read, |ctx, mount, request| User::read(ctx, mount, &name(ctx, mount, request)?, show)),
+            on(Read, |ctx, mount, request| User::read(ctx, mount, &name(ctx, mount, request)?, show))
+                .returns::<MappingResponse>(),
             on(Write, write::<false>),
             on(Delete, |ctx, mount, request| named::delete::<User>(ctx, mount, &name(ctx, mount, request)?)),
         ],
     )
-    .fields(&[schema::POLICIES, schema::GROUPS]),
+    .fields(&[PoliciesRequest::FIELDS, GroupsRequest::FIELDS]),
 ];
+
+#[derive(Request)]
+#[api(ignored = "name")]
+struct PoliciesRequest {
+    /// Policies that are added to the tokens.
+    policies: Vec<String>,
+}
+
+#[derive(Request)]
+struct GroupsRequest {
+    /// Groups of the user, beside those in the directory.
+    groups: Vec<String>,
+}
+
+#[derive(Response)]
+struct MappingResponse {
+    policies: Vec<String>,
+    /// Of a user: further groups, with commas between them.
+    #[api(omit_empty)]
+    groups: Option<String>,
+}
 
 /// The user or group in the path, as it is stored.
 fn name(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<String, Error> {
@@ -93,24 +121,24 @@ fn write<const IS_GROUP: bool>(
     mount: &Mount,
     request: &Request<'_>,
 ) -> Result<Plan, Error> {
-    let policies = fields::texts(request.body, "policies")?.unwrap_or_default();
+    let policies = PoliciesRequest::parse(request.body)?.policies;
     let mut mapping = Mapping::<IS_GROUP>::new(name(ctx, mount, request)?, &policies)?;
     if !IS_GROUP {
         let (config, _) = config::load(ctx, mount.uuid())?;
-        platform::update(&mut mapping.groups, request.body, GROUPS)?;
-        mapping.groups = mapping.groups.iter().map(|name| config.rules().stored_name(name)).collect();
+        let groups = GroupsRequest::parse(request.body)?.groups;
+        platform::check(&groups, GROUPS)?;
+        mapping.groups = groups.iter().map(|name| config.rules().stored_name(name)).collect();
         mapping.groups.sort_unstable();
         mapping.groups.dedup();
     }
     mapping.write(ctx, mount)
 }
 
-fn show<const IS_GROUP: bool>(mapping: &Mapping<IS_GROUP>) -> Value {
-    let mut shown = json!({ "policies": mapping.policies });
-    if !IS_GROUP {
-        shown[GROUPS] = mapping.groups.join(",").into();
+fn show<const IS_GROUP: bool>(mapping: &Mapping<IS_GROUP>) -> MappingResponse {
+    MappingResponse {
+        policies: mapping.policies.clone(),
+        groups: (!IS_GROUP).then(|| mapping.groups.join(",")),
     }
-    shown
 }
 
 const RECORD_TYPES: &[RecordType] = &[
@@ -197,7 +225,7 @@ impl LoginMethod for Ldap {
         entry: &mut TokenEntry,
     ) -> Result<(), Error> {
         if !mapping::config::<Config>(ctx, &origin.mount_uuid)?.0.has_account() {
-            entry.login_secret = fields::text(internal, "password")?.unwrap_or_default();
+            entry.login_secret = lenient::text(internal, "password")?.unwrap_or_default();
         }
         Ok(())
     }

@@ -2,16 +2,46 @@
 
 use conclave_access::token::Method;
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Query, Reply, stored};
-use serde_json::{Value, json};
+use conclave_schema::{Request, Response};
 
 use super::failures;
+use crate::setting::null_if_empty;
+
+#[derive(Request)]
+pub struct LockedUsersQuery {
+    /// List only the users of this auth mount.
+    mount_accessor: Option<String>,
+}
+
+#[derive(Response)]
+pub struct LockedUsers {
+    by_namespace: Vec<LockedInNamespace>,
+    total: usize,
+}
+
+#[derive(Response)]
+pub struct LockedInNamespace {
+    namespace_id: String,
+    namespace_path: String,
+    counts: usize,
+    mount_accessors: Vec<LockedAtMount>,
+}
+
+#[derive(Response)]
+pub struct LockedAtMount {
+    mount_accessor: String,
+    counts: usize,
+    /// The names. `null`: there are none.
+    alias_identifiers: Option<Vec<String>>,
+}
 
 /// Lists the locked-out names by mount, or only those of the mount that `mount_accessor` names.
 ///
 /// # Errors
 /// [`Error::TooLarge`]: there are more than one response can list.
 pub fn locked_users(ctx: &Context<'_>, table: &MountTable, query: &Query) -> Result<Plan, Error> {
-    let of = query.first("mount_accessor");
+    let given = LockedUsersQuery::parse(&query.first_fields())?;
+    let of = given.mount_accessor.as_deref();
     let mut total = 0;
     let mut mounts = Vec::new();
     let is_asked = |mount: &&Mount| of.is_none_or(|accessor| mount.accessor() == accessor);
@@ -25,19 +55,19 @@ pub fn locked_users(ctx: &Context<'_>, table: &MountTable, query: &Query) -> Res
         }
         total += locked.len();
         if !locked.is_empty() {
-            mounts.push(shown(mount.accessor(), locked.len(), json!(locked)));
+            mounts.push(shown(mount.accessor(), &locked));
         }
     }
     if let Some(accessor) = of.filter(|_| mounts.is_empty()) {
-        mounts.push(shown(accessor, 0, Value::Null));
+        mounts.push(shown(accessor, &[]));
     }
-    let all = json!({
-        "namespace_id": "root",
-        "namespace_path": "",
-        "counts": total,
-        "mount_accessors": mounts,
-    });
-    Ok(Reply::json(&json!({ "by_namespace": [all], "total": total })).into())
+    let all = LockedInNamespace {
+        namespace_id: "root".to_owned(),
+        namespace_path: String::new(),
+        counts: total,
+        mount_accessors: mounts,
+    };
+    Ok(Reply::of(&LockedUsers { by_namespace: vec![all], total }).into())
 }
 
 /// Unlocks a user: `path` is `ACCESSOR/unlock/NAME`. It is no error if the user is not locked out.
@@ -61,6 +91,10 @@ fn mounts_with_lockout(table: &MountTable) -> impl Iterator<Item = &Mount> {
     table.iter().filter(|mount| Method::of(mount).is_some_and(Method::has_lockout))
 }
 
-fn shown(accessor: &str, count: usize, names: Value) -> Value {
-    json!({ "mount_accessor": accessor, "counts": count, "alias_identifiers": names })
+fn shown(accessor: &str, names: &[String]) -> LockedAtMount {
+    LockedAtMount {
+        mount_accessor: accessor.to_owned(),
+        counts: names.len(),
+        alias_identifiers: null_if_empty(names),
+    }
 }

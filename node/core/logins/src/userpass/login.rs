@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use conclave_access::login::{Accepted, plan_login};
 use conclave_access::method;
 use conclave_access::token::{LoginOrigin, Method};
-use conclave_kernel::fields::{self, body_warnings};
+use conclave_api::auth::UserpassLogin;
+use conclave_kernel::fields::body_warnings;
 use conclave_kernel::password_hash::{PasswordDone, PasswordWork};
 use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
-use zeroize::Zeroizing;
 
-use super::schema::LOGIN;
 use super::user;
 use crate::lockout::failures;
 use crate::named;
 use crate::outcome::LoginOutcome;
+use crate::setting::required;
 
 /// Plans the login. The first decision asks for the password to be checked; for a locked-out name
 /// no password is hashed.
@@ -24,9 +24,7 @@ use crate::outcome::LoginOutcome;
 /// [`Error::Invalid`]: a field is missing.
 pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<LoginOutcome, Error> {
     let name = method::subject(request.path.strip_prefix("login/").unwrap_or_default())?;
-    let password = fields::text(request.body, "password")?.map(Zeroizing::new);
-    let password = password.filter(|password| !password.is_empty());
-    let password = password.ok_or_else(|| Error::invalid("missing password"))?;
+    let password = required(UserpassLogin::parse(request.body)?.password, "password")?;
     let counted = failures::load(ctx, mount, &name)?;
     if counted.is_locked {
         return Err(Error::Denied);
@@ -64,7 +62,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         bound_cidrs: &[],
         path: &path,
         from: request.from,
-        warnings: body_warnings(request.body, &[LOGIN]),
+        warnings: body_warnings(request.body, &[UserpassLogin::FIELDS]),
     };
     let mut plan = plan_login(ctx, mount, accepted)?;
     plan.token.entry.maker = user.value.maker.through("");

@@ -3,7 +3,6 @@
 pub mod invited;
 mod login;
 mod record_types;
-mod schema;
 mod second_factor;
 #[cfg(test)]
 mod tests;
@@ -11,18 +10,20 @@ mod user;
 
 use conclave_access::login::policies_of;
 use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubject};
-use conclave_access::mfa::enrolment;
+use conclave_access::old_names::{OldCidrs, OldTtls};
+use conclave_access::params::TokenRequest;
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
-use conclave_kernel::Operation::{Delete, List, Read, Write};
+use conclave_api::auth::UserpassLogin;
+use conclave_api::identity::{EnrolmentRequest, TotpOffer};
+use conclave_kernel::Operation::{Delete, Read, Write};
 use conclave_kernel::backend::endpoint::{on, with_effects};
-use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{Endpoint, RecordType};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::{Context, Error, Mount};
 
-use self::user::User;
-use crate::named;
-use crate::schema::{OLD_CIDRS, OLD_TTLS, TOKEN};
+use self::second_factor::{PresentFactors, SecondFactor};
+use self::user::{ChangePasswordRequest, PasswordRequest, User};
+use crate::{named, rows};
 
 pub struct Userpass;
 
@@ -34,38 +35,36 @@ const ENDPOINTS: &[Endpoint] = &[
             login::login(ctx, mount, request)?.complete(ctx, mount, request)
         })],
     )
-    .unchecked_fields(&[schema::LOGIN])
+    .unchecked_fields(&[UserpassLogin::FIELDS])
     .open(),
     Endpoint::new(
         "change-password",
         "Change the caller's own password, given the current one.",
         &[with_effects(Write, user::change_own_password)],
     )
-    .fields(&[schema::CHANGE]),
+    .fields(&[ChangePasswordRequest::FIELDS]),
     Endpoint::new(
         "second-factor",
         "Get a new TOTP secret, or make one the caller's own second factor.",
-        &[on(Read, second_factor::offer), with_effects(Write, second_factor::set)],
+        &[
+            on(Read, second_factor::offer).returns::<SecondFactor<TotpOffer>>(),
+            with_effects(Write, second_factor::set),
+        ],
     )
-    .fields(&[schema::PRESENT_FACTORS, enrolment::FIELDS]),
-    Endpoint::new(
-        "users",
-        "List users.",
-        &[on(List, |ctx, mount, request| named::list::<User>(ctx, mount, request.query))],
-    )
-    .parameters(&[PAGE]),
+    .fields(&[PresentFactors::FIELDS, EnrolmentRequest::FIELDS]),
+    rows::list::<User>("users", "List users."),
     Endpoint::new(
         "users/{name}",
         "Create, read, update or delete a user.",
         &[
-            on(Read, |ctx, mount, request| named::read(ctx, mount, request, |user: User| user.show())),
+            rows::read::<User>(),
             with_effects(Write, |ctx, mount, request| {
                 user::write(ctx, mount, &named::in_path(request)?, request)
             }),
             on(Delete, |ctx, mount, request| user::delete(ctx, mount, &named::in_path(request)?)),
         ],
     )
-    .fields(&[schema::PASSWORD, TOKEN, OLD_TTLS, OLD_CIDRS]),
+    .fields(&[PasswordRequest::FIELDS, TokenRequest::FIELDS, OldTtls::FIELDS, OldCidrs::FIELDS]),
     Endpoint::new(
         "users/{name}/password",
         "Change a user's password.",
@@ -73,7 +72,7 @@ const ENDPOINTS: &[Endpoint] = &[
             user::write_password(ctx, mount, &named::in_path(request)?, request)
         })],
     )
-    .fields(&[schema::PASSWORD]),
+    .fields(&[PasswordRequest::FIELDS]),
     Endpoint::new(
         "users/{name}/policies",
         "Change a user's policies.",
@@ -81,7 +80,7 @@ const ENDPOINTS: &[Endpoint] = &[
             user::write_policies(ctx, mount, &named::in_path(request)?, request)
         })],
     )
-    .fields(&[schema::POLICIES]),
+    .fields(&[user::POLICIES]),
 ];
 
 impl LoginMethod for Userpass {

@@ -10,10 +10,12 @@ use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack};
 use conclave_kernel::restore::{Difference, Merge, Outcome};
 use conclave_kernel::{Context, Error, Mount};
 use conclave_proto::log::Txn;
+use conclave_schema::Encode;
 
 use super::invited;
 use super::user::{User, unusable_hash};
-use crate::{named, objects};
+use crate::named::{self, Shown};
+use crate::objects;
 
 const USERS: &str = "users";
 
@@ -34,7 +36,7 @@ const USER: ObjectType = ObjectType {
         let mut user: User = source.parse()?;
         (user.hash, user.maker) = (unusable_hash(), Maker::default());
         user.revoked = None;
-        Ok(vec![Object::new("user", format!("{USERS}/{}", source.name()), &user, user.show())])
+        Ok(vec![Object::new("user", format!("{USERS}/{}", source.name()), &user, user.show().to_json())])
     },
     put_back,
 };

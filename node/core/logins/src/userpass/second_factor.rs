@@ -1,24 +1,43 @@
 //! A user's own second factor. A stolen token must not take the account from its owner, so a change needs all that a login does.
 
-use conclave_access::mfa::enrolment::{Enrolment, passcode_in};
+use conclave_access::mfa::enrolment::{Enrolment, required_passcode};
 use conclave_kernel::password_hash::{PasswordDone, PasswordWork};
 use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request};
-use serde_json::json;
+use conclave_schema::{Deferred, Request, Response};
+use zeroize::Zeroizing;
 
 use super::user::{self, User};
 use crate::lockout::failures;
 use crate::named;
+use crate::setting::required;
+
+#[derive(Request)]
+pub struct PresentFactors {
+    /// The caller's password.
+    #[api(required)]
+    current_password: Option<Zeroizing<String>>,
+    /// A code of the device so far, if logins require one.
+    current_passcode: Deferred<Zeroizing<String>>,
+}
+
+#[derive(Response)]
+pub struct SecondFactor<Offer> {
+    /// Whether the caller's logins need a code already.
+    required: bool,
+    totp: Offer,
+}
 
 pub fn offer(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let name = user::own_name(mount, request)?;
     let enrolment = Enrolment::of(ctx, mount, request.requester.entity_id)?;
-    Ok(Reply::json(&json!({ "required": enrolment.is_required(), "totp": enrolment.offer(ctx, name)? }))
+    Ok(Reply::of(&SecondFactor { required: enrolment.is_required(), totp: enrolment.offer(ctx, name)? })
         .into())
 }
 
 pub fn set(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
     let name = user::own_name(mount, request)?;
-    let password = user::required_secret(request, "current_password")?;
+    let given = PresentFactors::parse(request.body)?;
+    let password = required(given.current_password, "current_password")?;
     let counted = failures::load(ctx, mount, name)?;
     if counted.is_locked {
         return Err(Error::Denied);
@@ -37,8 +56,8 @@ pub fn set(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resul
         return Ok(PlanOutcome::Denied(txn, Error::invalid("the current password is wrong")));
     }
     if enrolment.is_required() {
-        let (checked, is_right) =
-            enrolment.check_present(ctx, &passcode_in(request.body, "current_passcode")?)?;
+        let (checked, is_right) = enrolment
+            .check_present(ctx, &required_passcode(&given.current_passcode.get()?, "current_passcode")?)?;
         if !is_right {
             let message = "the passcode of your present device is wrong or used: wait for its next code. If the device \
                            is lost, ask an administrator for a reset link";

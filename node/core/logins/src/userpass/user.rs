@@ -4,21 +4,50 @@ use std::collections::BTreeSet;
 
 use conclave_access::mfa::enrolment;
 use conclave_access::old_names::OldNames;
-use conclave_access::params::TokenParams;
+use conclave_access::params::{TokenParams, TokenRequest, TokenSettings};
+use conclave_kernel::backend::schema::{Field, ignored, texts};
 use conclave_kernel::credential::Maker;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::password_hash::{PasswordDone, PasswordWork, StoredHash};
 use conclave_kernel::shell::quoted;
-use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, fields, restore};
+use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, restore};
 use conclave_proto::log::Txn;
+use conclave_schema::Request;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use crate::lockout::failures;
-use crate::named::{self, Named};
+use crate::named::{self, Named, Shown};
+use crate::setting::required;
 
 const PASSWORD_CHARS_MIN: usize = 12;
+
+#[derive(Request)]
+#[api(ignored = "username")]
+pub struct PasswordRequest {
+    /// The new password.
+    password: Option<Zeroizing<String>>,
+    /// A bcrypt hash, in place of `password`.
+    password_hash: Option<Zeroizing<String>>,
+}
+
+#[derive(Request)]
+pub struct ChangePasswordRequest {
+    /// The password so far.
+    #[api(required)]
+    current_password: Option<Zeroizing<String>>,
+    /// The new password.
+    #[api(required)]
+    password: Option<Zeroizing<String>>,
+}
+
+/// The token settings that have a path. They are read as in a write of the whole user.
+pub const POLICIES: &[Field] = &[
+    texts("token_policies", "Policies of the user's tokens."),
+    texts("policies", "Older name of `token_policies`."),
+    ignored("username"),
+];
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct User {
@@ -58,6 +87,14 @@ impl Named for User {
     }
 }
 
+impl Shown for User {
+    type Response = TokenSettings;
+
+    fn show(&self) -> TokenSettings {
+        self.old_names.show(&self.params)
+    }
+}
+
 impl User {
     pub fn new(hash: StoredHash, created_ms: u64) -> Self {
         Self {
@@ -70,14 +107,6 @@ impl User {
             params: TokenParams::default(),
             old_names: OldNames::default(),
         }
-    }
-
-    /// Without the password.
-    pub fn show(&self) -> Map<String, Value> {
-        let mut shown = Map::new();
-        self.params.show(&mut shown);
-        self.old_names.show(&mut shown);
-        shown
     }
 
     /// Sets the fields that `body` has, also under their deprecated names.
@@ -109,15 +138,12 @@ enum PasswordInput {
 }
 
 fn password_in(request: &Request<'_>, is_invited: bool) -> Result<PasswordInput, Error> {
-    let text = |name| {
-        let text = fields::text(request.body, name)?.map(Zeroizing::new);
-        Ok::<_, Error>(text.filter(|text| !text.is_empty()))
-    };
-    let password = text("password")?;
+    let given = PasswordRequest::parse(request.body)?;
+    let password = given.password.filter(|password| !password.is_empty());
     if is_invited && let Some(password) = &password {
         check_length(password)?;
     }
-    match (password, text("password_hash")?) {
+    match (password, given.password_hash.filter(|hash| !hash.is_empty())) {
         (Some(_), Some(_)) => Err(Error::invalid("only one of password or password_hash may be provided")),
         (None, Some(hash)) => StoredHash::bcrypt(&hash).map(PasswordInput::Hash),
         (Some(password), None) => Ok(match request.password() {
@@ -151,7 +177,7 @@ pub fn write(
         (None, PasswordInput::Hash(hash)) => User::new(hash.clone(), ctx.now_ms),
         // Other errors are reported before anything is hashed.
         (None, PasswordInput::Work(work)) => {
-            TokenParams::default().apply(request.body)?;
+            TokenParams::default().apply(TokenRequest::parse(request.body)?)?;
             return Ok(PlanOutcome::needs(work.clone()));
         }
     };
@@ -166,11 +192,11 @@ pub fn write(
         PasswordInput::Nothing => false,
     };
     let is_replaced = found.as_ref().is_some_and(|found| found.value.hash != user.hash);
-    let mut txn = put(ctx, mount, name, found.map_or(0, |found| found.revision), &user)?;
+    let mut txn = named::put(ctx, mount, name, found.map_or(0, |found| found.revision), &user)?;
     if has_new {
         txn.delete(failures::key(ctx.barrier, mount.uuid(), name));
     }
-    let mut plan = done(txn, user.params.warnings(mount));
+    let mut plan = Plan { txn, reply: named::done(user.params.warnings(mount)) };
     plan.reply.warnings.extend(is_replaced.then(|| left_open(mount, name)));
     Ok(plan.into())
 }
@@ -189,7 +215,7 @@ pub fn write_password(
         PasswordInput::Hash(hash) => hash,
     };
     let user = User { hash, maker: request.requester.maker(), ..found.value };
-    let mut txn = put(ctx, mount, name, found.revision, &user)?;
+    let mut txn = named::put(ctx, mount, name, found.revision, &user)?;
     txn.delete(failures::key(ctx.barrier, mount.uuid(), name));
     let reply = Reply { warnings: vec![left_open(mount, name)], ..Reply::no_content() };
     Ok(Plan { txn, reply }.into())
@@ -212,8 +238,9 @@ pub fn change_own_password(
     request: &Request<'_>,
 ) -> Result<PlanOutcome, Error> {
     let name = own_name(mount, request)?;
-    let current = required_secret(request, "current_password")?;
-    let new = required_secret(request, "password")?;
+    let given = ChangePasswordRequest::parse(request.body)?;
+    let current = required(given.current_password, "current_password")?;
+    let new = required(given.password, "password")?;
     let counted = failures::load(ctx, mount, name)?;
     if counted.is_locked {
         return Err(Error::Denied);
@@ -234,20 +261,15 @@ pub fn change_own_password(
     };
     // Else a user that somebody has made for themselves could shake its maker off.
     let maker = Maker { chain: request.requester.maker().chain, ..found.value.maker.clone() };
-    let mut txn = put(ctx, mount, name, found.revision, &User { hash, maker, ..found.value })?;
+    let mut txn = named::put(ctx, mount, name, found.revision, &User { hash, maker, ..found.value })?;
     failures::forget(ctx, mount, name, &counted, &mut txn);
-    Ok(done(txn, Vec::new()).into())
+    Ok(Plan { txn, reply: Reply::no_content() }.into())
 }
 
 /// The user whose login has made the caller's token.
 pub fn own_name<'a>(mount: &Mount, request: &Request<'a>) -> Result<&'a str, Error> {
     let name = request.requester.login.filter(|(uuid, _)| *uuid == mount.uuid()).map(|(_, name)| name);
     name.ok_or_else(|| Error::invalid("this needs the token of a login at this mount: log in first"))
-}
-
-pub fn required_secret(request: &Request<'_>, field: &str) -> Result<Zeroizing<String>, Error> {
-    let text = fields::text(request.body, field)?.map(Zeroizing::new).filter(|text| !text.is_empty());
-    text.ok_or_else(|| Error::invalid(format!("missing {field}")))
 }
 
 /// Changes a user's policies.
@@ -262,7 +284,7 @@ pub fn write_policies(
     let named = |field: &String| matches!(field.as_str(), "policies" | "token_policies");
     let body = request.body.iter().filter(|(field, _)| named(field));
     user.apply(&body.map(|(field, value)| (field.clone(), value.clone())).collect())?;
-    let txn = put(ctx, mount, name, found.revision, &user)?;
+    let txn = named::put(ctx, mount, name, found.revision, &user)?;
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
@@ -279,13 +301,4 @@ pub fn delete(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan, 
     txn.delete(key);
     txn.delete(failures::key(ctx.barrier, mount.uuid(), name));
     Ok(Plan { txn, reply: Reply::no_content() })
-}
-
-fn put(ctx: &mut Context<'_>, mount: &Mount, name: &str, revision: u64, user: &User) -> Result<Txn, Error> {
-    named::put(ctx, mount, name, revision, user)
-}
-
-fn done(txn: Txn, warnings: Vec<String>) -> Plan {
-    let status = if warnings.is_empty() { 204 } else { 200 };
-    Plan { txn, reply: Reply { warnings, ..Reply::empty(status) } }
 }

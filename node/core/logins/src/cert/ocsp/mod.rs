@@ -10,14 +10,13 @@ mod settings;
 
 use std::sync::Arc;
 
-use conclave_kernel::external_call::Halt;
-use conclave_kernel::external_call::{Check, ExternalRequest, ExternalResponses, Task, is_url};
+use conclave_kernel::external_call::{Check, ExternalRequest, ExternalResponses, Halt, Task, is_url};
 use rustls_pki_types::CertificateDer;
 use zeroize::Zeroizing;
 
 use self::request::CertId;
 use self::response::{Answer, Signers, Status};
-pub use self::settings::Settings;
+pub use self::settings::{OcspSettings, OcspSettingsRequest, Settings};
 use super::parsed::Certificate;
 
 /// Maximum number of responders that are asked about one certificate.

@@ -1,17 +1,43 @@
 //! A role's settings for OCSP.
 
+use conclave_kernel::Error;
 use conclave_kernel::external_call::is_url;
-use conclave_kernel::{Error, fields};
+use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
 
 use super::SERVERS_MAX;
 use crate::cert::parsed::{self, Certificate};
+use crate::setting::{null_if_empty, update};
 
 /// Maximum size of the certificates in PEM, in bytes, and their maximum number.
 const PEM_BYTES_MAX: usize = 32 * 1024;
 const CERTIFICATES_MAX: usize = 8;
-const MAX_AGE: &str = "ocsp_this_update_max_age";
+
+#[derive(Request)]
+pub struct OcspSettingsRequest {
+    /// Ask an OCSP responder whether the certificate is revoked.
+    ocsp_enabled: Option<bool>,
+    /// Further authorities for responders' signatures and TLS, in PEM.
+    ocsp_ca_certificates: Option<String>,
+    /// URLs of responders, in place of those in the certificate.
+    ocsp_servers_override: Option<Vec<String>>,
+    /// Accept the certificate if no responder gives a valid answer.
+    ocsp_fail_open: Option<bool>,
+    /// All responders must confirm it, not only the first.
+    ocsp_query_all_servers: Option<bool>,
+}
+
+#[derive(Response)]
+pub struct OcspSettings {
+    ocsp_enabled: bool,
+    ocsp_ca_certificates: String,
+    ocsp_servers_override: Option<Vec<String>>,
+    ocsp_fail_open: bool,
+    ocsp_query_all_servers: bool,
+    /// In seconds.
+    #[api(omit_empty)]
+    ocsp_this_update_max_age: Option<u64>,
+}
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -32,33 +58,26 @@ pub struct Settings {
 }
 
 impl Settings {
-    pub fn show(&self, shown: &mut Map<String, Value>) {
-        let servers = if self.servers.is_empty() { Value::Null } else { json!(self.servers) };
-        for (name, value) in [
-            ("ocsp_enabled", self.is_enabled.into()),
-            ("ocsp_ca_certificates", self.ca_certificates.as_str().into()),
-            ("ocsp_servers_override", servers),
-            ("ocsp_fail_open", self.fail_open.into()),
-            ("ocsp_query_all_servers", self.queries_all.into()),
-        ] {
-            shown.insert(name.to_owned(), value);
+    pub fn show(&self) -> OcspSettings {
+        OcspSettings {
+            ocsp_enabled: self.is_enabled,
+            ocsp_ca_certificates: self.ca_certificates.clone(),
+            ocsp_servers_override: null_if_empty(&self.servers),
+            ocsp_fail_open: self.fail_open,
+            ocsp_query_all_servers: self.queries_all,
+            ocsp_this_update_max_age: self.age_s_max,
         }
-        shown.extend(self.age_s_max.map(|seconds| (MAX_AGE.to_owned(), seconds.into())));
     }
 
-    /// Sets the fields that `body` has.
-    pub fn apply(&mut self, body: &Map<String, Value>) -> Result<(), Error> {
-        for (name, place) in [
-            ("ocsp_enabled", &mut self.is_enabled),
-            ("ocsp_fail_open", &mut self.fail_open),
-            ("ocsp_query_all_servers", &mut self.queries_all),
-        ] {
-            *place = fields::boolean(body, name)?.unwrap_or(*place);
-        }
-        if let Some(seconds) = fields::seconds(body, MAX_AGE)? {
+    /// Sets the given fields.
+    pub fn apply(&mut self, given: OcspSettingsRequest, max_age_s: Option<u64>) -> Result<(), Error> {
+        update(&mut self.is_enabled, given.ocsp_enabled);
+        update(&mut self.fail_open, given.ocsp_fail_open);
+        update(&mut self.queries_all, given.ocsp_query_all_servers);
+        if let Some(seconds) = max_age_s {
             self.age_s_max = (seconds > 0).then_some(seconds);
         }
-        if let Some(pem) = fields::text(body, "ocsp_ca_certificates")? {
+        if let Some(pem) = given.ocsp_ca_certificates {
             self.ca_certificates = pem;
             let count = self.certificates()?.len();
             if self.ca_certificates.len() > PEM_BYTES_MAX || count > CERTIFICATES_MAX {
@@ -69,7 +88,7 @@ impl Settings {
                 return Err(Error::invalid(message));
             }
         }
-        if let Some(servers) = fields::texts(body, "ocsp_servers_override")? {
+        if let Some(servers) = given.ocsp_servers_override {
             if servers.len() > SERVERS_MAX || !servers.iter().all(|server| is_url(server)) {
                 let message = format!("ocsp_servers_override has at most {SERVERS_MAX} http or https URLs");
                 return Err(Error::invalid(message));

@@ -4,7 +4,8 @@ mod entra;
 mod google;
 
 use conclave_kernel::external_call::{ExternalResponses, ExternalResult, Halt};
-use conclave_kernel::{Context, Error, fields, strict_json};
+use conclave_kernel::{Context, Error, strict_json};
+use conclave_schema::{Invalid, Request, lenient};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -20,7 +21,7 @@ const BYTES_MAX: usize = 16 * 1024;
 #[serde(transparent)]
 pub struct ProviderConfig(Map<String, Value>);
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Request)]
 struct Settings {
     provider: String,
     fetch_groups: bool,
@@ -29,6 +30,7 @@ struct Settings {
     gsuite_service_account: String,
     gsuite_admin_impersonate: String,
     domain: String,
+    #[api(duration, kind = Integer)]
     groups_recurse_max_depth: u64,
     fetch_user_info: bool,
     user_custom_schemas: String,
@@ -48,14 +50,14 @@ pub struct Subject<'a> {
 }
 
 impl ProviderConfig {
-    pub fn of(body: &Map<String, Value>) -> Result<Self, Error> {
-        let config = match body.get("provider_config") {
+    pub fn read(body: &Map<String, Value>, name: &str) -> Result<Self, Invalid> {
+        let config = match body.get(name) {
             Some(Value::String(text)) if text.is_empty() => Self::default(),
             Some(Value::Array(list)) if list.is_empty() => Self::default(),
-            _ => Self(fields::object(body, "provider_config")?.cloned().unwrap_or_default()),
+            _ => Self(lenient::object(body, name)?.cloned().unwrap_or_default()),
         };
         if !config.is_empty() {
-            config.check().map_err(|cause| Error::invalid(format!("invalid provider_config: {cause}")))?;
+            config.check().map_err(|cause| Invalid::new(format!("invalid provider_config: {cause}")))?;
         }
         Ok(config)
     }
@@ -70,12 +72,8 @@ impl ProviderConfig {
             "gsuite" | "azure" | "secureauth" | "ibmisam" => {}
             _ => return Err(Error::invalid("provider must be azure, gsuite, ibmisam or secureauth")),
         }
-        let known = serde_json::json!(Settings::default());
-        match self
-            .0
-            .iter()
-            .find(|(name, value)| known.get(name.as_str()).is_none() && value.as_str() != Some(""))
-        {
+        let is_known = |name: &str| Settings::FIELDS.iter().any(|field| field.name == name);
+        match self.0.iter().find(|(name, value)| !is_known(name) && value.as_str() != Some("")) {
             Some((name, _)) => Err(Error::invalid(format!("{name:?} is not supported"))),
             None => Ok(()),
         }
@@ -85,12 +83,16 @@ impl ProviderConfig {
         if self.is_empty() {
             return Ok(Settings::default());
         }
-        let settings = fields::merged(&Settings::default(), &self.0)?;
+        let settings = Settings::parse(&self.0)?;
         Ok(Settings { api_url: platform::endpoint("api_url", &settings.api_url)?, ..settings })
     }
 
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    pub fn into_members(self) -> Map<String, Value> {
+        self.0
     }
 
     pub fn without_key(&self) -> Self {

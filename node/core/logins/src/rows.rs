@@ -1,0 +1,31 @@
+//! The rows and handlers that are the same for the roles and users of all methods.
+
+use conclave_kernel::Operation::{Delete, List, Read};
+use conclave_kernel::backend::Endpoint;
+use conclave_kernel::backend::endpoint::{Handler, on};
+use conclave_kernel::backend::schema::PAGE;
+use conclave_kernel::{Error, Reply};
+
+use crate::named::{self, Named, Shown};
+
+pub const fn list_roles<T: Named>(pattern: &'static str) -> Endpoint {
+    list::<T>(pattern, "List roles.")
+}
+
+pub const fn list<T: Named>(pattern: &'static str, summary: &'static str) -> Endpoint {
+    Endpoint::new(pattern, summary, const { &[on(List, named::list::<T>)] }).parameters(&[PAGE])
+}
+
+/// Answers with the user or role that the path names.
+pub const fn read<T: Shown>() -> Handler {
+    on(Read, |ctx, mount, request| {
+        let found = named::load::<T>(ctx, mount.uuid(), &named::in_path(request)?)?.ok_or(Error::NotFound)?;
+        Ok(Reply::of(&found.value.show()).into())
+    })
+    .returns::<T::Response>()
+}
+
+/// For a role that has no other records.
+pub const fn delete<T: Named>() -> Handler {
+    on(Delete, |ctx, mount, request| named::delete::<T>(ctx, mount, &named::in_path(request)?))
+}
