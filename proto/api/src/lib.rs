@@ -4,11 +4,14 @@
 
 pub mod auth;
 pub mod cluster;
+pub mod database;
 pub mod identity;
 pub mod kv;
 pub mod pki;
 pub mod policy;
 pub mod review;
+pub mod rotation;
 pub mod system;
 pub mod teams;
 pub mod token;
+pub mod transit;

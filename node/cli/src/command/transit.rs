@@ -5,7 +5,9 @@ use aws_lc_rs::rsa::{OAEP_SHA256_MGF1SHA256, OaepPublicEncryptingKey, PublicEncr
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::{Args, Subcommand};
+use conclave_api::transit::TransitWrappingKey;
 use conclave_client::{Client, Request};
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use zeroize::Zeroizing;
 
@@ -49,7 +51,7 @@ pub async fn run(command: Transit, client: &Client) -> Result<Report, Failure> {
     let key = key.ok_or_else(|| Failure::usage("the key must be in base64"))?;
     let mut body = input::data(&args.options)?;
     let answer = client.send(Request::get(format!("{mount}/wrapping_key"))).await?;
-    let wrapped = answer.data()["public_key"].as_str().and_then(|pem| wrap(&key, pem));
+    let wrapped = wrap(&key, &TransitWrappingKey::from_json(answer.data())?.public_key);
     let wrapped = wrapped.ok_or_else(|| Failure::refused("the server's wrapping key is no RSA key"))?;
     body.insert("ciphertext".to_owned(), STANDARD.encode(wrapped).into());
     body.insert("hash_function".to_owned(), "SHA256".into());

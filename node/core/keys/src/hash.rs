@@ -1,9 +1,9 @@
 //! The hashes that signatures, HMACs and the key wrapping of imports are made with.
 
 use aws_lc_rs::{digest, hmac as mac};
-use conclave_kernel::{Error, fields};
+use conclave_kernel::Error;
+use conclave_schema::Deferred;
 use hmac::{KeyInit as _, Mac as _, SimpleHmac};
-use serde_json::{Map, Value};
 use sha3::{Digest as _, Sha3_224, Sha3_256, Sha3_384, Sha3_512};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,12 +81,12 @@ macro_rules! with_digest {
 pub(crate) use with_digest;
 
 impl HashAlgorithm {
-    /// The hash algorithm of a request: from the path after the key's name, or else from a field in `names`.
-    pub fn of(in_path: &str, body: &Map<String, Value>, names: &[&str]) -> Result<Self, Error> {
+    /// The hash algorithm of a request: from the path after the key's name, or else from the first of `fields` that is set.
+    pub fn of(in_path: &str, fields: [&Deferred<String>; 2]) -> Result<Self, Error> {
         let mut named = in_path.to_owned();
-        for name in names {
+        for field in fields {
             if named.is_empty() {
-                named = fields::text(body, name)?.unwrap_or_default();
+                named = field.get()?;
             }
         }
         if named.is_empty() {

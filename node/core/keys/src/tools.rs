@@ -3,9 +3,9 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use conclave_kernel::backend::schema::{Field, choice, ignored, integer, text};
-use conclave_kernel::{Context, Error, Plan, Reply, fields};
-use serde_json::{Map, Value, json};
+use conclave_kernel::{Context, Error, Plan, Reply};
+use conclave_schema::{Deferred, Request, Response};
+use serde_json::{Map, Value};
 
 use crate::hash::HashAlgorithm;
 
@@ -24,6 +24,39 @@ pub enum ToolRequest {
     Hash,
 }
 
+#[derive(Request)]
+#[api(ignored = "source drbg urlbytes")]
+pub struct RandomRequest {
+    /// How many, unless the path says it; less than 131072. Default: 32.
+    bytes: Deferred<Option<i64>>,
+    /// Encoding of the result. Default: `base64`.
+    #[api(choice = "hex base64")]
+    format: String,
+}
+
+#[derive(Response)]
+pub struct RandomResponse {
+    random_bytes: String,
+}
+
+#[derive(Request)]
+#[api(ignored = "urlalgorithm")]
+pub struct HashRequest {
+    /// The data, in base64.
+    input: String,
+    /// The hash, unless the path names one. Default: `sha2-256`.
+    #[api(choice = ALGORITHMS)]
+    algorithm: String,
+    /// Encoding of the result. Default: `hex`.
+    #[api(choice = "hex base64")]
+    format: String,
+}
+
+#[derive(Response)]
+pub struct HashResponse {
+    sum: String,
+}
+
 /// Plans the request. `captured`: the path after the tool's name, which takes precedence over the body.
 pub fn handle(
     ctx: &mut Context<'_>,
@@ -32,13 +65,13 @@ pub fn handle(
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
     match request {
-        ToolRequest::Random => random(ctx, captured, body),
-        ToolRequest::Hash => hash(captured, body),
+        ToolRequest::Random => random(ctx, captured, &RandomRequest::parse(body)?),
+        ToolRequest::Hash => hash(captured, &HashRequest::parse(body)?),
     }
 }
 
 /// `random`, `random/BYTES`, `random/SOURCE` and `random/SOURCE/BYTES`.
-fn random(ctx: &mut Context<'_>, captured: &str, body: &Map<String, Value>) -> Result<Plan, Error> {
+fn random(ctx: &mut Context<'_>, captured: &str, given: &RandomRequest) -> Result<Plan, Error> {
     let (source, number) = match captured.split_once('/') {
         Some((source, number)) => (source, number),
         None if SOURCES.contains(&captured) => (captured, ""),
@@ -50,7 +83,7 @@ fn random(ctx: &mut Context<'_>, captured: &str, body: &Map<String, Value>) -> R
         ));
     }
     let length = match number {
-        "" => fields::integer(body, "bytes")?.unwrap_or(RANDOM_BYTES_DEFAULT),
+        "" => given.bytes.get()?.unwrap_or(RANDOM_BYTES_DEFAULT),
         number => {
             number.parse().map_err(|_| Error::invalid("error parsing url-set byte count: it is no number"))?
         }
@@ -61,30 +94,28 @@ fn random(ctx: &mut Context<'_>, captured: &str, body: &Map<String, Value>) -> R
     if length >= RANDOM_BYTES_END {
         return Err(Error::invalid(format!("'bytes' should be less than {RANDOM_BYTES_END}")));
     }
-    let format = Format::of(body, Format::Base64)?;
+    let format = Format::of(&given.format, Format::Base64)?;
     let mut bytes = vec![0; usize::try_from(length).unwrap_or_default()];
     ctx.rng.fill_bytes(&mut bytes);
     let warnings = if source == "seal" { vec![ONE_SOURCE.to_owned()] } else { Vec::new() };
-    Ok(Reply { warnings, ..Reply::json(&json!({ "random_bytes": format.print(&bytes) })) }.into())
+    Ok(Reply { warnings, ..Reply::of(&RandomResponse { random_bytes: format.print(&bytes) }) }.into())
 }
 
 /// `hash` and `hash/ALGORITHM`, of what the body has in base64.
-fn hash(captured: &str, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let named = fields::text(body, "algorithm")?.filter(|name| !name.is_empty());
-    let named = named.unwrap_or_else(|| ALGORITHM_DEFAULT.to_owned());
-    let algorithm = if captured.is_empty() { &named } else { captured };
-    let input = fields::text(body, "input")?.unwrap_or_default();
+fn hash(captured: &str, given: &HashRequest) -> Result<Plan, Error> {
+    let named = if given.algorithm.is_empty() { ALGORITHM_DEFAULT } else { &given.algorithm };
+    let algorithm = if captured.is_empty() { named } else { captured };
     let input = BASE64
-        .decode(input)
+        .decode(&given.input)
         .map_err(|error| Error::invalid(format!("unable to decode input as base64: {}", place(&error))))?;
-    let format = Format::of(body, Format::Hex)?;
+    let format = Format::of(&given.format, Format::Hex)?;
     let hash = ALGORITHMS.split(' ').find(|name| *name == algorithm).and_then(HashAlgorithm::named);
     let hash = hash.ok_or_else(|| {
         Error::invalid(
             "unsupported algorithm: there are sha2-224, sha2-256, sha2-384, sha2-512 and the same of sha3",
         )
     })?;
-    Ok(Reply::json(&json!({ "sum": format.print(&hash.digest(&input)) })).into())
+    Ok(Reply::of(&HashResponse { sum: format.print(&hash.digest(&input)) }).into())
 }
 
 /// Where a text stops being base64; the message does not repeat the text.
@@ -107,12 +138,12 @@ enum Format {
 }
 
 impl Format {
-    fn of(body: &Map<String, Value>, default: Self) -> Result<Self, Error> {
-        match fields::text(body, "format")?.as_deref() {
-            None | Some("") => Ok(default),
-            Some("hex") => Ok(Self::Hex),
-            Some("base64") => Ok(Self::Base64),
-            Some(_) => Err(Error::invalid("unsupported encoding format; must be \"hex\" or \"base64\"")),
+    fn of(name: &str, default: Self) -> Result<Self, Error> {
+        match name {
+            "" => Ok(default),
+            "hex" => Ok(Self::Hex),
+            "base64" => Ok(Self::Base64),
+            _ => Err(Error::invalid("unsupported encoding format; must be \"hex\" or \"base64\"")),
         }
     }
 
@@ -124,22 +155,10 @@ impl Format {
     }
 }
 
-pub const HASH_FIELDS: &[Field] = &[
-    text("input", "The data, in base64."),
-    choice("algorithm", ALGORITHMS, "The hash, unless the path names one. Default: `sha2-256`."),
-    choice("format", "hex base64", "Encoding of the result. Default: `hex`."),
-    ignored("urlalgorithm"),
-];
-
-pub const RANDOM_FIELDS: &[Field] = &[
-    integer("bytes", "How many, unless the path says it; less than 131072. Default: 32."),
-    choice("format", "hex base64", "Encoding of the result. Default: `base64`."),
-    ignored("source drbg urlbytes"),
-];
-
 #[cfg(test)]
 mod tests {
     use conclave_kernel::testing::Fixture;
+    use serde_json::json;
 
     use super::*;
 

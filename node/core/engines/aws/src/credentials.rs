@@ -1,12 +1,14 @@
 //! `creds/ROLE` and `sts/ROLE`: an IAM user who is deleted with the lease, or a session of STS, which ends by itself.
 
 use conclave_credentials::named::record_key;
-use conclave_credentials::{connection, dynamic_user};
+use conclave_credentials::{connection, dynamic_user, memo};
 use conclave_kernel::external_change::{ChangeResult, ExternalChange, INTENT_MS};
 use conclave_kernel::lease::foreign::{Adopted, ForeignLease};
 use conclave_kernel::lease::secret::{self, NewSecret, SecretLease};
-use conclave_kernel::{Context, Error, Mount, Operation, PlanOutcome, Reply, Request, fields, stored};
+use conclave_kernel::{Context, Error, Mount, Operation, PlanOutcome, Reply, Request, fields};
 use conclave_proto::log::Txn;
+use conclave_schema::input::bounded;
+use conclave_schema::{Deferred, Request, Response, lenient};
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -21,6 +23,38 @@ use crate::{NAME, USERS, lifetime};
 const SESSIONS: &str = "sessions";
 const SESSION_TTL_S: u64 = 3_600;
 const PARAMETER_BYTES_MAX: usize = 2_048;
+
+/// Each type of session reads only its own fields.
+#[derive(Request)]
+#[api(ignored = "name")]
+pub struct SessionRequest {
+    /// Lifetime of a session. Default: the role's.
+    #[api(duration)]
+    ttl: u64,
+    /// The IAM role to assume, if the role has several.
+    role_arn: Deferred<String>,
+    /// Name of the assumed role's session. Default: by `username_template`.
+    role_session_name: Deferred<String>,
+    /// For `session_token`: the current code of the role's MFA device.
+    mfa_code: Deferred<Zeroizing<String>>,
+}
+
+#[derive(Response)]
+pub struct Credentials {
+    access_key: String,
+    secret_key: Zeroizing<String>,
+    /// Null for an IAM user.
+    session_token: Option<Zeroizing<String>>,
+    /// An older name of `session_token`.
+    #[api(omit_empty)]
+    security_token: Option<Zeroizing<String>>,
+    /// The lifetime of a session, in seconds.
+    #[api(omit_empty)]
+    ttl: Option<u64>,
+    /// Of the assumed role's session.
+    #[api(omit_empty)]
+    arn: Option<Option<String>>,
+}
 
 /// What a lease keeps.
 #[derive(Serialize, Deserialize)]
@@ -43,7 +77,7 @@ enum Memo {
 
 pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
     let Some(changed) = request.changed() else { return intend(ctx, mount, request, None) };
-    match serde_json::from_slice(&changed.memo).map_err(|_| stored::unknown())? {
+    match memo::decode(changed)? {
         Memo::Groups(revision) => intend(ctx, mount, request, Some((revision, changed))),
         Memo::Credentials { lease, kind, made } => hand_out(ctx, request, changed, &lease, &kind, &made),
     }
@@ -56,14 +90,17 @@ fn intend(
     request: &Request<'_>,
     groups: Option<(u64, &ChangeResult)>,
 ) -> Result<PlanOutcome, Error> {
-    let (name, uuid) = (request.param("name"), mount.uuid());
+    let name = request.param("name");
+    let uuid = mount.uuid();
     let found =
         role::load(ctx, mount, name)?.ok_or_else(|| Error::invalid(format!("Role {name:?} not found")))?;
-    let (mut role, root) = (found.value, root::required(ctx, mount)?);
+    let mut role = found.value;
+    let root = root::required(ctx, mount)?;
     let mut txn = mount.guarded_txn(ctx);
     txn.require(record_key(ctx.barrier, uuid, role::AREA, name), found.revision);
     txn.require(connection::key(ctx.barrier, uuid), root.revision);
-    let (root, is_user) = (root.value, role.credential_type == IAM_USER);
+    let root = root.value;
+    let is_user = role.credential_type == IAM_USER;
     if !is_user && !role.iam_groups.is_empty() {
         let Some((_, told)) = groups.filter(|(revision, _)| *revision == found.revision) else {
             let asked = role.iam_groups.iter().map(|group| statement::other("group", group)).collect();
@@ -80,10 +117,9 @@ fn intend(
     } else {
         let given =
             if request.operation == Operation::Read { request.query.fields() } else { request.body.clone() };
-        let wanted = [fields::seconds(&given, "ttl")?.unwrap_or_default(), role.default_sts_ttl];
-        let limits = [role.max_sts_ttl, mount.effective_max_lease_s()].into_iter().filter(|limit| *limit > 0);
-        let ttl_s =
-            limits.fold(wanted.into_iter().find(|ttl_s| *ttl_s > 0).unwrap_or(SESSION_TTL_S), u64::min);
+        let given = SessionRequest::parse(&given)?;
+        let wanted_s = [given.ttl, role.default_sts_ttl].into_iter().find(|ttl_s| *ttl_s > 0);
+        let ttl_s = dynamic_user::capped_ttl_s(wanted_s.unwrap_or(SESSION_TTL_S), role.max_sts_ttl, mount);
         let form = session(&root, &role, &given, &username)?.with("DurationSeconds", &ttl_s.to_string());
         (STS, SESSIONS, ttl_s, ttl_s, vec![form.done()])
     };
@@ -152,17 +188,18 @@ fn user(role: &Role, role_name: &str, username: &str) -> Vec<Zeroizing<String>> 
     forms.into_iter().map(Form::done).collect()
 }
 
-fn session(root: &Root, role: &Role, given: &Map<String, Value>, name: &str) -> Result<Form, Error> {
-    let text = |name| fields::bounded_text(given, name, PARAMETER_BYTES_MAX);
+fn session(root: &Root, role: &Role, given: &SessionRequest, name: &str) -> Result<Form, Error> {
     let with_policies = |action| Form::new(action).with_policies(&role.policy_document, &role.policy_arns);
     match role.credential_type.as_str() {
         ASSUMED_ROLE => {
-            let arn = match (text("role_arn")?, &role.role_arns[..]) {
+            let wanted = bounded(given.role_arn.get()?, "role_arn", PARAMETER_BYTES_MAX)?;
+            let arn = match (wanted, &role.role_arns[..]) {
                 (wanted, [only]) if wanted.is_empty() => only.clone(),
                 (wanted, allowed) if allowed.contains(&wanted) => wanted,
                 _ => return Err(Error::invalid("role_arn must be one of the role's role_arns")),
             };
-            let wanted = root::normalized(&text("role_session_name")?);
+            let wanted = bounded(given.role_session_name.get()?, "role_session_name", PARAMETER_BYTES_MAX)?;
+            let wanted = root::normalized(&wanted);
             let form =
                 with_policies("AssumeRole").with("RoleArn", &arn).with("ExternalId", &role.external_id);
             Ok(form
@@ -180,7 +217,7 @@ fn session(root: &Root, role: &Role, given: &Map<String, Value>, name: &str) -> 
         FEDERATION_TOKEN => Ok(with_policies("GetFederationToken").with("Name", name)),
         _ => Ok(Form::new("GetSessionToken")
             .with("SerialNumber", &role.mfa_serial_number)
-            .with("TokenCode", &text("mfa_code")?)),
+            .with("TokenCode", &bounded(given.mfa_code.get()?, "mfa_code", PARAMETER_BYTES_MAX)?)),
     }
 }
 
@@ -193,8 +230,8 @@ fn hand_out(
     made: &Made,
 ) -> Result<PlanOutcome, Error> {
     let answer = Answer::last(changed);
-    let (token, ends) = (answer.first("SessionToken"), answer.first("Expiration"));
-    let ends_ms = ends.and_then(|ends| fields::moment_ms_of(&json!(ends)));
+    let token = answer.first("SessionToken");
+    let ends_ms = answer.first("Expiration").and_then(|ends| fields::moment_ms_of(&json!(ends)));
     let key = answer.key().filter(|_| kind == IAM_USER || token.and(ends_ms).is_some());
     let (Ok(()), Some((id, secret))) = (&changed.result, key) else {
         let reason = changed.result.clone().err().unwrap_or_else(|| "the answer has no key".to_owned());
@@ -203,23 +240,21 @@ fn hand_out(
         return dynamic_user::give_up(ctx, changed, lease, left, message);
     };
     dynamic_user::answer(ctx, request, lease, secret, ends_ms, |terms| {
-        let mut data = json!({ "access_key": id, "secret_key": secret, "session_token": token });
-        if kind != IAM_USER {
-            data["ttl"] = json!(terms.duration_s);
-        }
-        if kind != IAM_USER && kind != SESSION_TOKEN {
-            data["security_token"] = json!(token);
-        }
-        if kind == ASSUMED_ROLE {
-            data["arn"] = json!(answer.first("Arn"));
-        }
-        Reply::json(&data)
+        let session_token = token.map(|token| Zeroizing::new(token.to_owned()));
+        Reply::of(&Credentials {
+            access_key: id.to_owned(),
+            secret_key: Zeroizing::new(secret.to_owned()),
+            security_token: session_token.clone().filter(|_| kind != IAM_USER && kind != SESSION_TOKEN),
+            session_token,
+            ttl: (kind != IAM_USER).then_some(terms.duration_s),
+            arn: (kind == ASSUMED_ROLE).then(|| answer.first("Arn").map(str::to_owned)),
+        })
     })
 }
 
 /// Deletes the user of a lease. AWS cannot end a single session.
 pub fn revocation(ctx: &Context<'_>, lease: &SecretLease) -> Result<Option<ExternalChange>, Error> {
-    let made: Made = serde_json::from_value(lease.data.clone()).map_err(|_| stored::unknown())?;
+    let made: Made = dynamic_user::lease_data(lease)?;
     let Some(username) = made.username else { return Ok(None) };
     let root = connection::of_lease::<Root>(ctx, &lease.mount_uuid)?.value;
     // IAM may deny for some seconds that a new user exists: then the user would outlast the lease.
@@ -235,7 +270,7 @@ pub fn adopt(
     foreign: &ForeignLease<'_>,
 ) -> Result<Adopted, Error> {
     let handed_out = dynamic_user::foreign_secret(foreign, "secret_key");
-    if fields::boolean(foreign.internal, "is_sts")? == Some(true) {
+    if lenient::boolean(foreign.internal, "is_sts")? == Some(true) {
         let data = json!({ "username": null, "outlives_lease": true });
         return Ok(Adopted { group: SESSIONS.to_owned(), data, handed_out, ..Adopted::default() });
     }

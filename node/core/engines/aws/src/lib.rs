@@ -14,7 +14,6 @@ mod records;
 mod role;
 mod root;
 mod rotation;
-mod schema;
 mod statement;
 #[cfg(test)]
 mod tests;
@@ -23,7 +22,7 @@ use conclave_credentials::{connection, named};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::endpoint::{Handler, on, with_effects};
 use conclave_kernel::backend::importable::Importable;
-use conclave_kernel::backend::schema::PAGE;
+use conclave_kernel::backend::schema::{PAGE, ignored};
 use conclave_kernel::backend::{Endpoint, Engine, Leases, RecordType, Schedule};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::external_change::ExternalChange;
@@ -39,23 +38,25 @@ const NAME: &str = "aws";
 /// The group of the leases that have an IAM user.
 const USERS: &str = "users";
 
-const CREATE: &[Handler] =
-    &[with_effects(Read, credentials::create), with_effects(Write, credentials::create)];
+const CREATE: &[Handler] = &[
+    with_effects(Read, credentials::create).returns::<credentials::Credentials>(),
+    with_effects(Write, credentials::create).returns::<credentials::Credentials>(),
+];
 
 const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "config/root",
         "Configure the access key with which credentials are made.",
         &[
-            on(Read, |ctx, mount, _| root::read(ctx, mount)),
+            on(Read, |ctx, mount, _| root::read(ctx, mount)).returns::<root::RootResponse>(),
             on(Write, |ctx, mount, request| root::write(ctx, mount, request.body)),
         ],
     )
-    .fields(&[schema::ROOT]),
+    .fields(&[root::RootRequest::FIELDS, &[ignored(root::UNSUPPORTED)]]),
     Endpoint::new(
         "config/rotate-root",
         "Replace the configured access key by one that only the cluster knows.",
-        &[with_effects(Write, rotation::rotate)],
+        &[with_effects(Write, rotation::rotate).returns::<rotation::RotatedKey>()],
     )
     .fields(&[])
     .at_leader(),
@@ -63,11 +64,11 @@ const ENDPOINTS: &[Endpoint] = &[
         "config/lease",
         "Configure how long IAM users last.",
         &[
-            on(Read, |ctx, mount, _| lifetime::read(ctx, mount)),
+            on(Read, |ctx, mount, _| lifetime::read(ctx, mount)).returns::<lifetime::LifetimeResponse>(),
             on(Write, |ctx, mount, request| lifetime::write(ctx, mount, request.body)),
         ],
     )
-    .fields(&[schema::LEASE]),
+    .fields(&[lifetime::LifetimeRequest::FIELDS]),
     Endpoint::new(
         "roles",
         "List the roles.",
@@ -78,23 +79,24 @@ const ENDPOINTS: &[Endpoint] = &[
         "roles/{name}",
         "Manage a role: the kind of its credentials, and what they may do.",
         &[
-            on(Read, |ctx, mount, request| role::read(ctx, mount, request.param("name"))),
+            on(Read, |ctx, mount, request| role::read(ctx, mount, request.param("name")))
+                .returns::<role::Role>(),
             on(Write, |ctx, mount, request| role::write(ctx, mount, request.param("name"), request.body)),
             on(Delete, |ctx, mount, request| {
                 Ok(named::delete(ctx, mount, role::AREA, request.param("name")))
             }),
         ],
     )
-    .fields(&[schema::ROLE]),
+    .fields(&[role::Role::FIELDS]),
     Endpoint::new("creds/{name}", "Create credentials of AWS with a lease.", CREATE)
-        .fields(&[schema::SESSION])
-        .parameters(&[schema::SESSION])
+        .fields(&[credentials::SessionRequest::FIELDS])
+        .parameters(&[credentials::SessionRequest::FIELDS])
         .at_leader()
         .shares_no_record()
         .returns_secret(),
     Endpoint::new("sts/{name}", "The same as creds.", CREATE)
-        .fields(&[schema::SESSION])
-        .parameters(&[schema::SESSION])
+        .fields(&[credentials::SessionRequest::FIELDS])
+        .parameters(&[credentials::SessionRequest::FIELDS])
         .at_leader()
         .shares_no_record()
         .returns_secret(),

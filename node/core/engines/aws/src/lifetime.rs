@@ -2,10 +2,11 @@
 
 use conclave_credentials::named::record_key;
 use conclave_kernel::object::{self, Object, ObjectType};
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields, stored};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, stored};
 use conclave_proto::duration;
+use conclave_schema::{Encode, Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 pub const NAME: &str = "lease";
 
@@ -13,7 +14,12 @@ pub const OBJECT: ObjectType = ObjectType {
     patterns: &["config/lease"],
     read: |_, source| {
         let lifetime: Lifetime = source.parse()?;
-        Ok(vec![Object::new("configuration", "config/lease".to_owned(), &lifetime, shown(&lifetime))])
+        Ok(vec![Object::new(
+            "configuration",
+            "config/lease".to_owned(),
+            &lifetime,
+            shown(&lifetime).to_json(),
+        )])
     },
     put_back: object::put_unchanged,
 };
@@ -25,6 +31,23 @@ pub struct Lifetime {
     pub max_ttl_s: u64,
 }
 
+#[derive(Request)]
+pub struct LifetimeRequest {
+    /// Lifetime of an IAM user at first. 0: the mount's.
+    #[api(required, duration)]
+    lease: Option<u64>,
+    /// Its limit, with renewals. 0: the mount's.
+    #[api(required, duration)]
+    lease_max: Option<u64>,
+}
+
+#[derive(Response)]
+pub struct LifetimeResponse {
+    /// A duration, such as `1h0m0s`.
+    lease: String,
+    lease_max: String,
+}
+
 fn key(ctx: &Context<'_>, mount: &Mount) -> Vec<u8> {
     record_key(ctx.barrier, mount.uuid(), "config", NAME)
 }
@@ -34,21 +57,23 @@ pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<Option<Lifetime>, Error>
 }
 
 pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
-    Ok(Reply::json(&shown(&load(ctx, mount)?.ok_or(Error::NotFound)?)).into())
+    Ok(Reply::of(&shown(&load(ctx, mount)?.ok_or(Error::NotFound)?)).into())
 }
 
-fn shown(lifetime: &Lifetime) -> Value {
+fn shown(lifetime: &Lifetime) -> LifetimeResponse {
     let text = |seconds: u64| duration::format_s(seconds.cast_signed());
-    json!({ "lease": text(lifetime.ttl_s), "lease_max": text(lifetime.max_ttl_s) })
+    LifetimeResponse { lease: text(lifetime.ttl_s), lease_max: text(lifetime.max_ttl_s) }
 }
 
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let seconds = |name| {
-        fields::seconds(body, name)?
-            .ok_or_else(|| Error::invalid(format!("'{name}' is a required parameter")))
+    let given = LifetimeRequest::parse(body)?;
+    let missing = |name| Error::invalid(format!("'{name}' is a required parameter"));
+    let lifetime = Lifetime {
+        ttl_s: given.lease.ok_or_else(|| missing("lease"))?,
+        max_ttl_s: given.lease_max.ok_or_else(|| missing("lease_max"))?,
     };
-    let lifetime = Lifetime { ttl_s: seconds("lease")?, max_ttl_s: seconds("lease_max")? };
-    let (mut txn, key) = (mount.guarded_txn(ctx), key(ctx, mount));
+    let mut txn = mount.guarded_txn(ctx);
+    let key = key(ctx, mount);
     stored::put(ctx, &mut txn, &key, NAME, &lifetime, 0)?;
     Ok(Plan { txn, reply: Reply::no_content() })
 }

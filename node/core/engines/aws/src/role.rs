@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use conclave_credentials::named::{self, record_key};
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, Stored, fields, stored};
+use conclave_credentials::null_if_empty::NullIfEmpty;
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Stored, stored};
+use conclave_schema::{Encode, Request, Response, lenient};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -25,26 +27,44 @@ const ONLY_FOR: &[(&str, &[&str])] = &[
 ];
 
 /// As Vault's API has it.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, Request, Response)]
+#[api(settings, ignored = "name arn policy")]
 pub struct Role {
+    /// What is made. A new role needs it.
+    #[api(choice = "iam_user assumed_role federation_token session_token")]
     pub credential_type: String,
-    pub policy_arns: Vec<String>,
+    /// Managed policies that a user gets, or that limit a session.
+    pub policy_arns: NullIfEmpty<Vec<String>>,
+    /// An inline policy for the same purpose, as JSON text.
     pub policy_document: String,
-    pub iam_groups: Vec<String>,
-    pub iam_tags: BTreeMap<String, String>,
+    /// Groups that a user joins, or whose policies limit a session.
+    pub iam_groups: NullIfEmpty<Vec<String>>,
+    /// For `iam_user`: the tags of users.
+    pub iam_tags: NullIfEmpty<BTreeMap<String, String>>,
+    /// For `iam_user`: the path of users in IAM.
     pub user_path: String,
+    /// For `iam_user`: the policy that bounds their rights.
     pub permissions_boundary_arn: String,
-    pub role_arns: Vec<String>,
-    pub session_tags: BTreeMap<String, String>,
+    /// For `assumed_role`: the IAM roles that callers may choose from.
+    pub role_arns: NullIfEmpty<Vec<String>>,
+    /// For `assumed_role`: the tags of sessions.
+    pub session_tags: NullIfEmpty<BTreeMap<String, String>>,
+    /// For `assumed_role`: the external ID that the IAM role expects.
     pub external_id: String,
+    /// For `session_token`: the MFA device whose code callers send.
     pub mfa_serial_number: String,
+    /// Lifetime of a session whose request names none. Default: 1h.
+    #[api(duration)]
     pub default_sts_ttl: u64,
+    /// Limit of a session's lifetime. Default: the mount's.
+    #[api(duration)]
     pub max_sts_ttl: u64,
 }
 
 impl Role {
     fn check(&self) -> Result<(), String> {
-        let (kind, shown) = (self.credential_type.as_str(), named::shown(self));
+        let kind = self.credential_type.as_str();
+        let shown = self.to_json();
         if ![IAM_USER, ASSUMED_ROLE, FEDERATION_TOKEN, SESSION_TOKEN].contains(&kind) {
             return Err(
                 "credential_type must be iam_user, assumed_role, federation_token or session_token".into()
@@ -71,7 +91,10 @@ impl Role {
         {
             return Err("permissions_boundary_arn must be the ARN of an IAM policy".into());
         }
-        if [&self.policy_arns, &self.iam_groups, &self.role_arns].into_iter().flatten().any(String::is_empty)
+        if [&*self.policy_arns, &*self.iam_groups, &*self.role_arns]
+            .into_iter()
+            .flatten()
+            .any(String::is_empty)
         {
             return Err("policy_arns, iam_groups and role_arns cannot have empty entries".into());
         }
@@ -105,7 +128,7 @@ pub fn load(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<Store
 }
 
 pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
-    Ok(Reply::json(&named::shown(&load(ctx, mount, name)?.ok_or(Error::NotFound)?.value)).into())
+    Ok(Reply::of(&load(ctx, mount, name)?.ok_or(Error::NotFound)?.value).into())
 }
 
 /// Changes the fields that the request has.
@@ -118,7 +141,7 @@ pub fn write(
     // Vault allows the sign in these names.
     named::check_name(&name.replace('@', "-"))?;
     for legacy in ["arn", "policy"] {
-        if fields::text(body, legacy)?.is_some_and(|text| !text.is_empty()) {
+        if lenient::text(body, legacy)?.is_some_and(|text| !text.is_empty()) {
             return Err(Error::invalid(format!(
                 "{legacy} is not supported: use credential_type with role_arns, policy_arns or policy_document"
             )));
@@ -126,10 +149,11 @@ pub fn write(
     }
     let (revision, before) =
         load(ctx, mount, name)?.map(|found| (found.revision, found.value)).unwrap_or_default();
-    let mut role = fields::merged(&before, body)?;
+    let mut role = before.updated(body)?;
     role.policy_document = compact(&role.policy_document)?;
     role.check().map_err(Error::Invalid)?;
-    let (mut txn, key) = (mount.guarded_txn(ctx), record_key(ctx.barrier, mount.uuid(), AREA, name));
+    let mut txn = mount.guarded_txn(ctx);
+    let key = record_key(ctx.barrier, mount.uuid(), AREA, name);
     txn.require(key.clone(), revision);
     stored::put(ctx, &mut txn, &key, name, &role, 0)?;
     Ok(Plan { txn, reply: Reply::no_content() })

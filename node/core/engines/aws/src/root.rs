@@ -13,6 +13,7 @@ use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack, Source, fing
 use conclave_kernel::restore::{Difference, Outcome};
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Stored, fields};
 use conclave_proto::log::Txn;
+use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use url::Url;
@@ -35,6 +36,59 @@ const SETTING_BYTES_MAX: usize = 2_048;
 const CONNECTIONS_MAX: usize = 8;
 pub const IAM: &str = "iam";
 pub const STS: &str = "sts";
+
+#[derive(Request)]
+#[api(ignored = "disable_automated_rotation")]
+pub struct RootRequest {
+    /// ID of the access key. Default: the credentials in the node's environment.
+    #[api(bytes_max = SETTING_BYTES_MAX)]
+    access_key: Option<String>,
+    /// The secret of that key.
+    #[api(bytes_max = SETTING_BYTES_MAX)]
+    secret_key: Zeroizing<String>,
+    /// The region that requests go to.
+    #[api(bytes_max = SETTING_BYTES_MAX)]
+    region: Option<String>,
+    /// URL to use in place of AWS's IAM.
+    #[api(bytes_max = SETTING_BYTES_MAX)]
+    iam_endpoint: Option<String>,
+    /// URL to use in place of AWS's STS.
+    #[api(bytes_max = SETTING_BYTES_MAX)]
+    sts_endpoint: Option<String>,
+    /// The region that requests to STS are signed for.
+    #[api(bytes_max = SETTING_BYTES_MAX)]
+    sts_region: Option<String>,
+    /// Retries after transient errors. Default, or if negative: 3.
+    max_retries: Option<i64>,
+    /// Template for the names of users and sessions.
+    username_template: Option<String>,
+}
+
+#[derive(Response)]
+pub struct RootResponse {
+    access_key: String,
+    /// -1: the default.
+    max_retries: i64,
+    #[api(flatten)]
+    settings: Settings,
+    #[api(flatten)]
+    unsupported: UnsupportedSettings,
+}
+
+/// Always empty: Vault's clients expect them.
+#[derive(Default, Response)]
+pub struct UnsupportedSettings {
+    disable_automated_rotation: bool,
+    identity_token_audience: String,
+    identity_token_ttl: u64,
+    role_arn: String,
+    rotation_period: u64,
+    rotation_policy: String,
+    rotation_schedule: String,
+    rotation_window: u64,
+    sts_fallback_endpoints: Vec<String>,
+    sts_fallback_regions: Vec<String>,
+}
 
 /// An access key. Without an id: the credentials of the node's environment.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -64,7 +118,7 @@ pub struct Root {
     pub rotation: Option<Rotation>,
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, Response)]
 struct Settings {
     region: String,
     iam_endpoint: String,
@@ -225,30 +279,20 @@ pub fn put(
 
 pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
     let root = connection::load::<Root>(ctx, mount.uuid())?.ok_or(Error::NotFound)?.value;
-    let mut shown = json!({
-        "access_key": root.key.id,
-        "max_retries": root.max_retries.map_or(-1, u64::cast_signed),
-        "region": root.settings.region,
-        "iam_endpoint": root.settings.iam_endpoint,
-        "sts_endpoint": root.settings.sts_endpoint,
-        "sts_region": root.settings.sts_region,
-        "username_template": root.username_template(),
-        "disable_automated_rotation": false,
-    });
-    for name in UNSUPPORTED.split_whitespace() {
-        shown[name] = match name.rsplit('_').next() {
-            Some("ttl" | "period" | "window") => json!(0),
-            Some("endpoints" | "regions") => json!([]),
-            _ => json!(""),
-        };
-    }
+    let username_template = root.username_template().to_owned();
+    let shown = RootResponse {
+        access_key: root.key.id,
+        max_retries: root.max_retries.map_or(-1, u64::cast_signed),
+        settings: Settings { username_template, ..root.settings },
+        unsupported: UnsupportedSettings::default(),
+    };
     let unfinished = root.rotation.map(|rotation| match rotation.failure {
         Some(failure) => {
             format!("a rotation of the key is not finished, and is tried again: {}", failure.message)
         }
         None => "a rotation of the key is under way".to_owned(),
     });
-    Ok(Reply { warnings: unfinished.into_iter().collect(), ..Reply::json(&shown) }.into())
+    Ok(Reply { warnings: unfinished.into_iter().collect(), ..Reply::of(&shown) }.into())
 }
 
 /// Changes the settings that the request has.
@@ -271,13 +315,21 @@ fn configure(
     let new = || Stored { revision: 0, expires_at_ms: 0, value: Root::default() };
     let mut found = connection::load::<Root>(ctx, mount.uuid())?.unwrap_or_else(new);
     let root = &mut found.value;
-    let (rotation, before) =
-        (root.rotation.clone(), (root.key.id.clone(), root.settings.iam_endpoint.clone()));
-    for name in ["region", "iam_endpoint", "sts_endpoint", "sts_region", "secret_key", "access_key"] {
-        fields::bounded_text(body, name, SETTING_BYTES_MAX)?;
+    let rotation = root.rotation.clone();
+    let before = (root.key.id.clone(), root.settings.iam_endpoint.clone());
+    let given = RootRequest::parse(body)?;
+    for (given, kept) in [
+        (given.region, &mut root.settings.region),
+        (given.iam_endpoint, &mut root.settings.iam_endpoint),
+        (given.sts_endpoint, &mut root.settings.sts_endpoint),
+        (given.sts_region, &mut root.settings.sts_region),
+        (given.username_template, &mut root.settings.username_template),
+    ] {
+        if let Some(given) = given {
+            *kept = given;
+        }
     }
-    root.settings = fields::merged(&root.settings, body)?;
-    if let Some(id) = fields::text(body, "access_key")?.filter(|id| id.trim() != root.key.id) {
+    if let Some(id) = given.access_key.filter(|id| id.trim() != root.key.id) {
         root.key = Key {
             id: id.trim().to_owned(),
             secret: Zeroizing::default(),
@@ -285,10 +337,11 @@ fn configure(
             since_ms: if is_given { ctx.now_ms } else { 0 },
         };
     }
-    if let Some(secret) = fields::jwt(body, "secret_key")? {
-        root.key.secret = secret;
+    let secret = given.secret_key.trim();
+    if !secret.is_empty() {
+        root.key.secret = Zeroizing::new(secret.to_owned());
     }
-    if let Some(retries) = fields::integer(body, "max_retries")? {
+    if let Some(retries) = given.max_retries {
         root.max_retries = u64::try_from(retries).ok();
     }
     root.check(ctx)?;

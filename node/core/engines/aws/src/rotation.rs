@@ -7,13 +7,14 @@
 //! Each stage is recorded before its change, and falls due: the leader finishes what a request has not. AWS makes the secret, so
 //! a key whose answer is lost is of no use. It is known by its age, and deleted.
 
-use conclave_credentials::{connection, records};
+use conclave_credentials::{connection, memo, records};
 use conclave_kernel::backend::{Engines, Schedule};
 use conclave_kernel::due::{Entry, Step};
 use conclave_kernel::external_change::{ChangeResult, ExternalChange, INTENT_MS};
 use conclave_kernel::failing::Failure;
-use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, fields, stored};
+use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, fields};
 use conclave_proto::log::Txn;
+use conclave_schema::Response;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -127,10 +128,6 @@ fn note_failure(rotation: &mut Rotation, now_ms: u64, message: &str) {
     rotation.due_ms = earliest_ms.max(now_ms + pause_ms);
 }
 
-fn memo_of(changed: &ChangeResult) -> Result<Memo, Error> {
-    serde_json::from_slice(&changed.memo).map_err(|_| stored::unknown())
-}
-
 /// # Errors
 /// [`Error::Invalid`]: no rotation can begin. `listed`: the keys of the user, once they are known.
 fn check_room(root: &Root, listed: Option<&ChangeResult>) -> Result<(), Error> {
@@ -152,6 +149,12 @@ fn check_room(root: &Root, listed: Option<&ChangeResult>) -> Result<(), Error> {
     Ok(())
 }
 
+#[derive(Response)]
+pub struct RotatedKey {
+    /// The ID of the new key.
+    access_key: String,
+}
+
 pub fn rotate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
     let (mut found, mut txn) = (root::required(ctx, mount)?, mount.guarded_txn(ctx));
     let (uuid, now_ms, before) = (mount.uuid(), ctx.now_ms, found.value.rotation.clone());
@@ -159,7 +162,8 @@ pub fn rotate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
         check_room(&found.value, None)?;
         return Ok(PlanOutcome::change(Txn::default(), ask(&found.value, uuid, (0, Asked::Room))));
     };
-    let (memo, due_ms) = (memo_of(changed)?, now_ms + INTENT_MS);
+    let memo: Memo = memo::decode(changed)?;
+    let due_ms = now_ms + INTENT_MS;
     if memo.1 == Asked::Room {
         check_room(&found.value, Some(changed))?;
         found.value.rotation =
@@ -184,7 +188,7 @@ pub fn rotate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
             return Ok(PlanOutcome::change(txn, ask(&found.value, uuid, step_of(rotation))));
         }
         (_, None) => {
-            let reply = Reply::json(&json!({ "access_key": found.value.key.id }));
+            let reply = Reply::of(&RotatedKey { access_key: found.value.key.id });
             return Ok(
                 Plan { txn, reply: Reply { warnings: records::hold_warnings(ctx, mount)?, ..reply } }.into()
             );
@@ -214,7 +218,7 @@ impl Schedule for Unfinished {
             return Ok(Step::Commit(txn));
         };
         let next = match changed {
-            Some(changed) => advance(&mut found.value, memo_of(changed)?, changed, ctx.now_ms),
+            Some(changed) => advance(&mut found.value, memo::decode(changed)?, changed, ctx.now_ms),
             // In both cases, the recorded stage says what is asked next.
             None => Next::Overtaken,
         };

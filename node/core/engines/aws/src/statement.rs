@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use conclave_credentials::memo;
 use conclave_kernel::external_change::{ChangeResult, ExternalChange, ExternalSystem};
 use conclave_proto::aws_signature::encode;
 use serde::Serialize;
@@ -53,8 +54,7 @@ pub fn change(
     statements: Vec<Zeroizing<String>>,
     memo: &impl Serialize,
 ) -> Box<ExternalChange> {
-    let memo = Zeroizing::new(serde_json::to_vec(memo).expect("texts and numbers always become JSON"));
-    Box::new(ExternalChange { statements, memo, ..ExternalChange::login(system) })
+    Box::new(ExternalChange { statements, memo: memo::encode(memo), ..ExternalChange::login(system) })
 }
 
 /// The texts in an answer, by the names of their elements.

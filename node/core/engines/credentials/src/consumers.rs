@@ -4,12 +4,12 @@
 
 use std::collections::BTreeMap;
 
-use conclave_kernel::{Error, fields};
+use conclave_api::rotation::ConsumerReport;
+use conclave_kernel::Error;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 const CONSUMERS_MAX: usize = 1_000;
-const NAME_BYTES_MAX: usize = 128;
 /// A consumer that has not been heard of for so long is gone. They report every day.
 const SEEN_MS: u64 = 3 * 24 * 60 * 60 * 1_000;
 /// Reports that change nothing are recorded this often.
@@ -31,8 +31,8 @@ impl Consumers {
     }
 
     /// The version that each has.
-    pub fn to_json(&self) -> Value {
-        self.0.iter().map(|(name, consumer)| (name.clone(), json!(consumer.version))).collect()
+    pub fn versions(&self) -> BTreeMap<String, u64> {
+        self.0.iter().map(|(name, consumer)| (name.clone(), consumer.version)).collect()
     }
 
     /// Takes in a report. Returns whether that is worth recording.
@@ -67,11 +67,9 @@ pub struct Report {
 
 impl Report {
     pub fn parse(body: &Map<String, Value>) -> Result<Self, Error> {
-        let name = fields::bounded_text(body, "consumer", NAME_BYTES_MAX)?;
-        let version = fields::integer(body, "version")?;
+        let ConsumerReport { consumer: name, version } = ConsumerReport::parse(body)?;
         let version =
             version.ok_or_else(|| Error::invalid("version is missing: the one that the consumer has"))?;
-        let version = fields::not_negative("version", version)?;
         if name.is_empty() {
             return Err(Error::invalid("consumer is missing: a name for it"));
         }

@@ -3,21 +3,47 @@
 //! The engine records the user as a lease (`conclave_kernel::lease::secret`) and has them made by [`NewUser::made_by`]. [`hand_out`] answers with
 //! the result. What they log in with is stored only as a keyed hash, by which a leaked one finds its lease.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use conclave_kernel::external_change::{ChangeResult, ExternalChange, ExternalSystem};
 use conclave_kernel::lease::foreign::ForeignLease;
-use conclave_kernel::lease::secret::{self, State};
+use conclave_kernel::lease::secret::{self, SecretLease, State};
 use conclave_kernel::plan::ReplyLease;
-use conclave_kernel::{Context, Error, Plan, PlanOutcome, Reply, Request, fields, stored};
+use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, stored};
 use conclave_proto::log::Txn;
 use conclave_proto::wire::MAY_HAVE_TAKEN_EFFECT;
+use conclave_schema::input::bounded;
+use conclave_schema::{Response, lenient};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::Value;
 use zeroize::Zeroizing;
 
+use crate::memo;
+
 const FOREIGN_NAME_BYTES_MAX: usize = 512;
+
+#[derive(Response)]
+pub struct DynamicUser {
+    username: String,
+    #[api(flatten)]
+    secrets: Secrets,
+}
+
+/// What a user logs in with: a password, an RSA key, or a certificate with its key.
+#[derive(Default, Serialize, Deserialize, Response)]
+pub struct Secrets {
+    #[api(omit_empty)]
+    pub password: Option<Zeroizing<String>>,
+    #[api(omit_empty)]
+    pub rsa_private_key: Option<Zeroizing<String>>,
+    #[api(omit_empty)]
+    pub client_certificate: Option<Zeroizing<String>>,
+    #[api(omit_empty)]
+    pub private_key: Option<Zeroizing<String>>,
+    #[api(omit_empty)]
+    pub private_key_type: Option<Zeroizing<String>>,
+}
 
 /// A user who is being made: what the decision about the result needs to know.
 #[derive(Serialize, Deserialize)]
@@ -25,24 +51,37 @@ pub struct NewUser {
     /// The id of the lease.
     pub lease: String,
     pub username: String,
-    /// What the caller is given beside the name: a password, or a key.
-    pub given: BTreeMap<String, Zeroizing<String>>,
+    pub given: Secrets,
 }
 
 impl NewUser {
     pub fn with_password(lease: String, username: String, password: Zeroizing<String>) -> Self {
-        Self { lease, username, given: BTreeMap::from([("password".to_owned(), password)]) }
+        Self { lease, username, given: Secrets { password: Some(password), ..Secrets::default() } }
     }
 
     pub fn made_by(self, system: Arc<ExternalSystem>, statements: Vec<Zeroizing<String>>) -> ExternalChange {
-        let memo = serde_json::to_vec(&self).expect("texts always become JSON");
+        let memo = memo::encode(&self);
+        let Secrets { password, rsa_private_key, client_certificate, private_key, private_key_type } =
+            self.given;
+        let secrets = [password, rsa_private_key, client_certificate, private_key, private_key_type];
         ExternalChange {
             statements,
-            memo: Zeroizing::new(memo),
-            secrets: self.given.into_values().collect(),
+            memo,
+            secrets: secrets.into_iter().flatten().collect(),
             ..ExternalChange::login(system)
         }
     }
+}
+
+/// What the engine has kept with a lease.
+pub fn lease_data<T: DeserializeOwned>(lease: &SecretLease) -> Result<T, Error> {
+    T::deserialize(&lease.data).map_err(|_| stored::unknown())
+}
+
+/// A lifetime within the limits of the role and of the mount. A limit of 0 is none.
+pub fn capped_ttl_s(wanted_s: u64, role_max_s: u64, mount: &Mount) -> u64 {
+    let limits = [role_max_s, mount.effective_max_lease_s()];
+    limits.into_iter().filter(|limit| *limit > 0).fold(wanted_s, u64::min)
 }
 
 /// Answers with the user, if they were made; else has whatever was made revoked. `system`: what error messages call it.
@@ -52,7 +91,7 @@ pub fn hand_out(
     changed: &ChangeResult,
     system: &str,
 ) -> Result<PlanOutcome, Error> {
-    let new: NewUser = serde_json::from_slice(&changed.memo).map_err(|_| stored::unknown())?;
+    let new: NewUser = memo::decode(changed)?;
     if let Err(message) = &changed.result {
         let mut txn = Txn::default();
         // A revocation now could overtake a creation that goes on: the intent falls due when that is over.
@@ -62,13 +101,10 @@ pub fn hand_out(
         let message = format!("the {system} did not create the user: {message}");
         return Ok(PlanOutcome::Denied(txn, upstream_error(changed, message)));
     }
-    let mut data = Map::from_iter([("username".to_owned(), json!(new.username))]);
-    data.extend(new.given.iter().map(|(field, text)| (field.clone(), json!(text.as_str()))));
-    let secret =
-        ["password", "rsa_private_key", "private_key"].into_iter().find_map(|field| new.given.get(field));
-    answer(ctx, request, &new.lease, secret.map_or("", |secret| secret.as_str()), None, |_| {
-        Reply::json(&data)
-    })
+    let user = DynamicUser { username: new.username, secrets: new.given };
+    let Secrets { password, rsa_private_key, private_key, .. } = &user.secrets;
+    let secret = [password, rsa_private_key, private_key].into_iter().find_map(Option::as_ref);
+    answer(ctx, request, &new.lease, secret.map_or("", |secret| secret.as_str()), None, |_| Reply::of(&user))
 }
 
 /// Activates the lease and answers, unless it has ended meanwhile. `ends_ms`: when the secret expires by itself, if it does.
@@ -129,7 +165,8 @@ fn upstream_error(changed: &ChangeResult, message: String) -> Error {
 
 /// The user of another server's lease.
 pub fn foreign_name(foreign: &ForeignLease<'_>) -> Result<String, Error> {
-    let name = fields::bounded_text(foreign.internal, "username", FOREIGN_NAME_BYTES_MAX)?;
+    let name = lenient::text(foreign.internal, "username")?.unwrap_or_default();
+    let name = bounded(name, "username", FOREIGN_NAME_BYTES_MAX)?;
     // In a URL, dots alone mean another path.
     if name.trim_matches('.').is_empty() || name.contains(char::is_control) {
         return Err(Error::invalid("it names no user that could be revoked: revoke it on the old server"));

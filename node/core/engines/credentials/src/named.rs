@@ -2,8 +2,7 @@
 
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Query, Reply, fields, paging, stored};
-use serde::Serialize;
-use serde_json::{Map, Value, json};
+use conclave_schema::list::Keys;
 
 /// Longest name, in bytes.
 pub const NAME_BYTES_MAX: usize = 256;
@@ -25,18 +24,7 @@ pub fn path_key(barrier: &Barrier, mount_uuid: &str, path: &str) -> Vec<u8> {
 pub fn list(ctx: &Context<'_>, mount: &Mount, area: &str, query: &Query) -> Result<Plan, Error> {
     let below = ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), area]);
     let names = stored::names_below(ctx.view, ctx.barrier, &below, ctx.now_ms)?;
-    Ok(Reply::json(&json!({ "keys": paging::page(names, query)? })).into())
-}
-
-/// A record's fields as Vault shows them: empty lists and maps are `null`.
-pub fn shown(record: &impl Serialize) -> Value {
-    let mut shown = json!(record);
-    for value in shown.as_object_mut().into_iter().flat_map(Map::values_mut) {
-        if *value == json!([]) || *value == json!({}) {
-            *value = Value::Null;
-        }
-    }
-    shown
+    Ok(Reply::of(&Keys { keys: paging::page(names, query)? }).into())
 }
 
 /// Deletes a record, whether it exists or not.

@@ -1,12 +1,12 @@
 //! When secrets are replaced: after a period, at times as cron has them, or by AWS's rules.
 
-use conclave_kernel::{Context, Error, fields};
+use conclave_api::rotation::{RotationSchedule, ScheduleRequest};
+use conclave_kernel::{Context, Error};
 use croner::Cron;
 use croner::parser::{CronParser, Seconds, Year};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
 
 use crate::aws_schedule::{Opening, Rules, next_of_rate};
 
@@ -41,10 +41,9 @@ impl Schedule {
     ///
     /// # Errors
     /// [`Error::Invalid`]: there is none, there are two, or it cannot be read.
-    pub fn configure(&mut self, body: &Map<String, Value>, is_new: bool) -> Result<(), Error> {
-        let period = fields::seconds(body, "rotation_period")?.filter(|period| *period > 0);
-        let window = fields::seconds(body, "rotation_window")?;
-        let times = fields::text(body, "rotation_schedule")?.filter(|times| !times.is_empty());
+    pub fn update(&mut self, given: &ScheduleRequest, is_new: bool) -> Result<(), Error> {
+        let period = given.rotation_period.filter(|period| *period > 0);
+        let times = given.rotation_schedule.clone().filter(|times| !times.is_empty());
         match (period, times) {
             (Some(_), Some(_)) => {
                 return Err(Error::invalid("rotation_period and rotation_schedule exclude each other"));
@@ -61,7 +60,7 @@ impl Schedule {
             }
             (None, None) => {}
         }
-        match (self, window) {
+        match (self, given.rotation_window) {
             (_, None | Some(0)) => Ok(()),
             (Self::Period { .. } | Self::Aws(_), Some(_)) => {
                 Err(Error::invalid("rotation_window needs a rotation_schedule"))
@@ -110,24 +109,23 @@ impl Schedule {
         }
     }
 
-    /// Adds the settings to an answer, under the names that a request has them by.
-    pub fn describe(&self, data: &mut Map<String, Value>) {
+    /// The settings, under the names that a request has them by.
+    pub fn to_response(&self) -> RotationSchedule {
         match self {
             Self::Period { seconds } => {
-                data.insert("rotation_period".to_owned(), json!(seconds));
+                RotationSchedule { rotation_period: Some(*seconds), ..RotationSchedule::default() }
             }
-            Self::Times { cron, window_s } => {
-                data.insert("rotation_schedule".to_owned(), json!(cron));
-                if *window_s > 0 {
-                    data.insert("rotation_window".to_owned(), json!(window_s));
-                }
-            }
+            Self::Times { cron, window_s } => RotationSchedule {
+                rotation_period: None,
+                rotation_schedule: Some(cron.clone()),
+                rotation_window: (*window_s > 0).then_some(*window_s),
+            },
             Self::Aws(rules) => {
                 let window_s = rules.window_s().unwrap_or_default();
                 match rules.opening() {
-                    Ok(Opening::Rate { hours }) => Self::Period { seconds: hours * 3_600 }.describe(data),
-                    Ok(Opening::Times { cron, .. }) => Self::Times { cron, window_s }.describe(data),
-                    Err(_) => {}
+                    Ok(Opening::Rate { hours }) => Self::Period { seconds: hours * 3_600 }.to_response(),
+                    Ok(Opening::Times { cron, .. }) => Self::Times { cron, window_s }.to_response(),
+                    Err(_) => RotationSchedule::default(),
                 }
             }
         }

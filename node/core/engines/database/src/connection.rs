@@ -2,6 +2,7 @@
 
 pub mod import;
 pub mod object;
+pub mod request;
 
 use std::sync::Arc;
 
@@ -14,16 +15,18 @@ use conclave_kernel::lease::secret;
 use conclave_kernel::restore::CARRIED_MS_MAX;
 use conclave_kernel::scram::ScramPassword;
 use conclave_kernel::{
-    Context, Error, Mount, Plan, PlanOutcome, Query, Reply, Request, Stored, View, base62, fields, stored,
+    Context, Error, Mount, Plan, PlanOutcome, Query, Reply, Request, Stored, View, base62, stored,
 };
 use conclave_proto::log::Txn;
+use conclave_schema::{Response, lenient};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
+use self::request::{PasswordSettings, Plugin, Usage};
 use crate::dialect::{self, Details, Dialect, User, postgresql, redis};
 use crate::record_key;
-use crate::statement::{decoded, statements};
+use crate::statement::decoded;
 
 pub const AREA: &str = "config";
 const RETIRED: &str = "retired";
@@ -105,6 +108,25 @@ pub struct Connection {
     /// When the password was written or rotated, in Unix milliseconds; 0: unknown.
     #[serde(default)]
     password_ms: u64,
+}
+
+#[derive(Response)]
+pub struct ConnectionResponse {
+    allowed_roles: Vec<String>,
+    /// The database's own settings as they were written, without secrets.
+    connection_details: Map<String, Value>,
+    password_policy: String,
+    plugin_name: String,
+    plugin_version: String,
+    root_credentials_rotate_statements: Vec<String>,
+    #[api(omit_empty)]
+    skip_static_role_import_rotation: bool,
+}
+
+#[derive(Response)]
+pub struct Reloaded {
+    connections: Vec<String>,
+    count: usize,
 }
 
 impl Connection {
@@ -233,7 +255,7 @@ impl Connection {
     pub fn system(&self, revision: u64) -> Result<Arc<ExternalSystem>, Error> {
         let details = &self.details;
         let dialect = self.dialect()?;
-        let connections = match fields::integer(&details.0, "max_open_connections")? {
+        let connections = match lenient::integer(&details.0, "max_open_connections")? {
             // Vault's way to say that there is no limit.
             Some(..0) => CONNECTIONS_MAX,
             _ => details.number("max_open_connections")?.unwrap_or(CONNECTIONS_DEFAULT),
@@ -243,7 +265,7 @@ impl Connection {
         }
         let own = ["tls_certificate", "private_key", "tls_certificate_key"].map(|name| details.text(name));
         let certificate = Zeroizing::new(own.join("\n").trim().to_owned());
-        let lifetime_s = fields::duration_s(&details.0, "max_connection_lifetime")?.unwrap_or_default();
+        let lifetime_s = lenient::duration_s(&details.0, "max_connection_lifetime")?.unwrap_or_default();
         let mut system = ExternalSystem {
             id: self.id.clone(),
             revision,
@@ -285,19 +307,16 @@ impl Connection {
     }
 
     /// The response to a read, without secrets.
-    fn shown(&self) -> Value {
-        let mut shown = json!({
-            "allowed_roles": self.allowed_roles,
-            "connection_details": self.details_without_secrets(),
-            "password_policy": self.password_policy,
-            "plugin_name": self.plugin,
-            "plugin_version": "",
-            "root_credentials_rotate_statements": self.root_rotation_statements,
-        });
-        if self.skips_import_rotation {
-            shown["skip_static_role_import_rotation"] = json!(true);
+    fn shown(&self) -> ConnectionResponse {
+        ConnectionResponse {
+            allowed_roles: self.allowed_roles.clone(),
+            connection_details: self.details_without_secrets(),
+            password_policy: self.password_policy.clone(),
+            plugin_name: self.plugin.clone(),
+            plugin_version: String::new(),
+            root_credentials_rotate_statements: self.root_rotation_statements.clone(),
+            skip_static_role_import_rotation: self.skips_import_rotation,
         }
-        shown
     }
 }
 
@@ -339,7 +358,7 @@ pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Err
 
 pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
     let found = load(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
-    Ok(Reply::json(&found.value.shown()).into())
+    Ok(Reply::of(&found.value.shown()).into())
 }
 
 /// Stores the settings, once it is proven that one can log in with them, unless that is not wanted.
@@ -358,7 +377,7 @@ pub fn write(
     let system = connection.system(revision + 1)?;
     check_key_file(&connection.details, &system)?;
     username::check(ctx, &connection.username_template()?)?;
-    if fields::boolean(request.body, "verify_connection")?.unwrap_or(true) {
+    if Usage::parse(request.body)?.verify_connection.get()?.unwrap_or(true) {
         match request.changed() {
             None => {
                 return Ok(PlanOutcome::change(Txn::default(), Box::new(ExternalChange::login(system))));
@@ -394,7 +413,7 @@ fn configured(
     before: Option<Connection>,
     body: &Map<String, Value>,
 ) -> Result<Connection, Error> {
-    let plugin = fields::text(body, "plugin_name")?.unwrap_or_default();
+    let plugin = Plugin::parse(body)?.plugin_name;
     let mut connection = match before {
         Some(before) if plugin.is_empty() || plugin == before.plugin => before,
         Some(_) => {
@@ -416,25 +435,22 @@ fn configured(
         },
     };
     let dialect = connection.dialect()?;
-    if let Some(allowed) = fields::texts(body, "allowed_roles")? {
+    if let Some(allowed) = Usage::parse(body)?.allowed_roles {
         connection.allowed_roles = allowed;
     }
-    // As it is read, and as it is written.
-    for field in ["root_credentials_rotate_statements", "root_rotation_statements"] {
-        if let Some(given) = statements(body, field)? {
-            connection.root_rotation_statements = given;
-        }
+    let given = PasswordSettings::parse(body)?;
+    if let Some(statements) = given.root_rotation_statements.or(given.root_credentials_rotate_statements) {
+        connection.root_rotation_statements = statements;
     }
-    if let Some(skips) = fields::boolean(body, "skip_static_role_import_rotation")? {
+    if let Some(skips) = given.skip_static_role_import_rotation {
         connection.skips_import_rotation = skips;
     }
-    if let Some(policy) = fields::text(body, "password_policy")? {
+    if let Some(policy) = given.password_policy {
         connection.password_policy = policy;
     }
-    let has_no_schedule = fields::boolean(body, "disable_automated_rotation")?.unwrap_or(false);
     for (field, value) in given_details(body) {
         let is_schedule = ROOT_SCHEDULE.contains(&field.as_str());
-        if is_schedule && !has_no_schedule && !is_unset(value) {
+        if is_schedule && !given.disable_automated_rotation && !is_unset(value) {
             return Err(Error::invalid(format!(
                 "{field} is not supported: have a timer write to rotate-root/{name}"
             )));
@@ -489,7 +505,7 @@ fn check_key_file(details: &Details, system: &ExternalSystem) -> Result<(), Erro
 pub fn has_newer_settings(body: &Map<String, Value>) -> bool {
     let is_newer = |(field, value): (&String, &Value)| match field.as_str() {
         "tls_server_name" | "write_concern" => !is_unset(value),
-        "max_open_connections" => fields::integer_of(value).is_some_and(|count| count < 0),
+        "max_open_connections" => lenient::integer_of(value).is_some_and(|count| count < 0),
         "connection_url" => {
             postgresql::has_newer_parameters(value.as_str().unwrap_or_default())
                 || redis::is_url(value.as_str().unwrap_or_default())
@@ -593,7 +609,8 @@ pub fn reset(
 /// As [`reset`], for all databases of a plugin, and without a login.
 pub fn reload(ctx: &mut Context<'_>, mount: &Mount, plugin: &str) -> Result<Plan, Error> {
     let below = ctx.barrier.key(conclave_kernel::crypto::Kind::EngineRecord, [mount.uuid(), AREA]);
-    let (mut txn, mut names) = (mount.guarded_txn(ctx), Vec::new());
+    let mut txn = mount.guarded_txn(ctx);
+    let mut names = Vec::new();
     for name in stored::names_below(ctx.view, ctx.barrier, &below, 0)? {
         if let Some(found) = load(ctx, mount.uuid(), &name)?.filter(|found| found.value.plugin == plugin) {
             let key = record_key(ctx.barrier, mount.uuid(), AREA, &name);
@@ -602,7 +619,7 @@ pub fn reload(ctx: &mut Context<'_>, mount: &Mount, plugin: &str) -> Result<Plan
             names.push(name);
         }
     }
-    let mut reply = Reply::json(&json!({ "connections": names, "count": names.len() }));
+    let mut reply = Reply::of(&Reloaded { connections: names.clone(), count: names.len() });
     reply
         .warnings
         .extend(names.is_empty().then(|| "no connections were found with this plugin_name".to_owned()));

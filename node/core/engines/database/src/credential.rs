@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use conclave_kernel::{Context, Error, fields, stored};
+use conclave_credentials::dynamic_user::Secrets;
+use conclave_kernel::{Context, Error, stored};
 use conclave_keys::hash::HashAlgorithm;
 use conclave_keys::key_type::KeyType;
 use conclave_keys::material::Material;
 use conclave_keys::x509::{self, Authority, ClientCertificateParams};
 use conclave_keys::{pem, rsa};
+use conclave_schema::Response;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
 use crate::connection::{Connection, EncodedSecret};
@@ -53,19 +54,48 @@ pub struct Issuer {
     signature_bits: u32,
 }
 
+#[derive(Response)]
+pub struct CredentialSettings {
+    credential_type: String,
+    #[api(omit_empty)]
+    credential_config: CredentialConfig,
+}
+
+/// Each type of credential has some of these.
+#[derive(Default, Response)]
+pub struct CredentialConfig {
+    #[api(omit_empty)]
+    password_policy: String,
+    #[api(omit_empty)]
+    format: String,
+    #[api(omit_empty)]
+    common_name_template: String,
+    #[api(omit_empty)]
+    ca_cert: String,
+    #[api(omit_empty)]
+    key_type: String,
+    #[api(omit_empty)]
+    key_bits: Option<u32>,
+    #[api(omit_empty)]
+    signature_bits: Option<u32>,
+}
+
 /// New credentials of a user.
 pub struct IssuedCredential {
     /// What the caller is given beside the name.
-    pub given: BTreeMap<String, Zeroizing<String>>,
+    pub given: Secrets,
     pub encoded: EncodedSecret,
 }
 
 impl Credential {
     /// Takes the settings from a request; what it leaves out stays, unless it names another type.
-    pub fn configure(&mut self, body: &Map<String, Value>) -> Result<(), Error> {
-        let asked = fields::text(body, "credential_type")?.filter(|asked| !asked.is_empty());
-        if let Some(asked) = asked.filter(|asked| *asked != self.name()) {
-            *self = match asked.as_str() {
+    pub fn configure(
+        &mut self,
+        credential_type: &str,
+        config: Option<BTreeMap<String, String>>,
+    ) -> Result<(), Error> {
+        if !credential_type.is_empty() && credential_type != self.name() {
+            *self = match credential_type {
                 "password" => Self::default(),
                 "rsa_private_key" => Self::RsaPrivateKey { bits: 2_048 },
                 "client_certificate" => Self::ClientCertificate(Box::default()),
@@ -76,9 +106,8 @@ impl Credential {
                 }
             };
         }
-        let given = fields::pairs(body, "credential_config")?;
-        let is_given = given.is_some();
-        let mut given = given.unwrap_or_default();
+        let is_given = config.is_some();
+        let mut given = config.unwrap_or_default();
         match self {
             Self::Password { policy } => {
                 if is_given {
@@ -100,7 +129,7 @@ impl Credential {
         }
     }
 
-    /// The value of `credential_type`, which is also the field of the secret in responses.
+    /// The value of `credential_type`.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Password { .. } => "password",
@@ -109,22 +138,32 @@ impl Credential {
         }
     }
 
-    /// Adds the settings to a response, without the authority's key.
-    pub fn describe(&self, data: &mut Map<String, Value>) {
-        data.insert("credential_type".to_owned(), json!(self.name()));
-        let config = match self {
-            Self::Password { policy } if policy.is_empty() => return,
-            Self::Password { policy } => json!({ "password_policy": policy }),
-            Self::RsaPrivateKey { bits } => json!({ "format": "pkcs8", "key_bits": bits }),
-            Self::ClientCertificate(issuer) => json!({
-                "common_name_template": issuer.common_name_template,
-                "ca_cert": issuer.ca_cert,
-                "key_type": issuer.key_type,
-                "key_bits": issuer.key_bits,
-                "signature_bits": issuer.signature_bits,
-            }),
+    /// Without the authority's key.
+    pub fn settings(&self) -> CredentialSettings {
+        let empty = CredentialConfig::default();
+        let credential_config = match self {
+            Self::Password { policy } => CredentialConfig { password_policy: policy.clone(), ..empty },
+            Self::RsaPrivateKey { bits } => {
+                CredentialConfig { format: "pkcs8".to_owned(), key_bits: Some(*bits), ..empty }
+            }
+            Self::ClientCertificate(issuer) => CredentialConfig {
+                common_name_template: issuer.common_name_template.clone(),
+                ca_cert: issuer.ca_cert.clone(),
+                key_type: issuer.key_type.clone(),
+                key_bits: Some(issuer.key_bits),
+                signature_bits: Some(issuer.signature_bits),
+                ..empty
+            },
         };
-        data.insert("credential_config".to_owned(), config);
+        CredentialSettings { credential_type: self.name().to_owned(), credential_config }
+    }
+
+    /// What [`Self::make_secret`] has made, as a response has it.
+    pub fn secrets(&self, secret: Zeroizing<String>) -> Secrets {
+        match self {
+            Self::RsaPrivateKey { .. } => Secrets { rsa_private_key: Some(secret), ..Secrets::default() },
+            _ => Secrets { password: Some(secret), ..Secrets::default() },
+        }
     }
 
     /// Checks that a role's statements have the placeholders that this type of credential needs, and no others.
@@ -186,7 +225,7 @@ impl Credential {
         }
         let secret = self.make_secret(ctx, connection)?;
         let encoded = self.encode_secret(ctx, connection, &secret)?;
-        Ok(IssuedCredential { given: BTreeMap::from([(self.name().to_owned(), secret)]), encoded })
+        Ok(IssuedCredential { given: self.secrets(secret), encoded })
     }
 
     /// A new password, or a private key as PEM.
@@ -260,12 +299,7 @@ impl Issuer {
         }
     }
 
-    fn issue(
-        &self,
-        ctx: &mut Context<'_>,
-        username: &str,
-        until_ms: i64,
-    ) -> Result<BTreeMap<String, Zeroizing<String>>, Error> {
+    fn issue(&self, ctx: &mut Context<'_>, username: &str, until_ms: i64) -> Result<Secrets, Error> {
         let key_type = self.key_type();
         let key = Material::generate(ctx, key_type, 0)?;
         let client = ClientCertificateParams {
@@ -282,12 +316,12 @@ impl Issuer {
         };
         let issued = Authority::parse(&self.ca_cert, &self.ca_private_key)?.issue(ctx, &client)?;
         let (private, kind) = x509::private_pem(key_type, &key)?;
-        let given = [
-            ("client_certificate", Zeroizing::new(pem::write("CERTIFICATE", &issued))),
-            ("private_key", private),
-            ("private_key_type", Zeroizing::new(kind.to_owned())),
-        ];
-        Ok(given.map(|(field, text)| (field.to_owned(), text)).into())
+        Ok(Secrets {
+            client_certificate: Some(Zeroizing::new(pem::write("CERTIFICATE", &issued))),
+            private_key: Some(private),
+            private_key_type: Some(Zeroizing::new(kind.to_owned())),
+            ..Secrets::default()
+        })
     }
 }
 

@@ -5,8 +5,9 @@ use conclave_credentials::username;
 use conclave_kernel::external_change::{ExternalChange, RevokedUser};
 use conclave_kernel::lease::foreign::{Adopted, ForeignLease};
 use conclave_kernel::lease::secret::{self, NewSecret, SecretLease};
-use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request, Stored, View, fields, stored};
+use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request, Stored, View};
 use conclave_proto::log::Txn;
+use conclave_schema::lenient;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -124,7 +125,7 @@ pub fn adopt(
         foreign.path.strip_prefix("creds/").ok_or_else(|| Error::invalid("its path must be creds/ROLE"))?;
     let role = role::load(ctx, mount.uuid(), name)?.map(|found| found.value).unwrap_or_default();
     // Old leases name only the role.
-    let db_name = fields::text(foreign.internal, "db_name")?
+    let db_name = lenient::text(foreign.internal, "db_name")?
         .filter(|own| !own.is_empty())
         .unwrap_or_else(|| role.db_name.clone());
     let found = connection::load(ctx, mount.uuid(), &db_name)?;
@@ -156,7 +157,7 @@ pub fn adopt(
 }
 
 fn of(ctx: &Context<'_>, lease: &SecretLease) -> Result<(User, Stored<Connection>), Error> {
-    let user: User = serde_json::from_value(lease.data.clone()).map_err(|_| stored::unknown())?;
+    let user: User = dynamic_user::lease_data(lease)?;
     let connection = connection::of_lease(ctx, &lease.mount_uuid, &user.db_name, &lease.group)?;
     Ok((user, connection))
 }
@@ -198,7 +199,7 @@ pub fn keep_connection(
     present: &dyn View,
     lease: &SecretLease,
 ) -> Result<(), Error> {
-    let user: User = serde_json::from_value(lease.data.clone()).map_err(|_| stored::unknown())?;
+    let user: User = dynamic_user::lease_data(lease)?;
     connection::keep_retired(ctx, txn, present, &lease.mount_uuid, &user.db_name, &lease.group)
 }
 

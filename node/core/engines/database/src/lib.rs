@@ -24,14 +24,15 @@ mod reconcile;
 mod records;
 mod role;
 mod root_rotation;
-mod schema;
 mod statement;
 mod static_role;
 #[cfg(test)]
 mod tests;
 
+use conclave_api::database::{DatabaseReconciliation, ReconcileRequest};
+use conclave_api::rotation::ConsumerReport;
+use conclave_credentials::dynamic_user::DynamicUser;
 use conclave_credentials::named::record_key;
-use conclave_credentials::schema::{REPORT, ROTATION};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::endpoint::{self, on, with_effects};
 use conclave_kernel::backend::importable::Importable;
@@ -44,11 +45,12 @@ use conclave_kernel::due::{Entry, Step};
 use conclave_kernel::external_change::{ChangeResult, ExternalChange};
 use conclave_kernel::lease::foreign::{Adopted, ForeignLease};
 use conclave_kernel::lease::secret::SecretLease;
-use conclave_kernel::{Context, Error, Mount, MountTable, PlanOutcome, Request, View, fields};
+use conclave_kernel::{Context, Error, Mount, MountTable, PlanOutcome, Request, View};
 use conclave_proto::log::Txn;
+use conclave_schema::lenient;
 use serde_json::{Map, Value};
 
-pub use self::schema::PLUGINS;
+pub use self::connection::request::PLUGINS;
 use crate::static_role::{rotation, verification};
 
 pub struct Database;
@@ -67,14 +69,15 @@ const ENDPOINTS: &[Endpoint] = &[
         "config/{name}",
         "Configure a database, and verify its credentials.",
         &[
-            on(Read, |ctx, mount, request| connection::read(ctx, mount, request.param("name"))),
+            on(Read, |ctx, mount, request| connection::read(ctx, mount, request.param("name")))
+                .returns::<connection::ConnectionResponse>(),
             with_effects(Write, |ctx, mount, request| {
                 connection::write(ctx, mount, request.param("name"), request)
             }),
             on(Delete, |ctx, mount, request| connection::delete(ctx, mount, request.param("name"))),
         ],
     )
-    .unchecked_fields(&[schema::CONNECTION]),
+    .unchecked_fields(connection::request::FIELDS),
     Endpoint::new(
         "reset/{name}",
         "Close all connections to a database.",
@@ -87,7 +90,8 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "reload/{plugin_name}",
         "Close the connections to all databases of a plugin.",
-        &[on(Write, |ctx, mount, request| connection::reload(ctx, mount, request.param("plugin_name")))],
+        &[on(Write, |ctx, mount, request| connection::reload(ctx, mount, request.param("plugin_name")))
+            .returns::<connection::Reloaded>()],
     )
     .no_fields(),
     Endpoint::new(
@@ -105,9 +109,10 @@ const ENDPOINTS: &[Endpoint] = &[
         "List the users that the cluster has made and no lease knows, and drop them.",
         &[with_effects(Write, |ctx, mount, request| {
             reconcile::reconcile(ctx, mount, request.param("name"), request)
-        })],
+        })
+        .returns::<DatabaseReconciliation>()],
     )
-    .fields(&[schema::RECONCILE])
+    .fields(&[ReconcileRequest::FIELDS])
     .at_leader()
     .sudo(&[Write]),
     Endpoint::new(
@@ -120,18 +125,20 @@ const ENDPOINTS: &[Endpoint] = &[
         "roles/{name}",
         "Manage a role: how its users are created and revoked.",
         &[
-            on(Read, |ctx, mount, request| role::read(ctx, mount, request.param("name"))),
+            on(Read, |ctx, mount, request| role::read(ctx, mount, request.param("name")))
+                .returns::<role::RoleResponse>(),
             on(Write, |ctx, mount, request| role::write(ctx, mount, request.param("name"), request.body)),
             on(Delete, |ctx, mount, request| role::delete(ctx, mount, request.param("name"))),
         ],
     )
-    .fields(&[schema::ROLE]),
+    .fields(&[role::RoleRequest::FIELDS]),
     Endpoint::new(
         "creds/{name}",
         "Create a database user with a lease.",
         &[with_effects(Read, |ctx, mount, request| {
             credentials::create(ctx, mount, request.param("name"), request)
-        })],
+        })
+        .returns::<DynamicUser>()],
     )
     .at_leader()
     .returns_secret(),
@@ -145,18 +152,20 @@ const ENDPOINTS: &[Endpoint] = &[
         "static-roles/{name}",
         "Manage a static role: an existing user whose password is replaced on schedule.",
         &[
-            on(Read, |ctx, mount, request| static_role::read(ctx, mount, request.param("name"))),
+            on(Read, |ctx, mount, request| static_role::read(ctx, mount, request.param("name")))
+                .returns::<static_role::api::StaticRoleResponse>(),
             with_effects(Write, |ctx, mount, request| {
                 static_role::write(ctx, mount, request.param("name"), request)
             }),
             on(Delete, |ctx, mount, request| static_role::delete(ctx, mount, request.param("name"))),
         ],
     )
-    .fields(&[schema::STATIC_ROLE, ROTATION]),
+    .fields(&[static_role::api::StaticRoleRequest::FIELDS]),
     Endpoint::new(
         "static-creds/{name}",
         "Read the current password of a static role.",
-        &[on(Read, |ctx, mount, request| static_role::read_credentials(ctx, mount, request.param("name")))],
+        &[on(Read, |ctx, mount, request| static_role::read_credentials(ctx, mount, request.param("name")))
+            .returns::<static_role::api::StaticAccount>()],
     )
     .returns_secret(),
     Endpoint::new(
@@ -179,7 +188,7 @@ const ENDPOINTS: &[Endpoint] = &[
         "Tell which version of a static role's password a consumer has.",
         &[on(Write, |ctx, mount, request| rotation::report(ctx, mount, request.param("name"), request))],
     )
-    .fields(&[REPORT]),
+    .fields(&[ConsumerReport::FIELDS]),
 ];
 
 impl Engine for Database {
@@ -220,7 +229,7 @@ impl Engine for Database {
     }
 
     fn since_format_of_write(&self, path: &str, body: &Map<String, Value>) -> Option<u32> {
-        let is_on = |field| fields::boolean(body, field).ok().flatten();
+        let is_on = |field| lenient::boolean(body, field).ok().flatten();
         let is_newer = role::has_encoded_statements(body)
             || [is_on("skip_import_rotation"), is_on("skip_static_role_import_rotation")]
                 .contains(&Some(true))

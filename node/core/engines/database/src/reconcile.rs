@@ -11,20 +11,20 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
+use conclave_api::database::{DatabaseReconciliation, ReconcileRequest};
+use conclave_credentials::memo;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_change::{ChangeResult, ExternalChange, ExternalUser};
 use conclave_kernel::hold;
 use conclave_kernel::lease::secret::{self, NewSecret};
 use conclave_kernel::plan::Requester;
 use conclave_kernel::scan::scan;
-use conclave_kernel::{
-    Context, Error, Mount, MountTable, Plan, PlanOutcome, Reply, Request, Stored, fields, stored,
-};
+use conclave_kernel::{Context, Error, Mount, MountTable, Plan, PlanOutcome, Reply, Request, Stored, stored};
 use conclave_proto::log::Txn;
+use conclave_schema::{Encode, Response};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use zeroize::Zeroizing;
 
 use crate::connection::{self, Connection};
 use crate::credentials::{self, User};
@@ -49,6 +49,7 @@ enum DatabaseResponse {
 #[derive(Serialize, Deserialize)]
 struct Dropped {
     leases: Vec<String>,
+    /// A [`DatabaseReconciliation`].
     told: Value,
 }
 
@@ -66,7 +67,7 @@ pub fn reconcile(
     name: &str,
     request: &Request<'_>,
 ) -> Result<PlanOutcome, Error> {
-    let revokes = fields::boolean(request.body, "revoke")?.unwrap_or(false);
+    let revokes = ReconcileRequest::parse(request.body)?.revoke;
     let found = connection::load(ctx, mount.uuid(), name)?.ok_or_else(|| connection::unknown(name))?;
     let is_held = hold::is_held(ctx, mount.uuid())?;
     if revokes && is_held && request.changed().is_none() {
@@ -83,7 +84,7 @@ pub fn reconcile(
         let message = changed.result.as_ref().err().map_or("it has not answered", String::as_str);
         return Err(Error::Upstream(format!("the database does not tell its users: {message}")));
     }
-    match serde_json::from_slice::<DatabaseResponse>(&changed.memo).map_err(|_| stored::unknown())? {
+    match memo::decode(changed)? {
         DatabaseResponse::Dropped(dropped) => finish(ctx, &dropped, changed),
         DatabaseResponse::Users(users) => {
             let mut unmanaged = compare(ctx, mount, &found.value, users)?;
@@ -93,16 +94,16 @@ pub fn reconcile(
             let names = |users: &[ExternalUser]| -> Vec<String> {
                 users.iter().take(TOLD_MAX).map(|user| user.name.clone()).collect()
             };
-            let told = json!({
-                "orphans": names(&unmanaged.orphans),
-                "orphan_count": unmanaged.orphans.len(),
-                "unknown": names(&unmanaged.unknown),
-                "unknown_count": unmanaged.unknown.len(),
-                "revoked": [],
-                "pending": [],
-            });
+            let told = DatabaseReconciliation {
+                orphans: names(&unmanaged.orphans),
+                orphan_count: unmanaged.orphans.len(),
+                unknown: names(&unmanaged.unknown),
+                unknown_count: unmanaged.unknown.len(),
+                revoked: Vec::new(),
+                pending: Vec::new(),
+            };
             if !revokes || unmanaged.orphans.is_empty() {
-                return Ok(Plan::from(Reply::json(&told)).into());
+                return Ok(Plan::from(Reply::of(&told)).into());
             }
             begin(ctx, mount, &found, unmanaged.orphans, told)
         }
@@ -115,13 +116,14 @@ fn begin(
     mount: &Mount,
     found: &Stored<Connection>,
     mut orphans: Vec<ExternalUser>,
-    mut told: Value,
+    mut told: DatabaseReconciliation,
 ) -> Result<PlanOutcome, Error> {
     let connection = &found.value;
     let mut txn = mount.guarded_txn(ctx);
     txn.require(record_key(ctx.barrier, mount.uuid(), connection::AREA, &connection.name), found.revision);
     orphans.truncate(DROPPED_MAX);
-    let (mut leases, mut revokes) = (Vec::new(), Vec::new());
+    let mut leases = Vec::new();
+    let mut revokes = Vec::new();
     for orphan in &orphans {
         let user = User {
             username: orphan.name.clone(),
@@ -142,11 +144,10 @@ fn begin(
         revokes.extend(credentials::revocation(ctx, &recorded.lease)?.revokes);
         leases.push(recorded.id);
     }
-    told["revoked"] = orphans.iter().map(|orphan| orphan.name.as_str()).collect();
-    let memo = serde_json::to_vec(&Dropped { leases, told }).expect("texts always become JSON");
+    told.revoked = orphans.into_iter().map(|orphan| orphan.name).collect();
     let change = ExternalChange {
         revokes,
-        memo: Zeroizing::new(memo),
+        memo: memo::encode(&Dropped { leases, told: told.to_json() }),
         ..ExternalChange::login(connection.system(found.revision)?)
     };
     Ok(PlanOutcome::change(txn, Box::new(change)))
@@ -164,18 +165,16 @@ fn finish(ctx: &mut Context<'_>, dropped: &Dropped, changed: &ChangeResult) -> R
             None => {}
         }
     }
-    let mut reply = Reply::json(&dropped.told);
+    let mut told = DatabaseReconciliation::from_json(&dropped.told).map_err(|_| stored::unknown())?;
+    let mut warnings = Vec::new();
     if let Err(message) = &changed.result {
-        let mut told = dropped.told.clone();
-        told["pending"] = told["revoked"].take();
-        told["revoked"] = json!([]);
-        reply = Reply::json(&told);
-        reply.warnings.push(format!(
+        told.pending = std::mem::take(&mut told.revoked);
+        warnings.push(format!(
             "The database did not drop all users at once: each is tried again, and sys/leases?type=irrevocable will name \
              those that stay: {message}"
         ));
     }
-    Ok(Plan { txn, reply }.into())
+    Ok(Plan { txn, reply: Reply { warnings, ..Reply::of(&told) } }.into())
 }
 
 fn compare(

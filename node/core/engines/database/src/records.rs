@@ -10,6 +10,7 @@ use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack, Source};
 use conclave_kernel::reference::Reference;
 use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, MountTable, stored};
+use conclave_schema::Encode;
 use serde::Deserialize;
 use zeroize::Zeroizing;
 
@@ -63,7 +64,7 @@ const ROLE: ObjectType = ObjectType { patterns: &["roles/{name}"], read: read_ro
 
 fn read_role(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
     let mut role: Role = source.parse()?;
-    let object = Object::new("role", format!("roles/{}", source.name()), &role, role::shown(&role));
+    let object = Object::new("role", format!("roles/{}", source.name()), &role, role::shown(&role).to_json());
     let Credential::ClientCertificate(issuer) = &mut role.credential else { return Ok(vec![object]) };
     issuer.ca_private_key = Zeroizing::default();
     Ok(vec![object.with_password(&role)])

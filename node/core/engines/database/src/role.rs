@@ -1,18 +1,66 @@
 //! `roles/NAME`: which users can be made, and how.
 
-use conclave_credentials::{named, username};
-use conclave_kernel::{Context, Error, Mount, Plan, Query, Reply, Stored, fields, stored};
-use conclave_proto::log::Txn;
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
 
-use crate::credential::Credential;
+use conclave_credentials::{named, username};
+use conclave_kernel::{Context, Error, Mount, Plan, Query, Reply, Stored, stored};
+use conclave_proto::log::Txn;
+use conclave_schema::{Request, Response};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use crate::credential::{Credential, CredentialSettings};
 use crate::record_key;
 use crate::statement::{decoded, statements};
 
 pub const AREA: &str = "roles";
 /// Of static roles, which share their names with roles.
 pub const STATIC_AREA: &str = "static-roles";
+
+#[derive(Request)]
+#[api(ignored = "name")]
+pub struct RoleRequest {
+    /// The connection. A new role needs it.
+    db_name: Option<String>,
+    /// How a user is made, with `{{name}}`, `{{password}}` and `{{expiration}}`.
+    #[api(with = statements)]
+    creation_statements: Option<Vec<String>>,
+    /// How a user is dropped. Default: the usual way.
+    #[api(with = statements)]
+    revocation_statements: Option<Vec<String>>,
+    /// How a user's expiry is moved. Default: the usual way.
+    #[api(with = statements)]
+    renew_statements: Option<Vec<String>>,
+    /// Lifetime of a user at first. Default: the mount's.
+    #[api(duration)]
+    default_ttl: Option<u64>,
+    /// Its limit, with renewals. Default: the mount's.
+    #[api(duration)]
+    max_ttl: Option<u64>,
+    /// What users log in with. Default: `password`.
+    #[api(choice = "password rsa_private_key client_certificate")]
+    credential_type: String,
+    /// For passwords `password_policy`; for keys `key_bits`; for certificates also `key_type`, `signature_bits`,
+    /// `common_name_template`, `ca_cert` and `ca_private_key`.
+    credential_config: Option<BTreeMap<String, String>>,
+    #[api(hidden, with = statements)]
+    rollback_statements: Option<Vec<String>>,
+}
+
+#[derive(Response)]
+pub struct RoleResponse {
+    db_name: String,
+    creation_statements: Vec<String>,
+    revocation_statements: Vec<String>,
+    rollback_statements: Vec<String>,
+    renew_statements: Vec<String>,
+    /// In seconds.
+    default_ttl: u64,
+    /// In seconds.
+    max_ttl: u64,
+    #[api(flatten)]
+    credential: CredentialSettings,
+}
 
 /// A role, as it was written.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -38,22 +86,20 @@ pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Err
 }
 
 pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
-    Ok(Reply::json(&shown(&load(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?.value)).into())
+    Ok(Reply::of(&shown(&load(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?.value)).into())
 }
 
-pub fn shown(role: &Role) -> Map<String, Value> {
-    let fields = [
-        ("db_name", json!(role.db_name)),
-        ("creation_statements", json!(role.creation_statements)),
-        ("revocation_statements", json!(role.revocation_statements)),
-        ("rollback_statements", json!(role.rollback_statements)),
-        ("renew_statements", json!(role.renew_statements)),
-        ("default_ttl", json!(role.default_ttl_s)),
-        ("max_ttl", json!(role.max_ttl_s)),
-    ];
-    let mut data = Map::from_iter(fields.map(|(field, value)| (field.to_owned(), value)));
-    role.credential.describe(&mut data);
-    data
+pub fn shown(role: &Role) -> RoleResponse {
+    RoleResponse {
+        db_name: role.db_name.clone(),
+        creation_statements: role.creation_statements.clone(),
+        revocation_statements: role.revocation_statements.clone(),
+        rollback_statements: role.rollback_statements.clone(),
+        renew_statements: role.renew_statements.clone(),
+        default_ttl: role.default_ttl_s,
+        max_ttl: role.max_ttl_s,
+        credential: role.credential.settings(),
+    }
 }
 
 /// A transaction which requires that the other kind of role, in `area`, does not have this name.
@@ -77,31 +123,21 @@ pub fn write(
     let before = load(ctx, mount.uuid(), name)?;
     let revision = before.as_ref().map_or(0, |before| before.revision);
     let mut role = before.map(|before| before.value).unwrap_or_default();
-    if let Some(db_name) = fields::text(body, "db_name")? {
-        role.db_name = db_name;
-    }
+    let given = RoleRequest::parse(body)?;
+    role.db_name = given.db_name.unwrap_or(role.db_name);
     if role.db_name.is_empty() {
         return Err(Error::invalid("database name is required"));
     }
-    for (name, kept) in [
-        ("creation_statements", &mut role.creation_statements),
-        ("revocation_statements", &mut role.revocation_statements),
-        ("rollback_statements", &mut role.rollback_statements),
-        ("renew_statements", &mut role.renew_statements),
-    ] {
-        if let Some(given) = statements(body, name)? {
-            *kept = given;
-        }
-    }
-    for (name, kept) in [("default_ttl", &mut role.default_ttl_s), ("max_ttl", &mut role.max_ttl_s)] {
-        if let Some(given) = fields::seconds(body, name)? {
-            *kept = given;
-        }
-    }
+    role.creation_statements = given.creation_statements.unwrap_or(role.creation_statements);
+    role.revocation_statements = given.revocation_statements.unwrap_or(role.revocation_statements);
+    role.rollback_statements = given.rollback_statements.unwrap_or(role.rollback_statements);
+    role.renew_statements = given.renew_statements.unwrap_or(role.renew_statements);
+    role.default_ttl_s = given.default_ttl.unwrap_or(role.default_ttl_s);
+    role.max_ttl_s = given.max_ttl.unwrap_or(role.max_ttl_s);
     if role.max_ttl_s > 0 && role.default_ttl_s > role.max_ttl_s {
         return Err(Error::invalid("default_ttl must not be longer than max_ttl"));
     }
-    role.credential.configure(body)?;
+    role.credential.configure(&given.credential_type, given.credential_config)?;
     role.credential.check_statements("creation_statements", &role.creation_statements)?;
     if let Some(template) = role.credential.username_template() {
         let made = username::generate(ctx, template, "", name);

@@ -6,7 +6,7 @@
 //!
 //! Whichever holds after a failure, one of the two does, and both are tried.
 
-use conclave_credentials::records;
+use conclave_credentials::{memo, records};
 use conclave_kernel::external_change::{ChangeResult, ExternalChange};
 use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Stored, stored};
 use conclave_proto::log::Txn;
@@ -25,7 +25,7 @@ struct Memo {
 
 impl Memo {
     fn kept_with(self, change: ExternalChange) -> Box<ExternalChange> {
-        let memo = Zeroizing::new(serde_json::to_vec(&self).expect("texts always become JSON"));
+        let memo = memo::encode(&self);
         Box::new(ExternalChange { memo, secrets: vec![self.password], ..change })
     }
 }
@@ -46,7 +46,7 @@ pub fn rotate(
         stored::put(ctx, &mut txn, &key, name, &connection, 0)?;
         return Ok(PlanOutcome::change(txn, change));
     };
-    let memo: Memo = serde_json::from_slice(&changed.memo).map_err(|_| stored::unknown())?;
+    let memo: Memo = memo::decode(changed)?;
     if let Err(message) = &changed.result {
         let what = match memo.is_login {
             true => "the new password does not log in, so the old one is kept",

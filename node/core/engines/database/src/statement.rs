@@ -2,7 +2,8 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use conclave_kernel::{Error, fields};
+use conclave_kernel::Error;
+use conclave_schema::{Invalid, lenient};
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
@@ -10,16 +11,16 @@ use zeroize::Zeroizing;
 pub const STATEMENTS_BYTES_MAX: usize = 64 * 1024;
 
 /// Statements as a list, or as one text, as they were written ([`decoded`]). Unlike other lists, it is not split at commas.
-pub fn statements(body: &Map<String, Value>, name: &str) -> Result<Option<Vec<String>>, Error> {
+pub fn statements(body: &Map<String, Value>, name: &str) -> Result<Option<Vec<String>>, Invalid> {
     let given = match body.get(name) {
         None => return Ok(None),
         Some(Value::String(text)) => vec![text.clone()],
         Some(Value::Null) => Vec::new(),
-        Some(_) => fields::texts(body, name)?.unwrap_or_default(),
+        Some(_) => lenient::texts(body, name)?.unwrap_or_default(),
     };
     let given: Vec<String> = given.into_iter().filter(|statement| !statement.trim().is_empty()).collect();
     if given.iter().map(String::len).sum::<usize>() > STATEMENTS_BYTES_MAX {
-        return Err(Error::invalid(format!("{name} have at most {STATEMENTS_BYTES_MAX} bytes")));
+        return Err(Invalid::new(format!("{name} have at most {STATEMENTS_BYTES_MAX} bytes")));
     }
     Ok(Some(given))
 }

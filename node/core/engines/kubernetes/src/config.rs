@@ -10,8 +10,9 @@ use conclave_kernel::hold::Hold;
 use conclave_kernel::lease::secret;
 use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack, Source};
 use conclave_kernel::restore::{Difference, Outcome};
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply};
 use conclave_proto::log::Txn;
+use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use url::Url;
@@ -30,6 +31,21 @@ const CONNECTIONS_MAX: usize = 8;
 /// A new session reads the pod's token anew, which Kubernetes replaces minutes before it ends.
 const SESSION_S: u64 = 60;
 
+#[derive(Request)]
+pub struct ConfigRequest {
+    /// URL of the API server. Default: that of the node's pod.
+    #[api(bytes_max = SETTING_BYTES_MAX)]
+    kubernetes_host: Option<String>,
+    /// Its authorities, in PEM. Default: those of the node's pod.
+    #[api(bytes_max = SETTING_BYTES_MAX)]
+    kubernetes_ca_cert: Option<String>,
+    /// The token that the cluster acts with. Default: that of the node's pod.
+    #[api(bytes_max = SETTING_BYTES_MAX)]
+    service_account_jwt: Zeroizing<String>,
+    /// Take neither authorities nor a token from the node's pod.
+    disable_local_ca_jwt: Option<bool>,
+}
+
 #[derive(Default, Serialize, Deserialize)]
 pub struct Config {
     settings: Settings,
@@ -38,8 +54,8 @@ pub struct Config {
 }
 
 /// What can be read. An empty text stands for what the node's pod has.
-#[derive(Default, Serialize, Deserialize)]
-struct Settings {
+#[derive(Default, Serialize, Deserialize, Response)]
+pub struct Settings {
     kubernetes_host: String,
     kubernetes_ca_cert: String,
     disable_local_ca_jwt: bool,
@@ -94,18 +110,25 @@ impl Config {
 
 pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
     let found = connection::load::<Config>(ctx, mount.uuid())?.ok_or(Error::NotFound)?;
-    Ok(Reply::json(&found.value.settings).into())
+    Ok(Reply::of(&found.value.settings).into())
 }
 
 /// Changes the settings that the request has.
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
     let found = connection::load::<Config>(ctx, mount.uuid())?;
     let (revision, before) = found.map(|found| (found.revision, found.value)).unwrap_or_default();
-    for name in ["kubernetes_host", "kubernetes_ca_cert", "service_account_jwt"] {
-        fields::bounded_text(body, name, SETTING_BYTES_MAX)?;
-    }
-    let token = fields::jwt(body, "service_account_jwt")?.unwrap_or_else(|| before.token.clone());
-    let config = Config { settings: fields::merged(&before.settings, body)?, token };
+    let given = ConfigRequest::parse(body)?;
+    let token = match given.service_account_jwt.trim() {
+        "" => before.token.clone(),
+        token => Zeroizing::new(token.to_owned()),
+    };
+    let kept = &before.settings;
+    let settings = Settings {
+        kubernetes_host: given.kubernetes_host.unwrap_or_else(|| kept.kubernetes_host.clone()),
+        kubernetes_ca_cert: given.kubernetes_ca_cert.unwrap_or_else(|| kept.kubernetes_ca_cert.clone()),
+        disable_local_ca_jwt: given.disable_local_ca_jwt.unwrap_or(kept.disable_local_ca_jwt),
+    };
+    let config = Config { settings, token };
     config.check()?;
     let mut reply = Reply { warnings: move_warnings(ctx, mount, &before, &config)?, ..Reply::no_content() };
     reply.show_warnings();

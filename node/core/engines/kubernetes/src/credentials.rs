@@ -1,15 +1,17 @@
 //! `creds/ROLE`: a token for one caller. What is made for it is deleted with its lease.
 
 use conclave_credentials::named::record_key;
-use conclave_credentials::{connection, dynamic_user};
+use conclave_credentials::{connection, dynamic_user, memo};
 use conclave_kernel::external_change::{ChangeResult, ExternalChange};
 use conclave_kernel::lease::foreign::{Adopted, ForeignLease};
 use conclave_kernel::lease::secret::{self, NewSecret, SecretLease};
-use conclave_kernel::{Context, Error, Mount, PlanOutcome, Reply, Request, fields, stored};
+use conclave_kernel::{Context, Error, Mount, PlanOutcome, Reply, Request, fields};
 use conclave_proto::duration;
 use conclave_proto::log::Txn;
+use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use zeroize::Zeroizing;
 
 use crate::config::Config;
 use crate::manifest::Selector;
@@ -20,6 +22,27 @@ use crate::{NAME, OBJECTS, objects};
 const TOKENS: &str = "tokens";
 /// Kubernetes makes no shorter token.
 const TOKEN_TTL_S_MIN: u64 = 600;
+
+#[derive(Request)]
+#[api(ignored = "name")]
+pub struct TokenRequest {
+    /// The namespace, unless the role allows only one.
+    kubernetes_namespace: String,
+    /// Grant the `ClusterRole` in all namespaces.
+    cluster_role_binding: bool,
+    /// Audiences of the token. Default: the role's.
+    audiences: Vec<String>,
+    /// Its lifetime; for an existing account at least 10m. Default: the role's.
+    #[api(duration)]
+    ttl: u64,
+}
+
+#[derive(Response)]
+pub struct Token {
+    service_account_name: String,
+    service_account_namespace: String,
+    service_account_token: Zeroizing<String>,
+}
 
 /// What a lease keeps.
 #[derive(Serialize, Deserialize)]
@@ -47,14 +70,13 @@ enum Memo {
 
 impl Memo {
     fn kept_with(&self, change: ExternalChange) -> Box<ExternalChange> {
-        let memo = serde_json::to_vec(self).expect("texts always become JSON").into();
-        Box::new(ExternalChange { memo, ..change })
+        Box::new(ExternalChange { memo: memo::encode(self), ..change })
     }
 }
 
 pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
     let Some(changed) = request.changed() else { return intend(ctx, mount, request, None) };
-    match serde_json::from_slice(&changed.memo).map_err(|_| stored::unknown())? {
+    match memo::decode(changed)? {
         Memo::Namespace => intend(ctx, mount, request, Some(changed)),
         Memo::Token(new) => hand_out(ctx, request, changed, new),
     }
@@ -64,8 +86,7 @@ fn last_answer(changed: &ChangeResult) -> Value {
     changed.answers.last().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
 }
 
-fn namespace_of(request: &Request<'_>, role: &Role) -> Result<String, Error> {
-    let wanted = fields::text(request.body, "kubernetes_namespace")?.unwrap_or_default();
+fn namespace_of(wanted: String, role: &Role) -> Result<String, Error> {
     match &role.allowed_kubernetes_namespaces[..] {
         _ if role::is_object_name(&wanted) => Ok(wanted),
         _ if !wanted.is_empty() => Err(Error::invalid("kubernetes_namespace is not the name of a namespace")),
@@ -95,15 +116,14 @@ fn allows(
 }
 
 /// The seconds that the lease lasts, and a warning if they are fewer than were asked for.
-fn ttl_of(request: &Request<'_>, role: &Role, mount: &Mount) -> Result<(u64, Option<String>), Error> {
-    let wanted = [fields::seconds(request.body, "ttl")?.unwrap_or_default(), role.token_default_ttl];
+fn ttl_of(given_s: u64, role: &Role, mount: &Mount) -> (u64, Option<String>) {
+    let wanted = [given_s, role.token_default_ttl];
     let wanted_s =
         wanted.into_iter().find(|ttl_s| *ttl_s > 0).unwrap_or_else(|| mount.effective_default_lease_s());
-    let limits = [role.token_max_ttl, mount.effective_max_lease_s()].into_iter().filter(|limit| *limit > 0);
-    let ttl_s = limits.fold(wanted_s, u64::min);
+    let ttl_s = dynamic_user::capped_ttl_s(wanted_s, role.token_max_ttl, mount);
     let [wanted, allowed] = [wanted_s, ttl_s].map(|seconds| duration::format_s(seconds.cast_signed()));
     let capped = format!("ttl of {wanted} is greater than the maximum of {allowed}; capping accordingly");
-    Ok((ttl_s, (ttl_s < wanted_s).then_some(capped)))
+    (ttl_s, (ttl_s < wanted_s).then_some(capped))
 }
 
 /// Records the objects, and has them and the token made.
@@ -113,7 +133,8 @@ fn intend(
     request: &Request<'_>,
     told: Option<&ChangeResult>,
 ) -> Result<PlanOutcome, Error> {
-    let (name, uuid) = (request.param("name"), mount.uuid());
+    let name = request.param("name");
+    let uuid = mount.uuid();
     let role = role::load(ctx, mount, name)?
         .ok_or_else(|| Error::invalid(format!("role '{name}' does not exist")))?;
     let config = connection::load::<Config>(ctx, uuid)?;
@@ -121,8 +142,10 @@ fn intend(
     let mut txn = mount.guarded_txn(ctx);
     txn.require(record_key(ctx.barrier, uuid, role::AREA, name), role.revision);
     txn.require(connection::key(ctx.barrier, uuid), config.revision);
-    let (role, config) = (role.value, config.value);
-    let namespace = namespace_of(request, &role)?;
+    let role = role.value;
+    let config = config.value;
+    let given = TokenRequest::parse(request.body)?;
+    let namespace = namespace_of(given.kubernetes_namespace, &role)?;
     let Some(is_allowed) = allows(ctx, &role, &namespace, told)? else {
         let question = config.change(uuid, vec![objects::namespace_request(&namespace)]);
         return Ok(PlanOutcome::change(Txn::default(), Memo::Namespace.kept_with(question)));
@@ -133,7 +156,7 @@ fn intend(
              allowed_kubernetes_namespace_selector",
         ));
     }
-    let (ttl_s, capped) = ttl_of(request, &role, mount)?;
+    let (ttl_s, capped) = ttl_of(given.ttl, &role, mount);
     let (account, group, token_ttl_s) = match role.service_account_name.as_str() {
         // The token ends with its account, so the lease may be shorter than any token.
         "" => {
@@ -146,13 +169,12 @@ fn intend(
         }
         existing => (existing.to_owned(), TOKENS, ttl_s),
     };
-    let is_cluster_wide = fields::boolean(request.body, "cluster_role_binding")?.unwrap_or_default();
-    let wanted = objects::of(ctx, &role, &namespace, &account, is_cluster_wide)?;
+    let wanted = objects::of(ctx, &role, &namespace, &account, given.cluster_role_binding)?;
     let (mut statements, paths): (Vec<_>, _) = wanted.into_iter().map(|one| (one.creation, one.path)).unzip();
-    let audiences = fields::texts(request.body, "audiences")?.filter(|wanted| !wanted.is_empty());
-    let audiences = audiences.unwrap_or(role.token_default_audiences);
+    let audiences = if given.audiences.is_empty() { role.token_default_audiences.0 } else { given.audiences };
     statements.push(objects::token_request(&namespace, &account, token_ttl_s, &audiences));
-    let (made, path) = (Made { paths }, format!("{}creds/{name}", mount.path()));
+    let made = Made { paths };
+    let path = format!("{}creds/{name}", mount.path());
     let data = json!({ "paths": made.paths, "username": (group == OBJECTS).then_some(&account), "outlives_lease": group == TOKENS });
     let new = NewSecret { engine: NAME, path, group, ttl_s, max_ttl_s: ttl_s, data };
     let lease = secret::intend(ctx, &mut txn, mount, &request.requester, new)?.id;
@@ -176,25 +198,36 @@ fn hand_out(
         let message = format!("Kubernetes did not create the token: {reason}");
         return dynamic_user::give_up(ctx, changed, &new.lease, left, message);
     };
-    let data = json!({
-        "service_account_name": new.account,
-        "service_account_namespace": new.namespace,
-        "service_account_token": token,
-    });
+    let data = Token {
+        service_account_name: new.account,
+        service_account_namespace: new.namespace,
+        service_account_token: Zeroizing::new(token.to_owned()),
+    };
     dynamic_user::answer(ctx, request, &new.lease, token, ends_ms, |_| Reply {
         warnings: new.warnings,
-        ..Reply::json(&data)
+        ..Reply::of(&data)
     })
 }
 
 /// Deletes the objects of a lease. Kubernetes cannot end a single token of an account that stays.
 pub fn revocation(ctx: &Context<'_>, lease: &SecretLease) -> Result<Option<ExternalChange>, Error> {
-    let Made { paths } = serde_json::from_value(lease.data.clone()).map_err(|_| stored::unknown())?;
+    let Made { paths } = dynamic_user::lease_data(lease)?;
     if paths.is_empty() {
         return Ok(None);
     }
     let config = connection::of_lease::<Config>(ctx, &lease.mount_uuid)?.value;
     Ok(Some(config.change(&lease.mount_uuid, vec![objects::deletion(&paths)])))
+}
+
+/// What Vault keeps with a lease.
+#[derive(Request)]
+struct ForeignObjects {
+    service_account_namespace: String,
+    created_service_account: String,
+    created_role: String,
+    created_role_type: String,
+    created_role_binding: String,
+    cluster_role_binding: bool,
 }
 
 pub fn adopt(
@@ -203,14 +236,15 @@ pub fn adopt(
     mount: &Mount,
     foreign: &ForeignLease<'_>,
 ) -> Result<Adopted, Error> {
-    let text = |field| Ok::<_, Error>(fields::text(foreign.internal, field)?.unwrap_or_default());
-    let (namespace, account) = (text("service_account_namespace")?, text("created_service_account")?);
-    let is_cluster_role = text("created_role_type")?.eq_ignore_ascii_case(role::CLUSTER_ROLE);
-    let is_cluster_wide = fields::boolean(foreign.internal, "cluster_role_binding")? == Some(true);
+    let given = ForeignObjects::parse(foreign.internal)?;
+    let namespace = given.service_account_namespace;
+    let account = given.created_service_account;
+    let is_cluster_role = given.created_role_type.eq_ignore_ascii_case(role::CLUSTER_ROLE);
+    let is_cluster_wide = given.cluster_role_binding;
     let created = [
         ("ServiceAccount", account.clone()),
-        (if is_cluster_role { role::CLUSTER_ROLE } else { "Role" }, text("created_role")?),
-        (if is_cluster_wide { "ClusterRoleBinding" } else { "RoleBinding" }, text("created_role_binding")?),
+        (if is_cluster_role { role::CLUSTER_ROLE } else { "Role" }, given.created_role),
+        (if is_cluster_wide { "ClusterRoleBinding" } else { "RoleBinding" }, given.created_role_binding),
     ];
     let mut paths = Vec::new();
     for (kind, name) in created.iter().filter(|(_, name)| !name.is_empty()) {

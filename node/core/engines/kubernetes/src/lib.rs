@@ -13,7 +13,6 @@ mod manifest;
 mod objects;
 mod records;
 mod role;
-mod schema;
 #[cfg(test)]
 mod tests;
 
@@ -42,12 +41,12 @@ const ENDPOINTS: &[Endpoint] = &[
         "config",
         "Configure the API server, and the token with which it is asked.",
         &[
-            on(Read, |ctx, mount, _| config::read(ctx, mount)),
+            on(Read, |ctx, mount, _| config::read(ctx, mount)).returns::<config::Settings>(),
             on(Write, |ctx, mount, request| config::write(ctx, mount, request.body)),
             on(Delete, |ctx, mount, _| config::delete(ctx, mount)),
         ],
     )
-    .fields(&[schema::CONFIG]),
+    .fields(&[config::ConfigRequest::FIELDS]),
     Endpoint::new(
         "roles",
         "List the roles.",
@@ -58,20 +57,21 @@ const ENDPOINTS: &[Endpoint] = &[
         "roles/{name}",
         "Manage a role: whose tokens are made, and in which namespaces.",
         &[
-            on(Read, |ctx, mount, request| role::read(ctx, mount, request.param("name"))),
+            on(Read, |ctx, mount, request| role::read(ctx, mount, request.param("name")))
+                .returns::<role::RoleResponse>(),
             on(Write, |ctx, mount, request| role::write(ctx, mount, request.param("name"), request.body)),
             on(Delete, |ctx, mount, request| {
                 Ok(named::delete(ctx, mount, role::AREA, request.param("name")))
             }),
         ],
     )
-    .fields(&[schema::ROLE]),
+    .fields(&[role::Role::FIELDS]),
     Endpoint::new(
         "creds/{name}",
         "Create a token of a service account with a lease.",
-        &[with_effects(Write, credentials::create)],
+        &[with_effects(Write, credentials::create).returns::<credentials::Token>()],
     )
-    .fields(&[schema::CREDENTIALS])
+    .fields(&[credentials::TokenRequest::FIELDS])
     .at_leader()
     .shares_no_record(),
 ];

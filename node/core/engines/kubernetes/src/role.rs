@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 
 use conclave_credentials::named::{self, record_key};
+use conclave_credentials::null_if_empty::NullIfEmpty;
 use conclave_credentials::username;
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, Stored, fields, stored};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Stored, stored};
+use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::manifest::{self, Selector};
 
@@ -17,20 +19,43 @@ const NAME_TEMPLATE: &str = r#"{{ printf "v-%s-%s-%s-%s" (.DisplayName | truncat
 const OBJECT_NAME_BYTES_MAX: usize = 253;
 
 /// As Vault's API has it.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, Request, Response)]
+#[api(settings, ignored = "name")]
 pub struct Role {
-    pub allowed_kubernetes_namespaces: Vec<String>,
+    /// Namespaces that callers may choose from, or `*`.
+    pub allowed_kubernetes_namespaces: NullIfEmpty<Vec<String>>,
+    /// A label selector for further ones, as JSON or YAML.
     pub allowed_kubernetes_namespace_selector: String,
-    pub token_max_ttl: u64,
-    pub token_default_ttl: u64,
-    pub token_default_audiences: Vec<String>,
+    /// Make tokens for this existing account.
     pub service_account_name: String,
+    /// Or make an account for each lease, bound to this existing role.
     pub kubernetes_role_name: String,
-    pub kubernetes_role_type: String,
+    /// Or make the role too, with these rules, as JSON or YAML.
     pub generated_role_rules: String,
+    /// The kind of that role. Default: `Role`.
+    #[api(choice = "Role ClusterRole")]
+    pub kubernetes_role_type: String,
+    /// Template for the names of new objects.
     name_template: String,
-    pub extra_labels: BTreeMap<String, String>,
-    pub extra_annotations: BTreeMap<String, String>,
+    /// Labels of new objects.
+    pub extra_labels: NullIfEmpty<BTreeMap<String, String>>,
+    /// Annotations of new objects.
+    pub extra_annotations: NullIfEmpty<BTreeMap<String, String>>,
+    /// Audiences of a token whose request names none.
+    pub token_default_audiences: NullIfEmpty<Vec<String>>,
+    /// Lifetime of a token whose request names none. Default: the mount's.
+    #[api(duration)]
+    pub token_default_ttl: u64,
+    /// Limit of a token's lifetime. Default: the mount's.
+    #[api(duration)]
+    pub token_max_ttl: u64,
+}
+
+#[derive(Response)]
+pub struct RoleResponse {
+    name: String,
+    #[api(flatten)]
+    role: Role,
 }
 
 /// Whether a namespace or a service account can have this name. It becomes a part of a path.
@@ -114,9 +139,8 @@ pub fn load(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<Store
 }
 
 pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
-    let mut shown = named::shown(&load(ctx, mount, name)?.ok_or(Error::NotFound)?.value);
-    shown["name"] = json!(name);
-    Ok(Reply::json(&shown).into())
+    let role = load(ctx, mount, name)?.ok_or(Error::NotFound)?.value;
+    Ok(Reply::of(&RoleResponse { name: name.to_owned(), role }).into())
 }
 
 /// Changes the fields that the request has.
@@ -129,7 +153,7 @@ pub fn write(
     named::check_name(name)?;
     let (revision, before) =
         load(ctx, mount, name)?.map(|found| (found.revision, found.value)).unwrap_or_default();
-    let mut role = fields::merged(&before, body)?;
+    let mut role = before.updated(body)?;
     role.allowed_kubernetes_namespaces.iter_mut().for_each(|name| name.make_ascii_lowercase());
     for list in [&mut role.allowed_kubernetes_namespaces, &mut role.token_default_audiences] {
         list.sort_unstable();
@@ -141,7 +165,8 @@ pub fn write(
         _ => return Err(Error::invalid("kubernetes_role_type must be either 'Role' or 'ClusterRole'")),
     };
     role.check(ctx)?;
-    let (mut txn, key) = (mount.guarded_txn(ctx), record_key(ctx.barrier, mount.uuid(), AREA, name));
+    let mut txn = mount.guarded_txn(ctx);
+    let key = record_key(ctx.barrier, mount.uuid(), AREA, name);
     txn.require(key.clone(), revision);
     stored::put(ctx, &mut txn, &key, name, &role, 0)?;
     Ok(Plan { txn, reply: Reply::no_content() })

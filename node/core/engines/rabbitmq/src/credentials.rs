@@ -6,7 +6,7 @@ use conclave_credentials::named::record_key;
 use conclave_kernel::external_change::ExternalChange;
 use conclave_kernel::lease::foreign::{Adopted, ForeignLease};
 use conclave_kernel::lease::secret::{self, NewSecret, SecretLease};
-use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request, Stored, stored};
+use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request, Stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -76,7 +76,7 @@ fn intend(
 
 /// Deletes the user of a lease.
 pub fn revocation(ctx: &Context<'_>, lease: &SecretLease) -> Result<ExternalChange, Error> {
-    let user: User = serde_json::from_value(lease.data.clone()).map_err(|_| stored::unknown())?;
+    let user: User = dynamic_user::lease_data(lease)?;
     let Stored { value: connection, revision, .. } =
         connection::of_lease::<Connection>(ctx, &lease.mount_uuid)?;
     let login = ExternalChange::login(connection.system(&lease.mount_uuid, revision));

@@ -18,6 +18,8 @@ mod role;
 #[cfg(test)]
 mod tests;
 
+use conclave_credentials::dynamic_user::DynamicUser;
+use conclave_credentials::named;
 use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::endpoint::{on, with_effects};
 use conclave_kernel::backend::importable::Importable;
@@ -60,7 +62,7 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "roles",
         "List the roles.",
-        &[on(List, |ctx, mount, request| role::list(ctx, mount, request.query))],
+        &[on(List, |ctx, mount, request| named::list(ctx, mount, role::AREA, request.query))],
     )
     .parameters(&[PAGE]),
     Endpoint::new(
@@ -69,7 +71,9 @@ const ENDPOINTS: &[Endpoint] = &[
         &[
             on(Read, |ctx, mount, request| role::read(ctx, mount, request.param("name"))).returns::<Role>(),
             on(Write, |ctx, mount, request| role::write(ctx, mount, request.param("name"), request.body)),
-            on(Delete, |ctx, mount, request| role::delete(ctx, mount, request.param("name"))),
+            on(Delete, |ctx, mount, request| {
+                Ok(named::delete(ctx, mount, role::AREA, request.param("name")))
+            }),
         ],
     )
     .fields(&[RoleRequest::FIELDS]),
@@ -78,7 +82,8 @@ const ENDPOINTS: &[Endpoint] = &[
         "Create a user of the broker with a lease.",
         &[with_effects(Read, |ctx, mount, request| {
             credentials::create(ctx, mount, request.param("name"), request)
-        })],
+        })
+        .returns::<DynamicUser>()],
     )
     .at_leader()
     .returns_secret(),

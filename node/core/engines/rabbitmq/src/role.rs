@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use conclave_credentials::named::{self, record_key};
-use conclave_kernel::{Context, Error, Mount, Plan, Query, Reply, Stored, stored};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Stored, stored};
 use conclave_schema::{Request, Response};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -54,10 +54,6 @@ pub struct TopicPermissions {
 
 pub fn load(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<Stored<Role>>, Error> {
     stored::load(ctx.view, ctx.barrier, &record_key(ctx.barrier, mount_uuid, AREA, name), 0)
-}
-
-pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Error> {
-    named::list(ctx, mount, AREA, query)
 }
 
 pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
@@ -114,11 +110,4 @@ fn by_vhost<T: DeserializeOwned>(
         return Err(Error::invalid(format!("{name} cannot be set for a virtual host named {vhost:?}")));
     }
     Ok(found)
-}
-
-/// The users that it has made stay until their leases end.
-pub fn delete(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
-    let mut txn = mount.guarded_txn(ctx);
-    txn.delete(record_key(ctx.barrier, mount.uuid(), AREA, name));
-    Ok(Plan { txn, reply: Reply::no_content() })
 }

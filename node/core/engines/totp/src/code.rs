@@ -1,11 +1,13 @@
 //! `code/`: generates the current code, and validates codes. A code is valid only once, whichever nodes it is
 //! sent to.
 
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields, stored};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, stored};
 use conclave_keys::totp::{STEPS_AHEAD_MAX, Verdict};
 use conclave_proto::duration;
+use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
+use zeroize::Zeroizing;
 
 use crate::key;
 
@@ -13,6 +15,29 @@ const MS_PER_S: u64 = 1_000;
 /// Wrong codes of a key that are checked within a period: with unlimited attempts the right one could be
 /// guessed.
 const WRONG_MAX: u32 = 5;
+
+#[derive(Request)]
+pub struct CodeRequest {
+    /// The code to check. Each is valid once.
+    #[api(required)]
+    code: Zeroizing<String>,
+}
+
+#[derive(Response)]
+pub struct Code {
+    code: String,
+    /// In Unix seconds.
+    generated: u64,
+    /// In Unix seconds.
+    expire_time: u64,
+    /// A duration, such as `30s`.
+    period: String,
+}
+
+#[derive(Response)]
+pub struct Validation {
+    valid: bool,
+}
 
 /// The state of a key's codes, kept until they would be too old by any clock.
 #[derive(Default, Serialize, Deserialize)]
@@ -27,15 +52,15 @@ struct CodeState {
 /// `GET code/NAME`.
 pub fn make(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
     let key = expect(ctx, mount, name)?.value;
-    let (now_s, period_s) = (ctx.agreed_ms / MS_PER_S, key.scheme.period_s);
+    let period_s = key.scheme.period_s;
     let step = key.scheme.step_at(ctx.agreed_ms);
-    let data = json!({
-        "code": key.scheme.text(&key.secret()?, step),
-        "generated": now_s,
-        "expire_time": (step + 1) * period_s,
-        "period": duration::format_s(i64::try_from(period_s).unwrap_or(i64::MAX)),
-    });
-    Ok(Reply::json(&data).into())
+    let data = Code {
+        code: key.scheme.text(&key.secret()?, step),
+        generated: ctx.agreed_ms / MS_PER_S,
+        expire_time: (step + 1) * period_s,
+        period: duration::format_s(i64::try_from(period_s).unwrap_or(i64::MAX)),
+    };
+    Ok(Reply::of(&data).into())
 }
 
 /// `POST code/NAME`.
@@ -49,7 +74,7 @@ pub fn check(
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
     let key = expect(ctx, mount, name)?;
-    let code = fields::text(body, "code")?.unwrap_or_default();
+    let CodeRequest { code } = CodeRequest::parse(body)?;
     // Apps show codes in groups, and people copy them with spaces.
     let code: String = code.chars().filter(|one| *one != ' ').collect();
     if code.is_empty() {
@@ -93,7 +118,7 @@ pub fn check(
     txn.require(at.clone(), revision);
     let expires_at_ms = ctx.now_ms + period_ms * (STEPS_AHEAD_MAX + 2);
     stored::put(ctx, &mut txn, &at, &format!("{}/{name}", mount.uuid()), &state, expires_at_ms)?;
-    Ok(Plan { txn, reply: Reply::json(&json!({ "valid": valid })) })
+    Ok(Plan { txn, reply: Reply::of(&Validation { valid }) })
 }
 
 fn expect(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<stored::Stored<key::Key>, Error> {

@@ -8,8 +8,10 @@ use conclave_kernel::object::fingerprint;
 use conclave_kernel::{Context, Error, Mount, Plan, Query, Reply, Stored, fields, paging, stored};
 use conclave_keys::totp::{Algorithm, Scheme, barcode, otpauth};
 use conclave_proto::log::Txn;
+use conclave_schema::list::Keys;
+use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 /// Version of the record's form: every field that came later has a default.
@@ -33,6 +35,69 @@ pub const IMPORT: Importable = Importable {
     plan: |ctx, mount, name, body| Ok(write(ctx, mount, name, body)?.txn),
 };
 
+#[derive(Request)]
+pub struct KeySource {
+    /// Make a new secret, instead of importing one.
+    generate: bool,
+    /// The secret to import, in base32.
+    key: Zeroizing<String>,
+    /// Or an `otpauth://` URL. Its settings win over the other fields.
+    url: Zeroizing<String>,
+}
+
+#[derive(Request)]
+pub struct KeySettings {
+    /// The service that the key is for. `generate` needs it.
+    #[api(bytes_max = TEXT_BYTES_MAX)]
+    issuer: String,
+    /// The account at that service. `generate` needs it.
+    #[api(bytes_max = TEXT_BYTES_MAX)]
+    account_name: String,
+    /// The hash. Default: `SHA1`.
+    #[api(choice = "SHA1 SHA256 SHA512")]
+    algorithm: Option<String>,
+    /// Length of a code: 6 or 8. Default: 6.
+    digits: Option<i64>,
+    /// How often the code changes, up to 24h. Default: 30s.
+    #[api(duration, default = PERIOD_S_DEFAULT)]
+    period: i64,
+    /// By how many periods a code may be off: 0 or 1. Default: 1.
+    skew: Option<i64>,
+}
+
+/// Read only with `generate`.
+#[derive(Request)]
+#[api(ignored = "name")]
+pub struct Generation {
+    /// Bytes of a new secret, up to 256. Default: 20.
+    #[api(default = KEY_BYTES_DEFAULT)]
+    key_size: i64,
+    /// Return a new secret as a URL and a QR code. Default: true.
+    #[api(default = true)]
+    exported: bool,
+    /// Width of the QR code in pixels; 0 for none. Default: 200.
+    #[api(default = BARCODE_PIXELS_DEFAULT)]
+    qr_size: i64,
+}
+
+#[derive(Response)]
+pub struct KeyResponse {
+    issuer: String,
+    account_name: String,
+    /// In seconds.
+    period: u64,
+    algorithm: String,
+    digits: u32,
+}
+
+#[derive(Response)]
+pub struct GeneratedKey {
+    url: Zeroizing<String>,
+    /// The URL as a QR code: a PNG in base64.
+    #[api(omit_empty)]
+    barcode: Option<Zeroizing<String>>,
+}
+
 #[derive(Serialize, Deserialize)]
 pub struct Key {
     format: u32,
@@ -45,14 +110,14 @@ pub struct Key {
 
 impl Key {
     /// All but the secret.
-    pub fn shown(&self) -> Value {
-        json!({
-            "issuer": self.issuer,
-            "account_name": self.account_name,
-            "period": self.scheme.period_s,
-            "algorithm": self.scheme.algorithm.name(),
-            "digits": self.scheme.digits,
-        })
+    pub fn shown(&self) -> KeyResponse {
+        KeyResponse {
+            issuer: self.issuer.clone(),
+            account_name: self.account_name.clone(),
+            period: self.scheme.period_s,
+            algorithm: self.scheme.algorithm.name().to_owned(),
+            digits: self.scheme.digits,
+        }
     }
 
     pub fn fingerprint(&self) -> [u8; 32] {
@@ -84,11 +149,11 @@ pub fn load(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<Store
 pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Error> {
     let below = ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), KEYS]);
     let names = stored::names_below(ctx.view, ctx.barrier, &below, 0)?;
-    Ok(Reply::json(&json!({ "keys": paging::page(names, query)? })).into())
+    Ok(Reply::of(&Keys { keys: paging::page(names, query)? }).into())
 }
 
 pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
-    Ok(Reply::json(&load(ctx, mount, name)?.ok_or(Error::NotFound)?.value.shown()).into())
+    Ok(Reply::of(&load(ctx, mount, name)?.ok_or(Error::NotFound)?.value.shown()).into())
 }
 
 pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, mount: &Mount, name: &str, key: &Key) -> Result<(), Error> {
@@ -113,10 +178,7 @@ pub fn write(
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
     check_name(name)?;
-    let flag = |name, default| Ok::<_, Error>(fields::boolean(body, name)?.unwrap_or(default));
-    let generates = flag("generate", false)?;
-    let url = Zeroizing::new(fields::text(body, "url")?.unwrap_or_default());
-    let given = Zeroizing::new(fields::text(body, "key")?.unwrap_or_default());
+    let KeySource { generate: generates, key: given, url } = KeySource::parse(body)?;
     if generates && !(url.is_empty() && given.is_empty()) {
         let which = if given.is_empty() { "url" } else { "key" };
         return Err(Error::invalid(format!("a {which} should not be passed if generate is true")));
@@ -128,34 +190,33 @@ pub fn write(
         })?,
     };
     // The URL takes precedence over the other fields.
-    let fields_of_url =
-        [("period", &parts.period), ("digits", &parts.digits), ("algorithm", &parts.algorithm)];
+    let fields_of_url = [
+        ("issuer", &parts.issuer),
+        ("account_name", &parts.account),
+        ("period", &parts.period),
+        ("digits", &parts.digits),
+        ("algorithm", &parts.algorithm),
+    ];
     let mut said = body.clone();
     for (name, value) in fields_of_url.into_iter().filter(|(_, value)| !value.is_empty()) {
         said.insert(name.to_owned(), value.as_str().into());
     }
-    let scheme = scheme(&said)?;
-    let or_field = |part: &str, name| match part {
-        "" => fields::bounded_text(body, name, TEXT_BYTES_MAX),
-        part if part.len() > TEXT_BYTES_MAX => {
-            Err(Error::invalid(format!("{name} has at most {TEXT_BYTES_MAX} bytes")))
-        }
-        part => Ok(part.to_owned()),
-    };
-    let (issuer, account_name) =
-        (or_field(&parts.issuer, "issuer")?, or_field(&parts.account, "account_name")?);
+    let settings = KeySettings::parse(&said)?;
+    let scheme = scheme(&settings)?;
+    let KeySettings { issuer, account_name, .. } = settings;
     let (secret, reply) = if generates {
         for (name, value) in [("account_name", &account_name), ("issuer", &issuer)] {
             if value.is_empty() {
                 return Err(Error::invalid(format!("the {name} value is required for generated keys")));
             }
         }
-        let bytes = size(body, "key_size", KEY_BYTES_DEFAULT, 1..=KEY_BYTES_MAX)?;
+        let generation = Generation::parse(body)?;
+        let bytes = size(generation.key_size, "key_size", 1..=KEY_BYTES_MAX)?;
         let mut secret = Zeroizing::new(vec![0; bytes]);
         ctx.rng.fill_bytes(&mut secret);
-        let pixels = size(body, "qr_size", BARCODE_PIXELS_DEFAULT, 0..=BARCODE_PIXELS_MAX)?;
-        let reply = if flag("exported", true)? {
-            shown(&otpauth::write(&issuer, &account_name, &scheme, &secret), pixels)?
+        let pixels = size(generation.qr_size, "qr_size", 0..=BARCODE_PIXELS_MAX)?;
+        let reply = if generation.exported {
+            shown(otpauth::write(&issuer, &account_name, &scheme, &secret), pixels)?
         } else {
             Reply::no_content()
         };
@@ -182,32 +243,32 @@ pub fn write(
 }
 
 /// The secret in the form for authenticator apps. It is shown only this once.
-fn shown(url: &str, pixels: usize) -> Result<Reply, Error> {
+fn shown(url: Zeroizing<String>, pixels: usize) -> Result<Reply, Error> {
     if pixels == 0 {
-        return Ok(Reply::json(&json!({ "url": url })));
+        return Ok(Reply::of(&GeneratedKey { url, barcode: None }));
     }
-    let picture = Zeroizing::new(BASE64.encode(barcode::png(url, pixels)?.as_slice()));
-    Ok(Reply::json(&json!({ "url": url, "barcode": picture.as_str() })))
+    let picture = Zeroizing::new(BASE64.encode(barcode::png(&url, pixels)?.as_slice()));
+    Ok(Reply::of(&GeneratedKey { url, barcode: Some(picture) }))
 }
 
-fn scheme(body: &Map<String, Value>) -> Result<Scheme, Error> {
-    let algorithm = fields::text(body, "algorithm")?.unwrap_or_else(|| Algorithm::Sha1.name().to_owned());
+fn scheme(given: &KeySettings) -> Result<Scheme, Error> {
+    let algorithm = given.algorithm.as_deref().unwrap_or(Algorithm::Sha1.name());
     let algorithm = Algorithm::named(&algorithm.to_ascii_uppercase()).ok_or_else(|| {
         Error::invalid("the algorithm value is not valid: it must be SHA1, SHA256 or SHA512")
     })?;
-    let digits = match fields::integer(body, "digits")? {
+    let digits = match given.digits {
         None | Some(6) => 6,
         Some(8) => 8,
         _ => return Err(Error::invalid("the digits value can only be 6 or 8")),
     };
-    let period_s = fields::duration_s(body, "period")?.unwrap_or(PERIOD_S_DEFAULT);
+    let period_s = given.period;
     if period_s <= 0 {
         return Err(Error::invalid("the period value must be greater than zero"));
     }
     if period_s > PERIOD_S_MAX {
         return Err(Error::invalid("the period value must be at most a day"));
     }
-    let skew = match fields::integer(body, "skew")? {
+    let skew = match given.skew {
         None | Some(1) => 1,
         Some(0) => 0,
         _ => return Err(Error::invalid("the skew value must be 0 or 1")),
@@ -215,13 +276,7 @@ fn scheme(body: &Map<String, Value>) -> Result<Scheme, Error> {
     Ok(Scheme { algorithm, digits, period_s: period_s.unsigned_abs(), skew })
 }
 
-fn size(
-    body: &Map<String, Value>,
-    name: &str,
-    default: i64,
-    allowed: std::ops::RangeInclusive<i64>,
-) -> Result<usize, Error> {
-    let given = fields::integer(body, name)?.unwrap_or(default);
+fn size(given: i64, name: &str, allowed: std::ops::RangeInclusive<i64>) -> Result<usize, Error> {
     let refuse =
         || Error::invalid(format!("the {name} value must be from {} to {}", allowed.start(), allowed.end()));
     if allowed.contains(&given) { usize::try_from(given).map_err(|_| refuse()) } else { Err(refuse()) }

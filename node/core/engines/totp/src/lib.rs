@@ -8,7 +8,6 @@
 mod code;
 mod key;
 mod records;
-mod schema;
 #[cfg(test)]
 mod tests;
 
@@ -32,21 +31,25 @@ const ENDPOINTS: &[Endpoint] = &[
         "keys/{name}",
         "Create, import, read or delete a key.",
         &[
-            on(Read, |ctx, mount, request| key::read(ctx, mount, request.param("name"))),
-            on(Write, |ctx, mount, request| key::write(ctx, mount, request.param("name"), request.body)),
+            on(Read, |ctx, mount, request| key::read(ctx, mount, request.param("name")))
+                .returns::<key::KeyResponse>(),
+            on(Write, |ctx, mount, request| key::write(ctx, mount, request.param("name"), request.body))
+                .returns::<key::GeneratedKey>(),
             on(Delete, |ctx, mount, request| key::delete(ctx, mount, request.param("name"))),
         ],
     )
-    .fields(&[schema::KEY]),
+    .fields(&[key::KeySource::FIELDS, key::KeySettings::FIELDS, key::Generation::FIELDS]),
     Endpoint::new(
         "code/{name}",
         "Generate the current code (read), or validate a code (write).",
         &[
-            on(Read, |ctx, mount, request| code::make(ctx, mount, request.param("name"))),
-            on(Write, |ctx, mount, request| code::check(ctx, mount, request.param("name"), request.body)),
+            on(Read, |ctx, mount, request| code::make(ctx, mount, request.param("name")))
+                .returns::<code::Code>(),
+            on(Write, |ctx, mount, request| code::check(ctx, mount, request.param("name"), request.body))
+                .returns::<code::Validation>(),
         ],
     )
-    .unchecked_fields(&[schema::CODE]),
+    .unchecked_fields(&[code::CodeRequest::FIELDS]),
 ];
 
 impl Engine for Totp {

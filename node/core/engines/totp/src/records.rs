@@ -7,6 +7,7 @@ use conclave_kernel::object::{self, Object, ObjectType};
 use conclave_kernel::restore::{Difference, Outcome};
 use conclave_kernel::{Context, Error, stored};
 use conclave_proto::log::Txn;
+use conclave_schema::Encode;
 
 use crate::key::{self, Key};
 
@@ -25,7 +26,7 @@ const KEY: ObjectType = ObjectType {
     patterns: &["keys/{name}"],
     read: |_, source| {
         let key: Key = source.parse()?;
-        let object = Object::new("key", format!("keys/{}", source.name()), &key, key.shown());
+        let object = Object::new("key", format!("keys/{}", source.name()), &key, key.shown().to_json());
         Ok(vec![object.with_keys(vec![key.fingerprint()])])
     },
     put_back: object::put_unchanged,

@@ -17,6 +17,7 @@ use conclave_keys::key_type::{Family, KeyType};
 use conclave_keys::material::Material;
 use conclave_keys::{ec, rsa};
 use conclave_proto::log::Txn;
+use conclave_schema::{Deferred, Request, Response};
 use serde_json::{Map, Number, Value, json};
 use zeroize::Zeroizing;
 
@@ -54,6 +55,29 @@ pub const IMPORT: Importable = Importable {
 pub const IMPORT_VERSIONS: Importable =
     Importable { pattern: "keys/{name}/versions", state: None, plan: take_versions, ..IMPORT };
 
+#[derive(Request)]
+pub struct BackupQuery {
+    /// Which server will restore it. Default: `openbao`, which suits Conclave.
+    #[api(choice = "openbao vault")]
+    format: String,
+}
+
+#[derive(Response)]
+pub struct Backup {
+    backup: Zeroizing<String>,
+}
+
+/// The handler decodes `backup`, since a damaged one is refused with another status than other fields.
+#[derive(Request)]
+#[api(ignored = "name")]
+pub struct RestoreRequest<'a> {
+    /// What `backup` has returned.
+    #[api(required, secret)]
+    backup: Option<&'a Value>,
+    /// Replace a key of the same name.
+    force: Deferred<bool>,
+}
+
 /// Vault refuses backups and restores with status 500, and its clients tell these refusals by it.
 fn as_vault(error: Error) -> Error {
     match error {
@@ -83,10 +107,11 @@ pub fn backup(ctx: &mut Context<'_>, mount: &Mount, name: &str, query: &Query) -
         ));
     }
     key.backed_up = Some(Mark { at_ms: ctx.now_ms, version: key.latest_version });
-    let (number, warning) = type_number(key.key_type, query.first("format").unwrap_or_default())?;
+    let BackupQuery { format } = BackupQuery::parse(&query.first_fields())?;
+    let (number, warning) = type_number(key.key_type, &format)?;
     let text = Zeroizing::new(written(&key, number)?.to_string());
     let txn = key::put(ctx, mount, found.revision, &key)?;
-    let mut reply = Reply::json(&json!({ "backup": text::encode(text.as_bytes()).as_str() }));
+    let mut reply = Reply::of(&Backup { backup: text::encode(text.as_bytes()) });
     reply.warnings.extend(warning.map(str::to_owned));
     Ok(Plan { txn, reply })
 }
@@ -132,13 +157,14 @@ pub fn restore(
     name: &str,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    if body.get("backup").is_none_or(|backup| backup.is_null() || backup == "") {
+    let request = RestoreRequest::parse(body)?;
+    if request.backup.is_none_or(|backup| backup.is_null() || backup == "") {
         return Err(Error::invalid("'backup' must be supplied"));
     }
-    let mut key = given(ctx, name, body).map_err(as_vault)?;
+    let mut key = given(ctx, name, &request).map_err(as_vault)?;
     key.restored = Some(Mark { at_ms: ctx.now_ms, version: key.latest_version });
     let present = key::load(ctx, mount, &key.name)?;
-    if present.is_some() && !fields::boolean(body, "force")?.unwrap_or(false) {
+    if present.is_some() && !request.force.get()? {
         return Err(Error::Unresolved(format!("key {:?} already exists", key.name)));
     }
     let mut reply = Reply::no_content();
@@ -157,9 +183,10 @@ pub fn restore(
 }
 
 /// The key in the field `backup`, under `name` unless that is empty.
-fn given(ctx: &Context<'_>, name: &str, body: &Map<String, Value>) -> Result<Key, Error> {
-    let document: Value = serde_json::from_slice(&text::bytes(body, "backup")?)
-        .map_err(|_| malformed("it is not a backup of a key"))?;
+fn given(ctx: &Context<'_>, name: &str, request: &RestoreRequest<'_>) -> Result<Key, Error> {
+    let document: Value =
+        serde_json::from_slice(&text::bytes(request.backup.unwrap_or(&Value::Null), "backup")?)
+            .map_err(|_| malformed("it is not a backup of a key"))?;
     let mut key = read(ctx, &document)?;
     if !name.is_empty() {
         name.clone_into(&mut key.name);
@@ -175,7 +202,8 @@ fn take_over(
     name: &str,
     body: &Map<String, Value>,
 ) -> Result<Txn, Error> {
-    let (mut key, present) = (given(ctx, name, body)?, key::load(ctx, mount, name)?);
+    let mut key = given(ctx, name, &RestoreRequest::parse(body)?)?;
+    let present = key::load(ctx, mount, name)?;
     if let Some(present) = present.as_ref().map(|present| &present.key) {
         if !present.agrees_with(&key) {
             return Err(Error::invalid(
@@ -203,7 +231,7 @@ fn take_versions(
     name: &str,
     body: &Map<String, Value>,
 ) -> Result<Txn, Error> {
-    let given = given(ctx, name, body)?;
+    let given = given(ctx, name, &RestoreRequest::parse(body)?)?;
     let present = key::load(ctx, mount, name)?.filter(|present| present.key.agrees_with(&given));
     let present =
         present.ok_or_else(|| Error::invalid("they are versions of another key than the one here"))?;

@@ -1,28 +1,45 @@
 //! Batches of items in one request: each item has its own result, in the same order.
 
-use conclave_kernel::{Context, Error, Reply, fields};
+use std::borrow::Cow;
+
+use conclave_kernel::{Context, Error, Reply};
+use conclave_schema::{Either, Request, Response};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
 /// Items of one request at most.
 pub const ITEMS_MAX: usize = 10_000;
 
-const INPUT: &str = "batch_input";
-/// The status that a client wants if only some items fail.
-const PARTIAL: &str = "partial_failure_response_code";
-
-/// The result of one item.
-#[derive(Serialize)]
-pub struct Item<'r, T> {
-    #[serde(flatten)]
-    result: Option<T>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<String>,
-    reference: &'r str,
+#[derive(Request)]
+pub struct Batch<'a> {
+    /// Up to 10000 items, each with its own fields, and a `reference` to get back.
+    #[api(kind = Objects)]
+    pub batch_input: Option<&'a Value>,
 }
 
-#[derive(Serialize)]
-struct Results<'r, T> {
+#[derive(Request)]
+pub struct PartialFailure {
+    /// The status if only some items fail. Default: 400.
+    partial_failure_response_code: Option<i64>,
+}
+
+/// The response for one item, or for a batch. Serde writes it, which allocates nothing for an item.
+pub type Answer<T> = Either<T, Results<'static, T>>;
+
+/// The result of one item.
+#[derive(Serialize, Response)]
+pub struct Item<'r, T> {
+    #[serde(flatten)]
+    #[api(flatten)]
+    result: Option<T>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[api(omit_empty)]
+    error: Option<String>,
+    reference: Cow<'r, str>,
+}
+
+#[derive(Serialize, Response)]
+pub struct Results<'r, T> {
     batch_results: Vec<Item<'r, T>>,
 }
 
@@ -38,7 +55,7 @@ pub fn answer<T: Serialize>(
     fails: bool,
     mut answer: impl FnMut(&mut Context<'_>, &Map<String, Value>) -> Result<T, Error>,
 ) -> Result<Reply, Error> {
-    let Some(input) = body.get(INPUT).filter(|input| !input.is_null()) else {
+    let Some(input) = Batch::parse(body)?.batch_input.filter(|input| !input.is_null()) else {
         return Ok(Reply::json(&answer(ctx, body)?));
     };
     let items = input.as_array().ok_or_else(|| Error::invalid("batch_input must be a list of objects"))?;
@@ -61,17 +78,19 @@ pub fn answer<T: Serialize>(
             Err(error) => (None, Some(error.to_string())),
         };
         failed += usize::from(error.is_some());
-        batch_results.push(Item { result, error, reference });
+        batch_results.push(Item { result, error, reference: reference.into() });
     }
     let mut reply = Reply::json(&Results { batch_results });
     if fails && failed > 0 {
         reply.status = 400;
         if failed < items.len()
-            && let Some(wanted) = fields::integer(body, PARTIAL)?
+            && let Some(wanted) = PartialFailure::parse(body)?.partial_failure_response_code
         {
             match u16::try_from(wanted) {
                 Ok(status @ 200..=599) => reply.status = status,
-                _ => reply.warnings.push(format!("{PARTIAL} is not a status from 200 to 599: using 400")),
+                _ => reply.warnings.push(
+                    "partial_failure_response_code is not a status from 200 to 599: using 400".to_owned(),
+                ),
             }
         }
     }

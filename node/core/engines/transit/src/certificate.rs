@@ -1,8 +1,9 @@
 //! `keys/NAME/csr` and `keys/NAME/set-certificate`: certificates for keys that never leave the cluster.
 
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply};
 use conclave_keys::{pem, x509};
-use serde_json::{Map, Value, json};
+use conclave_schema::{Request, Response};
+use serde_json::{Map, Value};
 use x509_cert::der::asn1::{BitString, SetOfVec};
 use x509_cert::der::{Decode as _, Encode as _};
 use x509_cert::name::Name;
@@ -15,6 +16,43 @@ use crate::text;
 
 /// Certificates of one chain at most.
 const CHAIN_MAX: usize = 32;
+
+#[derive(Request)]
+#[api(ignored = "name")]
+pub struct CertifiedVersion {
+    /// The version of the key. Default: the latest.
+    #[api(with = text::version, kind = Integer)]
+    version: u32,
+}
+
+#[derive(Request)]
+pub struct CsrRequest {
+    /// A CSR in PEM, whose subject and extensions are copied.
+    csr: String,
+}
+
+#[derive(Response)]
+pub struct CsrResponse {
+    name: String,
+    #[api(rename = "type")]
+    key_type: String,
+    csr: String,
+}
+
+#[derive(Request)]
+pub struct ChainRequest {
+    /// The certificates in PEM, the key's own first.
+    #[api(required)]
+    certificate_chain: String,
+}
+
+#[derive(Response)]
+pub struct ChainResponse {
+    name: String,
+    #[api(rename = "type")]
+    key_type: String,
+    certificate_chain: String,
+}
 
 /// The key that signs, and the version that a request names.
 fn signer(
@@ -36,7 +74,7 @@ fn signer(
     if loaded.key.derived {
         return Err(Error::invalid("operation not supported for keys with derivation enabled"));
     }
-    let version = match text::version(body, "version")? {
+    let version = match CertifiedVersion::parse(body)?.version {
         0 => loaded.key.latest_version,
         number => number,
     };
@@ -56,7 +94,7 @@ pub fn request(
     let (loaded, number) = signer(ctx, mount, name, body)?;
     let key = &loaded.key;
     let malformed = || Error::invalid("csr must be a PEM-encoded certificate request");
-    let template = fields::text(body, "csr")?.filter(|text| !text.trim().is_empty());
+    let template = Some(CsrRequest::parse(body)?.csr).filter(|text| !text.trim().is_empty());
     let (subject, attributes) = match template {
         None => (Name::default(), SetOfVec::new()),
         Some(text) => {
@@ -77,7 +115,8 @@ pub fn request(
     let signature = BitString::from_bytes(&signature).map_err(|_| malformed())?;
     let request = CertReq { info, algorithm, signature }.to_der().map_err(|_| malformed())?;
     let csr = pem::write("CERTIFICATE REQUEST", &request);
-    Ok(Reply::json(&json!({ "name": key.name, "type": key.key_type.name(), "csr": csr })).into())
+    Ok(Reply::of(&CsrResponse { name: key.name.clone(), key_type: key.key_type.name().to_owned(), csr })
+        .into())
 }
 
 /// Stores the certificate chain of a version, the leaf certificate first.
@@ -92,7 +131,7 @@ pub fn set(
 ) -> Result<Plan, Error> {
     let (loaded, number) = signer(ctx, mount, name, body)?;
     let mut key: Key = loaded.key.clone();
-    let given = fields::text(body, "certificate_chain")?.unwrap_or_default();
+    let given = ChainRequest::parse(body)?.certificate_chain;
     let chain = pem::certificates(&given);
     if chain.is_empty() || chain.len() > CHAIN_MAX {
         return Err(Error::invalid(format!(
@@ -120,6 +159,10 @@ pub fn set(
     }
     version.certificates = chain;
     let txn = key::put(ctx, mount, loaded.revision, &key)?;
-    let data = json!({ "name": key.name, "type": key_type.name(), "certificate_chain": given });
-    Ok(Plan { txn, reply: Reply::json(&data) })
+    let data = ChainResponse {
+        name: key.name.clone(),
+        key_type: key_type.name().to_owned(),
+        certificate_chain: given,
+    };
+    Ok(Plan { txn, reply: Reply::of(&data) })
 }

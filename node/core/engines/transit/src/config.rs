@@ -1,7 +1,8 @@
 //! `config/keys` and `cache-config`: settings for all keys of a mount.
 
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields, stored};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, stored};
+use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -10,9 +11,10 @@ pub const CACHE: &str = "cache";
 /// The smallest cache that Vault takes, besides 0 for one without a limit.
 const CACHE_SIZE_MIN: i64 = 10;
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, Request, Response)]
+#[api(settings)]
 pub struct Config {
-    /// Encryptions do not create missing keys.
+    /// `encrypt` does not create missing keys.
     #[serde(default)]
     pub disable_upsert: bool,
 }
@@ -23,34 +25,32 @@ pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<Config, Error> {
 }
 
 pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
-    Ok(Reply::json(&load(ctx, mount)?).into())
+    Ok(Reply::of(&load(ctx, mount)?).into())
 }
 
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let mut config = load(ctx, mount)?;
-    if let Some(disable) = fields::boolean(body, "disable_upsert")? {
-        config.disable_upsert = disable;
-    }
+    let config = load(ctx, mount)?.updated(body)?;
     let mut txn = mount.guarded_txn(ctx);
     let at = ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), CONFIG]);
     stored::put(ctx, &mut txn, &at, CONFIG, &config, 0)?;
-    Ok(Plan { txn, reply: Reply::json(&config) })
+    Ok(Plan { txn, reply: Reply::of(&config) })
 }
 
 /// Kept for tools that set it and read it back, such as Terraform. A record of its own, which older releases leave alone.
-#[derive(Default, Serialize, Deserialize)]
-struct Cache {
+#[derive(Default, Serialize, Deserialize, Request, Response)]
+pub struct Cache {
+    /// 0, or at least 10. It is only stored.
     size: i64,
 }
 
 pub fn read_cache(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
     let at = ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), CACHE]);
     let cache = stored::load::<Cache>(ctx.view, ctx.barrier, &at, 0)?;
-    Ok(Reply::json(&cache.map(|found| found.value).unwrap_or_default()).into())
+    Ok(Reply::of(&cache.map(|found| found.value).unwrap_or_default()).into())
 }
 
 pub fn write_cache(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let cache = Cache { size: fields::integer(body, "size")?.unwrap_or_default() };
+    let cache = Cache::parse(body)?;
     if cache.size != 0 && cache.size < CACHE_SIZE_MIN {
         return Err(Error::invalid(format!(
             "size must be 0 or a value greater or equal to {CACHE_SIZE_MIN}"
@@ -59,7 +59,7 @@ pub fn write_cache(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Valu
     let mut txn = mount.guarded_txn(ctx);
     let at = ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), CACHE]);
     stored::put(ctx, &mut txn, &at, CACHE, &cache, 0)?;
-    let mut reply = Reply::json(&cache);
+    let mut reply = Reply::of(&cache);
     if cache.size != 0 {
         reply.warnings.push(
             "size is stored, but has no effect: each node has one cache of a fixed size for all mounts"

@@ -1,12 +1,13 @@
 //! `encrypt`, `decrypt`, `rewrap` and `datakey`.
 
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply};
 use conclave_keys::aead::Cipher;
 use conclave_keys::hash::HashAlgorithm;
 use conclave_keys::key_type::{Family, KeyType};
 use conclave_keys::prepared::PreparedKey;
 use conclave_keys::rsa::{self, EncryptionPadding};
 use conclave_proto::log::Txn;
+use conclave_schema::{Deferred, Invalid, Request, Response};
 use hkdf::Hkdf;
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -14,31 +15,145 @@ use sha2::Sha256;
 use zeroize::Zeroizing;
 
 use crate::key::{self, Key, Loaded};
+use crate::text::Base64;
 use crate::{batch, config, text};
 
 /// Bytes that are encrypted or hashed in one step of [`View::spend`](conclave_kernel::view::View::spend).
 pub const BYTES_PER_STEP: usize = 4_096;
 /// Bytes of the key that nonces of convergent encryption are made with.
 const NONCE_KEY_BYTES: usize = 32;
-const ASSOCIATED_DATA: &str = "associated_data";
 const PADDING_SCHEME: &str = "padding_scheme";
+pub const SYMMETRIC_TYPES: &str = "aes256-gcm96 aes128-gcm96 chacha20-poly1305 xchacha20-poly1305";
 
-#[derive(Serialize)]
-struct Encrypted {
+#[derive(Request)]
+pub struct Plaintext {
+    /// The data, in base64.
+    #[api(secret)]
+    plaintext: Option<Base64>,
+}
+
+#[derive(Request)]
+#[api(ignored = "iv")]
+pub struct Upsert {
+    /// Type of the key, if this request creates it. Default: `aes256-gcm96`.
+    #[api(rename = "type", choice = SYMMETRIC_TYPES)]
+    key_type: String,
+    /// If it creates the key: equal data gives equal ciphertexts.
+    convergent_encryption: bool,
+}
+
+/// Keys without derivation take anything in it.
+#[derive(Request)]
+pub struct KeyContext {
+    /// For a key with `derived`: what to derive it for, in base64.
+    context: Deferred<Base64>,
+}
+
+impl KeyContext {
+    pub fn bytes(&self) -> Result<Zeroizing<Vec<u8>>, Invalid> {
+        Ok(self.context.get()?.0)
+    }
+}
+
+#[derive(Request)]
+pub struct KeyVersion {
+    /// The version of the key. Default: the latest.
+    #[api(with = text::version, kind = Integer)]
+    key_version: u32,
+}
+
+impl KeyVersion {
+    pub fn usable(&self, key: &Key) -> Result<u32, Error> {
+        usable_version(key, self.key_version)
+    }
+}
+
+/// Each operation takes the ignored names, also one that has no use for them.
+#[derive(Request)]
+#[api(ignored = "name key_version padding_scheme batch_input partial_failure_response_code")]
+pub struct CipherOptions<'a> {
+    #[api(flatten)]
+    context: KeyContext,
+    /// Data in base64 that is not encrypted, and must be the same to decrypt.
+    associated_data: Base64,
+    #[api(hidden, with = string)]
+    nonce: &'a str,
+}
+
+#[derive(Request)]
+pub struct EncryptionOptions<'a> {
+    #[api(flatten)]
+    cipher: CipherOptions<'a>,
+    #[api(flatten)]
+    version: KeyVersion,
+    /// For RSA keys. Default: `oaep`.
+    #[api(choice = "oaep pkcs1v15")]
+    padding_scheme: String,
+}
+
+#[derive(Request)]
+pub struct Ciphertext<'a> {
+    /// What `encrypt` has returned.
+    #[api(with = string, kind = Text)]
+    ciphertext: &'a str,
+    #[api(flatten)]
+    cipher: CipherOptions<'a>,
+}
+
+#[derive(Request)]
+pub struct DecryptRequest<'a> {
+    #[api(flatten)]
+    input: Ciphertext<'a>,
+    /// For RSA keys. Default: `oaep`.
+    #[api(choice = "oaep pkcs1v15")]
+    padding_scheme: String,
+}
+
+#[derive(Request)]
+pub struct RewrapRequest<'a> {
+    #[api(flatten)]
+    input: Ciphertext<'a>,
+    #[api(flatten)]
+    version: KeyVersion,
+    /// For RSA keys: that of the input. Default: `oaep`.
+    #[api(choice = "oaep pkcs1v15")]
+    decrypt_padding_scheme: String,
+    /// For RSA keys: that of the result. Default: `oaep`.
+    #[api(choice = "oaep pkcs1v15")]
+    encrypt_padding_scheme: String,
+}
+
+#[derive(Request)]
+#[api(ignored = "plaintext")]
+pub struct DataKeyRequest<'a> {
+    /// Size of the data key: 128, 256 or 512. Default: 256.
+    bits: i64,
+    #[api(flatten)]
+    options: EncryptionOptions<'a>,
+}
+
+/// Borrows a field's text. Any other value counts as empty.
+fn string<'a>(body: &'a Map<String, Value>, name: &str) -> Result<&'a str, Invalid> {
+    Ok(body.get(name).and_then(Value::as_str).unwrap_or_default())
+}
+
+#[derive(Serialize, Response)]
+pub struct Encrypted {
     ciphertext: String,
     key_version: u32,
 }
 
-#[derive(Serialize)]
-struct Decrypted {
+#[derive(Serialize, Response)]
+pub struct Decrypted {
     plaintext: Zeroizing<String>,
 }
 
-#[derive(Serialize)]
-struct DataKey {
+#[derive(Serialize, Response)]
+pub struct DataKey {
     ciphertext: String,
     key_version: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[api(omit_empty)]
     plaintext: Option<Zeroizing<String>>,
 }
 
@@ -61,12 +176,13 @@ pub fn encrypt(
     };
     loaded.key.expect_usable()?;
     let reply = batch::answer(ctx, body, true, |ctx, item| {
-        if !item.contains_key("plaintext") {
+        let Some(Base64(plaintext)) = Plaintext::parse(item)?.plaintext else {
             return Err(Error::invalid("missing plaintext to encrypt"));
-        }
-        let plaintext = text::bytes(item, "plaintext")?;
-        let version = usable_version(&loaded.key, text::version(item, "key_version")?)?;
-        let ciphertext = seal(ctx, &loaded, version, item, PADDING_SCHEME, &plaintext)?;
+        };
+        let options = EncryptionOptions::parse(item)?;
+        let version = options.version.usable(&loaded.key)?;
+        let padding = padding(&loaded.key, &options.padding_scheme, PADDING_SCHEME)?;
+        let ciphertext = seal(ctx, &loaded, version, &options.cipher, padding, &plaintext)?;
         Ok(Encrypted { ciphertext, key_version: version })
     })?;
     Ok(Plan { txn, reply })
@@ -83,22 +199,25 @@ fn upsert(
         return Err(Error::invalid("encryption key not found"));
     }
     key::check_name(name)?;
-    let wanted = fields::text(body, "type")?.filter(|name| !name.is_empty());
-    let key_type = wanted.map_or(Ok(KeyType::Aes256Gcm), |name| KeyType::named(&name))?;
+    let given = Upsert::parse(body)?;
+    let key_type = match given.key_type.as_str() {
+        "" => KeyType::Aes256Gcm,
+        name => KeyType::named(name)?,
+    };
     if key_type.family() != Family::Aead {
         return Err(Error::invalid(format!(
             "an encryption cannot create a key of type {}: create the key first",
             key_type.name()
         )));
     }
-    let first = match body.get("batch_input") {
+    let first = match batch::Batch::parse(body)?.batch_input {
         Some(Value::Array(items)) => items.first().and_then(Value::as_object),
         _ => None,
     };
-    let context = text::bytes(first.unwrap_or(body), "context")?;
+    let context = KeyContext::parse(first.unwrap_or(body))?.bytes()?;
     let mut made = Key::new(name, key_type);
     made.derived = !context.is_empty();
-    made.convergent = fields::boolean(body, "convergent_encryption")?.unwrap_or(false);
+    made.convergent = given.convergent_encryption;
     made.check()?;
     made.rotate(ctx)?;
     let txn = key::put(ctx, mount, 0, &made)?;
@@ -114,7 +233,8 @@ pub fn decrypt(
 ) -> Result<Plan, Error> {
     let loaded = key::expect(ctx, mount, name)?;
     let reply = batch::answer(ctx, body, true, |ctx, item| {
-        let plaintext = open(ctx, &loaded, item, PADDING_SCHEME)?;
+        let given = DecryptRequest::parse(item)?;
+        let plaintext = open(ctx, &loaded, &given.input, &given.padding_scheme, PADDING_SCHEME)?;
         Ok(Decrypted { plaintext: text::encode(&plaintext) })
     })?;
     Ok(reply.into())
@@ -129,9 +249,12 @@ pub fn rewrap(
 ) -> Result<Plan, Error> {
     let loaded = key::expect(ctx, mount, name)?;
     let reply = batch::answer(ctx, body, false, |ctx, item| {
-        let plaintext = open(ctx, &loaded, item, "decrypt_padding_scheme")?;
-        let version = usable_version(&loaded.key, text::version(item, "key_version")?)?;
-        let ciphertext = seal(ctx, &loaded, version, item, "encrypt_padding_scheme", &plaintext)?;
+        let given = RewrapRequest::parse(item)?;
+        let plaintext =
+            open(ctx, &loaded, &given.input, &given.decrypt_padding_scheme, "decrypt_padding_scheme")?;
+        let version = given.version.usable(&loaded.key)?;
+        let padding = padding(&loaded.key, &given.encrypt_padding_scheme, "encrypt_padding_scheme")?;
+        let ciphertext = seal(ctx, &loaded, version, &given.input.cipher, padding, &plaintext)?;
         Ok(Encrypted { ciphertext, key_version: version })
     })?;
     Ok(reply.into())
@@ -150,17 +273,19 @@ pub fn data_key(
         "wrapped" => false,
         _ => return Err(Error::invalid("Invalid path, must be 'plaintext' or 'wrapped'")),
     };
-    let bytes = match fields::integer(body, "bits")?.unwrap_or(256) {
+    let DataKeyRequest { bits, options } = DataKeyRequest::parse(body)?;
+    let bytes = match bits {
         128 => 16,
         0 | 256 => 32,
         512 => 64,
         _ => return Err(Error::invalid("invalid bit length: bits must be 128, 256 or 512")),
     };
     let loaded = key::expect(ctx, mount, name)?;
-    let version = usable_version(&loaded.key, text::version(body, "key_version")?)?;
+    let version = options.version.usable(&loaded.key)?;
+    let padding = padding(&loaded.key, &options.padding_scheme, PADDING_SCHEME)?;
     let mut made = Zeroizing::new(vec![0; bytes]);
     ctx.rng.fill_bytes(&mut made);
-    let ciphertext = seal(ctx, &loaded, version, body, PADDING_SCHEME, &made)?;
+    let ciphertext = seal(ctx, &loaded, version, &options.cipher, padding, &made)?;
     let plaintext = is_told.then(|| text::encode(&made));
     Ok(Reply::json(&DataKey { ciphertext, key_version: version, plaintext }).into())
 }
@@ -189,15 +314,14 @@ fn seal(
     ctx: &mut Context<'_>,
     loaded: &Loaded,
     version: u32,
-    item: &Map<String, Value>,
-    padding_field: &str,
+    options: &CipherOptions<'_>,
+    padding: EncryptionPadding,
     plaintext: &[u8],
 ) -> Result<String, Error> {
     let key = &loaded.key;
     ctx.view.spend(key.key_type.public_steps() + plaintext.len() / BYTES_PER_STEP)?;
-    let associated = associated_data(key, item)?;
-    let padding = padding(key, item, padding_field)?;
-    if item.get("nonce").and_then(Value::as_str).is_some_and(|nonce| !nonce.is_empty()) {
+    let associated = associated_data(key, options)?;
+    if !options.nonce.is_empty() {
         return Err(Error::invalid("nonce provided when not allowed"));
     }
     let sealed = match loaded.ready(version)? {
@@ -205,12 +329,12 @@ fn seal(
             let mut nonce = [0; 24];
             let nonce = &mut nonce[..cipher.nonce_bytes()];
             ctx.rng.fill_bytes(nonce);
-            cipher.seal(nonce, &associated, plaintext)?
+            cipher.seal(nonce, associated, plaintext)?
         }
         PreparedKey::Aead(_) => {
             let bytes = key.key_type.key_bytes();
             let wanted = if key.convergent { bytes + NONCE_KEY_BYTES } else { bytes };
-            let context = text::bytes(item, "context")?;
+            let context = options.context.bytes()?;
             let derived = derive(key, version, &context, wanted)?;
             let cipher = Cipher::new(key.key_type, &derived[..bytes])?;
             let mut nonce = Zeroizing::new(vec![0; cipher.nonce_bytes()]);
@@ -222,7 +346,7 @@ fn seal(
             } else {
                 ctx.rng.fill_bytes(&mut nonce);
             }
-            cipher.seal(&nonce, &associated, plaintext)?
+            cipher.seal(&nonce, associated, plaintext)?
         }
         PreparedKey::Rsa(_, public) => rsa::encrypt(public, padding, plaintext, ctx.rng)?,
         _ => {
@@ -236,7 +360,8 @@ fn seal(
 fn open(
     ctx: &mut Context<'_>,
     loaded: &Loaded,
-    item: &Map<String, Value>,
+    input: &Ciphertext<'_>,
+    padding_scheme: &str,
     padding_field: &str,
 ) -> Result<Zeroizing<Vec<u8>>, Error> {
     let key = &loaded.key;
@@ -244,14 +369,14 @@ fn open(
     if !key.key_type.encrypts() {
         return Err(Error::invalid(format!("message decryption not supported for key type {name}")));
     }
-    let given = item.get("ciphertext").and_then(Value::as_str).unwrap_or_default();
+    let Ciphertext { ciphertext: given, cipher: options } = input;
     if given.is_empty() {
         return Err(Error::invalid("missing ciphertext to decrypt"));
     }
     let (version, rest) = text::unmark(key, given, "ciphertext")?;
     let sealed = text::decode(rest, "ciphertext")?;
-    let associated = associated_data(key, item)?;
-    let padding = padding(key, item, padding_field)?;
+    let associated = associated_data(key, options)?;
+    let padding = padding(key, padding_scheme, padding_field)?;
     let refused = || {
         Error::invalid(
             "the ciphertext was not made with this key, context and associated data, or was changed",
@@ -272,17 +397,17 @@ fn open(
         PreparedKey::Aead(cipher) => {
             ctx.view.spend(1 + sealed.len() / BYTES_PER_STEP)?;
             if !key.derived {
-                return cipher.open(&associated, &sealed).ok_or_else(refused);
+                return cipher.open(associated, &sealed).ok_or_else(refused);
             }
-            let derived = derive(key, version, &text::bytes(item, "context")?, key.key_type.key_bytes())?;
-            Cipher::new(key.key_type, &derived)?.open(&associated, &sealed).ok_or_else(refused)
+            let derived = derive(key, version, &options.context.bytes()?, key.key_type.key_bytes())?;
+            Cipher::new(key.key_type, &derived)?.open(associated, &sealed).ok_or_else(refused)
         }
         _ => Err(Error::invalid(format!("message decryption not supported for key type {name}"))),
     }
 }
 
-fn padding(key: &Key, item: &Map<String, Value>, field: &str) -> Result<EncryptionPadding, Error> {
-    match fields::text(item, field)?.unwrap_or_default().to_ascii_lowercase().as_str() {
+fn padding(key: &Key, scheme: &str, field: &str) -> Result<EncryptionPadding, Error> {
+    match scheme.to_ascii_lowercase().as_str() {
         "" | "oaep" => Ok(EncryptionPadding::Oaep),
         "pkcs1v15" if key.key_type.family() == Family::Rsa => Ok(EncryptionPadding::Pkcs1v15),
         "pkcs1v15" => Err(Error::invalid(format!(
@@ -293,12 +418,8 @@ fn padding(key: &Key, item: &Map<String, Value>, field: &str) -> Result<Encrypti
     }
 }
 
-/// It is no secret.
-fn associated_data(key: &Key, item: &Map<String, Value>) -> Result<Vec<u8>, Error> {
-    if !item.contains_key(ASSOCIATED_DATA) {
-        return Ok(Vec::new());
-    }
-    let associated = text::bytes(item, ASSOCIATED_DATA)?.to_vec();
+fn associated_data<'a>(key: &Key, options: &'a CipherOptions<'_>) -> Result<&'a [u8], Error> {
+    let associated = options.associated_data.0.as_slice();
     if !associated.is_empty() && key.key_type.family() != Family::Aead {
         let name = key.key_type.name();
         return Err(Error::invalid(format!("'associated_data' provided for non-AEAD cipher suite {name}")));

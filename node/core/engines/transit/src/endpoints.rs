@@ -1,13 +1,34 @@
 //! The endpoints of `transit`. Those that use a key come first: the table is searched for every request.
 
+use conclave_api::transit::TransitWrappingKey;
 use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::on;
-use conclave_kernel::backend::schema::PAGE;
+use conclave_kernel::backend::schema::{Field, Groups, PAGE, choice, text};
 use conclave_kernel::{Context, Error, Mount, Plan, Request};
-use conclave_keys::tools::{self, HASH_FIELDS, RANDOM_FIELDS, ToolRequest};
+use conclave_keys::tools::{self, HashRequest, HashResponse, RandomRequest, RandomResponse, ToolRequest};
 
-use crate::{backup, certificate, config, encryption, export, import, manage, schema, signing};
+use crate::batch::{Answer, Batch, PartialFailure};
+use crate::encryption::{KeyContext, KeyVersion};
+use crate::signing::{HashOptions, Message, Proof, SchemeOptions};
+use crate::{backup, certificate, config, encryption, export, import, manage, signing};
+
+const SIGN: Groups =
+    &[Message::FIELDS, HashOptions::FIELDS, KeyContext::FIELDS, SchemeOptions::FIELDS, KeyVersion::FIELDS];
+const VERIFY: Groups =
+    &[Proof::FIELDS, Message::FIELDS, HashOptions::FIELDS, KeyContext::FIELDS, SchemeOptions::FIELDS];
+const HMAC: Groups = &[Message::FIELDS, HashOptions::FIELDS, KeyVersion::FIELDS];
+
+const FORM_IN_PATH: &[Field] =
+    &[choice("form", "plaintext wrapped", "Whether the data key is also returned in clear.")];
+const HASH_IN_PATH: &[Field] = &[text("hash", "The hash, such as `sha2-512`.")];
+const RANDOM_IN_PATH: &[Field] =
+    &[text("path", "A number of bytes, `platform`, `seal` or `all`, or `SOURCE/BYTES`.")];
+const VERSION_IN_PATH: &[Field] = &[text("version", "A version of the key, or `latest`.")];
+const KIND_IN_PATH: &[Field] =
+    &[choice("kind", "encryption-key signing-key hmac-key public-key certificate-chain", "What to export.")];
+const DESTINATION_IN_PATH: &[Field] =
+    &[text("destination", "The RSA key in this mount that wraps the other.")];
 
 pub const ENDPOINTS: &[Endpoint] = &[
     // An encryption creates the key if there is none, and is then a real write.
@@ -16,78 +37,110 @@ pub const ENDPOINTS: &[Endpoint] = &[
         "Encrypt data.",
         &[on(Write, |ctx, mount, request| {
             encryption::encrypt(ctx, mount, request.param("name"), request.body)
-        })],
+        })
+        .returns::<Answer<encryption::Encrypted>>()],
     )
-    .fields(schema::ENCRYPT)
+    .fields(&[
+        encryption::Plaintext::FIELDS,
+        encryption::Upsert::FIELDS,
+        encryption::EncryptionOptions::FIELDS,
+        Batch::FIELDS,
+        PartialFailure::FIELDS,
+    ])
     .only_reads(),
     Endpoint::new(
         "decrypt/{name}",
         "Decrypt data.",
         &[on(Write, |ctx, mount, request| {
             encryption::decrypt(ctx, mount, request.param("name"), request.body)
-        })],
+        })
+        .returns::<Answer<encryption::Decrypted>>()],
     )
-    .fields(schema::DECRYPT)
+    .fields(&[encryption::DecryptRequest::FIELDS, Batch::FIELDS, PartialFailure::FIELDS])
     .only_reads(),
-    Endpoint::new("sign/{name}", "Sign data.", &[on(Write, sign)]).fields(schema::SIGN).only_reads(),
-    Endpoint::new("sign/{name}/{hash}", "Sign data with the given hash algorithm.", &[on(Write, sign)])
-        .fields(schema::SIGN)
-        .parameters(&[schema::HASH_IN_PATH])
+    Endpoint::new("sign/{name}", "Sign data.", &[on(Write, sign).returns::<Answer<signing::Signed>>()])
+        .fields(SIGN)
         .only_reads(),
-    Endpoint::new("verify/{name}", "Verify a signature or an HMAC.", &[on(Write, verify)])
-        .fields(schema::VERIFY)
-        .only_reads(),
+    Endpoint::new(
+        "sign/{name}/{hash}",
+        "Sign data with the given hash algorithm.",
+        &[on(Write, sign).returns::<Answer<signing::Signed>>()],
+    )
+    .fields(SIGN)
+    .parameters(&[HASH_IN_PATH])
+    .only_reads(),
+    Endpoint::new(
+        "verify/{name}",
+        "Verify a signature or an HMAC.",
+        &[on(Write, verify).returns::<Answer<signing::Verified>>()],
+    )
+    .fields(VERIFY)
+    .only_reads(),
     Endpoint::new(
         "verify/{name}/{hash}",
         "Verify a signature or an HMAC with the given hash algorithm.",
-        &[on(Write, verify)],
+        &[on(Write, verify).returns::<Answer<signing::Verified>>()],
     )
-    .fields(schema::VERIFY)
-    .parameters(&[schema::HASH_IN_PATH])
+    .fields(VERIFY)
+    .parameters(&[HASH_IN_PATH])
     .only_reads(),
-    Endpoint::new("hmac/{name}", "Generate an HMAC.", &[on(Write, hmac)]).fields(schema::HMAC).only_reads(),
+    Endpoint::new(
+        "hmac/{name}",
+        "Generate an HMAC.",
+        &[on(Write, hmac).returns::<Answer<signing::Authenticated>>()],
+    )
+    .fields(HMAC)
+    .only_reads(),
     Endpoint::new(
         "hmac/{name}/{hash}",
         "Generate an HMAC with the given hash algorithm.",
-        &[on(Write, hmac)],
+        &[on(Write, hmac).returns::<Answer<signing::Authenticated>>()],
     )
-    .fields(schema::HMAC)
-    .parameters(&[schema::HASH_IN_PATH])
+    .fields(HMAC)
+    .parameters(&[HASH_IN_PATH])
     .only_reads(),
     Endpoint::new(
         "rewrap/{name}",
         "Re-encrypt a ciphertext with the latest version of the key.",
         &[on(Write, |ctx, mount, request| {
             encryption::rewrap(ctx, mount, request.param("name"), request.body)
-        })],
+        })
+        .returns::<Answer<encryption::Encrypted>>()],
     )
-    .fields(schema::REWRAP)
+    .fields(&[encryption::RewrapRequest::FIELDS, Batch::FIELDS])
     .only_reads(),
     Endpoint::new(
         "datakey/{form}/{name}",
         "Generate a data key, encrypted with the named key.",
         &[on(Write, |ctx, mount, request| {
             encryption::data_key(ctx, mount, request.param("form"), request.param("name"), request.body)
-        })],
+        })
+        .returns::<encryption::DataKey>()],
     )
-    .fields(schema::DATA_KEY)
-    .parameters(&[schema::FORM_IN_PATH])
+    .fields(&[encryption::DataKeyRequest::FIELDS])
+    .parameters(&[FORM_IN_PATH])
     .only_reads(),
-    Endpoint::new("hash", "Hash data.", &[on(Write, hash)]).fields(&[HASH_FIELDS]).only_reads(),
-    Endpoint::new("hash/{hash}", "Hash data with the given algorithm.", &[on(Write, hash)])
-        .fields(&[HASH_FIELDS])
-        .parameters(&[schema::HASH_IN_PATH])
+    Endpoint::new("hash", "Hash data.", &[on(Write, hash).returns::<HashResponse>()])
+        .fields(&[HashRequest::FIELDS])
         .only_reads(),
-    Endpoint::new("random", "Generate random bytes.", &[on(Write, random)])
-        .fields(&[RANDOM_FIELDS])
+    Endpoint::new(
+        "hash/{hash}",
+        "Hash data with the given algorithm.",
+        &[on(Write, hash).returns::<HashResponse>()],
+    )
+    .fields(&[HashRequest::FIELDS])
+    .parameters(&[HASH_IN_PATH])
+    .only_reads(),
+    Endpoint::new("random", "Generate random bytes.", &[on(Write, random).returns::<RandomResponse>()])
+        .fields(&[RandomRequest::FIELDS])
         .only_reads(),
     Endpoint::new(
         "random/{path}",
         "Generate the given number of random bytes, or random bytes from the given source.",
-        &[on(Write, random)],
+        &[on(Write, random).returns::<RandomResponse>()],
     )
-    .fields(&[RANDOM_FIELDS])
-    .parameters(&[schema::RANDOM_IN_PATH])
+    .fields(&[RandomRequest::FIELDS])
+    .parameters(&[RANDOM_IN_PATH])
     .only_reads(),
     Endpoint::new(
         "keys",
@@ -99,39 +152,49 @@ pub const ENDPOINTS: &[Endpoint] = &[
         "keys/{name}",
         "Create, read or delete a key.",
         &[
-            on(Read, |ctx, mount, request| manage::read(ctx, mount, request.param("name"), request.query)),
-            on(Write, |ctx, mount, request| manage::create(ctx, mount, request.param("name"), request.body)),
+            on(Read, |ctx, mount, request| manage::read(ctx, mount, request.param("name"), request.query))
+                .returns::<manage::KeyResponse>(),
+            on(Write, |ctx, mount, request| manage::create(ctx, mount, request.param("name"), request.body))
+                .returns::<manage::KeyResponse>(),
             on(Delete, |ctx, mount, request| manage::delete(ctx, mount, request.param("name"))),
         ],
     )
-    .fields(&[schema::NEW_KEY, schema::GENERATION, schema::KEY])
-    .parameters(&[schema::CONTEXT]),
+    .fields(&[manage::NewKey::FIELDS, manage::Generation::FIELDS, manage::KeySettings::FIELDS])
+    .parameters(&[KeyContext::FIELDS]),
     Endpoint::new(
         "keys/{name}/config",
         "Configure a key.",
         &[on(Write, |ctx, mount, request| {
             manage::configure(ctx, mount, request.param("name"), request.body)
-        })],
+        })
+        .returns::<manage::KeyResponse>()],
     )
-    .fields(&[schema::KEY_CONFIG, schema::KEY]),
+    .fields(&[manage::ConfigRequest::FIELDS, manage::KeySettings::FIELDS]),
     Endpoint::new(
         "keys/{name}/rotate",
         "Rotate a key: add a new version, which is used from now on.",
-        &[on(Write, |ctx, mount, request| manage::rotate(ctx, mount, request.param("name")))],
+        &[on(Write, |ctx, mount, request| manage::rotate(ctx, mount, request.param("name")))
+            .returns::<manage::KeyResponse>()],
     )
     .no_fields(),
     Endpoint::new(
         "keys/{name}/trim",
         "Permanently delete old versions of a key.",
-        &[on(Write, |ctx, mount, request| manage::trim(ctx, mount, request.param("name"), request.body))],
+        &[on(Write, |ctx, mount, request| manage::trim(ctx, mount, request.param("name"), request.body))
+            .returns::<manage::KeyResponse>()],
     )
-    .fields(&[schema::TRIM]),
+    .fields(&[manage::TrimRequest::FIELDS]),
     Endpoint::new(
         "keys/{name}/import",
         "Import a wrapped key.",
         &[on(Write, |ctx, mount, request| import::import(ctx, mount, request.param("name"), request.body))],
     )
-    .fields(&[schema::MATERIAL, schema::NEW_KEY, schema::IMPORT, schema::KEY]),
+    .fields(&[
+        import::KeyMaterial::FIELDS,
+        manage::NewKey::FIELDS,
+        import::ImportRequest::FIELDS,
+        manage::KeySettings::FIELDS,
+    ]),
     Endpoint::new(
         "keys/{name}/import_version",
         "Import another version of an imported key.",
@@ -139,20 +202,22 @@ pub const ENDPOINTS: &[Endpoint] = &[
             import::import_version(ctx, mount, request.param("name"), request.body)
         })],
     )
-    .fields(&[schema::MATERIAL, schema::IMPORT_VERSION]),
+    .fields(&[import::KeyMaterial::FIELDS, import::ImportVersionRequest::FIELDS]),
     Endpoint::new(
         "keys/{name}/soft-delete",
         "Soft-delete a key. It can be restored.",
         &[on(Delete, |ctx, mount, request| {
             manage::set_soft_deleted(ctx, mount, request.param("name"), true)
-        })],
+        })
+        .returns::<manage::KeyResponse>()],
     ),
     Endpoint::new(
         "keys/{name}/soft-delete-restore",
         "Restore a soft-deleted key.",
         &[on(Write, |ctx, mount, request| {
             manage::set_soft_deleted(ctx, mount, request.param("name"), false)
-        })],
+        })
+        .returns::<manage::KeyResponse>()],
     )
     .no_fields(),
     Endpoint::new(
@@ -160,79 +225,88 @@ pub const ENDPOINTS: &[Endpoint] = &[
         "Create a certificate signing request (CSR) for a key.",
         &[on(Write, |ctx, mount, request| {
             certificate::request(ctx, mount, request.param("name"), request.body)
-        })],
+        })
+        .returns::<certificate::CsrResponse>()],
     )
-    .fields(&[schema::CSR, schema::CERTIFIED_VERSION])
+    .fields(&[certificate::CsrRequest::FIELDS, certificate::CertifiedVersion::FIELDS])
     .only_reads(),
     Endpoint::new(
         "keys/{name}/set-certificate",
         "Store the certificate chain of a key.",
-        &[on(Write, |ctx, mount, request| certificate::set(ctx, mount, request.param("name"), request.body))],
+        &[on(Write, |ctx, mount, request| certificate::set(ctx, mount, request.param("name"), request.body))
+            .returns::<certificate::ChainResponse>()],
     )
-    .fields(&[schema::CHAIN, schema::CERTIFIED_VERSION]),
+    .fields(&[certificate::ChainRequest::FIELDS, certificate::CertifiedVersion::FIELDS]),
     Endpoint::new(
         "wrapping_key",
         "Read the public key that wraps keys for import.",
-        &[on(Read, |ctx, mount, _| import::read_wrapping_key(ctx, mount))],
+        &[on(Read, |ctx, mount, _| import::read_wrapping_key(ctx, mount)).returns::<TransitWrappingKey>()],
     ),
     Endpoint::new(
         "config/keys",
         "Read or change the settings of all keys.",
         &[
-            on(Read, |ctx, mount, _| config::read(ctx, mount)),
-            on(Write, |ctx, mount, request| config::write(ctx, mount, request.body)),
+            on(Read, |ctx, mount, _| config::read(ctx, mount)).returns::<config::Config>(),
+            on(Write, |ctx, mount, request| config::write(ctx, mount, request.body))
+                .returns::<config::Config>(),
         ],
     )
-    .fields(&[schema::CONFIG]),
+    .fields(&[config::Config::FIELDS]),
     Endpoint::new(
         "cache-config",
         "Read or store Vault's size of the key cache. It has no effect.",
         &[
-            on(Read, |ctx, mount, _| config::read_cache(ctx, mount)),
-            on(Write, |ctx, mount, request| config::write_cache(ctx, mount, request.body)),
+            on(Read, |ctx, mount, _| config::read_cache(ctx, mount)).returns::<config::Cache>(),
+            on(Write, |ctx, mount, request| config::write_cache(ctx, mount, request.body))
+                .returns::<config::Cache>(),
         ],
     )
-    .fields(&[schema::CACHE]),
-    Endpoint::new("export/{kind}/{name}", "Export all versions of a key.", &[on(Read, export_plain)])
-        .parameters(&[schema::EXPORT])
-        .returns_secret(),
+    .fields(&[config::Cache::FIELDS]),
+    Endpoint::new(
+        "export/{kind}/{name}",
+        "Export all versions of a key.",
+        &[on(Read, export_plain).returns::<export::ExportedKey>()],
+    )
+    .parameters(&[KIND_IN_PATH, export::ExportQuery::FIELDS])
+    .returns_secret(),
     Endpoint::new(
         "export/{kind}/{name}/{version}",
         "Export one version of a key.",
-        &[on(Read, export_plain)],
+        &[on(Read, export_plain).returns::<export::ExportedKey>()],
     )
-    .parameters(&[schema::EXPORT, schema::VERSION_IN_PATH])
+    .parameters(&[KIND_IN_PATH, export::ExportQuery::FIELDS, VERSION_IN_PATH])
     .returns_secret(),
     Endpoint::new(
         "byok-export/{destination}/{name}",
         "Export a key, wrapped by another key.",
-        &[on(Read, export_wrapped)],
+        &[on(Read, export_wrapped).returns::<export::ExportedKey>()],
     )
-    .parameters(&[schema::WRAPPED_EXPORT]),
+    .parameters(&[DESTINATION_IN_PATH, export::WrappedExportQuery::FIELDS]),
     Endpoint::new(
         "byok-export/{destination}/{name}/{version}",
         "Export one version of a key, wrapped by another key.",
-        &[on(Read, export_wrapped)],
+        &[on(Read, export_wrapped).returns::<export::ExportedKey>()],
     )
-    .parameters(&[schema::WRAPPED_EXPORT, schema::VERSION_IN_PATH]),
+    .parameters(&[DESTINATION_IN_PATH, export::WrappedExportQuery::FIELDS, VERSION_IN_PATH]),
     Endpoint::new(
         "backup/{name}",
         "Back up a key with all of its versions.",
-        &[on(Read, |ctx, mount, request| backup::backup(ctx, mount, request.param("name"), request.query))],
+        &[on(Read, |ctx, mount, request| backup::backup(ctx, mount, request.param("name"), request.query))
+            .returns::<backup::Backup>()],
     )
-    .parameters(&[schema::BACKUP]),
+    .parameters(&[backup::BackupQuery::FIELDS]),
     Endpoint::new(
         "restore",
         "Restore a key from a backup.",
         &[on(Write, |ctx, mount, request| backup::restore(ctx, mount, "", request.body))],
     )
-    .fields(&[schema::RESTORE]),
+    .fields(&[backup::RestoreRequest::FIELDS]),
     Endpoint::new(
         "restore/{name}",
         "Restore a key from a backup under another name.",
         &[on(Write, |ctx, mount, request| backup::restore(ctx, mount, request.param("name"), request.body))],
     )
-    .fields(&[schema::RESTORE]),
+    .fields(&[backup::RestoreRequest::FIELDS]),
     Endpoint::new(
         "derive-key/{name}",
         "Derive a shared key with a peer (ECDH).",
@@ -240,7 +314,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
             import::derive_key(ctx, mount, request.param("name"), request.body)
         })],
     )
-    .unchecked_fields(&[schema::DERIVATION]),
+    .unchecked_fields(&[import::DerivationRequest::FIELDS]),
 ];
 
 fn sign(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {

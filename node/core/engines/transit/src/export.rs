@@ -1,13 +1,39 @@
 //! `export/` returns exportable keys, and `byok-export/` the same, wrapped for another cluster.
 
+use std::collections::BTreeMap;
+
 use conclave_kernel::{Context, Error, Mount, Plan, Query, Reply};
 use conclave_keys::key_type::Family;
 use conclave_keys::prepared::PreparedKey;
 use conclave_keys::{ec, pem, rsa};
-use serde_json::{Map, Value, json};
+use conclave_schema::{Request, Response};
+use zeroize::Zeroizing;
 
 use crate::key::{self, Key, Loaded, Version};
 use crate::{import, text};
+
+#[derive(Request)]
+pub struct ExportQuery {
+    /// The encoding. Default: the usual one for the type of key.
+    #[api(choice = "raw der pem")]
+    format: String,
+}
+
+#[derive(Request)]
+pub struct WrappedExportQuery {
+    /// The hash of OAEP in the wrapping. Default: `SHA256`.
+    #[api(choice = import::OAEP_HASHES)]
+    hash: String,
+}
+
+#[derive(Response)]
+pub struct ExportedKey {
+    name: String,
+    #[api(rename = "type")]
+    key_type: String,
+    /// By version.
+    keys: BTreeMap<String, Zeroizing<String>>,
+}
 
 /// The part of the key that is exported.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -70,7 +96,7 @@ pub fn export(
     query: &Query,
 ) -> Result<Plan, Error> {
     let kind = Kind::named(kind)?;
-    let format = match query.first("format").unwrap_or_default() {
+    let format = match ExportQuery::parse(&query.first_fields())?.format.as_str() {
         "" => Format::Usual,
         "raw" => Format::Raw,
         "der" => Format::Der,
@@ -99,7 +125,7 @@ pub fn export_wrapped(
     if !loaded.key.exportable {
         return Err(Error::invalid("key is not exportable"));
     }
-    let hash = import::hash_function(query.first("hash").unwrap_or_default())?;
+    let hash = import::hash_function(&WrappedExportQuery::parse(&query.first_fields())?.hash)?;
     let PreparedKey::Rsa(_, wrapping) = destination.ready(destination.key.latest_version)? else {
         return Err(Error::invalid("the destination key must be an RSA key"));
     };
@@ -116,7 +142,7 @@ fn answer(
     mut write: impl FnMut(&Version) -> Result<String, Error>,
 ) -> Result<Plan, Error> {
     let key = &loaded.key;
-    let mut keys = Map::new();
+    let mut keys = BTreeMap::new();
     if version.is_empty() {
         for (number, version) in key.versions.range(key.min_decryption_version..) {
             keys.insert(number.to_string(), write(version)?.into());
@@ -134,8 +160,8 @@ fn answer(
         }
         keys.insert(number.to_string(), write(key.version(number)?)?.into());
     }
-    let data = json!({ "name": key.name, "type": key.key_type.name(), "keys": Value::Object(keys) });
-    Ok(Reply::json(&data).into())
+    let data = ExportedKey { name: key.name.clone(), key_type: key.key_type.name().to_owned(), keys };
+    Ok(Reply::of(&data).into())
 }
 
 fn write(key: &Key, version: &Version, kind: Kind, format: Format) -> Result<String, Error> {

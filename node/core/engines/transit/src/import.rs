@@ -4,29 +4,87 @@
 use std::sync::Arc;
 
 use aws_lc_rs::key_wrap::{AES_256, AesKek, KeyWrapPadded as _};
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields};
+use conclave_api::transit::TransitWrappingKey;
+use conclave_kernel::{Context, Error, Mount, Plan, Reply};
 use conclave_keys::hash::HashAlgorithm;
 use conclave_keys::key_type::{Family, KeyType};
 use conclave_keys::material::Material;
 use conclave_keys::prepared::PreparedKey;
 use conclave_keys::{ec, pem, rsa};
 use conclave_proto::log::Txn;
-use serde_json::{Map, Value, json};
+use conclave_schema::input::Input;
+use conclave_schema::{Deferred, Invalid, Request};
+use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
+use crate::encryption::{SYMMETRIC_TYPES, usable_version};
 use crate::key::{self, Key, Loaded, Version};
+use crate::text::Base64;
 use crate::{manage, text};
 
 /// No key of a client can have this name.
 const WRAPPING_KEY: &str = "/wrapping";
 const WRAPPED_KEY_BYTES: usize = 512;
+pub const OAEP_HASHES: &str = "SHA1 SHA224 SHA256 SHA384 SHA512";
+
+#[derive(Request)]
+pub struct KeyMaterial {
+    /// The key, wrapped for this mount's `wrapping_key`, in base64.
+    #[api(with = unless_null)]
+    ciphertext: Option<Base64>,
+    /// The hash of OAEP in the wrapping. Default: `SHA256`.
+    #[api(choice = OAEP_HASHES)]
+    hash_function: Deferred<String>,
+    /// Or only a public key, in PEM.
+    #[api(with = unless_null)]
+    public_key: Option<String>,
+}
+
+#[derive(Request)]
+#[api(ignored = "convergent_encryption")]
+pub struct ImportRequest {
+    /// The cluster may generate further versions.
+    allow_rotation: bool,
+}
+
+#[derive(Request)]
+#[api(ignored = "name")]
+pub struct ImportVersionRequest {
+    /// A version that lacks its private key, to complete it.
+    #[api(with = text::version, kind = Integer)]
+    version: u32,
+}
+
+#[derive(Request)]
+pub struct DerivationRequest {
+    /// This side's ECDSA key.
+    #[api(required)]
+    base_key_name: String,
+    /// Its version. Default: the latest.
+    #[api(with = text::version, kind = Integer)]
+    base_key_version: u32,
+    /// The other side's public key, in PEM.
+    #[api(required)]
+    peer_public_key: String,
+    /// Type of the new key. Default: `aes256-gcm96`.
+    #[api(choice = SYMMETRIC_TYPES)]
+    derived_key_type: String,
+    /// How the sides agree on the key.
+    #[api(choice = "ecdh")]
+    key_derivation_algorithm: String,
+}
+
+/// Takes `null` as absent, and not as empty.
+fn unless_null<'a, T: Input<'a>>(body: &'a Map<String, Value>, name: &str) -> Result<Option<T>, Invalid> {
+    if body.get(name).is_some_and(Value::is_null) { Ok(None) } else { T::read(body, name) }
+}
 
 /// `wrapping_key`: the public key that wraps keys for import. It is generated at the first request.
 pub fn read_wrapping_key(ctx: &mut Context<'_>, mount: &Mount) -> Result<Plan, Error> {
     let (loaded, txn) = wrapping_key(ctx, mount)?;
     let material = &loaded.key.version(loaded.key.latest_version)?.material;
-    let data = json!({ "public_key": material.public_text(loaded.key.key_type)? });
-    Ok(Plan { txn, reply: Reply::json(&data) })
+    let data = TransitWrappingKey { public_key: material.public_text(loaded.key.key_type)? };
+    Ok(Plan { txn, reply: Reply::of(&data) })
 }
 
 fn wrapping_key(ctx: &mut Context<'_>, mount: &Mount) -> Result<(Arc<Loaded>, Txn), Error> {
@@ -72,7 +130,8 @@ pub fn wrap(
 fn unwrap(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    body: &Map<String, Value>,
+    hash: HashAlgorithm,
+    sealed: &[u8],
 ) -> Result<Zeroizing<Vec<u8>>, Error> {
     let refused = || {
         Error::invalid(
@@ -80,8 +139,6 @@ fn unwrap(
              changed",
         )
     };
-    let hash = hash_function(&fields::text(body, "hash_function")?.unwrap_or_default())?;
-    let sealed = text::bytes(body, "ciphertext")?;
     let (once, rest) = sealed.split_at_checked(WRAPPED_KEY_BYTES).ok_or_else(refused)?;
     let loaded = key::load(ctx, mount, WRAPPING_KEY)?.ok_or_else(refused)?;
     let PreparedKey::Rsa(Some(secret), _) = loaded.ready(loaded.key.latest_version)? else {
@@ -103,25 +160,22 @@ fn imported_material(
     key: &Key,
     body: &Map<String, Value>,
 ) -> Result<Material, Error> {
-    let has = |name: &str| body.get(name).is_some_and(|value| !value.is_null());
-    match (has("ciphertext"), has("public_key")) {
-        (true, true) => {
+    let given = KeyMaterial::parse(body)?;
+    match (given.ciphertext, given.public_key) {
+        (Some(_), Some(_)) => {
             Err(Error::invalid("only one of the following fields, ciphertext and public_key, can be set"))
         }
-        (false, false) => Err(Error::invalid("missing ciphertext or public_key")),
-        (true, false) => {
-            let secret = unwrap(ctx, mount, body)?;
+        (None, None) => Err(Error::invalid("missing ciphertext or public_key")),
+        (Some(Base64(sealed)), None) => {
+            let secret = unwrap(ctx, mount, hash_function(&given.hash_function.get()?)?, &sealed)?;
             Material::imported(key.key_type, &secret).ok_or_else(|| refused(key.key_type))
         }
-        (false, true) => {
-            let pem = fields::text(body, "public_key")?.unwrap_or_default();
-            of_public(
-                key,
-                &pem::public_key(&pem).ok_or_else(|| {
-                    Error::invalid("public_key must be PEM that begins with -----BEGIN PUBLIC KEY-----")
-                })?,
-            )
-        }
+        (None, Some(pem)) => of_public(
+            key,
+            &pem::public_key(&pem).ok_or_else(|| {
+                Error::invalid("public_key must be PEM that begins with -----BEGIN PUBLIC KEY-----")
+            })?,
+        ),
     }
 }
 
@@ -172,7 +226,7 @@ pub fn import(
     }
     let mut made = manage::wanted(name, body)?;
     made.imported = true;
-    made.allow_rotation = fields::boolean(body, "allow_rotation")?.unwrap_or(false);
+    made.allow_rotation = ImportRequest::parse(body)?.allow_rotation;
     if made.auto_rotate_period_s > 0 && !made.allow_rotation {
         return Err(Error::invalid("allow_rotation must be set to true if auto-rotation is enabled"));
     }
@@ -208,7 +262,7 @@ pub fn import_version(
         return Err(Error::invalid("the import_version endpoint can only be used with an imported key"));
     }
     let material = imported_material(ctx, mount, &key, body)?;
-    let asked = text::version(body, "version")?;
+    let asked = ImportVersionRequest::parse(body)?.version;
     let number = if asked == 0 { key.latest_version } else { asked };
     let completes = key.versions.get(&number).is_some_and(|present| {
         !present.material.has_secret()
@@ -239,18 +293,18 @@ pub fn derive_key(
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
     key::check_name(name)?;
-    let named = |name| Ok::<_, Error>(fields::text(body, name)?.unwrap_or_default());
-    if !matches!(named("key_derivation_algorithm")?.as_str(), "" | "ecdh") {
+    let given = DerivationRequest::parse(body)?;
+    if !matches!(given.key_derivation_algorithm.as_str(), "" | "ecdh") {
         return Err(Error::invalid("key derivation algorithm not supported: must be ecdh"));
     }
-    let key_type = match named("derived_key_type")?.to_ascii_lowercase().as_str() {
+    let key_type = match given.derived_key_type.to_ascii_lowercase().as_str() {
         "" => KeyType::Aes256Gcm,
         name => KeyType::named(name)?,
     };
     if key_type.family() != Family::Aead {
         return Err(Error::invalid("derived_key_type must be a symmetric encryption type"));
     }
-    let base = key::load(ctx, mount, &named("base_key_name")?)?;
+    let base = key::load(ctx, mount, &given.base_key_name)?;
     let base = base.ok_or_else(|| Error::invalid("specified base key not found"))?;
     base.key.expect_usable()?;
     if base.key.key_type.family() != Family::Ec {
@@ -260,15 +314,14 @@ pub fn derive_key(
     if key::load(ctx, mount, name)?.is_some() {
         return Err(Error::invalid(format!("key {name} already exists")));
     }
-    let version_asked =
-        crate::encryption::usable_version(&base.key, text::version(body, "base_key_version")?)?;
+    let version_asked = usable_version(&base.key, given.base_key_version)?;
     let material = &base.key.version(version_asked)?.material;
     if !material.has_secret() {
         return Err(Error::invalid("this version of the base key has no private key"));
     }
     let curve = base.key.key_type;
     ctx.view.spend(curve.steps())?;
-    let peer = pem::public_key(named("peer_public_key")?.trim()).and_then(|der| ec::public_in(curve, &der));
+    let peer = pem::public_key(given.peer_public_key.trim()).and_then(|der| ec::public_in(curve, &der));
     let common = peer.and_then(|peer| ec::agree(curve, material.secret(), &peer)).ok_or_else(|| {
         Error::invalid(format!(
             "peer_public_key must be a public key (PEM) on the curve of the base key, {}",

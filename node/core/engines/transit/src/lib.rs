@@ -25,7 +25,6 @@ mod key;
 mod manage;
 mod records;
 mod schedule;
-mod schema;
 mod signing;
 #[cfg(test)]
 mod tests;

@@ -1,80 +1,197 @@
 //! `keys/`: creates, reads, configures, rotates, trims and deletes keys.
 
+use std::collections::BTreeMap;
+
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, Mount, Plan, Query, Reply, fields, paging, stored};
+use conclave_kernel::{Context, Error, Mount, Plan, Query, Reply, paging, stored};
 use conclave_keys::key_type::{Family, KeyType};
 use conclave_proto::log::Txn;
-use serde_json::{Map, Value, json};
+use conclave_schema::list::Keys;
+use conclave_schema::{Either, Invalid, Request, Response, lenient};
+use serde_json::{Map, Value};
 
+use crate::encryption::KeyContext;
 use crate::key::{self, Key, Loaded, Mark};
 use crate::{schedule, signing, text};
 
 /// Bytes of an HMAC key.
 const HMAC_KEY_BYTES: std::ops::RangeInclusive<i64> = 32..=512;
 const AUTO_ROTATE_MIN_S: i64 = 60 * 60;
+const KEY_TYPES: &str = "aes256-gcm96 aes128-gcm96 chacha20-poly1305 xchacha20-poly1305 ed25519 ecdsa-p256 \
+    ecdsa-p384 ecdsa-p521 rsa-2048 rsa-3072 rsa-4096 hmac";
+
+#[derive(Request)]
+#[api(ignored = "context")]
+pub struct NewKey {
+    /// Type of the key. Default: `aes256-gcm96`.
+    #[api(rename = "type", choice = KEY_TYPES)]
+    key_type: String,
+    /// Each `context` gets a key of its own.
+    derived: bool,
+}
+
+#[derive(Request)]
+#[api(ignored = "external_key_ref hybrid_key_type_ec hybrid_key_type_pqc managed_key_id \
+    managed_key_name parameter_set")]
+pub struct Generation {
+    /// With `derived`: equal data gives equal ciphertexts.
+    convergent_encryption: bool,
+    /// Bytes of a key of the type `hmac`, from 32 to 512. Default: 32.
+    key_size: i64,
+}
+
+/// Of a new key, and of one that is configured.
+#[derive(Request)]
+#[api(ignored = "name")]
+pub struct KeySettings {
+    /// The key can be exported. This cannot be turned off again.
+    exportable: Option<bool>,
+    /// An exportable key can be backed up. This cannot be turned off again.
+    allow_plaintext_backup: Option<bool>,
+    /// Time between automatic rotations, at least 1h. 0: none.
+    #[api(duration, with = auto_rotate_period)]
+    auto_rotate_period: Option<u64>,
+}
+
+impl KeySettings {
+    fn apply(&self, key: &mut Key) {
+        key.exportable |= self.exportable == Some(true);
+        key.allow_plaintext_backup |= self.allow_plaintext_backup == Some(true);
+        key.auto_rotate_period_s = self.auto_rotate_period.unwrap_or(key.auto_rotate_period_s);
+    }
+}
+
+#[derive(Request)]
+pub struct ConfigRequest {
+    /// The key can be deleted.
+    deletion_allowed: Option<bool>,
+    /// Older versions neither decrypt nor verify.
+    min_decryption_version: Option<i64>,
+    /// Older versions neither encrypt nor sign.
+    min_encryption_version: Option<i64>,
+}
+
+#[derive(Request)]
+#[api(ignored = "name")]
+pub struct TrimRequest {
+    /// The oldest version to keep.
+    #[api(required)]
+    min_available_version: Option<i64>,
+}
+
+#[derive(Response)]
+pub struct KeyResponse {
+    name: String,
+    #[api(rename = "type")]
+    key_type: String,
+    derived: bool,
+    deletion_allowed: bool,
+    min_available_version: u32,
+    min_decryption_version: u32,
+    min_encryption_version: u32,
+    latest_version: u32,
+    exportable: bool,
+    allow_plaintext_backup: bool,
+    supports_encryption: bool,
+    supports_decryption: bool,
+    supports_signing: bool,
+    supports_derivation: bool,
+    /// In seconds.
+    auto_rotate_period: u64,
+    imported_key: bool,
+    soft_deleted: bool,
+    /// Bytes of an HMAC key.
+    #[api(omit_empty)]
+    key_size: usize,
+    #[api(omit_empty)]
+    imported_key_allow_rotation: Option<bool>,
+    #[api(omit_empty)]
+    backup_info: Option<BackupInfo>,
+    #[api(omit_empty)]
+    restore_info: Option<BackupInfo>,
+    #[api(omit_empty)]
+    kdf: Option<String>,
+    #[api(omit_empty)]
+    convergent_encryption: Option<bool>,
+    #[api(omit_empty)]
+    convergent_encryption_version: Option<i32>,
+    /// By version: the public key, or for a symmetric key its creation in Unix seconds. An HMAC key shows none.
+    #[api(omit_empty)]
+    keys: Option<Versions>,
+}
+
+type Versions = BTreeMap<String, Either<u64, PublicKey>>;
+
+#[derive(Response)]
+pub struct PublicKey {
+    /// The curve, or the type of key.
+    name: String,
+    public_key: String,
+    certificate_chain: String,
+    creation_time: String,
+}
+
+#[derive(Response)]
+pub struct BackupInfo {
+    time: String,
+    /// The key's latest version at that time.
+    version: u32,
+}
 
 /// `LIST keys`.
 pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Error> {
     let names = stored::names_below(ctx.view, ctx.barrier, &key::prefix(ctx.barrier, mount), 0)?;
-    Ok(Reply::json(&json!({ "keys": paging::page(names, query)? })).into())
+    Ok(Reply::of(&Keys { keys: paging::page(names, query)? }).into())
 }
 
 /// `GET keys/NAME`. With a `context`, it returns the public key that is derived for it.
 pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str, query: &Query) -> Result<Plan, Error> {
     let loaded = key::load(ctx, mount, name)?.ok_or(Error::NotFound)?;
-    let context = text::bytes(&query.fields(), "context")?;
-    Ok(Reply::json(&show(&loaded, &context)?).into())
+    let context = KeyContext::parse(&query.fields())?.bytes()?;
+    Ok(Reply::of(&show(&loaded, &context)?).into())
 }
 
 /// The properties of a key, without its secrets.
-fn show(loaded: &Loaded, context: &[u8]) -> Result<Value, Error> {
+fn show(loaded: &Loaded, context: &[u8]) -> Result<KeyResponse, Error> {
     let key = &loaded.key;
-    let mut shown = json!({
-        "name": key.name,
-        "type": key.key_type.name(),
-        "derived": key.derived,
-        "deletion_allowed": key.deletion_allowed,
-        "min_available_version": key.min_available_version,
-        "min_decryption_version": key.min_decryption_version,
-        "min_encryption_version": key.min_encryption_version,
-        "latest_version": key.latest_version,
-        "exportable": key.exportable,
-        "allow_plaintext_backup": key.allow_plaintext_backup,
-        "supports_encryption": key.key_type.encrypts(),
-        "supports_decryption": key.key_type.encrypts(),
-        "supports_signing": key.key_type.signs(),
-        "supports_derivation": key.key_type.derives(),
-        "auto_rotate_period": key.auto_rotate_period_s,
-        "imported_key": key.imported,
-        "soft_deleted": key.soft_deleted,
-    });
-    let mark = |mark: Mark| json!({ "time": time_text(mark.at_ms), "version": mark.version });
+    let info = |mark: Mark| BackupInfo { time: time_text(mark.at_ms), version: mark.version };
     let kdf = if key.has_counter_kdf { "hmac-sha256-counter" } else { "hkdf_sha256" };
-    let optional = [
-        ("key_size", (key.key_size > 0).then(|| key.key_size.into())),
-        ("imported_key_allow_rotation", key.imported.then(|| key.allow_rotation.into())),
-        ("backup_info", key.backed_up.map(mark)),
-        ("restore_info", key.restored.map(mark)),
-        ("kdf", key.derived.then(|| kdf.into())),
-        ("convergent_encryption", key.derived.then(|| key.convergent.into())),
+    Ok(KeyResponse {
+        name: key.name.clone(),
+        key_type: key.key_type.name().to_owned(),
+        derived: key.derived,
+        deletion_allowed: key.deletion_allowed,
+        min_available_version: key.min_available_version,
+        min_decryption_version: key.min_decryption_version,
+        min_encryption_version: key.min_encryption_version,
+        latest_version: key.latest_version,
+        exportable: key.exportable,
+        allow_plaintext_backup: key.allow_plaintext_backup,
+        supports_encryption: key.key_type.encrypts(),
+        supports_decryption: key.key_type.encrypts(),
+        supports_signing: key.key_type.signs(),
+        supports_derivation: key.key_type.derives(),
+        auto_rotate_period: key.auto_rotate_period_s,
+        imported_key: key.imported,
+        soft_deleted: key.soft_deleted,
+        key_size: key.key_size,
+        imported_key_allow_rotation: key.imported.then_some(key.allow_rotation),
+        backup_info: key.backed_up.map(info),
+        restore_info: key.restored.map(info),
+        kdf: key.derived.then(|| kdf.to_owned()),
+        convergent_encryption: key.derived.then_some(key.convergent),
         // The version stands with each version of the key.
-        ("convergent_encryption_version", key.convergent.then(|| (-1).into())),
-        ("keys", (key.key_type != KeyType::Hmac).then(|| versions(loaded, context)).transpose()?),
-    ];
-    for (name, value) in optional {
-        if let Some(value) = value {
-            shown[name] = value;
-        }
-    }
-    Ok(shown)
+        convergent_encryption_version: key.convergent.then_some(-1),
+        keys: (key.key_type != KeyType::Hmac).then(|| versions(loaded, context)).transpose()?,
+    })
 }
 
 /// The creation time of each version, and for asymmetric keys its public key.
-fn versions(loaded: &Loaded, context: &[u8]) -> Result<Value, Error> {
+fn versions(loaded: &Loaded, context: &[u8]) -> Result<Versions, Error> {
     let key = &loaded.key;
     let shown = key.versions.range(key.min_decryption_version..).map(|(number, version)| {
         if !key.key_type.is_asymmetric() {
-            return Ok((number.to_string(), json!(version.created_ms / 1_000)));
+            return Ok((number.to_string(), Either::Left(version.created_ms / 1_000)));
         }
         let public = match (key.derived, context) {
             (false, _) => version.material.public_text(key.key_type)?,
@@ -84,15 +201,15 @@ fn versions(loaded: &Loaded, context: &[u8]) -> Result<Value, Error> {
                 text::encode(&pair.public_key()).to_string()
             }
         };
-        let entry = json!({
-            "name": key.key_type.curve().unwrap_or(key.key_type.name()),
-            "public_key": public,
-            "certificate_chain": version.certificate_chain(),
-            "creation_time": time_text(version.created_ms),
-        });
-        Ok((number.to_string(), entry))
+        let entry = PublicKey {
+            name: key.key_type.curve().unwrap_or(key.key_type.name()).to_owned(),
+            public_key: public,
+            certificate_chain: version.certificate_chain(),
+            creation_time: time_text(version.created_ms),
+        };
+        Ok((number.to_string(), Either::Right(entry)))
     });
-    shown.collect::<Result<Map<String, Value>, Error>>().map(Value::Object)
+    shown.collect()
 }
 
 /// `POST keys/NAME`. An existing key is not changed.
@@ -108,37 +225,35 @@ pub fn create(
     key::check_name(name)?;
     let mut made = wanted(name, body)?;
     if let Some(found) = key::load(ctx, mount, name)? {
-        let warnings = lasting_warnings(&found.key, body);
-        return Ok(Reply { warnings, ..Reply::json(&show(&found, &[])?) }.into());
+        let warnings = lasting_warnings(&found.key, &KeySettings::parse(body)?);
+        return Ok(Reply { warnings, ..Reply::of(&show(&found, &[])?) }.into());
     }
     made.rotate(ctx)?;
     changed(ctx, mount, 0, made)
 }
 
 /// For a request that would turn off what cannot be. It succeeds, as in Vault, whose clients send all settings.
-fn lasting_warnings(key: &Key, body: &Map<String, Value>) -> Vec<String> {
-    [("exportable", key.exportable), ("allow_plaintext_backup", key.allow_plaintext_backup)]
-        .into_iter()
-        .filter(|(field, is_on)| *is_on && body.get(*field).and_then(fields::boolean_of) == Some(false))
-        .map(|(field, _)| {
-            format!("{field} stays true and cannot be turned off, because the key may have been copied already: deny export/, byok-export/ and backup/ by policy, or encrypt the data with a new key")
+fn lasting_warnings(key: &Key, given: &KeySettings) -> Vec<String> {
+    [("exportable", key.exportable, given.exportable), ("allow_plaintext_backup", key.allow_plaintext_backup, given.allow_plaintext_backup)].into_iter().filter(|(_, is_on, given)| *is_on && *given == Some(false)).map(|(field, ..)| {
+format!("{field} stays true and cannot be turned off, because the key may have been copied already: deny export/, byok-export/ and backup/ by policy, or encrypt the data with a new key")
         })
         .collect()
 }
 
 /// A key without a version, as a body describes it.
 pub fn wanted(name: &str, body: &Map<String, Value>) -> Result<Key, Error> {
-    let key_type = fields::text(body, "type")?.filter(|name| !name.is_empty());
-    let key_type =
-        key_type.map_or(Ok(KeyType::Aes256Gcm), |name| KeyType::named(&name.to_ascii_lowercase()))?;
-    let flag = |name| Ok::<_, Error>(fields::boolean(body, name)?.unwrap_or(false));
+    let new = NewKey::parse(body)?;
+    let generation = Generation::parse(body)?;
+    let settings = KeySettings::parse(body)?;
+    let key_type = match new.key_type.to_ascii_lowercase().as_str() {
+        "" => KeyType::Aes256Gcm,
+        name => KeyType::named(name)?,
+    };
     let mut key = Key::new(name, key_type);
-    key.derived = flag("derived")?;
-    key.convergent = flag("convergent_encryption")?;
-    key.exportable = flag("exportable")?;
-    key.allow_plaintext_backup = flag("allow_plaintext_backup")?;
-    key.auto_rotate_period_s = auto_rotate_period(body)?.unwrap_or_default();
-    key.key_size = match (key_type.family(), fields::integer(body, "key_size")?.unwrap_or_default()) {
+    key.derived = new.derived;
+    key.convergent = generation.convergent_encryption;
+    settings.apply(&mut key);
+    key.key_size = match (key_type.family(), generation.key_size) {
         (Family::Hmac, 0) => 32,
         (Family::Hmac, bytes) if HMAC_KEY_BYTES.contains(&bytes) => usize::try_from(bytes).unwrap_or(32),
         (Family::Hmac, _) => {
@@ -151,10 +266,10 @@ pub fn wanted(name: &str, body: &Map<String, Value>) -> Result<Key, Error> {
     Ok(key)
 }
 
-fn auto_rotate_period(body: &Map<String, Value>) -> Result<Option<u64>, Error> {
-    let Some(seconds) = fields::duration_s(body, "auto_rotate_period")? else { return Ok(None) };
+fn auto_rotate_period(body: &Map<String, Value>, name: &str) -> Result<Option<u64>, Invalid> {
+    let Some(seconds) = lenient::duration_s(body, name)? else { return Ok(None) };
     if seconds != 0 && seconds < AUTO_ROTATE_MIN_S {
-        return Err(Error::invalid("auto rotate period must be 0 to disable or at least an hour"));
+        return Err(Invalid::new("auto rotate period must be 0 to disable or at least an hour"));
     }
     Ok(Some(seconds.unsigned_abs()))
 }
@@ -162,7 +277,7 @@ fn auto_rotate_period(body: &Map<String, Value>) -> Result<Option<u64>, Error> {
 /// Writes the key, and returns its new properties.
 fn changed(ctx: &mut Context<'_>, mount: &Mount, revision: u64, key: Key) -> Result<Plan, Error> {
     let txn = key::put(ctx, mount, revision, &key)?;
-    let reply = Reply::json(&show(&Loaded::new(key, 0), &[])?);
+    let reply = Reply::of(&show(&Loaded::new(key, 0), &[])?);
     Ok(Plan { txn, reply })
 }
 
@@ -180,10 +295,12 @@ pub fn configure(
     let found =
         found.ok_or_else(|| Error::invalid(format!("no existing key named {name} could be found")))?;
     let mut key = found.key.clone();
-    let mut warnings = lasting_warnings(&key, body);
+    let given = ConfigRequest::parse(body)?;
+    let settings = KeySettings::parse(body)?;
+    let mut warnings = lasting_warnings(&key, &settings);
     let latest = key.latest_version;
-    let version = |name: &str, what: &str| {
-        let Some(given) = fields::integer(body, name)? else { return Ok(None) };
+    let version = |given: Option<i64>, what: &str| {
+        let Some(given) = given else { return Ok(None) };
         let number = u32::try_from(given)
             .map_err(|_| Error::invalid(format!("min {what} version cannot be negative")))?;
         if number > latest {
@@ -193,7 +310,7 @@ pub fn configure(
         }
         Ok(Some(number))
     };
-    if let Some(number) = version("min_decryption_version", "decryption")? {
+    if let Some(number) = version(given.min_decryption_version, "decryption")? {
         if number == 0 {
             warnings.push("transit key numbering starts at 1; forcing minimum to 1".to_owned());
         }
@@ -206,7 +323,7 @@ pub fn configure(
         }
         key.min_decryption_version = number.max(1);
     }
-    if let Some(number) = version("min_encryption_version", "encryption")? {
+    if let Some(number) = version(given.min_encryption_version, "encryption")? {
         key.min_encryption_version = number;
     }
     if key.min_encryption_version > 0 && key.min_encryption_version < key.min_decryption_version {
@@ -222,14 +339,10 @@ pub fn configure(
     if key.min_available_version > key.min_encryption_version {
         return Err(Error::invalid("min encryption version should not be less than min available version"));
     }
-    if let Some(allowed) = fields::boolean(body, "deletion_allowed")? {
+    if let Some(allowed) = given.deletion_allowed {
         key.deletion_allowed = allowed;
     }
-    key.exportable |= fields::boolean(body, "exportable")?.unwrap_or(false);
-    key.allow_plaintext_backup |= fields::boolean(body, "allow_plaintext_backup")?.unwrap_or(false);
-    if let Some(period_s) = auto_rotate_period(body)? {
-        key.auto_rotate_period_s = period_s;
-    }
+    settings.apply(&mut key);
     let mut plan = changed(ctx, mount, found.revision, key)?;
     plan.reply.warnings = warnings;
     Ok(plan)
@@ -265,7 +378,7 @@ pub fn trim(
 ) -> Result<Plan, Error> {
     let found = key::load(ctx, mount, name)?.ok_or_else(|| Error::invalid("invalid key name"))?;
     let mut key = found.key.clone();
-    let wanted = fields::integer(body, "min_available_version")?;
+    let wanted = TrimRequest::parse(body)?.min_available_version;
     let wanted = wanted.ok_or_else(|| Error::invalid("missing min_available_version"))?;
     let wanted =
         u32::try_from(wanted).map_err(|_| Error::invalid("minimum available version cannot be negative"))?;
@@ -305,7 +418,7 @@ pub fn set_soft_deleted(
         } else {
             "key was not marked as soft deleted"
         };
-        let mut reply = Reply::json(&show(&found, &[])?);
+        let mut reply = Reply::of(&show(&found, &[])?);
         reply.warnings.push(was.to_owned());
         return Ok(reply.into());
     }

@@ -1,50 +1,107 @@
 //! `sign`, `verify` and `hmac`.
 
-use conclave_kernel::{Context, Error, Mount, Plan, fields};
+use conclave_kernel::{Context, Error, Mount, Plan};
 use conclave_keys::ed25519::KeyPair;
 use conclave_keys::hash::HashAlgorithm;
 use conclave_keys::key_type::KeyType;
 use conclave_keys::prepared::PreparedKey;
 use conclave_keys::scheme::{Marshaling, Padding, Salt, Scheme};
+use conclave_schema::{Deferred, Request, Response};
 use serde::Serialize;
 use serde_json::{Map, Value};
 use subtle::ConstantTimeEq as _;
+use zeroize::Zeroizing;
 
-use crate::encryption::{BYTES_PER_STEP, derive, usable_version};
+use crate::encryption::{BYTES_PER_STEP, KeyContext, KeyVersion, derive};
 use crate::key::{self, Loaded};
+use crate::text::Base64;
 use crate::{batch, text};
 
 const SEED_BYTES: usize = 32;
+const HASHES: &str = "sha1 sha2-224 sha2-256 sha2-384 sha2-512 sha3-224 sha3-256 sha3-384 sha3-512 none";
 
-#[derive(Serialize)]
-struct Signed {
+/// Each item of a batch has its own.
+#[derive(Request)]
+pub struct Message {
+    /// The data, in base64.
+    input: Option<Base64>,
+}
+
+impl Message {
+    fn bytes(self) -> Zeroizing<Vec<u8>> {
+        self.input.unwrap_or_default().0
+    }
+}
+
+/// What `sign`, `verify` and `hmac` take for all items.
+#[derive(Request)]
+#[api(ignored = "name urlalgorithm key_version")]
+pub struct HashOptions<'a> {
+    /// The hash, unless the path names one. Default: `sha2-256`.
+    #[api(choice = HASHES)]
+    hash_algorithm: Deferred<String>,
+    /// Another name of `hash_algorithm`.
+    algorithm: Deferred<String>,
+    /// Up to 10000 items with `input`, `context`, `signature`, `hmac` or `reference`.
+    #[api(kind = Objects)]
+    batch_input: Option<&'a Value>,
+}
+
+#[derive(Request)]
+#[api(ignored = "signature_context")]
+pub struct SchemeOptions {
+    /// The input is a hash already.
+    prehashed: bool,
+    /// For RSA keys. Default: `pss`.
+    #[api(choice = "pss pkcs1v15")]
+    signature_algorithm: String,
+    /// For PSS: `auto`, `hash` or a number of bytes. Default: `auto`.
+    salt_length: String,
+    /// Encoding of the signature. Default: `asn1`.
+    #[api(choice = "asn1 jws")]
+    marshaling_algorithm: String,
+}
+
+#[derive(Request)]
+#[api(ignored = "cmac mac_length")]
+pub struct Proof {
+    /// What `sign` has returned.
+    signature: String,
+    /// Or what `hmac` has returned.
+    hmac: String,
+}
+
+#[derive(Serialize, Response)]
+pub struct Signed {
     signature: String,
     key_version: u32,
     /// The public key that is derived for the context.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[api(omit_empty)]
     public_key: Option<String>,
 }
 
-#[derive(Serialize)]
-struct Verified {
+#[derive(Serialize, Response)]
+pub struct Verified {
     valid: bool,
 }
 
-#[derive(Serialize)]
-struct Authenticated {
+#[derive(Serialize, Response)]
+pub struct Authenticated {
     hmac: String,
 }
 
 /// The signature settings of a request.
 fn scheme(key_type: KeyType, in_path: &str, body: &Map<String, Value>) -> Result<Scheme, Error> {
-    let named = |name| Ok::<_, Error>(fields::text(body, name)?.unwrap_or_default().to_ascii_lowercase());
-    let hash = HashAlgorithm::of(in_path, body, &["hash_algorithm", "algorithm"])?;
-    let marshaling = match named("marshaling_algorithm")?.as_str() {
+    let options = HashOptions::parse(body)?;
+    let hash = HashAlgorithm::of(in_path, [&options.hash_algorithm, &options.algorithm])?;
+    let given = SchemeOptions::parse(body)?;
+    let marshaling = match given.marshaling_algorithm.to_ascii_lowercase().as_str() {
         "" | "asn1" => Marshaling::Asn1,
         "jws" => Marshaling::Jws,
         _ => return Err(Error::invalid("invalid marshaling type: must be asn1 or jws")),
     };
-    let salt = match named("salt_length")?.as_str() {
+    let salt = match given.salt_length.to_ascii_lowercase().as_str() {
         "" | "auto" => Salt::Auto,
         "hash" => Salt::AsHash,
         // Go's numbers for these two, which programs in Go pass on.
@@ -59,12 +116,12 @@ fn scheme(key_type: KeyType, in_path: &str, body: &Map<String, Value>) -> Result
             }
         },
     };
-    let padding = match named("signature_algorithm")?.as_str() {
+    let padding = match given.signature_algorithm.to_ascii_lowercase().as_str() {
         "" | "pss" => Padding::Pss(salt),
         "pkcs1v15" => Padding::Pkcs1v15,
         _ => return Err(Error::invalid("unsupported signature_algorithm: must be pss or pkcs1v15")),
     };
-    let prehashed = fields::boolean(body, "prehashed")?.unwrap_or(false);
+    let prehashed = given.prehashed;
     if hash == HashAlgorithm::None && !(prehashed && padding == Padding::Pkcs1v15) {
         return Err(Error::invalid(
             "hash_algorithm=none requires both prehashed=true and signature_algorithm=pkcs1v15",
@@ -88,9 +145,9 @@ pub fn sign(
 ) -> Result<Plan, Error> {
     let loaded = key::expect(ctx, mount, name)?;
     let scheme = scheme(loaded.key.key_type, in_path, body)?;
-    let version = usable_version(&loaded.key, text::version(body, "key_version")?)?;
+    let version = KeyVersion::parse(body)?.usable(&loaded.key)?;
     let reply = batch::answer(ctx, body, false, |ctx, item| {
-        let input = text::bytes(item, "input")?;
+        let input = Message::parse(item)?.bytes();
         sign_one(ctx, &loaded, version, scheme, item, &input)
     })?;
     Ok(reply.into())
@@ -125,7 +182,7 @@ fn sign_one(
 
 /// The key pair of one context.
 fn derived_pair(loaded: &Loaded, version: u32, item: &Map<String, Value>) -> Result<KeyPair, Error> {
-    pair_of_context(loaded, version, &text::bytes(item, "context")?)
+    pair_of_context(loaded, version, &KeyContext::parse(item)?.bytes()?)
 }
 
 /// The key pair that is derived for a context.
@@ -142,9 +199,10 @@ pub fn verify(
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
     let loaded = key::expect(ctx, mount, name)?;
-    let reply = match what_is_verified(body)? {
+    let options = HashOptions::parse(body)?;
+    let reply = match what_is_verified(body, options.batch_input)? {
         "hmac" => {
-            let hash = HashAlgorithm::of(in_path, body, &["hash_algorithm", "algorithm"])?;
+            let hash = HashAlgorithm::of(in_path, [&options.hash_algorithm, &options.algorithm])?;
             batch::answer(ctx, body, false, |ctx, item| verify_hmac(ctx, &loaded, hash, item))?
         }
         _ => {
@@ -156,8 +214,8 @@ pub fn verify(
 }
 
 /// `signature` or `hmac`, the same for all items.
-fn what_is_verified(body: &Map<String, Value>) -> Result<&'static str, Error> {
-    let items: Vec<&Value> = match body.get("batch_input") {
+fn what_is_verified(body: &Map<String, Value>, batch_input: Option<&Value>) -> Result<&'static str, Error> {
+    let items: Vec<&Value> = match batch_input {
         Some(Value::Array(items)) => items.iter().collect(),
         _ => Vec::new(),
     };
@@ -165,8 +223,8 @@ fn what_is_verified(body: &Map<String, Value>) -> Result<&'static str, Error> {
         0 => usize::from(body.get(name).is_some_and(|value| !value.is_null())),
         _ => items.iter().filter(|item| !item[name].is_null()).count(),
     };
-    let (signatures, hmacs, all) = (has("signature"), has("hmac"), items.len().max(1));
-    match (signatures, hmacs) {
+    let all = items.len().max(1);
+    match (has("signature"), has("hmac")) {
         (0, 0) => Err(Error::invalid("neither a 'signature' nor an 'hmac' were given to verify")),
         (found, 0) if found == all => Ok("signature"),
         (0, found) if found == all => Ok("hmac"),
@@ -181,13 +239,13 @@ fn verify_one(
     item: &Map<String, Value>,
 ) -> Result<Verified, Error> {
     let key_type = loaded.key.key_type;
-    let given = fields::text(item, "signature")?.unwrap_or_default();
+    let given = Proof::parse(item)?.signature;
     let (version, rest) = text::unmark(&loaded.key, &given, "signature")?;
     let signature = match scheme.marshaling {
         Marshaling::Asn1 => text::decode(rest, "signature")?.to_vec(),
         Marshaling::Jws => text::decode_for_urls(rest)?,
     };
-    let input = text::bytes(item, "input")?;
+    let input = Message::parse(item)?.bytes();
     ctx.view.spend(key_type.public_steps() + input.len() / BYTES_PER_STEP)?;
     let valid = if loaded.key.derived {
         let public = derived_pair(loaded, version, item)?.public_key();
@@ -206,32 +264,27 @@ pub fn hmac(
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
     let loaded = key::expect(ctx, mount, name)?;
-    let hash = HashAlgorithm::of(in_path, body, &["algorithm", "hash_algorithm"])?;
-    let version = usable_version(&loaded.key, text::version(body, "key_version")?)?;
+    let options = HashOptions::parse(body)?;
+    let hash = HashAlgorithm::of(in_path, [&options.algorithm, &options.hash_algorithm])?;
+    let version = KeyVersion::parse(body)?.usable(&loaded.key)?;
     let secret = &loaded.key.version(version)?.hmac;
     let reply = batch::answer(ctx, body, false, |ctx, item| {
-        if !item.contains_key("input") {
+        let Some(Base64(input)) = Message::parse(item)?.input else {
             return Err(Error::invalid("missing input for HMAC"));
-        }
-        let mac = hmac_of(ctx, hash, secret, item)?;
+        };
+        let mac = hmac_of(ctx, hash, secret, &input)?;
         Ok(Authenticated { hmac: text::marked(version, &mac) })
     })?;
     Ok(reply.into())
 }
 
-fn hmac_of(
-    ctx: &Context<'_>,
-    hash: HashAlgorithm,
-    secret: &[u8],
-    item: &Map<String, Value>,
-) -> Result<Vec<u8>, Error> {
-    let input = text::bytes(item, "input")?;
+fn hmac_of(ctx: &Context<'_>, hash: HashAlgorithm, secret: &[u8], input: &[u8]) -> Result<Vec<u8>, Error> {
     ctx.view.spend(1 + input.len() / BYTES_PER_STEP)?;
     // The oldest of Vault's versions have none, and anybody could compute an HMAC with an empty key.
     if secret.is_empty() {
         return Err(Error::invalid("this version of the key has no HMAC key: rotate the key"));
     }
-    hash.hmac(secret, &input)
+    hash.hmac(secret, input)
 }
 
 fn verify_hmac(
@@ -240,9 +293,9 @@ fn verify_hmac(
     hash: HashAlgorithm,
     item: &Map<String, Value>,
 ) -> Result<Verified, Error> {
-    let given = fields::text(item, "hmac")?.unwrap_or_default();
+    let given = Proof::parse(item)?.hmac;
     let (version, rest) = text::unmark(&loaded.key, &given, "HMAC")?;
     let given = text::decode(rest, "hmac")?;
-    let mac = hmac_of(ctx, hash, &loaded.key.version(version)?.hmac, item)?;
+    let mac = hmac_of(ctx, hash, &loaded.key.version(version)?.hmac, &Message::parse(item)?.bytes())?;
     Ok(Verified { valid: mac.ct_eq(&given).into() })
 }

@@ -2,7 +2,10 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use conclave_kernel::{Error, fields};
+use conclave_kernel::Error;
+use conclave_schema::field::Type;
+use conclave_schema::input::Input;
+use conclave_schema::{Invalid, lenient};
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
@@ -13,11 +16,23 @@ const PREFIX: &str = "vault:v";
 /// With the version and its colon.
 const MARK_BYTES_MAX: usize = "vault:v4294967295:".len();
 
+/// The bytes of a field that has them in base64; `null` counts as empty.
+#[derive(Clone, Default)]
+pub struct Base64(pub Zeroizing<Vec<u8>>);
+
+impl Input<'_> for Base64 {
+    const TYPE: Type = Type::Text;
+
+    fn read(body: &Map<String, Value>, name: &str) -> Result<Option<Self>, Invalid> {
+        body.get(name).map(|value| bytes(value, name).map(Self)).transpose()
+    }
+}
+
 /// Decodes base64. Line breaks are ignored, since programs that encode files add them.
 ///
 /// # Errors
-/// [`Error::Invalid`]: `text` is not base64. The message calls it `what`.
-pub fn decode(text: &str, what: &str) -> Result<Zeroizing<Vec<u8>>, Error> {
+/// [`Invalid`]: `text` is not base64. The message calls it `what`.
+pub fn decode(text: &str, what: &str) -> Result<Zeroizing<Vec<u8>>, Invalid> {
     let joined;
     let mut encoded = text.as_bytes();
     if encoded.contains(&b'\n') || encoded.contains(&b'\r') {
@@ -27,26 +42,25 @@ pub fn decode(text: &str, what: &str) -> Result<Zeroizing<Vec<u8>>, Error> {
     STANDARD
         .decode(encoded)
         .map(Zeroizing::new)
-        .map_err(|_| Error::invalid(format!("{what} must be base64-encoded")))
+        .map_err(|_| Invalid::new(format!("{what} must be base64-encoded")))
 }
 
-/// As [`decode`], of a field; empty if it is not given.
-pub fn bytes(body: &Map<String, Value>, name: &str) -> Result<Zeroizing<Vec<u8>>, Error> {
-    match body.get(name) {
-        None | Some(Value::Null) => Ok(Zeroizing::default()),
-        Some(Value::String(text)) => decode(text, name),
-        Some(_) => Err(Error::invalid(format!("{name} must be a base64-encoded string"))),
+/// As [`decode`], of a field's value.
+pub fn bytes(value: &Value, name: &str) -> Result<Zeroizing<Vec<u8>>, Invalid> {
+    match value {
+        Value::Null => Ok(Zeroizing::default()),
+        Value::String(text) => decode(text, name),
+        _ => Err(Invalid::new(format!("{name} must be a base64-encoded string"))),
     }
 }
 
 /// The version that a request names; 0: the latest.
 ///
 /// # Errors
-/// [`Error::Invalid`]: it is negative.
-pub fn version(body: &Map<String, Value>, name: &str) -> Result<u32, Error> {
-    let number = fields::integer(body, name)?.unwrap_or_default();
-    u32::try_from(number)
-        .map_err(|_| Error::invalid(format!("{name} must be a version, or 0 for the latest")))
+/// [`Invalid`]: it is negative.
+pub fn version(body: &Map<String, Value>, name: &str) -> Result<u32, Invalid> {
+    let number = lenient::integer(body, name)?.unwrap_or_default();
+    u32::try_from(number).map_err(|_| Invalid::new(format!("{name} must be a version, or 0 for the latest")))
 }
 
 /// Encodes bytes as base64.

@@ -14,7 +14,8 @@ mod tests;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use conclave_kernel::{Error, fields};
+use conclave_kernel::Error;
+use conclave_schema::lenient;
 use rand::CryptoRng;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -49,7 +50,7 @@ impl Recipient {
     /// # Errors
     /// [`Error::Invalid`]: nothing can be encrypted to it, and why.
     pub fn in_field(body: &Map<String, Value>, name: &str, now_ms: u64) -> Result<Option<Self>, Error> {
-        let text = fields::text(body, name)?.filter(|text| !text.is_empty());
+        let text = lenient::text(body, name)?.filter(|text| !text.is_empty());
         let recipient = text.map(|text| Self::read(&text, now_ms)).transpose();
         recipient.map_err(|why| Error::invalid(format!("{name} cannot be used: {why}")))
     }
@@ -64,7 +65,7 @@ impl Recipient {
         shares: u8,
         now_ms: u64,
     ) -> Result<Vec<Self>, Error> {
-        let texts = fields::texts(body, name)?.unwrap_or_default();
+        let texts = lenient::texts(body, name)?.unwrap_or_default();
         if !texts.is_empty() && texts.len() != usize::from(shares) {
             return Err(Error::invalid(format!(
                 "incorrect number of PGP keys: {name} has {}, and each of the {shares} shares needs one",
@@ -102,7 +103,7 @@ impl Recipient {
 
 /// Whether a request has PGP keys in this field.
 pub fn is_given(body: &Map<String, Value>, name: &str) -> bool {
-    !fields::texts(body, name).is_ok_and(|keys| keys.unwrap_or_default().is_empty())
+    !lenient::texts(body, name).is_ok_and(|keys| keys.unwrap_or_default().is_empty())
 }
 
 /// The bytes of base64 in any number of lines, with or without ASCII armour around it.

@@ -1,5 +1,6 @@
 //! The keys, certificates and connections of another server's secrets engines.
 
+use conclave_core::import::{BatchRequest, BatchResponse};
 use conclave_kernel::Operation::Write;
 use conclave_kernel::format::HISTORY;
 use conclave_kernel::{Context, Error, Plan};
@@ -7,7 +8,6 @@ use conclave_kernel::{Context, Error, Plan};
 use super::super::Label::Sys;
 use super::super::row::Format::Since;
 use super::super::row::{Route, route};
-use super::import::BATCH;
 use crate::service::plan::Permitted;
 
 pub(super) const ROUTES: &[Route] = &[route(
@@ -17,7 +17,8 @@ pub(super) const ROUTES: &[Route] = &[route(
     "Import a batch of keys, certificates or connections into a mount. Each has `path` and `fields`.",
 )
 .plan(Since(HISTORY), import)
-.fields(&[BATCH])
+.fields(&[BatchRequest::FIELDS])
+.returns::<BatchResponse>()
 .sudo()
 .scanning()];
 

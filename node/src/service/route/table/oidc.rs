@@ -3,11 +3,10 @@
 use conclave_access::identity::oidc::{self, Named, OidcCall, OidcRequest as O, SINCE_FORMAT, Verb};
 use conclave_access::token::Identified;
 use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::backend::schema::{
-    Field, PAGE, boolean, choice, duration, ignored, integer, object, objects, secret, text, texts, time,
-};
+use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::format::HISTORY;
 use conclave_kernel::{Context, Error, Plan};
+use conclave_schema::list::KeysWithInfo;
 use serde_json::{Map, Value};
 
 use super::super::Label::Sys;
@@ -21,10 +20,11 @@ use crate::service::plan::{Decision, Permitted};
 
 pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Read], "identity/oidc/config", "Read the issuer of identity tokens.")
-        .plan(Any, |ctx, request| oidc(ctx, request, O::ConfigRead)),
+        .plan(Any, |ctx, request| oidc(ctx, request, O::ConfigRead))
+        .returns::<oidc::Config>(),
     route(Sys, &[Write], "identity/oidc/config", "Configure the issuer of identity tokens.")
         .plan(Since(SINCE_FORMAT), |ctx, request| oidc(ctx, request, O::ConfigWrite))
-        .fields(&[ISSUER]),
+        .fields(&[oidc::IssuerRequest::FIELDS]),
     route(
         Sys,
         &[Read],
@@ -32,6 +32,7 @@ pub(super) const ROUTES: &[Route] = &[
         "Return the OpenID discovery document for identity tokens.",
     )
     .anonymous(Any, |ctx, decision| public(ctx, decision, O::Discovery))
+    .returns::<oidc::Discovery>()
     .shape(Shape::Bare),
     route(
         Sys,
@@ -40,32 +41,37 @@ pub(super) const ROUTES: &[Route] = &[
         "Return the public keys that verify identity tokens.",
     )
     .anonymous(Any, |ctx, decision| public(ctx, decision, O::Keys))
+    .returns::<oidc::KeySet>()
     .shape(Shape::Bare),
     route(Sys, &[Read], "identity/oidc/token/{name}", "Issue a signed identity token for the caller.")
-        .plan(Any, |ctx, request| oidc(ctx, request, O::Token)),
+        .plan(Any, |ctx, request| oidc(ctx, request, O::Token))
+        .returns::<oidc::IdentityToken>(),
     route(Sys, &[Write], "identity/oidc/introspect", "Check whether an identity token is valid.")
         .plan(Any, |ctx, request| oidc(ctx, request, O::Introspect))
-        .unchecked_fields(&[INTROSPECTION])
+        .returns::<oidc::Introspection>()
+        .unchecked_fields(&[oidc::IntrospectionRequest::FIELDS])
         .shape(Shape::Bare),
     route(Sys, &[Write], "identity/oidc/key/{path}/rotate", "Rotate a signing key.")
         .plan(Since(SINCE_FORMAT), |ctx, request| oidc(ctx, request, O::KeyRotate))
-        .fields(&[ROTATION]),
+        .fields(&[oidc::RotationRequest::FIELDS]),
     route(Sys, &[List], "identity/oidc/key", "List all signing keys.")
         .plan(Since(SINCE_FORMAT), |ctx, request| oidc(ctx, request, O::Named(Named::Key, Verb::List))),
     route(Sys, &[Read], "identity/oidc/key/{name}", "Read a signing key.")
-        .plan(Since(SINCE_FORMAT), |ctx, request| oidc(ctx, request, O::Named(Named::Key, Verb::Read))),
+        .plan(Since(SINCE_FORMAT), |ctx, request| oidc(ctx, request, O::Named(Named::Key, Verb::Read)))
+        .returns::<oidc::KeyResponse>(),
     route(Sys, &[Write], "identity/oidc/key/{name}", "Create or update a signing key.")
         .plan(Since(SINCE_FORMAT), |ctx, request| oidc(ctx, request, O::Named(Named::Key, Verb::Write)))
-        .fields(&[KEY]),
+        .fields(&[oidc::KeyRequest::FIELDS]),
     route(Sys, &[Delete], "identity/oidc/key/{name}", "Delete a signing key.")
         .plan(Since(SINCE_FORMAT), |ctx, request| oidc(ctx, request, O::Named(Named::Key, Verb::Delete))),
     route(Sys, &[List], "identity/oidc/role", "List all identity token roles.")
         .plan(Since(SINCE_FORMAT), |ctx, request| oidc(ctx, request, O::Named(Named::Role, Verb::List))),
     route(Sys, &[Read], "identity/oidc/role/{name}", "Read an identity token role.")
-        .plan(Since(SINCE_FORMAT), |ctx, request| oidc(ctx, request, O::Named(Named::Role, Verb::Read))),
+        .plan(Since(SINCE_FORMAT), |ctx, request| oidc(ctx, request, O::Named(Named::Role, Verb::Read)))
+        .returns::<oidc::Role>(),
     route(Sys, &[Write], "identity/oidc/role/{name}", "Create or update an identity token role.")
         .plan(Since(SINCE_FORMAT), |ctx, request| oidc(ctx, request, O::Named(Named::Role, Verb::Write)))
-        .fields(&[ROLE]),
+        .fields(&[oidc::RoleRequest::FIELDS]),
     route(Sys, &[Delete], "identity/oidc/role/{name}", "Delete an identity token role.")
         .plan(Since(SINCE_FORMAT), |ctx, request| oidc(ctx, request, O::Named(Named::Role, Verb::Delete))),
     route(Sys, &[List], "identity/oidc/assignment", "List all assignments.")
@@ -73,14 +79,13 @@ pub(super) const ROUTES: &[Route] = &[
             oidc(ctx, request, O::Named(Named::Assignment, Verb::List))
         }),
     route(Sys, &[Read], "identity/oidc/assignment/{name}", "Read an assignment.")
-        .plan(Since(SINCE_FORMAT), |ctx, request| {
-            oidc(ctx, request, O::Named(Named::Assignment, Verb::Read))
-        }),
+        .plan(Since(SINCE_FORMAT), |ctx, request| oidc(ctx, request, O::Named(Named::Assignment, Verb::Read)))
+        .returns::<oidc::Assignment>(),
     route(Sys, &[Write], "identity/oidc/assignment/{name}", "Create or update an assignment.")
         .plan(Since(SINCE_FORMAT), |ctx, request| {
             oidc(ctx, request, O::Named(Named::Assignment, Verb::Write))
         })
-        .fields(&[ASSIGNMENT]),
+        .fields(&[oidc::Assignment::FIELDS]),
     route(Sys, &[Delete], "identity/oidc/assignment/{name}", "Delete an assignment.")
         .plan(Since(SINCE_FORMAT), |ctx, request| {
             oidc(ctx, request, O::Named(Named::Assignment, Verb::Delete))
@@ -88,19 +93,22 @@ pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[List], "identity/oidc/scope", "List all scopes.")
         .plan(Since(SINCE_FORMAT), |ctx, request| oidc(ctx, request, O::Named(Named::Scope, Verb::List))),
     route(Sys, &[Read], "identity/oidc/scope/{name}", "Read a scope.")
-        .plan(Since(SINCE_FORMAT), |ctx, request| oidc(ctx, request, O::Named(Named::Scope, Verb::Read))),
+        .plan(Since(SINCE_FORMAT), |ctx, request| oidc(ctx, request, O::Named(Named::Scope, Verb::Read)))
+        .returns::<oidc::Scope>(),
     route(Sys, &[Write], "identity/oidc/scope/{name}", "Create or update a scope.")
         .plan(Since(SINCE_FORMAT), |ctx, request| oidc(ctx, request, O::Named(Named::Scope, Verb::Write)))
-        .fields(&[SCOPE]),
+        .fields(&[oidc::ScopeRequest::FIELDS]),
     route(Sys, &[Delete], "identity/oidc/scope/{name}", "Delete a scope.")
         .plan(Since(SINCE_FORMAT), |ctx, request| oidc(ctx, request, O::Named(Named::Scope, Verb::Delete))),
     route(Sys, &[List], "identity/oidc/client", "List all OIDC clients.")
-        .plan(Since(SINCE_FORMAT), |ctx, request| oidc(ctx, request, O::Named(Named::Client, Verb::List))),
+        .plan(Since(SINCE_FORMAT), |ctx, request| oidc(ctx, request, O::Named(Named::Client, Verb::List)))
+        .returns::<KeysWithInfo<oidc::ClientResponse>>(),
     route(Sys, &[Read], "identity/oidc/client/{name}", "Read an OIDC client, with its secret.")
-        .plan(Since(SINCE_FORMAT), |ctx, request| oidc(ctx, request, O::Named(Named::Client, Verb::Read))),
+        .plan(Since(SINCE_FORMAT), |ctx, request| oidc(ctx, request, O::Named(Named::Client, Verb::Read)))
+        .returns::<oidc::ClientResponse>(),
     route(Sys, &[Write], "identity/oidc/client/{name}", "Create or update an OIDC client.")
         .plan(Since(SINCE_FORMAT), |ctx, request| oidc(ctx, request, O::Named(Named::Client, Verb::Write)))
-        .fields(&[CLIENT]),
+        .fields(&[oidc::ClientRequest::FIELDS]),
     route(Sys, &[Delete], "identity/oidc/client/{name}", "Delete an OIDC client.")
         .plan(Since(SINCE_FORMAT), |ctx, request| oidc(ctx, request, O::Named(Named::Client, Verb::Delete))),
     route(
@@ -110,14 +118,14 @@ pub(super) const ROUTES: &[Route] = &[
         "Create an OIDC client with a given ID and secret.",
     )
     .plan(Since(SINCE_FORMAT), |ctx, request| oidc(ctx, request, O::ClientImport))
-    .unchecked_fields(&[IMPORTED_CLIENT, CLIENT])
+    .unchecked_fields(&[oidc::ImportedCredentials::FIELDS, oidc::ClientRequest::FIELDS])
     .sudo(),
     route(Sys, &[Write], "identity/import/oidc-key/{name}", "Create or update a key with given key pairs.")
         .plan(Since(HISTORY), |ctx, request| {
             require_write(ctx, request, format!("identity/oidc/key/{}", request.captured))?;
             oidc(ctx, request, O::KeyImport)
         })
-        .unchecked_fields(&[IMPORTED_KEY, KEY])
+        .unchecked_fields(&[oidc::ImportedPairs::FIELDS, oidc::KeyRequest::FIELDS])
         .sudo(),
     route(
         Sys,
@@ -126,6 +134,7 @@ pub(super) const ROUTES: &[Route] = &[
         "Return an OIDC provider's discovery document.",
     )
     .anonymous(Any, |ctx, decision| public(ctx, decision, O::ProviderDiscovery))
+    .returns::<oidc::ProviderDiscovery>()
     .shape(Shape::Bare),
     route(
         Sys,
@@ -134,6 +143,7 @@ pub(super) const ROUTES: &[Route] = &[
         "Return the public keys that verify an OIDC provider's tokens.",
     )
     .anonymous(Any, |ctx, decision| public(ctx, decision, O::ProviderKeys))
+    .returns::<oidc::KeySet>()
     .shape(Shape::Bare),
     route(
         Sys,
@@ -142,8 +152,9 @@ pub(super) const ROUTES: &[Route] = &[
         "Issue an authorization code for an OIDC client.",
     )
     .plan(Any, |ctx, request| oidc(ctx, request, O::Authorize))
-    .unchecked_fields(&[AUTHORIZATION])
-    .parameters(&[AUTHORIZATION])
+    .returns::<oidc::Authorization>()
+    .unchecked_fields(&[oidc::AuthorizationRequest::FIELDS])
+    .parameters(&[oidc::AuthorizationRequest::FIELDS])
     .shape(Shape::Bare),
     route(
         Sys,
@@ -152,11 +163,13 @@ pub(super) const ROUTES: &[Route] = &[
         "Check an authorization request before the user logs in.",
     )
     .anonymous(Any, |ctx, decision| public(ctx, decision, O::AuthorizeCheck))
-    .parameters(&[AUTHORIZATION, PROMPT])
+    .returns::<oidc::AuthorizationCheck>()
+    .parameters(&[oidc::AuthorizationRequest::FIELDS, oidc::Prompt::FIELDS])
     .shape(Shape::Bare),
     route(Sys, &[Write], "identity/oidc/provider/{path}/token", "Exchange an authorization code for tokens.")
         .anonymous(Any, |ctx, decision| public(ctx, decision, O::Exchange))
-        .unchecked_fields(&[EXCHANGE])
+        .returns::<oidc::TokenResponse>()
+        .unchecked_fields(&[oidc::TokenRequest::FIELDS])
         .shape(Shape::Bare),
     route(
         Sys,
@@ -165,104 +178,23 @@ pub(super) const ROUTES: &[Route] = &[
         "Return the user's claims for an access token.",
     )
     .anonymous(Any, |ctx, decision| public(ctx, decision, O::UserInfo))
+    .returns::<oidc::UserInfo>()
     .no_fields()
     .shape(Shape::Bare),
     route(Sys, &[List], "identity/oidc/provider", "List all OIDC providers.")
         .plan(Since(SINCE_FORMAT), |ctx, request| oidc(ctx, request, O::Named(Named::Provider, Verb::List)))
-        .parameters(&[PROVIDER_FILTER, PAGE]),
+        .returns::<KeysWithInfo<oidc::Provider>>()
+        .parameters(&[oidc::ProviderFilter::FIELDS, PAGE]),
     route(Sys, &[Read], "identity/oidc/provider/{name}", "Read an OIDC provider.")
-        .plan(Since(SINCE_FORMAT), |ctx, request| oidc(ctx, request, O::Named(Named::Provider, Verb::Read))),
+        .plan(Since(SINCE_FORMAT), |ctx, request| oidc(ctx, request, O::Named(Named::Provider, Verb::Read)))
+        .returns::<oidc::Provider>(),
     route(Sys, &[Write], "identity/oidc/provider/{name}", "Create or update an OIDC provider.")
         .plan(Since(SINCE_FORMAT), |ctx, request| oidc(ctx, request, O::Named(Named::Provider, Verb::Write)))
-        .fields(&[ISSUER, PROVIDER]),
+        .fields(&[oidc::IssuerRequest::FIELDS, oidc::ProviderRequest::FIELDS]),
     route(Sys, &[Delete], "identity/oidc/provider/{name}", "Delete an OIDC provider.")
         .plan(Since(SINCE_FORMAT), |ctx, request| {
             oidc(ctx, request, O::Named(Named::Provider, Verb::Delete))
         }),
-];
-
-const ISSUER: &[Field] =
-    &[text("issuer", "The URL with which the claim `iss` begins. Default: the node's API address.")];
-const INTROSPECTION: &[Field] = &[
-    secret("token", "The identity token to check.").required(),
-    text("client_id", "Also require this audience."),
-];
-const KEY: &[Field] = &[
-    choice("algorithm", "RS256 RS384 RS512 ES256 ES384 ES512 EdDSA", "How it signs. Default: `RS256`."),
-    texts("allowed_client_ids", "The client IDs that may use the key, or `*` for all."),
-    duration("rotation_period", "How often a new key pair takes over. Default: 24h."),
-    duration("verification_ttl", "How long a replaced public key stays published. Default: 24h."),
-    ignored("name"),
-];
-const ROTATION: &[Field] = &[
-    duration("verification_ttl", "How long the replaced public key stays published. Default: the key's."),
-    ignored("name"),
-];
-const ROLE: &[Field] = &[
-    text("key", "The name of the signing key. A new role needs it."),
-    text("client_id", "The audience of the tokens. Default: a random ID."),
-    text("template", "Further claims, as JSON with identity templates."),
-    duration("ttl", "The lifetime of the tokens. Default: 24h."),
-    ignored("name"),
-];
-const ASSIGNMENT: &[Field] = &[
-    texts("entity_ids", "The entities that may log in."),
-    texts("group_ids", "The groups whose members may log in."),
-    ignored("name"),
-];
-const SCOPE: &[Field] = &[
-    text("description", "What the scope reveals."),
-    text("template", "The claims that it adds, as JSON with identity templates."),
-    ignored("name"),
-];
-const CLIENT: &[Field] = &[
-    texts("redirect_uris", "The URLs to which users may be sent back."),
-    texts("assignments", "The assignments that say who may log in, or `allow_all`."),
-    text("key", "The name of the signing key, which cannot be changed. Default: `default`."),
-    choice("client_type", "confidential public", "A public client has no secret. Default: `confidential`."),
-    duration("id_token_ttl", "The lifetime of ID tokens. Default: 24h."),
-    duration("access_token_ttl", "The lifetime of access tokens. Default: 24h."),
-    boolean("authorization_code", "Allow the authorization code grant. Default: true."),
-    boolean("client_credentials", "Allow the client credentials grant."),
-    ignored("name"),
-];
-const IMPORTED_KEY: &[Field] = &[
-    object("signing_key", "The key pair that signs, as a private JWK.").required(),
-    object("next_signing_key", "The one that signs after the next rotation. Default: a new one."),
-    objects("retired_keys", "Former keys, each with a public JWK as `key`, and `expire_at`."),
-    time("next_rotation", "When the key is rotated. Default: after `rotation_period`."),
-];
-const IMPORTED_CLIENT: &[Field] = &[
-    text("client_id", "The ID that the client had on another server.").required(),
-    secret("client_secret", "Its secret there, unless it is a public client."),
-];
-const PROVIDER: &[Field] = &[
-    texts("allowed_client_ids", "The clients that may use the provider, or `*` for all."),
-    texts("scopes_supported", "The scopes that clients may ask for, beside `openid`."),
-    ignored("name"),
-];
-const PROVIDER_FILTER: &[Field] =
-    &[text("allowed_client_id", "List only the providers that this client may use.")];
-const AUTHORIZATION: &[Field] = &[
-    text("client_id", "The ID of the client.").required(),
-    text("redirect_uri", "One of the client's `redirect_uris`.").required(),
-    choice("response_type", "code", "What the client asks for.").required(),
-    text("scope", "`openid` and further scopes, with spaces between them.").required(),
-    text("state", "Returned to the client as it is."),
-    text("nonce", "Put into the ID token as it is."),
-    integer("max_age", "Require that the user logged in at most this many seconds ago."),
-    text("code_challenge", "The challenge of PKCE. A public client needs it."),
-    choice("code_challenge_method", "S256 plain", "How the challenge was made. Default: `plain`."),
-];
-const PROMPT: &[Field] = &[text("prompt", "As in OpenID Connect. `none` is answered with `login_required`.")];
-const EXCHANGE: &[Field] = &[
-    choice("grant_type", "authorization_code client_credentials", "What the client shows.").required(),
-    secret("code", "The authorization code."),
-    text("redirect_uri", "The URL for which the code was issued."),
-    secret("code_verifier", "The verifier of PKCE, if the code has a challenge."),
-    text("client_id", "The client's ID, unless it is in the `Authorization` header."),
-    secret("client_secret", "The client's secret, unless it is in the `Authorization` header."),
-    text("scope", "For client credentials: the scopes, with spaces between them."),
 ];
 
 fn oidc(ctx: &mut Context<'_>, request: &Permitted<'_>, kind: O) -> Result<Plan, Error> {

@@ -1,17 +1,20 @@
 //! Assignments: the entities and groups that may log in to a client.
 
-use conclave_kernel::{Context, Error, Plan, Reply, fields};
+use conclave_kernel::{Context, Error, Plan, Reply};
+use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 
 use super::client::Client;
 use super::table::{ALLOW_ALL, Loaded, Table};
 use super::{OidcCall, check_name, names};
 use crate::identity::ResolvedEntity;
 
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize, Request, Response)]
+#[api(settings, ignored = "name")]
 pub struct Assignment {
+    /// The entities that may log in.
     pub entity_ids: Vec<String>,
+    /// The groups whose members may log in.
     pub group_ids: Vec<String>,
 }
 
@@ -42,7 +45,7 @@ pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
 pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let found = loaded.table.assignments.get(asked.captured).ok_or(Error::NotFound)?;
-    Ok(Reply::json(&json!({ "entity_ids": found.entity_ids, "group_ids": found.group_ids })).into())
+    Ok(Reply::of(found).into())
 }
 
 pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
@@ -52,17 +55,11 @@ pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
     }
     let loaded = Loaded::load(ctx)?;
     let mut table = loaded.table.clone();
-    let assignment = table.assignments.entry(asked.captured.to_owned()).or_default();
-    let ids = |name| -> Result<Option<Vec<String>>, Error> {
-        let given = fields::texts(asked.body, name)?;
-        Ok(given.map(|ids| unique(ids.into_iter().map(|id| id.to_lowercase()))))
-    };
-    if let Some(ids) = ids("entity_ids")? {
-        assignment.entity_ids = ids;
+    let mut assignment = table.assignments.remove(asked.captured).unwrap_or_default().updated(asked.body)?;
+    for ids in [&mut assignment.entity_ids, &mut assignment.group_ids] {
+        *ids = unique(ids.iter().map(|id| id.to_lowercase()));
     }
-    if let Some(ids) = ids("group_ids")? {
-        assignment.group_ids = ids;
-    }
+    table.assignments.insert(asked.captured.to_owned(), assignment);
     loaded.changed(ctx, &table, Vec::new())
 }
 

@@ -6,14 +6,15 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use conclave_kernel::crypto::Carried;
-use conclave_kernel::{Barrier, Context, Error, Plan, Reply, fields};
+use conclave_kernel::{Barrier, Context, Error, Plan, Reply};
+use conclave_schema::input::bounded;
+use conclave_schema::{Deferred, Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use zeroize::Zeroizing;
 
 use super::OidcCall;
 use super::assignment::is_assigned;
-use super::refusal::{Code, Refusal};
+use super::refusal::{Code, ErrorResponse, Refusal};
 use super::scope::OPENID;
 use super::table::{Loaded, Table};
 use crate::identity::{ResolvedEntity, new_id};
@@ -24,6 +25,53 @@ const CODE_LIFE_MS: u64 = 5 * 60 * MS_PER_S;
 /// Of RFC 7636.
 const CHALLENGE_BYTES: std::ops::RangeInclusive<usize> = 43..=128;
 const NONCE_BYTES_MAX: usize = 512;
+
+/// A check before the login stops at its first refusal, and does not read the later fields.
+#[derive(Request)]
+pub struct AuthorizationRequest {
+    /// The ID of the client.
+    #[api(required)]
+    client_id: String,
+    /// One of the client's `redirect_uris`.
+    #[api(required)]
+    redirect_uri: String,
+    /// What the client asks for.
+    #[api(required, choice = "code")]
+    response_type: Deferred<String>,
+    /// `openid` and further scopes, with spaces between them.
+    #[api(required)]
+    scope: Deferred<String>,
+    /// Returned to the client as it is.
+    state: Deferred<String>,
+    /// Put into the ID token as it is.
+    nonce: Deferred<String>,
+    /// Require that the user logged in at most this many seconds ago.
+    max_age: Deferred<Option<i64>>,
+    /// The challenge of PKCE. A public client needs it.
+    code_challenge: Deferred<String>,
+    /// How the challenge was made. Default: `plain`.
+    #[api(choice = "S256 plain")]
+    code_challenge_method: Deferred<String>,
+}
+
+#[derive(Request)]
+pub struct Prompt {
+    /// As in OpenID Connect. `none` is answered with `login_required`.
+    prompt: String,
+}
+
+#[derive(Response)]
+pub struct Authorization {
+    code: String,
+    state: String,
+}
+
+#[derive(Response)]
+pub struct AuthorizationCheck {
+    redirect_uri: String,
+    /// The error to send to the client at once. Null: the user may log in.
+    refusal: Option<ErrorResponse>,
+}
 
 /// The data in a code.
 #[derive(Serialize, Deserialize)]
@@ -73,17 +121,18 @@ pub fn open<T: for<'de> Deserialize<'de>>(barrier: &Barrier, what: Carried, text
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`]. Errors in the request are answers.
 pub fn authorize(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
-    let state = fields::text(asked.body, "state")?.unwrap_or_default();
+    let given = AuthorizationRequest::parse(asked.body)?;
+    let state = given.state.get()?;
     let loaded = Loaded::load(ctx)?;
     let who = match asked.entity_id {
         "" => None,
         id => ResolvedEntity::load(ctx.view, ctx.barrier, id)?,
     };
-    match grant(ctx, asked, &loaded.table, who.as_ref())? {
+    match grant(ctx, asked, &given, &loaded.table, who.as_ref())? {
         Err(refusal) => Ok(refusal.answer_with(&state)),
         Ok(grant) => {
             let code = carried(ctx, Carried::AuthorizationCode, &grant);
-            Ok(Reply::json(&json!({ "code": code, "state": state })).into())
+            Ok(Reply::of(&Authorization { code, state }).into())
         }
     }
 }
@@ -94,15 +143,15 @@ pub fn authorize(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Er
 /// (RFC 6749, 4.1.2.1). With status 200 the URI is the client's, and `refusal` is the error to send there
 /// at once, if any.
 pub fn check(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
-    let field = |name: &str| Ok::<_, Error>(fields::text(asked.body, name)?.unwrap_or_default());
-    let (redirect_uri, prompt) = (field("redirect_uri")?, field("prompt")?);
+    let given = AuthorizationRequest::parse(asked.body)?;
+    let Prompt { prompt } = Prompt::parse(asked.body)?;
     let loaded = Loaded::load(ctx)?;
     let table = &loaded.table;
     let is_verified = table.providers.contains_key(asked.captured)
-        && table.client(&field("client_id")?).is_some_and(|client| client.may_redirect(&redirect_uri));
+        && table.client(&given.client_id).is_some_and(|client| client.may_redirect(&given.redirect_uri));
     let prompts: Vec<&str> = prompt.split_whitespace().collect();
-    let refusal = match grant(ctx, asked, table, None)? {
-        Err(refusal) if !is_verified => return Ok(refusal.answer_with(&field("state")?)),
+    let refusal = match grant(ctx, asked, &given, table, None)? {
+        Err(refusal) if !is_verified => return Ok(refusal.answer_with(&given.state.get()?)),
         Err(refusal) if !refusal.is_about_user() => Some(refusal),
         // The page keeps no session, so no login is ever silent.
         _ if prompts == ["none"] => Some(Refusal::new(Code::LoginRequired, "the user must log in")),
@@ -112,18 +161,18 @@ pub fn check(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
         _ => None,
     };
     let refusal = refusal.as_ref().map(Refusal::members);
-    Ok(Reply::json(&json!({ "redirect_uri": redirect_uri, "refusal": refusal })).into())
+    Ok(Reply::of(&AuthorizationCheck { redirect_uri: given.redirect_uri, refusal }).into())
 }
 
 fn grant(
     ctx: &mut Context<'_>,
     asked: &OidcCall<'_>,
+    given: &AuthorizationRequest,
     table: &Table,
     who: Option<&ResolvedEntity>,
 ) -> Result<Result<Grant, Refusal>, Error> {
-    let field = |name: &str| Ok::<_, Error>(fields::text(asked.body, name)?.unwrap_or_default());
     let refuse = |code, message: &str| Ok(Err(Refusal::new(code, message)));
-    let client_id = field("client_id")?;
+    let client_id = given.client_id.clone();
     if client_id.is_empty() {
         return refuse(Code::InvalidClientId, "client_id parameter is required");
     }
@@ -136,7 +185,7 @@ fn grant(
             "client not allowed to perform authorization code credential flow",
         );
     }
-    let redirect_uri = field("redirect_uri")?;
+    let redirect_uri = given.redirect_uri.clone();
     if redirect_uri.is_empty() {
         return refuse(Code::InvalidRequest, "redirect_uri parameter is required");
     }
@@ -155,10 +204,10 @@ fn grant(
     if asked.body.contains_key("request_uri") {
         return refuse(Code::RequestUriNotSupported, "request_uri parameter is not supported");
     }
-    let Some(scopes) = provider.scopes(&field("scope")?) else {
+    let Some(scopes) = provider.scopes(&given.scope.get()?) else {
         return refuse(Code::InvalidRequest, &format!("scope parameter must contain the {OPENID:?} value"));
     };
-    match field("response_type")?.as_str() {
+    match given.response_type.get()?.as_str() {
         "code" => {}
         "" => return refuse(Code::InvalidRequest, "response_type parameter is required"),
         _ => return refuse(Code::UnsupportedResponseType, "unsupported response_type value"),
@@ -169,7 +218,7 @@ fn grant(
     if !is_assigned(table, &client.assignments, who) {
         return refuse(Code::AccessDenied, "identity entity not authorized by client assignment");
     }
-    let challenge = match (field("code_challenge")?, field("code_challenge_method")?.as_str()) {
+    let challenge = match (given.code_challenge.get()?, given.code_challenge_method.get()?.as_str()) {
         (text, _) if text.is_empty() => None,
         (text, _) if !CHALLENGE_BYTES.contains(&text.len()) => {
             return refuse(Code::InvalidRequest, "invalid code_challenge");
@@ -182,7 +231,7 @@ fn grant(
         return refuse(Code::InvalidRequest, "PKCE is required for public clients");
     }
     let mut auth_time_s = 0;
-    if let Some(max_age_s) = fields::integer(asked.body, "max_age")? {
+    if let Some(max_age_s) = given.max_age.get()? {
         let Some(max_age_s) = u64::try_from(max_age_s).ok().filter(|seconds| *seconds > 0) else {
             return refuse(Code::InvalidRequest, "max_age must be greater than zero");
         };
@@ -197,7 +246,7 @@ fn grant(
         client_id,
         entity_id: who.entity.id.clone(),
         redirect_uri,
-        nonce: fields::bounded_text(asked.body, "nonce", NONCE_BYTES_MAX)?,
+        nonce: bounded(given.nonce.get()?, "nonce", NONCE_BYTES_MAX)?,
         scopes,
         auth_time_s,
         challenge,

@@ -1,9 +1,9 @@
 //! OpenID clients: the services that users log in to.
 
-use conclave_kernel::fields::{self, required_id};
 use conclave_kernel::{Context, Error, Plan, Reply, base62};
+use conclave_schema::list::KeysWithInfo;
+use conclave_schema::{Request, Response, lenient};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
 use subtle::ConstantTimeEq as _;
 use url::Url;
 use zeroize::Zeroizing;
@@ -23,6 +23,57 @@ const REDIRECT_URIS_MAX: usize = 64;
 const REDIRECT_URI_BYTES_MAX: usize = 2_048;
 /// Loopback addresses of native applications, for which any port is allowed (RFC 8252, 7.3).
 const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "[::1]"];
+
+#[derive(Request)]
+#[api(ignored = "name")]
+pub struct ClientRequest {
+    /// The URLs to which users may be sent back.
+    redirect_uris: Option<Vec<String>>,
+    /// The assignments that say who may log in, or `allow_all`.
+    assignments: Option<Vec<String>>,
+    /// The name of the signing key, which cannot be changed. Default: `default`.
+    key: Option<String>,
+    /// A public client has no secret. Default: `confidential`.
+    #[api(choice = "confidential public")]
+    client_type: Option<String>,
+    /// The lifetime of ID tokens. Default: 24h.
+    #[api(duration, with = seconds)]
+    id_token_ttl: Option<u64>,
+    /// The lifetime of access tokens. Default: 24h.
+    #[api(duration, with = seconds)]
+    access_token_ttl: Option<u64>,
+    /// Allow the authorization code grant. Default: true.
+    authorization_code: Option<bool>,
+    /// Allow the client credentials grant.
+    client_credentials: Option<bool>,
+}
+
+#[derive(Request)]
+pub struct ImportedCredentials {
+    /// The ID that the client had on another server.
+    #[api(required, with = lenient::required_id)]
+    client_id: String,
+    /// Its secret there, unless it is a public client.
+    client_secret: Zeroizing<String>,
+}
+
+#[derive(Response)]
+pub struct ClientResponse {
+    redirect_uris: Vec<String>,
+    assignments: Vec<String>,
+    key: String,
+    /// In seconds.
+    id_token_ttl: u64,
+    /// In seconds.
+    access_token_ttl: u64,
+    client_type: String,
+    client_id: String,
+    /// Only in the read of one confidential client.
+    #[api(omit_empty)]
+    client_secret: Option<Zeroizing<String>>,
+    client_credentials: bool,
+    authorization_code: bool,
+}
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Client {
@@ -67,18 +118,20 @@ impl Client {
         self.redirect_uris.iter().any(|registered| on_loopback(registered).as_ref() == Some(&without_port))
     }
 
-    pub fn show(&self) -> Value {
-        json!({
-            "redirect_uris": self.redirect_uris,
-            "assignments": self.assignments,
-            "key": self.key,
-            "id_token_ttl": self.id_token_ttl_s,
-            "access_token_ttl": self.access_token_ttl_s,
-            "client_type": if self.is_public { "public" } else { "confidential" },
-            "client_id": self.client_id,
-            "client_credentials": self.client_credentials,
-            "authorization_code": self.authorization_code,
-        })
+    /// Without its secret.
+    pub fn show(&self) -> ClientResponse {
+        ClientResponse {
+            redirect_uris: self.redirect_uris.clone(),
+            assignments: self.assignments.clone(),
+            key: self.key.clone(),
+            id_token_ttl: self.id_token_ttl_s,
+            access_token_ttl: self.access_token_ttl_s,
+            client_type: if self.is_public { "public" } else { "confidential" }.to_owned(),
+            client_id: self.client_id.clone(),
+            client_secret: None,
+            client_credentials: self.client_credentials,
+            authorization_code: self.authorization_code,
+        }
     }
 }
 
@@ -94,34 +147,28 @@ fn on_loopback(text: &str) -> Option<Url> {
 
 pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
-    let info: Map<String, Value> =
-        loaded.table.clients.iter().map(|(name, client)| (name.clone(), client.show())).collect();
-    listed(info)
+    listed(&loaded.table.clients.iter().map(|(name, client)| (name.clone(), client.show())).collect())
 }
 
-/// The names of all clients, with their properties.
-pub fn listed(info: Map<String, Value>) -> Result<Plan, Error> {
-    if info.is_empty() {
+/// The answer to a list request that has details.
+pub fn listed<T: Response>(list: &KeysWithInfo<T>) -> Result<Plan, Error> {
+    if list.keys.is_empty() {
         return Err(Error::NotFound);
     }
-    let keys: Vec<&String> = info.keys().collect();
-    Ok(Reply::json(&json!({ "keys": keys, "key_info": info })).into())
+    Ok(Reply::of(list).into())
 }
 
 /// With its secret.
 pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let client = loaded.table.clients.get(asked.captured).ok_or(Error::NotFound)?;
-    let mut data = client.show();
-    if !client.is_public {
-        data["client_secret"] = client.secret.as_str().into();
-    }
-    Ok(Reply::json(&data).into())
+    let client_secret = (!client.is_public).then(|| client.secret.clone());
+    Ok(Reply::of(&ClientResponse { client_secret, ..client.show() }).into())
 }
 
 pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
-    store(ctx, asked, &loaded, None)
+    store(ctx, asked.captured, &loaded, ClientRequest::parse(asked.body)?, None)
 }
 
 /// Creates a client with the ID and the secret that it had on another server. Services accept the ID tokens
@@ -131,15 +178,16 @@ pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
 /// [`Error::Invalid`]: the name or the ID is in use; and as [`write()`].
 pub fn import(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
-    let id = required_id(asked.body, "client_id")?;
+    let credentials = ImportedCredentials::parse(asked.body)?;
     if loaded.table.clients.contains_key(asked.captured) {
         return Err(Error::invalid("client name is already in use"));
     }
-    if loaded.table.client(&id).is_some() {
+    if loaded.table.client(&credentials.client_id).is_some() {
         return Err(Error::invalid("client_id is already in use"));
     }
-    let secret = Zeroizing::new(fields::text(asked.body, "client_secret")?.unwrap_or_default());
-    let is_public = fields::text(asked.body, "client_type")?.as_deref() == Some("public");
+    let given = ClientRequest::parse(asked.body)?;
+    let secret = &credentials.client_secret;
+    let is_public = given.client_type.as_deref() == Some("public");
     if is_public && !secret.is_empty() {
         return Err(Error::invalid("a public client has no client_secret"));
     }
@@ -147,20 +195,20 @@ pub fn import(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error
         let (min, max) = SECRET_BYTES.into_inner();
         return Err(Error::invalid(format!("client_secret must have {min} to {max} bytes")));
     }
-    store(ctx, asked, &loaded, Some((id, secret)))
+    store(ctx, asked.captured, &loaded, given, Some(credentials))
 }
 
 /// Creates or updates a client. `credentials`: the ID and the secret of a new one; `None`: they are generated.
 fn store(
     ctx: &mut Context<'_>,
-    asked: &OidcCall<'_>,
+    name: &str,
     loaded: &Loaded,
-    credentials: Option<(String, Zeroizing<String>)>,
+    given: ClientRequest,
+    credentials: Option<ImportedCredentials>,
 ) -> Result<Plan, Error> {
-    check_name(asked.captured)?;
-    let body = asked.body;
+    check_name(name)?;
     let mut table = loaded.table.clone();
-    let present = table.clients.get(asked.captured).cloned();
+    let present = table.clients.get(name).cloned();
     let is_new = present.is_none();
     let mut client = present.unwrap_or_else(|| Client {
         redirect_uris: Vec::new(),
@@ -175,24 +223,25 @@ fn store(
         client_credentials: false,
     });
     if let Some(credentials) = credentials {
-        (client.client_id, client.secret) = credentials;
+        client.client_id = credentials.client_id;
+        client.secret = credentials.client_secret;
     }
-    if let Some(uris) = fields::texts(body, "redirect_uris")? {
+    if let Some(uris) = given.redirect_uris {
         client.redirect_uris = checked_redirects(uris)?;
     }
-    if let Some(names) = fields::texts(body, "assignments")? {
+    if let Some(names) = given.assignments {
         client.assignments = unique(names.into_iter());
     }
     if let Some(missing) = client.assignments.iter().find(|name| !table.assignments.contains_key(*name)) {
         return Err(Error::invalid(format!("assignment {missing:?} does not exist")));
     }
-    if let Some(key) = fields::text(body, "key")? {
+    if let Some(key) = given.key {
         if !is_new && key != client.key {
             return Err(Error::invalid("key modification is not allowed"));
         }
         client.key = key;
     }
-    if let Some(kind) = fields::text(body, "client_type")? {
+    if let Some(kind) = given.client_type {
         let is_public = match kind.as_str() {
             "public" => true,
             "confidential" => false,
@@ -203,12 +252,10 @@ fn store(
         }
         client.is_public = is_public;
     }
-    client.id_token_ttl_s = seconds(body, "id_token_ttl")?.unwrap_or(client.id_token_ttl_s);
-    client.access_token_ttl_s = seconds(body, "access_token_ttl")?.unwrap_or(client.access_token_ttl_s);
-    client.authorization_code =
-        fields::boolean(body, "authorization_code")?.unwrap_or(client.authorization_code);
-    client.client_credentials =
-        fields::boolean(body, "client_credentials")?.unwrap_or(client.client_credentials);
+    client.id_token_ttl_s = given.id_token_ttl.unwrap_or(client.id_token_ttl_s);
+    client.access_token_ttl_s = given.access_token_ttl.unwrap_or(client.access_token_ttl_s);
+    client.authorization_code = given.authorization_code.unwrap_or(client.authorization_code);
+    client.client_credentials = given.client_credentials.unwrap_or(client.client_credentials);
     let missing = || Error::invalid(format!("key {:?} does not exist", client.key));
     let key = table.keys.get_mut(&client.key).ok_or_else(missing)?;
     if client.id_token_ttl_s > key.verification_ttl_s {
@@ -220,7 +267,7 @@ fn store(
     if !client.is_public && client.secret.is_empty() {
         client.generate_secret(ctx);
     }
-    table.clients.insert(asked.captured.to_owned(), client);
+    table.clients.insert(name.to_owned(), client);
     loaded.changed(ctx, &table, Vec::new())
 }
 

@@ -4,12 +4,14 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use conclave_kernel::crypto::{Carried, Kind};
-use conclave_kernel::{Context, Error, Plan, Reply, fields, stored};
+use conclave_kernel::{Context, Error, Plan, Reply, stored};
 use conclave_keys::jose::Algorithm;
 use conclave_proto::log::Txn;
-use serde_json::{Value, json};
+use conclave_schema::{Deferred, Request, Response};
+use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
+use zeroize::Zeroizing;
 
 use super::assignment::is_assigned;
 use super::authorize::{Challenge, Grant, carried, open};
@@ -27,6 +29,37 @@ use crate::policy::Subject;
 
 const MS_PER_S: u64 = 1_000;
 
+/// Which fields count depends on how the client authenticates, and on the type of grant.
+#[derive(Request)]
+pub struct TokenRequest {
+    /// What the client shows.
+    #[api(required, choice = "authorization_code client_credentials")]
+    grant_type: Deferred<String>,
+    /// The authorization code.
+    code: Deferred<Zeroizing<String>>,
+    /// The URL for which the code was issued.
+    redirect_uri: Deferred<String>,
+    /// The verifier of PKCE, if the code has a challenge.
+    code_verifier: Deferred<Zeroizing<String>>,
+    /// The client's ID, unless it is in the `Authorization` header.
+    client_id: Deferred<String>,
+    /// The client's secret, unless it is in the `Authorization` header.
+    client_secret: Deferred<Zeroizing<String>>,
+    /// For client credentials: the scopes, with spaces between them.
+    scope: Deferred<String>,
+}
+
+#[derive(Response)]
+pub struct TokenResponse {
+    token_type: String,
+    access_token: String,
+    /// Only for an authorization code.
+    #[api(omit_empty)]
+    id_token: Option<String>,
+    /// The lifetime of the access token, in seconds.
+    expires_in: u64,
+}
+
 /// The authenticated client, with its provider and key.
 struct AuthenticatedClient<'t> {
     loaded: &'t Loaded,
@@ -36,7 +69,7 @@ struct AuthenticatedClient<'t> {
 }
 
 /// The outcome of a request: the answer with a transaction, or a refusal.
-type Outcome = Result<Result<(Value, Txn), Refusal>, Error>;
+type Outcome = Result<Result<(TokenResponse, Txn), Refusal>, Error>;
 
 /// `provider/NAME/token`.
 ///
@@ -44,11 +77,12 @@ type Outcome = Result<Result<(Value, Txn), Refusal>, Error>;
 /// [`Error::Corrupt`], [`Error::View`]. Errors in the request are answers.
 pub fn exchange(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
-    let asking = match asking(&loaded, asked)? {
+    let given = TokenRequest::parse(asked.body)?;
+    let asking = match asking(&loaded, asked, &given)? {
         Ok(asking) => asking,
         Err(refusal) => return Ok(refusal.answer()),
     };
-    let grant_type = fields::text(asked.body, "grant_type")?.unwrap_or_default();
+    let grant_type = given.grant_type.get()?;
     let allowed = match grant_type.as_str() {
         "authorization_code" => asking.client.authorization_code,
         "client_credentials" => asking.client.client_credentials,
@@ -62,11 +96,11 @@ pub fn exchange(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Err
         return Ok(Refusal::new(Code::InvalidGrant, message).answer());
     }
     let outcome = match grant_type.as_str() {
-        "client_credentials" => for_itself(ctx, asked, &asking)?,
-        _ => for_code(ctx, asked, &asking)?,
+        "client_credentials" => for_itself(ctx, asked, &given, &asking)?,
+        _ => for_code(ctx, asked, &given, &asking)?,
     };
     Ok(match outcome {
-        Ok((told, txn)) => Plan { txn, reply: Reply::json(&told) },
+        Ok((tokens, txn)) => Plan { txn, reply: Reply::of(&tokens) },
         Err(refusal) => refusal.answer(),
     })
 }
@@ -75,15 +109,15 @@ pub fn exchange(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Err
 fn asking<'t>(
     loaded: &'t Loaded,
     asked: &OidcCall<'_>,
+    given: &TokenRequest,
 ) -> Result<Result<AuthenticatedClient<'t>, Refusal>, Error> {
     let refuse = |code, message: &str| Ok(Err(Refusal::new(code, message)));
-    let field = |name: &str| Ok::<_, Error>(fields::text(asked.body, name)?.unwrap_or_default());
     let Some(provider) = loaded.table.providers.get(asked.captured) else {
         return refuse(Code::InvalidRequest, "provider not found");
     };
     let (client_id, secret) = match asked.client {
-        Some((id, secret)) => (id.to_owned(), secret.to_owned()),
-        None => (field("client_id")?, field("client_secret")?),
+        Some((id, secret)) => (id.to_owned(), Zeroizing::new(secret.to_owned())),
+        None => (given.client_id.get()?, given.client_secret.get()?),
     };
     if client_id.is_empty() {
         return refuse(Code::InvalidRequest, "client_id parameter is required");
@@ -100,9 +134,14 @@ fn asking<'t>(
     Ok(Ok(AuthenticatedClient { loaded, provider, client, key }))
 }
 
-fn for_itself(ctx: &mut Context<'_>, asked: &OidcCall<'_>, asking: &AuthenticatedClient<'_>) -> Outcome {
+fn for_itself(
+    ctx: &mut Context<'_>,
+    asked: &OidcCall<'_>,
+    given: &TokenRequest,
+    asking: &AuthenticatedClient<'_>,
+) -> Outcome {
     let AuthenticatedClient { loaded, provider, client, key } = *asking;
-    let Some(scopes) = provider.scopes(&fields::text(asked.body, "scope")?.unwrap_or_default()) else {
+    let Some(scopes) = provider.scopes(&given.scope.get()?) else {
         let message = format!("scope parameter must contain the {OPENID:?} value");
         return Ok(Err(Refusal::new(Code::InvalidRequest, message)));
     };
@@ -121,16 +160,24 @@ fn for_itself(ctx: &mut Context<'_>, asked: &OidcCall<'_>, asking: &Authenticate
         Err(refusal) => return Ok(Err(refusal)),
     }
     let token = key.sign(ctx, loaded, &payload)?;
-    let told =
-        json!({ "token_type": "Bearer", "access_token": token, "expires_in": client.access_token_ttl_s });
-    Ok(Ok((told, Txn::default())))
+    let tokens = TokenResponse {
+        token_type: "Bearer".to_owned(),
+        access_token: token,
+        id_token: None,
+        expires_in: client.access_token_ttl_s,
+    };
+    Ok(Ok((tokens, Txn::default())))
 }
 
-fn for_code(ctx: &mut Context<'_>, asked: &OidcCall<'_>, asking: &AuthenticatedClient<'_>) -> Outcome {
+fn for_code(
+    ctx: &mut Context<'_>,
+    asked: &OidcCall<'_>,
+    given: &TokenRequest,
+    asking: &AuthenticatedClient<'_>,
+) -> Outcome {
     let AuthenticatedClient { loaded, provider, client, key } = *asking;
     let refuse = |code, message: &str| Ok(Err(Refusal::new(code, message)));
-    let field = |name: &str| Ok::<_, Error>(fields::text(asked.body, name)?.unwrap_or_default());
-    let code = field("code")?;
+    let code = given.code.get()?;
     if code.is_empty() {
         return refuse(Code::InvalidRequest, "code parameter is required");
     }
@@ -150,7 +197,7 @@ fn for_code(ctx: &mut Context<'_>, asked: &OidcCall<'_>, asking: &AuthenticatedC
     if grant.provider != asked.captured {
         return refuse(Code::InvalidGrant, "authorization code was not issued by the provider");
     }
-    match field("redirect_uri")? {
+    match given.redirect_uri.get()? {
         uri if uri.is_empty() => return refuse(Code::InvalidRequest, "redirect_uri parameter is required"),
         uri if uri != grant.redirect_uri => {
             let message = "redirect_uri does not match the redirect_uri used in the authorization request";
@@ -165,7 +212,8 @@ fn for_code(ctx: &mut Context<'_>, asked: &OidcCall<'_>, asking: &AuthenticatedC
     if !is_assigned(&loaded.table, &client.assignments, &who) {
         return refuse(Code::InvalidRequest, "identity entity not authorized by client assignment");
     }
-    if let Err(refusal) = check_verifier(grant.challenge.as_ref(), client.is_public, &field("code_verifier")?)
+    if let Err(refusal) =
+        check_verifier(grant.challenge.as_ref(), client.is_public, &given.code_verifier.get()?)
     {
         return Ok(Err(refusal));
     }
@@ -203,13 +251,13 @@ fn for_code(ctx: &mut Context<'_>, asked: &OidcCall<'_>, asking: &AuthenticatedC
     let mut txn = Txn::default();
     txn.require(used_key.clone(), stamp.map_or(0, |stamp| stamp.revision));
     stored::put(ctx, &mut txn, &used_key, "identity/oidc", &(), grant.expires_at_ms)?;
-    let told = json!({
-        "token_type": "Bearer",
-        "access_token": access_token,
-        "id_token": id_token,
-        "expires_in": client.access_token_ttl_s,
-    });
-    Ok(Ok((told, txn)))
+    let tokens = TokenResponse {
+        token_type: "Bearer".to_owned(),
+        access_token,
+        id_token: Some(id_token),
+        expires_in: client.access_token_ttl_s,
+    };
+    Ok(Ok((tokens, txn)))
 }
 
 /// Checks the PKCE code verifier (RFC 7636).

@@ -1,8 +1,10 @@
 //! Token introspection: whether an identity token was issued by this cluster and is still valid.
 
-use conclave_kernel::{Context, Error, Plan, Reply, fields};
+use conclave_kernel::{Context, Error, Plan, Reply};
 use conclave_keys::jose::Compact;
-use serde_json::{Value, json};
+use conclave_schema::{Request, Response, lenient};
+use serde_json::Value;
+use zeroize::Zeroizing;
 
 use super::table::{Loaded, Table};
 use super::{OidcCall, role, settings};
@@ -10,15 +12,28 @@ use crate::identity::ResolvedEntity;
 
 const MS_PER_S: u64 = 1_000;
 
+#[derive(Request)]
+pub struct IntrospectionRequest {
+    /// The identity token to check.
+    #[api(required, with = lenient::jwt)]
+    token: Option<Zeroizing<String>>,
+    /// Also require this audience.
+    client_id: String,
+}
+
+#[derive(Response)]
+pub struct Introspection {
+    active: bool,
+    /// Why the token is not active.
+    #[api(omit_empty)]
+    error: Option<String>,
+}
+
 /// `introspect`.
 pub fn introspect(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
-    let token = fields::jwt(asked.body, "token")?.unwrap_or_default();
-    let client_id = fields::text(asked.body, "client_id")?.unwrap_or_default();
-    let told = match verdict(ctx, asked, &token, &client_id)? {
-        Ok(()) => json!({ "active": true }),
-        Err(why) => json!({ "active": false, "error": why }),
-    };
-    Ok(Reply::json(&told).into())
+    let IntrospectionRequest { token, client_id } = IntrospectionRequest::parse(asked.body)?;
+    let error = verdict(ctx, asked, &token.unwrap_or_default(), &client_id)?.err().map(str::to_owned);
+    Ok(Reply::of(&Introspection { active: error.is_none(), error }).into())
 }
 
 fn verdict(

@@ -5,15 +5,16 @@ use std::collections::BTreeSet;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use conclave_kernel::{Context, Error, Plan, Reply, fields, stored};
+use conclave_kernel::{Context, Error, Plan, Reply, stored};
 use conclave_keys::jose::Algorithm;
 use conclave_keys::material::Material;
 use conclave_proto::log::Txn;
+use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::algorithm;
-use super::public_key::PublicKey;
+use super::public_key::{Jwk, PublicKey};
 use super::table::{DEFAULT, Loaded, Table};
 use super::{OidcCall, check_name, names, seconds};
 use crate::identity::new_id;
@@ -29,6 +30,40 @@ pub const ANY: &str = "*";
 /// Whether a list of client ids allows this one.
 pub fn allows(allowed_client_ids: &[String], client_id: &str) -> bool {
     allowed_client_ids.iter().any(|allowed| allowed == ANY || allowed == client_id)
+}
+
+#[derive(Request)]
+#[api(ignored = "name")]
+pub struct KeyRequest {
+    /// How it signs. Default: `RS256`.
+    #[api(choice = "RS256 RS384 RS512 ES256 ES384 ES512 EdDSA")]
+    algorithm: String,
+    /// The client IDs that may use the key, or `*` for all.
+    allowed_client_ids: Option<Vec<String>>,
+    /// How often a new key pair takes over. Default: 24h.
+    #[api(duration, with = seconds)]
+    rotation_period: Option<u64>,
+    /// How long a replaced public key stays published. Default: 24h.
+    #[api(duration, with = seconds)]
+    verification_ttl: Option<u64>,
+}
+
+#[derive(Request)]
+#[api(ignored = "name")]
+pub struct RotationRequest {
+    /// How long the replaced public key stays published. Default: the key's.
+    #[api(duration, with = seconds)]
+    verification_ttl: Option<u64>,
+}
+
+#[derive(Response)]
+pub struct KeyResponse {
+    algorithm: String,
+    /// In seconds.
+    rotation_period: u64,
+    /// In seconds.
+    verification_ttl: u64,
+    allowed_client_ids: Vec<String>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -133,7 +168,7 @@ impl NamedKey {
     }
 
     /// The same, as they are published.
-    pub fn published(&self, now_ms: u64) -> Result<Vec<Value>, Error> {
+    pub fn published(&self, now_ms: u64) -> Result<Vec<Jwk>, Error> {
         self.public(now_ms).iter().map(PublicKey::jwk).collect()
     }
 
@@ -157,13 +192,13 @@ impl NamedKey {
         Ok(format!("{signed}.{}", BASE64.encode(signature)))
     }
 
-    pub fn show(&self) -> Value {
-        json!({
-            "algorithm": self.algorithm.name(),
-            "rotation_period": self.rotation_period_s,
-            "verification_ttl": self.verification_ttl_s,
-            "allowed_client_ids": self.allowed_client_ids,
-        })
+    pub fn show(&self) -> KeyResponse {
+        KeyResponse {
+            algorithm: self.algorithm.name().to_owned(),
+            rotation_period: self.rotation_period_s,
+            verification_ttl: self.verification_ttl_s,
+            allowed_client_ids: self.allowed_client_ids.clone(),
+        }
     }
 }
 
@@ -173,7 +208,7 @@ pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
 
 pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
-    Ok(Reply::json(&loaded.table.keys.get(asked.captured).ok_or(Error::NotFound)?.show()).into())
+    Ok(Reply::of(&loaded.table.keys.get(asked.captured).ok_or(Error::NotFound)?.show()).into())
 }
 
 /// Creates a key, or updates the fields that are in the body.
@@ -186,17 +221,18 @@ type SetPairs = fn(&mut Context<'_>, &mut NamedKey, &Map<String, Value>) -> Resu
 
 pub fn write_with(ctx: &mut Context<'_>, asked: &OidcCall<'_>, set_pairs: SetPairs) -> Result<Plan, Error> {
     check_name(asked.captured)?;
-    let (loaded, body) = (Loaded::load(ctx)?, asked.body);
+    let loaded = Loaded::load(ctx)?;
+    let given = KeyRequest::parse(asked.body)?;
     let mut table = loaded.table.clone();
     let present = table.keys.get(asked.captured).cloned();
     let mut key = present
         .clone()
         .unwrap_or_else(|| NamedKey { allowed_client_ids: Vec::new(), ..NamedKey::built_in() });
-    key.rotation_period_s = seconds(body, "rotation_period")?.unwrap_or(key.rotation_period_s);
+    key.rotation_period_s = given.rotation_period.unwrap_or(key.rotation_period_s);
     if key.rotation_period_s < ROTATION_PERIOD_S_MIN {
         return Err(Error::invalid("rotation_period must be at least one minute"));
     }
-    key.verification_ttl_s = seconds(body, "verification_ttl")?.unwrap_or(key.verification_ttl_s);
+    key.verification_ttl_s = given.verification_ttl.unwrap_or(key.verification_ttl_s);
     if key.verification_ttl_s > key.rotation_period_s.saturating_mul(VERIFICATION_PERIODS_MAX) {
         return Err(Error::invalid("verification_ttl cannot be longer than 10x rotation_period"));
     }
@@ -211,11 +247,11 @@ pub fn write_with(ctx: &mut Context<'_>, asked: &OidcCall<'_>, set_pairs: SetPai
             if roles.is_empty() { clients.join(", ") } else { roles.join(", ") }
         )));
     }
-    if let Some(ids) = fields::texts(body, "allowed_client_ids")? {
+    if let Some(ids) = given.allowed_client_ids {
         key.allowed_client_ids = ids;
     }
-    if let Some(named) = fields::text(body, "algorithm")?.filter(|named| !named.is_empty()) {
-        let algorithm = algorithm::parse(&named)?;
+    if !given.algorithm.is_empty() {
+        let algorithm = algorithm::parse(&given.algorithm)?;
         if algorithm != key.algorithm && key.signing.is_some() {
             // Tokens that it has signed stay valid.
             let old = [key.signing.take(), key.next.take()];
@@ -226,7 +262,7 @@ pub fn write_with(ctx: &mut Context<'_>, asked: &OidcCall<'_>, set_pairs: SetPai
         }
         key.algorithm = algorithm;
     }
-    set_pairs(ctx, &mut key, body)?;
+    set_pairs(ctx, &mut key, asked.body)?;
     key.prepare(ctx)?;
     let by_new_period = ctx.now_ms.saturating_add(key.rotation_period_s * MS_PER_S);
     key.next_rotation_ms = key.next_rotation_ms.min(by_new_period);
@@ -259,7 +295,8 @@ pub fn rotate(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error
     let mut table = loaded.table.clone();
     let missing = || Error::invalid("no named key found at this path");
     let key = table.keys.get_mut(asked.captured).ok_or_else(missing)?;
-    let verification_ttl_s = seconds(asked.body, "verification_ttl")?.unwrap_or(key.verification_ttl_s);
+    let given = RotationRequest::parse(asked.body)?;
+    let verification_ttl_s = given.verification_ttl.unwrap_or(key.verification_ttl_s);
     key.rotate(ctx, verification_ttl_s)?;
     loaded.changed(ctx, &table, Vec::new())
 }

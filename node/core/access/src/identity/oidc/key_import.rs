@@ -3,8 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use conclave_kernel::{Context, Error, Plan, fields};
+use conclave_kernel::{Context, Error, Plan};
 use conclave_keys::jose::{Algorithm, Key};
+use conclave_schema::{Deferred, Request, lenient};
 use serde_json::{Map, Value};
 
 use super::key::{self, NamedKey, Retired, SigningKey};
@@ -14,24 +15,40 @@ use super::{OidcCall, algorithm};
 const MS_PER_S: u64 = 1_000;
 const RETIRED_MAX: usize = 256;
 
+#[derive(Request)]
+pub struct ImportedPairs<'a> {
+    /// The key pair that signs, as a private JWK.
+    #[api(required)]
+    signing_key: Option<&'a Value>,
+    /// The one that signs after the next rotation. Default: a new one.
+    next_signing_key: Option<&'a Value>,
+    /// Former keys, each with a public JWK as `key`, and `expire_at`.
+    #[api(kind = Objects)]
+    retired_keys: Option<&'a Value>,
+    /// When the key is rotated. Default: after `rotation_period`.
+    #[api(time)]
+    next_rotation: Deferred<Option<u64>>,
+}
+
 pub fn import(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     key::write_with(ctx, asked, join)
 }
 
 fn join(ctx: &mut Context<'_>, key: &mut NamedKey, body: &Map<String, Value>) -> Result<(), Error> {
+    let imported = ImportedPairs::parse(body)?;
     let ahead_ms = ctx.now_ms.saturating_sub(ctx.agreed_ms);
     let until_ms = ctx.now_ms.saturating_add(key.verification_ttl_s.saturating_mul(MS_PER_S));
     ctx.view.spend(key.algorithm.key_type().steps() * 100)?;
-    let signing = pair(body.get("signing_key").unwrap_or(&Value::Null), key.algorithm)?;
-    let next = body.get("next_signing_key").map(|jwk| pair(jwk, key.algorithm)).transpose()?;
+    let signing = pair(imported.signing_key.ok_or_else(malformed)?, key.algorithm)?;
+    let next = imported.next_signing_key.map(|jwk| pair(jwk, key.algorithm)).transpose()?;
     let mut given: Vec<Retired> =
         next.iter().chain([&signing]).map(|pair| Retired { key: key.public_half(pair), until_ms }).collect();
-    let former = body.get("retired_keys").and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
+    let former = imported.retired_keys.and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
     if former.len() > RETIRED_MAX {
         return Err(Error::invalid(format!("retired_keys has at most {RETIRED_MAX} keys")));
     }
     for one in former {
-        let ends_ms = fields::moment_ms(one.as_object().ok_or_else(malformed)?, "expire_at")?;
+        let ends_ms = lenient::moment_ms(one.as_object().ok_or_else(malformed)?, "expire_at")?;
         given.push(Retired {
             key: public(&one["key"])?,
             until_ms: ends_ms.map_or(until_ms, |ms| ms + ahead_ms),
@@ -52,7 +69,7 @@ fn join(ctx: &mut Context<'_>, key: &mut NamedKey, body: &Map<String, Value>) ->
         // Vault before 1.9 has no next key.
         key.next = Some(next.map_or_else(|| key.generate(ctx), Ok)?);
         key.signing = Some(signing);
-        key.next_rotation_ms = fields::moment_ms(body, "next_rotation")?.map_or(u64::MAX, |ms| ms + ahead_ms);
+        key.next_rotation_ms = imported.next_rotation.get()?.map_or(u64::MAX, |ms| ms + ahead_ms);
         key.retired.extend(own);
     }
     key.retired.retain(|one| !known.contains(&one.key.id) || key.imported_ids.contains(&one.key.id));
@@ -78,7 +95,7 @@ fn public(jwk: &Value) -> Result<PublicKey, Error> {
     let algorithm = algorithm::parse(jwk["alg"].as_str().ok_or_else(malformed)?)?;
     let key =
         Key::from_jwk(jwk).filter(|key| key.key_type() == algorithm.key_type()).ok_or_else(malformed)?;
-    let id = fields::required_id(jwk.as_object().ok_or_else(malformed)?, "kid")?;
+    let id = lenient::required_id(jwk.as_object().ok_or_else(malformed)?, "kid")?;
     Ok(PublicKey { id, algorithm, bytes: key.bytes().to_vec().into() })
 }
 

@@ -36,10 +36,24 @@ mod user_info;
 
 use conclave_kernel::{Context, Error, Plan, Reply, fields};
 use conclave_proto::log::Txn;
+use conclave_schema::list::Keys;
+use conclave_schema::{Invalid, lenient};
 use serde_json::{Map, Value};
 
+pub use self::assignment::Assignment;
+pub use self::authorize::{Authorization, AuthorizationCheck, AuthorizationRequest, Prompt};
+pub use self::client::{ClientRequest, ClientResponse, ImportedCredentials};
+pub use self::exchange::{TokenRequest, TokenResponse};
+pub use self::introspect::{Introspection, IntrospectionRequest};
+pub use self::key::{KeyRequest, KeyResponse, RotationRequest};
+pub use self::key_import::ImportedPairs;
+pub use self::provider::{Provider, ProviderDiscovery, ProviderFilter, ProviderRequest};
+pub use self::public_key::KeySet;
 pub use self::records::{CREDENTIAL_TYPES, RECORD_TYPES};
-pub use self::scope::scope_with_name;
+pub use self::role::{IdentityToken, Role, RoleRequest};
+pub use self::scope::{Scope, ScopeRequest, scope_with_name};
+pub use self::settings::{Config, Discovery, IssuerRequest};
+pub use self::user_info::UserInfo;
 
 /// The storage format of releases that know these records.
 pub const SINCE_FORMAT: u32 = 5;
@@ -162,21 +176,14 @@ pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
 
 /// The answer to a list request.
 fn names<'n>(names: impl Iterator<Item = &'n String>) -> Result<Plan, Error> {
-    let keys: Vec<&String> = names.collect();
-    if keys.is_empty() {
-        Err(Error::NotFound)
-    } else {
-        Ok(Reply::json(&serde_json::json!({ "keys": keys })).into())
-    }
+    let keys: Vec<String> = names.cloned().collect();
+    if keys.is_empty() { Err(Error::NotFound) } else { Ok(Reply::of(&Keys { keys }).into()) }
 }
 
-/// A duration that is not negative.
-///
-/// # Errors
-/// [`Error::Invalid`]: it is not a duration, or is negative.
-fn seconds(body: &Map<String, Value>, name: &str) -> Result<Option<u64>, Error> {
-    let negative = |_| Error::invalid(format!("{name} cannot be negative"));
-    fields::duration_s(body, name)?.map(|seconds| u64::try_from(seconds).map_err(negative)).transpose()
+/// As [`lenient::seconds`], with another message.
+fn seconds(body: &Map<String, Value>, name: &str) -> Result<Option<u64>, Invalid> {
+    let negative = |_| Invalid::new(format!("{name} cannot be negative"));
+    lenient::duration_s(body, name)?.map(|seconds| u64::try_from(seconds).map_err(negative)).transpose()
 }
 
 /// # Errors

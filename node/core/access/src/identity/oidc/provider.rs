@@ -1,21 +1,39 @@
 //! OpenID providers: each is an issuer with its own clients and scopes.
 
-use conclave_kernel::{Context, Error, Plan, Reply, fields};
+use conclave_kernel::{Context, Error, Plan, Reply};
+use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
-use super::algorithm;
 use super::assignment::unique;
 use super::client::listed;
 use super::key::{ANY, allows};
+use super::public_key::KeySet;
 use super::scope::OPENID;
-use super::settings::{checked_issuer, issuer, set_warnings};
+use super::settings::{Discovery, IssuerRequest, checked_issuer, issuer, set_warnings};
 use super::table::{DEFAULT, Loaded};
 use super::{OidcCall, check_name};
 
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Request)]
+#[api(ignored = "name")]
+pub struct ProviderRequest {
+    /// The clients that may use the provider, or `*` for all.
+    allowed_client_ids: Option<Vec<String>>,
+    /// The scopes that clients may ask for, beside `openid`.
+    scopes_supported: Option<Vec<String>>,
+}
+
+#[derive(Request)]
+pub struct ProviderFilter {
+    /// List only the providers that this client may use.
+    allowed_client_id: String,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize, Response)]
 pub struct Provider {
-    /// The address of the issuer; empty: that of the node that answers.
+    /// The claim `iss` of its tokens.
+    ///
+    /// Only the address is stored; empty: that of the node that answers.
     issuer: String,
     allowed_client_ids: Vec<String>,
     pub scopes_supported: Vec<String>,
@@ -45,46 +63,41 @@ impl Provider {
         })
     }
 
-    fn show(&self, name: &str, address: &str) -> Value {
-        json!({
-            "issuer": self.issuer(name, address),
-            "allowed_client_ids": self.allowed_client_ids,
-            "scopes_supported": self.scopes_supported,
-        })
+    fn show(&self, name: &str, address: &str) -> Self {
+        Self { issuer: self.issuer(name, address), ..self.clone() }
     }
 }
 
 /// All providers, or with `allowed_client_id` those that the client may use.
 pub fn list(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
-    let client_id = fields::text(asked.body, "allowed_client_id")?.unwrap_or_default();
+    let client_id = ProviderFilter::parse(asked.body)?.allowed_client_id;
     let loaded = Loaded::load(ctx)?;
     let usable =
         loaded.table.providers.iter().filter(|(_, one)| client_id.is_empty() || one.allows(&client_id));
-    let info: Map<String, Value> =
-        usable.map(|(name, one)| (name.clone(), one.show(name, asked.address))).collect();
-    listed(info)
+    listed(&usable.map(|(name, one)| (name.clone(), one.show(name, asked.address))).collect())
 }
 
 pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let provider = loaded.table.providers.get(asked.captured).ok_or(Error::NotFound)?;
-    Ok(Reply::json(&provider.show(asked.captured, asked.address)).into())
+    Ok(Reply::of(&provider.show(asked.captured, asked.address)).into())
 }
 
 pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     check_name(asked.captured)?;
-    let (loaded, body) = (Loaded::load(ctx)?, asked.body);
+    let loaded = Loaded::load(ctx)?;
+    let given = ProviderRequest::parse(asked.body)?;
     let mut table = loaded.table.clone();
     let mut provider = table.providers.get(asked.captured).cloned().unwrap_or_default();
     let mut warnings = Vec::new();
-    if let Some(given) = fields::text(body, "issuer")? {
-        provider.issuer = checked_issuer(&given)?;
+    if let Some(address) = IssuerRequest::parse(asked.body)?.issuer {
+        provider.issuer = checked_issuer(&address)?;
         warnings = set_warnings(&provider.issuer);
     }
-    if let Some(ids) = fields::texts(body, "allowed_client_ids")? {
+    if let Some(ids) = given.allowed_client_ids {
         provider.allowed_client_ids = unique(ids.into_iter());
     }
-    if let Some(scopes) = fields::texts(body, "scopes_supported")? {
+    if let Some(scopes) = given.scopes_supported {
         provider.scopes_supported = unique(scopes.into_iter());
     }
     let mut told_by: Map<String, Value> = Map::new();
@@ -113,32 +126,43 @@ pub fn delete(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error
     Loaded::load(ctx)?.delete(ctx, |table| table.providers.remove(asked.captured).is_some())
 }
 
+#[derive(Response)]
+pub struct ProviderDiscovery {
+    #[api(flatten)]
+    common: Discovery,
+    /// The page where users log in.
+    authorization_endpoint: String,
+    token_endpoint: String,
+    userinfo_endpoint: String,
+    request_parameter_supported: bool,
+    request_uri_parameter_supported: bool,
+    scopes_supported: Vec<String>,
+    claims_supported: Vec<String>,
+    grant_types_supported: Vec<String>,
+    token_endpoint_auth_methods_supported: Vec<String>,
+    code_challenge_methods_supported: Vec<String>,
+}
+
 /// `provider/NAME/.well-known/openid-configuration`.
 pub fn discovery(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let provider = loaded.table.providers.get(asked.captured).ok_or(Error::NotFound)?;
     let issuer = provider.issuer(asked.captured, asked.address);
-    let scopes: Vec<&str> =
-        provider.scopes_supported.iter().map(String::as_str).chain(std::iter::once(OPENID)).collect();
-    let told = json!({
-        "issuer": issuer,
-        "jwks_uri": format!("{issuer}/.well-known/keys"),
-        // The page where users log in.
-        "authorization_endpoint": format!("{}/authorize", issuer.replacen("/v1/", "/ui/vault/", 1)),
-        "token_endpoint": format!("{issuer}/token"),
-        "userinfo_endpoint": format!("{issuer}/userinfo"),
-        "request_parameter_supported": false,
-        "request_uri_parameter_supported": false,
-        "id_token_signing_alg_values_supported": algorithm::names(),
-        "response_types_supported": ["code"],
-        "scopes_supported": scopes,
-        "claims_supported": [],
-        "subject_types_supported": ["public"],
-        "grant_types_supported": ["authorization_code"],
-        "token_endpoint_auth_methods_supported": ["none", "client_secret_basic", "client_secret_post"],
-        "code_challenge_methods_supported": ["S256", "plain"],
-    });
-    Ok(Reply::json(&told).into())
+    let texts = |texts: &[&str]| texts.iter().copied().map(str::to_owned).collect();
+    let discovery = ProviderDiscovery {
+        common: Discovery::new(&issuer, "code"),
+        authorization_endpoint: format!("{}/authorize", issuer.replacen("/v1/", "/ui/vault/", 1)),
+        token_endpoint: format!("{issuer}/token"),
+        userinfo_endpoint: format!("{issuer}/userinfo"),
+        request_parameter_supported: false,
+        request_uri_parameter_supported: false,
+        scopes_supported: provider.scopes_supported.iter().cloned().chain([OPENID.to_owned()]).collect(),
+        claims_supported: Vec::new(),
+        grant_types_supported: texts(&["authorization_code"]),
+        token_endpoint_auth_methods_supported: texts(&["none", "client_secret_basic", "client_secret_post"]),
+        code_challenge_methods_supported: texts(&["S256", "plain"]),
+    };
+    Ok(Reply::of(&discovery).into())
 }
 
 /// `provider/NAME/.well-known/keys`: those of all keys that its clients use.
@@ -152,5 +176,5 @@ pub fn keys(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
             keys.extend(key.published(ctx.now_ms)?);
         }
     }
-    Ok(Reply::json(&json!({ "keys": keys })).into())
+    Ok(Reply::of(&KeySet { keys }).into())
 }

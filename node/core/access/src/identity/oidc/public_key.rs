@@ -3,8 +3,25 @@
 use conclave_kernel::Error;
 use conclave_keys::encoded;
 use conclave_keys::jose::{Algorithm, Key};
+use conclave_schema::Response;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+
+#[derive(Response)]
+pub struct KeySet {
+    pub keys: Vec<Jwk>,
+}
+
+#[derive(Response)]
+pub struct Jwk {
+    kid: String,
+    alg: String,
+    #[api(rename = "use")]
+    usage: String,
+    /// They depend on the type of key.
+    #[api(flatten)]
+    parameters: Value,
+}
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct PublicKey {
@@ -20,11 +37,12 @@ impl PublicKey {
         Key::new(self.algorithm.key_type(), &self.bytes)
     }
 
-    pub fn jwk(&self) -> Result<Value, Error> {
-        let mut jwk = self.key().to_jwk()?;
-        for (name, value) in [("use", "sig"), ("kid", &self.id), ("alg", self.algorithm.name())] {
-            jwk[name] = value.into();
-        }
-        Ok(jwk)
+    pub fn jwk(&self) -> Result<Jwk, Error> {
+        Ok(Jwk {
+            kid: self.id.clone(),
+            alg: self.algorithm.name().to_owned(),
+            usage: "sig".to_owned(),
+            parameters: self.key().to_jwk()?,
+        })
     }
 }

@@ -7,12 +7,13 @@ use conclave_kernel::crypto::Kind;
 use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack, Source};
 use conclave_kernel::reference::Reference;
 use conclave_kernel::{Context, Error, Mount, MountTable, stored};
-use serde_json::json;
+use conclave_schema::Encode;
 use zeroize::Zeroizing;
 
 use super::client::Client;
 use super::key::{ANY, NamedKey};
 use super::merge::merge;
+use super::settings::Config;
 use super::table::{ALLOW_ALL, Loaded, Table};
 
 const CONFIG: &str = "identity/oidc/config";
@@ -61,16 +62,18 @@ fn objects(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
         "configuration",
         CONFIG.to_owned(),
         &table.issuer,
-        json!({ "issuer": table.issuer }),
+        Config { issuer: table.issuer.clone() }.to_json(),
     )];
     for (name, key) in &table.keys {
         // As with a password, a pair that a rotation has dropped is no loss.
-        objects
-            .push(Object::new("key", path("key", name), key, key.show()).with_password(&key.without_pairs()));
+        objects.push(
+            Object::new("key", path("key", name), key, key.show().to_json())
+                .with_password(&key.without_pairs()),
+        );
     }
     for (name, role) in &table.roles {
         objects.push(
-            Object::new("role", path("role", name), role, role.show()).requiring(path("key", &role.key)),
+            Object::new("role", path("role", name), role, role.to_json()).requiring(path("key", &role.key)),
         );
     }
     for (name, assignment) in table.assignments.iter().filter(|(name, _)| *name != ALLOW_ALL) {
@@ -80,7 +83,7 @@ fn objects(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
         objects.push(Object::new("scope", path("scope", name), scope, scope));
     }
     for (name, client) in &table.clients {
-        let object = Object::new("client", path("client", name), client, client.show());
+        let object = Object::new("client", path("client", name), client, client.show().to_json());
         let object = object.with_password(&Client { secret: Zeroizing::default(), ..client.clone() });
         let assignments =
             client.assignments.iter().filter(|name| *name != ALLOW_ALL).map(|name| path("assignment", name));

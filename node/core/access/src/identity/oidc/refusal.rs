@@ -1,7 +1,7 @@
 //! OAuth 2.0 errors: a code for programs, and a message for people.
 
 use conclave_kernel::{Plan, Reply};
-use serde_json::{Value, json};
+use conclave_schema::Response;
 
 /// Codes of RFC 6749 and OpenID Connect, with the status of each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,6 +44,14 @@ impl Code {
     }
 }
 
+#[derive(Response)]
+pub struct ErrorResponse {
+    error: String,
+    error_description: String,
+    #[api(omit_empty)]
+    state: Option<String>,
+}
+
 /// An error of an endpoint.
 #[derive(Debug)]
 pub struct Refusal {
@@ -62,8 +70,12 @@ impl Refusal {
     }
 
     /// The error's members, as a redirect to the client has them.
-    pub fn members(&self) -> Value {
-        json!({ "error": self.code.name(), "error_description": self.message })
+    pub fn members(&self) -> ErrorResponse {
+        ErrorResponse {
+            error: self.code.name().to_owned(),
+            error_description: self.message.clone(),
+            state: None,
+        }
     }
 
     /// The answer of the token and the user info endpoint.
@@ -82,10 +94,7 @@ impl Refusal {
     }
 
     fn reply(&self, status: u16, state: Option<&str>) -> Plan {
-        let mut data = self.members();
-        if let Some(state) = state {
-            data["state"] = state.into();
-        }
-        Reply { status, ..Reply::json(&data) }.into()
+        let data = ErrorResponse { state: state.map(str::to_owned), ..self.members() };
+        Reply { status, ..Reply::of(&data) }.into()
     }
 }

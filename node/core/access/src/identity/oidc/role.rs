@@ -1,8 +1,9 @@
 //! Roles, and the identity tokens that they issue.
 
-use conclave_kernel::{Context, Error, Plan, Reply, base62, fields};
+use conclave_kernel::{Context, Error, Plan, Reply, base62};
+use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::key::ANY;
 use super::settings::{self, issuer_warnings};
@@ -18,19 +19,37 @@ pub const ISSUED_MS: &str = "iat_ms";
 /// There is one namespace.
 pub const NAMESPACE: &str = "root";
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Request)]
+#[api(ignored = "name")]
+pub struct RoleRequest {
+    /// The name of the signing key. A new role needs it.
+    key: Option<String>,
+    /// The audience of the tokens. Default: a random ID.
+    client_id: Option<String>,
+    /// Further claims, as JSON with identity templates.
+    template: Option<String>,
+    /// The lifetime of the tokens. Default: 24h.
+    #[api(duration, with = seconds)]
+    ttl: Option<u64>,
+}
+
+#[derive(Clone, Serialize, Deserialize, Response)]
 pub struct Role {
     pub key: String,
     template: String,
+    /// In seconds.
+    #[api(rename = "ttl")]
     pub ttl_s: u64,
     /// The audience of its tokens.
     client_id: String,
 }
 
-impl Role {
-    pub fn show(&self) -> Value {
-        json!({ "key": self.key, "template": self.template, "ttl": self.ttl_s, "client_id": self.client_id })
-    }
+#[derive(Response)]
+pub struct IdentityToken {
+    token: String,
+    client_id: String,
+    /// In seconds.
+    ttl: u64,
 }
 
 pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
@@ -40,13 +59,14 @@ pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
 pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let role = loaded.table.roles.get(asked.captured).ok_or(Error::NotFound)?;
-    Ok(Reply::json(&role.show()).into())
+    Ok(Reply::of(role).into())
 }
 
 /// Creates a role, or updates the fields that are in the body.
 pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     check_name(asked.captured)?;
-    let (loaded, body) = (Loaded::load(ctx)?, asked.body);
+    let loaded = Loaded::load(ctx)?;
+    let given = RoleRequest::parse(asked.body)?;
     let mut table = loaded.table.clone();
     let mut role = table.roles.get(asked.captured).cloned().unwrap_or_else(|| Role {
         key: String::new(),
@@ -54,16 +74,16 @@ pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
         ttl_s: TTL_S_DEFAULT,
         client_id: String::new(),
     });
-    if let Some(key) = fields::text(body, "key")? {
+    if let Some(key) = given.key {
         role.key = key;
     }
     if role.key.is_empty() {
         return Err(Error::invalid("the key parameter is required"));
     }
-    if let Some(template) = fields::text(body, "template")? {
+    if let Some(template) = given.template {
         role.template = claims::checked(&template)?;
     }
-    role.ttl_s = seconds(body, "ttl")?.unwrap_or(role.ttl_s);
+    role.ttl_s = given.ttl.unwrap_or(role.ttl_s);
     let missing = || Error::invalid(format!("cannot find key {:?}", role.key));
     let key = table.keys.get_mut(&role.key).ok_or_else(missing)?;
     if role.ttl_s > key.verification_ttl_s {
@@ -72,7 +92,7 @@ pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
         ));
     }
     key.prepare(ctx)?;
-    if let Some(client_id) = fields::text(body, "client_id")? {
+    if let Some(client_id) = given.client_id {
         role.client_id = client_id;
     }
     if role.client_id.is_empty() {
@@ -123,6 +143,6 @@ pub fn token(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
     // The template was checked when it was stored.
     claims::merge(&mut payload, claims::filled(&role.template, &who.subject, now_s).map_err(Error::invalid)?);
     let token = key.sign(ctx, &loaded, &payload)?;
-    let told: Value = json!({ "token": token, "client_id": role.client_id, "ttl": role.ttl_s });
-    Ok(Reply { warnings: issuer_warnings(&loaded.table.issuer), ..Reply::json(&told) }.into())
+    let issued = IdentityToken { token, client_id: role.client_id.clone(), ttl: role.ttl_s };
+    Ok(Reply { warnings: issuer_warnings(&loaded.table.issuer), ..Reply::of(&issued) }.into())
 }

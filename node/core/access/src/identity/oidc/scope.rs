@@ -1,8 +1,9 @@
 //! Scopes: the claims about a user that a client can request.
 
-use conclave_kernel::{Context, Error, Plan, Reply, fields};
+use conclave_kernel::{Context, Error, Plan, Reply};
+use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::provider::Provider;
 use super::refusal::{Code, Refusal};
@@ -14,7 +15,17 @@ use crate::policy::Subject;
 pub const OPENID: &str = "openid";
 const DESCRIPTION_BYTES_MAX: usize = 1_024;
 
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Request)]
+#[api(ignored = "name")]
+pub struct ScopeRequest {
+    /// What the scope reveals.
+    #[api(bytes_max = DESCRIPTION_BYTES_MAX)]
+    description: Option<String>,
+    /// The claims that it adds, as JSON with identity templates.
+    template: Option<String>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize, Response)]
 pub struct Scope {
     template: String,
     description: String,
@@ -79,7 +90,7 @@ pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
 pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let scope = loaded.table.scopes.get(asked.captured).ok_or(Error::NotFound)?;
-    Ok(Reply::json(&json!({ "template": scope.template, "description": scope.description })).into())
+    Ok(Reply::of(scope).into())
 }
 
 pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
@@ -90,10 +101,11 @@ pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
     let loaded = Loaded::load(ctx)?;
     let mut table = loaded.table.clone();
     let scope = table.scopes.entry(asked.captured.to_owned()).or_default();
-    if asked.body.contains_key("description") {
-        scope.description = fields::bounded_text(asked.body, "description", DESCRIPTION_BYTES_MAX)?;
+    let given = ScopeRequest::parse(asked.body)?;
+    if let Some(description) = given.description {
+        scope.description = description;
     }
-    if let Some(template) = fields::text(asked.body, "template")? {
+    if let Some(template) = given.template {
         scope.template = claims::checked(&template)?;
     }
     loaded.changed(ctx, &table, Vec::new())

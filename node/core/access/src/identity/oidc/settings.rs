@@ -1,15 +1,49 @@
 //! `config`, and the discovery documents for the tokens of roles: the issuer and the public keys.
 
-use conclave_kernel::{Context, Error, Plan, Reply, fields};
-use serde_json::json;
+use conclave_kernel::{Context, Error, Plan, Reply};
+use conclave_schema::{Request, Response};
 use url::Url;
 
 use super::OidcCall;
 use super::algorithm;
+use super::public_key::KeySet;
 use super::table::Loaded;
 
 /// Below an issuer's address.
 const PATH: &str = "/v1/identity/oidc";
+
+#[derive(Request)]
+pub struct IssuerRequest {
+    /// The URL with which the claim `iss` begins. Default: the node's API address.
+    pub issuer: Option<String>,
+}
+
+#[derive(Response)]
+pub struct Config {
+    /// Empty: each node uses its own API address.
+    pub issuer: String,
+}
+
+#[derive(Response)]
+pub struct Discovery {
+    issuer: String,
+    jwks_uri: String,
+    response_types_supported: Vec<String>,
+    subject_types_supported: Vec<String>,
+    id_token_signing_alg_values_supported: Vec<String>,
+}
+
+impl Discovery {
+    pub fn new(issuer: &str, response_type: &str) -> Self {
+        Self {
+            issuer: issuer.to_owned(),
+            jwks_uri: format!("{issuer}/.well-known/keys"),
+            response_types_supported: vec![response_type.to_owned()],
+            subject_types_supported: vec!["public".to_owned()],
+            id_token_signing_alg_values_supported: algorithm::names().map(str::to_owned).into(),
+        }
+    }
+}
 
 /// The issuer in tokens: the configured address, or that of the node that issues them.
 pub fn issuer(set: &str, address: &str) -> String {
@@ -53,13 +87,13 @@ pub fn checked_issuer(given: &str) -> Result<String, Error> {
 
 pub fn read(ctx: &Context<'_>) -> Result<Plan, Error> {
     let set = &Loaded::load(ctx)?.table.issuer;
-    Ok(Reply { warnings: issuer_warnings(set), ..Reply::json(&json!({ "issuer": set })) }.into())
+    Ok(Reply { warnings: issuer_warnings(set), ..Reply::of(&Config { issuer: set.clone() }) }.into())
 }
 
 /// # Errors
 /// [`Error::Invalid`]: it is not a valid issuer.
 pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
-    let Some(given) = fields::text(asked.body, "issuer")? else { return Ok(Reply::no_content().into()) };
+    let Some(given) = IssuerRequest::parse(asked.body)?.issuer else { return Ok(Reply::no_content().into()) };
     let loaded = Loaded::load(ctx)?;
     let mut table = loaded.table.clone();
     table.issuer = checked_issuer(&given)?;
@@ -76,14 +110,7 @@ pub fn set_warnings(set: &str) -> Vec<String> {
 /// `.well-known/openid-configuration`.
 pub fn discovery(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let issuer = issuer(&Loaded::load(ctx)?.table.issuer, asked.address);
-    let told = json!({
-        "issuer": issuer,
-        "jwks_uri": format!("{issuer}/.well-known/keys"),
-        "response_types_supported": ["id_token"],
-        "subject_types_supported": ["public"],
-        "id_token_signing_alg_values_supported": algorithm::names(),
-    });
-    Ok(Reply::json(&told).into())
+    Ok(Reply::of(&Discovery::new(&issuer, "id_token")).into())
 }
 
 /// `.well-known/keys`: those of all keys that a role uses.
@@ -96,5 +123,5 @@ pub fn keys(ctx: &Context<'_>) -> Result<Plan, Error> {
             keys.extend(key.published(ctx.now_ms)?);
         }
     }
-    Ok(Reply::json(&json!({ "keys": keys })).into())
+    Ok(Reply::of(&KeySet { keys }).into())
 }

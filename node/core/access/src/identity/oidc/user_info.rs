@@ -2,8 +2,9 @@
 
 use conclave_kernel::crypto::Carried;
 use conclave_kernel::{Context, Error, Plan, Reply};
+use conclave_schema::Response;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::assignment::is_assigned;
 use super::authorize::open;
@@ -24,6 +25,15 @@ pub struct AccessToken {
     #[serde(default)]
     pub issued_ms: u64,
     pub expires_at_ms: u64,
+}
+
+#[derive(Response)]
+pub struct UserInfo {
+    /// The ID of the user's entity.
+    sub: String,
+    /// Those of the scopes.
+    #[api(flatten)]
+    claims: Value,
 }
 
 /// `provider/NAME/userinfo`.
@@ -62,10 +72,10 @@ pub fn user_info(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Er
     }
     let scopes: Vec<String> =
         token.scopes.into_iter().filter(|scope| provider.scopes_supported.contains(scope)).collect();
-    let mut data = json!({ "sub": who.entity.id });
+    let mut data = UserInfo { sub: who.entity.id.clone(), claims: json!({}) };
     match scope::claims_of(table, &scopes, &who.subject, ctx.agreed_ms / MS_PER_S) {
-        Ok(found) => claims::merge(&mut data, found),
+        Ok(found) => claims::merge(&mut data.claims, found),
         Err(refusal) => return Ok(refusal.answer()),
     }
-    Ok(Reply::json(&data).into())
+    Ok(Reply::of(&data).into())
 }

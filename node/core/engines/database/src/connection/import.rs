@@ -3,10 +3,12 @@
 use conclave_credentials::{named, username};
 use conclave_kernel::backend::importable::{Importable, record_state};
 use conclave_kernel::hold::Hold;
-use conclave_kernel::{Context, Error, Mount, fields, stored};
+use conclave_kernel::{Context, Error, Mount, stored};
 use conclave_proto::log::Txn;
+use conclave_schema::lenient;
 use serde_json::{Map, Value};
 
+use super::request::Plugin;
 use super::{AREA, Connection, DETAILS, OTHER_LOGINS, check_key_file, configured, load};
 use crate::dialect::{self, Details};
 use crate::record_key;
@@ -23,7 +25,7 @@ fn plan(ctx: &mut Context<'_>, mount: &Mount, name: &str, body: &Map<String, Val
     named::check_name(name)?;
     let (revision, present) =
         load(ctx, mount.uuid(), name)?.map(|found| (found.revision, found.value)).unzip();
-    let own = dialect::of(&fields::text(body, "plugin_name")?.unwrap_or_default())?.details();
+    let own = dialect::of(&Plugin::parse(body)?.plugin_name)?.details();
     let mut settings = body.clone();
     settings.remove("next_password");
     // Vault stores any field that it is sent, such as Terraform's `backend`. The importer names those that are dropped.
@@ -32,7 +34,7 @@ fn plan(ctx: &mut Context<'_>, mount: &Mount, name: &str, body: &Map<String, Val
     }
     let emptied = present.clone().map(|present| Connection { details: Details::default(), ..present });
     let mut connection = configured(ctx, name, emptied, &settings)?;
-    connection.next_password = fields::text(body, "next_password")?.unwrap_or_default();
+    connection.next_password = lenient::text(body, "next_password")?.unwrap_or_default();
     (connection.is_password_given, connection.password_ms) = (false, 0);
     if let Some(present) = present.filter(|present| present.username() == connection.username()) {
         let is_rotated_here = !present.is_password_given && present.password_ms > 0;

@@ -6,6 +6,7 @@ use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack, Source, fing
 use conclave_kernel::restore::{Difference, Outcome};
 use conclave_kernel::{Context, Error, MountTable};
 use conclave_proto::log::Txn;
+use conclave_schema::Encode;
 
 use super::{AREA, Connection, SECRET, check_key_file};
 
@@ -48,7 +49,7 @@ impl Connection {
 
 fn object(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
     let mut connection: Connection = source.parse()?;
-    let object = Object::new("connection", connection.path(), &connection, connection.shown());
+    let object = Object::new("connection", connection.path(), &connection, connection.shown().to_json());
     let rotated_password = connection
         .may_have_rotated()
         .then(|| fingerprint(&(connection.password().as_str(), &connection.next_password)));

@@ -1,6 +1,7 @@
 //! `connection_details`: the settings that a dialect interprets.
 
-use conclave_kernel::{Error, fields};
+use conclave_kernel::Error;
+use conclave_schema::lenient;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -17,7 +18,7 @@ pub struct Details(pub Map<String, Value>);
 impl Details {
     /// Empty, if it is not set.
     pub fn text(&self, name: &str) -> String {
-        self.0.get(name).and_then(fields::text_of).unwrap_or_default()
+        self.0.get(name).and_then(lenient::text_of).unwrap_or_default()
     }
 
     /// As [`Details::text`], of one that may be given as an object as well.
@@ -28,12 +29,11 @@ impl Details {
     /// # Errors
     /// [`Error::Invalid`]: it is no number, or negative.
     pub fn number(&self, name: &str) -> Result<Option<u64>, Error> {
-        let number = fields::integer(&self.0, name)?.filter(|number| *number != 0);
-        number.map(|number| fields::not_negative(name, number)).transpose()
+        Ok(lenient::unsigned(&self.0, name)?.filter(|number| *number != 0))
     }
 
     pub fn is_on(&self, name: &str) -> Result<bool, Error> {
-        Ok(fields::boolean(&self.0, name)?.unwrap_or(false))
+        Ok(lenient::boolean(&self.0, name)?.unwrap_or(false))
     }
 
     /// `connection_url` with username and password filled in.

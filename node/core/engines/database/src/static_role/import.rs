@@ -3,11 +3,13 @@
 use conclave_credentials::{followers, named};
 use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::hold::Hold;
-use conclave_kernel::{Context, Error, Mount, Stored, fields};
+use conclave_kernel::{Context, Error, Mount, Stored};
 use conclave_proto::log::Txn;
+use conclave_schema::{Encode, Request};
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
+use super::api::StaticRoleRequest;
 use super::{StaticRole, checked_connection, configure, load, put, rotation};
 use crate::connection::Account;
 use crate::role;
@@ -20,36 +22,61 @@ pub const ROW: Importable = Importable {
     writes: &["static-roles/{name}"],
     state: Some(|ctx, mount, name| {
         let role = load(ctx, mount.uuid(), name)?.map(|found| found.value);
-        Ok(role.map(|role| json!([role.settings(), role.current, role.rotation.next, role.rotated_ms])))
+        Ok(role.map(|role| {
+            json!([role.settings().to_json(), role.current, role.rotation.next, role.rotated_ms])
+        }))
     }),
     plan,
 };
 
+#[derive(Request)]
+struct ImportedRole {
+    #[api(bytes_max = SECRET_BYTES_MAX)]
+    db_name: String,
+    #[api(bytes_max = SECRET_BYTES_MAX)]
+    username: String,
+    #[api(time)]
+    last_vault_rotation: Option<u64>,
+}
+
+/// Read only if the other server's password still holds.
+#[derive(Request)]
+struct ImportedPassword {
+    #[api(bytes_max = SECRET_BYTES_MAX)]
+    password: Zeroizing<String>,
+    #[api(bytes_max = SECRET_BYTES_MAX)]
+    next_password: Zeroizing<String>,
+    #[api(time)]
+    next_vault_rotation: Option<u64>,
+}
+
 /// `body` is as for a write. Its `next_password` is that of an unfinished rotation, which goes on when the hold ends.
 fn plan(ctx: &mut Context<'_>, mount: &Mount, name: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
     named::check_name(name)?;
-    let (uuid, mut txn) = (mount.uuid(), role::require_free(ctx, mount, role::AREA, name)?);
+    let uuid = mount.uuid();
+    let mut txn = role::require_free(ctx, mount, role::AREA, name)?;
     let (revision, mut role) =
         load(ctx, uuid, name)?.map(|found| (found.revision, found.value)).unwrap_or_default();
     role.rotation.clear_failure(ctx.barrier, &mut txn, uuid, name);
     role.verification.clear_failure(ctx.barrier, &mut txn, uuid, name);
-    let text = |field| fields::bounded_text(body, field, SECRET_BYTES_MAX);
-    if role.db_name != text("db_name")? || role.username != text("username")? {
+    let imported = ImportedRole::parse(body)?;
+    if role.db_name != imported.db_name || role.username != imported.username {
         role = StaticRole { due_ms: role.due_ms, ..StaticRole::default() };
     }
-    configure(&mut role, body)?;
+    let given = StaticRoleRequest::parse(body)?;
+    configure(&mut role, &given, body)?;
     checked_connection(ctx, mount, name, &role)?;
-    let last_ms = fields::moment_ms(body, "last_vault_rotation")?;
+    let last_ms = imported.last_vault_rotation;
     let mut next_ms = None;
     // Otherwise this cluster has set a password since, and the other server's has ended.
     if role.rotation.attempted_ms <= last_ms.unwrap_or_default() {
-        let account =
-            |password| Account { username: role.username.clone(), password: Zeroizing::new(password) };
-        role.current = Some(account(text("password")?));
-        role.rotation.next = Some(text("next_password")?).filter(|next| !next.is_empty()).map(account);
+        let imported = ImportedPassword::parse(body)?;
+        let account = |password| Account { username: role.username.clone(), password };
+        role.current = Some(account(imported.password));
+        role.rotation.next = Some(imported.next_password).filter(|next| !next.is_empty()).map(account);
         role.rotated_ms = Vec::from_iter(last_ms);
-        role.skips_import_rotation = fields::boolean(body, "skip_import_rotation")? == Some(true);
-        next_ms = fields::moment_ms(body, "next_vault_rotation")?;
+        role.skips_import_rotation = given.skip_import_rotation.get()? == Some(true);
+        next_ms = imported.next_vault_rotation;
         followers::wake(ctx, &mut txn, uuid, name)?;
     }
     // A time that has passed stays, so that the rotation keeps to its window.

@@ -2,6 +2,7 @@
 //!
 //! `static-creds/NAME` returns the current password; `rotation.rs` replaces it.
 
+pub mod api;
 pub mod event;
 pub mod import;
 pub mod object;
@@ -15,18 +16,16 @@ use conclave_credentials::{followers, named};
 use conclave_kernel::backend::StaticCredentials;
 use conclave_kernel::failing::{self, Work};
 use conclave_kernel::time::agreed_time_text;
-use conclave_kernel::{
-    Context, Error, Mount, Plan, PlanOutcome, Query, Reply, Request, Stored, due, fields, stored,
-};
+use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Query, Reply, Request, Stored, due, stored};
 use conclave_proto::log::Txn;
+use conclave_schema::input::bounded;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-use zeroize::Zeroizing;
 
+use self::api::{LastRotation, Settings, StaticAccount, StaticRoleRequest, StaticRoleResponse};
 use self::verification::Verification;
 use crate::connection::{self, Account, Connection};
 use crate::credential::Credential;
-use crate::statement::statements;
 use crate::{record_key, role};
 
 pub const AREA: &str = role::STATIC_AREA;
@@ -122,36 +121,27 @@ impl StaticRole {
     }
 
     /// What requests have set, as a read shows it.
-    fn settings(&self) -> Map<String, Value> {
-        let mut data = Map::new();
-        data.insert("db_name".to_owned(), json!(self.db_name));
-        data.insert("username".to_owned(), json!(self.username));
-        data.insert("rotation_statements".to_owned(), json!(self.rotation_statements));
-        self.schedule.describe(&mut data);
-        self.credential.describe(&mut data);
-        self.verification.describe(&mut data);
-        if !self.alternate_username.is_empty() {
-            data.insert("alternate_username".to_owned(), json!(self.alternate_username));
-            data.insert("grace_period".to_owned(), json!(self.grace_period_s));
+    fn settings(&self) -> Settings {
+        Settings {
+            db_name: self.db_name.clone(),
+            username: self.username.clone(),
+            alternate_username: self.alternate_username.clone(),
+            grace_period: (!self.alternate_username.is_empty()).then_some(self.grace_period_s),
+            rotation_statements: self.rotation_statements.clone(),
+            schedule: self.schedule.to_response(),
+            credential: self.credential.settings(),
+            verify_password: self.verification.is_off.then_some(false),
+            verification_period: self.verification.period_s,
+            paused: self.is_paused,
+            skip_import_rotation: self.skips_import_rotation,
+            confirmed_by_consumers: self.confirmed_by_consumers,
         }
-        let flags = [
-            ("paused", self.is_paused),
-            ("skip_import_rotation", self.skips_import_rotation),
-            ("confirmed_by_consumers", self.confirmed_by_consumers),
-        ];
-        data.extend(
-            flags.into_iter().filter(|(_, is_on)| *is_on).map(|(name, _)| (name.to_owned(), json!(true))),
-        );
-        data
     }
 
-    fn describe_schedule(&self, ctx: &Context<'_>, data: &mut Map<String, Value>) {
-        self.schedule.describe(data);
-        if let Some(at_ms) = self.rotated_ms.last() {
-            data.insert("last_vault_rotation".to_owned(), json!(agreed_time_text(ctx, *at_ms)));
-        }
-        if self.confirmed_by_consumers {
-            data.insert("version".to_owned(), json!(self.version()));
+    fn last_rotation(&self, ctx: &Context<'_>) -> LastRotation {
+        LastRotation {
+            last_vault_rotation: self.rotated_ms.last().map(|at_ms| agreed_time_text(ctx, *at_ms)),
+            version: self.confirmed_by_consumers.then(|| self.version()),
         }
     }
 }
@@ -170,24 +160,17 @@ pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Err
 
 pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
     let role = load(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?.value;
-    let mut data = role.settings();
-    data.insert("next_rotation".to_owned(), json!(agreed_time_text(ctx, role.rotation.planned_ms)));
-    data.insert(
-        "rotations".to_owned(),
-        role.rotated_ms.iter().map(|at_ms| agreed_time_text(ctx, *at_ms)).collect(),
-    );
-    role.describe_schedule(ctx, &mut data);
-    if role.confirmed_by_consumers {
-        data.insert("consumers".to_owned(), role.rotation.consumers.to_json());
-    }
-    if let Some(failure) = &role.verification.failure {
-        data.insert("password_failure".to_owned(), json!(failure.message));
-    }
-    if let Some(failure) = &role.rotation.failure {
-        data.insert("failure".to_owned(), json!(failure.message));
-        data.insert("failures".to_owned(), json!(failure.times));
-    }
-    Ok(Reply::json(&Value::Object(data)).into())
+    let data = StaticRoleResponse {
+        settings: role.settings(),
+        last_rotation: role.last_rotation(ctx),
+        next_rotation: agreed_time_text(ctx, role.rotation.planned_ms),
+        rotations: role.rotated_ms.iter().map(|at_ms| agreed_time_text(ctx, *at_ms)).collect(),
+        consumers: role.confirmed_by_consumers.then(|| role.rotation.consumers.versions()),
+        password_failure: role.verification.failure.map(|failure| failure.message),
+        failures: role.rotation.failure.as_ref().map(|failure| failure.times),
+        failure: role.rotation.failure.map(|failure| failure.message),
+    };
+    Ok(Reply::of(&data).into())
 }
 
 /// The current username and password.
@@ -198,13 +181,15 @@ pub fn read_credentials(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<
     let role = found.value;
     let current = role.account(name)?;
     connection::for_role(ctx, mount, &role.db_name, name)?;
-    let mut data = Map::new();
-    role.describe_schedule(ctx, &mut data);
-    data.insert("username".to_owned(), json!(current.username));
-    data.insert(role.credential.name().to_owned(), json!(current.password.as_str()));
     let left_ms = role.rotation.planned_ms.saturating_sub(ctx.now_ms);
-    data.insert("ttl".to_owned(), json!(left_ms.div_ceil(MS_PER_S)));
-    Ok(Reply::json(&Value::Object(data)).into())
+    let data = StaticAccount {
+        username: current.username.clone(),
+        secrets: role.credential.secrets(current.password.clone()),
+        ttl: left_ms.div_ceil(MS_PER_S),
+        schedule: role.schedule.to_response(),
+        last_rotation: role.last_rotation(ctx),
+    };
+    Ok(Reply::of(&data).into())
 }
 
 /// Creates a role, and gives its user a first password of the cluster's unless that is to be skipped; or changes the settings of one.
@@ -222,7 +207,8 @@ pub fn write(
     let before = load(ctx, mount.uuid(), name)?;
     let revision = before.as_ref().map_or(0, |before| before.revision);
     let mut role = before.map(|before| before.value).unwrap_or_default();
-    configure(&mut role, request.body)?;
+    let given = StaticRoleRequest::parse(request.body)?;
+    configure(&mut role, &given, request.body)?;
     role.plan_rotation(ctx)?;
     let connection = checked_connection(ctx, mount, name, &role)?;
     if !verification::is_on(&role) {
@@ -231,7 +217,7 @@ pub fn write(
     role.verification.plan(ctx.now_ms);
     if revision == 0 {
         role.verification.is_required = true;
-        let skips = fields::boolean(request.body, "skip_import_rotation")?;
+        let skips = given.skip_import_rotation.get()?;
         role.skips_import_rotation = skips.unwrap_or(connection.skips_import_rotation);
     }
     if role.current.is_none() && !role.skips_import_rotation {
@@ -239,7 +225,7 @@ pub fn write(
         return rotation::begin_for_request(ctx, mount, name, stored, txn);
     }
     let mut reply = Reply::no_content();
-    let password = Zeroizing::new(fields::bounded_text(request.body, "password", PASSWORD_BYTES_MAX)?);
+    let password = bounded(given.password.get()?, "password", PASSWORD_BYTES_MAX)?;
     let is_news = role.current.as_ref().is_none_or(|now| !password.is_empty() && now.password != password);
     if is_news && role.lacks_first_rotation() {
         if !password.is_empty() && !matches!(role.credential, Credential::Password { .. }) {
@@ -279,9 +265,13 @@ fn checked_connection(
 }
 
 /// Takes the settings from a request; what it leaves out stays.
-fn configure(role: &mut StaticRole, body: &Map<String, Value>) -> Result<(), Error> {
+fn configure(
+    role: &mut StaticRole,
+    given: &StaticRoleRequest,
+    body: &Map<String, Value>,
+) -> Result<(), Error> {
     let is_new = role.username.is_empty();
-    if let Some(db_name) = fields::text(body, "db_name")? {
+    if let Some(db_name) = given.db_name.clone() {
         if !is_new && db_name != role.db_name {
             return Err(Error::invalid("cannot update the database of a static account"));
         }
@@ -290,14 +280,15 @@ fn configure(role: &mut StaticRole, body: &Map<String, Value>) -> Result<(), Err
     if role.db_name.is_empty() {
         return Err(Error::invalid("database name is a required field"));
     }
-    for (field, kept) in
-        [("username", &mut role.username), ("alternate_username", &mut role.alternate_username)]
-    {
-        match fields::text(body, field)? {
-            Some(given) if !is_new && given != *kept => {
+    for (field, given, kept) in [
+        ("username", &given.username, &mut role.username),
+        ("alternate_username", &given.alternate_username, &mut role.alternate_username),
+    ] {
+        match given {
+            Some(given) if !is_new && given != kept => {
                 return Err(Error::invalid(format!("cannot update static account {field}")));
             }
-            Some(given) => *kept = given,
+            Some(given) => kept.clone_from(given),
             None => {}
         }
     }
@@ -307,30 +298,28 @@ fn configure(role: &mut StaticRole, body: &Map<String, Value>) -> Result<(), Err
     if role.username == role.alternate_username {
         return Err(Error::invalid("alternate_username must be another user"));
     }
-    role.schedule.configure(body, is_new)?;
+    role.schedule.update(&given.schedule, is_new)?;
+    // To name a schedule ends the pause, even as `null`.
     role.is_paused &= !body.contains_key("rotation_period") && !body.contains_key("rotation_schedule");
     if let Schedule::Period { seconds } = role.schedule
         && seconds < PERIOD_S_MIN
     {
         return Err(Error::invalid(format!("rotation_period must be {PERIOD_S_MIN} seconds or more")));
     }
-    if let Some(given) = statements(body, "rotation_statements")? {
-        role.rotation_statements = given;
+    if let Some(statements) = &given.rotation_statements {
+        role.rotation_statements.clone_from(statements);
     }
-    if let Some(grace_s) = fields::seconds(body, "grace_period")? {
-        role.grace_period_s = grace_s;
-    }
-    if let Some(confirmed) = fields::boolean(body, "confirmed_by_consumers")? {
-        role.confirmed_by_consumers = confirmed;
-    }
+    role.grace_period_s = given.schedule.grace_period.unwrap_or(role.grace_period_s);
+    role.confirmed_by_consumers =
+        given.schedule.confirmed_by_consumers.unwrap_or(role.confirmed_by_consumers);
     if role.confirmed_by_consumers && role.alternate_username.is_empty() {
         return Err(Error::invalid(
             "confirmed_by_consumers needs an alternate_username: one user has one password",
         ));
     }
-    role.verification.configure(body)?;
+    role.verification.configure(given)?;
     let before = role.credential.name();
-    role.credential.configure(body)?;
+    role.credential.configure(&given.credential_type, given.credential_config.clone())?;
     if !is_new && role.credential.name() != before {
         return Err(Error::invalid("credential_type cannot be changed: make another static role"));
     }

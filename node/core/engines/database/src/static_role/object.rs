@@ -5,6 +5,7 @@ use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack, Source};
 use conclave_kernel::restore::{Difference, Outcome};
 use conclave_kernel::{Context, Error, Stored, stored};
 use conclave_proto::log::Txn;
+use conclave_schema::Encode;
 
 use super::{AREA, StaticRole, checked_connection, load, put, rotation};
 use crate::{connection, record_key, role};
@@ -30,7 +31,8 @@ fn object(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
     if role.current.is_none() {
         return Ok(Vec::new());
     }
-    let object = Object::new("static role", format!("{AREA}/{}", source.name()), &role, role.settings());
+    let object =
+        Object::new("static role", format!("{AREA}/{}", source.name()), &role, role.settings().to_json());
     let object = object.requiring(format!("{}/{}", connection::AREA, role.db_name));
     Ok(vec![object.with_password(&role.with_passwords_of(&StaticRole::default()))])
 }
@@ -64,7 +66,7 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
         }
         Some(restored) if restored.has_same_users(&present) => {
             let mut role = restored.clone().with_passwords_of(&present);
-            if role.settings() != present.settings() {
+            if role.settings().to_json() != present.settings().to_json() {
                 role.plan_rotation(ctx)?;
             }
             role

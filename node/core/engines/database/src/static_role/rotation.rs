@@ -10,7 +10,7 @@
 //! earlier attempt can still take effect.
 
 use conclave_credentials::consumers::{Consumers, Report};
-use conclave_credentials::{followers, password, records};
+use conclave_credentials::{followers, memo, password, records};
 use conclave_kernel::backend::NextRotation;
 use conclave_kernel::due::{Entry, Item, Step};
 use conclave_kernel::external_change::{CHANGE_MS_MAX, ChangeResult, ExternalChange};
@@ -21,7 +21,6 @@ use conclave_kernel::{
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use zeroize::Zeroizing;
 
 use crate::NAME;
 use crate::connection::{self, Account, Connection};
@@ -157,8 +156,7 @@ fn change(
         }
     };
     change.secrets.push(account.password.clone());
-    change.memo =
-        Zeroizing::new(serde_json::to_vec(&Memo { work, account }).expect("texts always become JSON"));
+    change.memo = memo::encode(&Memo { work, account });
     Ok(Box::new(change))
 }
 
@@ -313,7 +311,7 @@ fn advance(
     mut found: Stored<StaticRole>,
     changed: &ChangeResult,
 ) -> Result<(Step, Result<(), String>), Error> {
-    let Memo { work, account } = serde_json::from_slice(&changed.memo).map_err(|_| stored::unknown())?;
+    let Memo { work, account } = memo::decode(changed)?;
     let role = &mut found.value;
     let is_same = |other: &&Account| *other.password == *account.password;
     let concerned = match work {

@@ -10,13 +10,13 @@ use std::ops::ControlFlow;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::failing::{self, Failure, Work};
 use conclave_kernel::scan::scan;
-use conclave_kernel::{Barrier, Context, Error, Mount, Stored, fields, hold, stored};
+use conclave_kernel::{Barrier, Context, Error, Mount, Stored, hold, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
 
 use crate::credential::Credential;
 use crate::record_key;
+use crate::static_role::api::StaticRoleRequest;
 use crate::static_role::{self, StaticRole, rotation};
 
 /// Between two logins, in seconds: unless a role says otherwise, and at least.
@@ -34,9 +34,9 @@ const PLANNED: &str = "planned";
 #[serde(default)]
 pub struct Verification {
     /// The user cannot log in from the cluster's nodes: the database's word must do.
-    is_off: bool,
+    pub is_off: bool,
     /// 0: the default.
-    period_s: u64,
+    pub period_s: u64,
     /// The user is known to be able to log in from there, or was created with that promise. Earlier releases did not ask for it.
     pub is_required: bool,
     /// A promotion may have lost a rotation, and no login was tried since.
@@ -50,11 +50,11 @@ pub struct Verification {
 
 impl Verification {
     /// Takes the settings from a request; what it leaves out stays.
-    pub fn configure(&mut self, body: &Map<String, Value>) -> Result<(), Error> {
-        if let Some(verifies) = fields::boolean(body, "verify_password")? {
+    pub fn configure(&mut self, given: &StaticRoleRequest) -> Result<(), Error> {
+        if let Some(verifies) = given.verify_password {
             self.is_off = !verifies;
         }
-        match fields::seconds(body, "verification_period")? {
+        match given.verification_period {
             Some(1..PERIOD_S_MIN) => {
                 return Err(Error::invalid(format!(
                     "verification_period must be {PERIOD_S_MIN} seconds or more"
@@ -64,16 +64,6 @@ impl Verification {
             None => {}
         }
         Ok(())
-    }
-
-    /// Adds to an answer what is not as usual.
-    pub fn describe(&self, data: &mut Map<String, Value>) {
-        if self.is_off {
-            data.insert("verify_password".to_owned(), json!(false));
-        }
-        if self.period_s > 0 {
-            data.insert("verification_period".to_owned(), json!(self.period_s));
-        }
     }
 
     /// Plans the next login, unless one is planned for an earlier time to come.

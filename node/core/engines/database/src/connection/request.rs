@@ -1,0 +1,82 @@
+//! The fields of `config/NAME`. The database's own details are only described here: they are stored as they were given, for its dialect.
+
+use conclave_schema::field::{Field, Groups, boolean, choice, duration, integer, object, secret, text};
+use conclave_schema::{Deferred, Request};
+
+use crate::statement::statements;
+
+pub const FIELDS: Groups = &[
+    Plugin::FIELDS,
+    LOGIN_DETAILS,
+    Usage::FIELDS,
+    USERNAME_TEMPLATE,
+    PasswordSettings::FIELDS,
+    OTHER_DETAILS,
+];
+
+pub const PLUGINS: &str = "postgresql-database-plugin mysql-database-plugin mysql-aurora-database-plugin \
+    mysql-rds-database-plugin mysql-legacy-database-plugin mongodb-database-plugin redis-database-plugin \
+    valkey-database-plugin";
+
+#[derive(Request)]
+pub struct Plugin {
+    /// The kind of database. A new connection needs it, and keeps it.
+    #[api(choice = PLUGINS)]
+    pub plugin_name: String,
+}
+
+#[derive(Request)]
+pub struct Usage {
+    /// Roles that may use this connection, as globs.
+    pub allowed_roles: Option<Vec<String>>,
+    /// Log in before the settings are stored. Default: true.
+    pub verify_connection: Deferred<Option<bool>>,
+}
+
+#[derive(Request)]
+pub struct PasswordSettings {
+    /// The password policy for new passwords.
+    pub password_policy: Option<String>,
+    /// How `rotate-root` sets the password. Default: the usual way.
+    #[api(with = statements)]
+    pub root_rotation_statements: Option<Vec<String>>,
+    /// The same, under the name that a read shows.
+    #[api(with = statements)]
+    pub root_credentials_rotate_statements: Option<Vec<String>>,
+    /// The default of `skip_import_rotation` for static roles.
+    pub skip_static_role_import_rotation: Option<bool>,
+    #[api(hidden)]
+    pub disable_automated_rotation: bool,
+}
+
+const LOGIN_DETAILS: &[Field] = &[
+    text("connection_url", "Where the database is. `{{username}}` and `{{password}}` are filled in."),
+    text("username", "The user that the cluster logs in as."),
+    secret("password", "The password of that user."),
+];
+
+const USERNAME_TEMPLATE: &[Field] = &[text("username_template", "Template for the names of new users.")];
+
+const OTHER_DETAILS: &[Field] = &[
+    integer("max_open_connections", "Connections at a time, up to 100. Default: 4."),
+    duration("max_connection_lifetime", "How long one connection is reused. Default: no limit."),
+    boolean("disable_escaping", "Put username and password into the URL without percent-encoding."),
+    text("tls_ca", "Not for Redis: authorities of the server's certificate, in PEM."),
+    text("tls_certificate", "PostgreSQL: the client's certificate, in PEM."),
+    secret("private_key", "PostgreSQL: the key of that certificate, in PEM."),
+    choice(
+        "password_authentication",
+        "password scram-sha-256",
+        "PostgreSQL: whether new passwords are sent as they are, or hashed. Default: `password`.",
+    ),
+    secret("tls_certificate_key", "MySQL, MongoDB: the client's certificate and its key, in PEM."),
+    text("tls_server_name", "MySQL: the name that the server's certificate must have."),
+    boolean("tls_skip_verify", "MySQL: accept any certificate of the server."),
+    text("write_concern", "MongoDB: JSON text with `wmode`, `w`, `wtimeout` or `j`."),
+    text("host", "Redis: the host, in place of `connection_url`."),
+    integer("port", "Redis: the port. Default: 6379."),
+    boolean("tls", "Redis: connect with TLS."),
+    boolean("insecure_tls", "Redis: accept any certificate of the server."),
+    text("ca_cert", "Redis: authorities of the server's certificate, in PEM."),
+    object("connection_details", "The database's own settings in one object, as a read shows them."),
+];

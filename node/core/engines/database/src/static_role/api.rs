@@ -1,0 +1,115 @@
+//! The requests and responses of static roles.
+
+use std::collections::BTreeMap;
+
+use conclave_api::rotation::{RotationSchedule, ScheduleRequest};
+use conclave_credentials::dynamic_user::Secrets;
+use conclave_schema::{Deferred, Request, Response};
+use zeroize::Zeroizing;
+
+use crate::credential::CredentialSettings;
+use crate::statement::statements;
+
+#[derive(Request)]
+#[api(ignored = "name self_managed_password rotation_policy disable_automated_rotation")]
+pub struct StaticRoleRequest {
+    /// The connection. A new role needs it, and keeps it.
+    pub db_name: Option<String>,
+    /// The user in the database. A new role needs it, and keeps it.
+    pub username: Option<String>,
+    /// A second user who takes turns with the first, for a grace period.
+    pub alternate_username: Option<String>,
+    /// A new role leaves the password as it is. Default: the connection's.
+    pub skip_import_rotation: Deferred<Option<bool>>,
+    /// The user's present password, if that first rotation is skipped.
+    pub password: Deferred<Zeroizing<String>>,
+    /// How the password is set. Default: the usual way.
+    #[api(with = statements)]
+    pub rotation_statements: Option<Vec<String>>,
+    /// What is rotated. Default: `password`.
+    #[api(choice = "password rsa_private_key")]
+    pub credential_type: String,
+    /// For passwords `password_policy`; for keys `key_bits`.
+    pub credential_config: Option<BTreeMap<String, String>>,
+    /// Log in as the user to see that the password works. Default: true.
+    pub verify_password: Option<bool>,
+    /// Time between such logins, at least 5s. Default: 5m.
+    #[api(duration)]
+    pub verification_period: Option<u64>,
+    #[api(flatten)]
+    pub schedule: ScheduleRequest,
+}
+
+/// What requests have set.
+#[derive(Response)]
+pub struct Settings {
+    pub db_name: String,
+    pub username: String,
+    #[api(omit_empty)]
+    pub alternate_username: String,
+    /// In seconds. Only with `alternate_username`.
+    #[api(omit_empty)]
+    pub grace_period: Option<u64>,
+    pub rotation_statements: Vec<String>,
+    #[api(flatten)]
+    pub schedule: RotationSchedule,
+    #[api(flatten)]
+    pub credential: CredentialSettings,
+    /// Left out if it is true.
+    #[api(omit_empty)]
+    pub verify_password: Option<bool>,
+    /// In seconds.
+    #[api(omit_empty)]
+    pub verification_period: u64,
+    #[api(omit_empty)]
+    pub paused: bool,
+    #[api(omit_empty)]
+    pub skip_import_rotation: bool,
+    #[api(omit_empty)]
+    pub confirmed_by_consumers: bool,
+}
+
+#[derive(Response)]
+pub struct LastRotation {
+    #[api(omit_empty)]
+    pub last_vault_rotation: Option<String>,
+    /// With `confirmed_by_consumers`: what consumers report for the present password.
+    #[api(omit_empty)]
+    pub version: Option<u64>,
+}
+
+#[derive(Response)]
+pub struct StaticRoleResponse {
+    #[api(flatten)]
+    pub settings: Settings,
+    #[api(flatten)]
+    pub last_rotation: LastRotation,
+    pub next_rotation: String,
+    /// The times of the latest rotations, newest last.
+    pub rotations: Vec<String>,
+    /// The version that each consumer has.
+    #[api(omit_empty)]
+    pub consumers: Option<BTreeMap<String, u64>>,
+    /// Why the database refuses the present password.
+    #[api(omit_empty)]
+    pub password_failure: Option<String>,
+    /// Why the rotation fails.
+    #[api(omit_empty)]
+    pub failure: Option<String>,
+    /// How often it has failed.
+    #[api(omit_empty)]
+    pub failures: Option<u32>,
+}
+
+#[derive(Response)]
+pub struct StaticAccount {
+    pub username: String,
+    #[api(flatten)]
+    pub secrets: Secrets,
+    /// Seconds until the next rotation.
+    pub ttl: u64,
+    #[api(flatten)]
+    pub schedule: RotationSchedule,
+    #[api(flatten)]
+    pub last_rotation: LastRotation,
+}
