@@ -12,7 +12,7 @@ use conclave_kernel::paging::{self, Page};
 use conclave_kernel::{Context, Error, Operation, Plan, Reply, Request, fields};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
-use serde_json::json;
+use conclave_schema::list::Keys;
 
 /// For the API's description: the cubbyhole is no engine, since its handlers need the caller's token.
 pub const PATTERN: &str = "cubbyhole/{path}";
@@ -124,7 +124,7 @@ fn list(ctx: &Context<'_>, owner: &Identified, request: &Request<'_>) -> Result<
     let below = found.value.entries.keys().filter_map(|path| path.strip_prefix(&prefix));
     let names: BTreeSet<&str> = below.filter_map(|rest| rest.split_inclusive('/').next()).collect();
     let names = paging::page(names.into_iter().map(str::to_owned).collect(), request.query)?;
-    let mut reply = Reply::json(&json!({ "keys": names }));
+    let mut reply = Reply::of(&Keys { keys: names });
     reply.warnings = fields::unknown_warning(request.query.names(), &Page::PARAMETERS);
     Ok(reply.into())
 }

@@ -5,14 +5,17 @@ mod summary;
 mod vault;
 mod versions;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use conclave_api::system::{MountInfo, VisibleMounts};
 use conclave_client::{Client, Environment, Request};
 use conclave_import::send;
 use conclave_proto::path::SecretPath;
+use conclave_schema::Response;
+use conclave_schema::list::Keys;
 use conclave_toolkit::failure::Failure;
-use conclave_toolkit::json::object;
 use conclave_toolkit::mount::{Kind, Location};
 use futures::stream::{self, StreamExt as _};
 use serde_json::Value;
@@ -20,8 +23,7 @@ use serde_json::Value;
 use self::files::Files;
 use self::summary::{Outcome, Summary};
 use self::vault::Vault;
-use crate::command::common::pages::items;
-use crate::command::kv::delete::names;
+use crate::command::common::folders::names;
 use crate::output::{Format, Report};
 use crate::session::Session;
 
@@ -88,9 +90,10 @@ pub async fn run(args: Export, session: &Session) -> Result<Report, Failure> {
         // With the visible ones, a part would pass for everything.
         let hint = "To export everything, the token must read sys/mounts. Name a part with -only.";
         let answer = client.send(Request::get("sys/mounts")).await;
-        answer.map_err(|error| Failure::with_permission_hint(error, hint))?.data().clone()
+        let answer = answer.map_err(|error| Failure::with_permission_hint(error, hint))?;
+        BTreeMap::from_json(answer.data())?
     } else {
-        client.send(Request::get(VISIBLE_MOUNTS)).await?.data()["secret"].clone()
+        VisibleMounts::from_json(client.send(Request::get(VISIBLE_MOUNTS)).await?.data())?.secret
     };
     let (shown, target) = match args {
         Export::Files { to, .. } => (to.display().to_string(), Target::Files(Files::new(to, is_dry_run)?)),
@@ -154,7 +157,7 @@ async fn read(client: &Client, request: Request) -> Result<Option<Value>, Failur
 }
 
 impl Exporter {
-    async fn all_at(&mut self, selected: &str, mounts: &Value) -> Result<(), Failure> {
+    async fn all_at(&mut self, selected: &str, mounts: &BTreeMap<String, MountInfo>) -> Result<(), Failure> {
         let before = self.summary.found();
         for folder in ["sys/policies/acl", "sys/policies/password"] {
             let (Target::Vault(vault), Some(name)) = (&self.target, part_of(folder, selected)) else {
@@ -163,8 +166,8 @@ impl Exporter {
             let listed =
                 if name.is_empty() { read(&self.client, Request::list(folder)).await } else { Ok(None) };
             let listed = self.summary.or_left(folder, listed)?.flatten().unwrap_or_default();
-            let known = Vec::from_iter(items(&listed["keys"]).iter().filter_map(Value::as_str));
-            for name in known.iter().copied().chain([name]).filter(|name| !name.is_empty()) {
+            let known = Keys::from_json(&listed)?.keys;
+            for name in known.iter().map(String::as_str).chain([name]).filter(|name| !name.is_empty()) {
                 let path = format!("{folder}/{name}");
                 self.summary.record("policies", &path, vault.policy(&path).await)?;
             }
@@ -174,9 +177,9 @@ impl Exporter {
                 self.summary.note(note);
             }
         }
-        for (path, entry) in object(mounts) {
+        for (path, entry) in mounts {
             let Some(key) = part_of(path.trim_end_matches('/'), selected) else { continue };
-            match entry["type"].as_str().unwrap_or_default() {
+            match entry.r#type.as_str() {
                 "kv" | "generic" => self.mount(path, entry, key).await?,
                 "system" | "identity" | "cubbyhole" => {}
                 kind => self.summary.note(format!("{path}: only KV is exported, and this is {kind}")),
@@ -189,7 +192,7 @@ impl Exporter {
         Ok(())
     }
 
-    async fn mount(&mut self, path: &str, entry: &Value, key: &str) -> Result<(), Failure> {
+    async fn mount(&mut self, path: &str, entry: &MountInfo, key: &str) -> Result<(), Failure> {
         let mount = Location::find(&self.client, None, path).await;
         let Some(mount) = self.summary.or_left(path, mount)? else { return Ok(()) };
         let Some(mut keys) =

@@ -2,14 +2,19 @@
 
 use std::time::Duration;
 
+use conclave_api::policy::{AclPolicy, AclPolicyRequest};
+use conclave_api::system::{MountInfo, MountRequest, VisibleMounts};
 use conclave_client::{Client, Request};
 use conclave_import::send;
+use conclave_schema::Response;
+use conclave_schema::list::Keys;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::mount::{Kind, Location, Version};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::summary::Outcome;
 use super::{VISIBLE_MOUNTS, read};
+use crate::command::common::folders::kv_version;
 
 /// A new mount with versions refuses requests until it has prepared itself.
 const READY_PAUSE: Duration = Duration::from_millis(100);
@@ -84,11 +89,12 @@ impl Vault {
             return Ok(Outcome::Nothing);
         }
         let Some(policy) = read(&self.here, Request::get(path)).await? else { return Ok(Outcome::Nothing) };
-        let text = policy["policy"].as_str().unwrap_or_default();
-        if name == "default" && policy["modified"].is_null() {
+        // A password policy has its text under the same name.
+        let AclPolicy { policy: text, info } = &AclPolicy::from_json(&policy)?;
+        if name == "default" && info.modified.is_none() {
             return Ok(Outcome::Nothing);
         }
-        if !policy["expiration"].is_null() {
+        if info.expiration.is_some() {
             return Err(Failure::refused(
                 "it expires, which Vault would ignore: write it there if it is still needed",
             ));
@@ -98,8 +104,8 @@ impl Vault {
                 "it is in IAM's language: write it there with paths, above all if it denies",
             ));
         }
-        let mut outcome =
-            self.put(path, &json!({ "policy": text }), &|found| found["policy"] == text).await?;
+        let body = AclPolicyRequest { policy: Some(text.clone()) }.to_body();
+        let mut outcome = self.put(path, &body, &|found| found["policy"] == *text).await?;
         let has_ids = ["identity.entity.id", "identity.entity.aliases.", "identity.groups."];
         if let (Outcome::Written(notes), true) = (&mut outcome, has_ids.iter().any(|id| text.contains(id))) {
             notes.push("its templates may depend on IDs or accessors, which are different there".to_owned());
@@ -108,14 +114,13 @@ impl Vault {
     }
 
     /// A note that names them: one that was deleted here stays in force there.
-    pub async fn policies_only_there(&self, folder: &str, known: &[&str]) -> Option<String> {
+    pub async fn policies_only_there(&self, folder: &str, known: &[String]) -> Option<String> {
         let Ok(listed) = read(&self.there, Request::list(folder)).await else {
             return Some(format!(
                 "{folder}: it cannot be listed there, so look for policies that you have deleted here"
             ));
         };
-        let listed = listed?;
-        let names = listed["keys"].as_array()?.iter().filter_map(Value::as_str);
+        let names = Keys::from_json(&listed?).ok()?.keys.into_iter();
         let names = Vec::from_iter(names.filter(|name| !known.contains(name) && *name != "default-ceiling"))
             .join(", ");
         (!names.is_empty()).then(|| {
@@ -123,13 +128,15 @@ impl Vault {
         })
     }
 
-    pub async fn mount(&self, mount: &Location, entry: &Value) -> Result<Outcome, Failure> {
-        let (path, is_versioned) = (mount.shown(), mount.version() == Version::Two);
+    pub async fn mount(&self, mount: &Location, entry: &MountInfo) -> Result<Outcome, Failure> {
+        let path = mount.shown();
+        let is_versioned = mount.version() == Version::Two;
         let version = if is_versioned { "2" } else { "1" };
         let mounts = self.there.send(Request::get(VISIBLE_MOUNTS)).await?;
-        if let Some(found) = mounts.data()["secret"].get(format!("{path}/")) {
-            let is_kv = found["type"] == "kv" || found["type"] == "generic";
-            if is_kv && (found["options"]["version"] == "2") == is_versioned {
+        // The other mounts there may be of any plugin, so only this one is read.
+        if let Some(found) = VisibleMounts::<Value>::from_json(mounts.data())?.secret.get(&format!("{path}/"))
+        {
+            if kv_version(&MountInfo::from_json(found)?) == Some(mount.version()) {
                 return Ok(if is_versioned { self.compare_settings(&path).await } else { Outcome::Same });
             }
             return Err(Failure::refused(format!(
@@ -138,9 +145,13 @@ impl Vault {
         }
         let config_path = format!("{path}/config");
         let config = if is_versioned { read(&self.here, Request::get(&config_path)).await? } else { None };
-        let body =
-            json!({ "type": "kv", "description": entry["description"], "options": { "version": version } });
-        self.write(&format!("sys/mounts/{path}"), body).await?;
+        let request = MountRequest {
+            r#type: "kv".to_owned(),
+            description: entry.description.clone(),
+            options: [("version".to_owned(), version.to_owned())].into(),
+            ..MountRequest::default()
+        };
+        self.write(&format!("sys/mounts/{path}"), request.to_body()).await?;
         if let Some(config) = config.filter(|_| !self.is_dry_run).map(|config| members(&config, &SETTINGS)) {
             for _ in 0..READY_ATTEMPTS {
                 match self.there.send(Request::get(&config_path)).await {

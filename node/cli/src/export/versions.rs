@@ -1,7 +1,9 @@
 //! Exports a secret with versions. Vault takes one at a time and numbers them itself, so they are written in their order.
 
+use conclave_api::kv::{SecretMetadata, WriteOptions, WriteSecretRequest};
 use conclave_client::{Client, Request};
 use conclave_import::is_equal;
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::json::object;
 use conclave_toolkit::mount::{Kind, Location};
@@ -10,7 +12,6 @@ use serde_json::{Value, json};
 use super::read;
 use super::summary::Outcome;
 use super::vault::{SETTINGS, Vault, differs, members};
-use crate::command::common::pages::count;
 
 /// Keeping the numbers of more versions is not worth the writes.
 const REPLAYED_MAX: u64 = 10_000;
@@ -21,15 +22,20 @@ fn placeholder() -> Value {
 }
 
 /// Null if the version has no value.
-async fn fields(client: &Client, secret: &Location, metadata: &Value, number: u64) -> Result<Value, Failure> {
-    if metadata["versions"][number.to_string()].is_null() {
+async fn fields(
+    client: &Client,
+    secret: &Location,
+    metadata: &SecretMetadata,
+    number: u64,
+) -> Result<Value, Failure> {
+    if !metadata.versions.contains_key(&number.to_string()) {
         return Ok(Value::Null);
     }
     let request = Request::get(secret.path(Kind::Data)).query("version", number.to_string());
     match read(client, request).await {
         // The target of an old version may be gone for good.
         Err(failure)
-            if metadata["current_version"] != number && failure.to_string().contains("the reference ${") =>
+            if metadata.current_version != number && failure.to_string().contains("the reference ${") =>
         {
             Ok(Value::Null)
         }
@@ -49,10 +55,17 @@ fn settings(metadata: &Value) -> Value {
 impl Vault {
     pub async fn versioned(&self, secret: &Location) -> Result<Outcome, Failure> {
         let path = secret.path(Kind::Metadata);
-        let ours = read(&self.here, Request::get(&path)).await?.filter(|ours| ours["deleted_time"].is_null());
-        let Some(ours) = ours else { return Ok(Outcome::Nothing) };
-        let theirs = read(&self.there, Request::get(&path)).await?.unwrap_or_default();
-        let (current, written) = (count(&ours["current_version"]), count(&theirs["current_version"]));
+        let Some(our_json) = read(&self.here, Request::get(&path)).await? else {
+            return Ok(Outcome::Nothing);
+        };
+        let ours = SecretMetadata::from_json(&our_json)?;
+        if ours.deleted_time.is_some() {
+            return Ok(Outcome::Nothing);
+        }
+        let their_json = read(&self.there, Request::get(&path)).await?.unwrap_or_default();
+        let theirs = SecretMetadata::from_json(&their_json)?;
+        let current = ours.current_version;
+        let written = theirs.current_version;
         let value = fields(&self.here, secret, &ours, current).await?;
         let last = fields(&self.there, secret, &theirs, written).await?;
         let is_interrupted = last == placeholder() && written <= current;
@@ -62,14 +75,14 @@ impl Vault {
         if !is_behind && !has_value && !self.overwrites {
             return Err(differs("it"));
         }
-        let has_settings = settings(&theirs) == settings(&ours);
+        let has_settings = settings(&their_json) == settings(&our_json);
         if !is_behind && has_value && has_settings {
             return Ok(Outcome::Same);
         }
         // First, since they say how many versions are kept. If they are refused, the values are still written.
-        let settled = match (has_settings, theirs.is_null() || self.overwrites) {
+        let settled = match (has_settings, their_json.is_null() || self.overwrites) {
             (true, _) => Ok(()),
-            (false, true) => self.write(&path, settings(&ours)).await,
+            (false, true) => self.write(&path, settings(&our_json)).await,
             (false, false) => Err(differs("its metadata")),
         };
         let mut notes = losses(&ours);
@@ -79,10 +92,10 @@ impl Vault {
         if (is_behind || !has_value) && (written + 1..=written + REPLAYED_MAX).contains(&current) {
             for number in written + 1..=current {
                 let found = fields(&self.here, secret, &ours, number).await?;
-                let state = &ours["versions"][number.to_string()];
-                if found.is_null() && state["destroyed"] == false {
+                let state = ours.versions.get(&number.to_string()).map(|version| &version.state);
+                if let Some(state) = state.filter(|state| found.is_null() && !state.destroyed) {
                     let cause =
-                        if state["deletion_time"] == "" { "has a broken reference" } else { "is deleted" };
+                        if state.deletion_time.is_empty() { "has a broken reference" } else { "is deleted" };
                     notes.push(format!(
                         "version {number} {cause} and cannot be read, so it is destroyed there"
                     ));
@@ -100,8 +113,9 @@ impl Vault {
     /// Fails if another client has written there meanwhile.
     async fn add(&self, secret: &Location, number: u64, fields: &Value) -> Result<(), Failure> {
         let data = if fields.is_null() { placeholder() } else { fields.clone() };
-        self.write(&secret.path(Kind::Data), json!({ "data": data, "options": { "cas": number - 1 } }))
-            .await?;
+        let request =
+            WriteSecretRequest { data: Some(&data), options: WriteOptions::with_cas(Some(number - 1)) };
+        self.write(&secret.path(Kind::Data), request.to_body()).await?;
         if fields.is_null() { self.destroy(secret, number).await } else { Ok(()) }
     }
 
@@ -111,26 +125,20 @@ impl Vault {
 }
 
 /// What a secret has here that Vault cannot keep.
-fn losses(metadata: &Value) -> Vec<String> {
-    let mut numbers = object(&metadata["versions"]).keys().filter_map(|number| number.parse::<u64>().ok());
+fn losses(metadata: &SecretMetadata) -> Vec<String> {
+    let mut numbers = metadata.versions.keys().filter_map(|number| number.parse::<u64>().ok());
     let losses = [
+        (numbers.any(|number| number > metadata.current_version), "its versions after the current one"),
         (
-            numbers.any(|number| number > count(&metadata["current_version"])),
-            "its versions after the current one",
-        ),
-        (
-            object(&metadata["custom_metadata"]).values().any(|value| *value == ""),
+            metadata.custom_metadata.iter().flatten().any(|(_, value)| value.is_empty()),
             "its tags that have no value",
         ),
         (
-            object(&metadata["versions"]).values().any(|version| version["references"] == true),
+            metadata.versions.values().any(|version| version.state.references),
             "its references: it has their present values",
         ),
-        (!metadata["removal_time"].is_null(), "its expiry"),
-        (
-            metadata["has_resource_policy"] == true,
-            "its resource policy: if that denies, write a policy there",
-        ),
+        (metadata.removal_time.is_some(), "its expiry"),
+        (metadata.has_resource_policy, "its resource policy: if that denies, write a policy there"),
     ];
     losses.iter().filter(|(has, _)| *has).map(|(_, what)| format!("exported without {what}")).collect()
 }

@@ -5,14 +5,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use conclave_api::kv::{FolderRequest, SecretReport};
+use conclave_api::policy::{CapabilitiesRequest, ResultantAcl, ResultantRule};
+use conclave_api::system::{MountInfo, VisibleMounts};
 use conclave_client::{Client, Error, Method, Request};
 use conclave_proto::path::SecretPath;
 use conclave_scan::Matcher;
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::mount::Version;
 use futures::StreamExt as _;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::some_of;
+use crate::command::common::folders::kv_version;
 use crate::command::common::pages::{Pages, items};
 use crate::session::Session;
 use crate::terminal::quoted;
@@ -116,22 +122,20 @@ impl Known {
                 continue;
             }
             let question = (Method::Get, "sys/secrets/report");
-            let listed = Pages::ask(client, question, json!({ "path": folder }), "secrets").await?;
-            let live = listed.rows().iter().filter(|row| row["deleted"] != true);
-            paths.extend(live.filter_map(|row| row["path"].as_str().map(str::to_owned)));
-            paths.extend(listed.rows().is_empty().then(|| (*folder).to_owned()));
+            let request = FolderRequest { path: Some((*folder).to_owned()) };
+            let listed = Pages::ask(client, question, request.to_body(), "secrets").await?;
+            let secrets = SecretReport::from_json(&listed.data)?.secrets;
+            paths.extend(secrets.is_empty().then(|| (*folder).to_owned()));
+            paths.extend(secrets.into_iter().filter(|secret| !secret.deleted).map(|secret| secret.path));
         }
         let rules = client.send(Request::get("sys/internal/ui/resultant-acl")).await?;
+        let acl = ResultantAcl::from_json(rules.data())?;
         let is_wanted =
             |place: &Place<'_>| only.is_empty() || only.iter().any(|top| is_below(&place.shown(), top));
-        let readable = |kind: &str| -> Vec<Place<'_>> {
-            let rules = rules.data()[kind].as_object().into_iter().flatten();
-            let rules = rules.filter(|(_, rule)| items(&rule["capabilities"]).contains(&json!("read")));
-            rules.filter_map(|(path, _)| mounts.place_of_rule(path)).filter(is_wanted).collect()
-        };
-        paths.extend(readable("exact_paths").iter().map(Place::shown));
+        paths.extend(mounts.readable(acl.exact_paths.as_ref()).filter(is_wanted).map(|place| place.shown()));
         paths.retain(|path| !path.ends_with('/'));
-        let (_, unlisted) = by_right(client, readable("glob_paths"), "metadata", "list").await?;
+        let globs = mounts.readable(acl.glob_paths.as_ref()).filter(is_wanted).collect();
+        let (_, unlisted) = by_right(client, globs, "metadata", "list").await?;
         if !unlisted.is_empty() {
             let folders: Vec<_> = unlisted.iter().map(|place| place.shown() + "*").collect();
             self.warnings.push(format!(
@@ -158,10 +162,11 @@ async fn by_right<'a>(
     let mut allowed = BTreeSet::new();
     for some in places.chunks(PATHS_AT_ONCE) {
         let paths: Vec<_> = some.iter().map(|place| place.api_path(folder)).collect();
-        let answer = client.send(Request::post("sys/capabilities-self", json!({ "paths": paths }))).await?;
+        let request = CapabilitiesRequest { paths, ..CapabilitiesRequest::default() };
+        let answer = client.send(Request::post("sys/capabilities-self", request.to_body())).await?;
         let allows =
             |path: &String| items(&answer.data()[path]).iter().any(|has| has == capability || has == "root");
-        allowed.extend(paths.into_iter().filter(allows));
+        allowed.extend(request.paths.into_iter().filter(allows));
     }
     Ok(places.into_iter().partition(|place| allowed.contains(&place.api_path(folder))))
 }
@@ -179,15 +184,26 @@ fn concerns_one_secret(error: &Error) -> bool {
 impl Mounts {
     async fn read(client: &Client) -> Result<Self, Failure> {
         let answer = client.send(Request::get("sys/internal/ui/mounts")).await?;
-        let mounts = answer.data()["secret"].as_object().into_iter().flatten();
-        let mounts = mounts.filter(|(_, mount)| mount["type"] == "kv" || mount["type"] == "generic");
-        Ok(Self(mounts.map(|(path, mount)| (path.clone(), mount["options"]["version"] == "2")).collect()))
+        let mounts = VisibleMounts::<MountInfo>::from_json(answer.data())?.secret.into_iter();
+        Ok(Self(
+            mounts.filter_map(|(path, mount)| Some((path, kv_version(&mount)? == Version::Two))).collect(),
+        ))
     }
 
     fn place<'a>(&'a self, path: &'a str) -> Option<Place<'a>> {
         self.0.iter().find_map(|(mount, &is_versioned)| {
             Some(Place { mount, key: path.strip_prefix(mount)?, is_versioned })
         })
+    }
+
+    /// The places of those rules that allow reading.
+    fn readable<'a>(
+        &'a self,
+        rules: Option<&'a BTreeMap<String, ResultantRule>>,
+    ) -> impl Iterator<Item = Place<'a>> {
+        let rules = rules.into_iter().flatten();
+        let rules = rules.filter(|(_, rule)| rule.capabilities.iter().any(|has| has == "read"));
+        rules.filter_map(|(path, _)| self.place_of_rule(path))
     }
 
     fn place_of_rule<'a>(&'a self, path: &'a str) -> Option<Place<'a>> {

@@ -2,36 +2,60 @@
 
 use std::collections::BTreeMap;
 
+use conclave_schema::{Encode, Request};
 use serde_json::{Map, Value, json};
 
 use crate::error::Error;
-use crate::fields;
 
 /// Rows of a page, unless the request has a `limit`, and at most.
 const ROWS_DEFAULT: usize = 1_000;
 pub const ROWS_MAX: usize = 50_000;
 
-pub struct SortedPage {
+#[derive(Request)]
+pub struct PageRequest {
+    /// For the next page: the value of `next` in the previous answer.
+    after: String,
+    /// The rows of a page, at most 50000. Default: 1000.
+    limit: Option<i64>,
+}
+
+pub struct SortedPage<Row = Value> {
     after: String,
     limit: usize,
-    rows: BTreeMap<String, Value>,
+    rows: BTreeMap<String, Row>,
     /// Of all pages.
     total: u64,
     has_more: bool,
 }
 
+/// What a response says of a page.
+pub struct Rows<Row> {
+    pub rows: Vec<Row>,
+    /// Of all pages.
+    pub total: u64,
+    /// The value of `after` for the next page.
+    pub next: Option<String>,
+}
+
 impl SortedPage {
-    /// The page that the fields `after` and `limit` ask for.
+    /// As [`Self::parse`], for rows that are JSON.
     pub fn of(request: &Map<String, Value>) -> Result<Self, Error> {
-        let limit = fields::integer(request, "limit")?.map_or(Ok(ROWS_DEFAULT), usize::try_from);
+        Self::parse(request)
+    }
+}
+
+impl<Row: Encode> SortedPage<Row> {
+    /// The page that a [`PageRequest`] asks for.
+    pub fn parse(request: &Map<String, Value>) -> Result<Self, Error> {
+        let PageRequest { after, limit } = PageRequest::parse(request)?;
+        let limit = limit.map_or(Ok(ROWS_DEFAULT), usize::try_from);
         let limit = limit.ok().filter(|limit| (1..=ROWS_MAX).contains(limit));
         let limit = limit.ok_or_else(|| Error::invalid(format!("limit must be 1 to {ROWS_MAX}")))?;
-        let after = fields::text(request, "after")?.unwrap_or_default();
         Ok(Self { after, limit, rows: BTreeMap::new(), total: 0, has_more: false })
     }
 
     /// Counts a row, and makes it if it belongs to the page so far. No two rows may have one key.
-    pub fn add(&mut self, key: String, row: impl FnOnce() -> Value) {
+    pub fn add(&mut self, key: String, row: impl FnOnce() -> Row) {
         self.total += 1;
         if key <= self.after {
             return;
@@ -46,11 +70,16 @@ impl SortedPage {
         self.rows.insert(key, row());
     }
 
-    /// The rows under `name`, their `total` over all pages, and in `next` the value of `after` for the next page.
-    pub fn into_json(self, name: &str) -> Value {
+    pub fn into_rows(self) -> Rows<Row> {
         let next = self.rows.last_key_value().filter(|_| self.has_more).map(|(key, _)| key.clone());
-        let mut page = json!({ "total": self.total, "next": next });
-        page[name] = Value::Array(self.rows.into_values().collect());
+        Rows { rows: self.rows.into_values().collect(), total: self.total, next }
+    }
+
+    /// [`Rows`] as JSON, with the rows under `name`.
+    pub fn into_json(self, name: &str) -> Value {
+        let Rows { rows, total, next } = self.into_rows();
+        let mut page = json!({ "total": total, "next": next });
+        page[name] = rows.to_json();
         page
     }
 }

@@ -1,10 +1,11 @@
 //! What mounts, secrets and objects have in common when they are deleted: they move to the trash, if the cluster has one.
 
+use conclave_schema::lenient;
+
 use crate::Operation;
 use crate::backend::schema::{Field, boolean};
 use crate::context::Context;
 use crate::error::Error;
-use crate::fields;
 use crate::plan::Requester;
 use crate::query::Query;
 use crate::time::time_text;
@@ -27,7 +28,7 @@ pub struct Deletion {
 
 impl Deletion {
     pub fn of(query: &Query, requester: Requester<'_>) -> Result<Self, Error> {
-        let skips_trash = fields::boolean(&query.fields(), PURGE)?.unwrap_or(false);
+        let skips_trash = lenient::boolean(&query.fields(), PURGE)?.unwrap_or(false);
         Ok(Self { skips_trash, by: requester.name() })
     }
 

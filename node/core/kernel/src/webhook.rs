@@ -4,13 +4,12 @@
 use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Map, Value};
+use conclave_schema::input;
 use url::Url;
 use zeroize::Zeroizing;
 
 use crate::error::Error;
 use crate::external_call::{ExternalRequest, Task, holds_authorities, is_secret, is_url};
-use crate::fields;
 
 /// Keys begin with this; Base64 of so many bytes follows.
 const KEY_PREFIX: &str = "whsec_";
@@ -63,16 +62,14 @@ pub fn checked_url(text: String) -> Result<String, Error> {
     Ok(text)
 }
 
-/// The field `ca_cert`, if it is there.
-pub fn authorities(body: &Map<String, Value>) -> Result<Option<String>, Error> {
-    if !body.contains_key("ca_cert") {
-        return Ok(None);
-    }
-    let authorities = fields::bounded_text(body, "ca_cert", AUTHORITIES_BYTES_MAX)?;
+/// # Errors
+/// [`Error::Invalid`]: this value of `ca_cert` is too long, or has no certificates.
+pub fn checked_authorities(text: String) -> Result<String, Error> {
+    let authorities = input::bounded(text, "ca_cert", AUTHORITIES_BYTES_MAX)?;
     if !holds_authorities(&authorities) {
         return Err(Error::invalid("ca_cert must hold certificates as PEM"));
     }
-    Ok(Some(authorities))
+    Ok(authorities)
 }
 
 /// A new key.

@@ -1,9 +1,9 @@
 //! `sys/protected`: protects mounts, folders, secrets and objects from deletion.
 
 use conclave_access::policy::Acl;
+use conclave_api::kv::ProtectedPaths;
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, format};
 use conclave_proto::path::SecretPath;
-use serde_json::json;
 
 /// Protected paths of one mount, or of the cluster itself, at most: they are in the mount table.
 const PATHS_MAX: usize = 256;
@@ -17,7 +17,7 @@ pub fn list(acl: &Acl, table: &MountTable, may_name: impl Fn(Option<&Mount>, &st
         paths.extend(shown.map(|below| format!("{}{below}", mount.path())));
     }
     paths.extend(table.protected.iter().filter(|path| may_name(None, path)).cloned());
-    Reply::json(&json!({ "paths": paths }))
+    Reply::of(&ProtectedPaths { paths })
 }
 
 /// `exists` says whether there is a secret or an object at or below a path: a mistyped one would protect nothing.

@@ -2,6 +2,7 @@
 
 use conclave_access::policy::{Acl, Right};
 use conclave_access::token::mount_root;
+use conclave_api::kv::{TrashConfig, TrashConfigRequest, TrashEntry};
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::mount::auth::{AUTH_PREFIX, TOKEN_PATH, is_below};
 use conclave_kernel::mount::record::{MountRecord, TrashedMount};
@@ -10,9 +11,10 @@ use conclave_kernel::restore::kept_state_warning;
 use conclave_kernel::sorted_page::SortedPage;
 use conclave_kernel::time::{DAY_MS, time_text};
 use conclave_kernel::trash::{Deletion, undo_hint};
-use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply, due, fields};
+use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply, due};
 use conclave_proto::log::Txn;
-use serde_json::{Map, Value, json};
+use conclave_schema::lenient;
+use serde_json::{Map, Value};
 
 use super::change::{is_reserved, mount_path, plan_insert};
 
@@ -82,7 +84,7 @@ pub fn plan_drop(ctx: &mut Context<'_>, table: &MountTable, purged: &[&TrashedMo
 }
 
 pub fn read_config(table: &MountTable) -> Reply {
-    Reply::json(&json!({ "retention": table.trash_retention_s }))
+    Reply::of(&TrashConfig { retention: table.trash_retention_s })
 }
 
 /// What is in the trash already keeps its time.
@@ -91,7 +93,9 @@ pub fn plan_config(
     table: &MountTable,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    let retention_s = fields::seconds(body, "retention")?.filter(|seconds| *seconds <= RETENTION_S_MAX);
+    let TrashConfigRequest { retention } = TrashConfigRequest::parse(body)?;
+    let retention_s = retention.map(|seconds| lenient::not_negative("retention", seconds)).transpose()?;
+    let retention_s = retention_s.filter(|seconds| *seconds <= RETENTION_S_MAX);
     let trash_retention_s =
         retention_s.ok_or_else(|| Error::invalid("retention must be a duration from 0 to 366d"))?;
     if trash_retention_s == table.trash_retention_s {
@@ -110,20 +114,19 @@ pub(super) fn may_see(acl: &Acl, mount: &Mount) -> bool {
 }
 
 /// Adds the mounts whose paths begin with `prefix`.
-pub fn list(acl: &Acl, table: &MountTable, now_ms: u64, prefix: &str, page: &mut SortedPage) {
+pub fn list(acl: &Acl, table: &MountTable, now_ms: u64, prefix: &str, page: &mut SortedPage<TrashEntry>) {
     for trashed in table.trashed.iter().filter(|trashed| trashed.purge_ms > now_ms) {
         let record = &trashed.record;
         if record.path.starts_with(prefix) && may_see(acl, &table.mount_of(record.clone())) {
-            page.add(format!("{} {:020} {}", record.path, trashed.deleted_ms, record.uuid), || {
-                json!({
-                    "path": record.path,
-                    "type": if trashed.is_incomplete { "incomplete mount" } else { "mount" },
-                    "engine": record.engine_type,
-                    "id": record.uuid,
-                    "deleted_by": trashed.deleted_by,
-                    "deleted_time": time_text(trashed.deleted_ms),
-                    "purge_time": time_text(trashed.purge_ms),
-                })
+            page.add(format!("{} {:020} {}", record.path, trashed.deleted_ms, record.uuid), || TrashEntry {
+                path: record.path.clone(),
+                kind: if trashed.is_incomplete { "incomplete mount" } else { "mount" }.to_owned(),
+                engine: Some(record.engine_type.clone()),
+                id: record.uuid.clone(),
+                deleted_by: trashed.deleted_by.clone(),
+                deleted_time: time_text(trashed.deleted_ms),
+                purge_time: Some(time_text(trashed.purge_ms)),
+                ..TrashEntry::default()
             });
         }
     }

@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use conclave_api::kv::FieldChange;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::object::{Object, Secrets};
 use conclave_kernel::{Context, Error, stored};
@@ -247,16 +248,8 @@ pub fn put_payload(
     Ok(())
 }
 
-/// A field that differs. A missing one is `null`.
-#[derive(Serialize)]
-pub struct Change {
-    field: String,
-    from: Value,
-    to: Value,
-}
-
 /// The fields of nested maps are named with dots.
-pub fn changes(from: &Value, to: &Value) -> Vec<Change> {
+pub fn changes(from: &Value, to: &Value) -> Vec<FieldChange> {
     let names: BTreeSet<&String> =
         [from, to].into_iter().filter_map(Value::as_object).flat_map(Map::keys).collect();
     let mut found = Vec::new();
@@ -264,9 +257,11 @@ pub fn changes(from: &Value, to: &Value) -> Vec<Change> {
         let (from, to) = (&from[name], &to[name]);
         if from.is_object() && to.is_object() {
             let nested = changes(from, to).into_iter();
-            found.extend(nested.map(|change| Change { field: format!("{name}.{}", change.field), ..change }));
+            found.extend(
+                nested.map(|change| FieldChange { field: format!("{name}.{}", change.field), ..change }),
+            );
         } else if from != to {
-            found.push(Change { field: name.clone(), from: from.clone(), to: to.clone() });
+            found.push(FieldChange { field: name.clone(), from: from.clone(), to: to.clone() });
         }
     }
     found

@@ -3,24 +3,32 @@
 use conclave_access::review::preview::Preview;
 use conclave_kernel::backend::endpoint::capture;
 use conclave_kernel::import::{Item, Outcome};
-use conclave_kernel::{Context, Error, Operation, Query, fields};
+use conclave_kernel::{Context, Error, Operation, Query};
 use conclave_proto::log::Txn;
+use conclave_schema::{Object, Request};
 use zeroize::Zeroizing;
 
 use super::Undo;
 use super::realm::on_view;
 use super::track::{Tracker, VersionCause};
 
+#[derive(Request)]
+struct EngineItem<'a> {
+    /// Below the mount.
+    path: String,
+    fields: Option<&'a Object>,
+}
+
 impl Undo<'_> {
-    /// One item of `sys/import/engines/MOUNT`: its `path` below the mount, and its `fields`.
+    /// One item of `sys/import/engines/MOUNT`.
     pub fn import(&self, ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result<Outcome, Error> {
         let mount = self.realm.mount.filter(|mount| !mount.is_auth());
         let mount = mount.ok_or_else(|| Error::invalid("no secrets engine is mounted at this path"))?;
         let engine = self.realm.types.engines.of(mount)?;
-        let path = &fields::text(item.fields, "path")?.unwrap_or_default();
+        let EngineItem { path, fields } = &EngineItem::parse(item.fields)?;
         let found = engine.imports().iter().find_map(|row| Some((row, capture(row.pattern, path)?)));
         let (row, name) = found.ok_or_else(|| Error::invalid("this engine imports nothing at this path"))?;
-        let body = fields::object(item.fields, "fields")?.ok_or_else(|| Error::invalid("missing fields"))?;
+        let body = fields.ok_or_else(|| Error::invalid("missing fields"))?;
         let mark = |ctx: &Context<'_>| {
             let state = row.state.map(|state| state(ctx, mount, name)).transpose()?.flatten();
             let text = state.map(|state| Zeroizing::new(state.to_string()));

@@ -1,6 +1,7 @@
 //! The one way by which an earlier form of an object comes back, whether from its history, the trash or a backup.
 
 use conclave_access::review::preview::{Preview, append_step};
+use conclave_api::kv::FieldChange;
 use conclave_kernel::object::{Earlier, PutBack};
 use conclave_kernel::{Context, Error, MountTable, Operation, Query, Stored, stored};
 use conclave_proto::log::Txn;
@@ -8,7 +9,7 @@ use serde_json::Value;
 
 use super::Undo;
 use super::entry::{self, Entry};
-use super::history::{Change, changes};
+use super::history::changes;
 use super::realm::{Home, on_view};
 use super::track::{Tracker, VersionCause};
 
@@ -62,7 +63,7 @@ pub(super) struct Step {
     txn: Txn,
     warnings: Vec<String>,
     path: String,
-    pub changes: Vec<Change>,
+    pub changes: Vec<FieldChange>,
     pub gains_keys: bool,
     /// The present object has keys that would be gone.
     pub loses_keys: bool,

@@ -2,6 +2,7 @@
 
 use conclave_access::policy::Acl;
 use conclave_access::policy::testing::acl;
+use conclave_api::kv::{TrashRestoreRequest, TrashSelection};
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::scan::scan;
 use conclave_kernel::{Plan, Query, Reply};
@@ -93,7 +94,8 @@ impl World {
 
     fn restore(&mut self, path: &str, fields: Value) -> Result<(usize, Option<String>), Error> {
         self.undo(path, |undo, ctx, path| {
-            undo.restore(ctx, path, &body(fields)).map(|batch| (batch.txn, (batch.paths.len(), batch.next)))
+            undo.restore(ctx, path, &TrashRestoreRequest::parse(&body(fields))?)
+                .map(|batch| (batch.txn, (batch.paths.len(), batch.next)))
         })
     }
 
@@ -195,8 +197,9 @@ fn a_purge_and_a_cluster_without_a_trash_leave_no_history() {
         let mut world = World::new(retention_s);
         world.run(&["POST pki/roles/a {}", "DELETE pki/roles/a"]);
         assert_eq!(world.versions("pki/roles/a").is_ok(), retention_s > 0);
-        let purged =
-            world.undo("pki/roles/a", |undo, ctx, path| Ok((undo.purge(ctx, path, &Map::new())?.txn, ())));
+        let purged = world.undo("pki/roles/a", |undo, ctx, path| {
+            Ok((undo.purge(ctx, path, &TrashSelection::parse(&Map::new())?)?.txn, ()))
+        });
         assert_eq!(purged.is_ok(), retention_s > 0);
         assert_eq!(world.records(Kind::ObjectVersion).len() + world.records(Kind::TrashedObject).len(), 0);
     }
@@ -264,7 +267,9 @@ fn protection_refuses_to_purge_what_it_would_refuse_to_delete() {
         let plan = protection::plan_set(&mut world.harness.context(), &table, protected, true, |_| Ok(true))
             .unwrap();
         world.harness.view.apply(&plan.txn).unwrap();
-        let purged = world.undo(path, |undo, ctx, path| Ok((undo.purge(ctx, path, &Map::new())?.txn, ())));
+        let purged = world.undo(path, |undo, ctx, path| {
+            Ok((undo.purge(ctx, path, &TrashSelection::parse(&Map::new())?)?.txn, ()))
+        });
         if is_refused { refused(purged, "is protected") } else { purged.unwrap() }
     }
 }

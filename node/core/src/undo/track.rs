@@ -31,6 +31,19 @@ pub enum VersionCause {
     Restore,
 }
 
+impl VersionCause {
+    /// In responses.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Unknown => "unknown",
+            Self::Write => "write",
+            Self::Delete => "delete",
+            Self::Rollback => "rollback",
+            Self::Restore => "restore",
+        }
+    }
+}
+
 /// One request.
 pub struct Tracker<'a> {
     pub realm: Realm<'a>,

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use conclave_api::kv::{TrashEntry, TrashRestoreRequest, TrashSelection, TrashedObject};
 use conclave_kernel::mount::is_at_or_below;
 use conclave_kernel::shell::quoted;
 use conclave_kernel::sorted_page::SortedPage;
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, MountTable, Operation, Stored, fields};
-use serde_json::{Map, Value, json};
+use conclave_kernel::{Context, Error, MountTable, Operation, Stored};
+use conclave_schema::Encode;
 
 use super::entry::{self, Entry};
 use super::put_back::{BATCH_OBJECTS, Batch, Candidate, Step};
@@ -15,31 +16,47 @@ use super::track::VersionCause;
 use super::{Undo, may_name};
 
 impl Undo<'_> {
-    /// Adds those whose whole paths begin with `prefix`.
+    /// Adds the entries of [`Self::each_trashed`] to a page of JSON.
     pub fn list_trash(&self, ctx: &Context<'_>, prefix: &str, page: &mut SortedPage) -> Result<(), Error> {
+        self.each_trashed(ctx, prefix, &mut |key, entry| page.add(key, || entry.to_json()))
+    }
+
+    /// Visits those whose whole paths begin with `prefix`, each with its key for a page.
+    pub fn each_trashed(
+        &self,
+        ctx: &Context<'_>,
+        prefix: &str,
+        visit: &mut dyn FnMut(String, TrashEntry),
+    ) -> Result<(), Error> {
         entry::each(ctx, self.realm, &mut |Stored { value: entry, expires_at_ms, .. }| {
             let paths = Vec::from_iter(entry.paths().map(|path| self.realm.full_path(path)));
             let request_path = self.realm.full_path(&entry.request_path);
             if paths.iter().chain([&request_path]).any(|path| path.starts_with(prefix))
                 && self.may_name(&entry)
             {
-                page.add(format!("{} {:020} {}", paths[0], entry.deletion.at_ms, entry.id), || {
-                    let name = entry.aliases.first().unwrap_or(&entry.path).rsplit('/').next();
-                    json!({
-                        "path": paths[0],
-                        "name": name.filter(|name| !entry.path.ends_with(&format!("/{name}")) && *name != entry.path),
-                        "aliases": paths[1..],
-                        "request_path": request_path,
-                        "type": entry.noun,
-                        "object": true,
-                        "key": entry.has_keys,
-                        "overwritten": entry.was_overwritten,
-                        "id": entry.id,
-                        "deleted_by": entry.deletion.by,
-                        "deleted_time": time_text(entry.deletion.at_ms),
-                        "purge_time": time_text(expires_at_ms),
-                    })
-                });
+                let key = format!("{} {:020} {}", paths[0], entry.deletion.at_ms, entry.id);
+                let name = entry.aliases.first().unwrap_or(&entry.path).rsplit('/').next();
+                let name =
+                    name.filter(|name| !entry.path.ends_with(&format!("/{name}")) && *name != entry.path);
+                let object = TrashedObject {
+                    object: true,
+                    name: name.map(str::to_owned),
+                    aliases: paths[1..].to_vec(),
+                    request_path,
+                    key: entry.has_keys,
+                    overwritten: entry.was_overwritten,
+                };
+                let listed = TrashEntry {
+                    path: paths[0].clone(),
+                    kind: entry.noun,
+                    id: entry.id,
+                    deleted_by: entry.deletion.by,
+                    deleted_time: time_text(entry.deletion.at_ms),
+                    purge_time: Some(time_text(expires_at_ms)),
+                    object: Some(object),
+                    ..TrashEntry::default()
+                };
+                visit(key, listed);
             }
         })
     }
@@ -60,10 +77,11 @@ impl Undo<'_> {
         &self,
         ctx: &mut Context<'_>,
         path: &str,
-        request: &Map<String, Value>,
+        request: &TrashRestoreRequest,
     ) -> Result<Batch, Error> {
-        let (is_recursive, may_replace) = (flag(request, "recursive")?, flag(request, "force")?);
-        let (selected, next) = self.select(ctx, path, request, true)?;
+        let is_recursive = request.selection.batch.recursive;
+        let may_replace = request.force.get()?;
+        let (selected, next) = self.select(ctx, path, &request.selection, true)?;
         let named = self.canonical(ctx, path);
         let mut batch = Batch { next, ..Batch::default() };
         for entry in &selected {
@@ -132,8 +150,8 @@ impl Undo<'_> {
     }
 
     /// Purges all entries at a path, with their histories. Protection refuses that as it would a deletion.
-    pub fn purge(&self, ctx: &Context<'_>, path: &str, request: &Map<String, Value>) -> Result<Batch, Error> {
-        let (selected, next) = self.select(ctx, path, request, false)?;
+    pub fn purge(&self, ctx: &Context<'_>, path: &str, selection: &TrashSelection) -> Result<Batch, Error> {
+        let (selected, next) = self.select(ctx, path, selection, false)?;
         let named = self.canonical(ctx, path);
         let mut batch = Batch { next, ..Batch::default() };
         batch.txn.require(MountTable::record_key(ctx.barrier), self.realm.table.revision());
@@ -154,16 +172,17 @@ impl Undo<'_> {
         &self,
         ctx: &Context<'_>,
         typed: &str,
-        request: &Map<String, Value>,
+        selection: &TrashSelection,
         only_newest: bool,
     ) -> Result<(Vec<Stored<Entry>>, Option<String>), Error> {
-        let (path, is_recursive) = (self.canonical(ctx, typed), flag(request, "recursive")?);
-        let (id, from) = (fields::text(request, "id")?, fields::text(request, "after")?);
+        let path = self.canonical(ctx, typed);
+        let is_recursive = selection.batch.recursive;
+        let from = selection.batch.after.get()?;
         let is_meant = |entry: &Entry| {
             let fits =
                 |own: &str| own == path || is_recursive && (path.is_empty() || is_at_or_below(own, &path));
             (entry.request_path == typed || entry.paths().any(fits))
-                && id.as_ref().is_none_or(|id| entry.id == *id)
+                && selection.id.as_ref().is_none_or(|id| entry.id == *id)
                 && self.may_name(entry)
         };
         let newest =
@@ -203,8 +222,4 @@ impl Undo<'_> {
         };
         Ok((selected.into_values().collect(), next))
     }
-}
-
-fn flag(request: &Map<String, Value>, name: &str) -> Result<bool, Error> {
-    Ok(fields::boolean(request, name)?.unwrap_or(false))
 }

@@ -1,11 +1,16 @@
 //! `sys/history`: lists, compares and rolls back the versions of an object.
 
+use conclave_api::kv::{
+    HistoryDiff, HistoryDiffRequest, HistoryPurge, HistoryRequest, HistoryRollback, HistoryRollbackRequest,
+    ObjectAuthorship, ObjectHistory, ObjectVersion,
+};
 use conclave_kernel::restore::kept_state_warning;
 use conclave_kernel::shell::quoted;
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, Stored, fields, stored};
+use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, Stored, stored};
 use conclave_proto::log::Txn;
-use serde_json::{Map, Value, json};
+use conclave_schema::Encode;
+use serde_json::{Map, Value};
 
 use super::Undo;
 use super::entry::{self, Entry};
@@ -104,7 +109,7 @@ impl<'a> Undo<'a> {
     pub fn read_version(&self, ctx: &Context<'_>, path: &str, number: u64) -> Result<Value, Error> {
         let subject = self.subject(ctx, path)?;
         let version = subject.live().ok().and(subject.history.find(number)).ok_or(Error::NotFound)?;
-        with_data(ctx, &subject, version)
+        Ok(with_data(ctx, &subject, version)?.to_json())
     }
 
     /// All versions, or the one that the request names.
@@ -115,27 +120,28 @@ impl<'a> Undo<'a> {
         request: &Map<String, Value>,
     ) -> Result<Reply, Error> {
         let subject = self.readable(ctx, path)?;
-        if let Some(number) = number(request, "version")? {
-            return Ok(Reply::json(&with_data(ctx, &subject, subject.version(number)?)?));
+        if let Some(number) = HistoryRequest::parse(request)?.version {
+            return Ok(Reply::of(&with_data(ctx, &subject, subject.version(number)?)?));
         }
         let (current, deleted) = match &subject.state {
             State::Live(_) => (Some(subject.history.newest_number()), None),
-            State::Trashed(entry) => (None, Some(authorship_json(&entry.value.deletion))),
+            State::Trashed(entry) => (None, Some(describe_authorship(&entry.value.deletion))),
         };
-        Ok(Reply::json(&json!({
-            "path": subject.path,
-            "type": subject.noun(),
-            "current_version": current,
-            "deleted": deleted,
-            "versions": Vec::from_iter(subject.history.versions.iter().map(version_json)),
-        })))
+        Ok(Reply::of(&ObjectHistory {
+            kind: subject.noun().to_owned(),
+            path: subject.path,
+            current_version: current,
+            deleted,
+            versions: subject.history.versions.iter().map(describe).collect(),
+        }))
     }
 
     pub fn diff(&self, ctx: &Context<'_>, path: &str, request: &Map<String, Value>) -> Result<Reply, Error> {
         let subject = self.readable(ctx, path)?;
+        let request = HistoryDiffRequest::parse(request)?;
         let history = &subject.history;
-        let to = subject.version(number(request, "to")?.unwrap_or(history.newest_number()))?;
-        let from = match number(request, "from")? {
+        let to = subject.version(request.to.unwrap_or(history.newest_number()))?;
+        let from = match request.from {
             Some(number) => subject.version(number)?,
             None => history.versions.iter().rfind(|version| version.number < to.number).ok_or_else(|| {
                 Error::invalid(format!(
@@ -144,12 +150,12 @@ impl<'a> Undo<'a> {
                 ))
             })?,
         };
-        Ok(Reply::json(&json!({
-            "path": subject.path,
-            "from": from.number,
-            "to": to.number,
-            "changes": changes(&history.shown(ctx, from)?, &history.shown(ctx, to)?),
-        })))
+        Ok(Reply::of(&HistoryDiff {
+            path: subject.path.clone(),
+            from: from.number,
+            to: to.number,
+            changes: changes(&history.shown(ctx, from)?, &history.shown(ctx, to)?),
+        }))
     }
 
     /// Writes an earlier version again, as the newest.
@@ -162,16 +168,17 @@ impl<'a> Undo<'a> {
     ) -> Result<Plan, Error> {
         let subject = self.readable(ctx, path)?;
         self.require(ctx, Operation::Write, path)?;
-        let wanted = number(request, "version")?.ok_or_else(|| Error::invalid("version must be supplied"))?;
-        let (found, current) = (subject.live()?, subject.history.newest_number());
-        let is_dry_run = fields::boolean(request, "dry_run")?.unwrap_or(false);
-        match number(request, "cas")? {
+        let request = HistoryRollbackRequest::parse(request)?;
+        let wanted = request.version.ok_or_else(|| Error::invalid("version must be supplied"))?;
+        let found = subject.live()?;
+        let current = subject.history.newest_number();
+        match request.cas {
             Some(cas) if cas != current => {
                 return Err(Error::invalid(format!(
                     "check-and-set parameter {cas} did not match the current version {current}"
                 )));
             }
-            None if !is_dry_run && found.object.shown["cas_required"] == true => {
+            None if !request.dry_run && found.object.shown["cas_required"] == true => {
                 return Err(Error::invalid("check-and-set parameter required for this call"));
             }
             _ => {}
@@ -185,16 +192,16 @@ impl<'a> Undo<'a> {
             entry: None,
         };
         let mut batch = Batch::default();
-        let step = self.put_back(ctx, &batch, &candidate)?;
+        let mut step = self.put_back(ctx, &batch, &candidate)?;
         let is_change = !step.changes.is_empty();
-        let reply = Reply::json(&json!({
-            "path": subject.path,
-            "type": subject.noun(),
-            "replaces": current,
-            "version": current + u64::from(is_change),
-            "changes": step.changes,
-            "dry_run": is_dry_run,
-        }));
+        let reply = Reply::of(&HistoryRollback {
+            path: subject.path.clone(),
+            kind: subject.noun().to_owned(),
+            replaces: current,
+            version: current + u64::from(is_change),
+            changes: std::mem::take(&mut step.changes),
+            dry_run: request.dry_run,
+        });
         batch.add(step);
         let txn = if is_change { batch.txn } else { Txn::default() };
         Ok(Plan { txn, reply: Reply { warnings: batch.warnings, ..reply } })
@@ -213,35 +220,31 @@ impl<'a> Undo<'a> {
             txn.require(MountTable::record_key(ctx.barrier), self.realm.table.revision());
             subject.history.save(ctx, &mut txn, &home, expires_at_ms)?;
         }
-        let reply = Reply::json(&json!({ "path": subject.path, "purged": purged }));
+        let reply = Reply::of(&HistoryPurge { path: subject.path, purged: purged as u64 });
         Ok(Plan { txn, reply: Reply { warnings: Vec::from_iter(kept_state_warning(ctx)?), ..reply } })
     }
 }
 
-fn number(request: &Map<String, Value>, name: &str) -> Result<Option<u64>, Error> {
-    fields::integer(request, name)?.map(|given| fields::not_negative(name, given)).transpose()
+fn with_data(ctx: &Context<'_>, subject: &Subject<'_>, version: &Version) -> Result<ObjectVersion, Error> {
+    Ok(ObjectVersion { data: Some(subject.history.shown(ctx, version)?), ..describe(version) })
 }
 
-fn with_data(ctx: &Context<'_>, subject: &Subject<'_>, version: &Version) -> Result<Value, Error> {
-    let mut shown = version_json(version);
-    shown["data"] = subject.history.shown(ctx, version)?;
-    Ok(shown)
+fn describe(version: &Version) -> ObjectVersion {
+    ObjectVersion {
+        version: version.number,
+        last_version: version.last_number,
+        changed: version.changed.clone(),
+        authorship: describe_authorship(&version.authorship),
+        data: None,
+    }
 }
 
-fn version_json(version: &Version) -> Value {
-    let mut shown = authorship_json(&version.authorship);
-    shown["version"] = version.number.into();
-    shown["last_version"] = version.last_number.into();
-    shown["changed"] = json!(version.changed);
-    shown
-}
-
-fn authorship_json(authorship: &Authorship) -> Value {
+fn describe_authorship(authorship: &Authorship) -> ObjectAuthorship {
     let is_known = authorship.cause != VersionCause::Unknown;
-    json!({
-        "operation": authorship.cause,
-        "time": is_known.then(|| time_text(authorship.at_ms)),
-        "by": is_known.then_some(&authorship.by),
-        "entity_id": is_known.then_some(&authorship.entity_id),
-    })
+    ObjectAuthorship {
+        operation: authorship.cause.name().to_owned(),
+        time: is_known.then(|| time_text(authorship.at_ms)),
+        by: is_known.then(|| authorship.by.clone()),
+        entity_id: is_known.then(|| authorship.entity_id.clone()),
+    }
 }

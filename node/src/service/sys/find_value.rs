@@ -3,32 +3,34 @@
 use std::ops::ControlFlow;
 
 use conclave_access::policy::{Acl, Right};
+use conclave_api::kv::{FindValueRequest, ValueMatch, ValueMatches};
 use conclave_core::credentials::Credentials;
 use conclave_kernel::object::{Object, Secrets, Source};
 use conclave_kernel::scan::scan;
-use conclave_kernel::sorted_page::SortedPage;
-use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply, fields};
+use conclave_kernel::sorted_page::{Rows, SortedPage};
+use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply};
 use conclave_kv::WipedValue;
 use conclave_kv::search::{Scope, has_text};
-use serde_json::json;
-use zeroize::Zeroizing;
 
 use crate::registry::{ENGINES, METHODS, RECORD_TYPES};
 use crate::service::plan::Permitted;
 
 pub fn find(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
-    let (caller, table, body) = (request.rights(ctx)?, request.mounts, request.fields);
-    let given = Zeroizing::new(fields::text(body, "value")?.unwrap_or_default());
-    let (wanted, mut page) = (given.trim(), SortedPage::of(body)?);
+    let caller = request.rights(ctx)?;
+    let table = request.mounts;
+    let FindValueRequest { value, folder } = FindValueRequest::parse(request.fields)?;
+    let wanted = value.trim();
+    let mut page = SortedPage::parse(request.fields)?;
     if wanted.is_empty() {
         return Err(Error::invalid("missing value"));
     }
-    Scope::of(caller, table, body)?.find_value(ctx, wanted, &mut page)?;
-    if fields::text(body, "path")?.is_none_or(|path| path.is_empty()) {
+    Scope::of(caller, table, request.fields)?.find_value(ctx, wanted, &mut page)?;
+    if folder.path.is_none_or(|path| path.is_empty()) {
         add_passwords(ctx, caller.acl(), table, wanted, &mut page)?;
         add_credentials(ctx, caller.acl(), table, wanted, &mut page)?;
     }
-    Ok(Reply::json(&page.into_json("versions")).into())
+    let Rows { rows, total, next } = page.into_rows();
+    Ok(Reply::of(&ValueMatches { versions: rows, total, next }).into())
 }
 
 /// Those of static roles, connections, clients and all other objects that declare one.
@@ -37,7 +39,7 @@ fn add_passwords(
     acl: &Acl,
     table: &MountTable,
     wanted: &str,
-    page: &mut SortedPage,
+    page: &mut SortedPage<ValueMatch>,
 ) -> Result<(), Error> {
     // A comparison that ends early would let a caller guess a password piece by piece.
     let mac = ctx.barrier.token_mac(wanted.as_bytes());
@@ -74,8 +76,11 @@ fn add_passwords(
                     && (may_name(acl, &path) || may_name(acl, &read_at))
                 {
                     let state = if table.is_trashed(mount_uuid) { "in the trash" } else { "in use" };
-                    page.add(format!("{read_at} {mount_uuid}"), || {
-                        json!({ "path": read_at, "version": null, "fields": [], "state": state, "type": noun })
+                    page.add(format!("{read_at} {mount_uuid}"), || ValueMatch {
+                        path: read_at,
+                        state: state.to_owned(),
+                        kind: Some(noun.to_owned()),
+                        ..ValueMatch::default()
                     });
                 }
             }
@@ -96,7 +101,7 @@ fn add_credentials(
     acl: &Acl,
     mounts: &MountTable,
     wanted: &str,
-    page: &mut SortedPage,
+    page: &mut SortedPage<ValueMatch>,
 ) -> Result<(), Error> {
     for found in
         (Credentials { engines: ENGINES, methods: METHODS, mounts, grants: &[] }).find(ctx, wanted)?
@@ -111,8 +116,12 @@ fn add_credentials(
         let is_secret = !id.eq_ignore_ascii_case(wanted) && !found.credential.description.contains(wanted);
         if is_secret && mounts.resolve(&path).is_none_or(|(mount, _)| acl.reaches_below(mount.path())) {
             let state = if found.credential.is_revoked { "revoked" } else { "in use" };
-            page.add(format!("{path} {id}"), || {
-                json!({ "path": path, "version": null, "fields": [], "state": state, "type": name, "id": id })
+            page.add(format!("{path} {id}"), || ValueMatch {
+                path,
+                state: state.to_owned(),
+                kind: Some(name.to_owned()),
+                id: Some(id.clone()),
+                ..ValueMatch::default()
             });
         }
     }

@@ -8,6 +8,7 @@ use conclave_core::event::Event;
 use conclave_kernel::event::TypePattern;
 use conclave_proto::secret::Secret;
 use conclave_runtime::yielding::yield_now;
+use conclave_schema::Request;
 use conclave_storage::Position;
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -32,6 +33,14 @@ const SENDING: usize = 16;
 const LAST_EVENT_ID: &str = "last-event-id";
 /// The type of the event that ends a stream which has missed events.
 const LIST_AGAIN: &str = "conclave/list-again";
+
+#[derive(Request)]
+pub struct SubscribeRequest {
+    /// The event types, such as `kv*`. The query's `path` limits events to a secret or folder.
+    path: Option<String>,
+    /// Resume after the event with this ID, or after this `X-Conclave-Index`.
+    since: Option<String>,
+}
 
 /// The credentials of a subscription, kept to check its rights again for each event.
 pub struct Subscriber {
@@ -60,9 +69,10 @@ pub fn subscribe(cluster: &Arc<Cluster>, call: &Call, pattern: &str) -> Result<A
         let message = format!("this node has {WATCHERS_MAX} subscriptions already: subscribe at another");
         return Err(Failure::Overloaded(message));
     }
+    let request = SubscribeRequest::parse(&call.query.first_fields())?;
     let index = cluster.reader.applied_index();
     let resumed = call.headers.sent.get(LAST_EVENT_ID).and_then(|id| id.to_str().ok());
-    let position = match call.query.first("since").or(resumed) {
+    let position = match request.since.as_deref().or(resumed) {
         None => Position::end_of(public_index(cluster.epoch_number(), index)),
         Some(text) => position(text).ok_or_else(|| {
             Failure::invalid("since must be the id of an event, or the index of an answer (X-Conclave-Index)")
@@ -70,7 +80,7 @@ pub fn subscribe(cluster: &Arc<Cluster>, call: &Call, pattern: &str) -> Result<A
     };
     let (epoch, resumed_index) = split_index(position.index);
     let position = Position { index: resumed_index, ..position };
-    let path = call.query.first("path").filter(|path| !path.is_empty());
+    let path = request.path.filter(|path| !path.is_empty());
     let path = path.map(|path| plan::watched_path(cluster, path.trim_start_matches('/'))).transpose()?;
     let filter = Filter { pattern: TypePattern::new(pattern), path };
     let subscriber = Subscriber {

@@ -1,56 +1,63 @@
 //! `sys/trash` and `sys/protected`: one set of routes for mounts, secrets and objects.
 
+use conclave_api::kv::{FolderRequest, TrashBatch, TrashList, TrashRestoreRequest, TrashSelection};
 use conclave_core::mount::{protection, trash as mounts};
 use conclave_core::undo::{self, Batch};
 use conclave_kernel::mount::record::TrashedMount;
 use conclave_kernel::restore::kept_state_warning;
-use conclave_kernel::sorted_page::SortedPage;
-use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, fields};
+use conclave_kernel::sorted_page::{Rows, SortedPage};
+use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply};
 use conclave_kv::trash::{self as secrets, Selection};
 use conclave_kv::{Location, search};
 use conclave_proto::log::Txn;
 use conclave_teams::project::audience;
-use serde_json::{Map, Value, json};
 
 use crate::service::plan::Permitted;
 
 pub fn list(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
-    let (caller, table, body) = (request.rights(ctx)?, request.mounts, request.fields);
-    let (mut page, prefix) = (SortedPage::of(body)?, fields::text(body, "path")?.unwrap_or_default());
+    let caller = request.rights(ctx)?;
+    let table = request.mounts;
+    let mut page = SortedPage::parse(request.fields)?;
+    let prefix = FolderRequest::parse(request.fields)?.path.unwrap_or_default();
     let prefix = prefix.trim_start_matches('/');
     mounts::list(caller.acl(), table, ctx.now_ms, prefix, &mut page);
     secrets::list(ctx, caller, table, prefix, &mut page)?;
     for path in table.iter().map(Mount::path).chain(["sys"]) {
-        request.undo(ctx, path)?.0.list_trash(ctx, prefix, &mut page)?;
+        request.undo(ctx, path)?.0.each_trashed(ctx, prefix, &mut |key, entry| page.add(key, || entry))?;
     }
-    let mut data = page.into_json("entries");
-    data["retention"] = table.trash_retention_s.into();
-    Ok(Reply::json(&data).into())
+    let Rows { rows, total, next } = page.into_rows();
+    Ok(Reply::of(&TrashList { entries: rows, retention: table.trash_retention_s, total, next }).into())
 }
 
 pub fn purge(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
-    let mut plan = plan_purge(ctx, request)?;
-    if fields::boolean(request.fields, "dry_run")? == Some(true) {
+    let selection = TrashSelection::parse(request.fields)?;
+    let mut plan = plan_purge(ctx, request, &selection)?;
+    if selection.batch.dry_run.get()? {
         plan.txn = Txn::default();
     }
     plan.reply.warnings.extend(kept_state_warning(ctx)?);
     Ok(plan)
 }
 
-fn plan_purge(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
-    let (caller, table, path, body) =
-        (request.rights(ctx)?, request.mounts, request.captured, request.fields);
-    let purged = meant_mounts(ctx, table, path, body)?;
-    if purged.is_empty() && means_objects(ctx, request)? {
+fn plan_purge(
+    ctx: &mut Context<'_>,
+    request: &Permitted<'_>,
+    selection: &TrashSelection,
+) -> Result<Plan, Error> {
+    let caller = request.rights(ctx)?;
+    let table = request.mounts;
+    let path = request.captured;
+    let purged = meant_mounts(ctx, table, path, selection)?;
+    if purged.is_empty() && means_objects(ctx, request, selection)? {
         let (undo, below) = request.undo(ctx, path)?;
-        return undo.purge(ctx, below, body).map(answer_objects);
+        return undo.purge(ctx, below, selection).map(answer_objects);
     }
     if purged.is_empty() {
-        return Selection::of(caller, Location::find(table, path)?, body)?.plan_purge(ctx);
+        return Selection::of(caller, Location::find(table, path)?, request.fields)?.plan_purge(ctx);
     }
     let txn = mounts::plan_purge(ctx, caller.acl(), table, &purged)?;
-    let data = json!({ "mount": true, "mounts": purged.len(), "secrets": 0, "next": null });
-    Ok(Plan { txn, reply: Reply::json(&data) })
+    let data = TrashBatch { mount: true, mounts: Some(purged.len() as u64), ..TrashBatch::default() };
+    Ok(Plan { txn, reply: Reply::of(&data) })
 }
 
 pub fn list_protected(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
@@ -90,13 +97,16 @@ pub fn restore(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, E
 }
 
 fn plan_restore(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
-    let (caller, table, path, body) =
-        (request.rights(ctx)?, request.mounts, request.captured, request.fields);
-    let (acl, to) = (caller.acl(), fields::text(body, "to")?.filter(|to| !to.is_empty()));
-    let found = meant_mounts(ctx, table, path, body)?;
-    if found.is_empty() && means_objects(ctx, request)? {
+    let caller = request.rights(ctx)?;
+    let table = request.mounts;
+    let path = request.captured;
+    let restore = TrashRestoreRequest::parse(request.fields)?;
+    let selection = &restore.selection;
+    let to = restore.to.as_deref().filter(|to| !to.is_empty());
+    let found = meant_mounts(ctx, table, path, selection)?;
+    if found.is_empty() && means_objects(ctx, request, selection)? {
         let (undo, below) = request.undo(ctx, path)?;
-        let batch = undo.restore(ctx, below, body)?;
+        let batch = undo.restore(ctx, below, &restore)?;
         if to.is_some() {
             return Err(Error::invalid(
                 "-to is for secrets and mounts: an object comes back at its own path",
@@ -105,8 +115,8 @@ fn plan_restore(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, 
         return Ok(answer_objects(batch));
     }
     if found.is_empty() {
-        let target = to.map(|to| Location::find(table, &to)).transpose()?;
-        return Selection::of(caller, Location::find(table, path)?, body)?.plan_restore(
+        let target = to.map(|to| Location::find(table, to)).transpose()?;
+        return Selection::of(caller, Location::find(table, path)?, request.fields)?.plan_restore(
             ctx,
             request.author(),
             target,
@@ -117,15 +127,15 @@ fn plan_restore(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, 
             "the restore of {path} from a backup has not ended: wait for it, or start it again"
         ))
     })?;
-    let to = mounts::check_target(acl, table, &newest.record, to.as_deref())?;
+    let to = mounts::check_target(caller.acl(), table, &newest.record, to)?;
     let behind = conclave_kv::catch_up_replicas(ctx, table, &newest.record, None)?;
-    if behind.written > 0 && fields::boolean(body, "dry_run")? != Some(true) {
+    let data = TrashBatch { mount: true, to: Some(to.clone()), in_use: Some(0), ..TrashBatch::default() };
+    if behind.written > 0 && !selection.batch.dry_run.get()? {
         // If the time runs out, any `next` has the client ask again.
-        let data = json!({ "mount": true, "mounts": 0, "to": to, "secrets": 0, "in_use": 0, "next": "00" });
-        return Ok(Plan { txn: behind.txn, reply: Reply { has_more_steps: true, ..Reply::json(&data) } });
+        let data = TrashBatch { mounts: Some(0), next: Some("00".to_owned()), ..data };
+        return Ok(Plan { txn: behind.txn, reply: Reply { has_more_steps: true, ..Reply::of(&data) } });
     }
-    let data = json!({ "mount": true, "to": to, "secrets": 0, "in_use": 0, "next": null });
-    Ok(Plan { txn: mounts::plan_restore(ctx, table, &newest.record, to)?, reply: Reply::json(&data) })
+    Ok(Plan { txn: mounts::plan_restore(ctx, table, &newest.record, to)?, reply: Reply::of(&data) })
 }
 
 /// The mounts of the trash that a request means. If the path is mounted again, `recursive` means that mount's deleted secrets or objects.
@@ -133,24 +143,32 @@ fn meant_mounts<'t>(
     ctx: &Context<'_>,
     table: &'t MountTable,
     path: &str,
-    body: &Map<String, Value>,
+    selection: &TrashSelection,
 ) -> Result<Vec<&'t TrashedMount>, Error> {
-    if fields::boolean(body, "recursive")? == Some(true) && table.resolve(path).is_some() {
+    if selection.batch.recursive && table.resolve(path).is_some() {
         return Ok(Vec::new());
     }
-    Ok(mounts::find(table, ctx.now_ms, path, fields::text(body, "id")?.as_deref()))
+    Ok(mounts::find(table, ctx.now_ms, path, selection.id.as_deref()))
 }
 
 /// A key-value mount has a few objects too. If a deleted secret has the path of one, its ID tells them apart.
-fn means_objects(ctx: &Context<'_>, request: &Permitted<'_>) -> Result<bool, Error> {
+fn means_objects(
+    ctx: &Context<'_>,
+    request: &Permitted<'_>,
+    selection: &TrashSelection,
+) -> Result<bool, Error> {
     let (undo, below) = request.undo(ctx, request.captured)?;
-    Ok(!undo.realm.mount.is_some_and(Mount::is_kv)
-        || undo.has_entry(ctx, below, fields::text(request.fields, "id")?.as_deref())?)
+    Ok(!undo.realm.mount.is_some_and(Mount::is_kv) || undo.has_entry(ctx, below, selection.id.as_deref())?)
 }
 
 fn answer_objects(batch: Batch) -> Plan {
     let Batch { txn, paths, skipped, warnings, next } = batch;
-    let data =
-        json!({ "objects": paths.len(), "paths": paths, "secrets": 0, "in_use": skipped, "next": next });
-    Plan { txn, reply: Reply { warnings, ..Reply::json(&data) } }
+    let data = TrashBatch {
+        objects: Some(paths.len()),
+        paths: Some(paths),
+        in_use: Some(skipped),
+        next,
+        ..TrashBatch::default()
+    };
+    Plan { txn, reply: Reply { warnings, ..Reply::of(&data) } }
 }

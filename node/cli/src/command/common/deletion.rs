@@ -1,13 +1,17 @@
 //! What the commands that delete have in common: the flags `-yes` and `-purge`, and the question that a person is asked first.
 
 use clap::Args;
+use conclave_api::kv::TrashConfig;
+use conclave_api::review::MatchingTokens;
+use conclave_api::system::ServingMount;
 use conclave_client::{Client, Request};
 use conclave_proto::duration::format_short_s;
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::mount::Location;
 
 use super::pages::counted;
-use crate::command::kv::{delete, references};
+use super::{folders, referrers};
 use crate::terminal::{self, printable};
 
 pub const FINAL: &str = "This cannot be undone.";
@@ -49,15 +53,19 @@ impl Deletion {
         }
         // A caller may have the right to disable a mount, and none to see it.
         let mount = client.send(Request::get(format!("sys/internal/ui/mounts/{path}"))).await.ok();
-        let text = |name: &str| mount.as_ref().and_then(|mount| mount.data()[name].as_str());
+        let serving = mount.and_then(|answer| ServingMount::from_json(answer.data()).ok());
+        let mount_type = serving.as_ref().map(|serving| serving.mount.r#type.as_str());
         let login_mount = path.strip_prefix("auth/");
-        if text("path").is_some_and(|found| found.trim_end_matches('/') != login_mount.unwrap_or(path)) {
+        if serving
+            .as_ref()
+            .is_some_and(|serving| serving.path.trim_end_matches('/') != login_mount.unwrap_or(path))
+        {
             // It is a folder in a mount, so nothing will be disabled.
             return Ok(());
         }
-        let contents = match text("type") {
+        let contents = match mount_type {
             Some("kv" | "generic") => match Location::find(client, None, path).await {
-                Ok(location) => delete::counted_below(&location, client).await,
+                Ok(location) => folders::counted_below(&location, client).await,
                 Err(_) => None,
             },
             Some("transit" | "totp") => listed(&format!("{path}/keys"), "key", client).await,
@@ -67,22 +75,23 @@ impl Deletion {
             Some(_) => listed(&format!("{path}/roles"), "role", client).await,
             None => None,
         };
-        let revoked = match (login_mount, text("type")) {
+        let revoked = match (login_mount, mount_type) {
             (Some(mount), _) => {
                 let search = Request::get("auth/token/search").query("mount", mount).query("limit", "1");
                 let total = client
                     .send(search.long_running())
                     .await
                     .ok()
-                    .and_then(|found| found.data()["total"].as_u64());
+                    .and_then(|found| MatchingTokens::from_json(found.data()).ok())
+                    .map(|found| found.page.total);
                 let tokens = total.map_or_else(|| "its tokens".to_owned(), |total| counted(total, "token"));
                 format!(", and revoke {tokens} for good")
             }
             (None, Some("kv" | "generic" | "transit" | "totp")) => String::new(),
             (None, _) => ", and revoke its leases for good".to_owned(),
         };
-        if matches!(text("type"), Some("kv" | "generic")) {
-            references::warn(path, true, client).await;
+        if matches!(mount_type, Some("kv" | "generic")) {
+            referrers::warn(path, true, client).await;
         }
         let contents = contents.unwrap_or_else(|| "everything in it".to_owned());
         self.confirm(&format!("Disable {path}/ with {contents}{revoked}"), client).await
@@ -102,7 +111,7 @@ async fn listed(path: &str, noun: &str, client: &Client) -> Option<String> {
 /// How long the trash keeps what is deleted now.
 pub async fn retention_s(client: &Client) -> Result<i64, Failure> {
     let config = client.send(Request::get("sys/trash/config")).await?;
-    Ok(config.data()["retention"].as_i64().unwrap_or(0))
+    Ok(TrashConfig::from_json(config.data())?.retention.cast_signed())
 }
 
 /// In days, if it is whole ones.

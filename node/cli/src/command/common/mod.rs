@@ -2,5 +2,7 @@
 
 pub mod change;
 pub mod deletion;
+pub mod folders;
 pub mod lock_out;
 pub mod pages;
+pub mod referrers;

@@ -1,23 +1,21 @@
 //! Deletes secrets and folders of them, and says why a command found nothing to act on.
 
-use std::collections::BTreeSet;
-
+use conclave_api::kv::SecretMetadata;
 use conclave_client::{Answer, Client, Error, Request};
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::mount::{Kind, Location, Version};
 use serde_json::json;
 
-use super::references;
-use super::{SecretPath, object, versions_body};
-use crate::command::common::change;
+use super::{SecretPath, versions_body};
 use crate::command::common::deletion::Deletion;
+use crate::command::common::folders::{counted_below, scanned, secrets_below};
 use crate::command::common::pages::counted;
+use crate::command::common::{change, referrers};
 use crate::command::undo::protect;
 use crate::output::Report;
 use crate::terminal::{self, Progress, printable, quoted};
 
-/// Secrets of a folder that are counted for a message.
-const COUNTED_MAX: usize = 1_000;
 /// Secrets of a folder that are changed at once, so that they share the log's syncs.
 const AT_ONCE: usize = 16;
 
@@ -66,7 +64,7 @@ async fn confirm_one(location: &Location, deletion: &Deletion, client: &Client) 
     if location.version() == Version::Two {
         match client.send(Request::get(location.path(Kind::Metadata))).await {
             Ok(metadata) => {
-                let versions = object(&metadata.data()["versions"]).len() as u64;
+                let versions = SecretMetadata::from_json(metadata.data())?.versions.len() as u64;
                 what.push_str(&format!(" with {}", counted(versions, "version")));
             }
             // Nothing will be deleted.
@@ -74,7 +72,7 @@ async fn confirm_one(location: &Location, deletion: &Deletion, client: &Client) 
             Err(_) => what.push_str(" with all its versions"),
         }
     }
-    references::warn(&location.shown(), false, client).await;
+    referrers::warn(&location.shown(), false, client).await;
     deletion.confirm(&what, client).await
 }
 
@@ -83,7 +81,8 @@ pub async fn undelete_folder(target: &SecretPath, client: &Client) -> Result<Rep
     let folder = Folder::list(target.find_key(client).await?.versioned()?, target, client).await?;
     let undelete = async |secret: &Location| {
         let metadata = client.send(Request::get(secret.path(Kind::Metadata))).await?;
-        let newest = metadata.data()["current_version"].as_u64().unwrap_or(0);
+        let newest =
+            SecretMetadata::from_json(metadata.data()).map_or(0, |metadata| metadata.current_version);
         change::send(client, Request::put(secret.path(Kind::Undelete), versions_body(&[newest]))).await
     };
     let shown = folder.location.shown();
@@ -129,7 +128,7 @@ impl Folder {
             what.push_str(", and a secret of that name if there is one");
         }
         if found > 0 {
-            references::warn(&shown, true, client).await;
+            referrers::warn(&shown, true, client).await;
         }
         if only_hides && found > 0 {
             terminal::confirm(&printable(&format!("Delete the newest version of {what}?")), deletion.yes)?;
@@ -230,59 +229,4 @@ pub async fn describe_folder(location: &Location, command: Option<&str>, client:
     let how =
         how.map(|command| format!("\nTo delete all secrets in it: conclave {command} -recursive {folder}"));
     Some(format!("{shown}/ is a folder with {count}{}", how.unwrap_or_default()))
-}
-
-/// Such as "2 secrets". `None`: the caller may not list the folder.
-pub async fn counted_below(location: &Location, client: &Client) -> Option<String> {
-    let _progress = Progress::start("Counting the secrets");
-    if let Some(secrets) = scanned(location, client).await {
-        return Some(counted(secrets.len() as u64, "secret"));
-    }
-    Some(match secrets_below(location, COUNTED_MAX, client).await.ok()?.len() {
-        count if count > COUNTED_MAX => format!("more than {COUNTED_MAX} secrets"),
-        count => counted(count as u64, "secret"),
-    })
-}
-
-/// All secrets below a folder, without a request for each folder in it. `None`: there are none, or policies or Vault allow no scan.
-async fn scanned(top: &Location, client: &Client) -> Option<Vec<Location>> {
-    let names = names(top, Request::scan, client).await.ok().filter(|names| !names.is_empty())?;
-    Some(names.iter().map(|name| top.at(format!("{}/{name}", top.key()).trim_matches('/'))).collect())
-}
-
-/// The secrets in a folder and in its folders by lists, until there are more than `count_max`.
-async fn secrets_below(top: &Location, count_max: usize, client: &Client) -> Result<Vec<Location>, Error> {
-    let (mut folders, mut secrets) = (vec![top.clone()], Vec::new());
-    while let Some(folder) = folders.pop().filter(|_| secrets.len() <= count_max) {
-        for name in names(&folder, Request::list, client).await? {
-            let below = folder.at(format!("{}/{name}", folder.key()).trim_matches('/'));
-            let found = if name.ends_with('/') { &mut folders } else { &mut secrets };
-            found.push(below);
-        }
-    }
-    Ok(secrets)
-}
-
-/// All names in a folder: a policy may limit the size of a page.
-pub async fn names(
-    folder: &Location,
-    request: fn(String) -> Request,
-    client: &Client,
-) -> Result<BTreeSet<String>, Error> {
-    let mut names = BTreeSet::<String>::new();
-    loop {
-        let mut request = request(folder.path(Kind::Metadata));
-        if let Some(last) = names.last() {
-            request = request.query("after", last);
-        }
-        let known = names.len();
-        match client.send(request).await {
-            Ok(page) => names.extend(page.keys().into_iter().map(str::to_owned)),
-            Err(error) if error.status() == Some(404) => {}
-            Err(error) => return Err(error),
-        }
-        if names.len() == known {
-            return Ok(names);
-        }
-    }
 }

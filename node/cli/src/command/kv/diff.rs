@@ -3,13 +3,15 @@
 //! The server names only fields. Values are fetched by ordinary reads, so that the audit log shows who has seen them.
 
 use clap::Args;
+use conclave_api::kv::{ChangedFields, ComparedSecret, SecretDiffRequest, SecretDifference};
 use conclave_client::{Client, Method, Request};
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::mount::{Kind, Location, Version};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::{SecretPath, object};
-use crate::command::common::pages::{Pages, cell, items};
+use crate::command::common::pages::{Pages, cell};
 use crate::output::Report;
 use crate::terminal::{Progress, printable};
 
@@ -36,14 +38,15 @@ pub async fn run(args: Diff, client: &Client) -> Result<Report, Failure> {
     }
     let are_folders =
         args.target.names_a_folder() && args.other.as_ref().is_some_and(|other| other.ends_with('/'));
-    let fields = json!({
-        "with": args.other.as_ref().map(|other| args.target.beside(other)),
-        "recursive": args.recursive || (are_folders && args.versions.is_empty()),
-        "version": args.versions.first(),
-        "with_version": args.versions.get(1),
-    });
+    let request = SecretDiffRequest {
+        with: args.other.as_ref().map(|other| args.target.beside(other)),
+        recursive: args.recursive || (are_folders && args.versions.is_empty()),
+        version: args.versions.first().copied().into(),
+        with_version: args.versions.get(1).copied().into(),
+        ..SecretDiffRequest::default()
+    };
     let path = format!("sys/secrets/diff/{}", args.target.full()?);
-    let mut found = Pages::ask(client, (Method::Get, &path), fields, "differences").await?;
+    let mut found = Pages::ask(client, (Method::Get, &path), request.to_body(), "differences").await?;
     if args.show_values {
         let _progress = Progress::start("Reading the values");
         for difference in found.data["differences"].as_array_mut().into_iter().flatten() {
@@ -55,49 +58,52 @@ pub async fn run(args: Diff, client: &Client) -> Result<Report, Failure> {
             "Unknown whether the folders differ: not all secrets could be compared\n".to_owned()
         }
         [] => "No differences\n".to_owned(),
-        differences => differences.iter().map(render).collect::<Vec<_>>().join("\n"),
+        differences => differences.iter().map(render).collect::<Result<Vec<_>, _>>()?.join("\n"),
     };
     Ok(found.report(shown))
 }
 
 /// Gives each side the `values` of the fields that differ, and of no others.
 async fn add_values(difference: &mut Value, client: &Client) -> Result<(), Failure> {
-    for (side, own) in [("from", "removed"), ("to", "added")] {
-        let Some(path) = difference[side]["path"].as_str() else { continue };
-        let location = Location::find(client, None, path).await?;
+    let SecretDifference { from, to, fields, .. } = SecretDifference::from_json(difference)?;
+    let ChangedFields { added, removed, changed } = fields.unwrap_or_default();
+    for (side, secret, own) in [("from", from, removed), ("to", to, added)] {
+        let Some(secret) = secret else { continue };
+        let location = Location::find(client, None, &secret.path).await?;
         let path = location.path(Kind::Data);
-        let request = match difference[side]["version"].as_u64() {
+        let request = match secret.version {
             Some(version) => Request::get(&path).query("version", version.to_string()),
             None => Request::get(&path),
         };
         let answer = client.send(request).await.map_err(|error| Failure::at(&path, error))?;
         let data = if location.version() == Version::Two { &answer.data()["data"] } else { answer.data() };
-        let names =
-            items(&difference[own]).iter().chain(items(&difference["changed"])).filter_map(Value::as_str);
-        let values: Value = names.map(|name| (name, data[name].clone())).collect();
+        let values: Value = own.iter().chain(&changed).map(|name| (name, data[name].clone())).collect();
         difference[side]["values"] = values;
     }
     Ok(())
 }
 
-fn render(difference: &Value) -> String {
-    let (old, new) = (&difference["from"], &difference["to"]);
-    let mut text = format!("--- {}\n+++ {}\n", heading(old), heading(new));
-    if let [was, is] = items(&difference["forms"]) {
+/// `difference` is a row of the server, perhaps with what [`add_values`] has added.
+fn render(difference: &Value) -> Result<String, Failure> {
+    let SecretDifference { from, to, forms, .. } = SecretDifference::from_json(difference)?;
+    let mut text = format!("--- {}\n+++ {}\n", heading(from), heading(to));
+    if let [was, is] = &forms[..] {
         text.push_str(&format!(
             "The fields are the same, but the clouds' clients get {} instead of {}\n",
             cell(is),
             cell(was)
         ));
     }
-    text + &field_lines(difference, &old["values"], &new["values"])
+    Ok(text + &field_lines(difference, &difference["from"]["values"], &difference["to"]["values"]))
 }
 
 /// A line for each field that differs, or for each of its values that `old` and `new` have.
 pub fn field_lines(difference: &Value, old: &Value, new: &Value) -> String {
-    let (mut text, mut lines) = (String::new(), Vec::new());
-    for (list, sign) in [("removed", '-'), ("added", '+'), ("changed", '~')] {
-        lines.extend(items(&difference[list]).iter().filter_map(|name| Some((name.as_str()?, sign))));
+    let fields = ChangedFields::from_json(difference).unwrap_or_default();
+    let mut text = String::new();
+    let mut lines = Vec::new();
+    for (names, sign) in [(&fields.removed, '-'), (&fields.added, '+'), (&fields.changed, '~')] {
+        lines.extend(names.iter().map(|name| (name, sign)));
     }
     lines.sort_unstable();
     for (name, sign) in lines {
@@ -117,12 +123,12 @@ pub fn field_lines(difference: &Value, old: &Value, new: &Value) -> String {
     text
 }
 
-fn heading(side: &Value) -> String {
-    let path = cell(&side["path"]);
-    match (&side["version"], &side["written_by"]) {
-        _ if side.is_null() => "(none)".to_owned(),
-        (Value::Null, _) => path,
-        (version, Value::Null) => format!("{path} (version {version})"),
-        (version, author) => format!("{path} (version {version}, by {})", cell(author)),
+fn heading(side: Option<ComparedSecret>) -> String {
+    let Some(side) = side else { return "(none)".to_owned() };
+    let path = cell(&side.path);
+    match (side.version, &side.written_by) {
+        (None, _) => path,
+        (Some(version), None) => format!("{path} (version {version})"),
+        (Some(version), Some(author)) => format!("{path} (version {version}, by {})", cell(author)),
     }
 }

@@ -1,7 +1,9 @@
 //! `conclave kv edit`: changes a secret in an editor, and overwrites nothing that another has written meanwhile.
 
 use clap::Args;
+use conclave_api::kv::VersionedSecret;
 use conclave_client::{Client, Request, is_encrypted};
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::mount::{Kind, Location, Version};
 use serde_json::{Map, Value};
@@ -128,12 +130,15 @@ async fn read(location: &Location, client: &Client) -> Result<Stored, Failure> {
         None => answer?.data().clone(),
     };
     let (fields, version) = match location.version() {
-        Version::Two => (object(&data["data"]), data["metadata"]["version"].as_u64().unwrap_or(0)),
-        Version::One if is_missing => (object(&Value::Null), 0),
-        Version::One => (object(&data), 0),
+        Version::Two => {
+            let secret = VersionedSecret::from_json(&data)?;
+            (secret.data.unwrap_or_default(), secret.metadata.version)
+        }
+        Version::One if is_missing => (Fields::new(), 0),
+        Version::One => (object(&data).clone(), 0),
     };
-    let transit_key = fields.get("transit_key").and_then(Value::as_str).filter(|_| is_encrypted(fields));
-    let opened = client.decrypt_data(location.key(), fields).await?;
+    let transit_key = fields.get("transit_key").and_then(Value::as_str).filter(|_| is_encrypted(&fields));
+    let opened = client.decrypt_data(location.key(), &fields).await?;
     Ok(Stored {
         fields: opened,
         version,

@@ -1,10 +1,12 @@
 //! `conclave kv metadata`: manages the metadata of secrets.
 
 use clap::{Args, Subcommand};
+use conclave_api::kv::{KvSettingsRequest, SecretMetadataRequest};
 use conclave_client::{Client, Request};
+use conclave_schema::Deferred;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::mount::Kind;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::delete;
 use super::{SecretPath, author, object};
@@ -75,9 +77,9 @@ pub async fn run(metadata: Metadata, client: &Client) -> Result<Report, Failure>
     match metadata {
         Metadata::Get(target) => get(&target, client).await,
         Metadata::Put(args) => {
-            let body = args.settings.body()?;
+            let body = args.settings.body(&[])?;
             let path = path(&args.target, client).await?;
-            let answer = change::send(client, Request::put(&path, Value::Object(body))).await?;
+            let answer = change::send(client, Request::put(&path, body)).await?;
             Ok(change::written(&answer, &path))
         }
         Metadata::Patch(args) => patch(args, client).await,
@@ -114,38 +116,33 @@ fn render(path: &str, metadata: &Map<String, Value>) -> String {
 }
 
 async fn patch(args: Patch, client: &Client) -> Result<Report, Failure> {
-    let mut body = args.settings.body()?;
-    if !args.remove_custom_metadata.is_empty() {
-        let custom = body.entry("custom_metadata").or_insert_with(|| json!({}));
-        if let Some(custom) = custom.as_object_mut() {
-            custom.extend(args.remove_custom_metadata.into_iter().map(|key| (key, Value::Null)));
-        }
-    }
+    let body = args.settings.body(&args.remove_custom_metadata)?;
     let path = path(&args.target, client).await?;
-    let patched = change::send(client, Request::patch(&path, Value::Object(body))).await;
+    let patched = change::send(client, Request::patch(&path, body)).await;
     Ok(change::written(&patched.map_err(|error| Failure::at(&path, error))?, &path))
 }
 
 impl Settings {
-    fn body(&self) -> Result<Map<String, Value>, Failure> {
-        let mut body = Map::new();
-        let mut set = |name: &str, value: Option<Value>| {
-            if let Some(value) = value {
-                body.insert(name.to_owned(), value);
-            }
+    /// `removed`: the keys of custom metadata that a patch removes.
+    fn body(&self, removed: &[String]) -> Result<Value, Failure> {
+        let given = input::pairs(&self.custom_metadata)?;
+        let mut labels: Map<_, _> = given.into_iter().map(|(key, label)| (key, label.into())).collect();
+        labels.extend(removed.iter().map(|key| (key.clone(), Value::Null)));
+        let labels = (!labels.is_empty()).then_some(Value::Object(labels));
+        let settings = KvSettingsRequest {
+            max_versions: self.max_versions.map(|versions| i64::try_from(versions).unwrap_or(i64::MAX)),
+            cas_required: self.cas_required,
+            metadata_cas_required: None,
+            delete_version_after: Deferred::from_flag(self.delete_version_after.clone()),
         };
-        set("cas_required", self.cas_required.map(Value::from));
-        set("max_versions", self.max_versions.map(Value::from));
-        set("delete_version_after", self.delete_version_after.clone().map(Value::from));
-        if !self.custom_metadata.is_empty() {
-            set("custom_metadata", Some(json!(input::pairs(&self.custom_metadata)?)));
-        }
-        Ok(body)
+        Ok(SecretMetadataRequest { custom_metadata: labels.as_ref(), metadata_cas: None, settings }.to_body())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -188,7 +185,7 @@ destroyed        false
             delete_version_after: None,
             custom_metadata: vec!["a=b=c".to_owned()],
         };
-        let body = settings.body().unwrap();
-        assert_eq!(Value::Object(body), json!({"cas_required": false, "custom_metadata": {"a": "b=c"}}));
+        let body = settings.body(&[]).unwrap();
+        assert_eq!(body, json!({"cas_required": false, "custom_metadata": {"a": "b=c"}}));
     }
 }

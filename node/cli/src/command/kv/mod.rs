@@ -10,7 +10,10 @@ mod search;
 mod transfer;
 
 use clap::{Args, Subcommand};
+use conclave_api::kv::{VersionMetadata, VersionedSecret, WriteOptions, WriteSecretRequest};
+use conclave_api::system::TuneRequest;
 use conclave_client::{Answer, Client, Request, is_encrypted};
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 pub use conclave_toolkit::json::object;
 use conclave_toolkit::mount::{Kind, Location, Version};
@@ -206,8 +209,9 @@ pub async fn run(kv: Kv, session: &Session) -> Result<Report, Failure> {
         Kv::FindValue(args) => search::find_value(args, client).await,
         Kv::EnableVersioning { path } => {
             let path = trimmed(&path);
-            let request =
-                Request::post(format!("sys/mounts/{path}/tune"), json!({ "options": { "version": "2" } }));
+            let options = [("version".to_owned(), "2".to_owned())].into();
+            let tune = TuneRequest { options, ..TuneRequest::default() };
+            let request = Request::post(format!("sys/mounts/{path}/tune"), tune.to_body());
             let done = format!("Success! Tuned the secrets engine at: {path}/");
             Ok(change::report(
                 &change::send(client, request).await?,
@@ -276,20 +280,26 @@ async fn get(args: Get, for_person: bool, client: &Client) -> Result<Report, Fai
         }
         (Version::Two, Ok(mut answer)) => {
             decrypt(client, location.key(), &mut answer, "/data/data").await?;
-            let version = answer.data()["metadata"]["version"].to_string();
+            let version = version_of(&answer).unwrap_or(0).to_string();
             let metadata = Request::get(location.path(Kind::Metadata));
             let metadata = if for_person { client.send(metadata).await.ok() } else { None };
             Ok(secret(&path, &answer, metadata.and_then(|found| author(&found.data()["versions"][version]))))
         }
         // The response for a deleted version is a 404 with the version's metadata.
         (_, Err(error)) => match error.refusal().map(|refusal| refusal.answer()) {
-            Some(answer) if answer.data()["metadata"].is_object() => Ok(secret(&path, answer, None)),
+            Some(answer) if version_of(answer).is_some() => Ok(secret(&path, answer, None)),
             _ if error.status() == Some(404) && args.version.is_none() && may_list => {
                 Err(with_folder_hint(Failure::at(&path, error), &location, client).await)
             }
             _ => Err(Failure::at(&path, error)),
         },
     }
+}
+
+/// The number of the version that a read has found, even a deleted one.
+fn version_of(answer: &Answer) -> Option<u64> {
+    let secret = VersionedSecret::from_json(answer.data()).ok()?;
+    Some(secret.metadata.version).filter(|&version| version > 0)
 }
 
 async fn with_folder_hint(failure: Failure, location: &Location, client: &Client) -> Failure {
@@ -314,8 +324,8 @@ async fn decrypt(client: &Client, key: &str, answer: &mut Answer, at: &str) -> R
 
 /// The row of a table that names who has written a version, if that is known.
 pub fn author(version: &Value) -> Option<(String, Value)> {
-    let actor = version["created_by"]["actor"].as_str()?;
-    Some(("created_by".to_owned(), printable(actor).into()))
+    let actor = VersionMetadata::from_json(version).ok()?.created_by?.actor?;
+    Some(("created_by".to_owned(), printable(&actor).into()))
 }
 
 fn secret(path: &str, answer: &Answer, author: Option<(String, Value)>) -> Report {
@@ -380,13 +390,14 @@ async fn put(args: Put, client: &Client) -> Result<Report, Failure> {
 
 /// The body of a write to a versioned mount.
 pub fn versioned_body(data: Map<String, Value>, cas: Option<u64>) -> Value {
-    let options = cas.map_or_else(|| json!({}), |cas| json!({ "cas": cas }));
-    json!({"data": data, "options": options})
+    WriteSecretRequest { data: Some(&data.into()), options: WriteOptions::with_cas(cas) }.to_body()
 }
 
 /// The same, for fields that were made from those of a version: the new one keeps its form for the clouds' clients.
 pub fn derived_body(data: Map<String, Value>, cas: u64, from_version: u64) -> Value {
-    json!({ "data": data, "options": { "cas": cas, "from_version": from_version } })
+    let options =
+        WriteOptions { from_version: Some(from_version).into(), ..WriteOptions::with_cas(Some(cas)) };
+    WriteSecretRequest { data: Some(&data.into()), options }.to_body()
 }
 
 /// Shows the version that a write to a versioned mount created.
@@ -465,12 +476,12 @@ async fn rollback(args: Rollback, client: &Client) -> Result<Report, Failure> {
     let newest = newest_version(client, &path).await?;
     let request = Request::get(&path).query("version", args.version.to_string());
     let old = read_raw(client, request).await.map_err(|error| match error.refusal() {
-        Some(refusal) if refusal.answer().data()["metadata"].is_object() => {
+        Some(refusal) if version_of(refusal.answer()).is_some() => {
             Failure::refused(format!("version {} at {path} is deleted: undelete it first", args.version))
         }
         _ => Failure::at(&path, error),
     })?;
-    let data = object(&old.data()["data"]).clone();
+    let data = VersionedSecret::from_json(old.data())?.data.unwrap_or_default();
     let from_version = if args.version == 0 { newest } else { args.version };
     let body = marked(derived_body(data, newest, from_version), has_references(old.data()));
     let answer = change::send(client, Request::put(&path, body)).await?;
@@ -479,10 +490,9 @@ async fn rollback(args: Rollback, client: &Client) -> Result<Report, Failure> {
 
 /// The number of the newest version, deleted or not: check-and-set then protects concurrent writes.
 async fn newest_version(client: &Client, path: &str) -> Result<u64, Failure> {
-    let number = |answer: &Answer| answer.data()["metadata"]["version"].as_u64();
     let found = match read_raw(client, Request::get(path)).await {
-        Ok(answer) => number(&answer),
-        Err(error) => match error.refusal().and_then(|refusal| number(refusal.answer())) {
+        Ok(answer) => version_of(&answer),
+        Err(error) => match error.refusal().and_then(|refusal| version_of(refusal.answer())) {
             Some(version) => Some(version),
             None => return Err(Failure::at(path, error)),
         },

@@ -1,13 +1,15 @@
 //! `conclave kv patch`: updates some fields of a secret and keeps the others.
 
 use clap::{Args, ValueEnum};
+use conclave_api::kv::VersionedSecret;
 use conclave_client::{Client, Request, is_encrypted};
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::mount::Kind;
 use serde_json::{Map, Value};
 
-use super::references::{check_taken, has_references, marked, may_have, read_raw, require_some};
-use super::{SecretPath, derived_body, object, versioned_body, written};
+use super::references::{check_taken, marked, may_have, read_raw, require_some};
+use super::{SecretPath, derived_body, object, version_of, versioned_body, written};
 use crate::command::common::change;
 use crate::input;
 use crate::output::Report;
@@ -57,7 +59,7 @@ pub async fn run(args: Patch, is_preview: bool, client: &Client) -> Result<Repor
     // If the token may not read the secret, the patch below reports that where it matters.
     if !is_preview
         && let Ok(present) = client.send(Request::get(&path)).await
-        && is_encrypted(object(&present.data()["data"]))
+        && VersionedSecret::from_json(present.data())?.data.as_ref().is_some_and(is_encrypted)
     {
         return Err(Failure::usage(
             "this secret is encrypted by the client: write all its fields with kv put -encrypt=KEY, because \
@@ -83,16 +85,18 @@ async fn read_and_write(
     client: &Client,
 ) -> Result<Report, Failure> {
     let answer = read_raw(client, Request::get(path)).await.map_err(|error| Failure::at(path, error))?;
-    let version = answer.data()["metadata"]["version"].as_u64().ok_or_else(|| {
+    let version = version_of(&answer).ok_or_else(|| {
         Failure::refused(format!("the server did not say which version is the newest at {path}"))
     })?;
-    let (fields, had_references) = (object(&answer.data()["data"]), has_references(answer.data()));
-    if adds_references && !had_references && may_have(fields) {
+    let secret = VersionedSecret::from_json(answer.data())?;
+    let fields = secret.data.unwrap_or_default();
+    let had_references = secret.metadata.state.references;
+    if adds_references && !had_references && may_have(&fields) {
         return Err(Failure::refused(format!(
             "{path} has text that could become a reference too: look at it with 'conclave kv edit -references'"
         )));
     }
-    let body = derived_body(merge(fields.clone(), changes), cas.unwrap_or(version), version);
+    let body = derived_body(merge(fields, changes), cas.unwrap_or(version), version);
     let answer =
         change::send(client, Request::put(path, marked(body, adds_references || had_references))).await?;
     Ok(check_taken(&answer, adds_references, written(path, &answer)))

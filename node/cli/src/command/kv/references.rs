@@ -1,14 +1,17 @@
-//! `conclave kv references`, and what other commands need to keep references and to warn of them.
+//! `conclave kv references`, and what other commands need to keep references.
 
 use clap::Args;
+use conclave_api::kv::{SecretReferences, SecretVersion, VersionedSecret};
 use conclave_client::{Answer, Client, Error, Request};
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use serde_json::{Map, Value};
 
 use super::SecretPath;
-use crate::command::common::pages::{cell, count, counted, items};
+use crate::command::common::pages::{cell, counted};
+use crate::command::common::referrers;
 use crate::output::Report;
-use crate::terminal::{printable, quoted};
+use crate::terminal::printable;
 
 /// The server's largest page.
 const ROWS_MAX: &str = "50000";
@@ -22,51 +25,25 @@ pub struct References {
     recursive: bool,
 }
 
-fn request(path: &str, is_recursive: bool) -> Request {
-    Request::get(format!("sys/secrets/references/{path}")).query("recursive", is_recursive.to_string())
-}
-
 pub async fn run(args: References, client: &Client) -> Result<Report, Failure> {
     let path = args.target.full()?;
-    let request = request(&path, args.recursive || args.target.names_a_folder());
+    let request = referrers::request(&path, args.recursive || args.target.names_a_folder());
     let answer = client.send(request.query("limit", ROWS_MAX).long_running()).await?;
-    let (data, path) = (answer.data(), printable(&path));
-    let (targets, referrers) = (items(&data["refers_to"]), items(&data["referrers"]));
+    let SecretReferences { refers_to: targets, referrers, hidden, total, .. } =
+        SecretReferences::from_json(answer.data())?;
+    let path = printable(&path);
     let mut lines: Vec<_> =
         targets.iter().map(|target| format!("{path} refers to {}\n", cell(target))).collect();
-    lines.extend(
-        referrers.iter().map(|row| format!("{} refers to {}\n", cell(&row["path"]), cell(&row["target"]))),
-    );
-    let (hidden, more) =
-        (count(&data["hidden"]), count(&data["total"]).saturating_sub(referrers.len() as u64));
+    lines
+        .extend(referrers.iter().map(|row| format!("{} refers to {}\n", cell(&row.path), cell(&row.target))));
+    let more = total.saturating_sub(referrers.len() as u64);
     lines.extend((more > 0).then(|| format!("and {more} more\n")));
     lines.extend(
         (hidden > 0)
             .then(|| format!("{} from secrets that you may not list\n", counted(hidden, "reference"))),
     );
     lines.extend((referrers.is_empty() && hidden == 0).then(|| format!("No secret refers to {path}\n")));
-    Ok(Report::new(lines.concat(), data))
-}
-
-/// For a person who is about to delete or move `path`. `None`: no reference is known, also if the server does not say.
-pub async fn warning(path: &str, is_recursive: bool, client: &Client) -> Option<String> {
-    let answer = client.send(request(path, is_recursive).query("limit", "1")).await.ok()?;
-    let total = count(&answer.data()["total"]) + count(&answer.data()["hidden"]);
-    let flag = if is_recursive { "-recursive " } else { "" };
-    (total > 0).then(|| {
-        format!(
-            "This breaks {}. To list them: conclave kv references {flag}{}",
-            counted(total, "reference"),
-            quoted(path)
-        )
-    })
-}
-
-/// Prints [`warning`] before a question.
-pub async fn warn(path: &str, is_recursive: bool, client: &Client) {
-    if let Some(warning) = warning(path, is_recursive, client).await {
-        eprintln!("{}", printable(&warning));
-    }
+    Ok(Report::new(lines.concat(), answer.data()))
 }
 
 /// Reads a version as it was written. Only one with references is asked for with `raw`, which a policy may not allow.
@@ -80,7 +57,7 @@ pub async fn read_raw(client: &Client, request: Request) -> Result<Answer, Error
 
 /// `data` is that of a read from a versioned mount.
 pub fn has_references(data: &Value) -> bool {
-    data["metadata"]["references"] == true
+    VersionedSecret::from_json(data).is_ok_and(|secret| secret.metadata.state.references)
 }
 
 /// Sets the option in the body of a write.
@@ -108,7 +85,7 @@ pub fn require_some(fields: &Map<String, Value>) -> Result<(), Failure> {
 
 /// Vault and earlier releases ignore the option.
 pub fn check_taken(answer: &Answer, is_asked: bool, mut report: Report) -> Report {
-    if is_asked && answer.data()["references"] != true {
+    if is_asked && !SecretVersion::from_json(answer.data()).is_ok_and(|version| version.state.references) {
         report.warn("All values were stored as text: none has the form ${MOUNT/PATH#FIELD}, or the server knows no references");
     }
     report

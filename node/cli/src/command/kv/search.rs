@@ -1,17 +1,20 @@
 //! `conclave kv search`, `report` and `find-value`: questions about all secrets that the caller may list. No answer has a value.
 
-use std::collections::BTreeMap;
-
 use clap::Args;
+use conclave_api::kv::{
+    FindValueRequest, FolderRequest, SecretMatch, SecretMatches, SecretReport, SecretReportRequest,
+    SecretSearchRequest, SecretUsage, ValueMatch, ValueMatches,
+};
+use conclave_api::system::{AuditQueryRequest, AuditQueryResponse, AuditSummaryRow};
 use conclave_client::{Client, Method};
+use conclave_schema::{Deferred, Response};
 use conclave_toolkit::failure::Failure;
-use conclave_toolkit::json::object;
 use serde_json::{Value, json};
 
 use crate::command::audit::query;
-use crate::command::common::pages::{Pages, cell, items, time_cell};
+use crate::command::common::pages::{Pages, cell, table_or, time_cell};
 use crate::input;
-use crate::output::{Report, table};
+use crate::output::Report;
 use crate::terminal::printable;
 
 #[derive(Args)]
@@ -53,47 +56,56 @@ fn with_unit(duration: &str) -> Result<String, String> {
 }
 
 pub async fn search(args: Search, client: &Client) -> Result<Report, Failure> {
-    let fields = json!({ "text": args.text, "path": args.path });
-    let found = Pages::ask(client, (Method::Get, "sys/secrets/search"), fields, "secrets").await?;
-    let cells = |secret: &Value| {
-        let mut places = Vec::from_iter((secret["in_name"] == true).then(|| "name".to_owned()));
-        places.extend(items(&secret["fields"]).iter().map(|name| format!("field {}", cell(name))));
-        let labels = object(&secret["custom_metadata"]).iter();
+    let request =
+        SecretSearchRequest { text: args.text, words: false, folder: FolderRequest { path: args.path } };
+    let found = Pages::ask(client, (Method::Get, "sys/secrets/search"), request.to_body(), "secrets").await?;
+    let cells = |secret: &SecretMatch| {
+        let mut places = Vec::from_iter(secret.in_name.then(|| "name".to_owned()));
+        places.extend(secret.fields.iter().map(|name| format!("field {}", cell(name))));
+        let labels = secret.custom_metadata.iter();
         places.extend(labels.map(|(name, label)| format!("metadata {}={}", printable(name), cell(label))));
-        [path_cell(secret), places.join(", ")]
+        [path_cell(&secret.path, secret.deleted), places.join(", ")]
     };
-    let shown = found.table(["Path", "Found In"], cells, "No secret that you may list matches");
+    let secrets = SecretMatches::from_json(&found.data)?.secrets;
+    let shown = table_or(["Path", "Found In"], &secrets, cells, "No secret that you may list matches");
     Ok(found.report(shown))
 }
 
-fn path_cell(secret: &Value) -> String {
-    cell(&secret["path"]) + if secret["deleted"] == true { " (deleted)" } else { "" }
+fn path_cell(path: &String, is_deleted: bool) -> String {
+    cell(path) + if is_deleted { " (deleted)" } else { "" }
 }
 
 pub async fn report(args: AgeReport, client: &Client) -> Result<Report, Failure> {
-    let fields = json!({ "path": args.path, "older_than": args.older_than, "unread_for": args.unread_for });
-    let mut found = Pages::ask(client, (Method::Get, "sys/secrets/report"), fields, "secrets").await?;
-    let time = |field: &Value| field.as_str().and_then(|text| text.parse::<jiff::Timestamp>().ok());
+    let request = SecretReportRequest {
+        older_than: Deferred::from_flag(args.older_than),
+        unread_for: Deferred::from_flag(args.unread_for),
+        folder: FolderRequest { path: args.path },
+    };
+    let mut found =
+        Pages::ask(client, (Method::Get, "sys/secrets/report"), request.to_body(), "secrets").await?;
+    let written = |secret: &SecretUsage| secret.written_time.as_ref()?.parse::<jiff::Timestamp>().ok();
     if let Some(secrets) = found.data["secrets"].as_array_mut() {
         // The oldest first, and last those whose mount keeps no times.
-        secrets.sort_by_cached_key(|secret| time(&secret["written_time"]).unwrap_or(jiff::Timestamp::MAX));
+        secrets.sort_by_cached_key(|row| {
+            SecretUsage::from_json(row).ok().as_ref().and_then(written).unwrap_or(jiff::Timestamp::MAX)
+        });
     }
     let now = jiff::Timestamp::now();
-    let cells = |secret: &Value| {
-        let age = time(&secret["written_time"])
-            .map(|written| format!("{}d", now.duration_since(written).as_hours() / 24));
-        let read = &secret["last_read_hour"];
+    let cells = |secret: &SecretUsage| {
+        let age = written(secret).map(|written| format!("{}d", now.duration_since(written).as_hours() / 24));
+        let read = &secret.last_read_hour;
         [
-            path_cell(secret),
-            cell(&secret["version"]),
-            cell(&json!(age)),
-            time_cell(&secret["written_time"]),
-            cell(&secret["written_by"]),
-            if read.is_null() { "none noted".to_owned() } else { time_cell(read) },
+            path_cell(&secret.path, secret.deleted),
+            cell(&secret.version),
+            cell(&age),
+            time_cell(&secret.written_time),
+            cell(&secret.written_by),
+            if read.is_none() { "none noted".to_owned() } else { time_cell(read) },
         ]
     };
     let headings = ["Path", "Version", "Age", "Written", "By", "Last Read (Hour)"];
-    let shown = found.table(headings, cells, "No secret that you may list matches");
+    let secrets = SecretReport::from_json(&found.data)?.secrets;
+    let shown = table_or(headings, &secrets, cells, "No secret that you may list matches");
     Ok(found.report(shown))
 }
 
@@ -104,44 +116,42 @@ pub async fn find_value(args: FindValue, client: &Client) -> Result<Report, Fail
              conclave kv find-value < FILE",
         ));
     }
-    let fields = json!({ "value": input::hidden_value()?, "path": args.path });
-    let mut found = Pages::ask(client, (Method::Post, "sys/secrets/find-value"), fields, "versions").await?;
-    let cells = |row: &Value| {
-        let [path, version, fields, state] =
-            ["path", "version", "fields", "state"].map(|name| cell(&row[name]));
-        [
-            path,
-            version,
-            if row["type"].is_null() { fields } else { format!("({})", cell(&row["type"])) },
-            state,
-        ]
+    let request =
+        FindValueRequest { value: input::hidden_value()?.into(), folder: FolderRequest { path: args.path } };
+    let mut found =
+        Pages::ask(client, (Method::Post, "sys/secrets/find-value"), request.to_body(), "versions").await?;
+    let cells = |row: &ValueMatch| {
+        let fields = row.kind.as_ref().map_or_else(|| cell(&row.fields), |kind| format!("({})", cell(kind)));
+        [cell(&row.path), cell(&row.version), fields, cell(&row.state)]
     };
-    let mut shown = found.table(
+    let matches = ValueMatches::from_json(&found.data)?.versions;
+    let mut shown = table_or(
         ["Path", "Version", "Fields", "State"],
+        &matches,
         cells,
         "No secret that you may list holds this value",
     );
     found.data["readers"] = json!([]);
-    let (credentials, readable): (Vec<Value>, Vec<Value>) =
-        found.rows().iter().cloned().partition(|row| row["id"].is_string());
-    for credential in credentials {
-        let id = crate::terminal::quoted(credential["id"].as_str().unwrap_or_default());
+    for id in matches.iter().filter_map(|row| row.id.as_deref()) {
+        let id = crate::terminal::quoted(id);
         shown.push_str(&format!(
             "\nIt is a credential. To see whose it is, and to end it: conclave leaked {}\n",
             printable(&id)
         ));
     }
+    let readable: Vec<_> = matches.into_iter().filter(|row| row.id.is_none()).collect();
     if readable.is_empty() {
         return Ok(found.report(shown));
     }
-    match query::ask(client, &readers_request(&readable)).await {
+    match query::ask(client, &readers_request(readable).to_body()).await {
         Ok(mut reads) => {
-            let (coverage, warnings) = query::coverage(&reads);
+            let answer = AuditQueryResponse::from_json(&reads)?;
+            let (coverage, warnings) = query::answer_coverage(&answer);
             found.warnings.extend(warnings);
             found.data["readers"] = reads["summary"].take();
             shown.push_str(&format!(
                 "\n{}\n{}\n",
-                readers_table(items(&found.data["readers"])),
+                readers_table(&answer.found.summary.unwrap_or_default()),
                 coverage.trim()
             ));
             for name in ["nodes", "lacking", "truncated"] {
@@ -158,27 +168,33 @@ pub async fn find_value(args: FindValue, client: &Client) -> Result<Report, Fail
 }
 
 /// The audit query for those who have read these versions.
-fn readers_request(rows: &[Value]) -> Value {
-    let mut versions = BTreeMap::<&str, Vec<u64>>::new();
+fn readers_request(rows: Vec<ValueMatch>) -> AuditQueryRequest {
+    let mut request = AuditQueryRequest {
+        reads: true,
+        summary: true,
+        limit: Some(query::ROWS_MAX),
+        ..AuditQueryRequest::default()
+    };
     for row in rows {
-        versions.entry(row["path"].as_str().unwrap_or_default()).or_default().extend(row["version"].as_u64());
+        request.versions.entry(row.path).or_default().extend(row.version);
     }
-    let paths: Vec<&str> = versions.keys().copied().collect();
+    request.paths = request.versions.keys().cloned().collect();
     // In a mount without versions, every read counts.
-    versions.retain(|_, numbers| !numbers.is_empty());
-    json!({ "paths": paths, "versions": versions, "reads": true, "summary": true, "limit": query::ROWS_MAX })
+    request.versions.retain(|_, numbers| !numbers.is_empty());
+    request
 }
 
-fn readers_table(readers: &[Value]) -> String {
-    let cells = |reader: &Value| {
-        let [path, version, reads] = ["path", "version", "count"].map(|name| cell(&reader[name]));
-        [query::who(reader), path, version, reads, time_cell(&reader["first"]), time_cell(&reader["last"])]
+fn readers_table(readers: &[AuditSummaryRow]) -> String {
+    let cells = |AuditSummaryRow { access, count, first, last }: &AuditSummaryRow| {
+        [
+            query::caller(access),
+            cell(&access.path),
+            cell(&access.version),
+            cell(count),
+            time_cell(first),
+            time_cell(last),
+        ]
     };
-    match readers {
-        [] => "The audit logs that were searched have no read of these versions\n".to_owned(),
-        _ => table::columns(
-            ["Read By", "Path", "Version", "Reads", "First", "Last"],
-            &readers.iter().map(cells).collect::<Vec<_>>(),
-        ),
-    }
+    let headings = ["Read By", "Path", "Version", "Reads", "First", "Last"];
+    table_or(headings, readers, cells, "The audit logs that were searched have no read of these versions")
 }

@@ -3,14 +3,16 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use conclave_api::kv::{BatchRequest, TransferBatch, TransferRequest, TransferResponse, TransferSurvey};
 use conclave_client::{Client, Request};
 use conclave_proto::wire::WARNING_WIDER_AUDIENCE;
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::SecretPath;
-use crate::command::common::change;
-use crate::command::common::pages::{cell, count, counted, items};
+use crate::command::common::pages::{cell, counted};
+use crate::command::common::{change, referrers};
 use crate::output::Report;
 use crate::terminal::{self, Progress, printable};
 
@@ -45,17 +47,15 @@ pub const MOVE: Verb = ("move", "Moved");
 pub async fn run(args: Transfer, (verb, done): Verb, client: &Client) -> Result<Report, Failure> {
     let typed = SecretPath::new(args.mount, args.source);
     let source = typed.full()?;
-    let mut body = json!({
-        "to": typed.beside(&args.target),
-        "recursive": args.recursive,
-        "folder_only": typed.names_a_folder(),
-        "dry_run": args.dry_run,
-    });
-    if args.overwrite {
-        body["overwrite"] = true.into();
-    }
-    let request =
-        |body: &Value| Request::post(format!("sys/secrets/{verb}/{source}"), body.clone()).long_running();
+    let request = |dry_run: bool, after: Option<String>| {
+        let body = TransferRequest {
+            to: typed.beside(&args.target),
+            overwrite: args.overwrite,
+            folder_only: typed.names_a_folder(),
+            batch: BatchRequest { recursive: args.recursive, dry_run: dry_run.into(), after: after.into() },
+        };
+        Request::post(format!("sys/secrets/{verb}/{source}"), body.to_body()).long_running()
+    };
     let stopped = |failure: Failure, written: u64| match written {
         0 if !failure.is_outage() => failure,
         _ => failure.with_hint(&format!(
@@ -64,38 +64,34 @@ pub async fn run(args: Transfer, (verb, done): Verb, client: &Client) -> Result<
         )),
     };
     if terminal::asks(args.yes) && !args.dry_run {
-        let mut preview = body.clone();
-        preview["dry_run"] = true.into();
-        confirm_audience(request(&preview), client).await?;
+        confirm_audience(request(true, None), client).await?;
     }
     let progress = Progress::start("Checking the secrets");
-    let first = change::send(client, request(&body)).await.map_err(|error| stopped(error.into(), 0))?;
+    let first =
+        change::send(client, request(args.dry_run, None)).await.map_err(|error| stopped(error.into(), 0))?;
     let mut warnings: BTreeSet<_> = change::warnings(&first).map(str::to_owned).collect();
     if args.dry_run && verb == MOVE.0 {
-        warnings.extend(super::references::warning(&source, args.recursive, client).await);
+        warnings.extend(referrers::warning(&source, args.recursive, client).await);
     }
-    let survey = first.data();
-    let (mut written, total, unchanged) =
-        (count(&survey["written"]), count(&survey["total"]), count(&survey["unchanged"]));
-    body["after"] = survey["next"].clone();
-    while !body["after"].is_null() {
+    let TransferResponse { to, survey, batch } = TransferResponse::from_json(first.data())?;
+    let TransferSurvey { total, unchanged, paths, .. } = survey.unwrap_or_default();
+    let TransferBatch { mut written, mut next } = batch.unwrap_or_default();
+    while next.is_some() {
         progress.set(format!("{done} {written} of {}", counted(total, "secret")));
-        let batch =
-            change::send(client, request(&body)).await.map_err(|error| stopped(error.into(), written))?;
+        let batch = change::send(client, request(args.dry_run, next))
+            .await
+            .map_err(|error| stopped(error.into(), written))?;
         warnings.extend(change::warnings(&batch).map(str::to_owned));
-        written += count(&batch.data()["written"]);
-        body["after"] = batch.data()["next"].clone();
+        let batch = TransferBatch::from_json(batch.data())?;
+        written += batch.written;
+        next = batch.next;
     }
-    let route = format!("from {} to {}", printable(&source), cell(&survey["to"]));
-    let mut data =
-        json!({ "to": survey["to"], "secrets": written, "unchanged": unchanged, "dry_run": args.dry_run });
+    let route = format!("from {} to {}", printable(&source), cell(&to));
+    let mut data = json!({ "to": to, "secrets": written, "unchanged": unchanged, "dry_run": args.dry_run });
     let mut shown = if args.dry_run {
-        (data["secrets"], data["paths"]) = (total.into(), survey["paths"].clone());
-        format!(
-            "Would {verb} {} {route}\n{}",
-            counted(total, "secret"),
-            listed(items(&survey["paths"]), total)
-        )
+        data["secrets"] = total.into();
+        data["paths"] = json!(paths);
+        format!("Would {verb} {} {route}\n{}", counted(total, "secret"), listed(&paths, total))
     } else if written == 0 {
         format!("Nothing was {} {route}\n", done.to_lowercase())
     } else {
@@ -123,7 +119,7 @@ async fn confirm_audience(dry_run: Request, client: &Client) -> Result<(), Failu
 }
 
 /// The server names only the first of many paths.
-fn listed(paths: &[Value], total: u64) -> String {
+fn listed(paths: &[String], total: u64) -> String {
     let mut lines: Vec<_> = paths.iter().map(|path| format!("  {}\n", cell(path))).collect();
     let more = total.saturating_sub(paths.len() as u64);
     lines.extend((more > 0).then(|| format!("  and {more} more\n")));

@@ -1,15 +1,20 @@
 //! `conclave history`: lists, compares and rolls back the versions of policies, roles, groups and other configuration.
 
 use clap::{Args, Subcommand};
+use conclave_api::kv::{
+    FieldChange, HistoryDiff, HistoryDiffRequest, HistoryPurge, HistoryRequest, HistoryRollback,
+    HistoryRollbackRequest, ObjectAuthorship, ObjectHistory, ObjectVersion,
+};
 use conclave_client::{Answer, Client, Request};
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::json::object;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::command::common::change;
 use crate::command::common::deletion::FINAL;
 use crate::command::common::lock_out::Guard;
-use crate::command::common::pages::{cell, count, counted, items, time_cell};
+use crate::command::common::pages::{cell, counted, time_cell, with_query};
 use crate::command::trimmed;
 use crate::output::{Report, line_diff, table};
 use crate::terminal::{self, printable, quoted};
@@ -86,17 +91,20 @@ pub async fn run(history: History, client: &Client) -> Result<Report, Failure> {
         History::Diff { target, versions } => versions.run(&target.path, client).await,
         History::Rollback { target, rollback } => rollback.run(&target.path, client).await,
         History::Read { target: Target { path }, version } => {
-            let request = Request::get(route("versions", &path)?).query("version", version.to_string());
+            let query = HistoryRequest { version: Some(version) };
+            let request = with_query(Request::get(route("versions", &path)?), &query.to_body());
             let answer = send(request, &path, client).await?;
-            let fields = object(&answer.data()["data"]).iter();
+            let data = ObjectVersion::from_json(answer.data())?.data.unwrap_or_default();
+            let fields = object(&data).iter();
             let rows = Vec::from_iter(fields.map(|(name, field)| [printable(name), cell(field)]));
             Ok(report(&answer, table::columns(["Key", "Value"], &rows)))
         }
         History::Purge { target: Target { path }, yes } => {
-            let (request, shown) = (Request::delete(route("versions", &path)?), printable(&path));
+            let request = Request::delete(route("versions", &path)?);
+            let shown = printable(&path);
             terminal::confirm(&format!("Delete the earlier versions of {shown}? {FINAL}"), yes)?;
             let answer = send(request, &path, client).await?;
-            let shown = match count(&answer.data()["purged"]) {
+            let shown = match HistoryPurge::from_json(answer.data())?.purged {
                 0 => format!("Nothing was purged: {shown} has no earlier versions\n"),
                 purged => format!("Success! Purged {} of: {shown}\n", counted(purged, "version")),
             };
@@ -107,16 +115,20 @@ pub async fn run(history: History, client: &Client) -> Result<Report, Failure> {
 
 pub async fn list(path: &str, client: &Client) -> Result<Report, Failure> {
     let answer = send(Request::get(route("versions", path)?), path, client).await?;
-    let deleted = Some(&answer.data()["deleted"]).filter(|deleted| !deleted.is_null());
-    let cells = |row: &Value| {
-        let number = match row["version"] == row["last_version"] {
-            true => cell(&row["version"]),
-            false => format!("{}-{}", row["version"], row["last_version"]),
-        };
-        let by = if row["by"].is_null() { "unknown".to_owned() } else { cell(&row["by"]) };
-        [number, time_cell(&row["time"]), by, cell(&row["operation"]), cell(&row["changed"])]
+    let ObjectHistory { versions, deleted, .. } = ObjectHistory::from_json(answer.data())?;
+    let cells = |number: String, authorship: &ObjectAuthorship, changed: String| {
+        let by = authorship.by.as_ref().map_or_else(|| "unknown".to_owned(), cell);
+        [number, time_cell(&authorship.time), by, cell(&authorship.operation), changed]
     };
-    let rows = Vec::from_iter(items(&answer.data()["versions"]).iter().chain(deleted).map(cells));
+    let mut rows = Vec::new();
+    for row in &versions {
+        let number = match row.version == row.last_version {
+            true => row.version.to_string(),
+            false => format!("{}-{}", row.version, row.last_version),
+        };
+        rows.push(cells(number, &row.authorship, cell(&row.changed)));
+    }
+    rows.extend(deleted.iter().map(|deletion| cells("n/a".to_owned(), deletion, "n/a".to_owned())));
     let mut report = report(&answer, table::columns(["Version", "Written", "By", "How", "Changed"], &rows));
     if deleted.is_some() {
         report.warn(format!("It is in the trash: conclave trash restore {}", quoted(trimmed(path))));
@@ -126,15 +138,12 @@ pub async fn list(path: &str, client: &Client) -> Result<Report, Failure> {
 
 impl Diff {
     pub async fn run(self, path: &str, client: &Client) -> Result<Report, Failure> {
-        let mut request = Request::get(route("diff", path)?);
-        for (name, version) in [("from", self.from), ("to", self.to)] {
-            if let Some(version) = version {
-                request = request.query(name, version.to_string());
-            }
-        }
+        let query = HistoryDiffRequest { from: self.from, to: self.to };
+        let request = with_query(Request::get(route("diff", path)?), &query.to_body());
         let answer = send(request, path, client).await?;
-        let [path, from, to] = ["path", "from", "to"].map(|name| cell(&answer.data()[name]));
-        let shown = match items(&answer.data()["changes"]) {
+        let HistoryDiff { path, from, to, changes } = HistoryDiff::from_json(answer.data())?;
+        let path = cell(&path);
+        let shown = match &changes[..] {
             [] => "No differences\n".to_owned(),
             changes => format!("--- {path} (version {from})\n+++ {path} (version {to})\n{}", render(changes)),
         };
@@ -144,16 +153,20 @@ impl Diff {
 
 impl Rollback {
     pub async fn run(self, path: &str, client: &Client) -> Result<Report, Failure> {
-        let (route, version) = (route("rollback", path)?, self.version);
+        let route = route("rollback", path)?;
+        let version = self.version;
         // The trial gives the version to replace, which a policy with cas_required asks for.
-        let mut answer =
-            send(Request::post(&route, json!({ "version": version, "dry_run": true })), path, client).await?;
+        let trial = HistoryRollbackRequest { version: Some(version), cas: None, dry_run: true };
+        let mut answer = send(Request::post(&route, trial.to_body()), path, client).await?;
         if !self.dry_run {
-            let body = json!({ "version": version, "cas": answer.data()["replaces"] });
+            let cas = Some(HistoryRollback::from_json(answer.data())?.replaces);
+            let body = HistoryRollbackRequest { cas, dry_run: false, ..trial }.to_body();
             answer = self.guard.send(client, Request::post(&route, body).long_running()).await?;
         }
-        let [path, newest] = ["path", "version"].map(|name| cell(&answer.data()[name]));
-        let shown = match items(&answer.data()["changes"]) {
+        let HistoryRollback { path, version: newest, changes, .. } =
+            HistoryRollback::from_json(answer.data())?;
+        let path = cell(&path);
+        let shown = match &changes[..] {
             [] => format!("Nothing to change: {path} has all that version {version} can bring back\n"),
             changes if self.dry_run => {
                 format!("{}Would roll back {path} to version {version}\n", render(changes))
@@ -184,16 +197,16 @@ fn report(answer: &Answer, shown: String) -> Report {
     report
 }
 
-fn render(changes: &[Value]) -> String {
+fn render(changes: &[FieldChange]) -> String {
     let mut text = String::new();
     for change in changes {
-        let mut sides = ["from", "to"].map(|side| lines(&change[side]));
+        let mut sides = [&change.from, &change.to].map(lines);
         // They differ in their type, or in the ends of their lines.
         if sides[0] == sides[1] {
-            sides = ["from", "to"].map(|side| vec![change[side].to_string()]);
+            sides = [&change.from, &change.to].map(|side| vec![side.to_string()]);
         }
         let [old, new] = sides.each_ref().map(|side| Vec::from_iter(side.iter().map(String::as_str)));
-        text.push_str(&format!("{}:\n", cell(&change["field"])));
+        text.push_str(&format!("{}:\n", cell(&change.field)));
         text.extend(
             line_diff::render(&old, &new).iter().map(|line| printable(&line.replace('\t', "    ")) + "\n"),
         );

@@ -1,12 +1,14 @@
 //! `conclave protect` and `unprotect`: guard mounts, folders, secrets and objects against deletion.
 
 use clap::Args;
+use conclave_api::kv::ProtectedPaths;
 use conclave_client::{Client, Request};
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use serde_json::json;
 
 use crate::command::common::change;
-use crate::command::common::pages::{cell, items};
+use crate::command::common::pages::cell;
 use crate::command::trimmed;
 use crate::output::{Report, table};
 use crate::terminal::printable;
@@ -29,7 +31,8 @@ pub struct Unprotect {
 pub async fn protect(args: Protect, client: &Client) -> Result<Report, Failure> {
     let Some(path) = args.path else {
         let answer = client.send(Request::get(API)).await?;
-        let rows: Vec<_> = items(&answer.data()["paths"]).iter().map(|path| [cell(path)]).collect();
+        let rows: Vec<_> =
+            ProtectedPaths::from_json(answer.data())?.paths.iter().map(|path| [cell(path)]).collect();
         let shown = match rows.is_empty() {
             true => "Nothing that you may list is protected\n".to_owned(),
             false => table::columns(["Protected"], &rows),
@@ -60,12 +63,13 @@ fn api_path(path: &str) -> Result<String, Failure> {
 pub async fn check(secrets: &[String], client: &Client) -> Result<(), Failure> {
     // If the list cannot be read, the server still refuses each protected secret.
     let Ok(answer) = client.send(Request::get(API)).await else { return Ok(()) };
+    let Ok(ProtectedPaths { paths }) = ProtectedPaths::from_json(answer.data()) else { return Ok(()) };
     // A mount's own path ends in a slash, and so covers no secret.
     let covers = |path: &&str| {
         let mut rests = secrets.iter().filter_map(|secret| secret.strip_prefix(*path));
         rests.any(|rest| rest.is_empty() || rest.starts_with('/'))
     };
-    match items(&answer.data()["paths"]).iter().filter_map(|path| path.as_str()).find(covers) {
+    match paths.iter().map(String::as_str).find(covers) {
         None => Ok(()),
         Some(path) => {
             // Within quotation marks, the quotes of a name would be taken for their end.

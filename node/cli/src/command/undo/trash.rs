@@ -1,13 +1,18 @@
 //! `conclave trash`: lists, restores and purges disabled mounts, and deleted secrets and objects.
 
 use clap::{Args, Subcommand};
+use conclave_api::kv::{
+    BatchRequest, FolderRequest, TrashBatch, TrashConfigRequest, TrashEntry, TrashList, TrashRestoreRequest,
+    TrashSelection,
+};
 use conclave_client::{Client, Method, Request};
+use conclave_schema::{Encode, Response};
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
 use crate::command::common::change;
 use crate::command::common::deletion::{FINAL, period, retention_s};
-use crate::command::common::pages::{Pages, cell, count, counted, time_cell};
+use crate::command::common::pages::{Pages, cell, counted, table_or, time_cell};
 use crate::command::trimmed;
 use crate::output::Report;
 use crate::terminal::{self, Progress, printable};
@@ -66,7 +71,7 @@ struct Totals {
     mounts: u64,
     secrets: u64,
     /// The paths of policies, roles, keys and the like; `None`: it was about mounts or secrets.
-    objects: Option<Vec<Value>>,
+    objects: Option<Vec<String>>,
     in_use: u64,
     warnings: Vec<String>,
 }
@@ -75,17 +80,19 @@ pub async fn run(trash: Trash, client: &Client) -> Result<Report, Failure> {
     match trash {
         Trash::List { prefix } => list(prefix, client).await,
         Trash::Restore { selection, to, force } => {
-            let fields = json!({ "to": to, "force": force.then_some(true) });
-            let totals = selection.send("restore", &fields, selection.dry_run, client).await?;
+            let body =
+                |selection| TrashRestoreRequest { to: to.clone(), force: force.into(), selection }.to_body();
+            let totals = selection.send("restore", body, selection.dry_run, client).await?;
             Ok(selection.report(totals, ["restore", "Restored"], to.as_deref()))
         }
         Trash::Purge { selection, yes } => {
+            let body = |selection: TrashSelection| selection.to_body();
             if terminal::asks(yes) && !selection.dry_run {
-                let found = selection.send("purge", &Value::Null, true, client).await?.described();
+                let found = selection.send("purge", body, true, client).await?.described();
                 let path = printable(&selection.path);
                 terminal::confirm(&format!("Purge {found} at {path} from the trash? {FINAL}"), yes)?;
             }
-            let totals = selection.send("purge", &Value::Null, selection.dry_run, client).await?;
+            let totals = selection.send("purge", body, selection.dry_run, client).await?;
             Ok(selection.report(totals, ["purge", "Purged"], None))
         }
         Trash::Retention { duration } => retention(duration, client).await,
@@ -93,27 +100,33 @@ pub async fn run(trash: Trash, client: &Client) -> Result<Report, Failure> {
 }
 
 async fn list(prefix: Option<String>, client: &Client) -> Result<Report, Failure> {
-    let fields = json!({ "path": prefix });
+    let fields = FolderRequest { path: prefix }.to_body();
     let found = Pages::ask(client, (Method::Get, "sys/trash"), fields, "entries").await?;
-    let cells = |entry: &Value| {
-        let contents = match entry["versions"].as_u64() {
-            Some(versions) => format!("secret, {}", counted(versions, "version")),
-            None if entry["object"] == true => {
+    let trash = TrashList::from_json(&found.data)?;
+    let cells = |entry: &TrashEntry| {
+        let contents = match (entry.versions, &entry.object) {
+            (Some(versions), _) => format!("secret, {}", counted(versions as u64, "version")),
+            (None, Some(object)) => {
                 let name =
-                    entry["name"].as_str().map(|name| format!(" {}", printable(name))).unwrap_or_default();
-                let state = if entry["overwritten"] == true { ", overwritten" } else { "" };
-                format!("{}{name}{state}", cell(&entry["type"]))
+                    object.name.as_ref().map(|name| format!(" {}", printable(name))).unwrap_or_default();
+                let state = if object.overwritten { ", overwritten" } else { "" };
+                format!("{}{name}{state}", cell(&entry.kind))
             }
-            None => format!("{} {}", cell(&entry["engine"]), cell(&entry["type"])),
+            (None, None) => format!("{} {}", cell(&entry.engine), cell(&entry.kind)),
         };
-        let [deleted, until] = ["deleted_time", "purge_time"].map(|name| time_cell(&entry[name]));
-        [cell(&entry["path"]), contents, deleted, cell(&entry["deleted_by"]), until, cell(&entry["id"])]
+        [
+            cell(&entry.path),
+            contents,
+            time_cell(&entry.deleted_time),
+            cell(&entry.deleted_by),
+            time_cell(&entry.purge_time),
+            cell(&entry.id),
+        ]
     };
     let headings = ["Path", "Type", "Deleted", "By", "Kept Until", "ID"];
-    let shown = found.table(headings, cells, "The trash has nothing that you may list");
-    let is_off = found.data["retention"] == 0;
+    let shown = table_or(headings, &trash.entries, cells, "The trash has nothing that you may list");
     let mut report = found.report(shown);
-    if is_off {
+    if trash.retention == 0 {
         report.warn("The trash is off, so deletions are final. To turn it on: conclave trash retention 7d");
     }
     Ok(report)
@@ -127,7 +140,8 @@ async fn retention(duration: Option<String>, client: &Client) -> Result<Report, 
             // An empty text would count as 0, and an unset variable must not turn the trash off.
             let seconds = conclave_proto::duration::parse_s(&duration).ok().filter(|_| !duration.is_empty());
             let seconds = seconds.ok_or_else(|| Failure::usage("give a duration, such as 7d, 12h or 0"))?;
-            let request = Request::post("sys/trash/config", json!({ "retention": seconds }));
+            let request =
+                Request::post("sys/trash/config", TrashConfigRequest { retention: Some(seconds) }.to_body());
             let is_same = change::changed_nothing(&change::send(client, request).await?);
             lead = if is_same { "Nothing changed. " } else { "Success! " };
             seconds
@@ -145,22 +159,21 @@ impl Selection {
     async fn send(
         &self,
         verb: &str,
-        fields: &Value,
+        body: impl Fn(TrashSelection) -> Value,
         dry_run: bool,
         client: &Client,
     ) -> Result<Totals, Failure> {
         if trimmed(&self.path).is_empty() {
             return Err(Failure::usage("the path is empty: 'conclave trash list' shows the paths"));
         }
-        let mut body = json!({ "recursive": self.recursive, "dry_run": dry_run });
-        for (name, given) in [("id", &json!(self.id)), ("to", &fields["to"]), ("force", &fields["force"])] {
-            if !given.is_null() {
-                body[name] = given.clone();
-            }
-        }
-        let (progress, mut totals) = (Progress::start("Working"), Totals::default());
+        let progress = Progress::start("Working");
+        let mut totals = Totals::default();
+        let mut after = None;
         loop {
-            let request = Request::post(format!("sys/trash/{verb}/{}", trimmed(&self.path)), body.clone());
+            let batch =
+                BatchRequest { recursive: self.recursive, dry_run: dry_run.into(), after: after.into() };
+            let body = body(TrashSelection { id: self.id.clone(), batch });
+            let request = Request::post(format!("sys/trash/{verb}/{}", trimmed(&self.path)), body);
             let answer = client.send(request.long_running()).await.map_err(|error| {
                 match totals.secrets + totals.objects() {
                     1.. if !dry_run => Failure::from(error).with_hint(&format!(
@@ -170,19 +183,19 @@ impl Selection {
                     _ => error.into(),
                 }
             })?;
-            let batch = answer.data();
-            totals.mounts += batch["mounts"].as_u64().unwrap_or(u64::from(batch["mount"] == true));
-            totals.secrets += count(&batch["secrets"]);
-            if let Some(paths) = batch["paths"].as_array() {
-                totals.objects.get_or_insert_default().extend_from_slice(paths);
+            let batch = TrashBatch::from_json(answer.data())?;
+            totals.mounts += batch.mounts.unwrap_or(u64::from(batch.mount));
+            totals.secrets += batch.secrets;
+            if let Some(paths) = batch.paths {
+                totals.objects.get_or_insert_default().extend(paths);
             }
-            totals.in_use += count(&batch["in_use"]);
+            totals.in_use += batch.in_use.unwrap_or(0);
             totals.warnings.extend(change::warnings(&answer).map(str::to_owned));
             totals.warnings.dedup();
-            if batch["next"].is_null() {
+            if batch.next.is_none() {
                 return Ok(totals);
             }
-            body["after"] = batch["next"].clone();
+            after = batch.next;
             progress.set(format!("{} so far", totals.described()));
         }
     }
@@ -198,7 +211,8 @@ impl Selection {
         let mut data =
             json!({ "mounts": mounts, "secrets": secrets, "in_use": in_use, "dry_run": self.dry_run });
         if let Some(paths) = &totals.objects {
-            (data["objects"], data["paths"]) = (paths.len().into(), json!(paths));
+            data["objects"] = paths.len().into();
+            data["paths"] = json!(paths);
             shown.push_str(&other_paths(paths, &self.path));
         }
         let mut report = Report::new(shown, &data);
@@ -233,6 +247,6 @@ impl Totals {
 }
 
 /// A line for each of the paths that is not the one which was typed.
-pub fn other_paths(paths: &[Value], typed: &str) -> String {
+pub fn other_paths(paths: &[impl Encode + PartialEq<str>], typed: &str) -> String {
     paths.iter().filter(|path| *path != trimmed(typed)).map(|path| format!("  {}\n", cell(path))).collect()
 }

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use conclave_access::policy::Caller;
-use conclave_kernel::sorted_page::SortedPage;
-use conclave_kernel::{Context, Error, MountTable, Reply, fields};
-use serde_json::{Map, Value, json};
+use conclave_api::kv::{ChangedFields, ComparedSecret, SecretDiff, SecretDiffRequest, SecretDifference};
+use conclave_kernel::sorted_page::{Rows, SortedPage};
+use conclave_kernel::{Context, Error, MountTable, Reply};
+use serde_json::{Map, Value};
 
 use crate::rights::{self, Place};
 use crate::store::{Location, Secret};
@@ -20,25 +21,21 @@ pub fn handle(
     caller: &Caller,
     table: &MountTable,
     path: &str,
-    request: &Map<String, Value>,
+    body: &Map<String, Value>,
 ) -> Result<Reply, Error> {
     let left = Location::find(table, path)?;
-    let right = fields::text(request, "with")?.map(|path| Location::find(table, &path)).transpose()?;
-    let mut page = SortedPage::of(request)?;
+    let request = SecretDiffRequest::parse(body)?;
+    let right = request.with.as_ref().map(|path| Location::find(table, path)).transpose()?;
+    let mut page = SortedPage::parse(body)?;
     let mut warnings = Vec::new();
-    if fields::boolean(request, "recursive")?.unwrap_or(false) {
+    if request.recursive {
         let right = right.ok_or_else(|| Error::invalid("name a second folder to compare with"))?;
-        warnings.extend(folders(
-            ctx,
-            caller,
-            [&left, &right],
-            fields::boolean(request, "all")? == Some(true),
-            &mut page,
-        )?);
+        warnings.extend(folders(ctx, caller, [&left, &right], request.all.get()?, &mut page)?);
     } else {
-        secrets(ctx, caller, (&left, right.as_ref()), request, &mut page)?;
+        secrets(ctx, caller, (&left, right.as_ref()), &request, &mut page)?;
     }
-    Ok(Reply { warnings, ..Reply::json(&page.into_json("differences")) })
+    let Rows { rows, total, next } = page.into_rows();
+    Ok(Reply { warnings, ..Reply::of(&SecretDiff { differences: rows, total, next }) })
 }
 
 /// Without a second secret, a version is compared with the one before it.
@@ -46,15 +43,14 @@ fn secrets(
     ctx: &Context<'_>,
     caller: &Caller,
     (left, right): (&Location<'_>, Option<&Location<'_>>),
-    request: &Map<String, Value>,
-    page: &mut SortedPage,
+    request: &SecretDiffRequest,
+    page: &mut SortedPage<SecretDifference>,
 ) -> Result<(), Error> {
-    let number =
-        |name| fields::integer(request, name)?.map(|given| fields::not_negative(name, given)).transpose();
-    let (old, new) = (find(ctx, caller, left)?, find(ctx, caller, right.unwrap_or(left))?);
+    let old = find(ctx, caller, left)?;
+    let new = find(ctx, caller, right.unwrap_or(left))?;
     let newest = |secret: &Secret<'_>| secret.meta.as_ref().map_or(1, |meta| meta.current());
-    let new_number = number("with_version")?.unwrap_or_else(|| newest(&new));
-    let old_number = match (number("version")?, right) {
+    let new_number = request.with_version.get()?.unwrap_or_else(|| newest(&new));
+    let old_number = match (request.version.get()?, right) {
         (Some(number), _) => number,
         (None, Some(_)) => newest(&old),
         (None, None) if new_number > 1 => new_number - 1,
@@ -88,7 +84,7 @@ fn folders(
     caller: &Caller,
     locations: [&Location<'_>; 2],
     shows_all: bool,
-    page: &mut SortedPage,
+    page: &mut SortedPage<SecretDifference>,
 ) -> Result<Option<String>, Error> {
     let mut unreadable = 0_u64;
     let shows_own = shows_all && locations.iter().all(|location| location.path.is_some());
@@ -121,10 +117,13 @@ fn folders(
                 compare(ctx, caller, name, sides, shows_all, page)?;
             } else if shows_all {
                 let [from, to] = [0, 1].map(|at| describe(caller, sides[at].filter(|_| !are_hidden[at])));
-                page.add(
-                    format!("/{name}"),
-                    || json!({ "name": name, "from": from, "to": to, "no_access": are_hidden }),
-                );
+                page.add(format!("/{name}"), || SecretDifference {
+                    name: Some(name.to_owned()),
+                    from,
+                    to,
+                    no_access: are_hidden.into(),
+                    ..SecretDifference::default()
+                });
             } else {
                 unreadable += 1;
             }
@@ -147,7 +146,7 @@ fn compare(
     name: &str,
     sides: [Side<'_, '_>; 2],
     shows_all: bool,
-    page: &mut SortedPage,
+    page: &mut SortedPage<SecretDifference>,
 ) -> Result<(), Error> {
     let read = |side: Side<'_, '_>| {
         side.map(|(secret, number)| secret.value(ctx, &secret.details()?, number)).transpose()
@@ -159,17 +158,17 @@ fn compare(
     let (old, new) = (parse(0)?, parse(1)?);
     let names: BTreeSet<&String> =
         [&old, &new].into_iter().filter_map(|side| side.0.as_object()).flat_map(Map::keys).collect();
-    let (mut added, mut removed, mut changed, mut unchanged) =
-        (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut fields = ChangedFields::default();
+    let mut unchanged = Vec::new();
     for field in names {
         match (old.0.get(field), new.0.get(field)) {
-            (None, _) => added.push(field),
-            (_, None) => removed.push(field),
-            (Some(old), Some(new)) if old != new => changed.push(field),
-            _ => unchanged.push(field),
+            (None, _) => fields.added.push(field.clone()),
+            (_, None) => fields.removed.push(field.clone()),
+            (Some(old), Some(new)) if old != new => fields.changed.push(field.clone()),
+            _ => unchanged.push(field.clone()),
         }
     }
-    let has_same_fields = added.is_empty() && removed.is_empty() && changed.is_empty();
+    let has_same_fields = fields.added.is_empty() && fields.removed.is_empty() && fields.changed.is_empty();
     // The clouds' clients can get a text at one side and bytes at the other, from the same fields.
     let forms = values[0].as_ref().zip(values[1].as_ref()).map(|(old, new)| [old.shape(), new.shape()]);
     let forms = forms.filter(|[old, new]| has_same_fields && old != new);
@@ -180,25 +179,28 @@ fn compare(
     // The first page begins after the empty key.
     page.add(format!("/{name}"), || {
         let [from, to] = sides.map(|side| describe(caller, side));
-        let mut row =
-            json!({ "from": from, "to": to, "added": added, "removed": removed, "changed": changed });
-        if forms.is_some() {
-            row["forms"] = json!(forms);
+        SecretDifference {
+            from,
+            to,
+            fields: Some(fields),
+            forms: forms.into_iter().flatten().map(|form| form.name().to_owned()).collect(),
+            name: shows_all.then(|| name.to_owned()),
+            same: shows_all.then_some(is_same),
+            unchanged: shows_all.then_some(unchanged),
+            no_access: Vec::new(),
         }
-        if shows_all {
-            (row["name"], row["same"], row["unchanged"]) = (name.into(), is_same.into(), json!(unchanged));
-        }
-        row
     });
     Ok(())
 }
 
-fn describe(caller: &Caller, side: Side<'_, '_>) -> Option<Value> {
+fn describe(caller: &Caller, side: Side<'_, '_>) -> Option<ComparedSecret> {
     let (secret, number) = side?;
     let meta = secret.meta.as_ref();
     let author =
         meta.filter(|_| rights::may_read(caller, secret, "metadata")).and_then(|meta| meta.author(number));
-    Some(
-        json!({ "path": secret.shown(), "version": meta.map(|_| number), "written_by": author.map(|author| author.actor) }),
-    )
+    Some(ComparedSecret {
+        path: secret.shown(),
+        version: meta.map(|_| number),
+        written_by: author.map(|author| author.actor),
+    })
 }

@@ -7,18 +7,28 @@ use conclave_kernel::import::{Item, Outcome};
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::plan::Requester;
 use conclave_kernel::trash::Deletion;
-use conclave_kernel::{Context, Error, MountTable, Operation, Query, fields};
+use conclave_kernel::{Context, Error, MountTable, Operation, Query};
 use conclave_proto::log::Txn;
+use conclave_schema::{Deferred, Object, Request, Value};
 use zeroize::Zeroizing;
 
 use crate::rights::{self, Place};
 use crate::store::{Location, Secret};
-use crate::v2::import::History;
+use crate::v2::import::{History, ImportRequest};
 use crate::v2::{Slot, replaced};
 use crate::whole::{self, WholeSecret};
 use crate::{trashed, v1};
 
-/// The item has a `path` with the mount, and `deleted`, or `data`; for KV v2 also `metadata`, as `import/` takes them.
+#[derive(Request)]
+struct SecretItem<'a> {
+    /// With the mount.
+    path: String,
+    deleted: bool,
+    /// Unless it is deleted. For KV v2, this and `metadata` are as `import/` takes them.
+    data: Deferred<Option<&'a Object>>,
+    metadata: Option<&'a Value>,
+}
+
 pub fn secret(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -27,12 +37,11 @@ pub fn secret(
     item: &Item<'_>,
     warnings: &mut Vec<String>,
 ) -> Result<Outcome, Error> {
-    let typed = fields::text(item.fields, "path")?.unwrap_or_default();
+    let SecretItem { path: typed, deleted: is_deleted, data, metadata } = SecretItem::parse(item.fields)?;
     let mount = Location::find(table, &typed)?.mount;
     let path = crate::path_to_change(typed.strip_prefix(mount.path()).unwrap_or_default())?;
     let found = Secret::find(ctx, mount, path.clone())?;
     let place = Place::of(mount, &path, found.as_ref());
-    let is_deleted = fields::boolean(item.fields, "deleted")?.unwrap_or(false);
     require_rights(caller, place, found.is_some(), is_deleted)?;
     if found.is_none() && (item.is_known || is_deleted) {
         return Ok(Outcome::Ended);
@@ -52,16 +61,18 @@ pub fn secret(
         })?;
         return Ok(Outcome::Ended);
     }
-    let data = fields::object(item.fields, "data")?.ok_or_else(|| Error::invalid("missing data"))?;
-    if mount.is_versioned() != item.fields.contains_key("metadata") {
+    let data = data.get()?.ok_or_else(|| Error::invalid("missing data"))?;
+    if mount.is_versioned() != metadata.is_some() {
         return Err(Error::invalid("a secret has metadata if its mount keeps versions, and only then"));
     }
-    let mut history =
-        mount.is_versioned().then(|| History::of(item.fields, ctx.now_ms, whole::BYTES_MAX)).transpose()?;
+    let mut history = mount
+        .is_versioned()
+        .then(|| History::of(&ImportRequest::parse(item.fields)?, ctx.now_ms, whole::BYTES_MAX))
+        .transpose()?;
     if let Some(history) = &mut history {
         warnings.extend(history.keep_safeguards(ctx, &Slot::load(ctx, mount, &path)?)?);
-        history.meta.metadata_version = item.fields["metadata"]["current_metadata_version"]
-            .as_u64()
+        history.meta.metadata_version = metadata
+            .and_then(|metadata| metadata["current_metadata_version"].as_u64())
             .unwrap_or_default()
             .min(u32::MAX.into());
     }

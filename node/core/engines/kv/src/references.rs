@@ -7,14 +7,16 @@ use std::ops::ControlFlow::{self, Break, Continue};
 
 use conclave_access::policy::{Access, Acl, Caller};
 use conclave_access::review::preview::Preview;
+use conclave_api::kv::{ReferencesRequest, Referrer, SecretReferences};
 use conclave_kernel::backend::read_rights::{ReadRights, TargetRead};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::event::Announcement;
 use conclave_kernel::finding::Finding;
-use conclave_kernel::sorted_page::SortedPage;
-use conclave_kernel::{Context, Error, Mount, MountTable, Operation, fields};
+use conclave_kernel::sorted_page::{Rows, SortedPage};
+use conclave_kernel::{Context, Error, Mount, MountTable, Operation};
 use conclave_proto::log::Txn;
-use serde_json::{Map, Value, json};
+use conclave_schema::Encode;
+use serde_json::{Map, Value};
 
 use crate::rights::{self, Place};
 use crate::statements;
@@ -75,16 +77,17 @@ pub fn is_known(ctx: &Context<'_>, rights: &Rights<'_>, typed: &str) -> Result<b
     Ok(find(ctx, rights.table, typed)?.is_some_and(|found| may_know(rights.caller, (&found).into())))
 }
 
-/// `sys/secrets/references/PATH`.
+/// `sys/secrets/references/PATH`: the JSON of [`SecretReferences`].
 pub fn list(
     ctx: &Context<'_>,
     &Rights { caller, table }: &Rights<'_>,
     typed: &str,
     request: &Map<String, Value>,
 ) -> Result<Value, Error> {
-    let (location, is_recursive) =
-        (Location::find(table, typed)?, fields::boolean(request, "recursive")? == Some(true));
-    let (mount, own) = (location.mount, find(ctx, table, typed)?);
+    let location = Location::find(table, typed)?;
+    let is_recursive = ReferencesRequest::parse(request)?.recursive;
+    let mount = location.mount;
+    let own = find(ctx, table, typed)?;
     let knows = |path| {
         Ok::<_, Error>(may_know(
             caller,
@@ -97,7 +100,8 @@ pub fn list(
             location.shown()
         )));
     }
-    let (mut page, mut hidden) = (SortedPage::of(request)?, 0_u64);
+    let mut page = SortedPage::parse(request)?;
+    let mut hidden = 0;
     each_referrer(
         ctx,
         &referrers::mounts(ctx, table)?,
@@ -105,10 +109,10 @@ pub fn list(
         |referrer, target| {
             let below = crate::path_to_change(target.strip_prefix(mount.path()).unwrap_or(target))?;
             if may_know(caller, (&referrer).into()) && knows(below)? {
-                page.add(
-                    format!("{} {target}", referrer.shown()),
-                    || json!({ "path": referrer.shown(), "target": target }),
-                );
+                page.add(format!("{} {target}", referrer.shown()), || Referrer {
+                    path: referrer.shown(),
+                    target: target.to_owned(),
+                });
             } else {
                 hidden += 1;
             }
@@ -118,10 +122,9 @@ pub fn list(
     let readable =
         own.filter(|own| own.readable_version(ctx.now_ms).is_some() && rights::may_read(caller, own, "data"));
     let meta = readable.and_then(|own| own.meta);
-    let mut data = page.into_json("referrers");
-    data["refers_to"] = meta.iter().flat_map(|meta| meta.targets(meta.current())).collect();
-    data["hidden"] = hidden.into();
-    Ok(data)
+    let refers_to = meta.iter().flat_map(|meta| meta.targets(meta.current())).map(str::to_owned).collect();
+    let Rows { rows, total, next } = page.into_rows();
+    Ok(SecretReferences { refers_to, referrers: rows, hidden, total, next }.to_json())
 }
 
 pub(crate) fn find<'t>(

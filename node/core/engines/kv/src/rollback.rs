@@ -2,6 +2,7 @@
 //! which version that was. The new version gets the old one's exact bytes and form all the same.
 
 use conclave_access::policy::{Caller, Permit};
+use conclave_api::kv::WriteSecretRequest;
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::{Context, Error, Mount, Operation, Plan, Request};
 use conclave_proto::path::SecretPath;
@@ -25,20 +26,21 @@ pub fn plan<'c>(
 ) -> Result<Option<Plan>, Error> {
     let may_be_one = permit.operation() == Operation::Write
         && request.operation == Operation::Write
-        && mount.is_versioned()
-        && matches!(
-            (data::cas_of(request.body), data::from_version(request.body)),
-            (Ok(Some(1..)), Ok(None))
-        );
-    let path = request.path.strip_prefix("data/").filter(|_| may_be_one);
-    let Some(Ok(path)) = path.map(SecretPath::parse) else { return Ok(None) };
+        && mount.is_versioned();
+    let Some(path) = request.path.strip_prefix("data/").filter(|_| may_be_one) else { return Ok(None) };
+    let Ok(write) = WriteSecretRequest::parse(request.body) else { return Ok(None) };
+    if !matches!((write.options.cas, write.options.from_version.get()), (Some(1..), Ok(None))) {
+        return Ok(None);
+    }
+    let Ok(path) = SecretPath::parse(path) else { return Ok(None) };
     let slot = Slot::load(ctx, mount, &path)?;
     let Some(meta) = slot.meta.as_ref().filter(|meta| meta.is_used_by_clouds()) else { return Ok(None) };
     // Else the form of the new version would confirm a guess to a caller who may only write.
     if !rights::may_read(caller(ctx)?, Place { mount, path: &path, meta: Some(meta) }, "data") {
         return Ok(None);
     }
-    let (json, details) = (JsonText::of(data::data_of(request.body)?).into_bytes(), meta.details()?);
+    let json = JsonText::of(write.checked_data()?).into_bytes();
+    let details = meta.details()?;
     let (mut newest, mut other) = (None::<(u64, Value)>, None);
     for number in
         meta.numbers().rev().filter(|number| meta.is_readable(*number, ctx.now_ms)).take(VERSIONS_MAX)
@@ -56,7 +58,7 @@ pub fn plan<'c>(
         }
     }
     let Some((number, _)) = newest else { return Ok(None) };
-    let mut plan = data::write_from(ctx, slot, request, Some(number))?;
+    let mut plan = data::write_from(ctx, slot, request, &write, Some(number))?;
     plan.reply.warnings.extend(other.map(|other| {
         format!(
             "Versions {other} and {number} have these fields, in different forms for clients of AWS, Google and \

@@ -7,12 +7,16 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use conclave_access::policy::Caller;
 use conclave_access::policy::iam::Action;
+use conclave_api::kv::{
+    FolderRequest, SecretMatch, SecretMatches, SecretReport, SecretReportRequest, SecretSearchRequest,
+    SecretUsage, ValueMatch,
+};
 use conclave_kernel::json_text::JsonText;
-use conclave_kernel::sorted_page::{ROWS_MAX, SortedPage};
+use conclave_kernel::sorted_page::{ROWS_MAX, Rows, SortedPage};
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, Mount, MountTable, Reply, fields};
+use conclave_kernel::{Context, Error, Mount, MountTable, Reply};
 use serde::de::IgnoredAny;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use crate::last_read::{self, HOUR_MS};
@@ -22,8 +26,6 @@ use crate::v2::{Meta, value};
 use crate::wiped::WipedValue;
 use crate::{rights, trashed};
 
-/// Longest text that is searched for, in bytes.
-const TEXT_BYTES_MAX: usize = 1_024;
 /// Each word is looked for in every name.
 const WORDS_MAX: usize = 16;
 /// A shorter value is found only as a whole field: it would be a part of too many.
@@ -42,7 +44,7 @@ impl<'a> Scope<'a> {
         table: &'a MountTable,
         request: &Map<String, Value>,
     ) -> Result<Self, Error> {
-        let path = fields::text(request, "path")?.filter(|path| !path.is_empty());
+        let path = FolderRequest::parse(request)?.path.filter(|path| !path.is_empty());
         Ok(Self { caller, table, only: path.map(|path| Location::find(table, &path)).transpose()? })
     }
 
@@ -88,18 +90,17 @@ impl<'a> Scope<'a> {
 
     /// `sys/secrets/search`: by names, names of fields, and custom metadata, in upper or lower case.
     pub fn search(&self, ctx: &Context<'_>, request: &Map<String, Value>) -> Result<Reply, Error> {
-        let text = fields::bounded_text(request, "text", TEXT_BYTES_MAX)?.to_lowercase();
-        let words: Vec<&str> = match fields::boolean(request, "words")? {
-            Some(true) => text.split_whitespace().collect(),
-            _ => vec![text.as_str()],
-        };
+        let search = SecretSearchRequest::parse(request)?;
+        let text = search.text.to_lowercase();
+        let words: Vec<&str> =
+            if search.words { text.split_whitespace().collect() } else { vec![text.as_str()] };
         if words.iter().all(|word| word.is_empty()) {
             return Err(Error::invalid("missing text"));
         }
         if words.len() > WORDS_MAX {
             return Err(Error::invalid(format!("search for at most {WORDS_MAX} words")));
         }
-        let mut page = SortedPage::of(request)?;
+        let mut page = SortedPage::parse(request)?;
         let has_text = |found: &str| {
             let found = found.to_lowercase();
             words.iter().any(|word| found.contains(*word))
@@ -126,27 +127,32 @@ impl<'a> Scope<'a> {
             };
             if words.iter().all(has_word) {
                 let path = secret.shown();
-                page.add(path.clone(), || {
-                    json!({
-                        "path": path, "in_name": in_name, "fields": field_names, "custom_metadata": labels,
-                        "deleted": version.is_none(),
-                    })
+                page.add(path.clone(), || SecretMatch {
+                    path,
+                    in_name,
+                    fields: field_names,
+                    custom_metadata: labels
+                        .into_iter()
+                        .map(|(name, label)| (name.clone(), label.clone()))
+                        .collect(),
+                    deleted: version.is_none(),
                 });
             }
             Ok(())
         })?;
-        Ok(Reply::json(&page.into_json("secrets")))
+        let Rows { rows, total, next } = page.into_rows();
+        Ok(Reply::of(&SecretMatches { secrets: rows, total, next }))
     }
 
     /// `sys/secrets/report`: when secrets were written and read last.
     pub fn report(&self, ctx: &Context<'_>, request: &Map<String, Value>) -> Result<Reply, Error> {
-        let before_ms = |name| {
-            let age_s = fields::seconds(request, name)?;
-            Ok::<_, Error>(age_s.map(|age_s| ctx.now_ms.saturating_sub(age_s.saturating_mul(1_000))))
-        };
-        let (written_before_ms, read_before_ms) = (before_ms("older_than")?, before_ms("unread_for")?);
+        let filter = SecretReportRequest::parse(request)?;
+        let before_ms = |age_s: u64| ctx.now_ms.saturating_sub(age_s.saturating_mul(1_000));
+        let written_before_ms = filter.older_than.get()?.map(before_ms);
+        let read_before_ms = filter.unread_for.get()?.map(before_ms);
         let noted_since_ms = last_read::noted_since_ms(ctx)?.unwrap_or(ctx.now_ms);
-        let (mut page, mut ageless) = (SortedPage::of(request)?, 0_u64);
+        let mut page = SortedPage::parse(request)?;
+        let mut ageless = 0_u64;
         self.each(ctx, |secret| {
             if secret.meta.is_some() && !self.may_read(&secret, &["metadata", "data"]) {
                 return Ok(());
@@ -177,18 +183,18 @@ impl<'a> Scope<'a> {
                 let author = meta
                     .filter(|_| self.may_read(&secret, &["metadata"]))
                     .and_then(|meta| meta.author(meta.current()));
-                json!({
-                    "path": path,
-                    "version": meta.map(Meta::current),
-                    "deleted": secret.readable_version(ctx.now_ms).is_none(),
-                    "written_time": written_ms.map(time_text),
-                    "written_by": author.map(|author| author.actor),
-                    "last_read_hour": read_ms.map(time_text),
-                })
+                SecretUsage {
+                    path,
+                    version: meta.map(Meta::current),
+                    deleted: secret.readable_version(ctx.now_ms).is_none(),
+                    written_time: written_ms.map(time_text),
+                    written_by: author.map(|author| author.actor),
+                    last_read_hour: read_ms.map(time_text),
+                }
             });
             Ok(())
         })?;
-        let (mut data, mut warnings) = (page.into_json("secrets"), Vec::new());
+        let mut warnings = Vec::new();
         let since = time_text(noted_since_ms / 1_000 * 1_000);
         if read_before_ms.is_some_and(|before_ms| before_ms < noted_since_ms) {
             warnings.push(format!(
@@ -199,8 +205,9 @@ impl<'a> Scope<'a> {
             warnings
                 .push(format!("Secrets in mounts without versions have no age, and are left out: {ageless}"));
         }
-        data["reads_noted_since"] = since.into();
-        Ok(Reply { warnings, ..Reply::json(&data) })
+        let Rows { rows, total, next } = page.into_rows();
+        let report = SecretReport { secrets: rows, reads_noted_since: since, total, next };
+        Ok(Reply { warnings, ..Reply::of(&report) })
     }
 
     /// The secrets that one of `callers` lets read.
@@ -291,7 +298,12 @@ impl<'a> Scope<'a> {
     }
 
     /// Adds the versions that hold a value, also deleted ones and those in the trash.
-    pub fn find_value(&self, ctx: &Context<'_>, wanted: &str, page: &mut SortedPage) -> Result<(), Error> {
+    pub fn find_value(
+        &self,
+        ctx: &Context<'_>,
+        wanted: &str,
+        page: &mut SortedPage<ValueMatch>,
+    ) -> Result<(), Error> {
         let mac_of = |bytes: &[u8]| ctx.barrier.token_mac(bytes);
         let printed = |fields: &WipedValue| mac_of(&JsonText::of(&fields.0).into_bytes());
         // A cloud's client gets the whole value, so it may leak as JSON in any layout, or in base64.
@@ -339,7 +351,8 @@ impl<'a> Scope<'a> {
                 let path = secret.shown();
                 page.add(format!("{path} {number:020} {}", trash_id.unwrap_or_default()), || {
                     let version = secret.meta.as_ref().map(|_| number);
-                    json!({ "path": path, "version": version, "fields": names, "state": state })
+                    let fields = names.into_iter().cloned().collect();
+                    ValueMatch { path, version, fields, state: state.to_owned(), kind: None, id: None }
                 });
             }
             Ok::<_, Error>(())

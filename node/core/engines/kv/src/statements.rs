@@ -3,6 +3,10 @@
 //!
 //! Nothing here reads a record unless the caller has such a policy, or the mount has had a secret with one.
 
+use conclave_schema::Response;
+use conclave_schema::list::{Keys, KeysWithInfo};
+use std::collections::BTreeMap;
+
 use conclave_access::policy::iam::{Action, Actions, Document, Question};
 use conclave_access::policy::{Access, Acl, Caller, Permit, Right, Scope};
 use conclave_access::rights::Equivalent;
@@ -257,7 +261,9 @@ pub fn list(
     };
     let Page { mut after, limit } = Page::of(request.query)?;
     let fetched = limit.map(|limit| limit.max(FETCHED_MIN));
-    let (mut keys, mut details, mut warnings) = (Vec::new(), Map::new(), Vec::new());
+    let mut keys = Vec::new();
+    let mut key_info = BTreeMap::new();
+    let mut warnings = Vec::new();
     // A short page would tell the client that the list has ended.
     while limit.is_none_or(|limit| keys.len() < limit) {
         let query = page_query(request.query, after.take(), fetched);
@@ -268,11 +274,11 @@ pub fn list(
         };
         let mut page: Value =
             reply.data.and_then(|data| serde_json::from_slice(&data).ok()).unwrap_or_default();
-        let names: Vec<String> = serde_json::from_value(page["keys"].take()).unwrap_or_default();
+        let names = Keys::from_json(&page).map(|page| page.keys).unwrap_or_default();
         (after, warnings) = (names.last().filter(|_| Some(names.len()) == fetched).cloned(), reply.warnings);
         for name in names {
             if limit.is_none_or(|limit| keys.len() < limit) && is_shown(ctx, &name)? {
-                details.extend(page["key_info"].get_mut(&name).map(|info| (name.clone(), info.take())));
+                key_info.extend(page["key_info"].get_mut(&name).map(|info| (name.clone(), info.take())));
                 keys.push(name);
             }
         }
@@ -283,9 +289,11 @@ pub fn list(
     if keys.is_empty() {
         return nothing_listed(request.operation == Operation::Scan).map(PlanOutcome::from);
     }
-    let mut data = Map::from_iter([("keys".to_owned(), keys.into())]);
-    data.extend((folder == Some("detailed-metadata")).then(|| ("key_info".to_owned(), details.into())));
-    Ok(PlanOutcome::Ready(Reply { warnings, ..Reply::json(&data) }.into()))
+    let reply = match folder {
+        Some("detailed-metadata") => Reply::of(&KeysWithInfo { keys, key_info }),
+        _ => Reply::of(&Keys { keys }),
+    };
+    Ok(PlanOutcome::Ready(Reply { warnings, ..reply }.into()))
 }
 
 fn page_query(query: &Query, after: Option<String>, limit: Option<usize>) -> Query {

@@ -8,14 +8,14 @@ use std::ops::ControlFlow;
 
 use conclave_access::policy::Caller;
 use conclave_access::policy::iam::Action;
+use conclave_api::kv::{TransferBatch, TransferRequest, TransferResponse, TransferSurvey};
 use conclave_kernel::plan::Requester;
 use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, View, fields};
 use conclave_proto::duration;
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
-use serde::Serialize;
 use serde::de::IgnoredAny;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::references::Rights;
 use crate::rights::Place;
@@ -60,22 +60,6 @@ enum Step {
     NextVersion(SecretPath, v2::value::Value),
 }
 
-/// What a transfer would do.
-#[derive(Default, Serialize)]
-pub struct Survey {
-    /// Secrets to write.
-    pub total: u64,
-    /// Their versions that are not destroyed.
-    pub versions: u64,
-    /// Secrets that the target has already, with the same versions, labels and settings.
-    pub unchanged: u64,
-    /// The first of the secrets to write, by their new paths.
-    pub paths: Vec<String>,
-    /// What the target does not get, or should not have.
-    #[serde(skip)]
-    pub warnings: Vec<String>,
-}
-
 pub struct Batch {
     pub txn: Txn,
     pub written: u64,
@@ -92,22 +76,21 @@ pub fn handle(
     request: &Map<String, Value>,
     moves: bool,
 ) -> Result<Plan, Error> {
-    let flag = |name| Ok::<_, Error>(fields::boolean(request, name)?.unwrap_or(false));
-    let to = fields::text(request, "to")?
-        .filter(|to| !to.is_empty())
-        .ok_or_else(|| Error::invalid("missing to"))?;
-    let selection = match (flag("recursive")?, flag("folder_only")?) {
+    let TransferRequest { to, overwrite: overwrites, folder_only, batch } = TransferRequest::parse(request)?;
+    if to.is_empty() {
+        return Err(Error::invalid("missing to"));
+    }
+    let selection = match (batch.recursive, folder_only) {
         (false, _) => Selection::Secret,
         (true, true) => Selection::Folder,
         (true, false) => Selection::Tree,
     };
-    let (source, mut target) = (Location::find(table, path)?, Location::find(table, &to)?);
+    let source = Location::find(table, path)?;
+    let mut target = Location::find(table, &to)?;
     // As `cp` does, if the target is a folder.
     if selection == Selection::Secret && (to.ends_with('/') || target.path.is_none()) {
         target.path = Some(target.join(source.join("")?.segments().last().unwrap_or_default())?);
     }
-    let shown_target = target.shown();
-    let overwrites = flag("overwrite")?;
     if overwrites && (moves || !target.mount.is_versioned()) {
         return Err(Error::invalid(
             "only a copy into a mount with versions can overwrite, since that loses nothing",
@@ -116,17 +99,15 @@ pub fn handle(
     let transfer = Transfer { caller, requester, source, backup: None, target, selection, moves, overwrites };
     let from = fields::cursor(request)?;
     let survey = from.is_none().then(|| transfer.survey(ctx)).transpose()?;
-    let mut data = survey.as_ref().map_or_else(|| json!({}), |survey| json!(survey));
-    data["to"] = shown_target.into();
-    let warnings = Vec::from_iter(
-        transfer.warning().into_iter().chain(survey.into_iter().flat_map(|survey| survey.warnings)),
-    );
-    if flag("dry_run")? {
-        return Ok(Reply { warnings, ..Reply::json(&data) }.into());
+    let mut warnings = Vec::from_iter(transfer.warning());
+    warnings.extend(survey.iter().flat_map(|survey| survey.warnings.clone()));
+    let mut response = TransferResponse { to: transfer.target.shown(), survey, batch: None };
+    if batch.dry_run.get()? {
+        return Ok(Reply { warnings, ..Reply::of(&response) }.into());
     }
     let Batch { txn, written, next } = transfer.next_batch(ctx, from.as_deref())?;
-    (data["written"], data["next"]) = (written.into(), next.map(hex::encode).into());
-    Ok(Plan { txn, reply: Reply { warnings, ..Reply::json(&data) } })
+    response.batch = Some(TransferBatch { written, next: next.map(hex::encode) });
+    Ok(Plan { txn, reply: Reply { warnings, ..Reply::of(&response) } })
 }
 
 /// Whether the newest version has the fields of the client library's encryption, which binds it to its path below the mount.
@@ -139,8 +120,9 @@ pub(crate) fn is_client_encrypted(ctx: &Context<'_>, secret: &Secret<'_>) -> Res
 
 impl<'a> Transfer<'a> {
     /// Checks every secret, so that a transfer that would stop halfway does not begin.
-    pub fn survey(&self, ctx: &mut Context<'_>) -> Result<Survey, Error> {
-        let (mut survey, mut from) = (Survey::default(), None);
+    pub fn survey(&self, ctx: &mut Context<'_>) -> Result<TransferSurvey, Error> {
+        let mut survey = TransferSurvey::default();
+        let mut from = None;
         loop {
             let (secrets, next) = self.sources(ctx, from.as_deref(), BATCH_SECRETS)?;
             for secret in &secrets {

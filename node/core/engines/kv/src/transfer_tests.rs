@@ -97,7 +97,7 @@ impl Cluster {
 
     fn trash(&mut self) -> Vec<Value> {
         let listed = self.apply(|ctx, acl, table| {
-            let mut page = SortedPage::of(&Map::new())?;
+            let mut page = SortedPage::parse(&Map::new())?;
             trash::list(ctx, acl, table, "", &mut page)?;
             Ok(Reply::json(&page.into_json("entries")).into())
         });
@@ -113,7 +113,7 @@ impl Cluster {
                 "search" => scope.search(ctx, &request),
                 "report" => scope.report(ctx, &request),
                 _ => {
-                    let mut page = conclave_kernel::sorted_page::SortedPage::of(&request)?;
+                    let mut page = conclave_kernel::sorted_page::SortedPage::parse(&request)?;
                     scope.find_value(ctx, request["value"].as_str().unwrap().trim(), &mut page)?;
                     Ok(conclave_kernel::Reply::json(&page.into_json("versions")))
                 }

@@ -6,13 +6,14 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use conclave_access::policy::Caller;
+use conclave_api::kv::{TrashBatch, TrashEntry, TrashSelection};
 use conclave_kernel::plan::Requester;
 use conclave_kernel::sorted_page::SortedPage;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply, Stored, fields};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::cloud;
 use crate::rights::{self, Place};
@@ -35,7 +36,7 @@ pub fn list(
     caller: &Caller,
     table: &MountTable,
     prefix: &str,
-    page: &mut SortedPage,
+    page: &mut SortedPage<TrashEntry>,
 ) -> Result<(), Error> {
     let may_match = |path: &str| path.starts_with(prefix) || prefix.starts_with(path);
     for mount in table.iter().filter(|mount| mount.is_kv() && may_match(mount.path())) {
@@ -45,16 +46,15 @@ pub fn list(
                 for Stored { value: entry, expires_at_ms, .. } in
                     nameable(ctx, caller, (mount, &path), entries)?
                 {
-                    page.add(format!("{shown} {:020} {}", entry.deleted_ms, entry.id), || {
-                        json!({
-                            "path": shown,
-                            "type": "secret",
-                            "id": entry.id,
-                            "versions": entry.version_count(),
-                            "deleted_by": entry.deleted_by,
-                            "deleted_time": time_text(entry.deleted_ms),
-                            "purge_time": time_text(expires_at_ms),
-                        })
+                    page.add(format!("{shown} {:020} {}", entry.deleted_ms, entry.id), || TrashEntry {
+                        path: shown.clone(),
+                        kind: "secret".to_owned(),
+                        versions: Some(entry.version_count()),
+                        id: entry.id,
+                        deleted_by: entry.deleted_by,
+                        deleted_time: time_text(entry.deleted_ms),
+                        purge_time: Some(time_text(expires_at_ms)),
+                        ..TrashEntry::default()
                     });
                 }
             }
@@ -68,16 +68,15 @@ pub fn list(
         let found = scheduled(ctx, mount, path)?
             .filter(|secret| secret.shown().starts_with(prefix) && rights::may_name(caller, secret));
         if let Some(secret @ Secret { meta: Some(meta), .. }) = &found {
-            page.add(format!("{} {:020} {SCHEDULED}", secret.shown(), meta.deleted_ms), || {
-                json!({
-                    "path": secret.shown(),
-                    "type": "secret",
-                    "id": SCHEDULED,
-                    "versions": meta.stored_versions().count(),
-                    "deleted_by": meta.deleted_by,
-                    "deleted_time": time_text(meta.deleted_ms),
-                    "purge_time": meta.removal_ms().map(time_text),
-                })
+            page.add(format!("{} {:020} {SCHEDULED}", secret.shown(), meta.deleted_ms), || TrashEntry {
+                path: secret.shown(),
+                kind: "secret".to_owned(),
+                versions: Some(meta.stored_versions().count()),
+                id: SCHEDULED.to_owned(),
+                deleted_by: meta.deleted_by.clone(),
+                deleted_time: time_text(meta.deleted_ms),
+                purge_time: meta.removal_ms().map(time_text),
+                ..TrashEntry::default()
             });
         }
         Ok(())
@@ -124,14 +123,14 @@ pub struct Selection<'a> {
 
 impl<'a> Selection<'a> {
     pub fn of(caller: &'a Caller, source: Location<'a>, request: &Map<String, Value>) -> Result<Self, Error> {
-        let flag = |name| Ok::<_, Error>(fields::boolean(request, name)?.unwrap_or(false));
+        let TrashSelection { id, batch } = TrashSelection::parse(request)?;
         Ok(Self {
             caller,
             source,
-            is_recursive: flag("recursive")?,
-            id: fields::text(request, "id")?,
+            is_recursive: batch.recursive,
+            id,
             from: fields::cursor(request)?,
-            is_dry_run: flag("dry_run")?,
+            is_dry_run: batch.dry_run.get()?,
         })
     }
 
@@ -207,7 +206,8 @@ impl<'a> Selection<'a> {
                 restored += 1;
             }
         }
-        Ok(self.answer(txn, json!({ "secrets": restored, "in_use": in_use }), next))
+        let batch = TrashBatch { secrets: restored, in_use: Some(in_use), ..TrashBatch::default() };
+        Ok(self.answer(txn, batch, next))
     }
 
     /// Purges all entries of each path. A scheduled deletion promises its owner time to recover, so it must be named alone.
@@ -227,7 +227,7 @@ impl<'a> Selection<'a> {
         {
             purged += usize::from(crate::v2::whole::remove(ctx, &mut txn, self.source.mount, &path)?);
         }
-        let mut plan = self.answer(txn, json!({ "secrets": purged }), next);
+        let mut plan = self.answer(txn, TrashBatch { secrets: purged as u64, ..TrashBatch::default() }, next);
         plan.reply.warnings.extend((!scheduled.is_empty()).then(|| {
             format!("Secrets that a cloud's API has scheduled for deletion stay until each is purged by its path: {}", scheduled.len())
         }));
@@ -285,10 +285,10 @@ impl<'a> Selection<'a> {
         Err(Error::invalid(format!("the trash has nothing at {shown}: see 'conclave trash list'{hint}")))
     }
 
-    fn answer(&self, txn: Txn, mut data: Value, next: Option<Vec<u8>>) -> Plan {
-        data["next"] = next.map(hex::encode).into();
+    fn answer(&self, txn: Txn, mut batch: TrashBatch, next: Option<Vec<u8>>) -> Plan {
+        batch.next = next.map(hex::encode);
         let txn = if self.is_dry_run || txn.writes.is_empty() { Txn::default() } else { txn };
-        Plan { txn, reply: Reply::json(&data) }
+        Plan { txn, reply: Reply::of(&batch) }
     }
 
     /// Up to `count_max` paths with their entries, and the key at which there are more.

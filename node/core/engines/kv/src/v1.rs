@@ -18,6 +18,7 @@ use conclave_kernel::{Context, Error, Mount, Operation, Plan, Reply, Request, fi
 use conclave_proto::duration;
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
+use conclave_schema::Object;
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
@@ -35,7 +36,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[Endpoint::new(
     "{path}",
     "Read, write, delete or list secrets.",
     &[
-        on(Read, |ctx, mount, request| read(ctx, mount, request)),
+        on(Read, |ctx, mount, request| read(ctx, mount, request)).returns::<Object>(),
         on(Write, write),
         on(Delete, delete),
         on(List, |ctx, mount, request| list(ctx, mount, request)),

@@ -1,8 +1,13 @@
 //! The versions of policies, roles, groups, connections and other configuration.
 
+use conclave_api::kv::{
+    HistoryDiff, HistoryDiffRequest, HistoryPurge, HistoryRequest, HistoryRollback, HistoryRollbackRequest,
+    ObjectHistory, ObjectVersion,
+};
 use conclave_kernel::Operation::{Delete, Read, Write};
-use conclave_kernel::backend::schema::{Field, boolean, integer, text};
+use conclave_kernel::backend::schema::{Field, text};
 use conclave_kernel::format::HISTORY;
+use conclave_schema::Either;
 
 use super::super::Label::Sys;
 use super::super::row::Format::Since;
@@ -19,7 +24,8 @@ pub(super) const ROUTES: &[Route] = &[
         let (undo, path) = request.undo(ctx, request.captured)?;
         undo.versions(ctx, path, request.fields)
     })
-    .parameters(&[OBJECT, VERSION])
+    .parameters(&[OBJECT, HistoryRequest::FIELDS])
+    .returns::<Either<ObjectHistory, ObjectVersion>>()
     .scanning(),
     route(
         Sys,
@@ -32,6 +38,7 @@ pub(super) const ROUTES: &[Route] = &[
         undo.purge_versions(ctx, path)
     })
     .parameters(&[OBJECT])
+    .returns::<HistoryPurge>()
     .sudo()
     .scanning(),
     route(Sys, &[Read], "sys/history/diff/{path}", "Compare two versions of an object.")
@@ -39,7 +46,8 @@ pub(super) const ROUTES: &[Route] = &[
             let (undo, path) = request.undo(ctx, request.captured)?;
             undo.diff(ctx, path, request.fields)
         })
-        .parameters(&[OBJECT, DIFF])
+        .parameters(&[OBJECT, HistoryDiffRequest::FIELDS])
+        .returns::<HistoryDiff>()
         .scanning(),
     route(Sys, &[Write], "sys/history/rollback/{path}", "Write an earlier version of an object again.")
         .plan(Since(HISTORY), |ctx, request| {
@@ -48,19 +56,10 @@ pub(super) const ROUTES: &[Route] = &[
             request.pass_gate(ctx, plan)
         })
         .parameters(&[OBJECT])
-        .fields(&[ROLLBACK])
+        .fields(&[HistoryRollbackRequest::FIELDS])
+        .returns::<HistoryRollback>()
         .scanning(),
 ];
 
 const OBJECT: &[Field] =
     &[text("path", "The API path of a policy, role, group, connection or other configuration.")];
-const VERSION: &[Field] = &[integer("version", "Read this version. Default: list all that are kept.")];
-const DIFF: &[Field] = &[
-    integer("from", "The first version. Default: the one before the second."),
-    integer("to", "The second version. Default: the newest."),
-];
-const ROLLBACK: &[Field] = &[
-    integer("version", "The version to write again.").required(),
-    integer("cas", "Write only if this is the newest version."),
-    boolean("dry_run", "Report what would change, and change nothing."),
-];

@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use conclave_kernel::{Context, Error, Operation, Plan, fields};
+use conclave_kernel::{Context, Error, Operation, Plan};
 use conclave_proto::aws_signature;
 use conclave_proto::log::Txn;
+use conclave_schema::lenient;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -95,7 +96,7 @@ fn write(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
         version.is_unread = unread.contains(&index);
     }
     given.check()?;
-    let flag = |name| Ok::<_, Error>(fields::boolean(body, name)?.unwrap_or(false));
+    let flag = |name| Ok::<_, Error>(lenient::boolean(body, name)?.unwrap_or(false));
     let mut secret = Secret::new(request.mount, request.path()?, given.first_ms());
     given.fill(ctx, &mut secret, before.as_ref())?;
     let source = secret.digest();

@@ -6,7 +6,9 @@ use std::ops::ControlFlow;
 use conclave_access::policy::Caller;
 use conclave_kernel::backend::read_rights::TargetRead;
 use conclave_kernel::json_text::JsonText;
-use conclave_kernel::{Context, Error, Operation, fields, stored};
+use conclave_kernel::{Context, Error, Operation, stored};
+use conclave_schema::input::Input;
+use conclave_schema::{Deferred, Invalid, Request};
 use prost::Message as _;
 use serde::Deserialize as _;
 use serde_json::{Map, Value as Json};
@@ -25,6 +27,26 @@ const SECRETS_MAX: usize = 100;
 /// Of all new keys and values: a proposal is one record.
 const BYTES_MAX: usize = 512 * 1024;
 const DEFAULT_SECRET: &str = "app";
+
+/// One item of `changes`, besides its action. Most fields are refused only after the rights are checked.
+#[derive(Request)]
+struct Change<'a> {
+    #[api(with = unless_null)]
+    secret: Option<String>,
+    #[api(with = unless_null)]
+    base_version: Deferred<Option<u64>>,
+    #[api(with = unless_null)]
+    version: Deferred<Option<u64>>,
+    #[api(with = unless_null)]
+    from_version: Deferred<Option<u64>>,
+    #[api(with = unless_null)]
+    references: Deferred<Option<bool>>,
+    set: Deferred<Option<&'a Map<String, Json>>>,
+    #[api(kind = Texts, with = key_list)]
+    remove: Deferred<Option<BTreeSet<String>>>,
+    #[api(kind = Texts, with = key_list)]
+    keys: Deferred<Option<BTreeSet<String>>>,
+}
 
 pub struct Drafter<'a> {
     pub caller: &'a Caller,
@@ -97,8 +119,10 @@ impl Drafter<'_> {
     }
 
     fn edit(&self, ctx: &Context<'_>, change: &Map<String, Json>) -> Result<Edit, Error> {
-        let (action, name) = (action_of(change)?, optional(change, "secret", fields::text)?);
-        let name = name.as_deref().map_or(DEFAULT_SECRET, |name| if name == "." { "" } else { name });
+        let action = action_of(change)?;
+        let change = &Change::parse(change)?;
+        let name =
+            change.secret.as_deref().map_or(DEFAULT_SECRET, |name| if name == "." { "" } else { name });
         let (mount, path) = (self.target.mount, self.target.join(name)?);
         let found = Secret::find(ctx, mount, path.clone())?;
         let place = Place::of(mount, &path, found.as_ref());
@@ -107,7 +131,8 @@ impl Drafter<'_> {
             // The diff has the names of its keys.
             place.require(self.caller, &place.right(Operation::Read, "subkeys"), "subkeys")?;
         }
-        let (base, expected) = (Base::of(place.meta, ctx.now_ms), number(change, "base_version")?);
+        let base = Base::of(place.meta, ctx.now_ms);
+        let expected = change.base_version.get()?;
         check_version(path.as_str(), expected, base.version)?;
         let (secret, names_base) = (name.to_owned(), expected.is_some());
         let mut edit = Edit {
@@ -135,7 +160,7 @@ impl Drafter<'_> {
             }
             Action::Delete => edit.compare(&old, &without_keys(), |_| true)?,
             Action::Rollback | Action::Destroy => {
-                let version = number(change, "version")?.ok_or_else(|| Error::invalid("missing version"))?;
+                let version = change.version.get()?.ok_or_else(|| Error::invalid("missing version"))?;
                 let found = found.as_ref().filter(|found| found.stored_versions().contains(&version));
                 let found = found.ok_or_else(|| {
                     Error::invalid(format!(
@@ -163,7 +188,7 @@ impl Drafter<'_> {
         ctx: &Context<'_>,
         edit: &mut Edit,
         old: &Value,
-        change: &Map<String, Json>,
+        change: &Change<'_>,
     ) -> Result<(), Error> {
         let source =
             self.source.as_ref().ok_or_else(|| Error::invalid("missing from: the environment to promote"))?;
@@ -174,7 +199,7 @@ impl Drafter<'_> {
         let current = found.as_ref().and_then(|found| Some((found, found.readable_version(ctx.now_ms)?)));
         let (found, version) = current
             .ok_or_else(|| Error::invalid(format!("{} does not exist, or is deleted", path.as_str())))?;
-        check_version(path.as_str(), number(change, "from_version")?, version)?;
+        check_version(path.as_str(), change.from_version.get()?, version)?;
         let data_path = place.right(Operation::Read, "data").path;
         edit.source =
             Some(TargetRead { path: found.shown(), data_path, version: Some(version), operation: None });
@@ -184,7 +209,9 @@ impl Drafter<'_> {
         if new.has_references {
             retarget(&mut offered.0, &source.shown(), &self.target.shown());
         }
-        let (offered, present, keys) = (entries(&offered), entries(&present), key_list(change, "keys")?);
+        let offered = entries(&offered);
+        let present = entries(&present);
+        let keys = change.keys.get()?;
         require_keys(path.as_str(), keys.iter().flatten(), &offered)?;
         let mut chosen = offered.clone();
         chosen.retain(|key, _| {
@@ -211,9 +238,10 @@ impl Edit {
         names_keys || !self.adds_version() || self.version.is_some_and(|number| number != self.base.version)
     }
 
-    fn set(&mut self, old: &Value, change: &Map<String, Json>) -> Result<(), Error> {
-        let (none, removed) = (Map::new(), key_list(change, "remove")?.unwrap_or_default());
-        let set = fields::object(change, "set")?.unwrap_or(&none);
+    fn set(&mut self, old: &Value, change: &Change<'_>) -> Result<(), Error> {
+        let removed = change.remove.get()?.unwrap_or_default();
+        let none = Map::new();
+        let set = change.set.get()?.unwrap_or(&none);
         if set.is_empty() && removed.is_empty() {
             return Err(Error::invalid(format!("name the keys to set or to remove in {}", self.path)));
         }
@@ -222,7 +250,7 @@ impl Edit {
         }
         require_keys(&self.path, &removed, &entries(&WipedValue::parse(&old.json)?))?;
         let is_put = self.action == Action::Put;
-        let asked = optional(change, "references", fields::boolean)?;
+        let asked = change.references.get()?;
         let has_references = asked.unwrap_or(old.has_references && !is_put);
         if asked.is_none() && !has_references {
             self.text_warning = reference_syntax::text_warning(set);
@@ -282,22 +310,17 @@ fn action_of(change: &Map<String, Json>) -> Result<Action, Error> {
 }
 
 /// Here `null` means that the field is absent, and not 0, false or the empty text.
-fn optional<T>(
-    change: &Map<String, Json>,
-    name: &str,
-    parse: impl Fn(&Map<String, Json>, &str) -> Result<Option<T>, Error>,
-) -> Result<Option<T>, Error> {
-    if change.get(name).is_some_and(Json::is_null) { Ok(None) } else { parse(change, name) }
-}
-
-fn number(change: &Map<String, Json>, name: &str) -> Result<Option<u64>, Error> {
-    optional(change, name, fields::integer)?.map(|given| fields::not_negative(name, given)).transpose()
+fn unless_null<'a, T: Input<'a> + Default>(change: &'a Map<String, Json>, name: &str) -> Result<T, Invalid> {
+    if change.get(name).is_some_and(Json::is_null) {
+        return Ok(T::default());
+    }
+    Ok(T::read(change, name)?.unwrap_or_default())
 }
 
 /// Exactly as they are sent: a key may have commas and spaces.
-fn key_list(change: &Map<String, Json>, name: &str) -> Result<Option<BTreeSet<String>>, Error> {
-    Option::deserialize(change.get(name).unwrap_or(&Json::Null))
-        .map_err(|_| Error::invalid(format!("{name} must be a list of keys")))
+fn key_list(change: &Map<String, Json>, name: &str) -> Result<Deferred<Option<BTreeSet<String>>>, Invalid> {
+    let keys = Option::deserialize(change.get(name).unwrap_or(&Json::Null));
+    Ok(Deferred::Parsed(keys.map_err(|_| Invalid::new(format!("{name} must be a list of keys")))))
 }
 
 fn require_keys<'k>(

@@ -9,6 +9,7 @@ mod tests;
 
 use conclave_access::policy::{Caller, Right};
 use conclave_access::review::preview::Preview;
+use conclave_api::kv::ProposedEdit;
 use conclave_kernel::backend::read_rights::{self, TargetRead};
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::plan::Requester;
@@ -16,7 +17,7 @@ use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Reply, store
 use conclave_proto::log::Txn;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value as Json, json};
+use serde_json::json;
 use zeroize::Zeroizing;
 
 pub use self::draft::Drafter;
@@ -59,6 +60,20 @@ enum Action {
 }
 
 impl Action {
+    /// In responses.
+    fn name(self) -> &'static str {
+        match self {
+            Self::Patch => "patch",
+            Self::Put => "put",
+            Self::Promote => "promote",
+            Self::Rollback => "rollback",
+            Self::Delete => "delete",
+            Self::Destroy => "destroy",
+            Self::Rotate => "rotate",
+            Self::ConfirmRotation => "confirm-rotation",
+        }
+    }
+
     fn is_of_rotation(self) -> bool {
         matches!(self, Self::Rotate | Self::ConfirmRotation)
     }
@@ -143,37 +158,47 @@ impl Proposal {
     }
 
     /// The diff, without values.
-    pub fn rows(&self, ctx: &Context<'_>, table: &MountTable, is_pending: bool) -> Result<Vec<Json>, Error> {
+    pub fn rows(
+        &self,
+        ctx: &Context<'_>,
+        table: &MountTable,
+        is_pending: bool,
+    ) -> Result<Vec<ProposedEdit>, Error> {
         let row = |edit: &Edit| {
             let is_stale =
                 is_pending && self.mount(table).map_or(Ok(true), |mount| edit.is_stale(ctx, mount))?;
             let path = format!("{}{}", self.mount, edit.path);
-            let unguarded: Vec<_> =
-                edit.targets.iter().filter(|target| unguarded::is_unguarded(table, &path, target)).collect();
-            Ok(json!({
-                "secret": edit.secret,
-                "path": path,
-                "data_path": format!("{}data/{}", self.mount, edit.path),
-                "action": edit.action,
-                "base_version": edit.base.version,
-                "from": edit.source.as_ref().map(|source| &source.path),
-                "from_version": edit.source.as_ref().map(|source| source.version),
-                "version": edit.version,
-                "added": edit.added,
-                "changed": edit.changed,
-                "removed": edit.removed,
-                "references": edit.has_references,
-                "unguarded_targets": unguarded,
-                "compared": edit.is_compared,
-                "stale": is_stale,
-                "written_version": edit.written_version,
-            }))
+            let unguarded: Vec<_> = edit
+                .targets
+                .iter()
+                .filter(|target| unguarded::is_unguarded(table, &path, target))
+                .cloned()
+                .collect();
+            Ok(ProposedEdit {
+                secret: edit.secret.clone(),
+                path,
+                data_path: format!("{}data/{}", self.mount, edit.path),
+                action: edit.action.name().to_owned(),
+                base_version: edit.base.version,
+                from: edit.source.as_ref().map(|source| source.path.clone()),
+                from_version: edit.source.as_ref().and_then(|source| source.version),
+                version: edit.version,
+                added: edit.added.clone(),
+                changed: edit.changed.clone(),
+                removed: edit.removed.clone(),
+                references: edit.has_references,
+                unguarded_targets: unguarded,
+                compared: edit.is_compared,
+                stale: is_stale,
+                written_version: edit.written_version,
+            })
         };
         self.edits.iter().map(row).collect()
     }
 
     /// The new values, for a caller who could read them once they are written.
     pub fn values(&self, ctx: &Context<'_>, table: &MountTable, caller: &Caller) -> Result<Reply, Error> {
+        // The JSON of `ProposedValues`, in memory that is wiped.
         let mut values = WipedValue(json!({ "values": {} }));
         self.each_place(ctx, table, |edit, place| {
             rights::require_read(caller, place)?;

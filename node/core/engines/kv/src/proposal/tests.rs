@@ -3,6 +3,8 @@
 use conclave_access::policy::Acl;
 use conclave_access::policy::testing::acl;
 use conclave_core::testing::engines::Harness;
+use conclave_schema::Encode;
+use serde_json::Value as Json;
 
 use super::*;
 use crate::{Location, approval};
@@ -165,7 +167,7 @@ fn a_guarded_secret_keeps_its_unguarded_targets_and_gets_no_new_one() {
     let table = cluster.0.table();
     let kept = cluster.draft(&root(), "prod", json!([{ "set": { "a": 2 } }])).unwrap();
     assert_eq!(
-        kept.rows(&cluster.0.context(), &table, true).unwrap()[0]["unguarded_targets"],
+        kept.rows(&cluster.0.context(), &table, true).unwrap()[0].unguarded_targets.to_json(),
         json!(["v2/p/staging/app"])
     );
     assert!(refusal(cluster.plan(&root(), &pending)).contains("need no approval"));

@@ -4,6 +4,7 @@ use conclave_access::policy::testing::acl;
 use conclave_core::testing::engines::Harness;
 use conclave_kernel::plan::Requester;
 use conclave_kernel::{Plan, Query, Request};
+use serde_json::json;
 
 use super::*;
 use crate::{ENGINES, transfer};

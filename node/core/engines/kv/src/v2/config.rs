@@ -1,23 +1,22 @@
 //! `config`: the settings of a mount. They are part of the mount table, so that using them costs no read.
 
-use conclave_kernel::json_text::JsonText;
+use conclave_api::kv::{KvSettings, KvSettingsRequest};
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Query, Reply, fields};
 use conclave_proto::duration;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
-use super::schema::SETTINGS;
 use super::{Meta, event, metadata_fields};
 
 pub(super) fn read(mount: &Mount, query: &Query) -> Reply {
     let config = mount.kv_config();
-    let json = json!({
-        "cas_required": config.cas_required,
-        "delete_version_after": duration::format_s(config.delete_version_after_s),
-        "max_versions": config.max_versions,
-        "metadata_cas_required": config.metadata_cas_required,
-    });
-    let warnings = fields::query_warnings(query, &[SETTINGS]);
-    Reply { warnings, ..JsonText::of(&json).reply(200) }
+    let settings = KvSettings {
+        cas_required: config.cas_required,
+        delete_version_after: duration::format_s(config.delete_version_after_s),
+        max_versions: config.max_versions,
+        metadata_cas_required: config.metadata_cas_required,
+    };
+    let warnings = fields::query_warnings(query, &[KvSettingsRequest::FIELDS]);
+    Reply { warnings, ..Reply::of(&settings) }
 }
 
 pub(super) fn write(
@@ -25,12 +24,12 @@ pub(super) fn write(
     mount: &Mount,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
+    let request = KvSettingsRequest::parse(body)?;
     let mut config = *mount.kv_config();
-    config.max_versions = metadata_fields::max_versions(body)?.unwrap_or(config.max_versions);
-    config.cas_required = fields::boolean(body, "cas_required")?.unwrap_or(config.cas_required);
-    config.metadata_cas_required =
-        fields::boolean(body, "metadata_cas_required")?.unwrap_or(config.metadata_cas_required);
-    if let Some(seconds) = fields::duration_s(body, "delete_version_after")? {
+    config.max_versions = metadata_fields::max_versions(&request)?.unwrap_or(config.max_versions);
+    config.cas_required = request.cas_required.unwrap_or(config.cas_required);
+    config.metadata_cas_required = request.metadata_cas_required.unwrap_or(config.metadata_cas_required);
+    if let Some(seconds) = request.delete_version_after.get()? {
         // All negative durations mean the same: never delete automatically, whatever a secret's settings are.
         config.delete_version_after_s = seconds.max(-1);
     }

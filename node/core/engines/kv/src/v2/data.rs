@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use conclave_api::kv::WriteSecretRequest;
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::{Context, Error, Mount, Plan, Request, fields};
 use conclave_proto::path::SecretPath;
+use conclave_schema::{Invalid, Object, Request, lenient};
 use serde::Serialize;
-use serde_json::{Map, Value as Json};
 use zeroize::Zeroizing;
 
 use super::details::VersionDetails;
 use super::expansion::{self, Origin, Targets};
 use super::meta::{Meta, VersionJson};
-use super::schema::{DATA, RAW};
 use super::value::Value;
 use super::{Author, Slot, VERSIONS_MAX};
 use crate::{records, reference_syntax};
@@ -23,6 +23,35 @@ const READ_FRAME_BYTES: usize = 256;
 /// The same for each target, without its path.
 const TARGET_FRAME_BYTES: usize = 8;
 
+#[derive(Request)]
+pub(super) struct VersionQuery {
+    /// The version. Default: the current one.
+    #[api(with = one_integer)]
+    version: i64,
+}
+
+impl VersionQuery {
+    /// 0 or a negative number means the current version too.
+    pub(super) fn number(&self) -> Option<u64> {
+        u64::try_from(self.version).ok().filter(|&number| number > 0)
+    }
+}
+
+/// Only a version with references reads it.
+#[derive(Request)]
+pub(super) struct RawQuery {
+    /// Return references as they are written.
+    raw: bool,
+}
+
+/// A parameter that a query must not repeat.
+pub(super) fn one_integer(query: &Object, name: &str) -> Result<i64, Invalid> {
+    if query.get(name).is_some_and(|given| given.is_array()) {
+        return Err(Invalid::new(format!("error converting input for field {name:?}: expected one integer")));
+    }
+    Ok(lenient::integer(query, name)?.unwrap_or(0))
+}
+
 #[derive(Serialize)]
 struct WithTargets<'a> {
     #[serde(flatten)]
@@ -31,21 +60,22 @@ struct WithTargets<'a> {
     targets: BTreeMap<&'a str, u64>,
 }
 
+/// Writes a [`conclave_api::kv::VersionedSecret`] around the stored text.
 pub(super) fn read(
     context: &Context<'_>,
     mount: &Mount,
     path: &SecretPath,
     request: &Request<'_>,
 ) -> Result<Plan, Error> {
-    let asked = requested_number(request)?;
+    let query = request.query.fields();
+    let asked = VersionQuery::parse(&query)?.number();
     let slot = Slot::load(context, mount, path)?;
     let meta = slot.meta.as_ref().ok_or(Error::NotFound)?;
     let version = requested_version(meta, asked)?;
     let readable = version.is_readable(context.now_ms);
     let mut stored =
         if readable { Some(read_version(context, &slot, version.number)?.payload) } else { None };
-    let expands =
-        meta.has_references(version.number) && fields::boolean(&request.query.fields(), "raw")? != Some(true);
+    let expands = meta.has_references(version.number) && !RawQuery::parse(&query)?.raw;
     let mut targets = Targets::default();
     if let Some(json) = stored.take_if(|_| expands) {
         let mut value = Value::from_fields(json).with_references(true);
@@ -68,15 +98,9 @@ pub(super) fn read(
     }
     text.push(b"}");
     let mut reply = text.reply(if readable { 200 } else { 404 });
-    reply.warnings = fields::query_warnings(request.query, &[DATA, RAW]);
+    reply.warnings = fields::query_warnings(request.query, &[WriteSecretRequest::FIELDS, RawQuery::FIELDS]);
     targets.add_to(&mut reply);
     Ok(reply.into())
-}
-
-/// The version in the query; 0, a negative number or none at all means the current one.
-pub(super) fn requested_number(request: &Request<'_>) -> Result<Option<u64>, Error> {
-    let asked = fields::query_integer(request.query, "version")?;
-    Ok(asked.and_then(|asked| u64::try_from(asked).ok()).filter(|&asked| asked > 0))
 }
 
 /// The version with this number, else the current one.
@@ -114,7 +138,8 @@ pub(super) fn write(
     request: &Request<'_>,
 ) -> Result<Plan, Error> {
     let slot = Slot::load(context, mount, path)?;
-    write_from(context, slot, request, from_version(request.body)?)
+    let write = WriteSecretRequest::parse(request.body)?;
+    write_from(context, slot, request, &write, write.options.from_version.get()?)
 }
 
 /// `base`: the version that the client has read to make these fields. Without one they are a new value, whatever came before.
@@ -124,12 +149,14 @@ pub(crate) fn write_from(
     context: &mut Context<'_>,
     slot: Slot<'_>,
     request: &Request<'_>,
+    write: &WriteSecretRequest<'_>,
     base: Option<u64>,
 ) -> Result<Plan, Error> {
-    let json = JsonText::of(data_of(request.body)?).into_bytes();
-    let (cas, meta) = (cas_of(request.body)?, slot.meta.as_ref());
+    let data = write.checked_data()?;
+    let json = JsonText::of(data).into_bytes();
+    let meta = slot.meta.as_ref();
     meta.map_or(Ok(()), Meta::check_not_deleted)?;
-    Meta::check_cas(meta.map_or(0, Meta::current), cas_is_required(slot.mount, meta), cas)?;
+    Meta::check_cas(meta.map_or(0, Meta::current), cas_is_required(slot.mount, meta), write.options.cas)?;
     if let Some(number) =
         base.filter(|number| !meta.is_some_and(|meta| meta.is_readable(*number, context.now_ms)))
     {
@@ -149,12 +176,12 @@ pub(crate) fn write_from(
         _ => Value::from_fields(json),
     };
     // Not taken from `base`: a client that knows no references has read that expanded.
-    let asked = references_option(request.body)?;
+    let asked = write.options.references.get()?;
     let mut value = value.with_references(asked == Some(true));
     expansion::check_write(context, request.read_rights, (slot.mount, slot.path), &mut value)?;
     let mut warnings = Vec::new();
     if asked.is_none() {
-        warnings.extend(data_of(request.body)?.as_object().and_then(reference_syntax::text_warning));
+        warnings.extend(data.as_object().and_then(reference_syntax::text_warning));
     }
     if let Some(meta) = meta.filter(|meta| asked.is_none() && meta.has_references(meta.current())) {
         warnings.push(format!(
@@ -178,42 +205,12 @@ pub(super) fn form_warning(earlier: &Value, next: &Value) -> Option<String> {
     ))
 }
 
-pub(crate) fn from_version(body: &Map<String, Json>) -> Result<Option<u64>, Error> {
-    const NAME: &str = "from_version";
-    let Some(options) = fields::object(body, "options")? else { return Ok(None) };
-    fields::integer(options, NAME)?.map(|given| fields::not_negative(NAME, given)).transpose()
-}
-
-/// Whether the fields that are sent have references, if the client says.
-pub(super) fn references_option(body: &Map<String, Json>) -> Result<Option<bool>, Error> {
-    fields::object(body, "options")?.map_or(Ok(None), |options| fields::boolean(options, "references"))
-}
-
-/// The field `data`: an object, or `null`, which is kept as it is.
-pub(crate) fn data_of(body: &Map<String, Json>) -> Result<&Json, Error> {
-    match body.get("data") {
-        None => Err(Error::invalid("no data provided")),
-        Some(data @ (Json::Object(_) | Json::Null)) => Ok(data),
-        Some(_) => Err(Error::invalid("error converting input for field \"data\": expected an object")),
-    }
-}
-
-/// The version that the caller believes to be the current one.
-pub(crate) fn cas_of(body: &Map<String, Json>) -> Result<Option<i64>, Error> {
-    let Some(cas) = fields::object(body, "options")?.and_then(|options| options.get("cas")) else {
-        return Ok(None);
-    };
-    let cas =
-        fields::integer_of(cas).ok_or_else(|| Error::invalid("error parsing check-and-set parameter"))?;
-    Ok(Some(cas))
-}
-
 pub(crate) fn cas_is_required(mount: &Mount, meta: Option<&Meta>) -> bool {
     mount.kv_config().cas_required || meta.is_some_and(|meta| meta.cas_required)
 }
 
 pub(super) fn body_warnings(request: &Request<'_>) -> Vec<String> {
-    fields::body_warnings(request.body, &[DATA])
+    fields::body_warnings(request.body, &[WriteSecretRequest::FIELDS])
 }
 
 /// Adds the next version, under `id` unless one has that, and drops the oldest beyond the limit. Also returns the new metadata.

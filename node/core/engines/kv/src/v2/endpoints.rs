@@ -1,6 +1,11 @@
 //! The endpoints of KV v2.
 
-use conclave_credentials::schema::{REPORT, ROTATION};
+use conclave_api::kv::{
+    KvSettings, KvSettingsRequest, SecretMetadata, SecretMetadataRequest, SecretVersion, VersionedSecret,
+    WriteSecretRequest,
+};
+use conclave_api::rotation::ConsumerReport;
+use conclave_api::system::WebhookKey;
 use conclave_kernel::Operation::{Delete, List, Patch, Read, Scan, Write};
 use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::on;
@@ -8,9 +13,10 @@ use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::trash::DELETION;
 use conclave_kernel::{Error, Operation, Request};
 use conclave_proto::path::SecretPath;
+use conclave_schema::list::KeysWithInfo;
 
-use super::rotation::rotators;
-use super::{config, data, import, metadata, patch, rotation, schema, subkeys, versions};
+use super::rotation::{FollowRequest, RotationRequest, RotationStatus, rotators};
+use super::{config, data, import, metadata, patch, rotation, subkeys, versions};
 
 /// The folders between a mount's path and a secret's.
 pub const VERSIONED_FOLDERS: [&str; 14] = [
@@ -37,20 +43,24 @@ pub const ENDPOINTS: &[Endpoint] = &[
         "data/{path}",
         "Read, write, patch or delete a version of a secret.",
         &[
-            on(Read, |ctx, mount, request| data::read(ctx, mount, &to_read(request)?, request)),
-            on(Write, |ctx, mount, request| data::write(ctx, mount, &to_change(request)?, request)),
-            on(Patch, |ctx, mount, request| patch::patch(ctx, mount, &to_change(request)?, request)),
+            on(Read, |ctx, mount, request| data::read(ctx, mount, &to_read(request)?, request))
+                .returns::<VersionedSecret>(),
+            on(Write, |ctx, mount, request| data::write(ctx, mount, &to_change(request)?, request))
+                .returns::<SecretVersion>(),
+            on(Patch, |ctx, mount, request| patch::patch(ctx, mount, &to_change(request)?, request))
+                .returns::<SecretVersion>(),
             on(Delete, |ctx, mount, request| versions::delete_current(ctx, mount, &to_change(request)?)),
         ],
     )
-    .unchecked_fields(&[schema::DATA])
-    .parameters(&[schema::VERSION, schema::RAW])
+    .unchecked_fields(&[WriteSecretRequest::FIELDS])
+    .parameters(&[data::VersionQuery::FIELDS, data::RawQuery::FIELDS])
     .returns_secret(),
     Endpoint::new(
         "metadata/{path}",
         "Read, change or delete the metadata of a secret and all its versions, or list secrets.",
         &[
-            on(Read, |ctx, mount, request| metadata::read(ctx, mount, &to_read(request)?, request)),
+            on(Read, |ctx, mount, request| metadata::read(ctx, mount, &to_read(request)?, request))
+                .returns::<SecretMetadata>(),
             on(Write, |ctx, mount, request| metadata::write(ctx, mount, &to_change(request)?, request)),
             on(Patch, |ctx, mount, request| metadata::patch(ctx, mount, &to_change(request)?, request)),
             on(Delete, |ctx, mount, request| metadata::delete(ctx, mount, &to_change(request)?, request)),
@@ -58,71 +68,77 @@ pub const ENDPOINTS: &[Endpoint] = &[
             on(Scan, |ctx, mount, request| metadata::list(ctx, mount, request.param("path"), request, false)),
         ],
     )
-    .fields(&[schema::METADATA, schema::SETTINGS])
-    .parameters(&[schema::LIST, DELETION, PAGE]),
+    .fields(&[SecretMetadataRequest::FIELDS])
+    .parameters(&[metadata::ListQuery::FIELDS, DELETION, PAGE]),
     Endpoint::new(
         "config",
         "Read or change the settings of the mount.",
         &[
-            on(Read, |_, mount, request| Ok(config::read(mount, request.query).into())),
+            on(Read, |_, mount, request| Ok(config::read(mount, request.query).into()))
+                .returns::<KvSettings>(),
             on(Write, |ctx, mount, request| config::write(ctx, mount, request.body)),
         ],
     )
-    .fields(&[schema::SETTINGS]),
+    .fields(&[KvSettingsRequest::FIELDS]),
     Endpoint::new(
         "delete/{path}",
         "Delete versions of a secret. They can be undeleted.",
         &[on(Write, |ctx, mount, request| versions::delete(ctx, mount, &to_change(request)?, request))],
     )
-    .unchecked_fields(&[schema::VERSIONS]),
+    .unchecked_fields(&[versions::VersionsRequest::FIELDS]),
     Endpoint::new(
         "undelete/{path}",
         "Undelete versions of a secret.",
         &[on(Write, |ctx, mount, request| versions::undelete(ctx, mount, &to_change(request)?, request))],
     )
-    .unchecked_fields(&[schema::VERSIONS]),
+    .unchecked_fields(&[versions::VersionsRequest::FIELDS]),
     Endpoint::new(
         "destroy/{path}",
         "Permanently destroy versions of a secret.",
         &[on(Write, |ctx, mount, request| versions::destroy(ctx, mount, &to_change(request)?, request))],
     )
-    .unchecked_fields(&[schema::VERSIONS]),
+    .unchecked_fields(&[versions::VersionsRequest::FIELDS]),
     // Needs sudo because it replaces a secret with all of its versions, whatever rules say of its data.
     Endpoint::new(
         "import/{path}",
         "Import a secret with its versions from another server.",
         &[on(Write, |ctx, mount, request| import::write(ctx, mount, &to_change(request)?, request))],
     )
-    .unchecked_fields(&[schema::IMPORT])
+    .unchecked_fields(&[import::ImportRequest::FIELDS])
     .sudo(&[Write]),
     Endpoint::new(
         "subkeys/{path}",
         "Read the keys of a secret without their values.",
-        &[on(Read, |ctx, mount, request| subkeys::read(ctx, mount, &to_read(request)?, request))],
+        &[on(Read, |ctx, mount, request| subkeys::read(ctx, mount, &to_read(request)?, request))
+            .returns::<subkeys::Subkeys>()],
     )
-    .parameters(&[schema::VERSION, schema::SUBKEYS]),
+    .parameters(&[data::VersionQuery::FIELDS, subkeys::SubkeysQuery::FIELDS]),
     Endpoint::new(
         "detailed-metadata/{path}",
         "List secrets with their metadata.",
         &[
-            on(List, |ctx, mount, request| metadata::list(ctx, mount, request.param("path"), request, true)),
-            on(Scan, |ctx, mount, request| metadata::list(ctx, mount, request.param("path"), request, true)),
+            on(List, |ctx, mount, request| metadata::list(ctx, mount, request.param("path"), request, true))
+                .returns::<KeysWithInfo<SecretMetadata>>(),
+            on(Scan, |ctx, mount, request| metadata::list(ctx, mount, request.param("path"), request, true))
+                .returns::<KeysWithInfo<SecretMetadata>>(),
         ],
     )
-    .parameters(&[schema::LIST, PAGE]),
+    .parameters(&[metadata::ListQuery::FIELDS, PAGE]),
     // Needs sudo because it has the secret's values sent to a URL.
     Endpoint::new(
         "rotation/{path}",
-        "Have a secret replaced through a webhook or by random values, or follow a static role of a database, or see \
-         how far that is.",
+        "Have a secret replaced through a webhook or by random values, or follow a static role of a \
+         database, or see how far that is.",
         &[
-            on(Read, |ctx, mount, request| rotation::read(ctx, request.engines, mount, &to_read(request)?)),
-            on(Write, |ctx, mount, request| rotation::write(ctx, mount, &to_change(request)?, request)),
+            on(Read, |ctx, mount, request| rotation::read(ctx, request.engines, mount, &to_read(request)?))
+                .returns::<RotationStatus>(),
+            on(Write, |ctx, mount, request| rotation::write(ctx, mount, &to_change(request)?, request))
+                .returns::<WebhookKey>(),
             on(Delete, |ctx, mount, request| rotation::delete(ctx, mount, &to_change(request)?)),
             on(List, |ctx, mount, request| rotation::list(ctx, mount, request.param("path"), request)),
         ],
     )
-    .unchecked_fields(&[schema::ROTATOR, schema::WEBHOOK, schema::NEW_VALUE, ROTATION, schema::FOLLOWING])
+    .unchecked_fields(&[RotationRequest::FIELDS, FollowRequest::FIELDS])
     .parameters(&[PAGE])
     .sudo(&[Write]),
     Endpoint::new(
@@ -136,12 +152,14 @@ pub const ENDPOINTS: &[Endpoint] = &[
         "rotators/{name}",
         "Register a webhook or a rotation function, which RotateSecret of AWS's API can name.",
         &[
-            on(Read, |ctx, mount, request| rotators::read(ctx, mount, request.param("name"))),
-            on(Write, |ctx, mount, request| rotators::write(ctx, mount, request.param("name"), request)),
+            on(Read, |ctx, mount, request| rotators::read(ctx, mount, request.param("name")))
+                .returns::<rotators::RotatorResponse>(),
+            on(Write, |ctx, mount, request| rotators::write(ctx, mount, request.param("name"), request))
+                .returns::<WebhookKey>(),
             on(Delete, |ctx, mount, request| rotators::delete(ctx, mount, request.param("name"))),
         ],
     )
-    .fields(&[schema::ROTATOR_TYPE, schema::WEBHOOK])
+    .fields(&[rotators::RotatorRequest::FIELDS])
     .sudo(&[Write, Delete]),
     Endpoint::new(
         "rotate/{path}",
@@ -160,7 +178,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
         "Tell which version of a rotated secret a consumer has.",
         &[on(Write, |ctx, mount, request| rotation::report(ctx, mount, &to_change(request)?, request))],
     )
-    .fields(&[REPORT]),
+    .fields(&[ConsumerReport::FIELDS]),
 ];
 
 fn to_read(request: &Request<'_>) -> Result<SecretPath, Error> {

@@ -3,24 +3,68 @@
 
 use std::collections::BTreeMap;
 
+use conclave_api::kv::WriteOptions;
 use conclave_kernel::json_text::JsonText;
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, fields};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
+use conclave_schema::{Deferred, Invalid, Object, Request, lenient};
 use serde_json::{Map, Value};
 
 use super::meta::{Meta, Version};
 use super::metadata_fields::Changes;
-use super::{Author, Slot, VERSIONS_MAX, data, replaced};
+use super::{Author, Slot, VERSIONS_MAX, replaced};
 use crate::records;
 
 /// Maximum size of all versions together, in bytes: they are written in one log entry.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 const AUTHOR_BYTES_MAX: usize = 1_024;
 
-/// `POST`: the fields `metadata`, as `metadata/` answers it, and `data`, an object of each
-/// version's data by its number. Versions without data there are destroyed here.
-///
+#[derive(Request)]
+pub(crate) struct ImportRequest<'a> {
+    /// The secret's metadata with its versions, as `metadata/` shows it.
+    #[api(required)]
+    metadata: Option<&'a Object>,
+    /// Each version's fields, by its number. Other versions count as destroyed.
+    #[api(required)]
+    data: Option<&'a Object>,
+    /// With `cas`: the current version of a secret that is replaced.
+    options: Deferred<WriteOptions>,
+}
+
+/// What `metadata` has besides the secret's settings.
+#[derive(Request)]
+struct ImportedMetadata<'a> {
+    versions: Option<&'a Object>,
+    #[api(time)]
+    created_time: Option<u64>,
+    #[api(time)]
+    updated_time: Option<u64>,
+}
+
+#[derive(Request)]
+struct ImportedVersion<'a> {
+    /// Ignored unless it is an object.
+    created_by: Option<&'a Value>,
+    #[api(time)]
+    created_time: Option<u64>,
+    #[api(time, with = time_unless_empty)]
+    deletion_time: Option<u64>,
+}
+
+#[derive(Request)]
+struct ImportedAuthor {
+    #[api(bytes_max = AUTHOR_BYTES_MAX)]
+    actor: String,
+    #[api(bytes_max = AUTHOR_BYTES_MAX)]
+    entity_id: String,
+}
+
+fn time_unless_empty(body: &Object, name: &str) -> Result<Option<u64>, Invalid> {
+    let is_empty = lenient::text(body, name)?.is_none_or(|text| text.is_empty());
+    if is_empty { Ok(None) } else { lenient::moment_ms(body, name) }
+}
+
 /// # Errors
 /// [`Error::Invalid`]: there is a secret already, and `options.cas` does not name its newest
 /// version. [`Error::TooLarge`].
@@ -30,8 +74,9 @@ pub(super) fn write(
     path: &SecretPath,
     request: &Request<'_>,
 ) -> Result<Plan, Error> {
-    let cas = data::cas_of(request.body)?;
-    let mut history = History::of(request.body, context.now_ms, BYTES_MAX)?;
+    let import = ImportRequest::parse(request.body)?;
+    let cas = import.options.get()?.cas;
+    let mut history = History::of(&import, context.now_ms, BYTES_MAX)?;
     let slot = Slot::load(context, mount, path)?;
     let before = slot.meta.as_ref();
     let mut reply = Reply::no_content();
@@ -85,32 +130,31 @@ impl History {
         Ok(txn)
     }
 
-    pub(crate) fn of(body: &Map<String, Value>, now_ms: u64, bytes_max: usize) -> Result<Self, Error> {
+    pub(crate) fn of(import: &ImportRequest<'_>, now_ms: u64, bytes_max: usize) -> Result<Self, Error> {
         let missing = |name: &str| Error::invalid(format!("missing {name}"));
-        let metadata = fields::object(body, "metadata")?.ok_or_else(|| missing("metadata"))?;
-        let data = texts(fields::object(body, "data")?.ok_or_else(|| missing("data"))?, bytes_max)?;
-        let versions = fields::object(metadata, "versions")?.ok_or_else(|| missing("versions"))?;
+        let metadata = import.metadata.ok_or_else(|| missing("metadata"))?;
+        let data = texts(import.data.ok_or_else(|| missing("data"))?, bytes_max)?;
+        let ImportedMetadata { versions, created_time, updated_time } = ImportedMetadata::parse(metadata)?;
+        let versions = versions.ok_or_else(|| missing("versions"))?;
         let versions = numbered(versions)?;
         if versions.len() > usize::try_from(VERSIONS_MAX).unwrap_or(usize::MAX) {
             return Err(Error::invalid(format!("a secret has at most {VERSIONS_MAX} versions")));
         }
-        let moment =
-            |of: &Map<String, Value>, name| Ok::<_, Error>(fields::moment_ms(of, name)?.unwrap_or(now_ms));
         let mut states = Vec::with_capacity(versions.len());
         let mut authors = Vec::new();
         for (number, state) in versions {
             let state = state
                 .as_object()
                 .ok_or_else(|| Error::invalid("the metadata of a version must be an object"))?;
-            if let Some(Value::Object(author)) = state.get("created_by") {
-                let text = |name| fields::bounded_text(author, name, AUTHOR_BYTES_MAX);
-                authors.push((number, Author { actor: text("actor")?, entity_id: text("entity_id")? }));
+            let state = ImportedVersion::parse(state)?;
+            if let Some(Value::Object(author)) = state.created_by {
+                let ImportedAuthor { actor, entity_id } = ImportedAuthor::parse(author)?;
+                authors.push((number, Author { actor, entity_id }));
             }
-            let deletion = fields::text(state, "deletion_time")?.filter(|text| !text.is_empty());
             states.push(Version {
                 number,
-                created_ms: moment(state, "created_time")?,
-                deletion_ms: deletion.map(|_| moment(state, "deletion_time")).transpose()?,
+                created_ms: state.created_time.unwrap_or(now_ms),
+                deletion_ms: state.deletion_time,
                 destroyed: !data.contains_key(&number),
             });
         }
@@ -120,8 +164,8 @@ impl History {
         if data.keys().any(|number| !states.iter().any(|state| state.number == *number)) {
             return Err(Error::invalid("'data' has a version that 'metadata' does not list"));
         }
-        let created_ms = moment(metadata, "created_time")?;
-        let mut meta = Meta::of_history(created_ms, moment(metadata, "updated_time")?, &states);
+        let created_ms = created_time.unwrap_or(now_ms);
+        let mut meta = Meta::of_history(created_ms, updated_time.unwrap_or(now_ms), &states);
         authors.iter().for_each(|(number, author)| meta.set_author(*number, author));
         Changes::of(metadata)?.set(&mut meta)?;
         Ok(Self { meta, data })

@@ -403,6 +403,8 @@ impl fmt::Debug for Meta {
 }
 
 /// The `metadata` of one version, as reads and writes of data answer it.
+///
+/// It writes a [`conclave_api::kv::SecretVersion`] without copying.
 pub(crate) struct VersionJson<'a> {
     pub(crate) meta: &'a Meta,
     pub(crate) version: Version,
@@ -423,7 +425,7 @@ impl Serialize for VersionJson<'_> {
     }
 }
 
-/// The whole metadata of one secret, as `metadata/` answers it.
+/// The whole metadata of one secret, as `metadata/` answers it: a [`conclave_api::kv::SecretMetadata`].
 pub(crate) struct MetaJson<'a>(pub(super) &'a Meta);
 
 impl Serialize for MetaJson<'_> {
@@ -500,7 +502,7 @@ impl Serialize for VersionStateJson<'_> {
         }
         let Some(own) = details.versions.get(&self.0.number) else { return json.end() };
         if let Some(shape) = Shape::from_form(own.form(), own.is_binary) {
-            json.serialize_field("form", &shape)?;
+            json.serialize_field("form", shape.name())?;
         }
         if own.form() == Form::Base64 {
             json.serialize_field("encoding", "base64")?;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use conclave_api::kv::SecretMetadataRequest;
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::json_text::JsonText;
@@ -11,17 +12,20 @@ use conclave_kernel::paging::Page;
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply, Request, fields};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
+use conclave_schema::Request;
 use serde::ser::{SerializeMap, Serializer};
 
 use super::meta::{Meta, MetaJson};
 use super::metadata_fields::Changes;
 use super::replicas::Link;
-use super::schema::{LIST, METADATA, SETTINGS};
 use super::{Slot, event, whole};
 use crate::{nothing_listed, prefix_to_list, trashed};
 
-/// Leaves out the secrets whose newest version cannot be read.
-const EXCLUDE_DELETED: &str = "exclude_deleted";
+#[derive(Request)]
+pub(super) struct ListQuery {
+    /// Do not list secrets whose current version is deleted.
+    exclude_deleted: bool,
+}
 
 /// The other ends of a replication are paths by their regions; `null`: the mount is gone.
 #[derive(serde::Serialize)]
@@ -52,7 +56,7 @@ pub(super) fn read(
         replica_of = meta.primary.as_deref().map(end).into_iter().collect();
     }
     let mut reply = JsonText::of(&WithReplicas { meta: MetaJson(meta), replicas, replica_of }).reply(200);
-    reply.warnings = fields::query_warnings(request.query, &[METADATA, SETTINGS]);
+    reply.warnings = fields::query_warnings(request.query, &[SecretMetadataRequest::FIELDS]);
     Ok(reply.into())
 }
 
@@ -169,7 +173,7 @@ pub(super) fn list(
     details: bool,
 ) -> Result<Plan, Error> {
     let scan = request.operation == Operation::Scan;
-    let excludes_deleted = fields::boolean(&request.query.fields(), EXCLUDE_DELETED)?.unwrap_or(false);
+    let excludes_deleted = ListQuery::parse(&request.query.fields())?.exclude_deleted;
     let Page { after, limit } = Page::of(request.query)?;
     let names_of = |kind| {
         let listing = Listing {
@@ -201,7 +205,8 @@ pub(super) fn list(
         return nothing_listed(scan);
     }
     let mut reply = if details { detailed_reply(&names)? } else { keys_reply(&names) };
-    reply.warnings = fields::query_warnings(request.query, &[PAGE, LIST, METADATA, SETTINGS]);
+    reply.warnings =
+        fields::query_warnings(request.query, &[PAGE, ListQuery::FIELDS, SecretMetadataRequest::FIELDS]);
     Ok(reply.into())
 }
 

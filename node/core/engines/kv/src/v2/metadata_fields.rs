@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use conclave_kernel::{Error, fields};
+use conclave_api::kv::{KvSettingsRequest, SecretMetadataRequest};
+use conclave_kernel::Error;
+use conclave_schema::lenient;
 use serde_json::{Map, Value};
 
 use super::VERSIONS_MAX;
@@ -44,19 +46,21 @@ impl Changes {
     }
 
     fn parse(body: &Map<String, Value>, null_removes: bool) -> Result<Self, Error> {
-        let delete_version_after_s = fields::duration_s(body, "delete_version_after")?;
+        let request = SecretMetadataRequest::parse(body)?;
+        let settings = &request.settings;
+        let delete_version_after_s = settings.delete_version_after.get()?;
         if delete_version_after_s.is_some_and(|seconds| seconds < 0) {
             return Err(Error::invalid(
                 "error converting input for field \"delete_version_after\": cannot provide negative value",
             ));
         }
         Ok(Self {
-            metadata_cas: fields::integer(body, "metadata_cas")?,
-            cas_required: fields::boolean(body, "cas_required")?,
-            metadata_cas_required: fields::boolean(body, "metadata_cas_required")?,
-            max_versions: max_versions(body)?,
+            metadata_cas: request.metadata_cas,
+            cas_required: settings.cas_required,
+            metadata_cas_required: settings.metadata_cas_required,
+            max_versions: max_versions(settings)?,
             delete_version_after_s,
-            custom_metadata: custom_metadata(body, null_removes)?,
+            custom_metadata: custom_metadata(request.custom_metadata, null_removes)?,
         })
     }
 
@@ -100,33 +104,38 @@ impl Changes {
 }
 
 /// The field `max_versions`; 0 means the next wider setting.
-pub(super) fn max_versions(body: &Map<String, Value>) -> Result<Option<u32>, Error> {
+pub(super) fn max_versions(settings: &KvSettingsRequest) -> Result<Option<u32>, Error> {
     let refuse = || {
         Error::invalid(format!(
             "error converting input for field \"max_versions\": expected 0 to {VERSIONS_MAX}"
         ))
     };
-    let given = fields::integer(body, "max_versions")?;
-    given
+    settings
+        .max_versions
         .map(|given| {
             u32::try_from(given).ok().filter(|&versions| versions <= VERSIONS_MAX).ok_or_else(refuse)
         })
         .transpose()
 }
 
-fn custom_metadata(body: &Map<String, Value>, null_removes: bool) -> Result<Option<CustomMetadata>, Error> {
-    let given = match body.get("custom_metadata") {
+fn custom_metadata(given: Option<&Value>, null_removes: bool) -> Result<Option<CustomMetadata>, Error> {
+    let given = match given {
         None => return Ok(None),
         Some(Value::Null) => return Ok(Some(CustomMetadata::Clear)),
-        Some(_) => fields::object(body, "custom_metadata")?,
+        Some(Value::Object(given)) => given,
+        Some(_) => {
+            return Err(Error::invalid(
+                "error converting input for field \"custom_metadata\": expected an object",
+            ));
+        }
     };
     let mut names = BTreeMap::new();
-    for (name, value) in given.into_iter().flatten() {
+    for (name, value) in given {
         check_text(name, "key", CUSTOM_METADATA_KEY_BYTES_MAX)?;
         let value = if value.is_null() && null_removes {
             None
         } else {
-            let text = fields::text_of(value).ok_or_else(|| {
+            let text = lenient::text_of(value).ok_or_else(|| {
                 Error::invalid("custom_metadata validation failed: every value must be a string")
             })?;
             check_text(&text, "value", CUSTOM_METADATA_VALUE_BYTES_MAX)?;

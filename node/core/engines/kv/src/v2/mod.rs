@@ -30,7 +30,6 @@ pub(crate) mod replicas;
 pub(crate) mod resource_policy;
 pub(crate) mod rotation;
 pub(crate) mod rule_warnings;
-mod schema;
 mod subkeys;
 pub(crate) mod value;
 pub(crate) mod versions;

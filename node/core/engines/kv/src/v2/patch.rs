@@ -1,6 +1,7 @@
 //! `PATCH data/`: JSON merge patch (RFC 7396) of the current version into the next one. Numbers
 //! keep their digits, because both sides are merged as text of numbers, never as floating point.
 
+use conclave_api::kv::WriteSecretRequest;
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::{Context, Error, Mount, Plan, Request};
 use conclave_proto::path::SecretPath;
@@ -17,17 +18,17 @@ pub(super) fn patch(
     path: &SecretPath,
     request: &Request<'_>,
 ) -> Result<Plan, Error> {
-    let patch = data::data_of(request.body)?;
-    let cas = data::cas_of(request.body)?;
+    let write = WriteSecretRequest::parse(request.body)?;
+    let patch = write.checked_data()?;
     let slot = Slot::load(context, mount, path)?;
     let meta = slot.meta.as_ref().ok_or(Error::NotFound)?;
     let current = meta.version(meta.current()).ok_or(Error::NotFound)?;
-    Meta::check_cas(meta.current(), data::cas_is_required(mount, Some(meta)), cas)?;
+    Meta::check_cas(meta.current(), data::cas_is_required(mount, Some(meta)), write.options.cas)?;
     if !current.is_readable(context.now_ms) {
         return Ok(JsonText::of(&VersionJson { meta, version: current }).reply(404).into());
     }
     let earlier = data::read_value(context, &slot, current.number)?;
-    let asked = data::references_option(request.body)?;
+    let asked = write.options.references.get()?;
     let mut value = earlier.patched(patch, asked)?;
     expansion::check_write(context, request.read_rights, (mount, path), &mut value)?;
     let mut warnings = Vec::new();

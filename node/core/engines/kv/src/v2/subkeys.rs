@@ -1,14 +1,32 @@
 //! `subkeys/`: the names in a secret without their values.
 
+use conclave_api::kv::SecretVersion;
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::{Context, Error, Mount, Plan, Request, fields};
 use conclave_proto::path::SecretPath;
+use conclave_schema::{Object, Request, Response};
 use serde_json::{Map, Value};
 
+use super::data::VersionQuery;
 use super::meta::VersionJson;
-use super::schema::{SUBKEYS, VERSION};
 use super::{Slot, data};
 use crate::wiped::WipedValue;
+
+#[derive(Request)]
+#[api(ignored = "path")]
+pub(super) struct SubkeysQuery {
+    /// How many levels of nested objects to show. Default: all.
+    #[api(with = data::one_integer)]
+    depth: i64,
+}
+
+/// [`read`] writes it by hand, to share the writer of `metadata` with `data/`.
+#[derive(Response)]
+pub(super) struct Subkeys {
+    metadata: SecretVersion,
+    /// The secret with null for each value; null if the version is deleted or destroyed.
+    subkeys: Option<Object>,
+}
 
 pub(super) fn read(
     context: &Context<'_>,
@@ -16,14 +34,15 @@ pub(super) fn read(
     path: &SecretPath,
     request: &Request<'_>,
 ) -> Result<Plan, Error> {
+    let query = request.query.fields();
     // 0 means all; less than 0 gives the top only, as Vault does.
-    let depth = match fields::query_integer(request.query, "depth")?.unwrap_or(0) {
+    let depth = match SubkeysQuery::parse(&query)?.depth {
         0 => usize::MAX,
         depth => usize::try_from(depth).unwrap_or(1),
     };
     let slot = Slot::load(context, mount, path)?;
     let meta = slot.meta.as_ref().ok_or(Error::NotFound)?;
-    let version = data::requested_version(meta, data::requested_number(request)?)?;
+    let version = data::requested_version(meta, VersionQuery::parse(&query)?.number())?;
     let readable = version.is_readable(context.now_ms);
     let names = if readable {
         let stored = data::read_version(context, &slot, version.number)?;
@@ -38,7 +57,7 @@ pub(super) fn read(
     text.push_json(&names);
     text.push(b"}");
     let mut reply = text.reply(if readable { 200 } else { 404 });
-    reply.warnings = fields::query_warnings(request.query, &[VERSION, SUBKEYS]);
+    reply.warnings = fields::query_warnings(request.query, &[VersionQuery::FIELDS, SubkeysQuery::FIELDS]);
     Ok(reply.into())
 }
 

@@ -51,8 +51,7 @@ pub(crate) struct Properties {
 }
 
 /// What a cloud's client must expect. A program that is written for one fails with another.
-#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Shape {
     Text,
     Json,
@@ -60,6 +59,15 @@ pub(crate) enum Shape {
 }
 
 impl Shape {
+    /// In responses.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Text => "text",
+            Self::Json => "json",
+            Self::Binary => "binary",
+        }
+    }
+
     fn noun(self) -> &'static str {
         match self {
             Self::Text => "a plain text",

@@ -1,12 +1,20 @@
 //! Deletes and undeletes versions, and destroys their data permanently.
 
 use conclave_kernel::restore::kept_state_warning;
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, fields};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
 use conclave_proto::path::SecretPath;
+use conclave_schema::{Invalid, Object, Request, lenient};
 use serde_json::Value;
 
 use super::meta::Meta;
 use super::{Slot, VERSIONS_MAX, destroyed, removal};
+
+#[derive(Request)]
+pub(super) struct VersionsRequest {
+    /// The numbers of the versions.
+    #[api(required, kind = Integers, with = integers)]
+    versions: Vec<i64>,
+}
 
 /// `DELETE data/`: soft deletion of the current version.
 pub(crate) fn delete_current(
@@ -128,24 +136,26 @@ fn state_of(meta: &Meta, number: u64, now_ms: u64) -> String {
     }
 }
 
-/// The field `versions`: a list of numbers or texts, one number, or text with commas. What cannot
-/// be a version is left out, as Vault does.
-fn versions_named(request: &Request<'_>, message_if_none: &str) -> Result<Vec<u64>, Error> {
-    let refuse =
-        || Error::invalid("error converting input for field \"versions\": expected a list of integers");
-    let numbers: Vec<i64> = match request.body.get("versions") {
-        None | Some(Value::Null) => Vec::new(),
-        Some(Value::Array(items)) => {
-            items.iter().map(fields::integer_of).collect::<Option<_>>().ok_or_else(refuse)?
-        }
+/// A list of numbers or texts, one number, or text with commas.
+fn integers(body: &Object, name: &str) -> Result<Vec<i64>, Invalid> {
+    let numbers = match body.get(name) {
+        None | Some(Value::Null) => Some(Vec::new()),
+        Some(Value::Array(items)) => items.iter().map(lenient::integer_of).collect(),
         Some(Value::String(text)) => text
             .split(',')
             .filter(|item| !item.is_empty())
-            .map(|item| fields::integer_of(&Value::String(item.trim().to_owned())))
-            .collect::<Option<_>>()
-            .ok_or_else(refuse)?,
-        Some(one) => vec![fields::integer_of(one).ok_or_else(refuse)?],
+            .map(|item| lenient::integer_in(item.trim()))
+            .collect(),
+        Some(one) => lenient::integer_of(one).map(|number| vec![number]),
     };
+    numbers.ok_or_else(|| {
+        Invalid::new(format!("error converting input for field {name:?}: expected a list of integers"))
+    })
+}
+
+/// What cannot be a version is left out, as Vault does.
+fn versions_named(request: &Request<'_>, message_if_none: &str) -> Result<Vec<u64>, Error> {
+    let numbers = VersionsRequest::parse(request.body)?.versions;
     if numbers.is_empty() {
         return Err(Error::invalid(message_if_none));
     }

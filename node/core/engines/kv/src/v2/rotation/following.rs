@@ -12,12 +12,14 @@ use conclave_kernel::time::agreed_time_text;
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, Request, Stored, fields};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
+use conclave_schema::Request;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
+use super::settings::{FIELD_BYTES_MAX, RotatorChoice};
+use super::status::{FollowedRole, RotationStatus};
 use super::steps::Target;
 use super::{Rotation, item, load, name_of, put, webhook};
-use crate::v2::schema::{FOLLOWING, ROTATOR};
 use crate::wiped::WipedValue;
 
 /// The rotator's name.
@@ -41,10 +43,17 @@ pub struct Source {
 }
 
 /// What a request asks a secret to follow.
+#[derive(Request)]
 pub struct FollowRequest {
+    /// For `database`: the path of the database mount.
     pub mount: String,
+    /// For `database`: the static role to follow.
     pub static_role: String,
+    /// For `database`: the field that gets its username. Default: `username`.
+    #[api(bytes_max = FIELD_BYTES_MAX)]
     username_field: String,
+    /// For `database`: the field that gets its password. Default: `password`.
+    #[api(bytes_max = FIELD_BYTES_MAX)]
     password_field: String,
 }
 
@@ -62,23 +71,22 @@ impl FollowRequest {
 
     /// `None`: the request is about another rotator.
     fn of(body: &Map<String, Value>) -> Result<Option<Self>, Error> {
-        if fields::text(body, "rotator")?.is_none_or(|rotator| rotator != DATABASE) {
+        if RotatorChoice::parse(body)?.rotator.is_none_or(|rotator| rotator != DATABASE) {
             return Ok(None);
         }
-        let required = |field, told: &str| {
-            let given = fields::text(body, field)?.filter(|given| !given.is_empty());
-            given.ok_or_else(|| Error::invalid(format!("{field} is missing: {told}")))
-        };
-        let mount = required("mount", "the path of the database mount")?;
-        let static_role = required("static_role", "the name of a static role of that mount")?;
-        let mut asked = Self::new(&mount, &static_role);
-        for (name, field) in
-            [("username_field", &mut asked.username_field), ("password_field", &mut asked.password_field)]
-        {
-            let given = fields::bounded_text(body, name, super::settings::FIELD_BYTES_MAX)?;
-            if !given.is_empty() {
-                *field = given;
-            }
+        let given = Self::parse(body)?;
+        if given.mount.is_empty() {
+            return Err(Error::invalid("mount is missing: the path of the database mount"));
+        }
+        if given.static_role.is_empty() {
+            return Err(Error::invalid("static_role is missing: the name of a static role of that mount"));
+        }
+        let mut asked = Self::new(&given.mount, &given.static_role);
+        if !given.username_field.is_empty() {
+            asked.username_field = given.username_field;
+        }
+        if !given.password_field.is_empty() {
+            asked.password_field = given.password_field;
         }
         if asked.username_field == asked.password_field {
             return Err(Error::invalid("username_field and password_field must differ"));
@@ -128,7 +136,7 @@ pub fn write(
     rotation.bind(ctx, request.engines, &mut txn, &Target::new(mount, &name), asked)?;
     put(ctx, &mut txn, mount.uuid(), &name, Stored { revision, expires_at_ms: 0, value: rotation })?;
     let mut reply = Reply::no_content();
-    reply.warnings = fields::body_warnings(request.body, &[ROTATOR, FOLLOWING]);
+    reply.warnings = fields::body_warnings(request.body, &[RotatorChoice::FIELDS, FollowRequest::FIELDS]);
     if !reply.warnings.is_empty() {
         reply.status = 200;
     }
@@ -196,31 +204,27 @@ impl Source {
         Ok((engines.of(mount)?.static_credentials(ctx, mount, &self.static_role)?, mount.path().to_owned()))
     }
 
-    pub fn describe(
-        &self,
-        ctx: &Context<'_>,
-        engines: Engines,
-        told: &mut Map<String, Value>,
-    ) -> Result<(), Error> {
-        let (mount, next) = match self.credentials(ctx, engines) {
-            Ok((credentials, mount)) => (mount, json!(agreed_time_text(ctx, credentials.next_ms))),
+    /// The part of a secret's status that comes from its role.
+    pub fn status(&self, ctx: &Context<'_>, engines: Engines) -> Result<RotationStatus, Error> {
+        let mut status = RotationStatus { rotator: DATABASE.to_owned(), ..RotationStatus::default() };
+        let mount = match self.credentials(ctx, engines) {
+            Ok((credentials, mount)) => {
+                status.next_rotation = Some(agreed_time_text(ctx, credentials.next_ms));
+                mount
+            }
             Err(error @ (Error::Corrupt(_) | Error::View(_))) => return Err(error),
             Err(error) => {
-                told.insert("failure".to_owned(), json!(error.to_string()));
-                (String::new(), Value::Null)
+                status.failure = Some(error.to_string());
+                String::new()
             }
         };
-        for (field, value) in [
-            ("rotator", json!(DATABASE)),
-            ("mount", json!(mount)),
-            ("static_role", json!(self.static_role)),
-            ("username_field", json!(self.username_field)),
-            ("password_field", json!(self.password_field)),
-            ("next_rotation", next),
-        ] {
-            told.insert(field.to_owned(), value);
-        }
-        Ok(())
+        status.followed = Some(FollowedRole {
+            mount,
+            static_role: self.static_role.clone(),
+            username_field: self.username_field.clone(),
+            password_field: self.password_field.clone(),
+        });
+        Ok(status)
     }
 }
 

@@ -24,16 +24,17 @@ mod function;
 mod random;
 pub(crate) mod rotators;
 mod settings;
+mod status;
 mod steps;
 mod webhook;
 
 use std::ops::ControlFlow;
 
+use conclave_api::system::WebhookKey;
 use conclave_credentials::consumers::Consumers;
 use conclave_credentials::named;
 use conclave_credentials::records::needs_password_policy;
-use conclave_credentials::schema::ROTATION;
-use conclave_kernel::backend::{Engine as _, Engines};
+use conclave_kernel::backend::Engine as _;
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::due::{self, Item};
@@ -49,18 +50,18 @@ use conclave_kernel::{
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
 pub(crate) use self::carried::merge;
 pub(super) use self::consumers::report;
 use self::following::Source;
 pub(crate) use self::following::{FollowRequest, source_path};
+pub(super) use self::settings::RotationRequest;
 use self::settings::Settings;
+pub(super) use self::status::{RotationStatus, read};
 pub(crate) use self::steps::{answered, fall_due};
 use self::webhook::Step;
 use super::Slot;
-use super::schema::{NEW_VALUE, ROTATOR, WEBHOOK};
 use crate::{V2, nothing_listed, prefix_to_list};
 
 pub(crate) const AREA: &str = "rotation";
@@ -364,46 +365,6 @@ pub(super) fn list(
     if names.is_empty() { nothing_listed(false) } else { Ok(keys_reply(&names).into()) }
 }
 
-pub(super) fn read(
-    ctx: &Context<'_>,
-    engines: Engines,
-    mount: &Mount,
-    path: &SecretPath,
-) -> Result<Plan, Error> {
-    let rotation = load(ctx, mount.uuid(), &name_of(path))?.ok_or(Error::NotFound)?.value;
-    let time = |at_ms: u64| (at_ms != u64::MAX).then(|| agreed_time_text(ctx, at_ms));
-    let mut data = Map::new();
-    let past = rotation.history.iter().map(|past| {
-        let mut data = json!({ "time": time(past.at_ms) });
-        if let Some(version) = past.version {
-            data["version"] = json!(version);
-        }
-        if let Some(error) = &past.error {
-            data["error"] = json!(error);
-        }
-        data
-    });
-    data.insert("rotations".to_owned(), past.collect());
-    if let Some(source) = &rotation.follows {
-        source.describe(ctx, engines, &mut data)?;
-    } else {
-        rotation.settings.describe(&mut data);
-        data.insert("next_rotation".to_owned(), json!(time(rotation.begins_ms)));
-        data.insert("step".to_owned(), json!(rotation.step(ctx.now_ms).map(Step::name)));
-    }
-    if rotation.settings.confirmed_by_consumers {
-        data.insert("consumers".to_owned(), rotation.consumers.to_json());
-    }
-    if let Some(retiring) = &rotation.retiring {
-        data.insert("previous_ends".to_owned(), json!(time(rotation.end_of(retiring))));
-    }
-    if let Some(failure) = &rotation.failure {
-        data.insert("failure".to_owned(), json!(failure.message));
-        data.insert("failures".to_owned(), json!(failure.times));
-    }
-    Ok(Reply::json(&Value::Object(data)).into())
-}
-
 /// Rotations write without approval, and a caller who chooses the rotator chooses the values.
 fn check_configurable(mount: &Mount, path: &str) -> Result<(), Error> {
     mount.check_no_approval(Some(path), "a rotation is configured")
@@ -480,10 +441,10 @@ pub(super) fn write(
     txn.append(slot.guard());
     put(ctx, &mut txn, mount.uuid(), &name, found)?;
     let mut reply = match made_key {
-        Some(key) => Reply::json(&json!({ "secret_key": key.as_str() })),
+        Some(secret_key) => Reply::of(&WebhookKey { secret_key }),
         None => Reply::no_content(),
     };
-    reply.warnings = fields::body_warnings(request.body, &[ROTATOR, WEBHOOK, NEW_VALUE, ROTATION]);
+    reply.warnings = fields::body_warnings(request.body, &[RotationRequest::FIELDS]);
     if !reply.warnings.is_empty() {
         reply.status = 200;
     }

@@ -4,15 +4,16 @@
 //! EngineRecord [mount, "rotators", name]  where it is, and the key that signs its requests
 //! ```
 
+use conclave_api::system::WebhookKey;
 use conclave_credentials::named;
 use conclave_kernel::object::{Object, ObjectType};
 use conclave_kernel::restore::{Difference, Outcome};
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, Stored, fields, stored};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, Stored, stored};
 use conclave_proto::log::Txn;
+use conclave_schema::{Encode, Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
 
-use super::settings::Address;
+use super::settings::{Address, AddressRequest, AddressResponse};
 
 pub(crate) const AREA: &str = "rotators";
 const OTHER_TYPE: &str = "the type of a rotator cannot be changed: register one with another name";
@@ -32,11 +33,30 @@ struct Rotator {
     address: Address,
 }
 
+#[derive(Request)]
+pub struct RotatorRequest {
+    /// A function stores values itself, by AWS's API. A new one needs it.
+    #[api(rename = "type", choice = "webhook function")]
+    kind: Option<String>,
+    #[api(flatten)]
+    address: AddressRequest,
+}
+
+#[derive(Response)]
+pub struct RotatorResponse {
+    #[api(rename = "type")]
+    kind: String,
+    #[api(flatten)]
+    address: AddressResponse,
+}
+
 impl Rotator {
-    fn shown(&self) -> Value {
-        let mut data = Map::from_iter([("type".to_owned(), json!(self.kind))]);
-        self.address.describe(&mut data);
-        data.into()
+    fn shown(&self) -> RotatorResponse {
+        let kind = match self.kind {
+            Type::Webhook => "webhook",
+            Type::Function => "function",
+        };
+        RotatorResponse { kind: kind.to_owned(), address: self.address.to_response() }
     }
 }
 
@@ -44,7 +64,8 @@ pub(crate) const OBJECT: ObjectType = ObjectType {
     patterns: &["rotators/{name}"],
     read: |_, source| {
         let mut rotator: Rotator = source.parse()?;
-        let object = Object::new("rotator", format!("{AREA}/{}", source.name()), &rotator, rotator.shown());
+        let object =
+            Object::new("rotator", format!("{AREA}/{}", source.name()), &rotator, rotator.shown().to_json());
         rotator.address.secret_key = Default::default();
         Ok(vec![object.with_password(&rotator)])
     },
@@ -116,7 +137,7 @@ pub(crate) fn list(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> R
 }
 
 pub(crate) fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
-    Ok(Reply::json(&load(ctx, mount, name)?.ok_or(Error::NotFound)?.value.shown()).into())
+    Ok(Reply::of(&load(ctx, mount, name)?.ok_or(Error::NotFound)?.value.shown()).into())
 }
 
 pub(crate) fn write(
@@ -127,7 +148,8 @@ pub(crate) fn write(
 ) -> Result<Plan, Error> {
     named::check_name(name)?;
     let found = load(ctx, mount, name)?;
-    let kind = match (fields::text(request.body, "type")?.as_deref(), &found) {
+    let request = RotatorRequest::parse(request.body)?;
+    let kind = match (request.kind.as_deref(), &found) {
         (Some("webhook"), _) => Type::Webhook,
         (Some("function"), _) => Type::Function,
         (None, Some(found)) => found.value.kind,
@@ -138,12 +160,12 @@ pub(crate) fn write(
     }
     let (revision, mut address) =
         found.map(|found| (found.revision, found.value.address)).unwrap_or_default();
-    let made_key = address.configure(ctx, request.body)?;
-    let (key, mut txn) = (key(ctx, mount, name), mount.guarded_txn(ctx));
+    let made_key = address.configure(ctx, request.address)?;
+    let key = key(ctx, mount, name);
+    let mut txn = mount.guarded_txn(ctx);
     txn.require(key.clone(), revision);
     stored::put(ctx, &mut txn, &key, name, &Rotator { kind, address }, 0)?;
-    let reply =
-        made_key.map_or_else(Reply::no_content, |key| Reply::json(&json!({ "secret_key": key.as_str() })));
+    let reply = made_key.map_or_else(Reply::no_content, |secret_key| Reply::of(&WebhookKey { secret_key }));
     Ok(Plan { txn, reply })
 }
 

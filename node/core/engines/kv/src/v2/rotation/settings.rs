@@ -1,14 +1,15 @@
 //! How a secret is rotated, as it was configured.
 
+use conclave_api::rotation::{RotationSchedule, ScheduleRequest};
 use conclave_credentials::schedule::Schedule;
-use conclave_kernel::{Context, Error, fields, format, webhook};
+use conclave_kernel::{Context, Error, format, webhook};
+use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use super::rotators::{Named, Type};
 
-const ADDRESS: [&str; 3] = ["url", "ca_cert", "secret_key"];
 const WEBHOOK: &str = "webhook";
 const RANDOM: &str = "random";
 /// The field that gets a new value, unless the webhook makes it.
@@ -16,6 +17,71 @@ const FIELD: &str = "password";
 /// Shortest time between two rotations, in seconds.
 const PERIOD_S_MIN: u64 = 5;
 pub const FIELD_BYTES_MAX: usize = 256;
+
+/// It decides which other fields are read.
+#[derive(Request)]
+#[api(ignored = "path")]
+pub struct RotatorChoice {
+    /// What replaces the secret. Default: `webhook`.
+    #[api(choice = "webhook random database")]
+    pub rotator: Option<String>,
+}
+
+/// For all rotators but `database`.
+#[derive(Request)]
+pub struct RotationRequest {
+    #[api(flatten)]
+    choice: RotatorChoice,
+    #[api(flatten)]
+    address: AddressRequest,
+    /// The field of the secret that gets a new value; for `random` also several, with commas. Default: `password`.
+    #[api(bytes_max = FIELD_BYTES_MAX)]
+    field: Option<String>,
+    /// The password policy for that value.
+    password_policy: Option<String>,
+    #[api(flatten)]
+    schedule: ScheduleRequest,
+}
+
+#[derive(Request)]
+pub struct AddressRequest {
+    /// Where the steps of a rotation are sent. The first write of a webhook needs it.
+    url: Option<String>,
+    /// Authorities of that URL's TLS, in PEM. Default: the system's.
+    ca_cert: Option<String>,
+    /// Signs the requests: `whsec_` and base64. Default: a new key, which is returned.
+    secret_key: Option<Zeroizing<String>>,
+}
+
+impl AddressRequest {
+    fn is_given(&self) -> bool {
+        self.url.is_some() || self.ca_cert.is_some() || self.secret_key.is_some()
+    }
+}
+
+#[derive(Response)]
+pub struct AddressResponse {
+    url: String,
+    ca_cert: String,
+}
+
+#[derive(Response)]
+pub struct SettingsResponse {
+    field: String,
+    password_policy: String,
+    /// The registered rotator that stands for the address.
+    #[api(omit_empty)]
+    rotator_name: Option<String>,
+    #[api(flatten)]
+    address: Option<AddressResponse>,
+    #[api(omit_empty)]
+    paused: bool,
+    /// In seconds; 0: until the next rotation.
+    grace_period: u64,
+    confirmed_by_consumers: bool,
+    #[api(flatten)]
+    schedule: RotationSchedule,
+}
 
 /// Where the requests of a rotation go.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -59,25 +125,26 @@ impl Address {
     pub fn configure(
         &mut self,
         ctx: &mut Context<'_>,
-        body: &Map<String, Value>,
+        request: AddressRequest,
     ) -> Result<Option<Zeroizing<String>>, Error> {
-        if let Some(url) = fields::text(body, "url")? {
+        if let Some(url) = request.url {
             self.url = webhook::checked_url(url)?;
         }
         if self.url.is_empty() {
             return Err(Error::invalid("url is missing: the address of the webhook"));
         }
-        if let Some(authorities) = webhook::authorities(body)? {
-            self.authorities = authorities;
+        if let Some(authorities) = request.ca_cert {
+            self.authorities = webhook::checked_authorities(authorities)?;
         }
-        let given = fields::text(body, "secret_key")?.map(Zeroizing::new);
-        match given.filter(|key| !key.is_empty()) {
+        // An empty key asks for a new one.
+        let needs_key = self.secret_key.is_empty() || request.secret_key.is_some();
+        match request.secret_key.filter(|key| !key.is_empty()) {
             Some(key) => {
                 webhook::key_bytes(&key)?;
                 self.secret_key = key;
                 Ok(None)
             }
-            None if self.secret_key.is_empty() || body.contains_key("secret_key") => {
+            None if needs_key => {
                 self.secret_key = webhook::make_key(ctx.rng);
                 Ok(Some(self.secret_key.clone()))
             }
@@ -86,9 +153,8 @@ impl Address {
     }
 
     /// All but the key.
-    pub fn describe(&self, data: &mut Map<String, Value>) {
-        data.insert("url".to_owned(), json!(self.url));
-        data.insert("ca_cert".to_owned(), json!(self.authorities));
+    pub fn to_response(&self) -> AddressResponse {
+        AddressResponse { url: self.url.clone(), ca_cert: self.authorities.clone() }
     }
 }
 
@@ -100,34 +166,35 @@ impl Settings {
         body: &Map<String, Value>,
         is_new: bool,
     ) -> Result<Option<Zeroizing<String>>, Error> {
-        self.choose_rotator(ctx, body, is_new)?;
+        let request = RotationRequest::parse(body)?;
+        self.choose_rotator(ctx, &request, is_new)?;
         let made_key = match &self.named {
             None if self.is_random => None,
-            None => self.address.configure(ctx, body)?,
-            Some(Named { name, .. }) if ADDRESS.iter().any(|field| body.contains_key(*field)) => {
+            None => self.address.configure(ctx, request.address)?,
+            Some(Named { name, .. }) if request.address.is_given() => {
                 return Err(Error::invalid(format!(
                     "this secret uses rotators/{name}: change that, or delete rotation/PATH first"
                 )));
             }
             Some(_) => None,
         };
+        // Even a period of `null` resumes it, which the parsed request does not show.
         self.is_paused &= !body.contains_key("rotation_period") && !body.contains_key("rotation_schedule");
-        if fields::duration_s(body, "rotation_period")? == Some(0) {
+        if request.schedule.rotation_period == Some(0) {
             self.schedule = Schedule::default();
         }
-        self.schedule.configure(body, false)?;
-        if let Some(grace_s) = fields::seconds(body, "grace_period")? {
+        self.schedule.update(&request.schedule, false)?;
+        if let Some(grace_s) = request.schedule.grace_period {
             self.grace_period_s = grace_s;
         }
-        if let Some(confirmed) = fields::boolean(body, "confirmed_by_consumers")? {
+        if let Some(confirmed) = request.schedule.confirmed_by_consumers {
             self.confirmed_by_consumers = confirmed;
         }
         self.check_period()?;
-        if is_new || body.contains_key("field") {
-            let field = fields::bounded_text(body, "field", FIELD_BYTES_MAX)?;
-            self.field = if field.is_empty() { FIELD.to_owned() } else { field };
+        if is_new || request.field.is_some() {
+            self.field = request.field.filter(|field| !field.is_empty()).unwrap_or_else(|| FIELD.to_owned());
         }
-        if let Some(policy) = fields::text(body, "password_policy")? {
+        if let Some(policy) = request.password_policy {
             self.password_policy = policy;
         }
         Ok(made_key)
@@ -136,16 +203,16 @@ impl Settings {
     fn choose_rotator(
         &mut self,
         ctx: &Context<'_>,
-        body: &Map<String, Value>,
+        request: &RotationRequest,
         is_new: bool,
     ) -> Result<(), Error> {
-        let is_random = match fields::text(body, "rotator")?.as_deref() {
+        let is_random = match request.choice.rotator.as_deref() {
             None => self.is_random,
             Some(WEBHOOK) => false,
             Some(RANDOM) => true,
             Some(_) => return Err(Error::invalid("rotator must be webhook, random or database")),
         };
-        let has_address = ADDRESS.iter().any(|field| body.contains_key(*field));
+        let has_address = request.address.is_given();
         let problem = match is_random {
             _ if !is_new && is_random != self.is_random => {
                 "this secret has another rotator: delete rotation/PATH first"
@@ -198,31 +265,28 @@ impl Settings {
         self.named.as_ref().is_some_and(|named| named.kind == Type::Function)
     }
 
-    /// All but the key.
-    pub fn describe(&self, data: &mut Map<String, Value>) {
-        let rotator = if self.is_function() {
+    pub fn rotator(&self) -> &'static str {
+        if self.is_function() {
             "function"
         } else if self.is_random {
             RANDOM
         } else {
             WEBHOOK
-        };
-        for (field, value) in
-            [("rotator", rotator), ("field", &self.field), ("password_policy", &self.password_policy)]
-        {
-            data.insert(field.to_owned(), json!(value));
         }
-        match &self.named {
-            Some(named) => drop(data.insert("rotator_name".to_owned(), json!(named.name))),
-            None if self.is_random => {}
-            None => self.address.describe(data),
+    }
+
+    /// All but the key.
+    pub fn to_response(&self) -> SettingsResponse {
+        SettingsResponse {
+            field: self.field.clone(),
+            password_policy: self.password_policy.clone(),
+            rotator_name: self.named.as_ref().map(|named| named.name.clone()),
+            address: (self.named.is_none() && !self.is_random).then(|| self.address.to_response()),
+            paused: self.is_paused,
+            grace_period: self.grace_period_s,
+            confirmed_by_consumers: self.confirmed_by_consumers,
+            schedule: self.schedule.to_response(),
         }
-        if self.is_paused {
-            data.insert("paused".to_owned(), json!(true));
-        }
-        data.insert("grace_period".to_owned(), json!(self.grace_period_s));
-        data.insert("confirmed_by_consumers".to_owned(), json!(self.confirmed_by_consumers));
-        self.schedule.describe(data);
     }
 
     /// When the next rotation is planned, if the last one is over now; `u64::MAX`: never.

@@ -1,0 +1,79 @@
+//! Lists and counts the secrets in a folder of a key-value mount.
+
+use std::collections::BTreeSet;
+
+use conclave_api::system::MountInfo;
+use conclave_client::{Client, Error, Request};
+use conclave_toolkit::mount::{Kind, Location, Version};
+
+use super::pages::counted;
+use crate::terminal::Progress;
+
+/// Secrets of a folder that are counted for a message.
+const COUNTED_MAX: usize = 1_000;
+
+/// `None`: it is no key-value mount.
+pub fn kv_version(mount: &MountInfo) -> Option<Version> {
+    let option = mount.options.as_ref().and_then(|options| options.get("version"));
+    let version = if option.is_some_and(|version| version == "2") { Version::Two } else { Version::One };
+    matches!(mount.r#type.as_str(), "kv" | "generic").then_some(version)
+}
+
+/// Such as "2 secrets". `None`: the caller may not list the folder.
+pub async fn counted_below(location: &Location, client: &Client) -> Option<String> {
+    let _progress = Progress::start("Counting the secrets");
+    if let Some(secrets) = scanned(location, client).await {
+        return Some(counted(secrets.len() as u64, "secret"));
+    }
+    Some(match secrets_below(location, COUNTED_MAX, client).await.ok()?.len() {
+        count if count > COUNTED_MAX => format!("more than {COUNTED_MAX} secrets"),
+        count => counted(count as u64, "secret"),
+    })
+}
+
+/// All secrets below a folder, without a request for each folder in it. `None`: there are none, or policies or Vault allow no scan.
+pub async fn scanned(top: &Location, client: &Client) -> Option<Vec<Location>> {
+    let names = names(top, Request::scan, client).await.ok().filter(|names| !names.is_empty())?;
+    Some(names.iter().map(|name| top.at(format!("{}/{name}", top.key()).trim_matches('/'))).collect())
+}
+
+/// The secrets in a folder and in its folders by lists, until there are more than `count_max`.
+pub async fn secrets_below(
+    top: &Location,
+    count_max: usize,
+    client: &Client,
+) -> Result<Vec<Location>, Error> {
+    let (mut folders, mut secrets) = (vec![top.clone()], Vec::new());
+    while let Some(folder) = folders.pop().filter(|_| secrets.len() <= count_max) {
+        for name in names(&folder, Request::list, client).await? {
+            let below = folder.at(format!("{}/{name}", folder.key()).trim_matches('/'));
+            let found = if name.ends_with('/') { &mut folders } else { &mut secrets };
+            found.push(below);
+        }
+    }
+    Ok(secrets)
+}
+
+/// All names in a folder: a policy may limit the size of a page.
+pub async fn names(
+    folder: &Location,
+    request: fn(String) -> Request,
+    client: &Client,
+) -> Result<BTreeSet<String>, Error> {
+    let mut names = BTreeSet::<String>::new();
+    loop {
+        let mut request = request(folder.path(Kind::Metadata));
+        if let Some(last) = names.last() {
+            request = request.query("after", last);
+        }
+        let known = names.len();
+        match client.send(request).await {
+            Ok(page) => names.extend(page.keys().into_iter().map(str::to_owned)),
+            Err(error) if error.status() == Some(404) => {}
+            Err(error) => return Err(error),
+        }
+        if names.len() == known {
+            return Ok(names);
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Answers a read of `rotation/PATH`: how a secret is rotated, and how far that is.
+
+use std::collections::BTreeMap;
+
+use conclave_kernel::backend::Engines;
+use conclave_kernel::time::agreed_time_text;
+use conclave_kernel::{Context, Error, Mount, Plan, Reply};
+use conclave_proto::path::SecretPath;
+use conclave_schema::Response;
+
+use super::settings::SettingsResponse;
+use super::{load, name_of};
+
+#[derive(Default, Response)]
+pub struct RotationStatus {
+    /// `webhook`, `function`, `random` or `database`.
+    pub rotator: String,
+    /// Null: none is planned.
+    pub next_rotation: Option<String>,
+    /// The last ones that are over, the newest last.
+    pub rotations: Vec<PastRotation>,
+    #[api(flatten)]
+    pub own: Option<OwnRotation>,
+    #[api(flatten)]
+    pub followed: Option<FollowedRole>,
+    /// The version that each has reported.
+    #[api(omit_empty)]
+    pub consumers: Option<BTreeMap<String, u64>>,
+    /// Until when the earlier value holds, if one does; null: no end is planned.
+    #[api(omit_empty)]
+    pub previous_ends: Option<Option<String>>,
+    #[api(omit_empty)]
+    pub failure: Option<String>,
+    /// The number of attempts that have failed.
+    #[api(omit_empty)]
+    pub failures: Option<u32>,
+}
+
+/// Of a secret that follows no static role.
+#[derive(Response)]
+pub struct OwnRotation {
+    #[api(flatten)]
+    settings: SettingsResponse,
+    /// Null: there is nothing to do.
+    step: Option<String>,
+}
+
+#[derive(Response)]
+pub struct FollowedRole {
+    /// Empty if the role is gone.
+    pub mount: String,
+    pub static_role: String,
+    pub username_field: String,
+    pub password_field: String,
+}
+
+#[derive(Response)]
+pub struct PastRotation {
+    time: Option<String>,
+    /// The version that it made.
+    #[api(omit_empty)]
+    version: Option<u64>,
+    #[api(omit_empty)]
+    error: Option<String>,
+}
+
+pub fn read(ctx: &Context<'_>, engines: Engines, mount: &Mount, path: &SecretPath) -> Result<Plan, Error> {
+    let rotation = load(ctx, mount.uuid(), &name_of(path))?.ok_or(Error::NotFound)?.value;
+    let time = |at_ms: u64| (at_ms != u64::MAX).then(|| agreed_time_text(ctx, at_ms));
+    let mut status = match &rotation.follows {
+        Some(source) => source.status(ctx, engines)?,
+        None => RotationStatus {
+            rotator: rotation.settings.rotator().to_owned(),
+            next_rotation: time(rotation.begins_ms),
+            own: Some(OwnRotation {
+                settings: rotation.settings.to_response(),
+                step: rotation.step(ctx.now_ms).map(|step| step.name().to_owned()),
+            }),
+            ..RotationStatus::default()
+        },
+    };
+    status.consumers = rotation.settings.confirmed_by_consumers.then(|| rotation.consumers.versions());
+    status.previous_ends = rotation.retiring.as_ref().map(|retiring| time(rotation.end_of(retiring)));
+    for past in rotation.history {
+        status.rotations.push(PastRotation {
+            time: time(past.at_ms),
+            version: past.version,
+            error: past.error,
+        });
+    }
+    if let Some(failure) = rotation.failure {
+        status.failure = Some(failure.message);
+        status.failures = Some(failure.times);
+    }
+    Ok(Reply::of(&status).into())
+}

@@ -1,0 +1,104 @@
+//! `sys/history`: the versions of policies, roles and other objects.
+
+use conclave_schema::{Request, Response, Value};
+
+#[derive(Request)]
+#[api(client)]
+pub struct HistoryRequest {
+    /// Read this version. Default: list all that are kept.
+    pub version: Option<u64>,
+}
+
+#[derive(Response)]
+pub struct ObjectHistory {
+    pub path: String,
+    #[api(rename = "type")]
+    pub kind: String,
+    /// Null if it is in the trash.
+    pub current_version: Option<u64>,
+    /// Null unless it is in the trash.
+    pub deleted: Option<ObjectAuthorship>,
+    /// The oldest first.
+    pub versions: Vec<ObjectVersion>,
+}
+
+#[derive(Response)]
+pub struct ObjectVersion {
+    pub version: u64,
+    /// Writes that changed nothing have counted up to this number.
+    pub last_version: u64,
+    /// The names of the fields that it has changed.
+    pub changed: Vec<String>,
+    #[api(flatten)]
+    pub authorship: ObjectAuthorship,
+    /// What a read showed. A list leaves it out.
+    #[api(omit_empty)]
+    pub data: Option<Value>,
+}
+
+#[derive(Response)]
+pub struct ObjectAuthorship {
+    /// `write`, `delete`, `rollback` or `restore`; or `unknown`, without a time and an author.
+    pub operation: String,
+    pub time: Option<String>,
+    pub by: Option<String>,
+    pub entity_id: Option<String>,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct HistoryDiffRequest {
+    /// The first version. Default: the one before the second.
+    pub from: Option<u64>,
+    /// The second version. Default: the newest.
+    pub to: Option<u64>,
+}
+
+#[derive(Response)]
+pub struct HistoryDiff {
+    pub path: String,
+    pub from: u64,
+    pub to: u64,
+    pub changes: Vec<FieldChange>,
+}
+
+/// A field that differs. A missing one is `null`.
+#[derive(Response)]
+pub struct FieldChange {
+    /// The fields of nested maps are named with dots.
+    pub field: String,
+    pub from: Value,
+    pub to: Value,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct HistoryRollbackRequest {
+    /// The version to write again.
+    #[api(required)]
+    pub version: Option<u64>,
+    /// Write only if this is the newest version.
+    pub cas: Option<u64>,
+    /// Report what would change, and change nothing.
+    pub dry_run: bool,
+}
+
+#[derive(Response)]
+pub struct HistoryRollback {
+    pub path: String,
+    #[api(rename = "type")]
+    pub kind: String,
+    /// The newest version before the rollback.
+    pub replaces: u64,
+    /// The newest version after it.
+    pub version: u64,
+    pub changes: Vec<FieldChange>,
+    pub dry_run: bool,
+}
+
+#[derive(Response)]
+pub struct HistoryPurge {
+    pub path: String,
+    /// The number of versions.
+    pub purged: u64,
+}

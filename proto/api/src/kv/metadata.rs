@@ -1,0 +1,100 @@
+//! `metadata/` and `config` of KV v2.
+
+use std::collections::BTreeMap;
+
+use conclave_schema::{Deferred, Request, Response, Value};
+
+use super::VersionState;
+
+/// Of a mount or a secret. What is left out stays.
+#[derive(Request)]
+#[api(client)]
+pub struct KvSettingsRequest {
+    /// Versions to keep, up to 10000. Default: 10, or what the mount says.
+    pub max_versions: Option<i64>,
+    /// Each write of data needs `options.cas`.
+    pub cas_required: Option<bool>,
+    /// Each change of metadata needs `metadata_cas`.
+    pub metadata_cas_required: Option<bool>,
+    /// New versions are deleted at this age. Default: never.
+    #[api(duration)]
+    pub delete_version_after: Deferred<Option<i64>>,
+}
+
+#[derive(Request)]
+#[api(client, ignored = "path")]
+pub struct SecretMetadataRequest<'a> {
+    /// Up to 64 labels. A write replaces them, and a patch merges them in.
+    #[api(kind = Pairs)]
+    pub custom_metadata: Option<&'a Value>,
+    /// Change it only if this is the current version of the metadata.
+    pub metadata_cas: Option<i64>,
+    #[api(flatten)]
+    pub settings: KvSettingsRequest,
+}
+
+#[derive(Response)]
+pub struct KvSettings {
+    /// 0: the default.
+    pub max_versions: u32,
+    pub cas_required: bool,
+    pub metadata_cas_required: bool,
+    /// A duration; `0s`: none is set.
+    pub delete_version_after: String,
+}
+
+/// The engine writes it by hand, since a list may have very many.
+#[derive(Response)]
+pub struct SecretMetadata {
+    #[api(flatten)]
+    pub settings: KvSettings,
+    pub created_time: String,
+    pub updated_time: String,
+    pub current_metadata_version: u64,
+    pub current_version: u64,
+    /// 0 until a version has been dropped.
+    pub oldest_version: u64,
+    pub custom_metadata: Option<BTreeMap<String, String>>,
+    /// By their numbers.
+    pub versions: BTreeMap<String, VersionMetadata>,
+    #[api(omit_empty)]
+    pub has_resource_policy: bool,
+    /// When the whole secret will be removed.
+    #[api(omit_empty)]
+    pub removal_time: Option<String>,
+    /// When a cloud's API has scheduled its deletion.
+    #[api(omit_empty)]
+    pub deleted_time: Option<String>,
+    /// Their paths by their regions; null: the mount is gone.
+    #[api(omit_empty)]
+    pub replicas: BTreeMap<String, Option<String>>,
+    /// The path of its primary, by that one's region.
+    #[api(omit_empty)]
+    pub replica_of: BTreeMap<String, Option<String>>,
+}
+
+#[derive(Response)]
+pub struct VersionMetadata {
+    #[api(flatten)]
+    pub state: VersionState,
+    #[api(omit_empty)]
+    pub created_by: Option<VersionAuthor>,
+    /// Its staging labels and aliases at the clouds' APIs.
+    #[api(omit_empty)]
+    pub stages: Vec<String>,
+    /// What the clouds' clients get: `text`, `json` or `binary`.
+    #[api(omit_empty)]
+    pub form: Option<String>,
+    /// `base64`, if the field `value` stands for bytes.
+    #[api(omit_empty)]
+    pub encoding: Option<String>,
+    #[api(omit_empty)]
+    pub content_type: Option<String>,
+}
+
+#[derive(Response)]
+pub struct VersionAuthor {
+    pub actor: Option<String>,
+    #[api(omit_empty)]
+    pub entity_id: String,
+}

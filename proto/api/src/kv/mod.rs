@@ -1,0 +1,31 @@
+//! Secrets in KV mounts, the trash, and the history of objects.
+
+mod diff;
+mod history;
+mod metadata;
+mod proposal;
+mod search;
+mod secret;
+mod transfer;
+mod trash;
+
+pub use self::diff::{ChangedFields, ComparedSecret, SecretDiff, SecretDiffRequest, SecretDifference};
+pub use self::history::{
+    FieldChange, HistoryDiff, HistoryDiffRequest, HistoryPurge, HistoryRequest, HistoryRollback,
+    HistoryRollbackRequest, ObjectAuthorship, ObjectHistory, ObjectVersion,
+};
+pub use self::metadata::{
+    KvSettings, KvSettingsRequest, SecretMetadata, SecretMetadataRequest, VersionAuthor, VersionMetadata,
+};
+pub use self::proposal::{ProposedEdit, ProposedValues};
+pub use self::search::{
+    FindValueRequest, FolderRequest, ReferencesRequest, Referrer, SecretMatch, SecretMatches,
+    SecretReferences, SecretReport, SecretReportRequest, SecretSearchRequest, SecretUsage, ValueMatch,
+    ValueMatches,
+};
+pub use self::secret::{SecretVersion, VersionState, VersionedSecret, WriteOptions, WriteSecretRequest};
+pub use self::transfer::{BatchRequest, TransferBatch, TransferRequest, TransferResponse, TransferSurvey};
+pub use self::trash::{
+    ProtectedPaths, TrashBatch, TrashConfig, TrashConfigRequest, TrashEntry, TrashList, TrashRestoreRequest,
+    TrashSelection, TrashedObject,
+};

@@ -1,0 +1,39 @@
+//! What a proposed change does to secrets.
+
+use std::collections::BTreeMap;
+
+use conclave_schema::{Object, Response};
+
+/// The change of one secret, without values.
+#[derive(Clone, Response)]
+pub struct ProposedEdit {
+    /// Its name below the environment's folder.
+    pub secret: String,
+    pub path: String,
+    pub data_path: String,
+    pub action: String,
+    /// The version that the change was made for; 0: the secret is new.
+    pub base_version: u64,
+    /// The secret that is promoted.
+    pub from: Option<String>,
+    pub from_version: Option<u64>,
+    /// The version to bring back or to destroy.
+    pub version: Option<u64>,
+    pub added: Vec<String>,
+    pub changed: Vec<String>,
+    pub removed: Vec<String>,
+    pub references: bool,
+    /// The secrets that it refers to, and that can change without approval.
+    pub unguarded_targets: Vec<String>,
+    /// If false, `changed` also has keys that keep their values.
+    pub compared: bool,
+    /// The secret has changed since, so this cannot be written.
+    pub stale: bool,
+    pub written_version: Option<u64>,
+}
+
+#[derive(Response)]
+pub struct ProposedValues {
+    /// The keys to set, by the names of the secrets.
+    pub values: BTreeMap<String, Object>,
+}

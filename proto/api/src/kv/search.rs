@@ -1,0 +1,144 @@
+//! Questions about all secrets: `sys/secrets/search`, `report`, `find-value` and `references`.
+
+use std::collections::BTreeMap;
+
+use conclave_schema::{Deferred, Request, Response};
+use zeroize::Zeroizing;
+
+/// Longest text that is searched for.
+const TEXT_BYTES_MAX: usize = 1_024;
+
+#[derive(Default, Request)]
+#[api(client)]
+pub struct FolderRequest {
+    /// Look only at this mount, folder or secret. Default: everywhere.
+    pub path: Option<String>,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct SecretSearchRequest {
+    /// The text to find, in upper or lower case.
+    #[api(required, bytes_max = TEXT_BYTES_MAX)]
+    pub text: String,
+    /// Find the secrets that have each word of the text, anywhere and in any order.
+    pub words: bool,
+    #[api(flatten)]
+    pub folder: FolderRequest,
+}
+
+#[derive(Response)]
+pub struct SecretMatches {
+    pub secrets: Vec<SecretMatch>,
+    /// The rows of all pages.
+    pub total: u64,
+    /// The value of `after` for the next page; null on the last.
+    pub next: Option<String>,
+}
+
+#[derive(Response)]
+pub struct SecretMatch {
+    pub path: String,
+    pub in_name: bool,
+    /// The names of fields that match.
+    pub fields: Vec<String>,
+    /// The labels that match.
+    pub custom_metadata: BTreeMap<String, String>,
+    pub deleted: bool,
+}
+
+#[derive(Default, Request)]
+#[api(client)]
+pub struct SecretReportRequest {
+    /// Only secrets that were not written for this long.
+    #[api(duration)]
+    pub older_than: Deferred<Option<u64>>,
+    /// Only secrets that were not read for this long.
+    #[api(duration)]
+    pub unread_for: Deferred<Option<u64>>,
+    #[api(flatten)]
+    pub folder: FolderRequest,
+}
+
+#[derive(Response)]
+pub struct SecretReport {
+    pub secrets: Vec<SecretUsage>,
+    pub reads_noted_since: String,
+    /// The rows of all pages.
+    pub total: u64,
+    /// The value of `after` for the next page; null on the last.
+    pub next: Option<String>,
+}
+
+#[derive(Response)]
+pub struct SecretUsage {
+    pub path: String,
+    /// Null in a mount without versions, as are the time and the author.
+    pub version: Option<u64>,
+    pub deleted: bool,
+    pub written_time: Option<String>,
+    pub written_by: Option<String>,
+    /// Null: no read is noted.
+    pub last_read_hour: Option<String>,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct FindValueRequest {
+    /// The value to find.
+    #[api(required)]
+    pub value: Zeroizing<String>,
+    #[api(flatten)]
+    pub folder: FolderRequest,
+}
+
+#[derive(Response)]
+pub struct ValueMatches {
+    pub versions: Vec<ValueMatch>,
+    /// The rows of all pages.
+    pub total: u64,
+    /// The value of `after` for the next page; null on the last.
+    pub next: Option<String>,
+}
+
+#[derive(Default, Response)]
+pub struct ValueMatch {
+    pub path: String,
+    pub version: Option<u64>,
+    /// The names of the fields that hold the value.
+    pub fields: Vec<String>,
+    /// `current`, `older`, `deleted`, `in the trash`, `in use` or `revoked`.
+    pub state: String,
+    /// Of a stored password or a credential: what it belongs to, or is.
+    #[api(rename = "type", omit_empty)]
+    pub kind: Option<String>,
+    /// Of a credential.
+    #[api(omit_empty)]
+    pub id: Option<String>,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct ReferencesRequest {
+    /// Also list the references to all secrets below the path.
+    #[api(default = false)]
+    pub recursive: bool,
+}
+
+#[derive(Response)]
+pub struct SecretReferences {
+    pub refers_to: Vec<String>,
+    pub referrers: Vec<Referrer>,
+    /// The number of further references, from or to secrets that the caller may not know.
+    pub hidden: u64,
+    /// The rows of all pages.
+    pub total: u64,
+    /// The value of `after` for the next page; null on the last.
+    pub next: Option<String>,
+}
+
+#[derive(Response)]
+pub struct Referrer {
+    pub path: String,
+    pub target: String,
+}

@@ -1,0 +1,99 @@
+//! `data/` of KV v2. The engine writes these responses by hand, so that it need not parse a secret.
+
+use std::collections::BTreeMap;
+
+use conclave_schema::encode::{Members, View};
+use conclave_schema::field::Type;
+use conclave_schema::input::Input;
+use conclave_schema::{Deferred, Encode, Invalid, Object, Request, Response, Value, lenient};
+
+#[derive(Request)]
+#[api(client, ignored = "path version")]
+pub struct WriteSecretRequest<'a> {
+    /// The secret's fields. A patch merges them in, and `null` removes one.
+    #[api(required)]
+    pub data: Option<&'a Value>,
+    /// With `cas`: write only if that is the current version; 0 for a new secret. With `from_version`: keep the form of that
+    /// version for the clouds' clients. With `references`: readers get the value of each `${MOUNT/PATH#FIELD}`.
+    #[api(default = WriteOptions::default())]
+    pub options: WriteOptions,
+}
+
+impl<'a> WriteSecretRequest<'a> {
+    /// An object, or `null`, which is kept as it is.
+    pub fn checked_data(&self) -> Result<&'a Value, Invalid> {
+        match self.data {
+            None => Err(Invalid::new("no data provided")),
+            Some(data @ (Value::Object(_) | Value::Null)) => Ok(data),
+            Some(_) => Err(Invalid::new("error converting input for field \"data\": expected an object")),
+        }
+    }
+}
+
+#[derive(Clone, Default, Request)]
+#[api(client)]
+pub struct WriteOptions {
+    /// The version that the caller believes to be the current one.
+    #[api(with = check_and_set)]
+    pub cas: Option<i64>,
+    /// The version that the client has read to make the fields.
+    pub from_version: Deferred<Option<u64>>,
+    /// Whether the fields have references, if the client says.
+    pub references: Deferred<Option<bool>>,
+}
+
+impl WriteOptions {
+    pub fn with_cas(version: Option<u64>) -> Self {
+        Self { cas: version.map(|version| i64::try_from(version).unwrap_or(i64::MAX)), ..Self::default() }
+    }
+}
+
+/// With Vault's message.
+fn check_and_set(options: &Object, name: &str) -> Result<Option<i64>, Invalid> {
+    lenient::integer(options, name).map_err(|_| Invalid::new("error parsing check-and-set parameter"))
+}
+
+impl Input<'_> for WriteOptions {
+    const TYPE: Type = Type::Object;
+
+    fn read(body: &Object, name: &str) -> Result<Option<Self>, Invalid> {
+        lenient::object(body, name)?.map(Self::parse).transpose()
+    }
+}
+
+impl Encode for WriteOptions {
+    fn view(&self) -> View<'_> {
+        let mut members = Members::default();
+        self.add_to(&mut members);
+        members.into_view()
+    }
+}
+
+#[derive(Response)]
+pub struct VersionedSecret {
+    /// The secret's fields; null if the version is deleted or destroyed.
+    pub data: Option<Object>,
+    pub metadata: SecretVersion,
+}
+
+#[derive(Response)]
+pub struct SecretVersion {
+    pub version: u64,
+    #[api(flatten)]
+    pub state: VersionState,
+    pub custom_metadata: Option<BTreeMap<String, String>>,
+    /// In a read: the versions of the secrets that its references have led to, by their API paths.
+    #[api(omit_empty)]
+    pub targets: BTreeMap<String, u64>,
+}
+
+#[derive(Response)]
+pub struct VersionState {
+    pub created_time: String,
+    /// When it was or will be deleted; empty: never.
+    pub deletion_time: String,
+    pub destroyed: bool,
+    /// It was written with references.
+    #[api(omit_empty)]
+    pub references: bool,
+}

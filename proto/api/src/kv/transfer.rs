@@ -1,0 +1,67 @@
+//! `sys/secrets/copy` and `move`.
+
+use conclave_schema::{Deferred, Request, Response};
+
+/// Of changes that can take a whole folder.
+#[derive(Request)]
+#[api(client)]
+pub struct BatchRequest {
+    /// Take all secrets below the path.
+    #[api(default = false)]
+    pub recursive: bool,
+    /// Report what would be done, and change nothing.
+    #[api(default = false.into())]
+    pub dry_run: Deferred<bool>,
+    /// For the next batch: the value of `next` in the previous answer.
+    pub after: Deferred<Option<String>>,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct TransferRequest {
+    /// The new path, with its mount.
+    #[api(required)]
+    pub to: String,
+    /// For a copy: a secret that exists gets the source's current value as a new version.
+    pub overwrite: bool,
+    /// With `recursive`: leave out the secret that has the folder's own name.
+    #[api(default = false)]
+    pub folder_only: bool,
+    #[api(flatten)]
+    pub batch: BatchRequest,
+}
+
+#[derive(Response)]
+pub struct TransferResponse {
+    pub to: String,
+    /// Only for the first batch.
+    #[api(flatten)]
+    pub survey: Option<TransferSurvey>,
+    /// Not in a dry run.
+    #[api(flatten)]
+    pub batch: Option<TransferBatch>,
+}
+
+/// What a transfer would do.
+#[derive(Default, Response)]
+pub struct TransferSurvey {
+    /// Secrets to write.
+    pub total: u64,
+    /// Their versions that are not destroyed.
+    pub versions: u64,
+    /// Secrets that the target has already, with the same versions, labels and settings.
+    pub unchanged: u64,
+    /// The first of the secrets to write, by their new paths.
+    pub paths: Vec<String>,
+    /// What the target does not get, or should not have.
+    #[api(skip)]
+    pub warnings: Vec<String>,
+}
+
+#[derive(Default, Response)]
+pub struct TransferBatch {
+    /// The secrets of this batch.
+    pub written: u64,
+    /// The value of `after` for the next batch; null after the last.
+    pub next: Option<String>,
+}
