@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use conclave_api::rotation::ConsumerReport;
 use conclave_client::{Client, Request};
 use parking_lot::Mutex;
-use serde_json::json;
 use tokio::time::Instant;
 
 /// Reports are repeated, because the cluster forgets silent consumers.
@@ -46,7 +46,7 @@ impl UsageReports {
             sent.get(path).is_none_or(|sent| sent.version != *version || sent.at.elapsed() >= INTERVAL)
         };
         for (path, version) in used.into_iter().filter(is_new) {
-            let body = json!({ "consumer": self.consumer, "version": version });
+            let body = ConsumerReport { consumer: self.consumer.clone(), version: Some(version) }.to_body();
             let client = match client.send(Request::post(&path, body)).await {
                 Ok(_) => Some(client.clone()),
                 Err(error) if error.is_outage() || error.may_have_been_done() => continue,
@@ -61,7 +61,7 @@ impl UsageReports {
         let sent = std::mem::take(&mut *self.sent.lock());
         let ends = sent.into_iter().filter_map(|(path, sent)| {
             let client = sent.client?;
-            let body = json!({ "consumer": self.consumer, "version": 0 });
+            let body = ConsumerReport { consumer: self.consumer.clone(), version: Some(0) }.to_body();
             Some(async move { client.send(Request::post(&path, body)).await.map(drop) })
         });
         // If this fails, the cluster forgets the consumer later by itself.

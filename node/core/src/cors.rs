@@ -1,10 +1,11 @@
 //! `sys/config/cors`: the origins whose pages may call the API from a browser.
 
 use conclave_kernel::crypto::{Kind, plain_key};
-use conclave_kernel::{Barrier, Context, Error, Plan, Reply, View, fields, stored};
+use conclave_kernel::{Barrier, Context, Error, Plan, Reply, View, stored};
 use conclave_proto::log::Txn;
+use conclave_schema::{Invalid, Request, Response, lenient};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 /// The first storage format whose releases know these settings.
 pub const SINCE_FORMAT: u32 = 7;
@@ -36,13 +37,26 @@ pub enum CorsRequest {
     Delete,
 }
 
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, Request, Response)]
+#[api(ignored = "enable enabled")]
 pub struct Cors {
+    /// The origins whose pages may call the API, or `*` for all.
+    #[api(required, with = entries)]
     allowed_origins: Vec<String>,
-    /// The standard ones first.
+    /// Request headers that they may send, beside the usual ones.
+    ///
+    /// The record and the response have the standard ones first.
+    #[api(with = entries)]
     pub allowed_headers: Vec<String>,
-    /// Browsers may send their client certificates along.
+    /// Let browsers send cookies and client certificates.
     pub allow_credentials: bool,
+}
+
+#[derive(Response)]
+pub struct CorsResponse {
+    enabled: bool,
+    #[api(flatten)]
+    cors: Option<Cors>,
 }
 
 impl Cors {
@@ -57,9 +71,9 @@ impl Cors {
         self.allowed_origins.iter().any(|allowed| allowed == ANY_ORIGIN || matches(allowed))
     }
 
-    fn parse(body: &Map<String, Value>) -> Result<Self, Error> {
-        let allowed_origins = entries(body, "allowed_origins")?;
-        let allow_credentials = fields::boolean(body, "allow_credentials")?.unwrap_or(false);
+    fn from_request(body: &Map<String, Value>) -> Result<Self, Error> {
+        let Self { allowed_origins, allowed_headers: further_headers, allow_credentials } =
+            Self::parse(body)?;
         if allowed_origins.is_empty() {
             return Err(Error::invalid("allowed_origins must name at least one origin, or be \"*\""));
         }
@@ -75,7 +89,7 @@ impl Cors {
             }
         }
         let mut allowed_headers = STANDARD_HEADERS.map(str::to_owned).to_vec();
-        for header in entries(body, "allowed_headers")? {
+        for header in further_headers {
             // Terraform writes back what it has read.
             if !allowed_headers.iter().any(|known| known.eq_ignore_ascii_case(&header)) {
                 allowed_headers.push(header);
@@ -86,13 +100,13 @@ impl Cors {
 }
 
 /// A list of texts that can stand in a header.
-fn entries(body: &Map<String, Value>, name: &str) -> Result<Vec<String>, Error> {
-    let entries = fields::texts(body, name)?.unwrap_or_default();
+fn entries(body: &Map<String, Value>, name: &str) -> Result<Vec<String>, Invalid> {
+    let entries = lenient::texts(body, name)?.unwrap_or_default();
     let fits = |entry: &String| {
         (1..=ENTRY_BYTES_MAX).contains(&entry.len()) && entry.bytes().all(|byte| byte.is_ascii_graphic())
     };
     if entries.len() > ENTRIES_MAX || !entries.iter().all(fits) {
-        return Err(Error::invalid(format!(
+        return Err(Invalid::new(format!(
             "{name} takes up to {ENTRIES_MAX} entries of up to {ENTRY_BYTES_MAX} ASCII characters, without \
              spaces"
         )));
@@ -103,15 +117,14 @@ fn entries(body: &Map<String, Value>, name: &str) -> Result<Vec<String>, Error> 
 /// # Errors
 /// [`Error::Invalid`]: the settings are not usable. [`Error::Corrupt`], [`Error::View`].
 pub fn handle(ctx: &mut Context<'_>, request: CorsRequest, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let (key, mut txn) = (plain_key(Kind::Cors), Txn::default());
+    let key = plain_key(Kind::Cors);
+    let mut txn = Txn::default();
     match request {
         CorsRequest::Read => {
             let cors = Cors::load(ctx.view, ctx.barrier)?;
-            let mut data = cors.as_ref().map_or_else(|| json!({}), |cors| json!(cors));
-            data["enabled"] = cors.is_some().into();
-            return Ok(Reply::json(&data).into());
+            return Ok(Reply::of(&CorsResponse { enabled: cors.is_some(), cors }).into());
         }
-        CorsRequest::Write => stored::put(ctx, &mut txn, &key, PATH, &Cors::parse(body)?, 0)?,
+        CorsRequest::Write => stored::put(ctx, &mut txn, &key, PATH, &Cors::from_request(body)?, 0)?,
         CorsRequest::Delete => txn.delete(key),
     }
     Ok(Plan { txn, reply: Reply::no_content() })
@@ -119,10 +132,12 @@ pub fn handle(ctx: &mut Context<'_>, request: CorsRequest, body: &Map<String, Va
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     fn parse(body: &Value) -> Result<Cors, Error> {
-        Cors::parse(body.as_object().unwrap())
+        Cors::from_request(body.as_object().unwrap())
     }
 
     #[test]

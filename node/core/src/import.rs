@@ -17,8 +17,10 @@ use conclave_kernel::scan::{delete_below, scan};
 use conclave_kernel::view::Record;
 use conclave_kernel::{Context, Error, Plan, Reply, Stored, fields, stored};
 use conclave_proto::log::Txn;
+use conclave_schema::list::Keys;
+use conclave_schema::{Deferred, Invalid, Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::restore::views::Pending;
 
@@ -36,9 +38,11 @@ const UNCOMMITTED: u64 = u64::MAX;
 type Fields = Map<String, Value>;
 pub type Handler<'h> = dyn FnMut(&mut Context<'_>, &mut Txn, &Item<'_>) -> Result<Outcome, Error> + 'h;
 
-#[derive(Serialize, Deserialize)]
-struct Head {
+#[derive(Serialize, Deserialize, Response)]
+pub struct JournalHead {
+    /// The number of the newest run.
     run: i64,
+    /// What the client remembers of the source.
     state: Fields,
 }
 
@@ -50,14 +54,98 @@ struct Entry {
     mark: String,
 }
 
-impl Entry {
-    fn of(item: &Fields) -> Result<Self, Error> {
-        Ok(Self {
-            fingerprint: fields::bounded_text(item, "fingerprint", NAME_BYTES_MAX)?,
-            note: fields::bounded_text(item, "note", NOTE_BYTES_MAX)?,
-            mark: String::new(),
-        })
-    }
+/// An entry, as requests and responses have it.
+#[derive(Request, Response)]
+struct JournalItem {
+    #[api(bytes_max = NAME_BYTES_MAX)]
+    id: String,
+    #[api(bytes_max = NAME_BYTES_MAX)]
+    fingerprint: String,
+    #[api(bytes_max = NOTE_BYTES_MAX)]
+    note: String,
+}
+
+#[derive(Request)]
+pub struct AdvanceRequest<'a> {
+    /// The number of the newest run; 0 before the first.
+    #[api(required)]
+    run: Option<i64>,
+    /// What the client wants to remember of the source, such as its age.
+    state: Option<&'a Fields>,
+}
+
+#[derive(Request)]
+pub struct EntriesRequest<'a> {
+    /// The number of the newest run; 0 before the first.
+    #[api(required)]
+    run: Option<i64>,
+    /// Up to 1024, each with `id`, `fingerprint` and `note`. Without a note it is deleted.
+    #[api(required, with = items, kind = Objects)]
+    items: Vec<&'a Fields>,
+}
+
+#[derive(Request)]
+pub struct IdsRequest {
+    /// Up to 1024 IDs, each of the form GROUP/NAME.
+    ids: Option<Vec<String>>,
+}
+
+#[derive(Request)]
+pub struct GroupRequest {
+    /// Without `ids`: all entries of this group, in pages.
+    #[api(bytes_max = NAME_BYTES_MAX)]
+    group: String,
+}
+
+#[derive(Response)]
+pub struct JournalPage {
+    items: Vec<JournalItem>,
+    /// The value of `after` for the next page. Null on the last one.
+    next: Option<String>,
+}
+
+#[derive(Response)]
+pub struct JournalDeletion {
+    done: bool,
+}
+
+/// Of all routes that use [`batch`].
+#[derive(Request)]
+pub struct BatchRequest<'a> {
+    /// Up to 1024, each with its `data`; for the journal also `id`, `fingerprint` and `note`.
+    #[api(required, with = items, kind = Objects)]
+    items: Vec<&'a Fields>,
+    /// The journal in which the items are looked up and noted. Default: none.
+    source: Option<String>,
+    /// With `source`: the number of the newest run.
+    run: Deferred<Option<i64>>,
+    /// Replace items that were changed here.
+    overwrite: bool,
+    /// With `overwrite`: also bring items again that were deleted here.
+    revive: bool,
+}
+
+#[derive(Request)]
+struct BatchItem<'a> {
+    #[api(flatten)]
+    entry: JournalItem,
+    /// That of an unchanged item is not read.
+    data: Deferred<Option<&'a Fields>>,
+}
+
+#[derive(Response)]
+pub struct BatchResponse {
+    /// In the order of the items.
+    results: Vec<ItemResult>,
+}
+
+#[derive(Response)]
+struct ItemResult {
+    /// `written`, `same`, `unchanged`, `differs`, `ended` or `refused`.
+    status: String,
+    /// Why it was refused.
+    #[api(omit_empty)]
+    error: Option<String>,
 }
 
 /// The journal of one source.
@@ -78,7 +166,7 @@ impl<'a> Journal<'a> {
         ctx.barrier.key(Kind::ImportJournal, [SOURCES, self.0])
     }
 
-    fn head(self, ctx: &Context<'_>) -> Result<Option<Stored<Head>>, Error> {
+    fn head(self, ctx: &Context<'_>) -> Result<Option<Stored<JournalHead>>, Error> {
         stored::load(ctx.view, ctx.barrier, &self.head_key(ctx), 0)
     }
 
@@ -89,9 +177,9 @@ impl<'a> Journal<'a> {
     }
 
     /// A transaction that requires the request's `run` to be the newest, and that number. It is 0 before the first.
-    fn fence(self, ctx: &Context<'_>, request: &Fields) -> Result<(Txn, i64), Error> {
+    fn fence(self, ctx: &Context<'_>, given_run: Option<i64>) -> Result<(Txn, i64), Error> {
         let (revision, run) = self.head(ctx)?.map_or((0, 0), |head| (head.revision, head.value.run));
-        if fields::integer(request, "run")? != Some(run) {
+        if given_run != Some(run) {
             return Err(Error::refused("another import from the same source has taken over: let it finish"));
         }
         let mut txn = Txn::default();
@@ -99,25 +187,25 @@ impl<'a> Journal<'a> {
         Ok((txn, run))
     }
 
-    fn fence_begun(self, ctx: &Context<'_>, request: &Fields) -> Result<Txn, Error> {
-        match self.fence(ctx, request)? {
+    fn fence_begun(self, ctx: &Context<'_>, given_run: Option<i64>) -> Result<Txn, Error> {
+        match self.fence(ctx, given_run)? {
             (_, 0) => Err(Error::invalid("no run has begun: write to the journal of this source first")),
             (txn, _) => Ok(txn),
         }
     }
 
     pub fn read(self, ctx: &Context<'_>) -> Result<Plan, Error> {
-        Ok(Reply::json(&json!(self.head(ctx)?.ok_or(Error::NotFound)?.value)).into())
+        Ok(Reply::of(&self.head(ctx)?.ok_or(Error::NotFound)?.value).into())
     }
 
     /// Ends the newest run, and begins the next.
-    pub fn advance(self, ctx: &mut Context<'_>, request: &Fields) -> Result<Plan, Error> {
-        let (mut txn, run) = self.fence(ctx, request)?;
-        let head =
-            Head { run: run + 1, state: fields::object(request, "state")?.cloned().unwrap_or_default() };
+    pub fn advance(self, ctx: &mut Context<'_>, body: &Fields) -> Result<Plan, Error> {
+        let request = AdvanceRequest::parse(body)?;
+        let (mut txn, run) = self.fence(ctx, request.run)?;
+        let head = JournalHead { run: run + 1, state: request.state.cloned().unwrap_or_default() };
         let key = self.head_key(ctx);
         stored::put(ctx, &mut txn, &key, self.0, &head, 0)?;
-        Ok(Plan { txn, reply: Reply::json(&json!(head)) })
+        Ok(Plan { txn, reply: Reply::of(&head) })
     }
 
     /// Deletes a part of the journal. The source is listed until the last part is gone.
@@ -125,14 +213,16 @@ impl<'a> Journal<'a> {
         let mut txn = Txn::default();
         let prefix = ctx.barrier.key(Kind::ImportJournal, [self.0]);
         let is_done = delete_below(ctx.view, &mut txn, [prefix, self.head_key(ctx)], DELETES_MAX)?;
-        Ok(Plan { txn, reply: Reply::json(&json!({ "done": is_done })) })
+        Ok(Plan { txn, reply: Reply::of(&JournalDeletion { done: is_done }) })
     }
 
     /// Writes the entries of `items`, and deletes those that have no note.
-    pub fn write(self, ctx: &mut Context<'_>, request: &Fields) -> Result<Plan, Error> {
-        let mut txn = self.fence_begun(ctx, request)?;
-        for item in items(request)? {
-            let (id, entry) = (fields::bounded_text(item, "id", NAME_BYTES_MAX)?, Entry::of(item)?);
+    pub fn write(self, ctx: &mut Context<'_>, body: &Fields) -> Result<Plan, Error> {
+        let request = EntriesRequest::parse(body)?;
+        let mut txn = self.fence_begun(ctx, request.run)?;
+        for item in request.items {
+            let JournalItem { id, fingerprint, note } = JournalItem::parse(item)?;
+            let entry = Entry { fingerprint, note, mark: String::new() };
             let key = self.key(ctx, &id)?;
             if entry.note.is_empty() {
                 txn.delete(key);
@@ -144,15 +234,18 @@ impl<'a> Journal<'a> {
     }
 
     /// The entries of `ids` that exist, or a page of those of a `group`.
-    pub fn lookup(self, ctx: &Context<'_>, request: &Fields) -> Result<Plan, Error> {
-        let (mut found, mut next) = (Vec::new(), None);
+    pub fn lookup(self, ctx: &Context<'_>, body: &Fields) -> Result<Plan, Error> {
+        let mut found = Vec::new();
+        let mut next = None;
         let shown = |key: &[u8]| {
             let entry = stored::load_named::<Entry>(ctx.view, ctx.barrier, key, 0)?;
-            Ok::<_, Error>(entry.map(|(id, Stored { value, .. })| {
-                json!({ "id": id, "fingerprint": value.fingerprint, "note": value.note })
+            Ok::<_, Error>(entry.map(|(id, Stored { value, .. })| JournalItem {
+                id,
+                fingerprint: value.fingerprint,
+                note: value.note,
             }))
         };
-        if let Some(ids) = fields::texts(request, "ids")? {
+        if let Some(ids) = IdsRequest::parse(body)?.ids {
             if ids.len() > ITEMS_MAX {
                 return Err(Error::invalid(format!("a request has at most {ITEMS_MAX} ids")));
             }
@@ -160,9 +253,9 @@ impl<'a> Journal<'a> {
                 found.extend(shown(&self.key(ctx, &id)?)?);
             }
         } else {
-            let group = fields::bounded_text(request, "group", NAME_BYTES_MAX)?;
+            let group = GroupRequest::parse(body)?.group;
             let prefix = ctx.barrier.key(Kind::ImportJournal, [self.0, group.as_str()]);
-            next = scan(ctx.view, &prefix, fields::cursor(request)?.as_deref(), |key, _| {
+            next = scan(ctx.view, &prefix, fields::cursor(body)?.as_deref(), |key, _| {
                 if found.len() == ITEMS_MAX {
                     return Ok(ControlFlow::Break(()));
                 }
@@ -170,7 +263,7 @@ impl<'a> Journal<'a> {
                 Ok(ControlFlow::Continue(()))
             })?;
         }
-        Ok(Reply::json(&json!({ "items": found, "next": next.map(hex::encode) })).into())
+        Ok(Reply::of(&JournalPage { items: found, next: next.map(hex::encode) }).into())
     }
 }
 
@@ -180,28 +273,32 @@ pub fn sources(ctx: &Context<'_>) -> Result<Plan, Error> {
     if names.is_empty() {
         return Err(Error::NotFound);
     }
-    Ok(Reply::json(&json!({ "keys": names })).into())
+    Ok(Reply::of(&Keys { keys: names }).into())
 }
 
-fn items(request: &Fields) -> Result<Vec<&Fields>, Error> {
-    let list = request.get("items").and_then(Value::as_array).filter(|list| list.len() <= ITEMS_MAX);
+fn items<'a>(body: &'a Fields, name: &str) -> Result<Vec<&'a Fields>, Invalid> {
+    let list = body.get(name).and_then(Value::as_array).filter(|list| list.len() <= ITEMS_MAX);
     list.and_then(|list| list.iter().map(Value::as_object).collect())
-        .ok_or_else(|| Error::invalid(format!("items must be a list of up to {ITEMS_MAX} objects")))
+        .ok_or_else(|| Invalid::new(format!("{name} must be a list of up to {ITEMS_MAX} objects")))
 }
 
 /// Gives the new and the changed items of a request to `handler`. They are in one transaction with their entries of the journal, so
 /// whatever happens to the client, the journal knows exactly what is here.
-pub fn batch(ctx: &mut Context<'_>, request: &Fields, handler: &mut Handler<'_>) -> Result<Plan, Error> {
-    let source = fields::text(request, "source")?;
+pub fn batch(ctx: &mut Context<'_>, body: &Fields, handler: &mut Handler<'_>) -> Result<Plan, Error> {
+    let request = BatchRequest::parse(body)?;
     let batch = Batch {
-        journal: source.as_deref().map(Journal::of).transpose()?,
-        overwrites: fields::boolean(request, "overwrite")?.unwrap_or(false),
-        revives: fields::boolean(request, "revive")?.unwrap_or(false),
+        journal: request.source.as_deref().map(Journal::of).transpose()?,
+        overwrites: request.overwrite,
+        revives: request.revive,
     };
-    let mut txn =
-        batch.journal.map(|journal| journal.fence_begun(ctx, request)).transpose()?.unwrap_or_default();
-    let (mut written, mut required, mut results) = (Pending::default(), BTreeSet::new(), Vec::new());
-    for item in items(request)? {
+    let mut txn = match batch.journal {
+        Some(journal) => journal.fence_begun(ctx, request.run.get()?)?,
+        None => Txn::default(),
+    };
+    let mut written = Pending::default();
+    let mut required = BTreeSet::new();
+    let mut results = Vec::new();
+    for item in request.items {
         let Context { view, barrier, now_ms, agreed_ms, .. } = *ctx;
         let view = written.over(view);
         let mut ctx = Context { view: &view, barrier, now_ms, agreed_ms, rng: &mut *ctx.rng };
@@ -209,11 +306,11 @@ pub fn batch(ctx: &mut Context<'_>, request: &Fields, handler: &mut Handler<'_>)
             Ok(done) => done,
             Err(error @ (Error::Corrupt(_) | Error::View(_))) => return Err(error),
             Err(error) => {
-                results.push(json!({ "status": "refused", "error": error.to_string() }));
+                results.push(ItemResult { status: "refused".to_owned(), error: Some(error.to_string()) });
                 continue;
             }
         };
-        results.push(json!({ "status": status }));
+        results.push(ItemResult { status: status.to_owned(), error: None });
         txn.preconditions.extend(own.preconditions.into_iter().filter(|condition| {
             written.get(&condition.key).is_none()
                 && required.insert((condition.key.clone(), condition.revision))
@@ -228,7 +325,7 @@ pub fn batch(ctx: &mut Context<'_>, request: &Fields, handler: &mut Handler<'_>)
         }
     }
     txn.append(written.into_txn());
-    Ok(Plan { txn, reply: Reply::json(&json!({ "results": results })) })
+    Ok(Plan { txn, reply: Reply::of(&BatchResponse { results }) })
 }
 
 struct Batch<'a> {
@@ -244,21 +341,21 @@ impl Batch<'_> {
         item: &Fields,
         handler: &mut Handler<'_>,
     ) -> Result<(&'static str, Txn), Error> {
-        let (id, entry) = (fields::bounded_text(item, "id", NAME_BYTES_MAX)?, Entry::of(item)?);
+        let BatchItem { entry, data } = BatchItem::parse(item)?;
+        let JournalItem { id, fingerprint, note } = entry;
         let key = self.journal.map(|journal| journal.key(ctx, &id)).transpose()?;
         let before = key
             .as_ref()
             .map(|key| stored::load::<Entry>(ctx.view, ctx.barrier, key, 0))
             .transpose()?
             .flatten();
-        let is_unchanged =
-            before.as_ref().is_some_and(|before| before.value.fingerprint == entry.fingerprint);
+        let is_unchanged = before.as_ref().is_some_and(|before| before.value.fingerprint == fingerprint);
         let mut txn = Txn::default();
         if is_unchanged && !self.overwrites {
             return Ok(("unchanged", txn));
         }
         let item = Item {
-            fields: fields::object(item, "data")?.ok_or_else(|| Error::invalid("missing data"))?,
+            fields: data.get()?.ok_or_else(|| Error::invalid("missing data"))?,
             is_known: before.is_some() && !self.revives,
             mark: before.as_ref().map_or("", |before| &before.value.mark),
             overwrites: self.overwrites,
@@ -270,7 +367,7 @@ impl Batch<'_> {
         };
         let status = if txn.is_empty() { "same" } else { "written" };
         if let Some(key) = key.filter(|_| !is_unchanged || mark != item.mark) {
-            stored::put(ctx, &mut txn, &key, &id, &Entry { mark, ..entry }, 0)?;
+            stored::put(ctx, &mut txn, &key, &id, &Entry { fingerprint, note, mark }, 0)?;
             txn.require(key, before.map_or(0, |before| before.revision));
         }
         Ok((status, txn))
@@ -281,6 +378,7 @@ impl Batch<'_> {
 mod tests {
     use conclave_kernel::View as _;
     use conclave_kernel::testing::Fixture;
+    use serde_json::json;
 
     use super::*;
 

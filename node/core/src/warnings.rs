@@ -3,7 +3,8 @@
 use conclave_access::policy::{name, store};
 use conclave_kernel::backend::schema::Fields;
 use conclave_kernel::known_fields::nearest;
-use conclave_kernel::{Context, Error, Reply, fields};
+use conclave_kernel::{Context, Error, Reply};
+use conclave_schema::lenient;
 use serde_json::{Map, Value};
 
 /// The fields that name policies.
@@ -25,7 +26,7 @@ pub fn of_policies(
 ) -> Result<(), Error> {
     let mut missing = Vec::new();
     for field in POLICY_FIELDS.into_iter().filter(|field| body.contains_key(*field) && known.has(field)) {
-        let named = fields::texts(body, field).ok().flatten().unwrap_or_default();
+        let named = lenient::texts(body, field).ok().flatten().unwrap_or_default();
         for policy in
             named.iter().take(POLICIES_MAX).filter_map(|policy| name::normalised(policy.trim()).ok())
         {

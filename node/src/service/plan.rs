@@ -326,7 +326,7 @@ impl Decision<'_> {
         if self.route.is(Special::ListsVisibleMounts) && self.call.headers.token.is_none() {
             let table = mounts(ctx.view, self.unsealed, self.loaded_mounts)?;
             self.trace(None, &table, &Target::default());
-            return Ok(envelope(Reply::json(&sys::mounts::visible_to_all(&table, &self.call.query)).into()));
+            return Ok(envelope(Reply::of(&sys::mounts::visible_to_all(&table, &self.call.query)?).into()));
         }
         if let (Handler::Ceremony(step, form), None) = (self.route.handler, &self.call.headers.token) {
             return self.authorize_by_key_share(ctx, step, form);

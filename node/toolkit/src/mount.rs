@@ -1,7 +1,9 @@
 //! Finds the key-value mount that a path lies in, and its version, as Vault's own client does: by asking
 //! `sys/internal/ui/mounts`.
 
+use conclave_api::system::ServingMount;
 use conclave_client::{Client, Request};
+use conclave_schema::Response as _;
 use serde_json::Value;
 
 use crate::failure::Failure;
@@ -66,12 +68,13 @@ impl Location {
     }
 
     fn from_answer(data: &Value, requested: &str, below_mount: Option<&str>) -> Result<Self, Failure> {
-        let mount = data["path"].as_str().map(trimmed).unwrap_or_default();
+        let serving = ServingMount::from_json(data)?;
+        let mount = trimmed(&serving.path);
         let below = requested.strip_prefix(mount).filter(|rest| rest.is_empty() || rest.starts_with('/'));
         let Some(below) = below.filter(|_| !mount.is_empty()) else {
             return Err(Failure::refused("the server did not report the mount of the path"));
         };
-        let version = match data["options"]["version"].as_str() {
+        let version = match serving.mount.version() {
             Some("2") => Version::Two,
             _ => Version::One,
         };

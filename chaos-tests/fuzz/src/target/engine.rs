@@ -11,10 +11,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use conclave_access::policy::{Access, Permit, authorize};
 use conclave_access::token::{self, TokenCaches};
+use conclave_core::mount;
 use conclave_kernel::due::{self, Step};
 use conclave_kernel::effect::{Effect, EffectResult, EffectResults, RsaKey};
 use conclave_kernel::plan::Requester;
-use conclave_kernel::{Context, Error, Operation, Plan, PlanOutcome, Request, mount};
+use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, PlanOutcome, Request};
 use conclave_node::failure::Failure;
 use conclave_node::http::parse_head;
 use conclave_node::registry::ENGINES;
@@ -115,7 +116,7 @@ pub fn mounts(input: &[u8]) {
     let mut script = run(input, |_| true);
     for _ in 0..HOUSEKEEPING_ROUNDS_MAX {
         let table = script.table();
-        let batch = conclave_core::mount::housekeeping::next_batch(&mut script.context(), ENGINES, &table);
+        let batch = mount::housekeeping::next_batch(&mut script.context(), ENGINES, &table);
         let Some(txn) = batch.expect("the state is whole") else { return };
         script.state.commit(txn);
     }
@@ -152,8 +153,8 @@ impl Script {
         }
     }
 
-    fn table(&self) -> mount::MountTable {
-        mount::MountTable::load(&self.state, &BARRIER).expect("the table was written by a plan")
+    fn table(&self) -> MountTable {
+        MountTable::load(&self.state, &BARRIER).expect("the table was written by a plan")
     }
 
     fn send(&mut self, line: &str) {
@@ -229,28 +230,21 @@ impl Script {
                 mount::ui_mount(&table, captured, |_| true).ok_or(Error::Denied)?.into()
             }
             (Operation::Write, "sys/mounts/{path}") => {
-                conclave_core::mount::enable(context, ENGINES, &permit, &table, captured, body)?
+                mount::enable(context, ENGINES, &permit, &table, captured, body)?
             }
             (Operation::Delete, "sys/mounts/{path}") => {
-                conclave_core::mount::disable(context, &permit, &table, captured, &Default::default())?
+                mount::disable(context, &permit, &table, captured, &Default::default())?
             }
             (Operation::Write, "sys/mounts/{path}/tune") => {
-                conclave_core::mount::tune(context, &permit, &table, captured, body)?
+                mount::tune(context, &permit, &table, captured, body)?
             }
-            (Operation::Write, "sys/remount") => {
-                conclave_core::mount::remount(context, &permit, &table, body)?
-            }
+            (Operation::Write, "sys/remount") => mount::remount(context, &permit, &table, body)?,
             _ => return Err(Failure::Unsupported),
         })
     }
 
     /// As the server does it: changes in other systems are recorded, made, and decided about.
-    fn handle(
-        &mut self,
-        permit: &Permit,
-        mount: &mount::Mount,
-        request: Request<'_>,
-    ) -> Result<Plan, Failure> {
+    fn handle(&mut self, permit: &Permit, mount: &Mount, request: Request<'_>) -> Result<Plan, Failure> {
         let caller = self.others.caller.clone();
         let requester = Requester { display_name: &caller, ..Requester::default() };
         let mut results = EffectResults::default();
@@ -325,7 +319,7 @@ impl Script {
     /// No mount lies in another, and each serves its own path.
     fn check_mounts(&self) {
         let table = self.table();
-        let paths: Vec<&str> = table.iter().map(mount::Mount::path).collect();
+        let paths: Vec<&str> = table.iter().map(Mount::path).collect();
         for path in &paths {
             assert!(paths.iter().all(|other| other == path || !other.starts_with(path)), "mounts nest");
             let below = format!("{path}x/y");

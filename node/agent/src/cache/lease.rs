@@ -2,9 +2,11 @@
 
 use std::time::{Duration, SystemTime};
 
+use conclave_api::system::{LeaseIdRequest, LeaseInfo, LeaseRenewRequest};
 use conclave_client::{Client, Request};
+use conclave_schema::Response as _;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value as Json, json};
+use serde_json::Value as Json;
 
 use super::answer::{seconds, time_until};
 use super::fault::{Cause, Fault};
@@ -49,7 +51,8 @@ impl Lease {
     pub async fn confirmed(mut self, client: &Client, threshold: f64) -> Result<Option<Self>, Fault> {
         if self.is_renewable && time_until(self.due_at).is_zero() {
             let began = SystemTime::now();
-            let body = json!({ "lease_id": self.id, "increment": self.ttl.as_secs() });
+            let increment_s = i64::try_from(self.ttl.as_secs()).ok();
+            let body = LeaseRenewRequest::new(&self.id, increment_s.into()).to_body();
             match client.send(Request::put("sys/leases/renew", body)).await.map_err(Fault::from) {
                 Ok(answer) => {
                     self.renewed(began, seconds(&answer.body()["lease_duration"]).unwrap_or_default());
@@ -69,7 +72,7 @@ impl Lease {
         if !self.allows_lookup {
             return Ok(Some(self));
         }
-        let body = json!({ "lease_id": self.id });
+        let body = LeaseIdRequest { lease_id: self.id.clone() }.to_body();
         match client.send(Request::put("sys/leases/lookup", body)).await.map_err(Fault::from) {
             Ok(answer) => Ok(self.looked_up(answer.data())),
             Err(fault) => match fault.cause {
@@ -91,8 +94,9 @@ impl Lease {
 
     /// Another client may have renewed the lease for a different time. A lookup also finds a lease whose revocation is pending.
     fn looked_up(mut self, data: &Json) -> Option<Self> {
-        let left = seconds(&data["ttl"]).filter(|left| !left.is_zero())?;
-        if self.is_renewable && data["renewable"] == false {
+        let found = LeaseInfo::from_json(data).ok()?;
+        let left = seconds(&found.ttl.into()).filter(|left| !left.is_zero())?;
+        if self.is_renewable && !found.renewable {
             return None;
         }
         if left.abs_diff(time_until(self.ends_at)) > TTL_TOLERANCE {
@@ -105,6 +109,8 @@ impl Lease {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     fn lease(is_renewable: bool, at: SystemTime) -> Lease {

@@ -6,8 +6,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
+use conclave_api::system::{AuditAccess, AuditRequestRow, AuditRows, AuditSummaryRow};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use super::hashes::LogSalts;
 use super::paths::Paths;
@@ -342,33 +342,44 @@ impl Found {
         self
     }
 
-    /// The members `requests` or `summary`, and `truncated`. `owner` names the entity with an ID: the display name of a child token
-    /// does not say whose it is.
-    pub fn into_json(self, query: &Query, mut owner: impl FnMut(&str) -> Option<String>) -> Value {
-        let mut shown = |access: Access| {
-            let owner = access.entity_id.as_deref().filter(|_| is_created(&access.who)).and_then(&mut owner);
-            let mut row = json!(access);
-            row["owner"] = owner.into();
-            row
+    /// `owner` names the entity with an ID: the display name of a child token does not say whose it is.
+    pub fn into_rows(self, query: &Query, mut owner: impl FnMut(&str) -> Option<String>) -> AuditRows {
+        let mut describe = |access: Access, accessor_hash| AuditAccess {
+            owner: access.entity_id.as_deref().filter(|_| is_created(&access.who)).and_then(&mut owner),
+            path: access.path,
+            version: access.version,
+            who: access.who,
+            entity_id: access.entity_id,
+            accessor_hash,
+            accessor: None,
+            advice: access.advice,
+            effect: access.effect,
         };
-        let mut rows = Vec::new();
-        for Row { time_ns, id, node, access, operation, from, accessor_hash, result } in self.requests {
-            let mut row = shown(access);
-            (row["time"], row["node"], row["request_id"]) =
-                (time_text(time_ns).into(), node.into(), id.into());
-            (row["operation"], row["from"]) = (operation.into(), from.into());
-            row["accessor_hash"] = accessor_hash.into();
-            row["result"] = result.as_deref().unwrap_or("no answer").into();
-            rows.push(row);
+        let mut rows = AuditRows {
+            truncated: self.truncated,
+            entity_ids: query.entity_ids.clone(),
+            ..AuditRows::default()
+        };
+        if query.summary {
+            let summary = self.summary.into_iter().map(|(access, tally)| AuditSummaryRow {
+                access: describe(access, tally.accessor_hash),
+                count: tally.count,
+                first: time_text(tally.first_ns),
+                last: time_text(tally.last_ns),
+            });
+            rows.summary = Some(summary.collect());
+        } else {
+            let requests = self.requests.into_iter().map(|row| AuditRequestRow {
+                access: describe(row.access, row.accessor_hash),
+                time: time_text(row.time_ns),
+                node: row.node,
+                request_id: row.id,
+                operation: row.operation,
+                from: row.from,
+                result: row.result.unwrap_or_else(|| "no answer".to_owned()),
+            });
+            rows.requests = Some(requests.collect());
         }
-        for (access, Tally { count, first_ns, last_ns, accessor_hash }) in self.summary {
-            let mut row = shown(access);
-            (row["first"], row["last"]) = (time_text(first_ns).into(), time_text(last_ns).into());
-            (row["count"], row["accessor_hash"]) = (count.into(), accessor_hash.into());
-            rows.push(row);
-        }
-        let mut data = json!({ "truncated": self.truncated, "entity_ids": query.entity_ids });
-        data[if query.summary { "summary" } else { "requests" }] = rows.into();
-        data
+        rows
     }
 }

@@ -9,9 +9,9 @@ use std::io::{self, Read as _, Seek as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use conclave_api::system::SearchedNode;
 use conclave_runtime::clock::wall_clock_ns;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use super::query::{nanoseconds, time_text};
 use crate::lines::{self, Lines, Stamp};
@@ -199,8 +199,13 @@ impl Coverage {
     }
 
     /// An entry of the answer's `nodes`; `None`: nothing is covered.
-    pub fn shown(&self, name: &str) -> Option<Value> {
-        let (from, to) = (self.from_ns.map(time_text), time_text(self.to_ns?));
-        Some(json!({ "name": name, "from": from, "to": to, "files": self.files, "bytes": self.bytes }))
+    pub fn shown(&self, name: &str) -> Option<SearchedNode> {
+        Some(SearchedNode {
+            name: name.to_owned(),
+            from: self.from_ns.map(time_text),
+            to: time_text(self.to_ns?),
+            files: self.files,
+            bytes: self.bytes,
+        })
     }
 }

@@ -3,6 +3,8 @@
 use std::fs::{self, File};
 use std::io::{self, Read};
 
+use conclave_api::system::{AuditFileSearch, AuditRows};
+use conclave_schema::Encode as _;
 use serde_json::{Map, Value};
 
 use super::findings::Findings;
@@ -13,8 +15,7 @@ use crate::lines::Lines;
 
 const STANDARD_INPUT: &str = "-";
 
-/// Answers a `request` as `sys/audit-query` does, but with `invalid_lines` in place of the nodes. `followed` says whether `by` could be
-/// followed to child tokens: a pipe cannot be read twice.
+/// Answers a `request` as `sys/audit-query` does, but with an [`AuditFileSearch`].
 ///
 /// # Errors
 /// An error message: the request is invalid, or a file cannot be read.
@@ -35,10 +36,8 @@ pub fn run(files: &[String], request: &Value) -> Result<Value, String> {
     each_line(files, |line| findings.add(0, line))?;
     let found = findings.end();
     let invalid_lines = found.invalid_lines;
-    let mut data = found.into_json(&query, |_| None);
-    (data["invalid_lines"], data["followed"]) = (invalid_lines.into(), can_follow.into());
-    data["by_known"] = is_known.into();
-    Ok(data)
+    let found = AuditRows { by_known: is_known, ..found.into_rows(&query, |_| None) };
+    Ok(AuditFileSearch { found, invalid_lines, followed: can_follow }.to_json())
 }
 
 fn each_line(files: &[String], mut visit: impl FnMut(&[u8])) -> Result<(), String> {

@@ -6,9 +6,9 @@
 
 use std::collections::BTreeSet;
 
+use conclave_api::system::{AuditProvenance, AuditSighting};
 use conclave_core::audit::Salt;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use super::hashes::{LogSalts, SaltSource, hashed, hashes_in};
 use super::query::{Issuing, time_text};
@@ -86,8 +86,13 @@ impl Sighting {
         Self { time_ns: record.time_ns, path, who: auth.who(), entity_id: auth.entity_id.clone() }
     }
 
-    fn to_json(&self) -> Value {
-        json!({ "time": time_text(self.time_ns), "path": self.path, "who": self.who, "entity_id": self.entity_id })
+    fn describe(&self) -> AuditSighting {
+        AuditSighting {
+            time: time_text(self.time_ns),
+            path: self.path.clone(),
+            who: self.who.clone(),
+            entity_id: self.entity_id.clone(),
+        }
     }
 }
 
@@ -117,10 +122,12 @@ impl Provenance {
     }
 
     /// The request that issued the credential, the last one that used it, and the first addresses that it was used from.
-    pub fn to_json(&self) -> Value {
-        let [issued, last_used] =
-            [&self.issued, &self.last_used].map(|seen| seen.as_ref().map(Sighting::to_json));
-        json!({ "issued": issued, "last_used": last_used, "addresses": self.addresses })
+    pub fn describe(&self) -> AuditProvenance {
+        AuditProvenance {
+            issued: self.issued.as_ref().map(Sighting::describe),
+            last_used: self.last_used.as_ref().map(Sighting::describe),
+            addresses: self.addresses.clone(),
+        }
     }
 
     fn has_room(&mut self) -> bool {

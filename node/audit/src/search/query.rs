@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use conclave_kernel::{Error, fields};
+use conclave_api::system::AuditQueryRequest;
+use conclave_kernel::Error;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -53,40 +54,33 @@ pub struct Issuing {
 impl Query {
     /// # Errors
     /// [`Error::Invalid`]: a field has a value that it cannot have.
-    pub fn of(request: &Map<String, Value>) -> Result<Self, Error> {
-        let request = &request.clone().into_iter().filter(|(_, value)| !value.is_null()).collect();
-        let flag = |name| Ok::<_, Error>(fields::boolean(request, name)?.unwrap_or(false));
-        let paths = fields::texts(request, "paths")?.unwrap_or_default();
+    pub fn of(body: &Map<String, Value>) -> Result<Self, Error> {
+        // Here `null` means no filter, and not an empty name or a limit of 0.
+        let body = body.clone().into_iter().filter(|(_, value)| !value.is_null()).collect();
+        let AuditQueryRequest { paths, versions, by, operation, since, refused, reads, summary, limit } =
+            AuditQueryRequest::parse(&body)?;
         if paths.len() > PATHS_MAX {
             return Err(Error::invalid(format!("a query has at most {PATHS_MAX} paths: name their folder")));
         }
-        let versions = request.get("versions").map(BTreeMap::deserialize).transpose().map_err(|_| {
-            Error::invalid(
-                "versions must have a list of numbers for each secret, such as {\"secret/a\": [3]}",
-            )
-        })?;
-        let by = fields::text(request, "by")?;
         // An unset variable in a script must not look like a person who did nothing.
         if by.as_ref().is_some_and(String::is_empty) {
             return Err(Error::invalid("by is empty: name a user, a role, an entity or a credential"));
         }
-        let operation = fields::text(request, "operation")?;
         if operation.as_deref().is_some_and(|operation| !OPERATIONS.contains(&operation)) {
             return Err(Error::invalid(format!("operation must be one of {}", OPERATIONS.join(", "))));
         }
-        let since = fields::text(request, "since")?.map(|text| text.parse::<Timestamp>()).transpose();
+        let since = since.map(|text| text.parse::<Timestamp>()).transpose();
         let since = since.map_err(|_| Error::invalid("since must be a time such as 2026-12-24T08:00:00Z"))?;
-        let limit = fields::integer(request, "limit")?.map(|limit| fields::not_negative("limit", limit));
         Ok(Self {
             paths,
-            versions: versions.unwrap_or_default(),
+            versions,
             by,
             operation,
             since_ns: since.map(nanoseconds),
-            refused: flag("refused")?,
-            reads: flag("reads")?,
-            summary: flag("summary")?,
-            limit: usize::try_from(limit.transpose()?.unwrap_or(LIMIT)).unwrap_or(usize::MAX),
+            refused,
+            reads,
+            summary,
+            limit: usize::try_from(limit.unwrap_or(LIMIT)).unwrap_or(usize::MAX),
             ..Self::default()
         })
     }

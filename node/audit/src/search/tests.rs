@@ -3,6 +3,7 @@ use std::io::Write as _;
 use std::path::Path;
 
 use conclave_core::audit::{AuditedRequest, AuditedResponse, Chain, MountPoint, Salt};
+use conclave_schema::Encode as _;
 use serde_json::{Value, json};
 
 use super::findings::Findings;
@@ -229,7 +230,7 @@ fn scanned(path: &Path, must_stop: &dyn Fn() -> bool) -> (Value, Coverage) {
     let coverage = folder.scan(None, must_stop, |log, line| findings.add(log, line));
     let found = findings.end();
     assert_eq!(found.invalid_lines, 0);
-    (found.into_json(&query, |_| None)["summary"][0]["count"].clone(), coverage)
+    (found.into_rows(&query, |_| None).to_json()["summary"][0]["count"].clone(), coverage)
 }
 
 #[test]
@@ -247,7 +248,7 @@ fn a_node_counts_each_request_once_and_names_what_it_lacks() {
     write("server.log", b"started\n");
     let (count, coverage) = scanned(folder.path(), &|| false);
     assert_eq!((count, &coverage.gaps), (json!(4), &Vec::new()));
-    let shown = coverage.shown("n1").unwrap();
+    let shown = coverage.shown("n1").unwrap().to_json();
     assert_eq!((&shown["from"], &shown["files"]), (&json!("2020-12-24T08:00:00Z"), &json!(5)));
 
     let (count, coverage) = scanned(folder.path(), &|| true);

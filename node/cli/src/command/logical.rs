@@ -1,6 +1,7 @@
 //! `conclave read`, `write`, `delete` and `list`: requests to any path of the API.
 
 use clap::Args;
+use conclave_api::token::TokenOrOwnRequest;
 use conclave_client::{Answer, Client, Request, Secret};
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::json::object;
@@ -151,11 +152,11 @@ pub async fn path_help(args: Path, client: &Client) -> Result<Report, Failure> {
 /// token also authenticates the request: that is how a machine gets its first token.
 pub async fn unwrap(args: Unwrap, session: &Session) -> Result<Report, Failure> {
     let given = args.token.map(|token| Secret::new(token.trim().to_owned()));
-    let (client, body) = match (session.token()?, given) {
-        (None, Some(given)) => (session.client_with(Some(given))?, json!({})),
-        (_, Some(given)) => (session.client()?, json!({ "token": given.expose() })),
-        (_, None) => (session.client()?, json!({})),
+    let (client, token) = match (session.token()?, given) {
+        (None, Some(given)) => (session.client_with(Some(given))?, None),
+        (_, given) => (session.client()?, given.map(|given| given.expose().clone().into())),
     };
+    let body = TokenOrOwnRequest { token }.to_body();
     Ok(report(&client.send(Request::put("sys/wrapping/unwrap", body)).await?))
 }
 

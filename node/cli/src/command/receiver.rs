@@ -1,12 +1,15 @@
 //! `conclave receiver`: the chats and webhooks that are told of alerts, requests and findings.
 
 use clap::Subcommand;
+use conclave_api::system::{ReceiverStatus, WebhookKey};
 use conclave_client::{Client, Request};
+use conclave_schema::Response as _;
+use conclave_schema::list::KeysWithInfo;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::text_file;
 use serde_json::{Value, json};
 
-use crate::command::common::pages::{cell, items};
+use crate::command::common::pages::cell;
 use crate::input;
 use crate::output::{Report, table};
 
@@ -50,7 +53,8 @@ pub async fn run(command: Receiver, client: &Client) -> Result<Report, Failure> 
     match command {
         Receiver::Add { name, fields } => {
             let answer = client.send(Request::post(format!("{API}/{name}"), settings(&fields)?)).await?;
-            let key = answer.data()["secret_key"].as_str();
+            let key = Option::<WebhookKey>::from_json(answer.data())?;
+            let key = key.as_ref().map(|key| key.secret_key.as_str());
             if let Err(failure) = test(client, &name).await {
                 let remedy = if key.is_some() {
                     "Correct it by the same command, with secret_key= to get a new signing key or give your own"
@@ -69,12 +73,12 @@ pub async fn run(command: Receiver, client: &Client) -> Result<Report, Failure> 
         }
         Receiver::List => {
             let answer = client.send(Request::list(API)).await?;
-            let all = &answer.data()["key_info"];
-            let shown = match Vec::from_iter(all.as_object().into_iter().flatten().map(row)).as_slice() {
+            let all = KeysWithInfo::<ReceiverStatus>::from_json(answer.data())?.key_info;
+            let shown = match Vec::from_iter(all.iter().map(row)).as_slice() {
                 [] => "There are no receivers. To add one: conclave receiver add NAME url=URL\n".to_owned(),
                 rows => table::columns(["Name", "Host", "Format", "Topics", "Waiting", "Failure"], rows),
             };
-            Ok(Report::new(shown, all))
+            Ok(Report::new(shown, &answer.data()["key_info"]))
         }
         Receiver::Test { name } => {
             test(client, &name).await?;
@@ -110,9 +114,14 @@ async fn test(client: &Client, name: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-fn row((name, receiver): (&String, &Value)) -> [String; 6] {
-    let topics = Vec::from_iter(items(&receiver["topics"]).iter().map(cell)).join(",");
-    let [host, format, waiting, failure] =
-        ["host", "format", "waiting", "failure"].map(|field| cell(&receiver[field]));
-    [name.clone(), host, format, topics, waiting, failure]
+fn row((name, receiver): (&String, &ReceiverStatus)) -> [String; 6] {
+    let topics = Vec::from_iter(receiver.topics.iter().map(cell)).join(",");
+    [
+        name.clone(),
+        cell(&receiver.host),
+        cell(&receiver.format),
+        topics,
+        cell(&receiver.waiting),
+        cell(&receiver.failure),
+    ]
 }

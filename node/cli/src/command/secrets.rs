@@ -3,12 +3,15 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use conclave_api::system::{
+    MountConfigRequest, MountRequest, Mounts, RemountRequest, RemountResponse, RemountStatus, TuneRequest,
+};
 use conclave_client::{Client, Request};
 use conclave_proto::duration::format_short_s;
+use conclave_schema::{Deferred, Encode, Response as _};
 use conclave_toolkit::failure::Failure;
-use conclave_toolkit::json::object;
 use conclave_toolkit::mount::{Location, Version};
-use serde_json::{Map, Value, json};
+use serde_json::Value;
 
 use super::trimmed;
 use crate::command::common::change;
@@ -130,15 +133,23 @@ impl Marks {
         }
     }
 
-    pub(super) fn members(&self) -> impl Iterator<Item = (String, Value)> {
-        let all = [("local", self.local), ("seal_wrap", self.seal_wrap)];
-        all.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| (name.to_owned(), json!(true)))
+    /// The request for a new mount with these marks.
+    pub(super) fn request(&self, mount_type: &str, settings: TuneRequest) -> MountRequest {
+        MountRequest {
+            r#type: mount_type.to_owned(),
+            description: settings.description.unwrap_or_default(),
+            config: settings.config,
+            options: settings.options,
+            local: self.local,
+            seal_wrap: self.seal_wrap,
+            ..MountRequest::default()
+        }
     }
 }
 
 pub async fn run(secrets: Secrets, client: &Client) -> Result<Report, Failure> {
     match secrets {
-        Secrets::List { detailed } => list(detailed, client).await,
+        Secrets::List { detailed } => list("sys/mounts", detailed, client).await,
         Secrets::Enable(mut args) => {
             args.marks.resolve_type(&mut args.engine);
             let path = trimmed(args.path.as_deref().unwrap_or(&args.engine)).to_owned();
@@ -149,9 +160,8 @@ pub async fn run(secrets: Secrets, client: &Client) -> Result<Report, Failure> {
         Secrets::Disable { path, deletion } => disable(trimmed(&path), &deletion, client).await,
         Secrets::Tune(args) => {
             let path = trimmed(&args.path);
-            let mut body = args.settings.config();
-            args.settings.describe(&mut body)?;
-            let request = Request::post(format!("sys/mounts/{path}/tune"), Value::Object(body));
+            let body = args.settings.request()?.to_body();
+            let request = Request::post(format!("sys/mounts/{path}/tune"), body);
             let done = format!("Success! Tuned the secrets engine at: {path}/");
             Ok(change::report(
                 &change::send(client, request).await?,
@@ -186,47 +196,46 @@ async fn disable(path: &str, deletion: &Deletion, client: &Client) -> Result<Rep
     Ok(change::unchanged(&answer, &message))
 }
 
-async fn list(detailed: bool, client: &Client) -> Result<Report, Failure> {
-    let answer = client.send(Request::get("sys/mounts")).await?;
-    let mounts = answer.data();
-    Ok(Report::new(if detailed { detailed_mounts(mounts) } else { short_mounts(mounts) }, mounts))
+pub(super) async fn list(path: &str, detailed: bool, client: &Client) -> Result<Report, Failure> {
+    let answer = client.send(Request::get(path)).await?;
+    let mounts = Mounts::from_json(answer.data())?;
+    Ok(Report::new(if detailed { detailed_mounts(&mounts) } else { short_mounts(&mounts) }, answer.data()))
 }
 
-fn text(value: &Value) -> String {
-    value::cell("", value)
+fn text(member: &impl Encode) -> String {
+    value::cell("", &member.to_json())
 }
 
-pub(super) fn short_mounts(mounts: &Value) -> String {
-    let rows: Vec<_> = object(mounts)
+fn short_mounts(mounts: &Mounts) -> String {
+    let rows: Vec<_> = mounts
         .iter()
         .map(|(path, mount)| {
-            [path.clone(), text(&mount["type"]), text(&mount["accessor"]), text(&mount["description"])]
+            [path.clone(), text(&mount.r#type), text(&mount.accessor), text(&mount.description)]
         })
         .collect();
     table::columns(["Path", "Type", "Accessor", "Description"], &rows)
 }
 
-pub(super) fn detailed_mounts(mounts: &Value) -> String {
-    let ttl = |mount: &Value, name: &str| match mount["config"][name].as_i64() {
-        None | Some(0) => "system".to_owned(),
-        Some(seconds) => format_short_s(seconds),
+fn detailed_mounts(mounts: &Mounts) -> String {
+    let ttl = |seconds: u64| match i64::try_from(seconds) {
+        Err(_) | Ok(0) => "system".to_owned(),
+        Ok(seconds) => format_short_s(seconds),
     };
-    let rows: Vec<_> = object(mounts)
+    let rows: Vec<_> = mounts
         .iter()
         .map(|(path, mount)| {
-            let options =
-                if mount["options"].is_null() { "map[]".to_owned() } else { text(&mount["options"]) };
-            let replication = if mount["local"] == true { "local" } else { "replicated" };
+            let options = mount.options.as_ref().map_or_else(|| "map[]".to_owned(), text);
+            let replication = if mount.local { "local" } else { "replicated" };
             [
                 path.clone(),
-                text(&mount["type"]),
-                text(&mount["accessor"]),
-                ttl(mount, "default_lease_ttl"),
-                ttl(mount, "max_lease_ttl"),
+                text(&mount.r#type),
+                text(&mount.accessor),
+                ttl(mount.config.settings.default_lease_ttl),
+                ttl(mount.config.settings.max_lease_ttl),
                 replication.to_owned(),
                 options,
-                text(&mount["description"]),
-                text(&mount["uuid"]),
+                text(&mount.description),
+                text(&mount.uuid),
             ]
         })
         .collect();
@@ -246,61 +255,40 @@ pub(super) fn detailed_mounts(mounts: &Value) -> String {
 
 impl Enable {
     fn body(&self) -> Result<Value, Failure> {
-        let mut body = Map::from_iter(self.marks.members());
         let (engine, version) = match self.engine.as_str() {
             "kv-v1" => ("kv", Some("1")),
             "kv-v2" => ("kv", Some("2")),
             other => (other, None),
         };
-        body.insert("type".to_owned(), json!(engine));
-        self.settings.describe(&mut body)?;
+        let mut request = self.marks.request(engine, self.settings.request()?);
         if let (Some(version), None) = (version, self.settings.version) {
-            let options = body.entry("options").or_insert_with(|| json!({}));
-            if let Some(options) = options.as_object_mut() {
-                options.insert("version".to_owned(), json!(version));
-            }
+            request.options.insert("version".to_owned(), version.to_owned());
         }
-        let config = self.settings.config();
-        if !config.is_empty() {
-            body.insert("config".to_owned(), Value::Object(config));
-        }
-        Ok(Value::Object(body))
+        Ok(request.to_body())
     }
 }
 
 impl Settings {
-    pub(super) fn describe(&self, body: &mut Map<String, Value>) -> Result<(), Failure> {
-        if let Some(description) = &self.description {
-            body.insert("description".to_owned(), json!(description));
-        }
+    pub(super) fn request(&self) -> Result<TuneRequest, Failure> {
         let mut options = input::pairs(&self.options)?;
         if let Some(version) = self.version {
             options.insert("version".to_owned(), version.to_string());
         }
-        if !options.is_empty() {
-            body.insert("options".to_owned(), json!(options));
-        }
-        Ok(())
-    }
-
-    pub(super) fn config(&self) -> Map<String, Value> {
-        let fields = [
-            ("default_lease_ttl", &self.default_lease_ttl),
-            ("max_lease_ttl", &self.max_lease_ttl),
-            ("listing_visibility", &self.listing_visibility),
-        ];
-        let texts = fields.into_iter().filter_map(|(name, text)| Some((name, json!(text.as_ref()?))));
-        let lists = [
-            ("audit_non_hmac_request_keys", &self.audit_non_hmac_request_keys),
-            ("audit_non_hmac_response_keys", &self.audit_non_hmac_response_keys),
-            ("passthrough_request_headers", &self.passthrough_request_headers),
-            ("allowed_response_headers", &self.allowed_response_headers),
-        ];
-        let lists = lists.into_iter().filter(|(_, names)| !names.is_empty()).map(|(name, names)| {
-            let names: Vec<&String> = names.iter().filter(|name| !name.is_empty()).collect();
-            (name, json!(names))
-        });
-        texts.chain(lists).map(|(name, value)| (name.to_owned(), value)).collect()
+        // A flag with an empty value clears the list.
+        let list = |names: &[String]| {
+            (!names.is_empty()).then(|| names.iter().filter(|name| !name.is_empty()).cloned().collect())
+        };
+        let config = MountConfigRequest {
+            default_lease_ttl: Deferred::from_flag(self.default_lease_ttl.clone()),
+            max_lease_ttl: Deferred::from_flag(self.max_lease_ttl.clone()),
+            listing_visibility: self.listing_visibility.clone(),
+            audit_non_hmac_request_keys: list(&self.audit_non_hmac_request_keys),
+            audit_non_hmac_response_keys: list(&self.audit_non_hmac_response_keys),
+            passthrough_request_headers: list(&self.passthrough_request_headers),
+            allowed_response_headers: list(&self.allowed_response_headers),
+            ..MountConfigRequest::default()
+        };
+        Ok(TuneRequest { description: self.description.clone(), options, config })
     }
 }
 
@@ -311,9 +299,11 @@ pub(super) async fn relocate(
     success: String,
     client: &Client,
 ) -> Result<Report, Failure> {
-    let answer = change::send(client, Request::post("sys/remount", json!({"from": from, "to": to}))).await?;
-    if let Some(id) = answer.data()["migration_id"].as_str() {
-        wait_for_move(id, client).await?;
+    let request = RemountRequest { from: from.to_owned(), to: to.to_owned() };
+    let answer = change::send(client, Request::post("sys/remount", request.to_body())).await?;
+    let id = RemountResponse::from_json(answer.data())?.migration_id;
+    if !id.is_empty() {
+        wait_for_move(&id, client).await?;
     }
     let mut report = Report::done(success);
     // The first only says that the mount moves, here as in Vault.
@@ -324,9 +314,9 @@ pub(super) async fn relocate(
 async fn wait_for_move(id: &str, client: &Client) -> Result<(), Failure> {
     for _ in 0..MOVE_POLLS_MAX {
         let answer = client.send(Request::get(format!("sys/remount/status/{id}"))).await?;
-        match answer.data()["migration_info"]["status"].as_str() {
-            Some("success") => return Ok(()),
-            Some("failure") => {
+        match RemountStatus::from_json(answer.data())?.migration_info.status.as_str() {
+            "success" => return Ok(()),
+            "failure" => {
                 return Err(Failure::refused(format!(
                     "the move {id} failed: see the server's log for the cause"
                 )));
@@ -340,6 +330,7 @@ async fn wait_for_move(id: &str, client: &Client) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use clap::Parser as _;
+    use serde_json::json;
 
     use super::*;
 
@@ -377,6 +368,7 @@ mod tests {
             "secret/": {"type": "kv", "accessor": "kv_1", "description": "", "options": {"version": "2"},
                 "config": {"default_lease_ttl": 0, "max_lease_ttl": 1800}, "local": false, "uuid": "u"},
         });
+        let mounts = Mounts::from_json(&mounts).unwrap();
         let expect = "\
 Path       Type      Accessor    Description
 ----       ----      --------    -----------

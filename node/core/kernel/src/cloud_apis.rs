@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, LazyLock};
 
+use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
 
 use crate::crypto::{Barrier, Kind, plain_key};
@@ -50,21 +51,29 @@ impl fmt::Display for CloudOperation {
 }
 
 /// Paths of mounts end in a slash, as `Mount::path` has them. No two regions have the same mount, so a secret has one ARN.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Request, Response)]
 #[serde(default)]
+#[api(settings)]
 pub struct CloudApis {
-    /// Twelve digits.
+    /// The twelve digits of the account in ARNs. Default: `123456789012`.
     pub aws_account_id: String,
-    /// The region of `aws_mount`.
+    /// The region of `aws_mount`. Default: `us-east-1`.
     pub aws_region: String,
+    /// The KV v2 mount behind AWS's API. Default: `secret/`.
+    ///
     /// It also serves the clients of regions that have no mount.
     pub aws_mount: String,
-    /// The other regions, with their mounts.
+    /// Further regions, each with its KV v2 mount.
     pub aws_regions: BTreeMap<String, String>,
-    /// The login mount, below `auth/`, of `AssumeRoleWithWebIdentity` for roles whose ARN names none.
+    /// The login mount that checks web identities. Default: `kubernetes/`.
+    ///
+    /// It is below `auth/`, and serves `AssumeRoleWithWebIdentity` for roles whose ARN names no mount.
     pub aws_web_identity_mount: String,
+    /// The KV v2 mount behind Azure's API. Default: `secret/`.
     pub azure_mount: String,
-    /// The AppRole mount, below `auth/`, that checks Azure's client credentials.
+    /// The mount that checks Azure's client credentials. Default: `approle/`.
+    ///
+    /// It is an AppRole mount below `auth/`.
     pub azure_approle_mount: String,
 }
 

@@ -11,14 +11,12 @@ use std::collections::BTreeSet;
 
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::crypto::{Barrier, Kind, plain_key};
 use crate::error::Error;
 use crate::lease::secret::{State, StoredLease};
 use crate::stored;
-use crate::time::time_text;
 use crate::view::View;
 
 /// The first storage format whose releases respect a hold.
@@ -103,15 +101,6 @@ impl Hold {
             [mount_uuid.to_owned()].into(),
             "imported from a server that may still run".to_owned(),
         )
-    }
-
-    /// The public status: it contains no path and no text written by an operator.
-    pub fn status(&self) -> Value {
-        let mut status = json!({ "scope": self.scope.name(), "since": time_text(self.since_ms) });
-        if self.is_promotion {
-            status["promoted"] = true.into();
-        }
-        status
     }
 
     pub fn put(&self, ctx: &mut Context<'_>, txn: &mut Txn) -> Result<(), Error> {

@@ -1,12 +1,15 @@
 //! `sys/alerts`: recent alerts, and their rules, silences and webhook.
 
+use conclave_api::system::Alerts;
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, Plan, Reply, fields};
-use serde_json::{Map, Value, json};
+use conclave_kernel::{Context, Error, Plan, Reply};
+use conclave_schema::list::Keys;
+use conclave_schema::{Request, Response};
+use serde_json::{Map, Value};
 
 use super::rule::{Measure, Rule, Tuning};
 use super::settings::{Settings, Silence, Webhook};
-use super::{Alert, load, outbox};
+use super::{load, outbox};
 
 const NAME_BYTES_MAX: usize = 128;
 const TEXT_BYTES_MAX: usize = 1_024;
@@ -38,6 +41,70 @@ pub enum AlertRequest {
     WebhookDelete,
 }
 
+/// A rule has only the numbers that it needs.
+#[derive(Request, Response)]
+struct RuleNumbers {
+    /// The least time between two alerts about one client.
+    #[api(duration, omit_empty)]
+    repeat_interval: Option<u64>,
+    /// For a rule that counts: the count that raises an alert.
+    #[api(omit_empty)]
+    threshold: Option<u64>,
+    /// For a rule that counts: the time in which it counts.
+    #[api(duration, omit_empty)]
+    window: Option<u64>,
+    /// For a rule about what is new: how long it only observes a client.
+    #[api(duration, omit_empty)]
+    learning_time: Option<u64>,
+}
+
+#[derive(Request)]
+pub struct RuleRequest {
+    /// Whether the rule raises alerts.
+    enabled: Option<bool>,
+    #[api(flatten)]
+    numbers: RuleNumbers,
+}
+
+#[derive(Response)]
+pub struct RuleResponse {
+    summary: String,
+    enabled: bool,
+    #[api(flatten)]
+    numbers: RuleNumbers,
+}
+
+#[derive(Request, Response)]
+#[api(ignored = "name")]
+pub struct AlertSilence {
+    /// How long the silence lasts.
+    #[api(duration, required)]
+    ttl: u64,
+    /// Only the alerts of this rule.
+    #[api(bytes_max = TEXT_BYTES_MAX)]
+    rule: String,
+    /// Only alerts about the token with this accessor.
+    #[api(bytes_max = TEXT_BYTES_MAX)]
+    accessor: String,
+    /// Only alerts about this entity.
+    #[api(bytes_max = TEXT_BYTES_MAX)]
+    entity_id: String,
+    /// Only alerts about this path.
+    #[api(bytes_max = TEXT_BYTES_MAX)]
+    path: String,
+    /// Why these alerts are expected.
+    #[api(bytes_max = TEXT_BYTES_MAX)]
+    comment: String,
+    #[api(read_only)]
+    end_time: String,
+}
+
+#[derive(Response)]
+pub struct WebhookResponse {
+    url: String,
+    ca_cert: String,
+}
+
 /// Plans a request about the rule or silence `named`. `api_path`: the path at which a secret is read, for the path that people type.
 pub fn handle(
     ctx: &mut Context<'_>,
@@ -51,13 +118,14 @@ pub fn handle(
     let reply = match request {
         AlertRequest::Read => {
             let alerts = load(ctx.view, ctx.barrier)?;
-            let alerts: Vec<Value> = alerts.iter().map(|(alert, _)| Alert::shown(alert)).collect();
-            json!({ "alerts": alerts })
+            Reply::of(&Alerts { alerts: alerts.iter().map(|(alert, _)| alert.listed()).collect() })
         }
-        AlertRequest::RuleList => json!({ "keys": Rule::ALL.map(Rule::name) }),
+        AlertRequest::RuleList => {
+            Reply::of(&Keys { keys: Rule::ALL.map(|rule| rule.name().to_owned()).into() })
+        }
         AlertRequest::RuleRead => {
             let rule = rule()?;
-            shown_rule(rule, &settings.tuning(rule))
+            Reply::of(&shown_rule(rule, &settings.tuning(rule)))
         }
         AlertRequest::RuleWrite => {
             let rule = rule().map_err(|_| no_rule(named))?;
@@ -70,14 +138,15 @@ pub fn handle(
             return saved(ctx, &settings);
         }
         AlertRequest::SilenceList => {
-            let names: Vec<_> = settings.silences.keys().collect();
+            let names: Vec<_> = settings.silences.keys().cloned().collect();
             if names.is_empty() {
                 return Err(Error::NotFound);
             }
-            json!({ "keys": names })
+            Reply::of(&Keys { keys: names })
         }
         AlertRequest::SilenceRead => {
-            shown_silence(settings.silences.get(named).ok_or(Error::NotFound)?, ctx.now_ms)
+            let silence = settings.silences.get(named).ok_or(Error::NotFound)?;
+            Reply::of(&shown_silence(silence, ctx.now_ms))
         }
         AlertRequest::SilenceWrite => {
             let silence = silence(ctx.now_ms, named, body, api_path)?;
@@ -96,7 +165,7 @@ pub fn handle(
             return handle_webhook(ctx, request, outbox::ALERTS_WEBHOOK, body);
         }
     };
-    Ok(Reply::json(&reply).into())
+    Ok(reply.into())
 }
 
 /// Writes or deletes one of the webhooks; any other request reads it.
@@ -117,8 +186,8 @@ pub fn handle_webhook(
         }
         AlertRequest::WebhookDelete => return outbox::api::delete(ctx, name),
         _ => {
-            let Webhook { url, authorities, .. } = webhook.as_ref().ok_or(Error::NotFound)?;
-            return Ok(Reply::json(&json!({ "url": url, "ca_cert": authorities })).into());
+            let Webhook { url, authorities, .. } = webhook.take().ok_or(Error::NotFound)?;
+            return Ok(Reply::of(&WebhookResponse { url, ca_cert: authorities }).into());
         }
     };
     Ok(Plan { txn: settings.plan_save(ctx)?, reply })
@@ -153,24 +222,16 @@ fn ranges(rule: Rule) -> Vec<(&'static str, u64, u64)> {
     ranges
 }
 
-fn field<'t>(tuning: &'t mut Tuning, name: &str) -> &'t mut u64 {
-    match name {
-        "threshold" => &mut tuning.threshold,
-        "window" => &mut tuning.window_s,
-        "learning_time" => &mut tuning.learning_s,
-        _ => &mut tuning.repeat_s,
-    }
-}
-
-fn shown_rule(rule: Rule, tuning: &Tuning) -> Value {
-    let mut tuning = *tuning;
-    let mut shown = Map::new();
-    shown.insert("summary".to_owned(), rule.summary().into());
-    shown.insert("enabled".to_owned(), tuning.enabled.into());
-    for (name, ..) in ranges(rule) {
-        shown.insert(name.to_owned(), (*field(&mut tuning, name)).into());
-    }
-    shown.into()
+fn shown_rule(rule: Rule, tuning: &Tuning) -> RuleResponse {
+    let ranges = ranges(rule);
+    let has = |name: &str| ranges.iter().any(|(own, ..)| *own == name);
+    let numbers = RuleNumbers {
+        repeat_interval: has("repeat_interval").then_some(tuning.repeat_s),
+        threshold: has("threshold").then_some(tuning.threshold),
+        window: has("window").then_some(tuning.window_s),
+        learning_time: has("learning_time").then_some(tuning.learning_s),
+    };
+    RuleResponse { summary: rule.summary().to_owned(), enabled: tuning.enabled, numbers }
 }
 
 /// The rule as `body` has it; what it leaves out stays.
@@ -179,37 +240,39 @@ fn tuned(rule: Rule, mut tuning: Tuning, body: &Map<String, Value>) -> Result<Tu
     let known = |name: &&String| *name == "enabled" || ranges.iter().any(|(own, ..)| own == name);
     if let Some(unknown) = body.keys().find(|name| !known(name)) {
         let names: Vec<_> = std::iter::once("enabled").chain(ranges.iter().map(|(name, ..)| *name)).collect();
-        let (rule, names) = (rule.name(), names.join(", "));
+        let names = names.join(", ");
+        let rule = rule.name();
         return Err(Error::invalid(format!("{rule} has no field {unknown:?}: it has {names}")));
     }
-    tuning.enabled = fields::boolean(body, "enabled")?.unwrap_or(tuning.enabled);
+    let RuleRequest { enabled, numbers } = RuleRequest::parse(body)?;
+    tuning.enabled = enabled.unwrap_or(tuning.enabled);
     for (name, min, max) in ranges {
-        let given = match name {
-            "threshold" => {
-                fields::integer(body, name)?.map(|given| fields::not_negative(name, given)).transpose()?
-            }
-            _ => fields::seconds(body, name)?,
+        let (given, setting) = match name {
+            "threshold" => (numbers.threshold, &mut tuning.threshold),
+            "window" => (numbers.window, &mut tuning.window_s),
+            "learning_time" => (numbers.learning_time, &mut tuning.learning_s),
+            _ => (numbers.repeat_interval, &mut tuning.repeat_s),
         };
         let Some(given) = given else { continue };
         if !(min..=max).contains(&given) {
             let unit = if name == "threshold" { "" } else { " seconds" };
             return Err(Error::invalid(format!("{name} must be {min} to {max}{unit}")));
         }
-        *field(&mut tuning, name) = given;
+        *setting = given;
     }
     Ok(tuning)
 }
 
-fn shown_silence(silence: &Silence, now_ms: u64) -> Value {
-    json!({
-        "rule": silence.rule.map_or("", Rule::name),
-        "entity_id": silence.entity_id,
-        "accessor": silence.accessor,
-        "path": silence.path,
-        "comment": silence.comment,
-        "end_time": time_text(silence.ends_ms),
-        "ttl": silence.ends_ms.saturating_sub(now_ms) / 1_000,
-    })
+fn shown_silence(silence: &Silence, now_ms: u64) -> AlertSilence {
+    AlertSilence {
+        ttl: silence.ends_ms.saturating_sub(now_ms) / 1_000,
+        rule: silence.rule.map_or("", Rule::name).to_owned(),
+        accessor: silence.accessor.clone(),
+        entity_id: silence.entity_id.clone(),
+        path: silence.path.clone(),
+        comment: silence.comment.clone(),
+        end_time: time_text(silence.ends_ms),
+    }
 }
 
 fn silence(
@@ -226,27 +289,24 @@ fn silence(
         let known = KNOWN.join(", ");
         return Err(Error::invalid(format!("a silence has no field {unknown:?}: it has {known}")));
     }
-    let text = |name| fields::bounded_text(body, name, TEXT_BYTES_MAX);
-    let rule = text("rule")?;
+    let AlertSilence { ttl: ttl_s, rule, accessor, entity_id, path, comment, .. } =
+        AlertSilence::parse(body)?;
     let rule = match rule.as_str() {
         "" => None,
         name => Some(Rule::named(name).ok_or_else(|| no_rule(name))?),
     };
-    let path = text("path")?;
     let path = path.trim_start_matches('/');
     let path = if path.is_empty() { String::new() } else { api_path(path) };
-    let (entity_id, accessor) = (text("entity_id")?, text("accessor")?);
     if rule.is_none() && [&entity_id, &accessor, &path].into_iter().all(String::is_empty) {
         return Err(Error::invalid(
             "a silence needs at least one of rule, entity_id, accessor and path: else it would silence everything",
         ));
     }
-    let ttl_s = fields::seconds(body, "ttl")?.unwrap_or_default();
     if !(1..=DAYS_MAX * DAY_S).contains(&ttl_s) {
         return Err(Error::invalid(format!(
             "a silence needs a ttl of at most {DAYS_MAX} days, such as \"2h\""
         )));
     }
     let ends_ms = now_ms + ttl_s * 1_000;
-    Ok(Silence { rule, entity_id, accessor, path, comment: text("comment")?, ends_ms })
+    Ok(Silence { rule, entity_id, accessor, path, comment, ends_ms })
 }

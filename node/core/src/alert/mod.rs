@@ -17,17 +17,19 @@ mod rule;
 mod settings;
 mod usual;
 
+use conclave_api::system::{AlertDetails, ListedAlert};
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Barrier, Error, View, stored};
 use conclave_proto::peer::Activity;
+use conclave_schema::Encode as _;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 pub use self::detector::Detector;
 use self::outbox::{Message, quoted};
 pub use self::rule::{Rule, Tuning};
-pub use self::settings::{Settings, Silence, Webhook};
+pub use self::settings::{Settings, Silence, Webhook, WebhookRequest};
 
 /// The storage format since which releases know the records of alerts.
 pub const SINCE_FORMAT: u32 = 6;
@@ -100,29 +102,30 @@ impl Alert {
     /// All fields but the accessor, which can revoke a token: for destinations with more readers than the
     /// alerts API.
     pub fn described(&self) -> Map<String, Value> {
-        let mut data = Map::new();
-        for (name, value) in [
-            ("id", json!(self.id.to_string())),
-            ("rule", json!(self.rule.name())),
-            ("summary", json!(self.rule.summary())),
-            ("entity_id", json!(self.client.entity_id)),
-            ("display_name", json!(self.client.display_name)),
-            ("count", json!(self.count)),
-            ("paths", json!(self.paths)),
-            ("networks", json!(self.networks)),
-            ("request_id", json!(self.request_id)),
-            ("first_time", json!(time_text(self.first_ms))),
-            ("last_time", json!(time_text(self.last_ms))),
-        ] {
-            data.insert(name.to_owned(), value);
+        match self.details().to_json() {
+            Value::Object(members) => members,
+            _ => Map::new(),
         }
-        data
     }
 
-    fn shown(&self) -> Value {
-        let mut shown = self.described();
-        shown.insert("accessor".to_owned(), json!(self.client.accessor));
-        shown.into()
+    fn details(&self) -> AlertDetails {
+        AlertDetails {
+            id: self.id.to_string(),
+            rule: self.rule.name().to_owned(),
+            summary: self.rule.summary().to_owned(),
+            entity_id: self.client.entity_id.clone(),
+            display_name: self.client.display_name.clone(),
+            count: self.count,
+            paths: self.paths.clone(),
+            networks: self.networks.clone(),
+            request_id: self.request_id.clone(),
+            first_time: time_text(self.first_ms),
+            last_time: time_text(self.last_ms),
+        }
+    }
+
+    fn listed(&self) -> ListedAlert {
+        ListedAlert { details: self.details(), accessor: self.client.accessor.clone() }
     }
 
     pub fn message(&self) -> Message {
@@ -140,7 +143,7 @@ impl Alert {
             EVENT_TYPE,
             self.first_ms,
             &text,
-            &self.described().into(),
+            &self.details().to_json(),
         )
     }
 }

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use conclave_api::system::WebhookKey;
 use conclave_kernel::crypto::{Kind, plain_key};
-use conclave_kernel::{Barrier, Context, Error, Reply, View, fields, stored, webhook};
+use conclave_kernel::{Barrier, Context, Error, Reply, View, stored, webhook};
 use conclave_proto::log::Txn;
+use conclave_schema::Request;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use super::Client;
@@ -37,6 +39,16 @@ pub struct Settings {
     revision: u64,
 }
 
+#[derive(Request)]
+pub struct WebhookRequest {
+    /// Where messages are posted. A new webhook needs it.
+    url: Option<String>,
+    /// The CAs to trust for it, as PEM.
+    ca_cert: Option<String>,
+    /// The key that signs the requests. Default: the server makes one and returns it.
+    secret_key: Option<Zeroizing<String>>,
+}
+
 /// Where messages are posted to.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Webhook {
@@ -61,28 +73,31 @@ impl Webhook {
                 known.join(", ")
             )));
         }
-        let url = match fields::text(body, "url")? {
+        let request = WebhookRequest::parse(body)?;
+        let url = match request.url {
             Some(url) => webhook::checked_url(url.trim().to_owned())?,
             None => before.as_ref().map(|before| before.url.clone()).unwrap_or_default(),
         };
         if url.is_empty() {
             return Err(Error::invalid("url is missing: the address of the webhook"));
         }
-        let authorities = webhook::authorities(body)?;
+        let authorities = request.ca_cert.map(webhook::checked_authorities).transpose()?;
         let authorities = authorities
             .or_else(|| before.as_ref().map(|before| before.authorities.clone()))
             .unwrap_or_default();
-        let given = fields::text(body, "secret_key")?.map(Zeroizing::new);
-        let (secret_key, made) = match (given.filter(|key| !key.is_empty()), before) {
-            (Some(key), _) => {
+        let (secret_key, made) = match (request.secret_key, before) {
+            (Some(key), _) if !key.is_empty() => {
                 webhook::key_bytes(&key)?;
                 (key, false)
             }
-            (None, Some(before)) if !body.contains_key("secret_key") => (before.secret_key, false),
+            (None, Some(before)) => (before.secret_key, false),
             _ => (webhook::make_key(ctx.rng), true),
         };
-        let reply =
-            if made { Reply::json(&json!({ "secret_key": *secret_key })) } else { Reply::no_content() };
+        let reply = if made {
+            Reply::of(&WebhookKey { secret_key: secret_key.clone() })
+        } else {
+            Reply::no_content()
+        };
         Ok((Self { url, authorities, secret_key }, reply))
     }
 

@@ -37,7 +37,7 @@ pub struct Anchor {
     pub noted_ms: u64,
     /// As in [`LogHead`].
     #[serde(default)]
-    opening: u64,
+    pub opening: u64,
 }
 
 /// All noted heads, the oldest first, and the revision of their record.

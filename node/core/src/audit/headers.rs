@@ -7,8 +7,9 @@
 use std::collections::BTreeMap;
 
 use conclave_kernel::crypto::{Kind, plain_key};
-use conclave_kernel::{Barrier, Context, Error, Plan, Reply, View, fields, stored};
+use conclave_kernel::{Barrier, Context, Error, Plan, Reply, View, stored};
 use conclave_proto::log::Txn;
+use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -35,14 +36,20 @@ pub enum HeaderRequest {
 }
 
 /// How a header is recorded.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Request, Response)]
+#[api(ignored = "header")]
 pub struct HeaderSettings {
-    /// As a keyed hash and not in clear.
+    /// Record a hash instead of the header's value.
     pub hmac: bool,
 }
 
 /// The headers that are recorded, by their names in lower case.
 pub type AuditedHeaders = BTreeMap<String, HeaderSettings>;
+
+#[derive(Response)]
+pub struct HeaderList {
+    headers: AuditedHeaders,
+}
 
 /// A header of a request that is recorded.
 pub struct AuditedHeader<'a> {
@@ -73,17 +80,17 @@ pub fn handle_headers(
     let mut headers = audited_headers(ctx.view, ctx.barrier)?;
     let name = named.to_ascii_lowercase();
     match request {
-        HeaderRequest::List => return Ok(Reply::json(&json!({ "headers": headers })).into()),
+        HeaderRequest::List => return Ok(Reply::of(&HeaderList { headers }).into()),
         HeaderRequest::Read => {
-            let telling =
+            let settings =
                 headers.get(&name).ok_or_else(|| Error::invalid("Could not find header in config"))?;
             // Spelled as in the request.
-            return Ok(Reply::json(&json!({ named: telling })).into());
+            return Ok(Reply::of(&AuditedHeaders::from([(named.to_owned(), *settings)])).into());
         }
         HeaderRequest::Write => {
-            let telling = HeaderSettings { hmac: fields::boolean(body, "hmac")?.unwrap_or(false) };
-            check(&name, telling)?;
-            headers.insert(name, telling);
+            let settings = HeaderSettings::parse(body)?;
+            check(&name, settings)?;
+            headers.insert(name, settings);
             if headers.len() > HEADERS_MAX {
                 return Err(Error::invalid(format!(
                     "at most {HEADERS_MAX} headers can be recorded in the audit log"
@@ -99,13 +106,13 @@ pub fn handle_headers(
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-fn check(name: &str, telling: HeaderSettings) -> Result<(), Error> {
+fn check(name: &str, settings: HeaderSettings) -> Result<(), Error> {
     // RFC 9110, 5.6.2.
     let is_token = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
     if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.bytes().all(is_token) {
         return Err(Error::invalid("this is not a valid name of an HTTP header"));
     }
-    if SECRET.contains(&name) && !telling.hmac {
+    if SECRET.contains(&name) && !settings.hmac {
         return Err(Error::invalid(format!(
             "the header {name:?} contains secrets: it can only be recorded with hmac=true"
         )));

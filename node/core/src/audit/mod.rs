@@ -29,7 +29,7 @@ pub use anchors::{Anchor, LogHead, anchors, plan_anchors};
 pub use caller::Caller;
 pub use chain::{Chain, HASH_BYTES, Head, newest};
 pub use hash::Salt;
-pub use headers::{AuditedHeader, AuditedHeaders, HeaderRequest, handle_headers};
+pub use headers::{AuditedHeader, AuditedHeaders, HeaderList, HeaderRequest, HeaderSettings, handle_headers};
 pub use json::members;
 pub use memory::Memory;
 pub use path::without_tokens;

@@ -3,9 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use conclave_api::system::AuditDeviceRequest;
 use conclave_kernel::crypto::{Kind, plain_key};
-use conclave_kernel::{Barrier, Context, Error, View, fields, stored};
+use conclave_kernel::{Barrier, Context, Error, View, stored};
 use conclave_proto::log::Txn;
+use conclave_schema::lenient;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -55,21 +57,20 @@ impl Enabled {
         if let Some(unknown) = body.keys().find(|field| !KNOWN.contains(&field.as_str())) {
             return Err(Error::invalid(format!("the field {unknown:?} is not supported for audit devices")));
         }
-        // In Vault it keeps a device from other clusters, not from other nodes.
-        fields::boolean(body, "local")?;
-        let r#type = fields::text(body, "type")?.filter(|text| !text.is_empty());
-        let r#type = r#type.ok_or_else(|| Error::invalid("the type of the audit device is missing"))?;
+        let AuditDeviceRequest { r#type, options: given, description, .. } = AuditDeviceRequest::parse(body)?;
+        if r#type.is_empty() {
+            return Err(Error::invalid("the type of the audit device is missing"));
+        }
         let mut options = BTreeMap::new();
-        for (option, value) in fields::object(body, "options")?.into_iter().flatten() {
+        for (option, value) in given.into_iter().flatten() {
             let text = match value {
                 // Such as headers: kept as text, as others send it.
                 value @ (Value::Bool(_) | Value::Object(_)) => value.to_string(),
-                value => fields::text_of(value)
+                value => lenient::text_of(value)
                     .ok_or_else(|| Error::invalid(format!("the option {option:?} must be text")))?,
             };
             options.insert(option.clone(), text);
         }
-        let description = fields::text(body, "description")?.unwrap_or_default();
         let texts = options.iter().flat_map(|(option, value)| [option, value]).chain([&description, &r#type]);
         if options.len() > OPTIONS_MAX || texts.into_iter().any(|text| text.len() > TEXT_BYTES_MAX) {
             return Err(Error::invalid("the audit device has too many options, or too long ones"));

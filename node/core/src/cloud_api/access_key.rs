@@ -9,18 +9,18 @@ use std::sync::Arc;
 use conclave_access::identity::{self, ResolvedEntity};
 use conclave_access::policy::{self, name};
 use conclave_access::token::{self, Identified, StoredToken, TokenEntry, mount_root, role};
+use conclave_api::system::{AccessKeyInfo, AccessKeyRequest, AccessKeyToken, NewAccessKey};
 use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::credential::Maker;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::time::time_text;
-use conclave_kernel::{
-    Barrier, Context, Error, MountTable, Plan, Reply, View, base62, fields, restore, stored,
-};
+use conclave_kernel::{Barrier, Context, Error, MountTable, Plan, Reply, View, base62, restore, stored};
 use conclave_keys::jose;
 use conclave_proto::log::Txn;
+use conclave_schema::list::KeysWithInfo;
 use rand::CryptoRng;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 /// AWS begins the ids of long-term keys so, and scanners for leaked keys look for it.
@@ -28,8 +28,6 @@ const ID_PREFIX: &str = "AKIA";
 const ID_RANDOM_CHARACTERS: usize = 16;
 const ID_ALPHABET: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
 pub(super) const SECRET_CHARACTERS: usize = 40;
-const DESCRIPTION_BYTES_MAX: usize = 256;
-const PUBLIC_KEY_BYTES_MAX: usize = 4 * 1024;
 const POLICIES_MAX: usize = 256;
 const LISTED_MAX: usize = 100_000;
 /// A century, so that no sum of times overflows.
@@ -71,15 +69,16 @@ impl AccessKey {
     }
 
     /// All but the secret.
-    fn describe(&self, ctx: &Context<'_>) -> Result<Value, Error> {
-        let mut described = json!({
-            "access_key_id": self.id,
-            "type": if matches!(self.credential, Credential::Secret(_)) { "aws" } else { "gcp" },
-            "description": self.description,
-            "created_by": (!self.maker.is_unknown()).then_some(&self.maker.name),
+    fn describe(&self, ctx: &Context<'_>) -> Result<AccessKeyInfo, Error> {
+        let described = AccessKeyInfo {
+            access_key_id: self.id.clone(),
+            r#type: if matches!(self.credential, Credential::Secret(_)) { "aws" } else { "gcp" }.to_owned(),
+            description: self.description.clone(),
+            created_by: (!self.maker.is_unknown()).then(|| self.maker.name.clone()),
             // Its token was revoked by its accessor, or with its owner.
-            "status": "revoked",
-        });
+            status: "revoked".to_owned(),
+            token: None,
+        };
         let Some(StoredToken { entry, expires_at_ms, .. }) = self.stored_token(ctx)? else {
             return Ok(described);
         };
@@ -89,15 +88,17 @@ impl AccessKey {
         };
         let works = entry.entity_id.is_empty()
             || owner.as_ref().is_some_and(|entity| !entity.disabled && entity.admits(entry.created_ms));
-        described["status"] = if works { "active" } else { "disabled" }.into();
-        described["entity_id"] = entry.entity_id.as_str().into();
-        described["entity_name"] = owner.map(|entity| entity.name).unwrap_or_default().into();
-        described["role"] = entry.role.as_str().into();
-        described["policies"] = json!(entry.policies);
-        described["token_accessor"] = entry.accessor.as_str().into();
-        described["creation_time"] = time_text(entry.created_ms).into();
-        described["expire_time"] = (expires_at_ms > 0).then(|| time_text(expires_at_ms)).into();
-        Ok(described)
+        let status = if works { "active" } else { "disabled" };
+        let token = AccessKeyToken {
+            entity_id: entry.entity_id.clone(),
+            entity_name: owner.map(|entity| entity.name).unwrap_or_default(),
+            role: entry.role.clone(),
+            policies: entry.policies.clone(),
+            token_accessor: entry.accessor.clone(),
+            creation_time: time_text(entry.created_ms),
+            expire_time: (expires_at_ms > 0).then(|| time_text(expires_at_ms)),
+        };
+        Ok(AccessKeyInfo { status: status.to_owned(), token: Some(token), ..described })
     }
 }
 
@@ -119,18 +120,19 @@ pub(super) fn create(
     mounts: &MountTable,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    let credential = match fields::bounded_text(body, "public_key", PUBLIC_KEY_BYTES_MAX)? {
-        pem if pem.is_empty() => Credential::Secret(base62::random(SECRET_CHARACTERS, ctx.rng).into()),
-        pem => match jose::Key::of_pem(&pem) {
-            Ok(_) => Credential::PublicKey(pem),
+    let request = AccessKeyRequest::parse(body)?;
+    let credential = match request.public_key.as_str() {
+        "" => Credential::Secret(base62::random(SECRET_CHARACTERS, ctx.rng).into()),
+        pem => match jose::Key::of_pem(pem) {
+            Ok(_) => Credential::PublicKey(pem.to_owned()),
             Err(why) => return Err(Error::invalid(format!("public_key is not a public key in PEM: {why}"))),
         },
     };
-    let description = fields::bounded_text(body, "description", DESCRIPTION_BYTES_MAX)?;
-    let (id, mut txn) = (new_id(ID_PREFIX, ctx.rng), Txn::default());
-    let owns_token = fields::boolean(body, "use_own_token")? != Some(true);
+    let id = new_id(ID_PREFIX, ctx.rng);
+    let mut txn = Txn::default();
+    let owns_token = !request.use_own_token;
     let (token, entry, ends_ms) = if owns_token {
-        let mut entry = token_entry(ctx, &mut txn, mounts, body)?;
+        let mut entry = token_entry(ctx, &mut txn, mounts, &request)?;
         check_root(&entry, caller)?;
         entry.maker = caller.maker().through(&id);
         entry.display_name = format!("{}{id}", conclave_access::token::live::ACCESS_KEY_PREFIX);
@@ -141,25 +143,31 @@ pub(super) fn create(
     } else {
         (callers_token.to_owned(), TokenEntry::clone(&caller.entry), caller.expires_at_ms)
     };
-    let key =
-        AccessKey { id, credential, token: token.into(), owns_token, description, maker: caller.maker() };
+    let key = AccessKey {
+        id,
+        credential,
+        token: token.into(),
+        owns_token,
+        description: request.description,
+        maker: caller.maker(),
+    };
     let at = record_key(ctx.barrier, &key.id);
     txn.require(at.clone(), 0);
     stored::put(ctx, &mut txn, &at, &key.id, &key, ends_ms)?;
 
-    let mut data = json!({
-        "access_key_id": key.id,
-        "region": CloudApis::load(ctx.view, ctx.barrier)?.value.aws_region,
-        "entity_id": entry.entity_id,
-        "role": entry.role,
-        "policies": entry.policies,
-        "token_accessor": entry.accessor,
-        "expire_time": (ends_ms > 0).then(|| time_text(ends_ms)),
+    let mut reply = Reply::of(&NewAccessKey {
+        access_key_id: key.id,
+        secret_access_key: match key.credential {
+            Credential::Secret(secret) => Some(secret),
+            Credential::PublicKey(_) => None,
+        },
+        region: CloudApis::load(ctx.view, ctx.barrier)?.value.aws_region.clone(),
+        entity_id: entry.entity_id,
+        role: entry.role,
+        policies: entry.policies.clone(),
+        token_accessor: entry.accessor,
+        expire_time: (ends_ms > 0).then(|| time_text(ends_ms)),
     });
-    if let Credential::Secret(secret) = &key.credential {
-        data["secret_access_key"] = secret.as_str().into();
-    }
-    let mut reply = Reply::json(&data);
     for policy in &entry.policies {
         if policy::store::text(ctx.view, ctx.barrier, ctx.now_ms, policy)?.is_none() {
             reply.warnings.push(format!("Policy {policy:?} does not exist"));
@@ -185,18 +193,18 @@ fn token_entry(
     ctx: &Context<'_>,
     txn: &mut Txn,
     mounts: &MountTable,
-    body: &Map<String, Value>,
+    request: &AccessKeyRequest,
 ) -> Result<TokenEntry, Error> {
-    let named = |field| Ok::<_, Error>(fields::text(body, field)?.filter(|name| !name.is_empty()));
-    let (owner, role_name) = (named("entity")?, named("role")?);
-    let asked = fields::texts(body, "policies")?.unwrap_or_default();
+    let owner = Some(&request.entity).filter(|name| !name.is_empty());
+    let role_name = Some(&request.role).filter(|name| !name.is_empty());
+    let asked = &request.policies;
     if owner.is_none() && role_name.is_none() && asked.is_empty() {
         return Err(Error::invalid("say whose rights the key has: set entity, role or policies"));
     }
     if asked.len() > POLICIES_MAX {
         return Err(Error::invalid(format!("a key has at most {POLICIES_MAX} policies")));
     }
-    let ttl_s = fields::seconds(body, "ttl")?.unwrap_or_default();
+    let ttl_s = request.ttl.get()?;
     if ttl_s > TTL_S_MAX {
         return Err(Error::invalid(format!("ttl must not be longer than {TTL_S_MAX} s")));
     }
@@ -204,12 +212,12 @@ fn token_entry(
         asked.iter().map(|policy| name::normalised(policy.trim())).collect::<Result<_, _>>()?;
     let mut entry = TokenEntry::new(String::new(), Vec::new(), PATH, ctx.now_ms);
     entry.ttl_ms = ttl_s * 1_000;
-    entry.bound_cidrs = fields::networks(body, "bound_cidrs")?.unwrap_or_default();
+    entry.bound_cidrs = request.networks()?;
     match role_name {
         Some(_) if !policies.is_empty() || !entry.bound_cidrs.is_empty() => {
             return Err(Error::invalid("a role gives the key its policies and bound_cidrs: leave these out"));
         }
-        Some(role_name) => policies = apply_role(ctx, txn, &role_name, &mut entry)?,
+        Some(role_name) => policies = apply_role(ctx, txn, role_name, &mut entry)?,
         None => drop(policies.insert(name::DEFAULT.to_owned())),
     }
     if let Some(policy) = policies.iter().find(|policy| !name::is_assignable(policy)) {
@@ -219,7 +227,7 @@ fn token_entry(
         Some(root) => vec![root],
         None => policies.into_iter().collect(),
     };
-    let owner = owner.map(|owner| find_owner(ctx, mounts, &owner)).transpose()?;
+    let owner = owner.map(|owner| find_owner(ctx, mounts, owner)).transpose()?;
     token::check_rules(ctx, &entry.policies, owner.as_ref().map_or(&[], |owner| &owner.policies))?;
     if let Some(owner) = owner {
         entry.entity_id = owner.entity.id;
@@ -285,7 +293,7 @@ pub(super) fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
     if described.is_empty() {
         return Err(Error::NotFound);
     }
-    Ok(Reply::json(&json!({ "keys": described.keys().collect::<Vec<_>>(), "key_info": described })).into())
+    Ok(Reply::of(&KeysWithInfo::from_iter(described)).into())
 }
 
 fn find(ctx: &Context<'_>, id: &str) -> Result<AccessKey, Error> {
@@ -294,7 +302,7 @@ fn find(ctx: &Context<'_>, id: &str) -> Result<AccessKey, Error> {
 }
 
 pub(super) fn read(ctx: &Context<'_>, id: &str) -> Result<Plan, Error> {
-    Ok(Reply::json(&find(ctx, id)?.describe(ctx)?).into())
+    Ok(Reply::of(&find(ctx, id)?.describe(ctx)?).into())
 }
 
 /// An unknown id is an error: after a typing error, the operator must not believe that a leaked key is dead.

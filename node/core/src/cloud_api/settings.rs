@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::mount::with_slash;
-use conclave_kernel::{Context, Error, MountTable, Plan, Reply, fields, stored};
+use conclave_kernel::{Context, Error, MountTable, Plan, Reply, stored};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value};
@@ -16,7 +16,7 @@ const REGION_BYTES_MAX: usize = 32;
 const PATH: &str = "cloud-apis";
 
 pub(super) fn read(ctx: &Context<'_>) -> Result<Plan, Error> {
-    Ok(Reply::json(&CloudApis::load(ctx.view, ctx.barrier)?.value).into())
+    Ok(Reply::of(&*CloudApis::load(ctx.view, ctx.barrier)?.value).into())
 }
 
 /// Fields that the request leaves out keep their values.
@@ -26,8 +26,9 @@ pub(super) fn write(
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
     let current = CloudApis::load(ctx.view, ctx.barrier)?;
-    let settings = checked(fields::merged(&*current.value, body)?)?;
-    let (key, mut txn) = (CloudApis::record_key(), Txn::default());
+    let settings = checked(CloudApis::clone(&current.value).updated(body)?)?;
+    let key = CloudApis::record_key();
+    let mut txn = Txn::default();
     txn.require(key.clone(), current.revision);
     stored::put(ctx, &mut txn, &key, PATH, &settings, 0)?;
     // Not an error: the mount may be enabled next.
@@ -97,7 +98,7 @@ mod tests {
     use super::*;
 
     fn parse(body: &Value) -> Result<CloudApis, Error> {
-        checked(fields::merged(&CloudApis::default(), body.as_object().unwrap())?)
+        checked(CloudApis::parse(body.as_object().unwrap())?)
     }
 
     #[test]

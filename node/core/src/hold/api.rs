@@ -2,13 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use conclave_api::system::{Activation, HoldBacklog, HoldDetails, HoldResponse, HoldStatus};
 use conclave_kernel::backend::Engines;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::hold::{Hold, Scope};
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, MountTable, Plan, Reply, fields};
+use conclave_kernel::{Context, Error, MountTable, Plan, Reply};
 use conclave_proto::log::Txn;
-use serde_json::{Map, Value, json};
+use conclave_schema::Request;
+use serde_json::{Map, Value};
 
 const REASON_BYTES_MAX: usize = 256;
 
@@ -22,6 +24,16 @@ pub enum HoldRequest {
     Activate,
 }
 
+#[derive(Request)]
+pub struct HoldMountsRequest {
+    /// The mounts to hold, in addition to those that are held.
+    #[api(required)]
+    mounts: Vec<String>,
+    /// A note for the operator who finds the hold.
+    #[api(bytes_max = REASON_BYTES_MAX)]
+    reason: String,
+}
+
 /// # Errors
 /// [`Error::Invalid`]: no mount is named, or one that does not exist. [`Error::Corrupt`], [`Error::View`].
 pub fn handle(
@@ -32,28 +44,30 @@ pub fn handle(
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
     let hold = Hold::load(ctx.view, ctx.barrier)?;
-    let (key, mut txn) = (plain_key(Kind::Hold), Txn::default());
+    let key = plain_key(Kind::Hold);
+    let mut txn = Txn::default();
     match (request, hold) {
         (HoldRequest::Write, _) => {
-            let mounts = named_mounts(table, body)?;
-            let reason = fields::bounded_text(body, "reason", REASON_BYTES_MAX)?;
+            let HoldMountsRequest { mounts, reason } = HoldMountsRequest::parse(body)?;
+            let mounts = named_mounts(table, &mounts)?;
             Hold::add(ctx, &mut txn, mounts, reason)?;
             Ok(Plan { txn, reply: Reply::no_content() })
         }
-        (_, None) => Ok(Reply::json(&json!({ "held": false })).into()),
-        (HoldRequest::Read, Some(hold)) => Ok(Reply::json(&describe(ctx, engines, table, &hold)?).into()),
+        (_, None) => Ok(Reply::of(&HoldResponse { held: false, hold: None }).into()),
+        (HoldRequest::Read, Some(hold)) => Ok(Reply::of(&describe(ctx, engines, table, &hold)?).into()),
         (HoldRequest::Activate, Some(hold)) => {
             txn.require(key.clone(), hold.revision);
             txn.delete(key);
-            let ended = json!({ "held": false, "ended": describe(ctx, engines, table, &hold)? });
-            Ok(Plan { txn, reply: Reply::json(&ended) })
+            let ended = Activation { held: false, ended: Some(describe(ctx, engines, table, &hold)?) };
+            Ok(Plan { txn, reply: Reply::of(&ended) })
         }
     }
 }
 
-fn named_mounts(table: &MountTable, body: &Map<String, Value>) -> Result<BTreeSet<String>, Error> {
-    let paths = fields::texts(body, "mounts")?.filter(|paths| !paths.is_empty());
-    let paths = paths.ok_or_else(|| Error::invalid("'mounts' must name the mounts whose rotations wait"))?;
+fn named_mounts(table: &MountTable, paths: &[String]) -> Result<BTreeSet<String>, Error> {
+    if paths.is_empty() {
+        return Err(Error::invalid("'mounts' must name the mounts whose rotations wait"));
+    }
     let uuid_of = |path: &String| {
         let mount = table.find(&format!("{}/", path.trim_matches('/')));
         let missing = || Error::invalid(format!("nothing is mounted at {path:?}"));
@@ -62,25 +76,33 @@ fn named_mounts(table: &MountTable, body: &Map<String, Value>) -> Result<BTreeSe
     paths.iter().map(uuid_of).collect()
 }
 
-fn describe(ctx: &Context<'_>, engines: Engines, table: &MountTable, hold: &Hold) -> Result<Value, Error> {
+pub fn status(hold: &Hold) -> HoldStatus {
+    HoldStatus {
+        scope: hold.scope.name().to_owned(),
+        since: time_text(hold.since_ms),
+        promoted: hold.is_promotion,
+    }
+}
+
+fn describe(
+    ctx: &Context<'_>,
+    engines: Engines,
+    table: &MountTable,
+    hold: &Hold,
+) -> Result<HoldResponse, Error> {
     let backlog = super::backlog(hold, ctx, engines)?;
-    let mut described = json!({
-        "held": true,
-        "scope": hold.scope.name(),
-        "since": time_text(hold.since_ms),
-        "reason": hold.reason,
-        "waiting": {
-            "revocations": backlog.revocations,
-            "rotations": backlog.rotations,
-            "more": backlog.is_partial,
-        },
-    });
-    if hold.is_promotion {
-        described["promoted"] = true.into();
-    }
-    if let Scope::Mounts(held) = &hold.scope {
-        let held = table.iter().filter(|mount| held.contains(mount.uuid()));
-        described["mounts"] = held.map(|mount| mount.path()).collect();
-    }
-    Ok(described)
+    let waiting = HoldBacklog {
+        revocations: backlog.revocations,
+        rotations: backlog.rotations,
+        more: backlog.is_partial,
+    };
+    let mounts = match &hold.scope {
+        Scope::Cluster => None,
+        Scope::Mounts(uuids) => {
+            let held = table.iter().filter(|mount| uuids.contains(mount.uuid()));
+            Some(held.map(|mount| mount.path().to_owned()).collect())
+        }
+    };
+    let details = HoldDetails { status: status(hold), reason: hold.reason.clone(), waiting, mounts };
+    Ok(HoldResponse { held: true, hold: Some(details) })
 }

@@ -1,6 +1,9 @@
 //! `sys/leases`: looks up, lists, counts and revokes leases, with OpenBao's answers.
 
+use std::collections::BTreeMap;
+
 use conclave_access::token::{self, StoredToken, plan_revoke, tidy};
+use conclave_api::system::{LeaseIdRequest, LeaseIncrementRequest, LeaseInfo, LeaseRevokeRequest};
 use conclave_kernel::backend::Engines;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_change::ChangeResult;
@@ -13,7 +16,8 @@ use conclave_kernel::{Context, Error, Mount, MountTable, Plan, PlanOutcome, Quer
 use conclave_proto::duration;
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
-use serde_json::{Map, Value, json};
+use conclave_schema::{Request, Response};
+use serde_json::{Map, Value};
 
 use super::{expiry, failing, revoke};
 
@@ -37,6 +41,53 @@ pub enum LeaseRequest {
     Tidy,
 }
 
+#[derive(Request)]
+pub struct LeaseInPathRequest {
+    /// The ID of the lease. Default: the one in the path.
+    lease_id: String,
+}
+
+#[derive(Request)]
+pub struct CountQuery {
+    /// The leases to count.
+    #[api(required, choice = "all irrevocable")]
+    r#type: String,
+}
+
+#[derive(Response)]
+pub struct LeaseCounts {
+    /// By the accessor of the mount.
+    counts: BTreeMap<String, u64>,
+    lease_count: u64,
+}
+
+#[derive(Request)]
+pub struct IrrevocableQuery {
+    /// The leases to list.
+    #[api(required, choice = "irrevocable")]
+    r#type: String,
+    /// List at most this many. Default: all.
+    ///
+    /// It is text, since OpenBao also takes `none`.
+    #[api(kind = Integer)]
+    limit: Option<String>,
+}
+
+#[derive(Response)]
+pub struct IrrevocableLeases {
+    /// With those beyond the limit.
+    lease_count: usize,
+    leases: Vec<IrrevocableLease>,
+}
+
+#[derive(Response)]
+struct IrrevocableLease {
+    lease_id: String,
+    /// The accessor of its mount. Null if that is gone.
+    mount_id: Option<String>,
+    error: String,
+}
+
 /// Plans a request that policies have allowed. `request.path` is the lease or the prefix in the path.
 pub fn handle(
     ctx: &mut Context<'_>,
@@ -52,9 +103,11 @@ pub fn handle(
         R::List => list(ctx, captured, query),
         R::Renew => {
             let id = named(captured, body)?;
+            let increment_s = LeaseIncrementRequest::parse(body)?.increment.get()?.unwrap_or_default();
+            let increment_s = u64::try_from(increment_s).unwrap_or_default();
             return match secret::find(ctx.view, ctx.barrier, &id)? {
-                Some(found) => renew(ctx, engines, table, found, body, changed),
-                None => Err(renewal_refusal(ctx, &id, body)?),
+                Some(found) => renew(ctx, engines, table, found, increment_s, changed),
+                None => Err(renewal_refusal(ctx, &id)?),
             };
         }
         R::Revoke => {
@@ -83,7 +136,7 @@ pub fn handle(
 /// # Errors
 /// [`Error::Invalid`]: the field is no boolean.
 pub fn waits(body: &Map<String, Value>) -> Result<bool, Error> {
-    Ok(fields::boolean(body, "sync")?.unwrap_or(true))
+    Ok(LeaseRevokeRequest::parse(body)?.sync)
 }
 
 /// Makes the lease of a secret last longer: for `increment`, or as long as at first, and never beyond its limit.
@@ -92,11 +145,9 @@ fn renew(
     engines: Engines,
     table: &MountTable,
     mut found: secret::StoredLease,
-    body: &Map<String, Value>,
+    increment_s: u64,
     changed: Option<&ChangeResult>,
 ) -> Result<PlanOutcome, Error> {
-    let increment_s =
-        u64::try_from(fields::duration_s(body, "increment")?.unwrap_or_default()).unwrap_or_default();
     let lease = &found.lease;
     let mount = table.iter().find(|mount| mount.uuid() == lease.mount_uuid).ok_or_else(not_found)?;
     if lease.state != secret::State::Active || lease.expires_ms <= ctx.now_ms {
@@ -139,7 +190,8 @@ fn renew(
     expiry::prolong(ctx, &mut txn, &mut found, expires_ms)?;
     let mut reply = Reply { lease: found.terms(ctx.now_ms), ..Reply::empty(200) };
     if asked_ms > latest_ms {
-        let (asked, left) = (duration::format_s(asked_s as i64), (latest_ms - ctx.now_ms) / MS_PER_S);
+        let asked = duration::format_s(asked_s as i64);
+        let left = (latest_ms - ctx.now_ms) / MS_PER_S;
         reply.warnings.push(format!(
             "TTL of {asked:?} exceeded the effective max_ttl of {:?}; TTL value is capped accordingly",
             duration::format_s(left as i64)
@@ -192,40 +244,41 @@ fn revoke_secret(
 
 fn lookup(ctx: &Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
     let id = named("", body)?;
-    if let Some(found) = secret::find(ctx.view, ctx.barrier, &id)? {
-        return Ok(lookup_secret(ctx, &found, body));
-    }
-    let found = find(ctx, &id)?.ok_or_else(|| Error::invalid("invalid lease"))?;
-    let entry = &found.entry;
-    let time = |ms: u64| if ms > 0 { time_text(ms).into() } else { Value::Null };
-    let left_ms = found.expires_at_ms.saturating_sub(ctx.now_ms);
-    let path: Vec<&str> = record::segments(&entry.path).collect();
-    let data = json!({
-        "id": id,
-        "issue_time": time_text(entry.created_ms),
-        "expire_time": time(found.expires_at_ms),
-        "last_renewal": time(entry.renewed_ms),
-        "path": path.join("/"),
-        "renewable": entry.renewable && found.expires_at_ms > 0,
-        "ttl": left_ms / MS_PER_S,
-    });
+    let lease = match secret::find(ctx.view, ctx.barrier, &id)? {
+        Some(found) => describe_secret(ctx, &found),
+        None => describe_token(ctx, id)?,
+    };
     let warnings = fields::unknown_warning(body.keys().map(String::as_str), &["lease_id"]);
-    Ok(Reply { warnings, ..Reply::json(&data) }.into())
+    Ok(Reply { warnings, ..Reply::of(&lease) }.into())
 }
 
-fn lookup_secret(ctx: &Context<'_>, found: &secret::StoredLease, body: &Map<String, Value>) -> Plan {
-    let (id, lease) = (&found.id, &found.lease);
-    let data = json!({
-        "id": id,
-        "issue_time": time_text(lease.issued_ms),
-        "expire_time": time_text(lease.expires_ms),
-        "last_renewal": if lease.renewed_ms > 0 { time_text(lease.renewed_ms).into() } else { Value::Null },
-        "path": id.rsplit_once('/').map_or("", |(path, _)| path),
-        "renewable": lease.renewable && lease.state == secret::State::Active,
-        "ttl": lease.expires_ms.saturating_sub(ctx.now_ms) / MS_PER_S,
-    });
-    let warnings = fields::unknown_warning(body.keys().map(String::as_str), &["lease_id"]);
-    Reply { warnings, ..Reply::json(&data) }.into()
+fn describe_token(ctx: &Context<'_>, id: String) -> Result<LeaseInfo, Error> {
+    let found = find(ctx, &id)?.ok_or_else(|| Error::invalid("invalid lease"))?;
+    let entry = &found.entry;
+    let time = |ms: u64| (ms > 0).then(|| time_text(ms));
+    let path: Vec<&str> = record::segments(&entry.path).collect();
+    Ok(LeaseInfo {
+        id,
+        issue_time: time_text(entry.created_ms),
+        expire_time: time(found.expires_at_ms),
+        last_renewal: time(entry.renewed_ms),
+        path: path.join("/"),
+        renewable: entry.renewable && found.expires_at_ms > 0,
+        ttl: (found.expires_at_ms.saturating_sub(ctx.now_ms) / MS_PER_S) as i64,
+    })
+}
+
+fn describe_secret(ctx: &Context<'_>, found: &secret::StoredLease) -> LeaseInfo {
+    let lease = &found.lease;
+    LeaseInfo {
+        id: found.id.clone(),
+        issue_time: time_text(lease.issued_ms),
+        expire_time: Some(time_text(lease.expires_ms)),
+        last_renewal: (lease.renewed_ms > 0).then(|| time_text(lease.renewed_ms)),
+        path: found.id.rsplit_once('/').map_or("", |(path, _)| path).to_owned(),
+        renewable: lease.renewable && lease.state == secret::State::Active,
+        ttl: (lease.expires_ms.saturating_sub(ctx.now_ms) / MS_PER_S) as i64,
+    }
 }
 
 fn list(ctx: &Context<'_>, prefix: &str, query: &Query) -> Result<Plan, Error> {
@@ -240,8 +293,7 @@ fn list(ctx: &Context<'_>, prefix: &str, query: &Query) -> Result<Plan, Error> {
 }
 
 /// Why this lease cannot be renewed here: tokens are renewed through `auth/token/renew`.
-fn renewal_refusal(ctx: &Context<'_>, id: &str, body: &Map<String, Value>) -> Result<Error, Error> {
-    fields::duration_s(body, "increment")?;
+fn renewal_refusal(ctx: &Context<'_>, id: &str) -> Result<Error, Error> {
     Ok(Error::invalid(match find(ctx, id)? {
         None => "lease not found",
         Some(found) if found.expires_at_ms == 0 || !found.entry.renewable => "lease is not renewable",
@@ -281,28 +333,28 @@ fn revoke_prefix(ctx: &mut Context<'_>, prefix: &str, waits: bool, force: bool) 
 
 /// `type=irrevocable` as OpenBao has it; `type=all` counts all, by the accessors of their mounts.
 fn count(ctx: &Context<'_>, table: &MountTable, query: &Query) -> Result<Plan, Error> {
-    let (counts, total) = match query.first("type").map(str::to_ascii_lowercase).as_deref() {
-        Some("irrevocable") => {
+    let query = CountQuery::parse(&query.first_fields())?;
+    let (counts, lease_count) = match query.r#type.to_ascii_lowercase().as_str() {
+        "irrevocable" => {
             let leases = revoke::irrevocable(ctx.view, ctx.barrier)?;
-            let mut counts = Map::new();
+            let mut counts = BTreeMap::new();
             for accessor in leases.iter().filter_map(|lease| accessor_of(table, &lease.id)) {
-                let before = counts.get(accessor).and_then(Value::as_u64).unwrap_or_default();
-                counts.insert(accessor.to_owned(), (before + 1).into());
+                *counts.entry(accessor.to_owned()).or_default() += 1;
             }
             (counts, leases.len() as u64)
         }
-        Some("all") => (counts(ctx, table)?, record::count(ctx.view, ctx.barrier, "")?.unwrap_or_default()),
+        "all" => (counts(ctx, table)?, record::count(ctx.view, ctx.barrier, "")?.unwrap_or_default()),
         _ => return Err(Error::NotFound),
     };
-    Ok(Reply::json(&json!({ "counts": counts, "lease_count": total })).into())
+    Ok(Reply::of(&LeaseCounts { counts, lease_count }).into())
 }
 
-fn counts(ctx: &Context<'_>, table: &MountTable) -> Result<Map<String, Value>, Error> {
-    let mut counts = Map::new();
+fn counts(ctx: &Context<'_>, table: &MountTable) -> Result<BTreeMap<String, u64>, Error> {
+    let mut counts = BTreeMap::new();
     for mount in table.iter_shown() {
         let count = record::count(ctx.view, ctx.barrier, mount.path())?;
         if let Some(count) = count.filter(|count| *count > 0) {
-            counts.insert(mount.accessor().to_owned(), count.into());
+            counts.insert(mount.accessor().to_owned(), count);
         }
     }
     Ok(counts)
@@ -314,29 +366,37 @@ fn accessor_of<'t>(table: &'t MountTable, id: &str) -> Option<&'t str> {
 
 /// Lists the leases that could not be revoked at the last attempt.
 fn irrevocable(ctx: &Context<'_>, table: &MountTable, query: &Query) -> Result<Plan, Error> {
-    if query.first("type").is_none_or(|kind| !kind.eq_ignore_ascii_case("irrevocable")) {
+    let query = IrrevocableQuery::parse(&query.first_fields())?;
+    if !query.r#type.eq_ignore_ascii_case("irrevocable") {
         return Err(Error::NotFound);
     }
-    let limit = query.first("limit").filter(|limit| !limit.is_empty() && !limit.eq_ignore_ascii_case("none"));
+    let limit = query.limit.filter(|limit| !limit.is_empty() && !limit.eq_ignore_ascii_case("none"));
     let limit = limit.map_or(Some(usize::MAX), |limit| limit.parse().ok().filter(|limit| *limit > 0));
     let limit = limit.ok_or_else(|| Error::invalid("limit must be 'none' or a positive integer"))?;
     let leases = revoke::irrevocable(ctx.view, ctx.barrier)?;
-    let shown = |revoke::Irrevocable { id, error }: &revoke::Irrevocable| json!({ "lease_id": id, "mount_id": accessor_of(table, id), "error": error });
-    let shown: Vec<Value> = leases.iter().take(limit).map(shown).collect();
-    Ok(Reply::json(&json!({ "lease_count": leases.len(), "leases": shown })).into())
+    let lease_count = leases.len();
+    let describe = |revoke::Irrevocable { id, error }| IrrevocableLease {
+        mount_id: accessor_of(table, &id).map(str::to_owned),
+        lease_id: id,
+        error,
+    };
+    let leases = leases.into_iter().take(limit).map(describe).collect();
+    Ok(Reply::of(&IrrevocableLeases { lease_count, leases }).into())
 }
 
 /// The id in the body or in the path.
 fn named(captured: &str, body: &Map<String, Value>) -> Result<String, Error> {
-    let given = fields::text(body, "lease_id")?.filter(|id| !id.is_empty());
-    match given {
-        Some(given) if !captured.is_empty() && given != captured => Err(Error::invalid(
-            "the lease_id in the path differs from the one in the body: send only one of them",
-        )),
-        Some(given) => Ok(given),
-        None if captured.is_empty() => Err(Error::invalid("lease_id must be specified")),
-        None => Ok(captured.to_owned()),
+    if captured.is_empty() {
+        let id = LeaseIdRequest::parse(body)?.lease_id;
+        return if id.is_empty() { Err(Error::invalid("lease_id must be specified")) } else { Ok(id) };
     }
+    let id = LeaseInPathRequest::parse(body)?.lease_id;
+    if !id.is_empty() && id != captured {
+        return Err(Error::invalid(
+            "the lease_id in the path differs from the one in the body: send only one of them",
+        ));
+    }
+    Ok(captured.to_owned())
 }
 
 /// The token of the lease with this ID, if both are valid.

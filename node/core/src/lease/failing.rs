@@ -1,29 +1,48 @@
 //! `sys/failing`: names the revocations, rotations and passwords that keep failing, in one request.
 
+use conclave_api::system::{FailingResponse, FailingWork};
 use conclave_kernel::backend::Engines;
 use conclave_kernel::failing::{Work, oldest, overview};
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, MountTable, Plan, Query, Reply, fields, stored};
-use serde_json::{Value, json};
+use conclave_kernel::{Context, Error, MountTable, Plan, Query, Reply, stored};
+use conclave_schema::{Invalid, Object, Request, Value, lenient};
 
 use crate::lease::revoke;
 
 /// Names of each kind, unless the request limits them.
 const SHOWN_MAX: usize = 1_000;
 
+#[derive(Request)]
+pub struct FailingQuery {
+    /// List at most this many of each kind. Default and maximum: 1000.
+    #[api(with = one_integer)]
+    limit: Option<i64>,
+}
+
+/// An empty parameter counts as absent, and a repeated one is refused.
+fn one_integer(query: &Object, name: &str) -> Result<Option<i64>, Invalid> {
+    match query.get(name) {
+        Some(Value::Array(_)) => {
+            Err(Invalid::new(format!("error converting input for field {name:?}: expected one integer")))
+        }
+        Some(Value::String(text)) if text.is_empty() => Ok(None),
+        _ => lenient::integer(query, name),
+    }
+}
+
 /// The oldest of each kind, and how many there are. It opens only the records that it names.
 ///
 /// # Errors
 /// [`Error::Invalid`]: the limit is invalid. [`Error::Corrupt`], [`Error::View`].
 pub fn read(ctx: &Context<'_>, engines: Engines, table: &MountTable, query: &Query) -> Result<Plan, Error> {
-    let limit = fields::query_integer(query, "limit")?.map(|limit| usize::try_from(limit).unwrap_or(0));
+    let limit = FailingQuery::parse(&query.fields())?.limit.map(|limit| usize::try_from(limit).unwrap_or(0));
     if limit == Some(0) {
         return Err(Error::invalid("limit must be a positive integer"));
     }
     let limit = limit.unwrap_or(SHOWN_MAX).min(SHOWN_MAX);
     let mut failing = Vec::new();
     let mut tell = |work: Work, path: String, since_ms: Option<u64>| {
-        failing.push(json!({ "work": work.name(), "path": path, "since": since_ms.map(time_text) }));
+        failing.push(FailingWork { work: work.name().to_owned(), path, since: since_ms.map(time_text) });
     };
     for (since_ms, id) in oldest(ctx, Work::Revocation, limit)? {
         tell(Work::Revocation, id, Some(since_ms));
@@ -36,13 +55,9 @@ pub fn read(ctx: &Context<'_>, engines: Engines, table: &MountTable, query: &Que
         tell(work, path, Some(since_ms));
     }
     let count = |work| overview(ctx.view, ctx.barrier, work, ctx.now_ms).map(|seen| seen.count);
-    let data = json!({
-        "failing": Value::from(failing),
-        "revocations": revocations,
-        "rotations": count(Work::Rotation)?,
-        "passwords": count(Work::Password)?,
-    });
-    Ok(Reply::json(&data).into())
+    let rotations = count(Work::Rotation)?;
+    let passwords = count(Work::Password)?;
+    Ok(Reply::of(&FailingResponse { failing, revocations, rotations, passwords }).into())
 }
 
 /// The paths of the oldest rotations and passwords, and since when they fail.

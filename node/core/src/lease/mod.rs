@@ -12,4 +12,8 @@ pub mod revoke;
 #[cfg(test)]
 mod tests;
 
-pub use api::{LeaseRequest, handle, waits};
+pub use api::{
+    CountQuery, IrrevocableLeases, IrrevocableQuery, LeaseCounts, LeaseInPathRequest, LeaseRequest, handle,
+    waits,
+};
+pub use failing::FailingQuery;

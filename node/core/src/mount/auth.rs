@@ -2,16 +2,16 @@
 
 use conclave_access::policy::Permit;
 use conclave_access::token::{Method, mount_root};
+use conclave_api::system::{MountRequest, UserLockoutRequest};
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::mount::LockoutConfig;
 use conclave_kernel::mount::auth::{AUTH_PREFIX, TOKEN_PATH, TOKEN_TYPE, TOKEN_TYPE_DEFAULT, is_below};
-use conclave_kernel::mount::record::MountRecord;
 use conclave_kernel::trash::Deletion;
-use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply, fields};
+use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 
-use super::change::{describe, drop_mount, expect_operation, mount_path, plan_insert};
+use super::change::{drop_mount, expect_operation, mount_path, new_record, plan_insert};
 use super::settings;
 
 /// Longest time that a user may be locked out or counted against, in seconds: a year.
@@ -43,9 +43,9 @@ pub(super) fn plan_method(
     accessor: String,
 ) -> Result<Plan, Error> {
     let path = mount_path(&format!("{AUTH_PREFIX}{path}"))?;
-    let mut mount =
-        MountRecord { path: path.clone(), accessor, created_ms: context.now_ms, ..MountRecord::default() };
-    let method = match fields::text(body, "type")?.unwrap_or_default().as_str() {
+    let request = MountRequest::parse(body)?;
+    let mut mount = new_record(context, &path, accessor, &request);
+    let method = match request.r#type.as_str() {
         "" => return Err(Error::invalid("backend type must be specified as a string")),
         TOKEN_TYPE => return Err(Error::invalid("token credential backend cannot be instantiated")),
         name => Method::named(name),
@@ -57,16 +57,13 @@ pub(super) fn plan_method(
         ))
     })?;
     mount.engine_type = method.name().to_owned();
-    mount.options = settings::options(body)?;
-    describe(&mut mount, body)?;
-    if let Some(config) = fields::object(body, "config")? {
-        if config.contains_key("user_lockout_config") {
-            return Err(Error::invalid(
-                "user_lockout_config cannot be set here: tune the mount after it is enabled",
-            ));
-        }
-        settings::apply_to_new(table, &mut mount, config)?;
+    // Even as `null`, which counts as absent when it is parsed.
+    if body.get("config").is_some_and(|config| config.get("user_lockout_config").is_some()) {
+        return Err(Error::invalid(
+            "user_lockout_config cannot be set here: tune the mount after it is enabled",
+        ));
     }
+    settings::apply_to_new(table, &mut mount, &request.config)?;
     let conflict = if path.starts_with(TOKEN_PATH) { Some(&table.token) } else { table.conflict(&path) };
     if let Some(conflict) = conflict {
         return Err(Error::invalid(format!("path is already in use at {}", conflict.own_path())));
@@ -130,17 +127,17 @@ pub(super) fn token_type(kind: &str) -> Result<String, Error> {
 }
 
 /// The settings with those that `given` names changed.
-pub(super) fn lockout(mut config: LockoutConfig, given: &Map<String, Value>) -> Result<LockoutConfig, Error> {
-    if let Some(threshold) = fields::integer(given, "lockout_threshold")? {
+pub(super) fn lockout(mut config: LockoutConfig, given: &UserLockoutRequest) -> Result<LockoutConfig, Error> {
+    if let Some(threshold) = given.lockout_threshold.get()? {
         config.threshold = bounded(threshold, LOCKOUT_THRESHOLD_MAX, "lockout_threshold")?;
     }
-    if let Some(duration_s) = fields::duration_s(given, "lockout_duration")? {
+    if let Some(duration_s) = given.lockout_duration.get()? {
         config.duration_s = bounded(duration_s, LOCKOUT_S_MAX, "lockout_duration")?;
     }
-    if let Some(reset_s) = fields::duration_s(given, "lockout_counter_reset_duration")? {
+    if let Some(reset_s) = given.lockout_counter_reset_duration.get()? {
         config.counter_reset_s = bounded(reset_s, LOCKOUT_S_MAX, "lockout_counter_reset_duration")?;
     }
-    if let Some(disabled) = fields::boolean(given, "lockout_disable")? {
+    if let Some(disabled) = given.lockout_disable {
         config.disabled = disabled;
     }
     Ok(config)

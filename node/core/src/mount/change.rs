@@ -5,19 +5,19 @@
 
 use conclave_access::policy::Permit;
 use conclave_access::token;
+use conclave_api::system::{MountRequest, RemountRequest, RemountResponse, TuneRequest};
 use conclave_kernel::backend::Engines;
 use conclave_kernel::context::new_uuid;
-use conclave_kernel::fields::{self, required_id};
-use conclave_kernel::json_text::JsonText;
 use conclave_kernel::lease::secret;
 use conclave_kernel::mount::auth::{AUTH_PREFIX, TOKEN_PATH, is_below};
-use conclave_kernel::mount::record::{KvConfig, MountRecord, MoveRecord};
+use conclave_kernel::mount::record::{MountRecord, MoveRecord};
 use conclave_kernel::mount::{MOVES_KEPT, system, with_slash};
 use conclave_kernel::trash::Deletion;
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
-use serde_json::{Map, Value, json};
+use conclave_schema::{Request, lenient};
+use serde_json::{Map, Value};
 
 use super::{auth, settings, trash};
 use crate::quota;
@@ -30,6 +30,13 @@ const UPGRADE_WARNING: &str =
     "Upgrading mount from version 1 to version 2: all secrets stay available meanwhile.";
 const MOVE_WARNING: &str = "The mount has been moved: only its path changed, no data was copied.";
 const AUTH_MOVE_WARNING: &str = "The mount has been moved: all tokens from its logins were revoked.";
+
+#[derive(Request)]
+pub struct AccessorRequest {
+    /// The accessor that the mount had on another server.
+    #[api(required, with = lenient::required_id)]
+    accessor: String,
+}
 
 /// `POST sys/mounts/PATH`.
 ///
@@ -61,7 +68,7 @@ pub fn import(
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
     expect_operation(permit, Operation::Write)?;
-    let accessor = required_id(body, "accessor")?;
+    let accessor = AccessorRequest::parse(body)?.accessor;
     if table.iter().chain(&table.built_in).chain([&table.token]).any(|mount| mount.accessor() == accessor) {
         return Err(Error::invalid("accessor is already in use"));
     }
@@ -81,21 +88,17 @@ fn plan_engine(
     accessor: String,
 ) -> Result<Plan, Error> {
     let path = mount_path(path)?;
-    let mut mount =
-        MountRecord { path: path.clone(), accessor, created_ms: context.now_ms, ..MountRecord::default() };
-    mount.options = settings::options(body)?;
-    let engine_type = fields::text(body, "type")?.unwrap_or_default();
-    mount.engine_type = match engine_type.as_str() {
+    let request = MountRequest::parse(body)?;
+    let mut mount = new_record(context, &path, accessor, &request);
+    let engine_type = request.r#type.as_str();
+    mount.engine_type = match engine_type {
         "" => return Err(Error::invalid("backend type must be specified as a string")),
         "cubbyhole" | "identity" | "system" => {
             return Err(Error::invalid(format!("mount type of \"{engine_type}\" is not mountable")));
         }
-        _ => engines.of_type(&engine_type)?.configure(&engine_type, &mut mount.options)?.to_owned(),
+        _ => engines.of_type(engine_type)?.configure(engine_type, &mut mount.options)?.to_owned(),
     };
-    describe(&mut mount, body)?;
-    if let Some(config) = fields::object(body, "config")? {
-        settings::apply_to_new(table, &mut mount, config)?;
-    }
+    settings::apply_to_new(table, &mut mount, &request.config)?;
     if is_reserved(&path) {
         return Err(Error::invalid(format!("cannot mount \"{path}\"")));
     }
@@ -106,14 +109,24 @@ fn plan_engine(
     Ok(Plan { txn: plan_insert(context, table, mount, &kind)?.0, reply: Reply::no_content() })
 }
 
-/// Applies the settings that every new mount can have.
-pub(super) fn describe(mount: &mut MountRecord, body: &Map<String, Value>) -> Result<(), Error> {
-    mount.description = fields::text(body, "description")?.unwrap_or_default();
-    mount.local = fields::boolean(body, "local")?.unwrap_or(false);
-    mount.seal_wrap = fields::boolean(body, "seal_wrap")?.unwrap_or(false);
-    mount.external_entropy_access = fields::boolean(body, "external_entropy_access")?.unwrap_or(false);
-    mount.kv_config = KvConfig::default();
-    Ok(())
+/// A mount with the settings that need no check. It has no type yet.
+pub(super) fn new_record(
+    context: &Context<'_>,
+    path: &str,
+    accessor: String,
+    request: &MountRequest,
+) -> MountRecord {
+    MountRecord {
+        path: path.to_owned(),
+        accessor,
+        created_ms: context.now_ms,
+        description: request.description.clone(),
+        options: request.options.clone(),
+        local: request.local,
+        seal_wrap: request.seal_wrap,
+        external_entropy_access: request.external_entropy_access,
+        ..MountRecord::default()
+    }
 }
 
 /// Puts a new mount into the table, under a uuid, which is returned, and with a new accessor if it has none.
@@ -207,9 +220,10 @@ pub fn tune(
         return Err(Error::invalid(format!("tune of path \"{path}\" failed: no mount entry found")));
     };
     let before = mount.record.clone();
-    settings::apply_to_tuned(&mut mount.record, body)?;
+    let request = TuneRequest::parse(body)?;
+    settings::apply_to_tuned(&mut mount.record, &request)?;
     let is_kv = mount.is_kv();
-    for (name, value) in settings::options(body)? {
+    for (name, value) in request.options {
         if name == "version" && is_kv {
             tune_version(mount, &value)?;
         } else if value.is_empty() {
@@ -248,7 +262,7 @@ fn tune_version(mount: &mut Mount, version: &str) -> Result<(), Error> {
 }
 
 /// `POST sys/remount` with `from` and `to`. It is done when the plan is applied; the answer still
-/// carries a `migration_id`, because clients ask [`conclave_kernel::mount::remount_status`] for it. All tokens of an
+/// carries a `migration_id`, because clients ask [`super::remount_status`] for it. All tokens of an
 /// auth mount's logins end, as in Vault: they, and their leases, name a path where nothing is any
 /// more.
 ///
@@ -262,11 +276,12 @@ pub fn remount(
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
     expect_operation(permit, Operation::Write)?;
-    let path_in = |name| fields::text(body, name).map(|path| path.filter(|path| !path.is_empty()));
-    let (Some(from), Some(to)) = (path_in("from")?, path_in("to")?) else {
+    let RemountRequest { from, to } = RemountRequest::parse(body)?;
+    if from.is_empty() || to.is_empty() {
         return Err(Error::invalid("both 'from' and 'to' path must be specified as a string"));
-    };
-    let (from, to) = (mount_path(&from)?, mount_path(&to)?);
+    }
+    let from = mount_path(&from)?;
+    let to = mount_path(&to)?;
     if is_below(&from) {
         auth::check_move(table, &from, &to)?;
     } else if is_reserved(&from) {
@@ -300,7 +315,7 @@ pub fn remount(
     table.moves.drain(..surplus);
     table.moves.push(MoveRecord { id: id.clone(), source: from, target: to });
 
-    let mut reply = JsonText::of(&json!({ "migration_id": id })).reply(200);
+    let mut reply = Reply::of(&RemountResponse { migration_id: id });
     reply.warnings.push(warning.to_owned());
     let mut txn = table.into_txn(context)?;
     txn.append(more);

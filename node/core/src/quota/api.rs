@@ -1,9 +1,11 @@
 //! `sys/quotas`: writes, reads and deletes rate limit quotas.
 
 use conclave_access::method::subject;
-use conclave_kernel::{Context, Error, Plan, Reply, fields};
+use conclave_kernel::{Context, Error, Plan, Reply};
 use conclave_proto::log::Txn;
-use serde_json::{Map, Value, json};
+use conclave_schema::list::Keys;
+use conclave_schema::{Either, Invalid, Request, Response, lenient};
+use serde_json::{Map, Value};
 
 use super::{EXEMPT_PATHS_MAX, Quotas, Rule};
 
@@ -25,6 +27,63 @@ pub enum QuotaRequest {
     Delete,
 }
 
+#[derive(Default, Request, Response)]
+#[api(settings, ignored = "absolute_rate_limit_exempt_paths")]
+pub struct QuotaConfig {
+    /// Write refusals by rate limits to the audit log.
+    enable_rate_limit_audit_logging: bool,
+    /// Tell clients in headers how many requests they have left.
+    enable_rate_limit_response_headers: bool,
+    /// Paths to which no rate limit applies.
+    #[api(with = exempt_paths)]
+    rate_limit_exempt_paths: Vec<String>,
+}
+
+/// The fields that both types of quotas have.
+#[derive(Request)]
+#[api(ignored = "name")]
+pub(super) struct ScopeRequest {
+    /// The mount, or the path below one, to which it applies. Default: all.
+    path: Option<String>,
+    /// Only logins with this role, if `path` is an auth mount.
+    role: Option<String>,
+    #[api(hidden)]
+    pub r#type: String,
+    #[api(hidden)]
+    inheritable: Option<bool>,
+}
+
+#[derive(Request)]
+#[api(ignored = "group_by secondary_rate")]
+pub struct RateLimitRequest {
+    #[api(flatten)]
+    scope: ScopeRequest,
+    /// The requests that a client's address may make in an interval. A new limit needs it.
+    #[api(with = rate, kind = Number)]
+    rate: Option<f64>,
+    /// That interval. Default: 1s.
+    #[api(duration, with = seconds)]
+    interval: Option<u64>,
+    /// How long a client is refused after it has exceeded the rate.
+    #[api(duration, with = seconds)]
+    block_interval: Option<u64>,
+}
+
+#[derive(Response)]
+pub struct RateLimit {
+    name: String,
+    r#type: String,
+    path: String,
+    role: String,
+    inheritable: bool,
+    /// Requests in an interval.
+    rate: Either<u64, f64>,
+    /// Seconds.
+    interval: u64,
+    /// Seconds.
+    block_interval: u64,
+}
+
 /// The mount below a path.
 pub struct QuotaMount {
     /// `None`: the mount is built in, and not in the mount table.
@@ -44,20 +103,16 @@ pub fn handle(
 ) -> Result<Plan, Error> {
     let (mut quotas, revision) = Quotas::load(ctx.view, ctx.barrier)?;
     let reply = match request {
-        QuotaRequest::ReadConfig => json!({
-            "enable_rate_limit_audit_logging": quotas.with_audit,
-            "enable_rate_limit_response_headers": quotas.with_headers,
-            "rate_limit_exempt_paths": quotas.exempt_paths,
-        }),
+        QuotaRequest::ReadConfig => Reply::of(&config(&quotas)),
         QuotaRequest::List => {
-            let mut names: Vec<&str> = quotas.rules.iter().map(|rule| rule.name.as_str()).collect();
+            let mut names: Vec<String> = quotas.rules.iter().map(|rule| rule.name.clone()).collect();
             names.sort_unstable();
             if names.is_empty() {
                 return Err(Error::NotFound);
             }
-            json!({ "keys": names })
+            Reply::of(&Keys { keys: names })
         }
-        QuotaRequest::Read => described(quotas.named(named).ok_or(Error::NotFound)?),
+        QuotaRequest::Read => Reply::of(&described(quotas.named(named).ok_or(Error::NotFound)?)),
         QuotaRequest::WriteConfig => {
             configure(&mut quotas, body)?;
             return Ok(Plan { txn: quotas.plan_save(ctx, revision)?, reply: Reply::no_content() });
@@ -76,40 +131,50 @@ pub fn handle(
             return Ok(Plan { txn, reply: Reply::no_content() });
         }
     };
-    Ok(Reply::json(&reply).into())
+    Ok(reply.into())
 }
 
-fn described(rule: &Rule) -> Value {
-    json!({
-        "block_interval": rule.block_interval_s,
-        "inheritable": rule.path.is_empty(),
-        "interval": rule.interval_s,
-        "name": rule.name,
-        "path": rule.path,
-        "rate": number(rule.rate),
-        "role": rule.role,
-        "type": "rate-limit",
-    })
+fn described(rule: &Rule) -> RateLimit {
+    RateLimit {
+        name: rule.name.clone(),
+        r#type: "rate-limit".to_owned(),
+        path: rule.path.clone(),
+        role: rule.role.clone(),
+        inheritable: rule.path.is_empty(),
+        rate: number(rule.rate),
+        interval: rule.interval_s,
+        block_interval: rule.block_interval_s,
+    }
 }
 
 /// Whole numbers without a point, as Go writes them.
-fn number(rate: f64) -> Value {
+fn number(rate: f64) -> Either<u64, f64> {
     const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
-    if rate.fract() == 0.0 && rate < EXACT_MAX { json!(rate as u64) } else { json!(rate) }
+    if rate.fract() == 0.0 && rate < EXACT_MAX { Either::Left(rate as u64) } else { Either::Right(rate) }
+}
+
+fn config(quotas: &Quotas) -> QuotaConfig {
+    QuotaConfig {
+        enable_rate_limit_audit_logging: quotas.with_audit,
+        enable_rate_limit_response_headers: quotas.with_headers,
+        rate_limit_exempt_paths: quotas.exempt_paths.clone(),
+    }
 }
 
 fn configure(quotas: &mut Quotas, body: &Map<String, Value>) -> Result<(), Error> {
-    if let Some(paths) = fields::texts(body, "rate_limit_exempt_paths")? {
-        if paths.len() > EXEMPT_PATHS_MAX {
-            return Err(Error::invalid(format!("at most {EXEMPT_PATHS_MAX} paths can be exempt")));
-        }
-        quotas.exempt_paths = paths.iter().map(|path| bounded(path)).collect::<Result<_, _>>()?;
-    }
-    quotas.with_headers =
-        fields::boolean(body, "enable_rate_limit_response_headers")?.unwrap_or(quotas.with_headers);
-    quotas.with_audit =
-        fields::boolean(body, "enable_rate_limit_audit_logging")?.unwrap_or(quotas.with_audit);
+    let config = config(quotas).updated(body)?;
+    quotas.with_audit = config.enable_rate_limit_audit_logging;
+    quotas.with_headers = config.enable_rate_limit_response_headers;
+    quotas.exempt_paths = config.rate_limit_exempt_paths;
     Ok(())
+}
+
+fn exempt_paths(body: &Map<String, Value>, name: &str) -> Result<Vec<String>, Invalid> {
+    let paths = lenient::texts(body, name)?.unwrap_or_default();
+    if paths.len() > EXEMPT_PATHS_MAX {
+        return Err(Invalid::new(format!("at most {EXEMPT_PATHS_MAX} paths can be exempt")));
+    }
+    paths.iter().map(|path| bounded(path)).collect()
 }
 
 /// The rule in `body`; missing fields keep their values from `before`.
@@ -120,22 +185,24 @@ fn parse(
     mounted: &dyn Fn(&str) -> Option<QuotaMount>,
 ) -> Result<Rule, Error> {
     check_name(name)?;
-    if fields::text(body, "type")?.is_some_and(|kind| !matches!(kind.as_str(), "" | "rate-limit")) {
+    let request = RateLimitRequest::parse(body)?;
+    let scope = &request.scope;
+    if !matches!(scope.r#type.as_str(), "" | "rate-limit") {
         return Err(Error::invalid("'type' is invalid: it must be rate-limit at this path"));
     }
-    let path = rule_path(body, before.map(|rule| rule.path.as_str()), mounted)?;
-    let role = check_role(body, before.map(|rule| rule.role.as_str()), &path, mounted)?;
-    check_inheritable(body, &path)?;
-    let rate = rate(body)?.or(before.map(|rule| rule.rate)).unwrap_or_default();
+    let path = rule_path(scope, before.map(|rule| rule.path.as_str()), mounted)?;
+    let role = check_role(scope, before.map(|rule| rule.role.as_str()), &path, mounted)?;
+    check_inheritable(scope, &path)?;
+    let rate = request.rate.or(before.map(|rule| rule.rate)).unwrap_or_default();
     if !(rate.is_finite() && rate > 0.0) {
         return Err(Error::invalid("'rate' is invalid"));
     }
-    let interval_s = match seconds(body, "interval")? {
+    let interval_s = match request.interval {
         None | Some(0) => before.map_or(1, |rule| rule.interval_s),
         Some(given) => given,
     };
     let block_interval_s =
-        seconds(body, "block_interval")?.or(before.map(|rule| rule.block_interval_s)).unwrap_or_default();
+        request.block_interval.or(before.map(|rule| rule.block_interval_s)).unwrap_or_default();
     Ok(Rule { name: name.to_owned(), path, role, rate, interval_s, block_interval_s })
 }
 
@@ -148,21 +215,21 @@ pub(super) fn check_name(name: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// The rule's path: that in `body`, or the present one.
+/// The rule's path: that in the request, or the present one.
 pub(super) fn rule_path(
-    body: &Map<String, Value>,
+    scope: &ScopeRequest,
     before: Option<&str>,
     mounted: &dyn Fn(&str) -> Option<QuotaMount>,
 ) -> Result<String, Error> {
-    match fields::text(body, "path")? {
-        Some(path) => placed(&bounded(&path)?, &|path| mounted(path).is_some()),
+    match &scope.path {
+        Some(path) => placed(&bounded(path)?, &|path| mounted(path).is_some()),
         None => Ok(before.unwrap_or_default().to_owned()),
     }
 }
 
 /// There is one namespace.
-pub(super) fn check_inheritable(body: &Map<String, Value>, path: &str) -> Result<(), Error> {
-    match fields::boolean(body, "inheritable")? {
+pub(super) fn check_inheritable(scope: &ScopeRequest, path: &str) -> Result<(), Error> {
+    match scope.inheritable {
         Some(inheritable) if inheritable != path.is_empty() => Err(Error::invalid(
             "'inheritable' must be true for a quota without a path, and false for all others",
         )),
@@ -170,14 +237,14 @@ pub(super) fn check_inheritable(body: &Map<String, Value>, path: &str) -> Result
     }
 }
 
-/// The rule's role: that in `body`, or the present one. It limits logins, so `path` must be an auth mount.
+/// The rule's role: that in the request, or the present one. It limits logins, so `path` must be an auth mount.
 pub(super) fn check_role(
-    body: &Map<String, Value>,
+    scope: &ScopeRequest,
     before: Option<&str>,
     path: &str,
     mounted: &dyn Fn(&str) -> Option<QuotaMount>,
 ) -> Result<String, Error> {
-    let role = fields::text(body, "role")?.unwrap_or_else(|| before.unwrap_or_default().to_owned());
+    let role = scope.role.as_deref().or(before).unwrap_or_default().to_owned();
     if role.is_empty() {
         return Ok(role);
     }
@@ -218,16 +285,16 @@ fn placed(path: &str, is_mounted: &dyn Fn(&str) -> bool) -> Result<String, Error
     Ok(path.to_owned())
 }
 
-fn bounded(path: &str) -> Result<String, Error> {
+fn bounded(path: &str) -> Result<String, Invalid> {
     if path.len() > PATH_BYTES_MAX {
-        return Err(Error::invalid(format!("a quota's path has at most {PATH_BYTES_MAX} bytes")));
+        return Err(Invalid::new(format!("a quota's path has at most {PATH_BYTES_MAX} bytes")));
     }
     Ok(path.trim_start_matches('/').to_owned())
 }
 
-fn rate(body: &Map<String, Value>) -> Result<Option<f64>, Error> {
-    let refuse = || Error::invalid("error converting input for field \"rate\": expected a number");
-    match body.get("rate") {
+fn rate(body: &Map<String, Value>, name: &str) -> Result<Option<f64>, Invalid> {
+    let refuse = || Invalid::new(format!("error converting input for field {name:?}: expected a number"));
+    match body.get(name) {
         None | Some(Value::Null) => Ok(None),
         Some(Value::Number(number)) => number.as_f64().map(Some).ok_or_else(refuse),
         Some(Value::String(text)) => text.parse().map(Some).map_err(|_| refuse()),
@@ -235,11 +302,11 @@ fn rate(body: &Map<String, Value>) -> Result<Option<f64>, Error> {
     }
 }
 
-fn seconds(body: &Map<String, Value>, name: &str) -> Result<Option<u64>, Error> {
-    let Some(given) = fields::duration_s(body, name)? else { return Ok(None) };
+fn seconds(body: &Map<String, Value>, name: &str) -> Result<Option<u64>, Invalid> {
+    let Some(given) = lenient::duration_s(body, name)? else { return Ok(None) };
     let within = u64::try_from(given).ok().filter(|given| *given <= INTERVAL_S_MAX);
     let refuse = || {
-        Error::invalid(format!(
+        Invalid::new(format!(
             "error converting input for field {name:?}: expected 0 to {INTERVAL_S_MAX} seconds"
         ))
     };
@@ -251,6 +318,7 @@ mod tests {
     use conclave_kernel::crypto::testing::seeded;
     use conclave_kernel::testing::{START_MS as NOW_MS, barrier};
     use conclave_kernel::view::testing::MemoryView;
+    use serde_json::json;
 
     use super::*;
 

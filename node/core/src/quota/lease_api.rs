@@ -2,12 +2,14 @@
 
 use conclave_kernel::lease::quota::{LeaseQuotas, LeaseRule};
 use conclave_kernel::lease::record;
-use conclave_kernel::{Context, Error, Plan, Reply, fields};
+use conclave_kernel::{Context, Error, Plan, Reply};
 use conclave_proto::counted::LEVELS_MAX;
 use conclave_proto::log::Txn;
-use serde_json::{Map, Value, json};
+use conclave_schema::list::Keys;
+use conclave_schema::{Request, Response};
+use serde_json::{Map, Value};
 
-use super::api::{QuotaMount, check_inheritable, check_name, check_role, rule_path};
+use super::api::{QuotaMount, ScopeRequest, check_inheritable, check_name, check_role, rule_path};
 
 /// The requests about lease-count quotas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -16,6 +18,26 @@ pub enum LeaseQuotaRequest {
     Read,
     Write,
     Delete,
+}
+
+#[derive(Request)]
+pub struct LeaseCountRequest {
+    #[api(flatten)]
+    scope: ScopeRequest,
+    /// The most leases at one time. A new quota needs it.
+    max_leases: Option<i64>,
+}
+
+#[derive(Response)]
+pub struct LeaseCountQuota {
+    name: String,
+    r#type: String,
+    path: String,
+    role: String,
+    inheritable: bool,
+    max_leases: u64,
+    /// The leases that count towards it now.
+    counter: u64,
 }
 
 /// Plans a request about the rule `named`. `mounted`: the mount at a path that ends in a slash.
@@ -29,18 +51,18 @@ pub fn handle(
     let (mut quotas, revision) = LeaseQuotas::load(ctx.view, ctx.barrier)?;
     match request {
         LeaseQuotaRequest::List => {
-            let mut names: Vec<&str> = quotas.rules.iter().map(|rule| rule.name.as_str()).collect();
+            let mut names: Vec<String> = quotas.rules.iter().map(|rule| rule.name.clone()).collect();
             names.sort_unstable();
             if names.is_empty() {
                 return Err(Error::NotFound);
             }
-            Ok(Reply::json(&json!({ "keys": names })).into())
+            Ok(Reply::of(&Keys { keys: names }).into())
         }
         LeaseQuotaRequest::Read => {
             let rule = quotas.named(named).ok_or(Error::NotFound)?;
             let uuid = mounted(&rule.path).and_then(|mounted| mounted.uuid).unwrap_or_default();
             let counter = rule.count(ctx.view, ctx.barrier, &uuid)?;
-            Ok(Reply::json(&described(rule, counter)).into())
+            Ok(Reply::of(&described(rule, counter)).into())
         }
         LeaseQuotaRequest::Write => {
             let rule = parse(named, quotas.named(named), body, mounted)?;
@@ -58,16 +80,16 @@ pub fn handle(
     }
 }
 
-fn described(rule: &LeaseRule, counter: u64) -> Value {
-    json!({
-        "counter": counter,
-        "inheritable": rule.path.is_empty(),
-        "max_leases": rule.max_leases,
-        "name": rule.name,
-        "path": rule.path,
-        "role": rule.role,
-        "type": "lease-count",
-    })
+fn described(rule: &LeaseRule, counter: u64) -> LeaseCountQuota {
+    LeaseCountQuota {
+        name: rule.name.clone(),
+        r#type: "lease-count".to_owned(),
+        path: rule.path.clone(),
+        role: rule.role.clone(),
+        inheritable: rule.path.is_empty(),
+        max_leases: rule.max_leases,
+        counter,
+    }
 }
 
 /// The rule in `body`; missing fields keep their values from `before`.
@@ -78,10 +100,12 @@ fn parse(
     mounted: &dyn Fn(&str) -> Option<QuotaMount>,
 ) -> Result<LeaseRule, Error> {
     check_name(name)?;
-    if fields::text(body, "type")?.is_some_and(|kind| !matches!(kind.as_str(), "" | "lease-count")) {
+    let request = LeaseCountRequest::parse(body)?;
+    let scope = &request.scope;
+    if !matches!(scope.r#type.as_str(), "" | "lease-count") {
         return Err(Error::invalid("'type' is invalid: it must be lease-count at this path"));
     }
-    let path = rule_path(body, before.map(|rule| rule.path.as_str()), mounted)?;
+    let path = rule_path(scope, before.map(|rule| rule.path.as_str()), mounted)?;
     if path.contains('*') {
         return Err(Error::invalid(
             "a lease-count quota always applies to everything below its path: remove the '*'",
@@ -92,9 +116,9 @@ fn parse(
             "the path of a lease-count quota has at most {LEVELS_MAX} segments"
         )));
     }
-    let role = check_role(body, before.map(|rule| rule.role.as_str()), &path, mounted)?;
-    check_inheritable(body, &path)?;
-    let max_leases = match fields::integer(body, "max_leases")? {
+    let role = check_role(scope, before.map(|rule| rule.role.as_str()), &path, mounted)?;
+    check_inheritable(scope, &path)?;
+    let max_leases = match request.max_leases {
         Some(given) => u64::try_from(given).unwrap_or_default(),
         None => before.map_or(0, |rule| rule.max_leases),
     };

@@ -19,12 +19,13 @@ use conclave_kernel::plan::{RawBody, ReplyLease, Requester};
 use conclave_kernel::testing::START_MS;
 use conclave_kernel::view::testing::MemoryView;
 use conclave_kernel::{
-    Barrier, Context, Error, MountTable, Operation, Plan, PlanOutcome, Query, Reply, Request, mount,
+    Barrier, Context, Error, MountTable, Operation, Plan, PlanOutcome, Query, Reply, Request,
 };
 use conclave_proto::log::Txn;
 use rand::rngs::StdRng;
 use serde_json::{Map, Value};
 
+use crate::mount;
 use crate::restore::{Mode, Report};
 use crate::{dispatch, record_types};
 
@@ -326,7 +327,7 @@ impl Harness {
             return Ok(mount::list(table).into());
         }
         if path == "remount" {
-            return crate::mount::remount(context, permit, table, body);
+            return mount::remount(context, permit, table, body);
         }
         if let Some(id) = path.strip_prefix("remount/status/") {
             return mount::remount_status(table, id).map(Plan::from);
@@ -338,11 +339,9 @@ impl Harness {
         match (operation, path.strip_suffix("/tune")) {
             (Operation::Read, Some(path)) => mount::read_tune(table, path).map(Plan::from),
             (Operation::Read, None) => mount::read(table, path).map(Plan::from),
-            (Operation::Write, Some(path)) => crate::mount::tune(context, permit, table, path, body),
-            (Operation::Write, None) => crate::mount::enable(context, engines, permit, table, path, body),
-            (Operation::Delete, None) => {
-                crate::mount::disable(context, permit, table, path, &Default::default())
-            }
+            (Operation::Write, Some(path)) => mount::tune(context, permit, table, path, body),
+            (Operation::Write, None) => mount::enable(context, engines, permit, table, path, body),
+            (Operation::Delete, None) => mount::disable(context, permit, table, path, &Default::default()),
             _ => Err(Error::Unsupported),
         }
     }
@@ -352,8 +351,7 @@ impl Harness {
         let mut batches = 0;
         loop {
             let (table, engines) = (self.table(), self.engines);
-            let Some(txn) =
-                crate::mount::housekeeping::next_batch(&mut self.context(), engines, &table).unwrap()
+            let Some(txn) = mount::housekeeping::next_batch(&mut self.context(), engines, &table).unwrap()
             else {
                 return batches;
             };

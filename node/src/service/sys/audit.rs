@@ -4,13 +4,17 @@
 //! Devices come from each node's configuration, and from the replicated state if they were enabled through
 //! the API.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use conclave_api::system::{AuditDevice, AuditDevices};
 use conclave_core::audit::{self, Enabled};
 use conclave_kernel::{Context, Reply};
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
-use serde_json::{Map, Value, json};
+use conclave_schema::{Invalid, Request, Response};
+use serde_json::{Map, Value};
+use zeroize::Zeroizing;
 
 use crate::audit::settings::options::remove_idle;
 use crate::audit::{AuditLog, probe};
@@ -25,26 +29,70 @@ use crate::service::{Service, plan};
 /// Maximum number of plans for one change, when concurrent changes conflict with it.
 const PLANS_MAX: usize = 8;
 
+#[derive(Request)]
+pub struct HashRequest {
+    /// The text to look for in the log.
+    #[api(required, with = exact_text)]
+    input: Zeroizing<String>,
+}
+
+/// The text with any byte order mark in it, since that is a part of its hash.
+fn exact_text(body: &Map<String, Value>, name: &str) -> Result<Zeroizing<String>, Invalid> {
+    match body.get(name) {
+        Some(Value::String(text)) if !text.is_empty() => Ok(text.clone().into()),
+        Some(Value::Number(number)) => Ok(number.to_string().into()),
+        _ => Err(Invalid::new(format!("the {name:?} parameter is empty"))),
+    }
+}
+
+#[derive(Response)]
+pub struct AuditHash {
+    hash: String,
+}
+
+#[derive(Response)]
+pub struct AuditAnchors {
+    /// The oldest is first.
+    anchors: Vec<AuditAnchor>,
+}
+
+#[derive(Response)]
+struct AuditAnchor {
+    node: String,
+    device: String,
+    /// That of the line which states the hash.
+    number: u64,
+    hash: String,
+    /// When the cluster noted it, in Unix milliseconds.
+    noted_ms: u64,
+    /// Drawn anew each time that the log is opened.
+    opening: u64,
+}
+
 /// The devices of this node, in Vault's shape.
 pub fn list(service: &Service, cluster: &Cluster) -> Result<Answer, Failure> {
     let audit_log = service.node().audit();
-    let mut shown = Map::new();
-    let mut show = |name: &str, type_name: &str, description: &str, options: Value| {
+    let mut shown = AuditDevices::new();
+    let mut show = |name: &str, type_name: &str, description: &str, options| {
         let path = format!("{name}/");
-        let device = json!({
-            "type": type_name, "path": path, "description": description, "local": false, "options": options,
-        });
+        let device = AuditDevice {
+            r#type: type_name.to_owned(),
+            path: path.clone(),
+            description: description.to_owned(),
+            local: false,
+            options,
+        };
         shown.insert(path, device);
     };
     for enabled in plan::audit_devices(cluster, None)?.unwrap_or_default().devices {
-        show(&enabled.name, &enabled.r#type, &enabled.description, json!(AuditLog::shown_options(&enabled)));
+        show(&enabled.name, &enabled.r#type, &enabled.description, AuditLog::shown_options(&enabled));
     }
     for (name, type_name, required) in audit_log.devices().iter().flat_map(|devices| devices.iter()) {
         if audit_log.is_configured(name) {
-            show(name, type_name, "", json!({ "required": required.to_string() }));
+            show(name, type_name, "", BTreeMap::from([("required".to_owned(), required.to_string())]));
         }
     }
-    Ok(Answer::data(&Value::Object(shown), Shape::Doubled))
+    Ok(Answer::of(Reply::of(&shown), Shape::Doubled, None))
 }
 
 /// Enables a device on all nodes. This node opens it first, so that a device that cannot be opened is
@@ -115,21 +163,14 @@ fn name_in(call: &Call) -> &str {
 /// The hash that stands for a text in the audit log of one device, to look for it there.
 pub fn hash(service: &Service, cluster: &Cluster, call: &Call) -> Result<Answer, Failure> {
     let name = name_in(call);
-    let input = match call.json()?.get("input") {
-        Some(Value::String(text)) => text.clone(),
-        Some(Value::Number(number)) => number.to_string(),
-        _ => String::new(),
-    };
-    if input.is_empty() {
-        return Err(Failure::invalid("the \"input\" parameter is empty"));
-    }
+    let HashRequest { input } = HashRequest::parse(call.json()?)?;
     let devices = service.node().audit().devices();
     if !devices.is_some_and(|devices| devices.iter().any(|(device, ..)| device == name)) {
         return Err(Failure::invalid(format!("unknown audit backend \"{name}/\"")));
     }
     let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
     let hash = audit::Salt::of_device(&unsealed.barrier, name).hash(&input);
-    Ok(Answer::data(&json!({ "hash": hash }), Shape::Doubled))
+    Ok(Answer::of(Reply::of(&AuditHash { hash }), Shape::Doubled, None))
 }
 
 /// The heads of all nodes' audit logs in the replicated state: the input of `conclave audit verify
@@ -137,5 +178,13 @@ pub fn hash(service: &Service, cluster: &Cluster, call: &Call) -> Result<Answer,
 pub fn anchors(cluster: &Cluster) -> Result<Answer, Failure> {
     let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
     let (anchors, _) = cluster.plan(&unsealed, |ctx| audit::anchors(ctx))?;
-    Ok(Answer::data(&json!({ "anchors": anchors }), Shape::Doubled))
+    let anchors = anchors.into_iter().map(|anchor| AuditAnchor {
+        node: anchor.head.node,
+        device: anchor.head.device,
+        number: anchor.head.number,
+        hash: hex::encode(anchor.head.hash),
+        noted_ms: anchor.noted_ms,
+        opening: anchor.opening,
+    });
+    Ok(Answer::of(Reply::of(&AuditAnchors { anchors: anchors.collect() }), Shape::Doubled, None))
 }

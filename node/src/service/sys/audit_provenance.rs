@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use conclave_access::policy::{Acl, Right};
 use conclave_access::token::{accessor_in, live};
+use conclave_api::system::AuditRows;
 use conclave_core::audit::Salt;
 use conclave_core::credentials::{Credentials, own_types};
 use conclave_kernel::credential::{CredentialType, Tracking};
@@ -115,13 +116,15 @@ pub fn parse<T: DeserializeOwned>(answer: Result<Value, String>) -> Result<T, St
 /// Gives each row the `accessor` for its `accessor_hash`, if that is one of `known`, or of a valid token or its makers.
 pub fn add_accessors(
     ctx: &Context<'_>,
-    rows: &mut [Value],
+    rows: &mut AuditRows,
     devices: &BTreeSet<String>,
     known: &BTreeSet<String>,
 ) -> Result<(), Error> {
     let salts: Vec<_> = devices.iter().map(|device| Salt::of_device(ctx.barrier, device)).collect();
-    let mut open: BTreeSet<_> =
-        rows.iter().filter_map(|row| row["accessor_hash"].as_str().map(str::to_owned)).collect();
+    let requests = rows.requests.iter_mut().flatten().map(|row| &mut row.access);
+    let summary = rows.summary.iter_mut().flatten().map(|row| &mut row.access);
+    let rows: Vec<_> = requests.chain(summary).collect();
+    let mut open: BTreeSet<_> = rows.iter().filter_map(|row| row.accessor_hash.clone()).collect();
     let mut found = BTreeMap::new();
     let mut offer = |accessor: &String| {
         found.extend(
@@ -136,7 +139,7 @@ pub fn add_accessors(
         })?;
     }
     for row in rows {
-        row["accessor"] = row["accessor_hash"].as_str().and_then(|hash| found.get(hash)).cloned().into();
+        row.accessor = Some(row.accessor_hash.as_ref().and_then(|hash| found.get(hash)).cloned());
     }
     Ok(())
 }

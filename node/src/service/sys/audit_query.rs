@@ -12,22 +12,7 @@
 //! | `summary` | one row for each secret, version and caller in place of one for each request | false |
 //! | `limit` | rows at most; up to 50,000 | 1,000 |
 //!
-//! The answer's `data`:
-//!
-//! ```text
-//! requests    [{time, node, who, entity_id, owner, operation, path, version, from, result, request_id}]   oldest first; without `summary`
-//! summary     [{path, version, who, entity_id, owner, count, first, last}]     by path, which is as `kv get` takes it; with `summary`
-//! truncated   there are more rows than `limit`
-//! entity_ids  the entities that `by` was followed to
-//! by_known    whether the state or a log knows `by`
-//! replica_paths  those that replication keeps equal to the secrets, which were searched too
-//! former_paths  those that the secrets were moved from, which were searched too
-//! nodes       [{name, from, to, files, bytes}]     the times that each node's files cover
-//! lacking     [{name, reason}]                     nodes that were not searched, or not completely
-//! ```
-//!
-//! Rows also have `accessor_hash`, as the log has it, and `accessor` if that can still be told and the caller may list accessors.
-//! `version`, `entity_id` and `owner`, who holds a child token, may be null. A cluster without a file device has all nodes in `lacking`.
+//! The answer's `data` is an [`AuditQueryResponse`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -37,12 +22,13 @@ use conclave_access::identity::{self, ResolvedEntity};
 use conclave_access::policy::Acl;
 use conclave_access::review::Review;
 use conclave_access::review::principal::PrincipalKind;
+use conclave_api::system::{AuditQueryResponse, LackingNode, SearchedNode};
 use conclave_core::leak::Leak;
 use conclave_core::undo::Realm;
-use conclave_kernel::{Context, Error, MountTable};
+use conclave_kernel::{Context, Error, MountTable, Reply};
 use conclave_kv::Location;
 use conclave_runtime::blocking::run_blocking;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::time::Instant;
 
 use super::audit_provenance::{self, ANSWER_TIME, FOLLOWING_TIME, Lacking, credentials, parse};
@@ -87,7 +73,8 @@ pub async fn handle(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
         )));
     }
     let mut added = scan(cluster, call, |ctx| complete(ctx, &mut query)).await?;
-    let (followed_by, mut lacking) = (Instant::now() + FOLLOWING_TIME, Lacking::new());
+    let followed_by = Instant::now() + FOLLOWING_TIME;
+    let mut lacking = Lacking::new();
     if !added.leads.own.is_empty() || !added.leads.objects.is_empty() {
         let (provenance, unfollowed) =
             audit_provenance::follow(service, cluster, added.leads, followed_by).await;
@@ -103,10 +90,11 @@ pub async fn handle(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
     }
     let is_known = query.by.is_some().then_some(added.knows_name || added.knows_credential);
     let mut data =
-        Search { query, lacking, accessors: added.accessors, deadline }.run(service, cluster, call).await?;
-    (data["former_paths"], data["replica_paths"]) = (json!(added.former_paths), json!(added.replica_paths));
-    data["by_known"] = is_known.into();
-    Ok(run_blocking(|| Answer::data(&data, Shape::Envelope)))
+        Search { query, lacking, accessors: added.accessors, deadline }.find(service, cluster, call).await?;
+    data.former_paths = added.former_paths.into_iter().collect();
+    data.replica_paths = added.replica_paths.into_iter().collect();
+    data.found.by_known = is_known;
+    Ok(run_blocking(|| Answer::of(Reply::of(&data), Shape::Envelope, None)))
 }
 
 /// Reads the state apart from the threads that answer.
@@ -132,12 +120,12 @@ pub(super) struct Search {
 
 impl Search {
     /// The rows that all members find, with `nodes` and `lacking`.
-    pub(super) async fn run(
+    pub(super) async fn find(
         self,
         service: &Arc<Service>,
         cluster: &Cluster,
         call: &Call,
-    ) -> Result<Value, Failure> {
+    ) -> Result<AuditQueryResponse, Failure> {
         let Self { mut query, lacking: unfollowed, accessors, deadline } = self;
         let mounts = plan::read_state(cluster, |ctx| MountTable::load(ctx.view, ctx.barrier))?;
         let unversioned = mounts.iter().filter(|mount| mount.is_kv() && !mount.is_versioned());
@@ -157,18 +145,16 @@ impl Search {
                     lacking.push((name, reason));
                 }
             }
-            let (devices, mut owners) = (found.devices.clone(), BTreeMap::new());
-            let mut data = found.into_json(&query, |id| {
+            let devices = found.devices.clone();
+            let mut owners = BTreeMap::new();
+            let mut found = found.into_rows(&query, |id| {
                 owners.entry(id.to_owned()).or_insert_with(|| owner(ctx, id)).clone()
             });
-            let rows = data[if query.summary { "summary" } else { "requests" }].as_array_mut();
-            if let Some(rows) = rows.filter(|_| shows_accessors) {
-                audit_provenance::add_accessors(ctx, rows, &devices, &accessors)?;
+            if shows_accessors {
+                audit_provenance::add_accessors(ctx, &mut found, &devices, &accessors)?;
             }
-            data["nodes"] = nodes.into();
-            data["lacking"] =
-                lacking.iter().map(|(name, reason)| json!({ "name": name, "reason": reason })).collect();
-            Ok(data)
+            let lacking = lacking.into_iter().map(|(name, reason)| LackingNode { name, reason }).collect();
+            Ok(AuditQueryResponse { found, nodes, lacking, ..AuditQueryResponse::default() })
         });
         shown.await
     }
@@ -290,8 +276,10 @@ fn follow(answers: Vec<(String, Result<Value, String>)>, query: &mut Query, lack
 }
 
 /// What all have found, and the answer's `nodes` and `lacking`.
-fn merge(answers: Vec<(String, Result<Value, String>)>, limit: usize) -> (Found, Vec<Value>, Lacking) {
-    let (mut all, mut nodes, mut lacking) = (Found::default(), Vec::new(), Lacking::new());
+fn merge(answers: Vec<(String, Result<Value, String>)>, limit: usize) -> (Found, Vec<SearchedNode>, Lacking) {
+    let mut all = Found::default();
+    let mut nodes = Vec::new();
+    let mut lacking = Lacking::new();
     for (name, answer) in answers {
         match parse::<(Found, Coverage)>(answer) {
             Ok((found, mut coverage)) => {

@@ -1,41 +1,65 @@
 //! `sys/internal/ui/mounts`: the mounts as callers see them before they ask for a secret.
 
+use std::collections::BTreeMap;
+
 use conclave_access::policy::{Access, Caller, Identity, authorize};
-use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Query, Reply, mount};
+use conclave_api::system::{MountInfo, Mounts, VisibleMounts};
+use conclave_core::mount;
+use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Query, Reply};
 use conclave_kv::statements::reaches;
-use serde_json::{Map, Value, json};
+use conclave_schema::{Request, Response};
+use serde_json::{Map, Value};
 
 use crate::failure::Failure;
 use crate::service::plan::Permitted;
 
+#[derive(Request)]
+pub struct VisibleQuery {
+    /// Without a token, list `auth/userpass/` too unless it is `hidden`.
+    ///
+    /// Only `true` counts, and no other value is refused.
+    #[api(kind = Boolean)]
+    userpass: String,
+}
+
+/// A mount that is listed only because of `userpass` has nothing but its type.
+#[derive(Response)]
+pub struct PublicMount {
+    r#type: String,
+    #[api(omit_empty)]
+    description: Option<String>,
+    #[api(omit_empty)]
+    options: Option<Option<BTreeMap<String, String>>>,
+}
+
 /// The mounts that are listed for callers without a token, with few details.
-pub fn visible_to_all(table: &MountTable, query: &Query) -> Value {
-    let few = |mount: Value| json!({ "description": mount["description"], "options": mount["options"], "type": mount["type"] });
-    let mounts: Map<_, _> = mount::list_json(table, mount::Mount::is_listed_for_all)
-        .into_iter()
-        .map(|(path, mount)| (path, few(mount)))
-        .collect();
+pub fn visible_to_all(table: &MountTable, query: &Query) -> Result<VisibleMounts<PublicMount>, Error> {
+    let wants_userpass = VisibleQuery::parse(&query.first_fields())?.userpass == "true";
+    let secret = public(mount::list_engines(table, Mount::is_listed_for_all));
+    let mut auth = public(mount::list_auth(table, Mount::is_listed_for_all));
     // Anybody can find that out by trying to log in there.
-    let is_usual = |mount: &mount::Mount| {
-        query.first("userpass") == Some("true")
-            && mount.path() == "auth/userpass/"
-            && mount.record.listing_visibility.is_empty()
-    };
-    let auth_mounts: Map<_, _> = mount::list_auth(table, mount::Mount::is_listed_for_all)
-        .into_iter()
-        .map(|(path, mount)| (path, few(mount)))
-        .collect();
-    let mut visible = json!({ "auth": auth_mounts, "secret": mounts });
-    if let Some(mount) = table.iter().find(|mount| is_usual(mount)) {
-        visible["auth"][mount.own_path()] = json!({ "type": mount.engine_type() });
+    let is_usual =
+        |mount: &&Mount| mount.path() == "auth/userpass/" && mount.record.listing_visibility.is_empty();
+    if wants_userpass && let Some(mount) = table.iter().find(is_usual) {
+        let listed = PublicMount { r#type: mount.engine_type().to_owned(), description: None, options: None };
+        auth.insert(mount.own_path().to_owned(), listed);
     }
-    visible
+    Ok(VisibleMounts { auth, secret })
+}
+
+fn public(mounts: Mounts) -> BTreeMap<String, PublicMount> {
+    let reduce = |mount: MountInfo| PublicMount {
+        r#type: mount.r#type,
+        description: Some(mount.description),
+        options: Some(mount.options),
+    };
+    mounts.into_iter().map(|(path, mount)| (path, reduce(mount))).collect()
 }
 
 /// The mounts in which the caller's policies reach anything.
-pub fn visible(table: &MountTable, caller: &Caller) -> Value {
-    let is_seen = |mount: &mount::Mount| mount.is_listed_for_all() || reaches(caller, mount);
-    json!({ "auth": mount::list_auth(table, is_seen), "secret": mount::list_json(table, is_seen) })
+pub fn visible(table: &MountTable, caller: &Caller) -> VisibleMounts<MountInfo> {
+    let is_seen = |mount: &Mount| mount.is_listed_for_all() || reaches(caller, mount);
+    VisibleMounts { auth: mount::list_auth(table, is_seen), secret: mount::list_engines(table, is_seen) }
 }
 
 /// The mount that serves `path`, if there may be something for the caller in it; clients ask this before each secret, to
@@ -52,7 +76,7 @@ pub fn serving(table: &MountTable, caller: &Caller, path: &str) -> Result<Reply,
 pub(in crate::service) fn tune(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
     let &Permitted { permit, caller, mounts, captured, fields, .. } = request;
     let path = path_to_tune(mounts, &caller.identity, captured, fields)?;
-    conclave_core::mount::tune(ctx, permit, mounts, path, fields)
+    mount::tune(ctx, permit, mounts, path, fields)
 }
 
 /// Terraform's provider tunes a `gcp` login mount at the path of its `config`. That needs the right at the mount's own path too.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use conclave_api::auth::KubernetesLogin;
 use conclave_client::Request;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -69,7 +70,8 @@ impl Volume {
                 let token = token_of_pod(&mount.parameters, &api)
                     .await
                     .map_err(|reason| Fault::new(Cause::Other, reason))?;
-                Ok(json!({ "role": mount.parameters.role, "jwt": token }))
+                Ok(KubernetesLogin { role: Some(mount.parameters.role.clone()), jwt: Some(token.into()) }
+                    .to_body())
             })
         });
         Self {

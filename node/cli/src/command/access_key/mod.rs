@@ -3,7 +3,10 @@
 mod service_account_key;
 
 use clap::{ArgGroup, Args, Subcommand};
+use conclave_api::system::{AccessKeyInfo, AccessKeyRequest, NewAccessKey};
 use conclave_client::{Client, Request};
+use conclave_schema::list::KeysWithInfo;
+use conclave_schema::{Deferred, Encode as _, Response as _};
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::json::object;
 use serde_json::{Value, json};
@@ -63,30 +66,30 @@ pub async fn run(command: AccessKey, client: &Client) -> Result<Report, Failure>
 }
 
 impl Create {
-    fn body(&self) -> Value {
-        let mut body = json!({ "policies": self.policy, "bound_cidrs": self.bound_cidr });
-        let texts = [
-            ("entity", &self.entity),
-            ("role", &self.role),
-            ("ttl", &self.ttl),
-            ("description", &self.description),
-        ];
-        for (name, given) in texts {
-            if let Some(given) = given {
-                body[name] = given.as_str().into();
-            }
+    fn into_request(self) -> AccessKeyRequest {
+        AccessKeyRequest {
+            entity: self.entity.unwrap_or_default(),
+            role: self.role.unwrap_or_default(),
+            policies: self.policy,
+            ttl: Deferred::from_flag(self.ttl),
+            bound_cidrs: self.bound_cidr,
+            description: self.description.unwrap_or_default(),
+            ..AccessKeyRequest::default()
         }
-        body
     }
 }
 
 async fn create(asked: Create, client: &Client) -> Result<Report, Failure> {
     if asked.key_type == "gcp" {
-        return service_account_key::create(PATH, asked.body(), client).await;
+        return service_account_key::create(PATH, asked.into_request(), client).await;
     }
-    let answer = client.send(Request::post(PATH, asked.body())).await?;
+    let answer = client.send(Request::post(PATH, asked.into_request().to_body())).await?;
     let data = answer.data();
-    let variables = json!({ "AWS_ACCESS_KEY_ID": data["access_key_id"], "AWS_SECRET_ACCESS_KEY": data["secret_access_key"] });
+    let key = NewAccessKey::from_json(data)?;
+    let variables = json!({
+        "AWS_ACCESS_KEY_ID": key.access_key_id,
+        "AWS_SECRET_ACCESS_KEY": key.secret_access_key.to_json(),
+    });
     Ok(Report::answer(&answer, table::map(object(data)))
         .with_secret(object(&variables))
         .with_hint("The secret is not shown again."))
@@ -99,17 +102,27 @@ async fn list(client: &Client) -> Result<Report, Failure> {
         }
         answer => answer?,
     };
-    let keys: Vec<&Value> = object(&answer.data()["key_info"]).values().collect();
-    let cells = |key: &&Value| {
-        let [id, kind, status, entity, role, policies, description] =
-            ["access_key_id", "type", "status", "entity_name", "role", "policies", "description"]
-                .map(|name| cell(&key[name]));
-        let [created, expires] = ["creation_time", "expire_time"].map(|name| time_cell(&key[name]));
-        [id, kind, status, entity, role, policies, created, expires, description]
-    };
+    let keys = KeysWithInfo::<AccessKeyInfo>::from_json(answer.data())?.key_info;
+    let rows: Vec<_> = keys.values().map(row).collect();
     let headings =
         ["ID", "Type", "Status", "Entity", "Role", "Policies", "Created", "Expires", "Description"];
-    Ok(Report::new(table::columns(headings, &keys.iter().map(cells).collect::<Vec<_>>()), &json!(keys)))
+    let json: Value = object(&answer.data()["key_info"]).values().cloned().collect();
+    Ok(Report::new(table::columns(headings, &rows), &json))
+}
+
+fn row(key: &AccessKeyInfo) -> [String; 9] {
+    let token = key.token.as_ref();
+    [
+        cell(&key.access_key_id),
+        cell(&key.r#type),
+        cell(&key.status),
+        cell(&token.map(|token| &token.entity_name)),
+        cell(&token.map(|token| &token.role)),
+        cell(&token.map(|token| &token.policies)),
+        time_cell(&token.map(|token| &token.creation_time)),
+        time_cell(&token.map(|token| &token.expire_time)),
+        cell(&key.description),
+    ]
 }
 
 async fn revoke(id: &str, client: &Client) -> Result<Report, Failure> {

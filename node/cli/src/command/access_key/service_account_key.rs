@@ -5,9 +5,11 @@ use aws_lc_rs::rsa::{KeyPair, KeySize};
 use aws_lc_rs::signature::KeyPair as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use conclave_api::system::{AccessKeyRequest, NewAccessKey};
 use conclave_client::{Client, Request};
+use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::output::Report;
 
@@ -21,15 +23,15 @@ fn pem(label: &str, der: &[u8]) -> String {
 }
 
 /// Registers the public half of a new key at `path`. The private half does not leave this machine.
-pub async fn create(path: &str, mut body: Value, client: &Client) -> Result<Report, Failure> {
+pub async fn create(path: &str, mut request: AccessKeyRequest, client: &Client) -> Result<Report, Failure> {
     fn failed<E>(_: E) -> Failure {
         Failure::local("cannot generate an RSA key")
     }
     let key = KeyPair::generate(KEY_SIZE).map_err(failed)?;
     let private_key = pem("PRIVATE KEY", key.as_der().map_err(failed)?.as_ref());
-    body["public_key"] = pem("PUBLIC KEY", key.public_key().as_der().map_err(failed)?.as_ref()).into();
-    let answer = client.send(Request::post(path, body)).await?;
-    let id = answer.data()["access_key_id"].as_str().unwrap_or_default();
+    request.public_key = pem("PUBLIC KEY", key.public_key().as_der().map_err(failed)?.as_ref());
+    let answer = client.send(Request::post(path, request.to_body())).await?;
+    let id = NewAccessKey::from_json(answer.data())?.access_key_id;
     let node = client.addresses().first().map_or("", |address| address.trim_end_matches('/'));
     let file = json!({
         "type": "service_account",

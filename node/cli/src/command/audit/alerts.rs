@@ -1,40 +1,33 @@
 //! `conclave audit alerts`: who did what is unusual for them.
 
+use conclave_api::system::{Alerts, ListedAlert};
 use conclave_client::{Client, Request};
+use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
-use serde_json::Value;
 
-use crate::output::{Report, table};
+use crate::command::common::pages::table_or;
+use crate::output::Report;
 
 pub async fn run(client: &Client) -> Result<Report, Failure> {
     let answer = client.send(Request::get("sys/alerts")).await?;
-    Ok(Report::answer(&answer, render(answer.data())))
+    Ok(Report::answer(&answer, render(&Alerts::from_json(answer.data())?)))
 }
 
-fn render(data: &Value) -> String {
-    let alerts = data["alerts"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let rows: Vec<_> = alerts.iter().map(row).collect();
-    match rows.as_slice() {
-        [] => "There are no alerts.\n".to_owned(),
-        rows => table::columns(["Last time", "Rule", "Count", "Client", "Example"], rows),
-    }
+fn render(data: &Alerts) -> String {
+    table_or(["Last time", "Rule", "Count", "Client", "Example"], &data.alerts, row, "There are no alerts.")
 }
 
-fn row(alert: &Value) -> [String; 5] {
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let first = |names: &[&str]| {
-        let mut data = names.iter().map(|name| match &alert[*name] {
-            Value::Array(items) => text(items.first().unwrap_or(&Value::Null)),
-            value => text(value),
-        });
-        data.find(|name| !name.is_empty()).unwrap_or_default()
-    };
+fn row(ListedAlert { details, accessor }: &ListedAlert) -> [String; 5] {
+    let network = details.networks.first();
+    let names = [&details.display_name, &details.entity_id, accessor];
+    let client = names.into_iter().chain(network).find(|name| !name.is_empty());
+    let example = details.paths.first().filter(|path| !path.is_empty()).or(network);
     [
-        text(&alert["last_time"]),
-        text(&alert["rule"]),
-        alert["count"].to_string(),
-        first(&["display_name", "entity_id", "accessor", "networks"]),
-        first(&["paths", "networks"]),
+        details.last_time.clone(),
+        details.rule.clone(),
+        details.count.to_string(),
+        client.cloned().unwrap_or_default(),
+        example.cloned().unwrap_or_default(),
     ]
 }
 
@@ -52,9 +45,10 @@ mod tests {
                 "entity_id": "", "accessor": "", "networks": ["10.0.0.0/24"], "paths": ["secret/data/a"],
             })
         };
+        let render = |data: &serde_json::Value| render(&Alerts::from_json(data).unwrap());
         let shown = render(&json!({ "alerts": [alert("token-ci"), alert("")] }));
         assert!(shown.contains("token-ci") && shown.contains("10.0.0.0/24"), "{shown}");
         assert!(shown.contains("12") && shown.contains("secret/data/a"), "{shown}");
-        assert!(super::render(&json!({ "alerts": [] })).contains("no alerts"));
+        assert!(render(&json!({ "alerts": [] })).contains("no alerts"));
     }
 }

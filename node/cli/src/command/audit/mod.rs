@@ -6,9 +6,11 @@ pub mod query;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use conclave_api::system::{AuditDeviceRequest, AuditDevices};
 use conclave_client::{Client, Request};
+use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use self::query::Query;
 use super::trimmed;
@@ -106,7 +108,13 @@ async fn enable(args: Enable, client: &Client) -> Result<Report, Failure> {
     let path = trimmed(args.path.as_deref().unwrap_or(&args.device)).to_owned();
     let options = input::data(&args.options)?;
     let description = args.description.unwrap_or_default();
-    let body = json!({ "type": args.device, "description": description, "options": options });
+    let body = AuditDeviceRequest {
+        r#type: args.device.clone(),
+        options: Some(&options),
+        description,
+        local: false,
+    }
+    .to_body();
     let answer = client.send(Request::put(format!("sys/audit/{path}"), body)).await?;
     Ok(crate::command::common::change::done(
         &answer,
@@ -116,7 +124,7 @@ async fn enable(args: Enable, client: &Client) -> Result<Report, Failure> {
 
 async fn list(client: &Client, detailed: bool) -> Result<Report, Failure> {
     let answer = client.first_node().send(Request::get("sys/audit")).await?;
-    let devices: Vec<_> = answer.data().as_object().into_iter().flatten().collect();
+    let devices = AuditDevices::from_json(answer.data())?;
     let shown = match detailed {
         _ if devices.is_empty() => "No audit devices are enabled.\n".to_owned(),
         false => short(&devices),
@@ -125,29 +133,29 @@ async fn list(client: &Client, detailed: bool) -> Result<Report, Failure> {
     Ok(Report::new(shown, answer.data()))
 }
 
-fn short(devices: &[(&String, &Value)]) -> String {
+fn short(devices: &AuditDevices) -> String {
     let rows = devices.iter().map(|(path, device)| {
         // The default.
-        let required = device["options"]["required"].as_str().unwrap_or("true");
-        [path.as_str(), word(&device["type"]), required].map(str::to_owned)
+        let required = device.options.get("required").map_or("true", String::as_str);
+        [path.as_str(), &device.r#type, required].map(str::to_owned)
     });
     table::columns(["Path", "Type", "Required"], &rows.collect::<Vec<_>>())
 }
 
-fn in_detail(devices: &[(&String, &Value)]) -> String {
+fn in_detail(devices: &AuditDevices) -> String {
     let rows = devices.iter().map(|(path, device)| {
-        let options = device["options"].as_object().into_iter().flatten();
-        let options: Vec<_> = options.map(|(name, value)| format!("{name}={}", word(value))).collect();
-        let replication = if device["local"] == true { "local" } else { "replicated" };
-        let [kind, description] = ["type", "description"].map(|name| word(&device[name]).to_owned());
-        [(*path).clone(), kind, description, replication.to_owned(), options.join(" ")]
+        let options: Vec<_> = device.options.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        let replication = if device.local { "local" } else { "replicated" };
+        [
+            path.clone(),
+            device.r#type.clone(),
+            device.description.clone(),
+            replication.to_owned(),
+            options.join(" "),
+        ]
     });
     let titles = ["Path", "Type", "Description", "Replication", "Options"];
     table::columns(titles, &rows.collect::<Vec<_>>())
-}
-
-fn word(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
 }
 
 async fn check(args: Verify, verify: AuditVerify) -> Result<Report, Failure> {
@@ -208,7 +216,7 @@ mod tests {
     fn devices_are_listed_with_their_options_on_request() {
         let device = json!({"type": "file", "description": "", "local": false,
             "options": {"file_path": "a.log", "required": "false"}});
-        let devices = [(&"file/".to_owned(), &device)];
+        let devices = AuditDevices::from_json(&json!({ "file/": device })).unwrap();
         let last = |text: String| text.lines().last().unwrap_or_default().to_owned();
         assert_eq!(last(short(&devices)).split_whitespace().last(), Some("false"));
         assert!(last(in_detail(&devices)).ends_with("file_path=a.log required=false"));

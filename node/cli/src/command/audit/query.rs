@@ -1,12 +1,16 @@
 //! `conclave audit query`: the requests to a path, from the audit logs of all nodes or from files on this machine.
 
 use clap::Args;
+use conclave_api::system::{
+    AuditAccess, AuditFileSearch, AuditQueryRequest, AuditQueryResponse, AuditRequestRow, AuditRows,
+    AuditSummaryRow, LackingNode, SearchedNode,
+};
 use conclave_client::{Client, Request};
+use conclave_schema::{Encode, Response as _};
 use conclave_toolkit::failure::Failure;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Map, Value, json};
 
-use crate::command::common::pages::items;
 use crate::input;
 use crate::local::Local;
 use crate::output::{Report, table};
@@ -53,17 +57,25 @@ pub struct Query {
     summary: bool,
     /// Show at most this many requests, the newest
     #[arg(long, value_name = "NUMBER", default_value_t = 1_000)]
-    limit: usize,
+    limit: u64,
 }
 
 pub async fn run(query: Query, session: &Session, local: &Local) -> Result<Report, Failure> {
     let since = query.since.as_deref().map(|text| since(text, Timestamp::now())).transpose()?;
     let by = if query.by.as_deref() == Some("-") { Some(input::hidden_value()?) } else { query.by.clone() };
-    let request = json!({
-        "paths": [query.path], "by": by, "operation": query.operation, "since": since.map(|time| time.to_string()),
-        "refused": query.refused, "reads": query.reads, "summary": query.summary,
-        "limit": i64::try_from(query.limit).unwrap_or(i64::MAX),
-    });
+    let request = AuditQueryRequest {
+        paths: vec![query.path],
+        by,
+        operation: query.operation,
+        since: since.map(|time| time.to_string()),
+        refused: query.refused,
+        reads: query.reads,
+        summary: query.summary,
+        // The server reads signed numbers.
+        limit: Some(query.limit.min(i64::MAX.unsigned_abs())),
+        ..AuditQueryRequest::default()
+    };
+    let request = request.to_body();
     let _progress = Progress::start("Searching the audit logs");
     if query.files.is_empty() {
         return of_cluster(&ask(&session.client()?, &request).await?);
@@ -71,7 +83,7 @@ pub async fn run(query: Query, session: &Session, local: &Local) -> Result<Repor
     let search = local.require_server()?.audit_search;
     let data = tokio::task::spawn_blocking(move || search(&query.files, &request)).await;
     let data = data.map_err(|error| Failure::local(format!("the search stopped early: {error}")))?;
-    Ok(of_files(&data.map_err(Failure::local)?, query.by.is_some()))
+    of_files(&data.map_err(Failure::local)?, query.by.is_some())
 }
 
 /// Whether an argument is a token, and not a name such as `s.miller`.
@@ -86,50 +98,65 @@ pub async fn ask(client: &Client, request: &Value) -> Result<Value, Failure> {
 }
 
 /// What an answer covers, as lines of text; and a warning for each thing that it lacks.
-pub fn coverage(data: &Value) -> (String, Vec<String>) {
-    let covered = |node: &Value| match &node["from"] {
-        Value::Null => format!("Searched {}: no records\n", text(&node["name"])),
-        from => format!("Searched {}: {} to {} UTC\n", text(&node["name"]), time(from), time(&node["to"])),
-    };
-    let lacks = |node: &Value| {
-        format!("the answer is incomplete for {}: {}", text(&node["name"]), text(&node["reason"]))
-    };
-    let truncated =
-        (data["truncated"] == true).then(|| "the audit logs have more rows than are shown".to_owned());
-    let further = |member: &str, noun: &str| match items(&data[member]) {
-        _ if items(&data["nodes"]).is_empty() => None,
+pub fn answer_coverage(answer: &AuditQueryResponse) -> (String, Vec<String>) {
+    let (mut covered, warnings) = node_coverage(&answer.nodes, &answer.lacking, answer.found.truncated);
+    let further = |paths: &[String], noun: &str| match paths {
         [] => None,
         [only] => Some(format!("Searched the {noun} too: {}\n", text(only))),
         [first, others @ ..] => {
             Some(format!("Searched {noun}s too: {} and {} more\n", text(first), others.len()))
         }
     };
-    (
-        items(&data["nodes"])
-            .iter()
-            .map(covered)
-            .chain(further("former_paths", "former path"))
-            .chain(further("replica_paths", "replica"))
-            .collect(),
-        items(&data["lacking"]).iter().map(lacks).chain(truncated).collect(),
-    )
+    if !answer.nodes.is_empty() {
+        covered.extend(further(&answer.former_paths, "former path"));
+        covered.extend(further(&answer.replica_paths, "replica"));
+    }
+    (covered, warnings)
+}
+
+/// The same, for a search that names no paths.
+pub fn node_coverage(
+    nodes: &[SearchedNode],
+    lacking: &[LackingNode],
+    is_truncated: bool,
+) -> (String, Vec<String>) {
+    let covered = |node: &SearchedNode| match &node.from {
+        None => format!("Searched {}: no records\n", text(&node.name)),
+        Some(from) => format!("Searched {}: {} to {} UTC\n", text(&node.name), time(from), time(&node.to)),
+    };
+    let lacks = |node: &LackingNode| {
+        format!("the answer is incomplete for {}: {}", text(&node.name), text(&node.reason))
+    };
+    let truncated = is_truncated.then(|| "the audit logs have more rows than are shown".to_owned());
+    (nodes.iter().map(covered).collect(), lacking.iter().map(lacks).chain(truncated).collect())
 }
 
 fn of_cluster(data: &Value) -> Result<Report, Failure> {
-    let (covered, mut warnings) = coverage(data);
+    let answer = AuditQueryResponse::from_json(data)?;
+    let found = &answer.found;
+    let (covered, mut warnings) = answer_coverage(&answer);
     // An empty table would read as "nobody".
-    if covered.is_empty() && items(&data["requests"]).is_empty() && items(&data["summary"]).is_empty() {
+    if covered.is_empty() && found.requests().is_empty() && found.summary().is_empty() {
         return Err(Failure::refused(format!("no audit log could be searched:\n{}", warnings.join("\n"))));
     }
-    let row = |row: &Value| {
-        let [node, operation, path, version, from, result] =
-            ["node", "operation", "path", "version", "from", "result"].map(|name| text(&row[name]));
-        [time(&row["time"]), node, who(row), operation, path, version, from, result, accessor(row)]
+    let row = |row: &AuditRequestRow| {
+        [
+            time(&row.time),
+            text(&row.node),
+            caller(&row.access),
+            text(&row.operation),
+            text(&row.access.path),
+            text(&row.access.version),
+            text(&row.from),
+            text(&row.result),
+            accessor(&row.access),
+        ]
     };
-    let rows: Vec<_> = items(&data["requests"]).iter().map(row).collect();
-    let shown = match summary(data) {
+    let rows: Vec<_> = found.requests().iter().map(row).collect();
+    let is_unknown = found.by_known == Some(false);
+    let shown = match summary(found) {
         Some(summary) => summary,
-        None if rows.is_empty() && data["by_known"] == false => "That name is unknown.\n".to_owned(),
+        None if rows.is_empty() && is_unknown => "That name is unknown.\n".to_owned(),
         None if rows.is_empty() => "No such requests were found.\n".to_owned(),
         None => table::columns(
             ["Time (UTC)", "Node", "Who", "Operation", "Path", "Version", "From", "Result", "Accessor"],
@@ -137,84 +164,100 @@ fn of_cluster(data: &Value) -> Result<Report, Failure> {
         ),
     };
     let mut report = Report::new(format!("{shown}\n{covered}"), data);
-    if data["truncated"] == true {
+    if found.truncated {
         warnings.pop();
         warnings.push(TRUNCATED.to_owned());
     }
-    warnings.extend((data["by_known"] == false).then(|| UNKNOWN.to_owned()));
+    warnings.extend(is_unknown.then(|| UNKNOWN.to_owned()));
     warnings.into_iter().for_each(|warning| report.warn(warning));
     Ok(report)
 }
 
-fn of_files(data: &Value, has_name: bool) -> Report {
-    let requests = items(&data["requests"]);
-    let row = |row: &Value| {
-        let [who, operation, path, from, result] = ["who", "operation", "path", "from", "result"]
-            .map(|name| printable(row[name].as_str().unwrap_or_default()));
-        [time(&row["time"]), who, operation, path, from, result]
+fn of_files(data: &Value, has_name: bool) -> Result<Report, Failure> {
+    let AuditFileSearch { found, invalid_lines, followed } = AuditFileSearch::from_json(data)?;
+    let requests = found.requests();
+    let row = |row: &AuditRequestRow| {
+        [
+            time(&row.time),
+            text(&row.access.who),
+            text(&row.operation),
+            text(&row.access.path),
+            text(&row.from),
+            text(&row.result),
+        ]
     };
-    let members = |row: &Value| Map::from_iter(FILE_MEMBERS.map(|name| (name.to_owned(), row[name].clone())));
-    let mut report = match summary(data) {
-        Some(summary) => Report::new(summary, &data["summary"]),
+    let members = |row: Value| Map::from_iter(FILE_MEMBERS.map(|name| (name.to_owned(), row[name].clone())));
+    let mut report = match summary(&found) {
+        Some(summary) => Report::new(summary, &found.summary.to_json()),
         None if requests.is_empty() => Report::new("These files contain no such requests.\n", &json!([])),
         None => {
             let rows: Vec<_> = requests.iter().map(row).collect();
             let shown = table::columns(["Time (UTC)", "Who", "Operation", "Path", "From", "Result"], &rows);
-            Report::new(shown, &requests.iter().map(members).collect())
+            Report::new(shown, &requests.iter().map(Encode::to_json).map(members).collect())
         }
     };
-    if data["truncated"] == true {
+    if found.truncated {
         report.warn(TRUNCATED);
     }
-    if data["invalid_lines"] != 0 {
-        report.warn(format!("{} lines are not audit records", data["invalid_lines"]));
+    if invalid_lines > 0 {
+        report.warn(format!("{invalid_lines} lines are not audit records"));
     }
-    if data["by_known"] == false {
+    if found.by_known == Some(false) {
         report.warn(UNKNOWN_IN_FILES);
     }
-    if has_name && data["followed"] == false {
+    if has_name && !followed {
         report
             .warn("requests of child tokens are left out, since a pipe cannot be read twice: name the files");
     }
-    report
+    Ok(report)
 }
 
 /// The table of a summary that has rows.
-fn summary(data: &Value) -> Option<String> {
-    let row = |row: &Value| {
-        let [path, version, count] = ["path", "version", "count"].map(|name| text(&row[name]));
-        [path, version, who(row), count, time(&row["first"]), time(&row["last"]), accessor(row)]
+fn summary(found: &AuditRows) -> Option<String> {
+    let row = |row: &AuditSummaryRow| {
+        [
+            text(&row.access.path),
+            text(&row.access.version),
+            caller(&row.access),
+            text(&row.count),
+            time(&row.first),
+            time(&row.last),
+            accessor(&row.access),
+        ]
     };
-    let rows: Vec<_> = items(&data["summary"]).iter().map(row).collect();
+    let rows: Vec<_> = found.summary().iter().map(row).collect();
     (!rows.is_empty()).then(|| {
         table::columns(["Path", "Version", "Who", "Requests", "First (UTC)", "Last (UTC)", "Accessor"], &rows)
     })
 }
 
 /// The caller of a row, with the owner of a child token.
-pub fn who(row: &Value) -> String {
-    match &row["owner"] {
-        Value::Null => text(&row["who"]),
-        owner => format!("{} ({})", text(&row["who"]), text(owner)),
+pub fn caller(access: &AuditAccess) -> String {
+    match &access.owner {
+        None => text(&access.who),
+        Some(owner) => format!("{} ({})", text(&access.who), text(owner)),
     }
 }
 
 /// The logs have only its hash, which `-by` and `conclave leaked` take as well.
-fn accessor(row: &Value) -> String {
-    text(&row[if row["accessor"].is_string() { "accessor" } else { "accessor_hash" }])
+fn accessor(access: &AuditAccess) -> String {
+    match &access.accessor {
+        Some(Some(accessor)) => text(accessor),
+        _ => text(&access.accessor_hash),
+    }
 }
 
-fn text(value: &Value) -> String {
-    match value {
-        Value::String(text) => printable(text),
+fn text(member: &impl Encode) -> String {
+    match member.to_json() {
+        Value::String(text) => printable(&text),
         Value::Null => "-".to_owned(),
         other => other.to_string(),
     }
 }
 
-fn time(value: &Value) -> String {
-    let time = value.as_str().and_then(|time| time.parse::<Timestamp>().ok());
-    time.map_or_else(|| text(value), |time| time.strftime("%Y-%m-%d %H:%M:%S").to_string())
+fn time(text: &str) -> String {
+    let time = text.parse::<Timestamp>();
+    time.map_or_else(|_| printable(text), |time| time.strftime("%Y-%m-%d %H:%M:%S").to_string())
 }
 
 fn since(text: &str, now: Timestamp) -> Result<Timestamp, Failure> {

@@ -4,13 +4,15 @@ pub mod change_password;
 pub mod totp;
 
 use clap::{Args, Subcommand};
+use conclave_api::system::{TuneRequest, UserLockoutRequest};
 use conclave_client::{Client, Request};
+use conclave_schema::{Deferred, Encode as _};
 use conclave_toolkit::failure::Failure;
-use serde_json::{Map, Value, json};
+use serde_json::Value;
 
 use self::change_password::ChangePassword;
 use self::totp::Totp;
-use super::secrets::{Marks, Settings, detailed_mounts, relocate, short_mounts};
+use super::secrets::{Marks, Settings, list, relocate};
 use super::trimmed;
 use crate::command::common::change;
 use crate::command::common::deletion::Deletion;
@@ -97,58 +99,42 @@ struct AuthSettings {
 }
 
 impl AuthSettings {
-    fn config(&self) -> Map<String, Value> {
-        let mut config = self.settings.config();
-        if let Some(kind) = &self.token_type {
-            config.insert("token_type".to_owned(), json!(kind));
-        }
-        config
+    fn request(&self) -> Result<TuneRequest, Failure> {
+        let mut request = self.settings.request()?;
+        request.config.token_type.clone_from(&self.token_type);
+        Ok(request)
     }
 }
 
 impl Enable {
     fn body(&self) -> Result<Value, Failure> {
-        let mut body = Map::from_iter([("type".to_owned(), json!(self.method))]);
-        body.extend(self.marks.members());
-        self.settings.settings.describe(&mut body)?;
-        let config = self.settings.config();
-        if !config.is_empty() {
-            body.insert("config".to_owned(), Value::Object(config));
-        }
-        Ok(Value::Object(body))
+        Ok(self.marks.request(&self.method, self.settings.request()?).to_body())
     }
 }
 
 impl Tune {
     fn body(&self) -> Result<Value, Failure> {
-        let mut body = self.settings.config();
-        self.settings.settings.describe(&mut body)?;
-        let lockout: Map<String, Value> = [
-            ("lockout_threshold", self.user_lockout_threshold.map(|count| json!(count.to_string()))),
-            ("lockout_duration", self.user_lockout_duration.as_ref().map(|text| json!(text))),
-            (
-                "lockout_counter_reset_duration",
-                self.user_lockout_counter_reset_duration.as_ref().map(|text| json!(text)),
+        let mut request = self.settings.request()?;
+        let lockout = UserLockoutRequest {
+            lockout_threshold: Deferred::from_flag(
+                self.user_lockout_threshold.map(|count| count.to_string()),
             ),
-            ("lockout_disable", self.user_lockout_disable.map(|disable| json!(disable))),
-        ]
-        .into_iter()
-        .filter_map(|(name, value)| Some((name.to_owned(), value?)))
-        .collect();
-        if !lockout.is_empty() {
-            body.insert("user_lockout_config".to_owned(), Value::Object(lockout));
+            lockout_duration: Deferred::from_flag(self.user_lockout_duration.clone()),
+            lockout_counter_reset_duration: Deferred::from_flag(
+                self.user_lockout_counter_reset_duration.clone(),
+            ),
+            lockout_disable: self.user_lockout_disable,
+        };
+        if !lockout.is_omitted() {
+            request.config.user_lockout_config = Some(lockout).into();
         }
-        Ok(Value::Object(body))
+        Ok(request.to_body())
     }
 }
 
 pub async fn run(auth: Auth, client: &Client) -> Result<Report, Failure> {
     match auth {
-        Auth::List { detailed } => {
-            let answer = client.send(Request::get("sys/auth")).await?;
-            let mounts = answer.data();
-            Ok(Report::new(if detailed { detailed_mounts(mounts) } else { short_mounts(mounts) }, mounts))
-        }
+        Auth::List { detailed } => list("sys/auth", detailed, client).await,
         Auth::Enable(mut args) => {
             args.marks.resolve_type(&mut args.method);
             let path = trimmed(args.path.as_deref().unwrap_or(&args.method)).to_owned();
@@ -188,6 +174,7 @@ pub async fn run(auth: Auth, client: &Client) -> Result<Report, Failure> {
 #[cfg(test)]
 mod tests {
     use clap::Parser as _;
+    use serde_json::json;
 
     use super::*;
 

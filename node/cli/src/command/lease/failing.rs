@@ -1,28 +1,26 @@
 //! `conclave lease failing`: what could not be revoked or rotated in other systems, and passwords that do not log in there.
 
+use conclave_api::system::{FailingResponse, FailingWork};
 use conclave_client::{Client, Request};
+use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
-use serde_json::Value;
 
 use crate::output::{Report, table};
 
-/// The lists of a response, and their names for people.
-const COUNTS: [(&str, &str); 3] =
-    [("revocations", "revocation"), ("rotations", "rotation"), ("passwords", "password")];
-
 pub async fn run(client: &Client) -> Result<Report, Failure> {
     let answer = client.send(Request::get("sys/failing")).await?;
-    Ok(Report::answer(&answer, render(answer.data())))
+    Ok(Report::answer(&answer, render(&FailingResponse::from_json(answer.data())?)))
 }
 
-fn render(data: &Value) -> String {
-    let text = |item: &Value, name: &str| item[name].as_str().unwrap_or_default().to_owned();
-    let items = data["failing"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let mut rows: Vec<_> =
-        items.iter().map(|item| ["work", "path", "since"].map(|name| text(item, name))).collect();
-    for (count, work) in COUNTS {
-        let named = items.iter().filter(|item| item["work"] == work).count() as u64;
-        let more = data[count].as_u64().unwrap_or_default().saturating_sub(named);
+fn render(data: &FailingResponse) -> String {
+    let row =
+        |item: &FailingWork| [item.work.clone(), item.path.clone(), item.since.clone().unwrap_or_default()];
+    let mut rows: Vec<_> = data.failing.iter().map(row).collect();
+    let counts =
+        [("revocation", data.revocations), ("rotation", data.rotations), ("password", data.passwords)];
+    for (work, count) in counts {
+        let named = data.failing.iter().filter(|item| item.work == work).count() as u64;
+        let more = count.saturating_sub(named);
         if more > 0 {
             rows.push([work.to_owned(), format!("and {more} more"), String::new()]);
         }
@@ -44,11 +42,12 @@ mod tests {
     fn what_is_not_named_is_counted() {
         let item =
             json!({ "work": "rotation", "path": "db/static-roles/a", "since": "2026-01-02T03:04:05Z" });
+        let render = |data: &serde_json::Value| render(&FailingResponse::from_json(data).unwrap());
         let shown = render(&json!({ "failing": [item], "revocations": 0, "rotations": 3 }));
         assert!(shown.contains("db/static-roles/a") && shown.contains("and 2 more"), "{shown}");
         assert!(!shown.contains("revocation"), "{shown}");
         assert!(
-            super::render(&json!({ "failing": [], "revocations": 0, "rotations": 0 }))
+            render(&json!({ "failing": [], "revocations": 0, "rotations": 0 }))
                 .contains("Nothing keeps failing")
         );
     }

@@ -4,10 +4,12 @@ mod failing;
 mod reconcile;
 
 use clap::{Args, Subcommand};
+use conclave_api::system::{LeaseIdRequest, LeaseRenewRequest, LeaseRevokeRequest};
 use conclave_client::{Client, Request};
+use conclave_schema::Deferred;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::json::object;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use self::reconcile::Reconcile;
 use super::{logical, trimmed};
@@ -67,12 +69,13 @@ pub async fn run(lease: Lease, client: &Client) -> Result<Report, Failure> {
         Lease::Reconcile(reconcile) => reconcile::run(reconcile, client).await,
         Lease::Failing => failing::run(client).await,
         Lease::Lookup { id } => {
-            let answer =
-                client.send(Request::post("sys/leases/lookup", json!({ "lease_id": id.trim() }))).await?;
+            let request = LeaseIdRequest { lease_id: id.trim().to_owned() };
+            let answer = client.send(Request::post("sys/leases/lookup", request.to_body())).await?;
             Ok(Report::answer(&answer, table::map(object(answer.data()))))
         }
         Lease::Renew(renew) => {
-            let answer = client.send(Request::post("sys/leases/renew", renew.body())).await?;
+            let request = LeaseRenewRequest::new(renew.id.trim(), Deferred::from_flag(renew.increment));
+            let answer = client.send(Request::post("sys/leases/renew", request.to_body())).await?;
             Ok(logical::report(&answer))
         }
         Lease::Revoke(revoke) => {
@@ -82,16 +85,6 @@ pub async fn run(lease: Lease, client: &Client) -> Result<Report, Failure> {
             let nothing = format!("Nothing was revoked: there is no lease {place} {}", revoke.id.trim());
             Ok(change::report(&answer, &done, &nothing))
         }
-    }
-}
-
-impl Renew {
-    fn body(&self) -> Value {
-        let mut body = json!({ "lease_id": self.id.trim() });
-        if let Some(increment) = &self.increment {
-            body["increment"] = json!(increment);
-        }
-        body
     }
 }
 
@@ -111,7 +104,7 @@ impl Revoke {
             true => format!("Success! Revoked {what}: {id}"),
             false => QUEUED.to_owned(),
         };
-        (format!("sys/leases/{path}/{id}"), json!({ "sync": self.sync }), done)
+        (format!("sys/leases/{path}/{id}"), LeaseRevokeRequest { sync: self.sync }.to_body(), done)
     }
 }
 

@@ -1,19 +1,21 @@
 //! `conclave operator activate`: ends the hold of a cluster that has restored another's backup, or imported another's databases.
 
 use clap::Args;
+use conclave_api::system::{Activation, HoldBacklog, HoldDetails, HoldResponse, HoldStatus};
 use conclave_client::{Client, Request};
+use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, json};
 
 use crate::output::Report;
 
 const SCHEDULES: &str = "sys/storage/raft/snapshot-auto/config";
 
 /// What a held cluster leaves undone, by the scope of its hold.
-pub fn waiting_work(hold: &Value) -> &'static str {
-    match hold["scope"].as_str() {
-        _ if hold["promoted"] == true => "the expiry of the old site's leases, and scheduled rotations",
-        Some("mounts") => "the scheduled rotations of some mounts",
+pub fn held_work(hold: &HoldStatus) -> &'static str {
+    match hold.scope.as_str() {
+        _ if hold.promoted => "the expiry of the old site's leases, and scheduled rotations",
+        "mounts" => "the scheduled rotations of some mounts",
         _ => "revocations of restored leases, scheduled rotations and scheduled backups",
     }
 }
@@ -31,12 +33,15 @@ pub async fn run(args: Activate, client: &Client) -> Result<Report, Failure> {
         false => Request::post("sys/activate", json!({})),
     };
     let answer = client.send(request).await?;
-    let hold = if args.dry_run { answer.data() } else { &answer.data()["ended"] };
-    if hold["held"] != true {
+    let response = match args.dry_run {
+        true => Some(HoldResponse::from_json(answer.data())?),
+        false => Activation::from_json(answer.data())?.ended,
+    };
+    let Some(HoldResponse { held: true, hold: Some(hold) }) = response else {
         return Ok(Report::answer(&answer, "The cluster is not held: there is nothing to activate.\n"));
-    }
-    let mut report = Report::answer(&answer, render(hold, args.dry_run));
-    if hold["scope"] == "cluster" {
+    };
+    let mut report = Report::answer(&answer, render(&hold, args.dry_run));
+    if hold.status.scope == "cluster" {
         for warning in missing_safeguards(client).await {
             report.warn(warning);
         }
@@ -44,26 +49,16 @@ pub async fn run(args: Activate, client: &Client) -> Result<Report, Failure> {
     Ok(report)
 }
 
-fn render(hold: &Value, is_dry_run: bool) -> String {
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let work = match hold["mounts"].as_array() {
-        Some(mounts) => {
-            format!("the scheduled rotations of {}", mounts.iter().map(text).collect::<Vec<_>>().join(", "))
-        }
-        None => waiting_work(hold).to_owned(),
+fn render(hold: &HoldDetails, is_dry_run: bool) -> String {
+    let work = match &hold.mounts {
+        Some(mounts) => format!("the scheduled rotations of {}", mounts.join(", ")),
+        None => held_work(&hold.status).to_owned(),
     };
-    let waiting = &hold["waiting"];
-    let more = if waiting["more"] == true { ", and more" } else { "" };
-    let due = format!(
-        "Due by now: {} revocations, {} rotations{more}.",
-        waiting["revocations"], waiting["rotations"]
-    );
+    let HoldBacklog { revocations, rotations, more } = hold.waiting;
+    let more = if more { ", and more" } else { "" };
+    let due = format!("Due by now: {revocations} revocations, {rotations} rotations{more}.");
     match is_dry_run {
-        true => format!(
-            "Held since {}: {}.\nWaiting: {work}.\n{due}\n",
-            text(&hold["since"]),
-            text(&hold["reason"])
-        ),
+        true => format!("Held since {}: {}.\nWaiting: {work}.\n{due}\n", hold.status.since, hold.reason),
         false => format!("Success! The cluster is active, and takes over {work}.\n{due}\n"),
     }
 }

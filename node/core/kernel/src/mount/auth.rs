@@ -1,14 +1,8 @@
 //! Auth mounts: the entries of the mount table below `auth/`. Login methods answer the requests below them.
 
-use serde_json::{Map, Value};
-
-use super::json::mount_json;
 use super::record::MountRecord;
-use super::{Mount, MountTable, system, with_slash};
+use super::{Mount, system};
 use crate::crypto::{Barrier, Kind};
-use crate::error::Error;
-use crate::json_text::JsonText;
-use crate::plan::Reply;
 
 /// Where all auth mounts are.
 pub const AUTH_PREFIX: &str = "auth/";
@@ -60,26 +54,6 @@ impl Mount {
             kind => kind,
         }
     }
-}
-
-/// Auth mounts by their own paths, those that the caller may see; also the `auth` part of
-/// `sys/internal/ui/mounts`.
-pub fn list_auth(table: &MountTable, visible: impl Fn(&Mount) -> bool) -> Map<String, Value> {
-    table
-        .iter()
-        .filter(|mount| mount.is_auth())
-        .chain([&table.token])
-        .filter(|mount| visible(mount))
-        .map(|mount| (mount.own_path().to_owned(), mount_json(mount)))
-        .collect()
-}
-
-/// `GET sys/auth/PATH`.
-pub fn read_auth(table: &MountTable, path: &str) -> Result<Reply, Error> {
-    let Some(mount) = table.find_shown(&format!("{AUTH_PREFIX}{path}")) else {
-        return Err(Error::invalid(format!("No auth engine at {}", with_slash(path))));
-    };
-    Ok(JsonText::of(&mount_json(mount)).reply(200))
 }
 
 pub fn is_below(path: &str) -> bool {

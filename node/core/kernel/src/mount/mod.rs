@@ -7,7 +7,6 @@
 
 mod approval;
 pub mod auth;
-mod json;
 mod protection;
 pub mod record;
 pub mod system;
@@ -20,8 +19,7 @@ use prost::Message;
 use zeroize::Zeroizing;
 
 pub use self::approval::propose_command;
-pub use self::auth::{AUTH_PREFIX, list_auth, read_auth, token_accessor};
-pub use self::json::{RUNNING_VERSION, list, list_json, read, read_tune, remount_status, ui_mount};
+pub use self::auth::{AUTH_PREFIX, token_accessor};
 pub use self::protection::is_at_or_below;
 pub use self::record::KvConfig;
 pub use self::record::{LockoutConfig, MountDefaults};
@@ -40,6 +38,8 @@ pub const MOVES_KEPT: usize = 16;
 /// The path that the table is sealed with; no mount can have it, because mounts have a uuid there.
 const TABLE_PATH: &str = "mounts";
 
+/// The version that mounts report: there are no plugins, so it is this program's.
+pub const RUNNING_VERSION: &str = concat!("v", env!("CARGO_PKG_VERSION"), "+builtin.conclave");
 /// The type of KV mounts of both versions, as it is stored and shown.
 pub const KV_TYPE: &str = "kv";
 /// The old name of KV version 1. A mount is shown by it, so that Terraform finds what it has asked for.

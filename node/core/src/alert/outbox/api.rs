@@ -1,10 +1,15 @@
 //! `sys/alerts/receivers`: where messages go.
 
+use std::collections::BTreeMap;
+
+use conclave_api::system::ReceiverStatus;
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::external_call::ExternalRequest;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Plan, Reply, fields};
-use serde::Deserialize as _;
+use conclave_schema::Request;
+use conclave_schema::list::KeysWithInfo;
+use serde::{Deserialize as _, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::{ALERTS_WEBHOOK, Format, Message, Queue, REQUESTS_WEBHOOK, Receiver, Topic, quoted};
@@ -13,29 +18,49 @@ use crate::alert::{Settings, Webhook};
 const RECEIVERS_MAX: usize = 16;
 const NAME_BYTES_MAX: usize = 64;
 
+/// What a receiver has beside its webhook.
+#[derive(Request)]
+pub struct ReceiverRequest {
+    /// Default: that of the URL's host, or `json`.
+    #[api(choice = "json slack teams discord google-chat")]
+    format: Option<String>,
+    /// Some of `alerts`, `requests` and `findings`. Default: all.
+    topics: Option<Vec<String>>,
+}
+
 pub fn list(ctx: &Context<'_>) -> Result<Reply, Error> {
-    let mut all = Map::new();
+    let mut all = BTreeMap::new();
     for (name, receiver) in Settings::load(ctx.view, ctx.barrier)?.receivers() {
         all.insert(name.to_owned(), describe(ctx, name, &receiver)?);
     }
-    Ok(Reply::json(&json!({ "keys": Vec::from_iter(all.keys()), "key_info": all })))
+    Ok(Reply::of(&KeysWithInfo::from_iter(all)))
 }
 
 pub fn read(ctx: &Context<'_>, name: &str) -> Result<Reply, Error> {
     let receiver = Settings::load(ctx.view, ctx.barrier)?.receiver(name).ok_or(Error::NotFound)?;
-    Ok(Reply::json(&describe(ctx, name, &receiver)?))
+    Ok(Reply::of(&describe(ctx, name, &receiver)?))
 }
 
 /// A chat's URL is all that a client needs to post there, so only its host is shown.
-fn describe(ctx: &Context<'_>, name: &str, receiver: &Receiver) -> Result<Value, Error> {
-    let (since, failure) = Queue(name)
+fn describe(ctx: &Context<'_>, name: &str, receiver: &Receiver) -> Result<ReceiverStatus, Error> {
+    let (failing_since, failure) = Queue(name)
         .failure(ctx)?
         .map(|failure| (time_text(failure.since_ms), failure.rejection.reason))
         .unzip();
-    Ok(json!({
-        "host": receiver.webhook.host(), "ca_cert": receiver.webhook.authorities, "format": receiver.format, "topics": receiver.topics,
-        "waiting": Queue(name).count(ctx)?, "failure": failure, "failing_since": since,
-    }))
+    Ok(ReceiverStatus {
+        host: receiver.webhook.host(),
+        ca_cert: receiver.webhook.authorities.clone(),
+        format: variant_name(&receiver.format),
+        topics: receiver.topics.iter().map(variant_name).collect(),
+        waiting: Queue(name).count(ctx)?,
+        failure,
+        failing_since,
+    })
+}
+
+/// The API names a format or a topic as it is stored.
+fn variant_name(variant: &impl Serialize) -> String {
+    json!(variant).as_str().unwrap_or_default().to_owned()
 }
 
 /// Fields that the body omits keep their values.
@@ -62,7 +87,8 @@ pub fn write(ctx: &mut Context<'_>, name: &str, body: &Map<String, Value>) -> Re
         body,
         &["format", "topics"],
     )?;
-    let format = match fields::text(body, "format")? {
+    let request = ReceiverRequest::parse(body)?;
+    let format = match request.format {
         Some(format) => Format::deserialize(json!(format))
             .map_err(|_| Error::invalid("format must be json, slack, teams, discord or google-chat"))?,
         None => match before.as_ref().filter(|before| before.webhook.host() == webhook.host()) {
@@ -70,7 +96,7 @@ pub fn write(ctx: &mut Context<'_>, name: &str, body: &Map<String, Value>) -> Re
             None => Format::of_host(&webhook.host()).unwrap_or(Format::Json),
         },
     };
-    let topics = match fields::texts(body, "topics")? {
+    let topics = match request.topics {
         Some(topics) => Vec::<Topic>::deserialize(json!(topics))
             .ok()
             .filter(|topics| !topics.is_empty())
@@ -102,9 +128,7 @@ pub fn test_request(ctx: &mut Context<'_>, name: &str) -> Result<ExternalRequest
     let receiver = Settings::load(ctx.view, ctx.barrier)?.receiver(name);
     let receiver = receiver
         .ok_or_else(|| Error::invalid("there is no such receiver: 'conclave receiver list' shows them"))?;
-    let (id, text) = (
-        format!("test-{}", new_uuid(ctx)),
-        format!("Conclave can reach the receiver {}. This is a test.", quoted(name)),
-    );
+    let id = format!("test-{}", new_uuid(ctx));
+    let text = format!("Conclave can reach the receiver {}. This is a test.", quoted(name));
     Message::new(id, "conclave/test", ctx.now_ms, &text, &json!({ "receiver": name })).request(ctx, &receiver)
 }

@@ -1,10 +1,12 @@
 //! How long tokens last by the settings of `auth/token/`.
 
 use conclave_access::policy::testing::permit;
-use conclave_kernel::{Operation, mount};
+use conclave_kernel::Operation;
+use conclave_schema::Encode as _;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::mount;
 
 const TOKENS: &str = "auth/token";
 
@@ -12,7 +14,7 @@ impl World {
     fn tune(&mut self, body: Value) -> Result<(), Error> {
         let (table, permit) = (self.table(), permit(Operation::Write));
         let body = body.as_object().cloned().unwrap();
-        self.apply(|ctx| crate::mount::tune(ctx, &permit, &table, TOKENS, &body).map(|plan| plan.txn))
+        self.apply(|ctx| mount::tune(ctx, &permit, &table, TOKENS, &body).map(|plan| plan.txn))
     }
 
     fn lasts_h(&mut self, body: Value) -> u64 {
@@ -108,7 +110,7 @@ fn no_token_lasts_by_settings_that_were_changed_meanwhile() {
 #[test]
 fn the_mount_of_tokens_keeps_its_settings_and_stays_what_it_is() {
     let mut world = World::new();
-    let before = mount::list_auth(&world.table(), |_| true)["token/"].clone();
+    let before = mount::list_auth(&world.table(), |_| true)["token/"].to_json();
     let settings = json!({
         "default_lease_ttl": "1h", "description": "d", "options": { "a": "b" }, "listing_visibility": "unauth",
         "audit_non_hmac_request_keys": ["policies"],
@@ -117,7 +119,7 @@ fn the_mount_of_tokens_keeps_its_settings_and_stays_what_it_is() {
     let answer = shown(&world);
     assert_eq!((&answer["default_lease_ttl"], &answer["max_lease_ttl"]), (&json!(3_600), &json!(2_764_800)));
     assert_eq!((&answer["description"], &answer["options"]), (&json!("d"), &json!({ "a": "b" })));
-    let after = mount::list_auth(&world.table(), |_| true)["token/"].clone();
+    let after = mount::list_auth(&world.table(), |_| true)["token/"].to_json();
     for member in ["accessor", "uuid", "type"] {
         assert_eq!(before[member], after[member], "{member}");
     }

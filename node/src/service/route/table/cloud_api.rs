@@ -1,9 +1,11 @@
 //! The settings of the clouds' APIs, and access keys.
 
+use conclave_api::system::{AccessKeyInfo, AccessKeyRequest, NewAccessKey};
 use conclave_core::cloud_api::api::{self, CloudApiRequest as C, SINCE_FORMAT};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::backend::schema::{Field, boolean, duration, pairs, text, texts};
+use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::{Context, Error, Plan};
+use conclave_schema::list::KeysWithInfo;
 
 use super::super::Label::Sys;
 use super::super::row::Format::Since;
@@ -17,7 +19,8 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/config/cloud-apis",
         "Read the account, regions and mounts of AWS's and Azure's APIs.",
     )
-    .plan(Since(SINCE_FORMAT), |ctx, request| cloud_api(ctx, request, C::ReadSettings)),
+    .plan(Since(SINCE_FORMAT), |ctx, request| cloud_api(ctx, request, C::ReadSettings))
+    .returns::<CloudApis>(),
     // It changes the ARNs of secrets, and so which policies match them.
     route(
         Sys,
@@ -26,44 +29,24 @@ pub(super) const ROUTES: &[Route] = &[
         "Change the account, regions and mounts of AWS's and Azure's APIs.",
     )
     .plan(Since(SINCE_FORMAT), |ctx, request| cloud_api(ctx, request, C::WriteSettings))
-    .fields(&[SETTINGS])
+    .fields(&[CloudApis::FIELDS])
     .sudo(),
     route(Sys, &[Write], "sys/access-keys", "Create an access key for an entity, a token role or policies.")
         .plan(Since(SINCE_FORMAT), |ctx, request| cloud_api(ctx, request, C::CreateKey))
-        .fields(&[ACCESS_KEY])
+        .fields(&[AccessKeyRequest::FIELDS])
+        .returns::<NewAccessKey>()
         .sudo(),
     // It shows all their accessors, as `auth/token/accessors` does.
     route(Sys, &[List], "sys/access-keys", "List the access keys, with their owners.")
         .plan(Since(SINCE_FORMAT), |ctx, request| cloud_api(ctx, request, C::ListKeys))
+        .returns::<KeysWithInfo<AccessKeyInfo>>()
         .sudo()
         .scanning(),
     route(Sys, &[Read], "sys/access-keys/{id}", "Read an access key, without its secret.")
-        .plan(Since(SINCE_FORMAT), |ctx, request| cloud_api(ctx, request, C::ReadKey)),
+        .plan(Since(SINCE_FORMAT), |ctx, request| cloud_api(ctx, request, C::ReadKey))
+        .returns::<AccessKeyInfo>(),
     route(Sys, &[Delete], "sys/access-keys/{id}", "Revoke an access key.")
         .plan(Since(SINCE_FORMAT), |ctx, request| cloud_api(ctx, request, C::RevokeKey)),
-];
-
-const SETTINGS: &[Field] = &[
-    text("aws_account_id", "The twelve digits of the account in ARNs. Default: `123456789012`."),
-    text("aws_region", "The region of `aws_mount`. Default: `us-east-1`."),
-    text("aws_mount", "The KV v2 mount behind AWS's API. Default: `secret/`."),
-    pairs("aws_regions", "Further regions, each with its KV v2 mount."),
-    text("aws_web_identity_mount", "The login mount that checks web identities. Default: `kubernetes/`."),
-    text("azure_mount", "The KV v2 mount behind Azure's API. Default: `secret/`."),
-    text("azure_approle_mount", "The mount that checks Azure's client credentials. Default: `approle/`."),
-];
-const ACCESS_KEY: &[Field] = &[
-    text("entity", "The entity that owns the key, and whose policies it has."),
-    text("role", "A token role that gives the key its policies and networks."),
-    texts("policies", "The key's policies, unless it has a role."),
-    duration("ttl", "How long the key is valid. Default: no limit of its own."),
-    texts("bound_cidrs", "The networks from which the key works, unless it has a role. Default: all."),
-    text("description", "What the key is for."),
-    text(
-        "public_key",
-        "A public key as PEM. The client then signs with its private key, and gets no secret.",
-    ),
-    boolean("use_own_token", "The key stands for the caller's token, with its rights and its lifetime."),
 ];
 
 fn cloud_api(ctx: &mut Context<'_>, request: &Permitted<'_>, kind: C) -> Result<Plan, Error> {

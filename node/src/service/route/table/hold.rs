@@ -1,8 +1,8 @@
 //! The hold on due work.
 
+use conclave_api::system::{Activation, HoldResponse};
 use conclave_core::hold::api::{self, HoldRequest};
 use conclave_kernel::Operation::{Read, Write};
-use conclave_kernel::backend::schema::{Field, text, texts};
 use conclave_kernel::hold::SINCE_FORMAT;
 use conclave_kernel::{Context, Error, Plan};
 
@@ -14,7 +14,8 @@ use crate::service::plan::Permitted;
 
 pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Read], "sys/hold", "Read whether due work is held, and how much of it waits.")
-        .plan(Since(SINCE_FORMAT), |ctx, request| hold(ctx, request, HoldRequest::Read)),
+        .plan(Since(SINCE_FORMAT), |ctx, request| hold(ctx, request, HoldRequest::Read))
+        .returns::<HoldResponse>(),
     route(
         Sys,
         &[Write],
@@ -22,7 +23,7 @@ pub(super) const ROUTES: &[Route] = &[
         "Hold the scheduled rotations of mounts that another server still rotates.",
     )
     .plan(Since(SINCE_FORMAT), |ctx, request| hold(ctx, request, HoldRequest::Write))
-    .fields(&[HOLD])
+    .fields(&[api::HoldMountsRequest::FIELDS])
     .sudo(),
     route(
         Sys,
@@ -32,12 +33,8 @@ pub(super) const ROUTES: &[Route] = &[
     )
     .plan(Since(SINCE_FORMAT), |ctx, request| hold(ctx, request, HoldRequest::Activate))
     .no_fields()
+    .returns::<Activation>()
     .sudo(),
-];
-
-const HOLD: &[Field] = &[
-    texts("mounts", "The mounts to hold, in addition to those that are held.").required(),
-    text("reason", "A note for the operator who finds the hold."),
 ];
 
 fn hold(ctx: &mut Context<'_>, request: &Permitted<'_>, kind: HoldRequest) -> Result<Plan, Error> {

@@ -1,8 +1,10 @@
 //! The journal of imports, and batches of secrets from another server.
 
-use conclave_core::import::{self, Journal};
+use conclave_core::import::{
+    self, AdvanceRequest, BatchRequest, BatchResponse, EntriesRequest, GroupRequest, IdsRequest, Journal,
+    JournalDeletion, JournalHead, JournalPage,
+};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::backend::schema::{Field, boolean, integer, object, objects, text, texts};
 use conclave_kernel::format::HISTORY;
 use conclave_kernel::{Context, Error, Plan};
 
@@ -23,16 +25,18 @@ pub(super) const ROUTES: &[Route] = &[
         "Write or delete entries of an import's journal.",
     )
     .plan(Since(HISTORY), |ctx, request| Journal::of(request.captured)?.write(ctx, request.fields))
-    .fields(&[RUN, ENTRIES])
+    .fields(&[EntriesRequest::FIELDS])
     .sudo()
     .scanning(),
     route(Sys, &[Write], "sys/import/journal/{name}/lookup", "Read entries of an import's journal.")
         .plan(Since(HISTORY), |ctx, request| Journal::of(request.captured)?.lookup(ctx, request.fields))
-        .fields(&[LOOKUP, CURSOR])
+        .fields(&[IdsRequest::FIELDS, GroupRequest::FIELDS, CURSOR])
+        .returns::<JournalPage>()
         .sudo()
         .scanning(),
     route(Sys, &[Read], "sys/import/journal/{name}", "Read the state of the imports from one source.")
         .plan(Since(HISTORY), |ctx, request| Journal::of(request.captured)?.read(ctx))
+        .returns::<JournalHead>()
         .sudo(),
     route(
         Sys,
@@ -41,7 +45,8 @@ pub(super) const ROUTES: &[Route] = &[
         "Begin a run of an import, which stops the run before it.",
     )
     .plan(Since(HISTORY), |ctx, request| Journal::of(request.captured)?.advance(ctx, request.fields))
-    .fields(&[RUN, STATE])
+    .fields(&[AdvanceRequest::FIELDS])
+    .returns::<JournalHead>()
     .sudo(),
     route(
         Sys,
@@ -50,38 +55,15 @@ pub(super) const ROUTES: &[Route] = &[
         "Delete an import's journal; repeat it until `done` is true.",
     )
     .plan(Since(HISTORY), |ctx, request| Journal::of(request.captured)?.delete(ctx))
+    .returns::<JournalDeletion>()
     .sudo()
     .scanning(),
     route(Sys, &[Write], "sys/import/secrets", "Import a batch of secrets with their versions.")
         .plan(Since(HISTORY), secrets)
-        .fields(&[BATCH])
+        .fields(&[BatchRequest::FIELDS])
+        .returns::<BatchResponse>()
         .sudo()
         .scanning(),
-];
-
-/// Of all routes that use [`import::batch`].
-pub(super) const BATCH: &[Field] = &[
-    objects(
-        "items",
-        "Up to 1024, each with its `data`; for the journal also `id`, `fingerprint` and `note`.",
-    )
-    .required(),
-    text("source", "The journal in which the items are looked up and noted. Default: none."),
-    integer("run", "With `source`: the number of the newest run."),
-    boolean("overwrite", "Replace items that were changed here."),
-    boolean("revive", "With `overwrite`: also bring items again that were deleted here."),
-];
-const RUN: &[Field] = &[integer("run", "The number of the newest run; 0 before the first.").required()];
-const STATE: &[Field] =
-    &[object("state", "What the client wants to remember of the source, such as its age.")];
-const ENTRIES: &[Field] = &[objects(
-    "items",
-    "Up to 1024, each with `id`, `fingerprint` and `note`. Without a note it is deleted.",
-)
-.required()];
-const LOOKUP: &[Field] = &[
-    texts("ids", "Up to 1024 IDs, each of the form GROUP/NAME."),
-    text("group", "Without `ids`: all entries of this group, in pages."),
 ];
 
 fn secrets(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {

@@ -1,17 +1,21 @@
 //! Leases.
 
 use conclave_access::token_import::TokenImport;
-use conclave_core::import::batch;
+use conclave_api::system::{
+    FailingResponse, LeaseIdRequest, LeaseIncrementRequest, LeaseInfo, LeaseRenewRequest, LeaseRevokeRequest,
+};
+use conclave_core::import::{BatchRequest, BatchResponse, batch};
 use conclave_core::lease::import::LeaseImport;
-use conclave_core::lease::{self, LeaseRequest as L};
+use conclave_core::lease::{
+    self, CountQuery, FailingQuery, IrrevocableLeases, IrrevocableQuery, LeaseCounts, LeaseInPathRequest,
+    LeaseRequest as L,
+};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::backend::schema::{Field, boolean, choice, duration, ignored, integer, text};
 use conclave_kernel::{Context, PlanOutcome, Request};
 
 use super::super::Label::{Lease, Sys};
 use super::super::row::Format::{Any, Since};
 use super::super::row::{Route, Special, route};
-use super::import::BATCH;
 use crate::failure::Failure;
 use crate::registry::{ENGINES, METHODS};
 use crate::service::plan::Permitted;
@@ -19,7 +23,8 @@ use crate::service::plan::Permitted;
 pub(super) const ROUTES: &[Route] = &[
     route(Lease, &[Write], "sys/leases/lookup", "Look up a lease.")
         .decide(Any, |ctx, request| lease(ctx, request, L::Lookup))
-        .unchecked_fields(&[LEASE_ID]),
+        .unchecked_fields(&[LeaseIdRequest::FIELDS])
+        .returns::<LeaseInfo>(),
     route(Lease, &[List], "sys/leases/lookup", LIST)
         .decide(Any, |ctx, request| lease(ctx, request, L::List))
         .special(Special::PagesItself)
@@ -43,10 +48,12 @@ pub(super) const ROUTES: &[Route] = &[
     Route { pattern: "sys/revoke-force/{path}", ..REVOKE_FORCE },
     route(Lease, &[Read], "sys/leases/count", "Count the leases.")
         .decide(Any, |ctx, request| lease(ctx, request, L::Count))
-        .parameters(&[COUNT]),
+        .parameters(&[CountQuery::FIELDS])
+        .returns::<LeaseCounts>(),
     route(Lease, &[Read], "sys/leases", "List the leases that could not be revoked.")
         .decide(Any, |ctx, request| lease(ctx, request, L::Irrevocable))
-        .parameters(&[IRREVOCABLE])
+        .parameters(&[IrrevocableQuery::FIELDS])
+        .returns::<IrrevocableLeases>()
         .sudo(),
     route(
         Lease,
@@ -55,7 +62,8 @@ pub(super) const ROUTES: &[Route] = &[
         "List the revocations and rotations that keep failing in other systems.",
     )
     .decide(Any, |ctx, request| lease(ctx, request, L::Failing))
-    .parameters(&[FAILING])
+    .parameters(&[FailingQuery::FIELDS])
+    .returns::<FailingResponse>()
     .sudo(),
     route(Lease, &[Write], "sys/leases/tidy", "Remove what is left of expired and revoked tokens.")
         .decide(Any, |ctx, request| lease(ctx, request, L::Tidy))
@@ -65,14 +73,16 @@ pub(super) const ROUTES: &[Route] = &[
             let tokens = TokenImport { caller: request.caller, mounts: request.mounts, methods: METHODS };
             batch(ctx, request.fields, &mut |ctx, txn, item| tokens.plan(ctx, txn, item))
         })
-        .fields(&[BATCH])
+        .fields(&[BatchRequest::FIELDS])
+        .returns::<BatchResponse>()
         .sudo()
         .scanning(),
     route(Sys, &[Write], "sys/import/leases", "Take over leases of Vault or OpenBao.")
         .plan(Since(8), |ctx, request| {
             batch(ctx, request.fields, &mut |ctx, txn, item| import(request).plan(ctx, txn, item))
         })
-        .fields(&[BATCH])
+        .fields(&[BatchRequest::FIELDS])
+        .returns::<BatchResponse>()
         .sudo()
         .scanning(),
     route(
@@ -87,16 +97,16 @@ pub(super) const ROUTES: &[Route] = &[
 
 const RENEW_NAMED: Route = route(Lease, &[Write], "sys/leases/renew", RENEW)
     .decide(Any, |ctx, request| lease(ctx, request, L::Renew))
-    .fields(&[LEASE_ID, RENEWAL]);
+    .fields(&[LeaseRenewRequest::FIELDS]);
 const RENEW_AT_PATH: Route = route(Lease, &[Write], "sys/leases/renew/{path}", RENEW)
     .decide(Any, |ctx, request| lease(ctx, request, L::Renew))
-    .fields(&[OTHER_LEASE_ID, RENEWAL]);
+    .fields(&[LeaseInPathRequest::FIELDS, LeaseIncrementRequest::FIELDS]);
 const REVOKE_NAMED: Route = route(Lease, &[Write], "sys/leases/revoke", REVOKE)
     .decide(Any, |ctx, request| lease(ctx, request, L::Revoke))
-    .unchecked_fields(&[LEASE_ID, SYNC]);
+    .unchecked_fields(&[LeaseIdRequest::FIELDS, LeaseRevokeRequest::FIELDS]);
 const REVOKE_AT_PATH: Route = route(Lease, &[Write], "sys/leases/revoke/{path}", REVOKE)
     .decide(Any, |ctx, request| lease(ctx, request, L::Revoke))
-    .unchecked_fields(&[OTHER_LEASE_ID, SYNC]);
+    .unchecked_fields(&[LeaseInPathRequest::FIELDS, LeaseRevokeRequest::FIELDS]);
 const REVOKE_PREFIX: Route =
     route(Lease, &[Write], "sys/leases/revoke-prefix/{path}", "Revoke all leases below a path.")
         .decide(Any, |ctx, request| lease(ctx, request, L::RevokePrefix))
@@ -104,7 +114,7 @@ const REVOKE_PREFIX: Route =
             Box::pin(service.revoke_below(cluster, route, call, false))
         })
         .special(Special::RevokesByPrefix)
-        .unchecked_fields(&[SYNC])
+        .unchecked_fields(&[LeaseRevokeRequest::FIELDS])
         .sudo();
 const REVOKE_FORCE: Route = route(
     Lease,
@@ -115,26 +125,12 @@ const REVOKE_FORCE: Route = route(
 .decide(Any, |ctx, request| lease(ctx, request, L::RevokeForce))
 .middleware(|service, cluster, route, call| Box::pin(service.revoke_below(cluster, route, call, true)))
 .special(Special::RevokesByPrefix)
-.unchecked_fields(&[SYNC])
+.unchecked_fields(&[LeaseRevokeRequest::FIELDS])
 .sudo();
 
 const LIST: &str = "List the leases and lease prefixes below a path.";
 const RENEW: &str = "Renew a lease.";
 const REVOKE: &str = "Revoke a lease.";
-
-const LEASE_ID: &[Field] = &[text("lease_id", "The ID of the lease.").required()];
-const OTHER_LEASE_ID: &[Field] = &[text("lease_id", "The ID of the lease. Default: the one in the path.")];
-const RENEWAL: &[Field] =
-    &[duration("increment", "The lifetime to ask for, from now on."), ignored("url_lease_id")];
-const SYNC: &[Field] =
-    &[boolean("sync", "Answer only when the secrets are gone in the other systems. Default: true.")];
-const COUNT: &[Field] = &[choice("type", "all irrevocable", "The leases to count.").required()];
-const IRREVOCABLE: &[Field] = &[
-    choice("type", "irrevocable", "The leases to list.").required(),
-    integer("limit", "List at most this many. Default: all."),
-];
-const FAILING: &[Field] =
-    &[integer("limit", "List at most this many of each kind. Default and maximum: 1000.")];
 
 fn import<'a>(request: &Permitted<'a>) -> LeaseImport<'a> {
     LeaseImport { caller: request.caller, mounts: request.mounts, engines: ENGINES }

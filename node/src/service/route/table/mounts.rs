@@ -1,14 +1,16 @@
 //! Mounts of secrets engines and login methods, and the two routes that stand for all paths below them.
 
 use conclave_access::token::Method;
-use conclave_core::mount as change;
-use conclave_kernel::Operation::{Delete, List, Patch, Read, Scan, Write};
-use conclave_kernel::backend::schema::{
-    Field, boolean, choice, duration, ignored, object, pairs, text, texts,
+use conclave_api::system::{
+    MountInfo, MountRequest, Mounts, RemountRequest, RemountResponse, RemountStatus, ServingMount,
+    TuneRequest, VisibleMounts,
 };
-use conclave_kernel::mount;
+use conclave_core::mount::{self, AccessorRequest, TuneResponse};
+use conclave_kernel::Operation::{Delete, List, Patch, Read, Scan, Write};
+use conclave_kernel::mount::AUTH_PREFIX;
 use conclave_kernel::trash::{DELETION, Deletion};
 use conclave_kernel::{Error, Reply};
+use conclave_schema::Either;
 use serde_json::{Map, Value};
 
 use super::super::Label::{Auth, Secret, Sys};
@@ -19,27 +21,30 @@ use crate::envelope::Shape;
 use crate::failure::Failure;
 use crate::registry::ENGINES;
 use crate::service::plan::Permitted;
-use crate::service::sys::mounts;
+use crate::service::sys::mounts::{self, PublicMount, VisibleQuery};
 use crate::service::{Call, known_mounts};
 
 pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Read], "sys/mounts", "List all mounts.")
         .reply(|_, request| Ok(mount::list(request.mounts)))
+        .returns::<Mounts>()
         .shape(Shape::Doubled),
     route(Sys, &[Read], "sys/mounts/{path}/tune", "Read a mount's settings.")
         .reply(|_, request| mount::read_tune(request.mounts, request.captured))
+        .returns::<TuneResponse>()
         .shape(Shape::Doubled),
     route(Sys, &[Write], "sys/mounts/{path}/tune", "Change a mount's settings.")
         .plan(Any, mounts::tune)
-        .fields(&[TUNE]),
+        .fields(&[TuneRequest::FIELDS]),
     route(Sys, &[Read], "sys/mounts/{path}", "Read a mount.")
         .reply(|_, request| mount::read(request.mounts, request.captured))
+        .returns::<MountInfo>()
         .shape(Shape::Doubled),
     route(Sys, &[Write], "sys/mounts/{path}", "Enable a secrets engine at a path.")
         .plan(NEW_MOUNT, |ctx, request| {
-            change::enable(ctx, ENGINES, request.permit, request.mounts, request.captured, request.fields)
+            mount::enable(ctx, ENGINES, request.permit, request.mounts, request.captured, request.fields)
         })
-        .fields(&[MOUNT]),
+        .fields(&[MountRequest::FIELDS]),
     route(
         Sys,
         &[Write],
@@ -47,15 +52,15 @@ pub(super) const ROUTES: &[Route] = &[
         "Enable a secrets engine or a login method with a given accessor.",
     )
     .plan(NEW_MOUNT, |ctx, request| {
-        change::import(ctx, ENGINES, request.permit, request.mounts, request.captured, request.fields)
+        mount::import(ctx, ENGINES, request.permit, request.mounts, request.captured, request.fields)
     })
-    .unchecked_fields(&[ACCESSOR, MOUNT])
+    .unchecked_fields(&[AccessorRequest::FIELDS, MountRequest::FIELDS])
     .sudo(),
     route(Sys, &[Write], "sys/import/role-id/{path}", "Set the ID of a role of an aws mount.")
         .plan(Any, |ctx, request| {
             conclave_logins::import_role_id(ctx, request.mounts, request.captured, request.fields)
         })
-        .unchecked_fields(&[ROLE_ID])
+        .unchecked_fields(&[conclave_logins::RoleIdImport::FIELDS])
         .sudo(),
     route(
         Sys,
@@ -64,48 +69,52 @@ pub(super) const ROUTES: &[Route] = &[
         "Disable a mount. Its secrets go to the trash, if that is on.",
     )
     .plan(Any, |ctx, request| {
-        change::disable(ctx, request.permit, request.mounts, request.captured, &deletion(request)?)
+        mount::disable(ctx, request.permit, request.mounts, request.captured, &deletion(request)?)
     })
     .parameters(&[DELETION]),
     route(Sys, &[Read], "sys/remount/status/{id}", "Read the status of a remount.")
-        .reply(|_, request| mount::remount_status(request.mounts, request.captured)),
+        .reply(|_, request| mount::remount_status(request.mounts, request.captured))
+        .returns::<RemountStatus>(),
     route(Sys, &[Write], "sys/remount", "Move a mount to another path.")
-        .plan(Any, |ctx, request| change::remount(ctx, request.permit, request.mounts, request.fields))
-        .unchecked_fields(&[REMOUNT])
+        .plan(Any, |ctx, request| mount::remount(ctx, request.permit, request.mounts, request.fields))
+        .unchecked_fields(&[RemountRequest::FIELDS])
+        .returns::<RemountResponse>()
         .shape(Shape::Doubled)
         .sudo(),
     route(Sys, &[Read], "sys/internal/ui/mounts/{path}", "Look up the mount that serves a path.")
-        .any_token(mounts::serving),
+        .any_token(mounts::serving)
+        .returns::<ServingMount>(),
     route(Sys, &[Read], "sys/internal/ui/mounts", "List the mounts that are visible to the caller.")
-        .any_token(|table, caller, _| Ok(Reply::json(&mounts::visible(table, caller))))
-        .parameters(&[&[boolean(
-            "userpass",
-            "Without a token, list `auth/userpass/` too unless it is `hidden`.",
-        )]])
+        .any_token(|table, caller, _| Ok(Reply::of(&mounts::visible(table, caller))))
+        .parameters(&[VisibleQuery::FIELDS])
+        .returns::<VisibleMounts<Either<MountInfo, PublicMount>>>()
         .special(Special::ListsVisibleMounts)
         .open(),
     route(Sys, &[Read], "sys/auth", "List all auth mounts.")
-        .reply(|_, request| Ok(Reply::json(&mount::list_auth(request.mounts, |_| true))))
+        .reply(|_, request| Ok(Reply::of(&mount::list_auth(request.mounts, |_| true))))
+        .returns::<Mounts>()
         .shape(Shape::Doubled),
     route(Sys, &[Read], "sys/auth/{path}/tune", "Read an auth mount's settings.")
         .reply(|_, request| mount::read_tune(request.mounts, &auth_path(request)))
+        .returns::<TuneResponse>()
         .shape(Shape::Doubled)
         .sudo(),
     route(Sys, &[Write], "sys/auth/{path}/tune", "Change an auth mount's settings.")
         .plan(Any, |ctx, request| {
-            change::tune(ctx, request.permit, request.mounts, &auth_path(request), request.fields)
+            mount::tune(ctx, request.permit, request.mounts, &auth_path(request), request.fields)
         })
-        .fields(&[TUNE])
+        .fields(&[TuneRequest::FIELDS])
         .sudo(),
     route(Sys, &[Read], "sys/auth/{path}", "Read an auth mount.")
         .reply(|_, request| mount::read_auth(request.mounts, request.captured))
+        .returns::<MountInfo>()
         .shape(Shape::Doubled)
         .sudo(),
     route(Sys, &[Write], "sys/auth/{path}", "Enable a login method at a path.")
         .plan(NEW_MOUNT, |ctx, request| {
-            change::enable_auth(ctx, request.permit, request.mounts, request.captured, request.fields)
+            mount::enable_auth(ctx, request.permit, request.mounts, request.captured, request.fields)
         })
-        .fields(&[MOUNT])
+        .fields(&[MountRequest::FIELDS])
         .sudo(),
     route(
         Sys,
@@ -114,7 +123,7 @@ pub(super) const ROUTES: &[Route] = &[
         "Disable an auth mount and revoke all tokens that its logins issued.",
     )
     .plan(Any, |ctx, request| {
-        change::disable_auth(ctx, request.permit, request.mounts, request.captured, &deletion(request)?)
+        mount::disable_auth(ctx, request.permit, request.mounts, request.captured, &deletion(request)?)
     })
     .parameters(&[DELETION])
     .sudo(),
@@ -132,54 +141,13 @@ pub static LOGIN_METHOD: Route =
 
 const NEW_MOUNT: Format = ByRequest(|_, call| new_mount_format(call));
 
-const MOUNT: &[Field] = &[
-    text("type", "The secrets engine or login method, such as `kv-v2` or `userpass`.").required(),
-    text("description", "What the mount is for."),
-    object("config", "Settings as `tune` takes them, such as `default_lease_ttl` and `max_lease_ttl`."),
-    pairs("options", "Options of the engine, such as `version` for `kv`."),
-    boolean("local", "Only stored and shown: there is no replication to other clusters."),
-    boolean("seal_wrap", "Only stored and shown."),
-    boolean("external_entropy_access", "Only stored and shown."),
-    ignored("path plugin_name plugin_version"),
-];
-const TUNE: &[Field] = &[
-    text("description", "What the mount is for."),
-    pairs("options", "Options of the engine, such as `version` for `kv`."),
-    duration("default_lease_ttl", "The lifetime of leases and tokens that get no other. 0: the server's."),
-    duration("max_lease_ttl", "The longest lifetime of leases and tokens. 0: the server's."),
-    choice("listing_visibility", "hidden unauth", "`unauth` lists the mount for clients without a token."),
-    choice(
-        "token_type",
-        "default-service default-batch service batch",
-        "The type of tokens that logins get.",
-    ),
-    object(
-        "user_lockout_config",
-        "`lockout_threshold`, `lockout_duration`, `lockout_counter_reset_duration` and `lockout_disable`.",
-    ),
-    texts("audit_non_hmac_request_keys", "Fields of requests that audit records show in clear."),
-    texts("audit_non_hmac_response_keys", "Fields of responses that audit records show in clear."),
-    texts("allowed_response_headers", "Only stored and shown."),
-    texts("passthrough_request_headers", "Only stored and shown."),
-    boolean("force_no_cache", "Only stored and shown."),
-    ignored("path allowed_managed_keys delegated_auth_accessors identity_token_key plugin_version"),
-    ignored("trim_request_trailing_slashes"),
-];
-const ACCESSOR: &[Field] =
-    &[text("accessor", "The accessor that the mount had on another server.").required()];
-const ROLE_ID: &[Field] = &[text("role_id", "The ID that the role had on another server.").required()];
-const REMOUNT: &[Field] = &[
-    text("from", "The mount's path. That of a login method begins with `auth/`.").required(),
-    text("to", "Its new path.").required(),
-];
-
 fn deletion(request: &Permitted<'_>) -> Result<Deletion, Error> {
     Deletion::of(&request.call.query, request.author())
 }
 
 /// Auth mounts are in the same table as engines, below `auth/`.
 fn auth_path(request: &Permitted<'_>) -> String {
-    format!("{}{}", mount::AUTH_PREFIX, request.captured)
+    format!("{AUTH_PREFIX}{}", request.captured)
 }
 
 /// An engine and a login method can have the same name, so the path says which is meant.

@@ -1,14 +1,15 @@
 //! The receivers of alerts, requests and findings.
 
+use conclave_api::system::{ReceiverStatus, WebhookKey};
+use conclave_core::alert::WebhookRequest;
 use conclave_core::alert::outbox::api;
 use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::backend::schema::{Field, choice, texts};
 use conclave_kernel::format::OUTBOX;
+use conclave_schema::list::KeysWithInfo;
 
 use super::super::Label::Sys;
 use super::super::row::Format::Since;
 use super::super::row::{Route, route};
-use super::oversight::WEBHOOK;
 use crate::service::sys::receivers::test;
 
 const PATH: &str = "sys/alerts/receivers/{name}";
@@ -16,6 +17,7 @@ const PATH: &str = "sys/alerts/receivers/{name}";
 pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[List], "sys/alerts/receivers", "List the receivers of messages, with their failures.")
         .reply(|ctx, _| api::list(ctx))
+        .returns::<KeysWithInfo<ReceiverStatus>>()
         .sudo()
         .scanning(),
     route(
@@ -29,17 +31,14 @@ pub(super) const ROUTES: &[Route] = &[
     .sudo(),
     route(Sys, &[Read], PATH, "Read a receiver, without its URL and key.")
         .reply(|ctx, request| api::read(ctx, request.captured))
+        .returns::<ReceiverStatus>()
         .sudo(),
     route(Sys, &[Write], PATH, "Have alerts, requests and findings sent to a chat or a webhook.")
         .plan(Since(OUTBOX), |ctx, request| api::write(ctx, request.captured, request.fields))
-        .unchecked_fields(&[WEBHOOK, RECEIVER])
+        .unchecked_fields(&[WebhookRequest::FIELDS, api::ReceiverRequest::FIELDS])
+        .returns::<WebhookKey>()
         .sudo(),
     route(Sys, &[Delete], PATH, "Remove a receiver, with the messages that wait for it.")
         .plan(Since(OUTBOX), |ctx, request| api::delete(ctx, request.captured))
         .sudo(),
-];
-
-const RECEIVER: &[Field] = &[
-    choice("format", "json slack teams discord google-chat", "Default: that of the URL's host, or `json`."),
-    texts("topics", "Some of `alerts`, `requests` and `findings`. Default: all."),
 ];

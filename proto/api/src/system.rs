@@ -1,1 +1,0 @@
-//! Mounts, leases, audit, alerts, history and trash.

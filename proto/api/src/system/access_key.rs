@@ -1,0 +1,82 @@
+//! `sys/access-keys`: the keys with which clients of the clouds' APIs sign.
+
+use conclave_schema::{Deferred, Encode as _, Invalid, Object, Request, Response, lenient};
+use ipnet::IpNet;
+use zeroize::Zeroizing;
+
+const DESCRIPTION_BYTES_MAX: usize = 256;
+const PUBLIC_KEY_BYTES_MAX: usize = 4 * 1024;
+
+#[derive(Default, Request)]
+#[api(client)]
+pub struct AccessKeyRequest {
+    /// The entity that owns the key, and whose policies it has.
+    pub entity: String,
+    /// A token role that gives the key its policies and networks.
+    pub role: String,
+    /// The key's policies, unless it has a role.
+    pub policies: Vec<String>,
+    /// How long the key is valid. Default: no limit of its own.
+    #[api(duration)]
+    pub ttl: Deferred<u64>,
+    /// The networks from which the key works, unless it has a role. Default: all.
+    pub bound_cidrs: Vec<String>,
+    /// What the key is for.
+    #[api(bytes_max = DESCRIPTION_BYTES_MAX)]
+    pub description: String,
+    /// A public key as PEM. The client then signs with its private key, and gets no secret.
+    #[api(bytes_max = PUBLIC_KEY_BYTES_MAX)]
+    pub public_key: String,
+    /// The key stands for the caller's token, with its rights and its lifetime.
+    pub use_own_token: bool,
+}
+
+impl AccessKeyRequest {
+    /// Parses `bound_cidrs`, which a client sends as they were typed.
+    pub fn networks(&self) -> Result<Vec<IpNet>, Invalid> {
+        const NAME: &str = "bound_cidrs";
+        let field = Object::from_iter([(NAME.to_owned(), self.bound_cidrs.to_json())]);
+        Ok(lenient::networks(&field, NAME)?.unwrap_or_default())
+    }
+}
+
+#[derive(Response)]
+pub struct NewAccessKey {
+    pub access_key_id: String,
+    /// Unless a public key was given. It is not shown again.
+    #[api(omit_empty)]
+    pub secret_access_key: Option<Zeroizing<String>>,
+    pub region: String,
+    pub entity_id: String,
+    pub role: String,
+    pub policies: Vec<String>,
+    pub token_accessor: String,
+    /// Null if it never expires.
+    pub expire_time: Option<String>,
+}
+
+#[derive(Response)]
+pub struct AccessKeyInfo {
+    pub access_key_id: String,
+    /// `aws` or `gcp`.
+    pub r#type: String,
+    pub description: String,
+    pub created_by: Option<String>,
+    /// `active`, `disabled` or `revoked`.
+    pub status: String,
+    /// `None`: it was revoked.
+    #[api(flatten)]
+    pub token: Option<AccessKeyToken>,
+}
+
+#[derive(Response)]
+pub struct AccessKeyToken {
+    pub entity_id: String,
+    pub entity_name: String,
+    pub role: String,
+    pub policies: Vec<String>,
+    pub token_accessor: String,
+    pub creation_time: String,
+    /// Null if it never expires.
+    pub expire_time: Option<String>,
+}

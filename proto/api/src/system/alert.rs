@@ -1,0 +1,57 @@
+//! `sys/alerts`: alerts, and the receivers of messages.
+
+use conclave_schema::Response;
+use zeroize::Zeroizing;
+
+#[derive(Response)]
+pub struct Alerts {
+    /// The newest is first.
+    pub alerts: Vec<ListedAlert>,
+}
+
+#[derive(Response)]
+pub struct ListedAlert {
+    #[api(flatten)]
+    pub details: AlertDetails,
+    /// That of the client's token, if it has no entity.
+    pub accessor: String,
+}
+
+/// What events, messages and audit records say of an alert too.
+#[derive(Response)]
+pub struct AlertDetails {
+    pub id: String,
+    pub rule: String,
+    pub summary: String,
+    pub entity_id: String,
+    pub display_name: String,
+    /// How many requests, secrets or addresses, by the rule.
+    pub count: u64,
+    /// Examples.
+    pub paths: Vec<String>,
+    pub networks: Vec<String>,
+    /// One of the requests, to find it in the audit log. Empty if none is known.
+    pub request_id: String,
+    pub first_time: String,
+    pub last_time: String,
+}
+
+#[derive(Response)]
+pub struct ReceiverStatus {
+    /// That of its URL, which may be a secret.
+    pub host: String,
+    pub ca_cert: String,
+    pub format: String,
+    pub topics: Vec<String>,
+    /// The number of messages in its queue.
+    pub waiting: usize,
+    /// Why the last message was not accepted.
+    pub failure: Option<String>,
+    pub failing_since: Option<String>,
+}
+
+#[derive(Response)]
+pub struct WebhookKey {
+    /// The key that the server has made to sign messages. It is not shown again.
+    pub secret_key: Zeroizing<String>,
+}

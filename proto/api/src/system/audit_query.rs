@@ -1,0 +1,174 @@
+//! `sys/audit-query`: searches of the audit logs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use conclave_schema::{Invalid, Object, Request, Response};
+use serde::Deserialize as _;
+
+#[derive(Default, Request)]
+#[api(client)]
+pub struct AuditQueryRequest {
+    /// Only requests about these secrets or API paths. A final `*` means all below.
+    pub paths: Vec<String>,
+    /// Only these versions: for each secret's path, a list of numbers.
+    #[api(with = versions, kind = Object)]
+    pub versions: BTreeMap<String, BTreeSet<u64>>,
+    /// Only requests of this user, role, entity or credential.
+    pub by: Option<String>,
+    /// Only requests of this kind.
+    #[api(choice = "create read update write delete list patch scan")]
+    pub operation: Option<String>,
+    /// Only requests from this time on.
+    ///
+    /// It is text, since records have nanoseconds.
+    #[api(kind = Time)]
+    pub since: Option<String>,
+    /// Only requests that were refused.
+    pub refused: bool,
+    /// Only requests that have read a secret.
+    pub reads: bool,
+    /// Count the requests by caller and path, instead of listing them.
+    pub summary: bool,
+    /// The most rows to return. Default: 1000.
+    pub limit: Option<u64>,
+}
+
+fn versions(body: &Object, name: &str) -> Result<BTreeMap<String, BTreeSet<u64>>, Invalid> {
+    let Some(given) = body.get(name) else { return Ok(BTreeMap::new()) };
+    BTreeMap::deserialize(given).map_err(|_| {
+        Invalid::new("versions must have a list of numbers for each secret, such as {\"secret/a\": [3]}")
+    })
+}
+
+#[derive(Default, Response)]
+pub struct AuditQueryResponse {
+    #[api(flatten)]
+    pub found: AuditRows,
+    /// The times that each node's files cover.
+    pub nodes: Vec<SearchedNode>,
+    /// The nodes that were not searched, or not completely. Without a file device, these are all.
+    pub lacking: Vec<LackingNode>,
+    /// The paths that the secrets were moved from, which were searched too.
+    pub former_paths: Vec<String>,
+    /// The paths that replication keeps equal to the secrets, which were searched too.
+    pub replica_paths: Vec<String>,
+}
+
+/// The result of the same search in files, without a cluster.
+#[derive(Response)]
+pub struct AuditFileSearch {
+    #[api(flatten)]
+    pub found: AuditRows,
+    /// Lines that are not audit records.
+    pub invalid_lines: u64,
+    /// Whether `by` could be followed to child tokens: a pipe cannot be read twice.
+    pub followed: bool,
+}
+
+#[derive(Default, Response)]
+pub struct AuditRows {
+    /// Unless a summary was asked for. The oldest is first.
+    #[api(omit_empty)]
+    pub requests: Option<Vec<AuditRequestRow>>,
+    /// If it was asked for: a row for each secret, version and caller, by the path that `kv get` takes.
+    #[api(omit_empty)]
+    pub summary: Option<Vec<AuditSummaryRow>>,
+    /// There are more rows than `limit`.
+    pub truncated: bool,
+    /// The entities that `by` was followed to.
+    pub entity_ids: BTreeSet<String>,
+    /// Whether the state or a log knows `by`. Null without `by`.
+    pub by_known: Option<bool>,
+}
+
+impl AuditRows {
+    pub fn requests(&self) -> &[AuditRequestRow] {
+        self.requests.as_deref().unwrap_or_default()
+    }
+
+    pub fn summary(&self) -> &[AuditSummaryRow] {
+        self.summary.as_deref().unwrap_or_default()
+    }
+}
+
+#[derive(Response)]
+pub struct AuditRequestRow {
+    #[api(flatten)]
+    pub access: AuditAccess,
+    pub time: String,
+    pub node: Option<String>,
+    pub request_id: String,
+    pub operation: String,
+    /// The client's address.
+    pub from: String,
+    /// `done`, `no answer`, or the error.
+    pub result: String,
+}
+
+#[derive(Clone, Response)]
+pub struct AuditSummaryRow {
+    #[api(flatten)]
+    pub access: AuditAccess,
+    pub count: u64,
+    /// The time of the first request.
+    pub first: String,
+    /// The time of the last request.
+    pub last: String,
+}
+
+/// Who has asked for what.
+#[derive(Clone, Response)]
+pub struct AuditAccess {
+    pub path: String,
+    pub version: Option<u64>,
+    /// The display name of the caller's token.
+    pub who: String,
+    pub entity_id: Option<String>,
+    /// Who holds the token, if it is a child token.
+    pub owner: Option<String>,
+    /// As the log has it. Null unless the row is about one token with an accessor.
+    pub accessor_hash: Option<String>,
+    /// Only for callers who may list accessors. Null if it can no longer be told.
+    #[api(omit_empty)]
+    pub accessor: Option<Option<String>>,
+    /// What to do about the credential that was handed out, if the cluster cannot end it.
+    #[api(omit_empty)]
+    pub advice: Option<String>,
+    /// In the report of a leak: `read`, `created` or `wrote`.
+    #[api(omit_empty)]
+    pub effect: Option<String>,
+}
+
+#[derive(Response)]
+pub struct SearchedNode {
+    pub name: String,
+    /// Null if it has no records.
+    pub from: Option<String>,
+    pub to: String,
+    pub files: u64,
+    pub bytes: u64,
+}
+
+#[derive(Response)]
+pub struct LackingNode {
+    pub name: String,
+    pub reason: String,
+}
+
+/// What the audit logs show of a credential.
+#[derive(Default, Response)]
+pub struct AuditProvenance {
+    pub issued: Option<AuditSighting>,
+    pub last_used: Option<AuditSighting>,
+    /// The first addresses that it was used from.
+    pub addresses: BTreeSet<String>,
+}
+
+#[derive(Response)]
+pub struct AuditSighting {
+    pub time: String,
+    pub path: String,
+    /// The display name of the caller's token.
+    pub who: String,
+    pub entity_id: Option<String>,
+}

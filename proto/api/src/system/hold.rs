@@ -1,0 +1,49 @@
+//! `sys/hold` and `sys/activate`: due work that waits, since another cluster may still do it.
+
+use conclave_schema::Response;
+
+/// The part that needs no token: it has no path, and no text that an operator has written.
+#[derive(Response)]
+pub struct HoldStatus {
+    /// `cluster` or `mounts`.
+    pub scope: String,
+    pub since: String,
+    /// The cluster is a promoted site, not a copy.
+    #[api(omit_empty)]
+    pub promoted: bool,
+}
+
+#[derive(Response)]
+pub struct HoldResponse {
+    pub held: bool,
+    #[api(flatten)]
+    pub hold: Option<HoldDetails>,
+}
+
+#[derive(Response)]
+pub struct HoldDetails {
+    #[api(flatten)]
+    pub status: HoldStatus,
+    pub reason: String,
+    pub waiting: HoldBacklog,
+    /// Their paths, if the scope is `mounts`.
+    #[api(omit_empty)]
+    pub mounts: Option<Vec<String>>,
+}
+
+/// The work that is due by now.
+#[derive(Response)]
+pub struct HoldBacklog {
+    pub revocations: u64,
+    pub rotations: u64,
+    /// Not all were counted.
+    pub more: bool,
+}
+
+#[derive(Response)]
+pub struct Activation {
+    pub held: bool,
+    /// The hold as it was, if there was one.
+    #[api(omit_empty)]
+    pub ended: Option<HoldResponse>,
+}

@@ -1,0 +1,79 @@
+//! `sys/leases` and `sys/failing`.
+
+use conclave_schema::{Deferred, Request, Response};
+
+#[derive(Request)]
+#[api(client)]
+pub struct LeaseIdRequest {
+    /// The ID of the lease.
+    #[api(required)]
+    pub lease_id: String,
+}
+
+#[derive(Request)]
+#[api(client, ignored = "url_lease_id")]
+pub struct LeaseIncrementRequest {
+    /// The lifetime to ask for, from now on.
+    #[api(duration)]
+    pub increment: Deferred<Option<i64>>,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct LeaseRenewRequest {
+    #[api(flatten)]
+    lease: LeaseIdRequest,
+    #[api(flatten)]
+    increment: LeaseIncrementRequest,
+}
+
+impl LeaseRenewRequest {
+    pub fn new(lease_id: &str, increment: Deferred<Option<i64>>) -> Self {
+        Self {
+            lease: LeaseIdRequest { lease_id: lease_id.to_owned() },
+            increment: LeaseIncrementRequest { increment },
+        }
+    }
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct LeaseRevokeRequest {
+    /// Answer only when the secrets are gone in the other systems. Default: true.
+    #[api(default = true)]
+    pub sync: bool,
+}
+
+#[derive(Response)]
+pub struct LeaseInfo {
+    pub id: String,
+    pub issue_time: String,
+    /// Null if it never expires.
+    pub expire_time: Option<String>,
+    pub last_renewal: Option<String>,
+    /// Where it was issued.
+    pub path: String,
+    pub renewable: bool,
+    /// The seconds that are left.
+    ///
+    /// Vault's is negative between a lease's expiry and its revocation.
+    pub ttl: i64,
+}
+
+#[derive(Response)]
+pub struct FailingResponse {
+    /// The oldest of each kind. The other members count all.
+    pub failing: Vec<FailingWork>,
+    pub revocations: u64,
+    pub rotations: u64,
+    pub passwords: u64,
+}
+
+#[derive(Response)]
+pub struct FailingWork {
+    /// `revocation`, `rotation` or `password`.
+    pub work: String,
+    pub path: String,
+    /// Null for a lease whose record cannot be read.
+    pub since: Option<String>,
+}

@@ -1,0 +1,109 @@
+//! Mounts of secrets engines and login methods, as the server shows them.
+
+use std::collections::BTreeMap;
+
+use conclave_schema::Response;
+
+/// By path.
+pub type Mounts = BTreeMap<String, MountInfo>;
+
+#[derive(Response)]
+pub struct MountInfo {
+    pub accessor: String,
+    pub config: MountConfig,
+    #[api(omit_empty)]
+    pub deprecation_status: Option<String>,
+    pub description: String,
+    pub external_entropy_access: bool,
+    pub local: bool,
+    /// Null for a built-in mount without any.
+    pub options: Option<BTreeMap<String, String>>,
+    pub plugin_version: String,
+    pub running_plugin_version: String,
+    pub running_sha256: String,
+    pub seal_wrap: bool,
+    pub r#type: String,
+    pub uuid: String,
+}
+
+impl MountInfo {
+    /// The option `version`, which KV mounts have.
+    pub fn version(&self) -> Option<&str> {
+        self.options.as_ref()?.get("version").map(String::as_str)
+    }
+}
+
+#[derive(Response)]
+pub struct MountConfig {
+    #[api(flatten)]
+    pub settings: MountSettings,
+    #[api(omit_empty)]
+    pub user_lockout_config: Option<UserLockout>,
+}
+
+#[derive(Response)]
+pub struct MountSettings {
+    /// Seconds. 0: the server's.
+    pub default_lease_ttl: u64,
+    /// Seconds. 0: the server's.
+    pub max_lease_ttl: u64,
+    pub force_no_cache: bool,
+    #[api(omit_empty)]
+    pub listing_visibility: String,
+    /// Only for auth mounts.
+    #[api(omit_empty)]
+    pub token_type: Option<String>,
+    #[api(omit_empty)]
+    pub allowed_response_headers: Vec<String>,
+    #[api(omit_empty)]
+    pub audit_non_hmac_request_keys: Vec<String>,
+    #[api(omit_empty)]
+    pub audit_non_hmac_response_keys: Vec<String>,
+    #[api(omit_empty)]
+    pub passthrough_request_headers: Vec<String>,
+}
+
+#[derive(Response)]
+pub struct UserLockout {
+    /// Seconds. 0: the server's.
+    pub user_lockout_counter_reset_duration: u64,
+    pub user_lockout_disable: bool,
+    /// Seconds. 0: the server's.
+    pub user_lockout_duration: u64,
+    /// Wrong passwords in a row. 0: the server's.
+    pub user_lockout_threshold: u64,
+}
+
+/// `sys/internal/ui/mounts/PATH`.
+#[derive(Response)]
+pub struct ServingMount {
+    #[api(flatten)]
+    pub mount: MountInfo,
+    /// That of an auth mount is without `auth/`.
+    pub path: String,
+}
+
+/// `sys/internal/ui/mounts`. Callers without a token get fewer details than a [`MountInfo`] has.
+#[derive(Response)]
+pub struct VisibleMounts<T> {
+    pub auth: BTreeMap<String, T>,
+    pub secret: BTreeMap<String, T>,
+}
+
+#[derive(Response)]
+pub struct RemountResponse {
+    pub migration_id: String,
+}
+
+#[derive(Response)]
+pub struct RemountStatus {
+    pub migration_id: String,
+    pub migration_info: MigrationInfo,
+}
+
+#[derive(Response)]
+pub struct MigrationInfo {
+    pub source_mount: String,
+    pub target_mount: String,
+    pub status: String,
+}

@@ -1,0 +1,141 @@
+//! The requests that enable, tune and move a mount.
+
+use std::collections::BTreeMap;
+
+use conclave_proto::duration;
+use conclave_schema::encode::{Members, View};
+use conclave_schema::field::Type;
+use conclave_schema::input::Input;
+use conclave_schema::{Deferred, Encode, Invalid, Object, Request, Value, lenient};
+
+#[derive(Default, Request)]
+#[api(client, ignored = "path plugin_name plugin_version")]
+pub struct MountRequest {
+    /// The secrets engine or login method, such as `kv-v2` or `userpass`.
+    #[api(required)]
+    pub r#type: String,
+    /// What the mount is for.
+    pub description: String,
+    /// Settings as `tune` takes them, such as `default_lease_ttl` and `max_lease_ttl`.
+    pub config: MountConfigRequest,
+    /// Options of the engine, such as `version` for `kv`.
+    pub options: BTreeMap<String, String>,
+    /// Only stored and shown: there is no replication to other clusters.
+    pub local: bool,
+    /// Only stored and shown.
+    pub seal_wrap: bool,
+    /// Only stored and shown.
+    pub external_entropy_access: bool,
+}
+
+#[derive(Default, Request)]
+#[api(client)]
+#[api(ignored = "path allowed_managed_keys delegated_auth_accessors identity_token_key plugin_version \
+                 trim_request_trailing_slashes")]
+pub struct TuneRequest {
+    /// What the mount is for.
+    pub description: Option<String>,
+    /// Options of the engine, such as `version` for `kv`.
+    pub options: BTreeMap<String, String>,
+    #[api(flatten)]
+    pub config: MountConfigRequest,
+}
+
+#[derive(Default, Request)]
+#[api(client)]
+pub struct MountConfigRequest {
+    /// The lifetime of leases and tokens that get no other. 0: the server's.
+    #[api(duration, with = default_lease_s)]
+    pub default_lease_ttl: Deferred<Option<u64>>,
+    /// The longest lifetime of leases and tokens. 0: the server's.
+    #[api(duration, with = max_lease_s)]
+    pub max_lease_ttl: Deferred<Option<u64>>,
+    /// `unauth` lists the mount for clients without a token.
+    #[api(choice = "hidden unauth")]
+    pub listing_visibility: Option<String>,
+    /// The type of tokens that logins get.
+    #[api(choice = "default-service default-batch service batch")]
+    pub token_type: Option<String>,
+    /// `lockout_threshold`, `lockout_duration`, `lockout_counter_reset_duration` and `lockout_disable`.
+    ///
+    /// Only `tune` reads it.
+    pub user_lockout_config: Deferred<Option<UserLockoutRequest>>,
+    /// Fields of requests that audit records show in clear.
+    pub audit_non_hmac_request_keys: Option<Vec<String>>,
+    /// Fields of responses that audit records show in clear.
+    pub audit_non_hmac_response_keys: Option<Vec<String>>,
+    /// Only stored and shown.
+    pub allowed_response_headers: Option<Vec<String>>,
+    /// Only stored and shown.
+    pub passthrough_request_headers: Option<Vec<String>>,
+    /// Only stored and shown.
+    pub force_no_cache: Option<bool>,
+}
+
+#[derive(Clone, Request)]
+#[api(client)]
+pub struct UserLockoutRequest {
+    /// Vault takes it only as text.
+    pub lockout_threshold: Deferred<Option<i64>>,
+    #[api(duration)]
+    pub lockout_duration: Deferred<Option<i64>>,
+    #[api(duration)]
+    pub lockout_counter_reset_duration: Deferred<Option<i64>>,
+    pub lockout_disable: Option<bool>,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct RemountRequest {
+    /// The mount's path. That of a login method begins with `auth/`.
+    #[api(required)]
+    pub from: String,
+    /// Its new path.
+    #[api(required)]
+    pub to: String,
+}
+
+/// Lets a request be a field of another.
+macro_rules! nested {
+    ($request:ty) => {
+        impl Input<'_> for $request {
+            const TYPE: Type = Type::Object;
+
+            fn read(body: &Object, name: &str) -> Result<Option<Self>, Invalid> {
+                lenient::object(body, name)?.map(Self::parse).transpose()
+            }
+        }
+
+        impl Encode for $request {
+            fn view(&self) -> View<'_> {
+                let mut members = Members::default();
+                self.add_to(&mut members);
+                members.into_view()
+            }
+        }
+    };
+}
+
+nested!(MountConfigRequest);
+nested!(UserLockoutRequest);
+
+fn default_lease_s(body: &Object, name: &str) -> Result<Deferred<Option<u64>>, Invalid> {
+    lease_s(body.get(name), "unable to parse default TTL").map(Deferred::from)
+}
+
+fn max_lease_s(body: &Object, name: &str) -> Result<Deferred<Option<u64>>, Invalid> {
+    lease_s(body.get(name), "unable to parse max TTL").map(Deferred::from)
+}
+
+/// Seconds; `system` and 0 both mean the system's.
+fn lease_s(given: Option<&Value>, message: &str) -> Result<Option<u64>, Invalid> {
+    let seconds = match given {
+        None | Some(Value::Null) => return Ok(None),
+        Some(Value::String(text)) if text.is_empty() => return Ok(None),
+        Some(Value::String(text)) if text == "system" => 0,
+        Some(value) => {
+            duration::from_json_s(value).map_err(|error| Invalid::new(format!("{message}: {error}")))?
+        }
+    };
+    u64::try_from(seconds).map(Some).map_err(|_| Invalid::new(format!("{message}: it is negative")))
+}
