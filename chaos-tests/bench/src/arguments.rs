@@ -141,6 +141,8 @@ pub enum Part {
     Summary,
     /// Its reads and its mixed load with more turns and connections. Measured only if it is named.
     Mixed,
+    /// Processor time of a read and a write; with TLS and the default audit log, on shared cores.
+    Cost,
     /// Each type of transit key with each operation, and identity tokens; with TLS and an audit log, on shared cores.
     Keys,
     /// Reads through the clouds' APIs beside the KV read, and ListSecrets beside LIST; with TLS and an audit log, on shared cores.

@@ -18,6 +18,7 @@ mod certificates;
 mod cloud_reads;
 mod cluster;
 mod cores;
+mod cost;
 mod database;
 mod database_leases;
 mod dev_mode;
@@ -97,6 +98,9 @@ fn run_parts(arguments: &Arguments, cores: Cores, report: &mut Report) -> anyhow
     }
     if arguments.only.contains(&Part::Mixed) {
         unless_stopped(summary::measure_mixed(arguments, report))?;
+    }
+    if arguments.measures(Part::Cost) {
+        unless_stopped(cost::measure(arguments, report))?;
     }
     if arguments.measures(Part::Keys) {
         unless_stopped(keys::measure(arguments, report))?;

@@ -104,6 +104,16 @@ impl Process {
         Ok(time)
     }
 
+    /// The same with the threads that have ended, in steps of 10 ms.
+    pub fn total_processor_time(&self) -> anyhow::Result<Duration> {
+        const TICK: Duration = Duration::from_millis(10);
+        let running = self.running.as_ref().context("the process has ended")?;
+        let stat = std::fs::read_to_string(format!("/proc/{}/stat", running.pid))?;
+        // `utime` and `stime` are fields 14 and 15. The second is the name, which may have spaces.
+        let (_, after_name) = stat.rsplit_once(") ").context("its status has no name")?;
+        after_name.split(' ').skip(11).take(2).map(|ticks| Ok(TICK * ticks.parse::<u32>()?)).sum()
+    }
+
     pub fn log(&self) -> &Path {
         &self.log
     }

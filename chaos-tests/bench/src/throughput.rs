@@ -249,7 +249,7 @@ impl<'c> System<'c> {
     }
 
     /// One turn.
-    fn load(&self, figure: &Figure, connections: u32, cores: Cores) -> anyhow::Result<Load> {
+    pub fn load(&self, figure: &Figure, connections: u32, cores: Cores) -> anyhow::Result<Load> {
         let follower = match figure.at {
             Target::Leader => None,
             Target::Follower(number) => self.addresses.get(1 + number),
