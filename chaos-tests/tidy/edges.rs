@@ -11,7 +11,9 @@ use crate::{assert_clean, read, root};
 // Groups of crates, with spaces between the names.
 const BASE: &str = "conclave-proto conclave-faults";
 /// The lower floors of the rules.
-const FLOORS: &str = "conclave-kernel conclave-keys conclave-access";
+const FLOORS: &str = "conclave-schema conclave-api conclave-kernel conclave-keys conclave-access";
+/// The declarations of requests and responses.
+const API: &str = "conclave-schema conclave-api";
 const LEAVES: &str = "conclave-logins conclave-kv conclave-transit conclave-totp conclave-database \
                       conclave-rabbitmq conclave-aws conclave-kubernetes conclave-pki conclave-ssh";
 /// What an engine may depend on: no other engine.
@@ -20,14 +22,17 @@ const ENGINE: &[&str] = &[BASE, FLOORS, "conclave-credentials"];
 /// Our crates, and which of our crates each may depend on, for its program and for its tests.
 const EDGES: &[(&str, &[&str], &[&str])] = &[
     ("conclave-proto", &[], &[]),
+    ("conclave-schema-derive", &[], &[]),
+    ("conclave-schema", &["conclave-proto conclave-schema-derive"], &[]),
+    ("conclave-api", &["conclave-proto conclave-schema"], &[]),
     ("conclave-client", &["conclave-proto"], &[]),
     ("conclave-tls", &[], &[]),
     ("conclave-faults", &[], &[]),
     ("conclave-hcl", &[], &[]),
     ("conclave-storage", &["conclave-proto", "conclave-faults", "conclave-runtime"], &[]),
-    ("conclave-kernel", &[BASE], &[]),
-    ("conclave-keys", &["conclave-kernel"], &[]),
-    ("conclave-access", &[BASE, "conclave-hcl", "conclave-kernel", "conclave-keys"], &[]),
+    ("conclave-kernel", &[BASE, "conclave-schema"], &[]),
+    ("conclave-keys", &["conclave-kernel conclave-schema"], &[]),
+    ("conclave-access", &[API, BASE, "conclave-hcl", "conclave-kernel", "conclave-keys"], &[]),
     // It knows no engine and no login method. Their tests use its cluster in memory.
     ("conclave-core", &[BASE, FLOORS], &[LEAVES]),
     ("conclave-logins", &[BASE, FLOORS, "conclave-tls"], &["conclave-core"]),
@@ -46,10 +51,11 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
     ("conclave-kms", &["conclave-cloud", "conclave-proto"], &[]),
     ("conclave-scan", &[], &[]),
     ("conclave-vault-storage", &[], &[]),
-    ("conclave-toolkit", &["conclave-client conclave-cloud conclave-proto conclave-vault-storage"], &[]),
+    ("conclave-toolkit", &[API, "conclave-client conclave-cloud conclave-proto conclave-vault-storage"], &[]),
     (
         "conclave-agent",
         &[
+            API,
             "conclave-toolkit",
             "conclave-client",
             "conclave-proto",
@@ -60,6 +66,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
     (
         "conclave-cli",
         &[
+            API,
             "conclave-agent conclave-import",
             "conclave-scan conclave-toolkit",
             "conclave-client conclave-cloud conclave-hcl conclave-vault-storage",

@@ -5,7 +5,11 @@ use conclave_kernel::Operation;
 use conclave_kernel::Operation::{List, Patch, Read, Scan, Write};
 use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::schema::{Body, Field, Fields, PAGE};
+use conclave_schema::list::Keys;
+use conclave_schema::response::Schema;
+use conclave_schema::{Object, Response};
 
+use crate::envelope::Shape;
 use crate::service::route::routes;
 
 /// Some operations at one path.
@@ -21,6 +25,9 @@ pub struct Row {
     pub open: bool,
     pub sudo: &'static [Operation],
     pub has_raw_answer: bool,
+    responses: Vec<(Operation, &'static Schema)>,
+    /// The response has no envelope.
+    pub is_bare: bool,
 }
 
 /// The paths that are below no mount.
@@ -35,6 +42,12 @@ pub fn server_rows() -> Vec<Row> {
         open: route.open,
         sudo: if route.sudo { route.operations } else { &[] },
         has_raw_answer: route.has_raw_answer,
+        responses: route
+            .operations
+            .iter()
+            .filter_map(|operation| Some((*operation, route.response?)))
+            .collect(),
+        is_bare: route.has_bare_answer || route.shape == Shape::Bare,
     });
     let cubbyhole = Row {
         mount_type: "",
@@ -46,6 +59,8 @@ pub fn server_rows() -> Vec<Row> {
         open: false,
         sudo: &[],
         has_raw_answer: false,
+        responses: vec![(Read, Object::SCHEMA)],
+        is_bare: false,
     };
     routes.chain([cubbyhole]).collect()
 }
@@ -62,6 +77,8 @@ pub fn mount_rows(mount_type: &'static str, mount_path: &str, endpoints: &[Endpo
         open: endpoint.open,
         sudo: endpoint.sudo,
         has_raw_answer: endpoint.has_raw_answer,
+        responses: endpoint.responses().collect(),
+        is_bare: false,
     };
     endpoints.iter().map(row).collect()
 }
@@ -73,6 +90,13 @@ impl Row {
 
     pub fn supports_any(&self, operations: &[Operation]) -> bool {
         self.operations.iter().any(|operation| operations.contains(operation))
+    }
+
+    /// The `data` of a successful answer; `None`: it has none.
+    pub fn response(&self, operation: Operation) -> Option<&'static Schema> {
+        let declared = self.responses.iter().find(|(own, _)| *own == operation).map(|(_, schema)| *schema);
+        let lists = matches!(operation, List | Scan) && self.supports_any(&[operation]);
+        declared.or(lists.then_some(Keys::SCHEMA))
     }
 
     /// The names in braces.

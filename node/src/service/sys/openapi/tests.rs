@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use conclave_kernel::fields;
+
 use super::*;
 use crate::service::route::routes;
 
 fn text(by_type: bool) -> String {
-    let reply = answer(&Query(vec![(BY_TYPE.to_owned(), by_type.to_string())])).unwrap();
+    let reply = answer(&Query(vec![("generic_mount_paths".to_owned(), by_type.to_string())])).unwrap();
     String::from_utf8(reply.data.unwrap().to_vec()).unwrap()
 }
 
@@ -35,6 +37,19 @@ fn every_write_declares_its_body_and_every_field_has_one_line_of_help() {
         }
     }
     assert!(faults.is_empty(), "{}", faults.join("\n"));
+}
+
+#[test]
+fn every_read_declares_its_response() {
+    let lacks_it = |row: &Row| {
+        // Such a row may answer GET with its list.
+        row.supports_any(&[Read])
+            && !row.has_raw_answer
+            && row.response(Read).or(row.response(List)).is_none()
+    };
+    let lacking: Vec<_> =
+        rows().into_iter().filter(lacks_it).map(|row| (row.mount_type, row.pattern)).collect();
+    assert_eq!(lacking, [], "give them `returns`");
 }
 
 #[test]

@@ -4,23 +4,25 @@
 //! as `MOUNT/roles/NAME`, is one path here, whose body is any of theirs. Generators make better clients from a path for each
 //! engine, and put up with it: that is the form with `generic_mount_paths`, as in Vault.
 
+mod responses;
+
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
 use conclave_kernel::Operation::{Delete, List, Patch, Read, Scan, Write};
-use conclave_kernel::backend::schema::{Body, Field, Type, boolean};
+use conclave_kernel::backend::schema::{Body, Field, Type};
 use conclave_kernel::query::Query;
-use conclave_kernel::{Error, Operation, Reply, fields};
+use conclave_kernel::{Error, Operation, Reply};
+use conclave_schema::Request;
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
+use self::responses::Responses;
 use super::catalog::{self, Row};
 use crate::registry::{ENGINES, METHODS};
 use crate::version::VERSION;
 
-pub const PARAMETERS: &[Field] =
-    &[boolean(BY_TYPE, "Give each engine and login method paths of its own, for generators.")];
-const BY_TYPE: &str = "generic_mount_paths";
+pub const PARAMETERS: &[Field] = DescriptionRequest::FIELDS;
 /// How the token is sent, as operations name it.
 const TOKEN: &str = "token";
 /// The engines or login methods that an operation, a parameter or a body belongs to.
@@ -29,10 +31,16 @@ const JSON: &str = "application/json";
 const HTTP_METHODS: [(&str, &[Operation]); 4] =
     [("get", &[Read, List, Scan]), ("post", &[Write]), ("patch", &[Patch]), ("delete", &[Delete])];
 
+#[derive(Request)]
+struct DescriptionRequest {
+    /// Give each engine and login method paths of its own, for generators.
+    generic_mount_paths: bool,
+}
+
 pub fn answer(query: &Query) -> Result<Reply, Error> {
     // They never change, and take far less memory as text than as a tree.
     static TEXTS: [OnceLock<Vec<u8>>; 2] = [OnceLock::new(), OnceLock::new()];
-    let by_type = fields::boolean(&query.fields(), BY_TYPE)?.unwrap_or(false);
+    let by_type = DescriptionRequest::parse(&query.fields())?.generic_mount_paths;
     let text = TEXTS[usize::from(by_type)].get_or_init(|| {
         serde_json::to_vec(&InOrder("", &document(by_type))).expect("the names of properties are texts")
     });
@@ -58,10 +66,10 @@ fn document(by_type: bool) -> Value {
             row.pattern.split('/').map(|part| if part.starts_with('{') { "{}" } else { part }).collect();
         by_path.entry((by_type.then_some(row.mount_type), shape)).or_default().push(row);
     }
-    let mut builder = Builder { by_type, paths: Map::new(), schemas: answer_schemas() };
+    let mut builder =
+        Builder { by_type, paths: Map::new(), schemas: Map::new(), responses: Responses::new() };
     by_path.values().for_each(|rows| builder.add_path(rows));
-    let content = |schema| json!({ JSON: { "schema": reference("schemas", schema) } });
-    let bytes = json!({ "application/octet-stream": { "schema": bytes_schema() } });
+    builder.schemas.append(&mut builder.responses.schemas);
     json!({
         "openapi": "3.0.2",
         "info": {
@@ -74,11 +82,7 @@ fn document(by_type: bool) -> Value {
         "components": {
             "securitySchemes": { TOKEN: { "type": "apiKey", "in": "header", "name": "X-Vault-Token" } },
             "schemas": builder.schemas,
-            "responses": {
-                "Answer": { "description": "Done.", "content": content("Answer") },
-                "Bytes": { "description": "Done. `Content-Type` names the format.", "content": bytes },
-                "Failure": { "description": "As a rule: refused or failed.", "content": content("Failure") },
-            },
+            "responses": builder.responses.responses,
         },
         "paths": builder.paths,
     })
@@ -88,6 +92,7 @@ struct Builder {
     by_type: bool,
     paths: Map<String, Value>,
     schemas: Map<String, Value>,
+    responses: Responses,
 }
 
 impl Builder {
@@ -139,15 +144,16 @@ impl Builder {
             _ => "list",
         };
         let mount = if self.by_type { rows[0].mount_type } else { "mount" };
-        let answer = if rows.iter().any(|row| row.has_raw_answer) { "Bytes" } else { "Answer" };
+        let id = format!("{verb}{}", camel_case(rows[0], mount));
+        let answer = self.responses.add(&id, rows, operations);
         let mut described = json!({
-            "operationId": format!("{verb}{}", camel_case(rows[0], mount)),
+            "operationId": id,
             "summary": summaries.join(" "),
             "tags": [tag(&rows[0].pattern)],
             "security": security,
             "parameters": query_parameters(rows, operations),
             "responses": {
-                "200": reference("responses", answer),
+                "200": answer,
                 "204": { "description": "Done, with nothing to return." },
                 "default": reference("responses", "Failure"),
             },
@@ -211,8 +217,8 @@ fn query_parameters(rows: &[&Row], operations: &[Operation]) -> Vec<Value> {
     let mut parameters = Vec::new();
     // OpenAPI has no method LIST, so a GET that lists says so in its query.
     for (operation, other, field) in [
-        (List, Scan, boolean("list", "List the names at this path.")),
-        (Scan, List, boolean("scan", "List all names below this path.")),
+        (List, Scan, Field::new("list", Type::Boolean, "List the names at this path.")),
+        (Scan, List, Field::new("scan", Type::Boolean, "List all names below this path.")),
     ] {
         if operations.contains(&operation) && rows.iter().any(|row| row.supports_any(&[operation])) {
             let is_required = !rows.iter().any(|row| row.supports_any(&[Read, other]));
@@ -274,27 +280,6 @@ fn field_schema(field: &Field) -> Value {
     schema
 }
 
-/// No member is required, and others may come: some of the server's own answers have no envelope.
-fn answer_schemas() -> Map<String, Value> {
-    let object = json!({ "type": "object", "additionalProperties": true, "nullable": true });
-    let texts = json!({ "type": "array", "items": { "type": "string" }, "nullable": true });
-    let envelope = json!({
-        "data": object, "auth": object, "wrap_info": object, "warnings": texts,
-        "request_id": { "type": "string" },
-        "lease_id": { "type": "string" },
-        "lease_duration": { "type": "integer", "format": "int64" },
-        "renewable": { "type": "boolean" },
-    });
-    Map::from_iter([("Answer", envelope), ("Failure", json!({ "errors": texts }))].map(
-        |(name, properties)| {
-            (
-                name.to_owned(),
-                json!({ "type": "object", "properties": properties, "additionalProperties": true }),
-            )
-        },
-    ))
-}
-
 fn bytes_schema() -> Value {
     json!({ "type": "string", "format": "binary" })
 }
@@ -311,8 +296,11 @@ fn set_mount_types(described: &mut Value, rows: &[&Row]) {
 
 /// `PkiIssueByRole` for `{mount}/issue/{role}`.
 fn camel_case(row: &Row, mount: &str) -> String {
-    let pattern = row.pattern.replace("{mount}", mount).replace('{', "by-");
-    let words = pattern.split(|sign: char| !sign.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+    capitalized_words(&row.pattern.replace("{mount}", mount).replace('{', "by-"))
+}
+
+fn capitalized_words(text: &str) -> String {
+    let words = text.split(|sign: char| !sign.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
     words.map(|word| word[..1].to_ascii_uppercase() + &word[1..]).collect()
 }
 
@@ -344,5 +332,4 @@ impl Serialize for InOrder<'_> {
 }
 
 #[cfg(test)]
-#[path = "openapi_tests.rs"]
 mod tests;
