@@ -83,11 +83,11 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
     ("conclave-runtime", &["conclave-faults"], &[]),
     ("conclave-drivers", &[BASE, "conclave-kernel", "conclave-cloud", "conclave-runtime"], &[]),
     ("conclave-node-audit", &[BASE, FLOORS, "conclave-core conclave-cloud conclave-runtime"], &[]),
-    ("conclave-node-identity", &[BASE, "conclave-kernel conclave-runtime"], &[]),
+    ("conclave-node-certificates", &[BASE, "conclave-kernel conclave-runtime"], &[]),
     ("conclave-consensus", &[BASE], &[]),
     (
         "conclave-node-raft",
-        &[BASE, "conclave-consensus conclave-node-identity conclave-runtime conclave-storage"],
+        &[BASE, "conclave-consensus conclave-node-certificates conclave-runtime conclave-storage"],
         &[],
     ),
     // The one binary dispatches to the programs, so node names the CLI; only its tests speak as a client.
@@ -105,7 +105,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
             "conclave-cloud",
             "conclave-kms conclave-vault-storage",
             "conclave-console",
-            "conclave-node-audit conclave-node-identity conclave-node-raft",
+            "conclave-node-audit conclave-node-certificates conclave-node-raft",
             "conclave-drivers",
             "conclave-runtime",
         ],

@@ -124,7 +124,7 @@ fn servers_log_and_do_not_print() {
         let rooms = [
             "node/src/",
             "node/audit/src/",
-            "node/identity/src/",
+            "node/certificates/src/",
             "node/raft/src/",
             "node/drivers/src/",
             "node/runtime/src/",

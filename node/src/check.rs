@@ -18,7 +18,7 @@ use crate::audit::settings::{Authorities, DeviceSettings, Endpoint, Target};
 use crate::audit::writable_folder;
 use crate::config::listener::ListenerSettings;
 use crate::config::{ApiTls, CheckFormat, Config, ConfigError};
-use crate::identity::{FileCertificate, IdentityStore};
+use crate::certificates::{FileCertificate, IdentityStore};
 
 /// Each message begins with the setting that it concerns.
 #[derive(Default)]

@@ -49,7 +49,7 @@ use crate::config::Config;
 use crate::failure::Failure;
 use crate::fair::Queues;
 use crate::fault::Faults;
-use crate::identity::{ClusterId, IdentityError, LiveTls, certificate_der};
+use crate::certificates::{ClusterId, IdentityError, LiveTls, certificate_der};
 use crate::raft::{
     Deadlines, Environment, Fence, JumpLimit, Member, Membership, PeerBook, PeerError, Peers, ProposeError,
     Proposer, RaftError, RaftNode, RaftNodeConfig, ReadIndexError, ReadIndexService, Role, WallClock,

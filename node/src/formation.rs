@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use self::proof::Prover;
 use self::transport::{Http, Transport};
 use crate::config::formation::Target;
-use crate::identity::{ClusterId, PeerIdentity};
+use crate::certificates::{ClusterId, PeerIdentity};
 
 #[derive(Default)]
 pub struct FormationState {

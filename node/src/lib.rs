@@ -14,13 +14,13 @@
 //! backup_schedule, discovery, limit scheduled backups; members that moved; rate limits
 //! cluster                           a member's replica: views, proposals, peers
 //! raft, seal, audit, backup         consensus; keys; the audit log; backup files and slots (`recover` is a tool on `raft`)
-//! config, identity, member_api      settings; certificates and TLS; calls to a member's API
+//! config, certificates, member_api  settings; certificates and TLS; calls to a member's API
 //! fair                              queues for what is scarce, by caller
 //! auto_seal                         static keys and keys in a KMS
 //! envelope, failure, fault, heap, kubernetes, logging, metrics, registry, request_syntax, version
 //! ```
 //!
-//! `audit`, `identity` and `raft` are crates, so that they compile beside the engines, and not again after a change there.
+//! `audit`, `certificates` and `raft` are crates, so that they compile beside the engines, and not again after a change there.
 
 pub mod auto_seal;
 pub mod backup;
@@ -63,5 +63,5 @@ pub mod version;
 mod warnings;
 
 pub use conclave_node_audit as audit;
-pub use conclave_node_identity as identity;
+pub use conclave_node_certificates as certificates;
 pub use conclave_node_raft as raft;

@@ -2,7 +2,7 @@
 //! of that port.
 //!
 //! The member presents a certificate of the cluster's own authority, which is pinned, even if its API has
-//! another certificate for other clients: see [`crate::identity::tls::pinned_client`].
+//! another certificate for other clients: see [`crate::certificates::tls::pinned_client`].
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::config::{ApiTls, Config};
-use crate::identity::IdentityError;
+use crate::certificates::IdentityError;
 
 /// A member gave no answer that can be used.
 #[derive(Debug, thiserror::Error)]

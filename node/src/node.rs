@@ -36,8 +36,8 @@ use crate::discovery;
 use crate::disk::Disk;
 use crate::fault::Faults;
 use crate::formation::FormationState;
-use crate::identity::ca::certificates_in;
-use crate::identity::{
+use crate::certificates::ca::certificates_in;
+use crate::certificates::{
     FileCertificate, Identity, IdentityError, IdentityStore, LiveTls, NodeKey, PeerIdentity, validity_of,
 };
 use crate::raft::roster::epoch;

@@ -21,7 +21,7 @@ use tokio::runtime::Builder;
 use tokio::time::Instant;
 
 use self::inventory::StoppedNode;
-use crate::identity::{Identity, Link, LiveTls};
+use crate::certificates::{Identity, Link, LiveTls};
 use crate::node::{LOSS_FILE, Loss, aside};
 use crate::raft::roster::epoch;
 use crate::raft::roster::peer_book::PeerBook;

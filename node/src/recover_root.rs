@@ -22,7 +22,7 @@ use crate::config::{ApiTls, Config, ServerArgs};
 use crate::formation::patience;
 use crate::formation::proof::{Offer, random_text};
 use crate::formation::transport::Http;
-use crate::identity::IdentityStore;
+use crate::certificates::IdentityStore;
 use crate::service::sys::handshake::send;
 use crate::service::sys::root_recovery::{
     CHALLENGE_PATH, CONTEXT, Challenge, EncryptedRootToken, PROMOTION_PATH, Proof, ProofKey, TOKEN_PATH,

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use crate::discovery;
 use crate::formation::patience;
-use crate::identity::tls::Dates;
+use crate::certificates::tls::Dates;
 use crate::node::{Loss, Node, StartError};
 use crate::raft::roster::peer_book::PeerBook;
 use crate::raft::roster::progress::LocalProgress;

@@ -7,6 +7,7 @@
 //! - [`counted`]: records whose number the state stores;
 //! - [`csi`]: the calls of Kubernetes' Secrets Store CSI driver;
 //! - [`duration`]: durations as Go writes them;
+//! - [`glob`]: patterns with `*`;
 //! - [`path`]: the validation of names and paths;
 //! - [`secret`]: values that must never be printed;
 //! - [`time_layout`]: times in the layouts of Go;
@@ -19,6 +20,7 @@ pub mod aws_signature;
 pub mod counted;
 pub mod duration;
 mod epoch;
+pub mod glob;
 pub mod path;
 pub mod policy_name;
 pub mod secret;

@@ -14,7 +14,7 @@ use conclave_node::cluster::Cluster;
 use conclave_node::config::formation::Formation;
 use conclave_node::config::{ApiTls, Config};
 use conclave_node::formation::transport::Transport;
-use conclave_node::identity::{ClusterCa, Identity, NodeKey, PeerIdentity};
+use conclave_node::certificates::{ClusterCa, Identity, NodeKey, PeerIdentity};
 use conclave_node::logging::LogFormat;
 use conclave_node::node::{Loss, Node, StartError};
 use conclave_node::raft::{Environment, RaftError};

@@ -10,7 +10,7 @@ use std::time::SystemTime;
 use anyhow::{Context as _, Result, bail, ensure};
 use conclave_drills::Drill;
 use conclave_faults::Checker;
-use conclave_node::identity::ClusterCa;
+use conclave_node::certificates::ClusterCa;
 use conclave_node::raft::{MembershipError, RaftOptions};
 use conclave_oracle::history::{Operation, Outcome};
 use conclave_oracle::judge::{Judgement, judge};

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_consensus::Machine;
-use conclave_node_identity::KeyPin;
+use conclave_node_certificates::KeyPin;
 use conclave_storage::Raft;
 use conclave_storage::types::{ChangeMembers, ClientWriteError, Node, RaftError};
 use openraft::Instant as _;

@@ -50,7 +50,7 @@ use crate::transport::log_bound;
 use crate::transport::network::Network;
 use crate::transport::peers::Peers;
 use crate::transport::rollback_check::{self, ROLLBACK_CHECK_WAIT, StartupGate};
-use conclave_node_identity::{IdentityError, LiveTls};
+use conclave_node_certificates::{IdentityError, LiveTls};
 
 /// How often a node makes sure of its cluster: its clock, its age for stale reads, and whether it still belongs.
 const PULSE_INTERVAL: Duration = Duration::from_secs(1);

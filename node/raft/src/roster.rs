@@ -29,7 +29,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use conclave_faults::plant;
-use conclave_node_identity::KeyPin;
+use conclave_node_certificates::KeyPin;
 use conclave_proto::log;
 use conclave_proto::peer::Epoch;
 use conclave_storage::convert::stored_membership_from_proto;

@@ -40,8 +40,8 @@ use crate::roster::{Access, Roster};
 use crate::transport::dial::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES, Socket, buffered};
 use crate::transport::network::APPEND_MESSAGE_BYTES_MAX;
 use crate::transport::wire::CALL_MESSAGE_BYTES_MAX;
-use conclave_node_identity::tls::peer_has_expired;
-use conclave_node_identity::{Link, LiveTls, PeerIdentity};
+use conclave_node_certificates::tls::peer_has_expired;
+use conclave_node_certificates::{Link, LiveTls, PeerIdentity};
 
 /// Open connections of nodes of this cluster at most. A member uses five.
 const CONNECTIONS_MAX: usize = 512;

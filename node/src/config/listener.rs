@@ -14,7 +14,7 @@ use super::declared::filled;
 use super::settings::Settings;
 use super::sockaddr::Network;
 use super::{ApiTls, fault};
-use crate::identity::{ClientCertificates, Handshake};
+use crate::certificates::{ClientCertificates, Handshake};
 
 /// Keys that change nothing here, and open nothing by that. A `*` stands for any ending.
 const UNUSED: &str = "http_* max_request_duration max_json_* max_request_json_* disable_request_limiter \

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::identity::ClusterId;
+use crate::certificates::ClusterId;
 use crate::kubernetes::{Kubernetes, Method};
 
 pub struct Mark<'a> {

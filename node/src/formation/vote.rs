@@ -9,7 +9,7 @@ use conclave_runtime::blocking::run_blocking;
 use conclave_storage::durable;
 use serde::{Deserialize, Serialize};
 
-use crate::identity::ClusterId;
+use crate::certificates::ClusterId;
 
 const VOTE_FILE: &str = "founding.json";
 

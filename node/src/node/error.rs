@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use conclave_storage::StorageError;
 
-use crate::identity::IdentityError;
+use crate::certificates::IdentityError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {

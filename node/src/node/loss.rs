@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::StartError;
 use super::aside::{self, DAMAGED_PREFIX, DIVERGED_PREFIX, SUPERSEDED_PREFIX, WITHDRAWN_PREFIX};
-use crate::identity::IdentityStore;
+use crate::certificates::IdentityStore;
 use crate::raft::roster::epoch;
 use crate::raft::roster::fence::FENCE_FILE;
 use crate::raft::{Fence, PeerBook, RaftError};

@@ -10,7 +10,7 @@ use conclave_storage::recover::OfflineStore;
 use conclave_storage::{DirectoryLock, StorageError};
 use serde_json::Value;
 
-use crate::identity::{Identity, IdentityStore, PeerIdentity};
+use crate::certificates::{Identity, IdentityStore, PeerIdentity};
 use crate::node::{Loss, aside, ballast};
 
 /// A member's data directory, locked until this is dropped.

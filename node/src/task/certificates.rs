@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::cluster::Cluster;
 use crate::cluster::pace::tick;
-use crate::identity::validity_of;
+use crate::certificates::validity_of;
 use crate::node::Node;
 use crate::service::Service;
 use crate::service::sys::node_key::{self, KeySettings, is_certificate_due};

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use crate::config::formation::Target;
 use crate::formation::Findings;
 use crate::formation::vote::Vote;
-use crate::identity::{ClusterId, PeerIdentity};
+use crate::certificates::{ClusterId, PeerIdentity};
 use crate::node::Node;
 use crate::raft::PeerBook;
 use crate::service::sys::handshake::{Peer, enabled_seals, greet};

@@ -9,7 +9,7 @@ mod node_keys;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use conclave_node::identity::{KeyOrigin, KeyPin};
+use conclave_node::certificates::{KeyOrigin, KeyPin};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 

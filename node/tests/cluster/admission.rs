@@ -1,7 +1,7 @@
 //! Joining: a node that lost an answer, and two nodes that join at the same time.
 
 use conclave_core::seal::join_token::JoinToken;
-use conclave_node::identity::NodeKey;
+use conclave_node::certificates::NodeKey;
 use conclave_node::service::sys::admission::JoinRequest;
 use conclave_storage::format;
 use futures::future::join_all;

@@ -17,7 +17,7 @@ fn sources() -> String {
     let mut folders = [
         "node/src",
         "node/audit/src",
-        "node/identity/src",
+        "node/certificates/src",
         "node/raft",
         "node/drivers/src",
         "node/core",

@@ -93,19 +93,24 @@ impl Field {
     }
 }
 
-/// The functions of the same names say what each is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Type {
     Text,
+    /// Text that a form should hide.
     Secret,
+    /// One of these values, which have spaces between them.
     Choice(&'static str),
     Integer,
+    /// It may have a fraction.
     Number,
     Boolean,
+    /// Seconds, or text such as `1h30m`.
     Duration,
+    /// A moment, by RFC 3339.
     Time,
     Texts,
     Integers,
+    /// An object whose values are strings.
     Pairs,
     Object,
     Objects,
@@ -136,7 +141,6 @@ pub const fn text(name: &'static str, help: &'static str) -> Field {
     Field::new(name, Type::Text, help)
 }
 
-/// Text that a form should hide.
 pub const fn secret(name: &'static str, help: &'static str) -> Field {
     Field::new(name, Type::Secret, help)
 }
@@ -150,44 +154,24 @@ pub const fn integer(name: &'static str, help: &'static str) -> Field {
     Field::new(name, Type::Integer, help)
 }
 
-/// It may have a fraction.
-pub const fn number(name: &'static str, help: &'static str) -> Field {
-    Field::new(name, Type::Number, help)
-}
-
 pub const fn boolean(name: &'static str, help: &'static str) -> Field {
     Field::new(name, Type::Boolean, help)
 }
 
-/// Seconds, or text such as `1h30m`.
 pub const fn duration(name: &'static str, help: &'static str) -> Field {
     Field::new(name, Type::Duration, help)
-}
-
-/// A moment, by RFC 3339.
-pub const fn time(name: &'static str, help: &'static str) -> Field {
-    Field::new(name, Type::Time, help)
 }
 
 pub const fn texts(name: &'static str, help: &'static str) -> Field {
     Field::new(name, Type::Texts, help)
 }
 
-pub const fn integers(name: &'static str, help: &'static str) -> Field {
-    Field::new(name, Type::Integers, help)
-}
-
-/// An object whose values are strings.
 pub const fn pairs(name: &'static str, help: &'static str) -> Field {
     Field::new(name, Type::Pairs, help)
 }
 
 pub const fn object(name: &'static str, help: &'static str) -> Field {
     Field::new(name, Type::Object, help)
-}
-
-pub const fn objects(name: &'static str, help: &'static str) -> Field {
-    Field::new(name, Type::Objects, help)
 }
 
 /// Names, with spaces between them, that Vault's or OpenBao's clients send and that set nothing here: copies of the path's

@@ -237,3 +237,124 @@ pub fn required_id(body: &Object, field: &str) -> Result<String, Invalid> {
     }
     Err(Invalid::new(format!("{field} must consist of 1 to {BYTES_MAX} letters, digits, '-' and '_'")))
 }
+
+/// As Vault prints a network: a single address without its length.
+pub fn network_text(network: &IpNet) -> String {
+    if network.prefix_len() == network.max_prefix_len() {
+        network.addr().to_string()
+    } else {
+        network.to_string()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn body(value: &Value) -> Object {
+        Object::from_iter([("field".to_owned(), value.clone())])
+    }
+
+    #[test]
+    fn byte_order_marks_are_dropped_only_before_pem() {
+        let body = serde_json::json!({ "a": "\u{feff}-----BEGIN A\n\u{feff}-----BEGIN B", "b": "\u{feff}x" });
+        let body = body.as_object().unwrap();
+        assert_eq!(text(body, "a").unwrap().unwrap(), "-----BEGIN A\n-----BEGIN B");
+        assert_eq!(pems(body, "a").unwrap(), ["-----BEGIN A\n-----BEGIN B"]);
+        assert_eq!(text(body, "b").unwrap().unwrap(), "\u{feff}x");
+    }
+
+    #[test]
+    fn integers_come_as_numbers_or_text_and_never_as_anything_else() {
+        for (value, expect) in [
+            (json!(3), Some(3)),
+            (json!(-3), Some(-3)),
+            (json!("3"), Some(3)),
+            (json!(""), Some(0)),
+            (json!(null), Some(0)),
+            (json!("x"), None),
+            (json!("+3"), None),
+            (json!("010"), None),
+            (json!("0x2"), None),
+            (json!(" 3"), None),
+            (json!(1.0), None),
+            (json!(true), None),
+            (json!([3]), None),
+            (json!("18446744073709551616"), None),
+        ] {
+            assert_eq!(integer(&body(&value), "field").ok().flatten(), expect, "{value}");
+        }
+        assert_eq!(integer(&Object::new(), "field"), Ok(None));
+    }
+
+    #[test]
+    fn booleans_are_read_as_go_reads_them() {
+        for (value, expect) in [
+            (json!(true), Some(true)),
+            (json!("True"), Some(true)),
+            (json!("1"), Some(true)),
+            (json!(0), Some(false)),
+            (json!("f"), Some(false)),
+            (json!("yes"), None),
+            (json!(2), None),
+            (json!({}), None),
+        ] {
+            assert_eq!(boolean(&body(&value), "field").ok().flatten(), expect, "{value}");
+        }
+    }
+
+    #[test]
+    fn lists_of_texts_come_as_lists_or_with_commas() {
+        assert_eq!(texts(&body(&json!("a, b,,c")), "field").unwrap().unwrap(), ["a", "b", "c"]);
+        assert_eq!(texts(&body(&json!(["a", "b"])), "field").unwrap().unwrap(), ["a", "b"]);
+        assert!(texts(&body(&json!([1])), "field").is_err());
+    }
+
+    #[test]
+    fn names_with_texts_come_as_an_object_or_as_a_list() {
+        let expected = BTreeMap::from([("a".to_owned(), "1".to_owned()), ("b".to_owned(), "x=y".to_owned())]);
+        for value in [
+            json!({"a": 1, "b": "x=y"}),
+            json!([{"a": 1}, {"b": "x=y"}]),
+            json!(["a=1", "b=x=y"]),
+            json!("a=1,b=x=y"),
+        ] {
+            assert_eq!(pairs(&body(&value), "field").unwrap().unwrap(), expected, "{value}");
+        }
+        assert_eq!(pairs(&body(&json!(null)), "field"), Ok(None));
+        assert_eq!(pairs(&body(&json!({})), "field"), Ok(Some(BTreeMap::new())));
+        for wrong in [json!("canary"), json!(["canary"]), json!({"a": {"canary": 1}}), json!([1]), json!(3)] {
+            let error = pairs(&body(&wrong), "field").unwrap_err().to_string();
+            assert!(error.contains("field") && !error.contains("canary"), "{error}");
+        }
+    }
+
+    #[test]
+    fn networks_are_shown_as_they_were_given() {
+        let given = json!(["10.0.0.1", "127.0.0.1/8", "::1", "fd00::/8"]);
+        let found = networks(&body(&given), "field").unwrap().unwrap();
+        assert_eq!(json!(found.iter().map(network_text).collect::<Vec<_>>()), given);
+        for wrong in ["10.0.0.0/33", "host", "10.0.0", "/8"] {
+            assert!(networks(&body(&json!(wrong)), "field").is_err(), "{wrong}");
+        }
+        let many = vec!["10.0.0.1"; NETWORKS_MAX + 1];
+        assert!(networks(&body(&json!(many)), "field").is_err());
+    }
+
+    #[test]
+    fn refusals_never_repeat_a_value() {
+        let secret = json!("hunter2-canary");
+        let body = body(&secret);
+        for error in [
+            integer(&body, "field").unwrap_err(),
+            boolean(&body, "field").unwrap_err(),
+            duration_s(&body, "field").unwrap_err(),
+            object(&body, "field").unwrap_err(),
+        ] {
+            assert!(!error.to_string().contains("canary"), "{error}");
+        }
+    }
+
+}

@@ -5,7 +5,7 @@
 //! - [`find_issuer`]: the path validation below both, without clock or IO, which logins use too;
 //! - [`explain()`]: a failed handshake as an error message.
 //!
-//! Members of a cluster have stricter rules for each other, in `conclave-node-identity`.
+//! Members of a cluster have stricter rules for each other, in `conclave-node-certificates`.
 
 mod certificate;
 mod chain;

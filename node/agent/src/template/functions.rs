@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use conclave_proto::glob::matches_glob;
 use gotmpl::{FuncMap, TemplateError, Value};
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
@@ -137,22 +138,13 @@ pub fn all(
     for (name, function) in &mut functions {
         // Denying `scratch` denies all its methods.
         let name = name.split('.').next().unwrap_or_default();
-        if content.denied.iter().any(|denied| matches(denied, name)) {
+        if content.denied.iter().any(|denied| matches_glob(denied, name)) {
             *function = Arc::new(|_| Err(exec_error("it calls a function of its function_denylist")));
         }
     }
     functions.extend(BUILTINS.map(|(name, function)| (name.into(), Arc::new(function) as gotmpl::ValueFunc)));
     absent::add_functions(&mut functions);
     functions
-}
-
-/// A `*` in the pattern stands for any text.
-fn matches(pattern: &str, name: &str) -> bool {
-    let Some((first, others)) = pattern.split_once('*') else { return pattern == name };
-    let (between, last) = others.rsplit_once('*').unwrap_or(("", others));
-    let rest = name.strip_prefix(first).and_then(|rest| rest.strip_suffix(last));
-    rest.and_then(|rest| between.split('*').try_fold(rest, |rest, part| Some(rest.split_once(part)?.1)))
-        .is_some()
 }
 
 /// `PATH NAME=VALUE...`. An empty field is skipped: `secret PATH ""` writes without fields.

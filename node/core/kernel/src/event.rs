@@ -3,6 +3,7 @@
 //! An engine derives most events from the changed record. Where that does not show what happened, as with a patch, the transaction
 //! also has an [`Announcement`]: a record that says so, and soon expires.
 
+use conclave_proto::glob::matches_glob;
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
@@ -80,16 +81,7 @@ impl TypePattern {
     }
 
     pub fn matches(&self, event_type: &str) -> bool {
-        let mut parts = self.0.split('*');
-        let Some(mut rest) = event_type.strip_prefix(parts.next().unwrap_or_default()) else { return false };
-        let mut last = None;
-        for part in parts {
-            if let Some(middle) = last.replace(part) {
-                let Some(at) = rest.find(middle) else { return false };
-                rest = &rest[at + middle.len()..];
-            }
-        }
-        last.map_or(rest.is_empty(), |last| rest.ends_with(last))
+        matches_glob(&self.0, event_type)
     }
 }
 

@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use conclave_consensus::LEASE_MAX;
-use conclave_node_identity::pin::start_id_of;
+use conclave_node_certificates::pin::start_id_of;
 use conclave_proto::peer::RecallResponse;
 use http::{HeaderMap, HeaderValue};
 use openraft::async_runtime::WatchReceiver as _;

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
-use conclave_node_identity::{ClusterCa, IdentityError, KeyPin, LiveTls};
+use conclave_node_certificates::{ClusterCa, IdentityError, KeyPin, LiveTls};
 use conclave_proto::peer::Epoch;
 use conclave_storage::convert::stored_membership_to_proto;
 use conclave_storage::types::{Node, StoredMembership};

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use conclave_node_identity::{IdentityError, KeyPin, LiveTls};
+use conclave_node_certificates::{IdentityError, KeyPin, LiveTls};
 use http::HeaderMap;
 use rustls_pki_types::CertificateDer;
 use tonic::Status;

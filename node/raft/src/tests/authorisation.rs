@@ -19,7 +19,7 @@ use crate::roster::introductions::introduction;
 use crate::transport::channel::PeerChannel;
 use crate::transport::dial::{Dialer, Purpose};
 use crate::transport::peers::{PeerError, Peers};
-use conclave_node_identity::{ClusterId, KeyOrigin, KeyPin};
+use conclave_node_certificates::{ClusterId, KeyOrigin, KeyPin};
 
 /// A channel to `to`, under `identity`, believing that it speaks to node `expected`.
 pub(super) fn dial(

@@ -34,7 +34,7 @@ use crate::{
     ClusterHandler, Membership, ProposeError, Proposer, RaftNode, RaftNodeConfig, RaftOptions,
     ReadIndexService, WallClock, system_clock,
 };
-use conclave_node_identity::{ClusterCa, ClusterId, Identity, LiveTls, NodeKey, PeerIdentity};
+use conclave_node_certificates::{ClusterCa, ClusterId, Identity, LiveTls, NodeKey, PeerIdentity};
 
 /// How long anything that must happen may take on a machine that is busy with other tests.
 const PATIENCE: Duration = Duration::from_secs(20);

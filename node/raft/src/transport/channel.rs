@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use conclave_node_identity::Link;
+use conclave_node_certificates::Link;
 use futures::future::{BoxFuture, FutureExt as _, TryFutureExt as _};
 use http::{Request, Response};
 use tonic::body::Body;

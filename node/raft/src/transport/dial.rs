@@ -9,7 +9,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_node_identity::KeyPin;
+use conclave_node_certificates::KeyPin;
 use conclave_runtime::dns::Names;
 use futures::future::{BoxFuture, select_ok};
 use hyper_util::rt::TokioIo;
@@ -26,8 +26,8 @@ use tonic::transport::Endpoint;
 use crate::roster::{Access, Roster};
 pub use crate::transport::channel::Purpose;
 use crate::transport::channel::{Carrier, PeerChannel, Transport};
-use conclave_node_identity::tls::peer_has_expired;
-use conclave_node_identity::{Link, LiveTls};
+use conclave_node_certificates::tls::peer_has_expired;
+use conclave_node_certificates::{Link, LiveTls};
 
 /// How long each address of a node has for a TCP connection and its handshake together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);

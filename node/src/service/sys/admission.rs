@@ -27,7 +27,7 @@ use crate::cluster::Cluster;
 use crate::config::{ZONE_SYNTAX, is_node_name, is_zone};
 use crate::failure::Failure;
 use crate::formation::patience;
-use crate::identity::{Authorities, IdentityError, NodeKey, public_key_of_request};
+use crate::certificates::{Authorities, IdentityError, NodeKey, public_key_of_request};
 use crate::node::Node;
 use crate::seal::Unsealed;
 use crate::service::answer::Answer;

@@ -1,4 +1,4 @@
-//! Renews and replaces the cluster's CA, in the stages of [`crate::identity::authorities`].
+//! Renews and replaces the cluster's CA, in the stages of [`crate::certificates::authorities`].
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -16,8 +16,8 @@ use super::seals::ANSWER_TIMEOUT;
 use crate::cluster::Cluster;
 use crate::envelope::Shape;
 use crate::failure::Failure;
-use crate::identity::authorities::{Replacement, Stage};
-use crate::identity::{Authorities, ClusterCa};
+use crate::certificates::authorities::{Replacement, Stage};
+use crate::certificates::{Authorities, ClusterCa};
 use crate::service::Service;
 use crate::service::answer::Answer;
 use crate::service::call::Call;

@@ -22,7 +22,7 @@ use crate::formation::patience;
 use crate::formation::proof::{MESSAGE_BYTES_MAX, Offer, Role, SharedKey, random_text};
 use crate::formation::transport::Transport;
 use crate::formation::vote::Vote;
-use crate::identity::ClusterId;
+use crate::certificates::ClusterId;
 use crate::node::Node;
 use crate::service::answer::Answer;
 use crate::service::call::Call;

@@ -25,7 +25,7 @@ use crate::cluster::Cluster;
 use crate::cluster::clock::RecordedJump;
 use crate::failure::Failure;
 use crate::formation::patience;
-use crate::identity::{ClusterCa, ClusterId, Identity, NodeKey, PeerIdentity};
+use crate::certificates::{ClusterCa, ClusterId, Identity, NodeKey, PeerIdentity};
 use crate::node::{Bootstrap, Node};
 use crate::service::Service;
 use crate::service::answer::Answer;
@@ -248,7 +248,7 @@ fn become_first_member(node: &Arc<Node>, cluster_id: ClusterId) -> Result<Cluste
         node.adopt(identity)?;
         Ok(ca)
     };
-    found().map_err(|error: crate::identity::IdentityError| Failure::internal(error))
+    found().map_err(|error: crate::certificates::IdentityError| Failure::internal(error))
 }
 
 async fn wait_for_leadership(cluster: &Cluster) -> Result<(), Failure> {

@@ -23,7 +23,7 @@ use super::handshake::parse;
 use crate::auto_seal;
 use crate::failure::Failure;
 use crate::formation::proof::{Offer, Role, SharedKey};
-use crate::identity::NodeKey;
+use crate::certificates::NodeKey;
 use crate::node::Node;
 use crate::service::Service;
 use crate::service::answer::Answer;

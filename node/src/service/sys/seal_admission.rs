@@ -25,7 +25,7 @@ use crate::config::is_node_name;
 use crate::envelope::Shape;
 use crate::failure::Failure;
 use crate::formation::patience;
-use crate::identity::ClusterId;
+use crate::certificates::ClusterId;
 use crate::node::Node;
 use crate::service::Service;
 use crate::service::answer::Answer;

@@ -21,8 +21,8 @@ use crate::formation::PendingJoin;
 use crate::formation::patience;
 use crate::formation::proof::SharedKey;
 use crate::formation::vote::Vote;
-use crate::identity::NodeKey;
-use crate::identity::{ClusterId, Identity, PeerIdentity};
+use crate::certificates::NodeKey;
+use crate::certificates::{ClusterId, Identity, PeerIdentity};
 use crate::node::Node;
 
 /// How long a member may take to admit: it greets this node, and then asks the leader.

@@ -1,6 +1,6 @@
 //! `sys/storage/raft/snapshot`: creating backups on request, and restoring them, whole or in part.
 
-mod import;
+mod staging;
 mod part;
 mod restore;
 mod save;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use conclave_node::identity::{IdentityStore, LiveTls};
+use conclave_node::certificates::{IdentityStore, LiveTls};
 use conclave_node::raft::roster::progress::LocalProgress;
 use conclave_node::raft::transport::dial::Dialer;
 use conclave_node::raft::{Fence, PeerBook, Peers, Roster};

@@ -55,16 +55,6 @@ impl Pages {
         items(&self.data[self.rows_name])
     }
 
-    /// A table with a line for each row, or the message `if_empty`.
-    pub fn table<const N: usize>(
-        &self,
-        headings: [&str; N],
-        cells: impl Fn(&Value) -> [String; N],
-        if_empty: &str,
-    ) -> String {
-        table_or(headings, self.rows(), cells, if_empty)
-    }
-
     pub fn report(self, shown: String) -> Report {
         let mut report = Report::new(shown, &self.data);
         self.warnings.into_iter().for_each(|warning| report.warn(warning));
@@ -116,7 +106,3 @@ pub fn time_cell(time: &impl Encode) -> String {
     whole.map_or_else(|| cell(time), |(seconds, _)| cell(&format!("{seconds}Z")))
 }
 
-/// A count in an answer, which may be missing.
-pub fn count(field: &Value) -> u64 {
-    field.as_u64().unwrap_or(0)
-}

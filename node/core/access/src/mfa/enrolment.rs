@@ -54,12 +54,12 @@ impl Enrolment {
     }
 
     /// A new secret, which authenticator apps show as that of `account`.
-    pub fn offer(&self, ctx: &mut Context<'_>, account: &str) -> Result<Value, Error> {
+    pub fn offer(&self, ctx: &mut Context<'_>, account: &str) -> Result<TotpOffer, Error> {
         let mut bytes = Zeroizing::new(vec![0; self.methods[0].key_bytes]);
         ctx.rng.fill_bytes(&mut bytes);
         let TotpSecret { url, barcode } = secret::show(&self.methods[0], account, &bytes)?;
         let secret = otpauth::read(&url).unwrap_or_default().secret;
-        Ok(TotpOffer { url, barcode, secret }.to_json())
+        Ok(TotpOffer { url, barcode, secret })
     }
 
     /// Checks a code of the present device as a login does. A refusal comes with the transaction that counts it.

@@ -50,7 +50,6 @@ pub use profile::caller_of;
 pub use record_types::RECORD_TYPES;
 pub use renew::{Renewed, plan_renew};
 pub use revoke::{end_all, end_invalid, plan_revoke, plan_revoke_once, plan_revoke_orphan};
-pub use role::matches_glob;
 pub use role_api::{TokenRoleRequest, TokenRoleResponse, has_role};
 pub use root::{plan_recovered_root_token, plan_root_token};
 pub use store::{

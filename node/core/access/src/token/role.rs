@@ -1,6 +1,7 @@
 //! Token roles: they allow callers to create tokens beyond their own rights, within the role's
 //! limits.
 
+use conclave_proto::glob::matches_glob;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Barrier, Context, Error, Stored, View, fields, stored};
 use conclave_proto::log::Txn;
@@ -134,21 +135,6 @@ pub fn is_listed(policy: &str, names: &[String], patterns: &[String]) -> bool {
     names.iter().any(|name| name == policy) || patterns.iter().any(|pattern| matches_glob(pattern, policy))
 }
 
-/// Whether all of `text` matches `pattern`, in which each `*` matches any text, also an empty one.
-pub fn matches_glob(pattern: &str, text: &str) -> bool {
-    let mut parts: Vec<&str> = pattern.split('*').collect();
-    let last = parts.pop().unwrap_or_default();
-    let Some((first, between)) = parts.split_first() else { return last == text };
-    let Some(mut rest) = text.strip_prefix(first) else { return false };
-    for part in between {
-        match rest.find(part) {
-            Some(at) => rest = &rest[at + part.len()..],
-            None => return false,
-        }
-    }
-    rest.ends_with(last)
-}
-
 /// Whether this is a valid role name.
 pub fn is_name(name: &str) -> bool {
     name.len() <= ROLE_NAME_BYTES_MAX && fields::is_name(name)
@@ -189,27 +175,6 @@ pub fn plan_put(ctx: &mut Context<'_>, role: &Role, revision: u64) -> Result<Txn
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_star_stands_for_anything() {
-        for (pattern, text, expected) in [
-            ("dev-*", "dev-1", true),
-            ("dev-*", "dev-", true),
-            ("dev-*", "prod", false),
-            ("*-ro", "app-ro", true),
-            ("*-ro", "app-rw", false),
-            ("a*b*c", "a-b-c", true),
-            ("a*b*c", "a-c-b", false),
-            ("ab*ba", "aba", false),
-            ("*", "", true),
-            ("", "", true),
-            ("", "x", false),
-            ("exact", "exact", true),
-            ("exact", "exactly", false),
-        ] {
-            assert_eq!(matches_glob(pattern, text), expected, "{pattern} {text}");
-        }
-    }
 
     #[test]
     fn names_of_roles_fit_into_one_segment_of_a_path() {

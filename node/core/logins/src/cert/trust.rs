@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use conclave_access::token::matches_glob;
+use conclave_proto::glob::matches_glob;
 use conclave_kernel::Error;
 use conclave_tls::{Usage, explain_to_holder, find_issuer};
 use rustls_pki_types::{CertificateDer, UnixTime};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use conclave_kernel::fields::glob;
+use conclave_proto::glob::matches_glob;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -51,7 +51,7 @@ pub fn check_bound(
         let found = listed(&found).ok_or("received claim is not a string, bool, int or list")?;
         let expected = listed(expected).ok_or("bound claim is not a string, bool, int or list")?;
         let matches = |expected: &Value, found: &Value| match (comparison, expected, found) {
-            (Comparison::Glob, Value::String(pattern), Value::String(text)) => glob(pattern, text),
+            (Comparison::Glob, Value::String(pattern), Value::String(text)) => matches_glob(pattern, text),
             (Comparison::Glob, ..) => false,
             (Comparison::String, Value::Number(expected), Value::Number(found)) => {
                 expected == found || expected.as_i64().is_some_and(|whole| found.as_i64() == Some(whole))
@@ -121,7 +121,7 @@ mod tests {
             ("a**c", "abc", true),
             ("é*", "éa", true),
         ] {
-            assert_eq!(glob(pattern, text), fits, "{pattern} {text}");
+            assert_eq!(matches_glob(pattern, text), fits, "{pattern} {text}");
         }
     }
 

@@ -47,7 +47,7 @@ const ENDPOINTS: &[Endpoint] = &[
         "second-factor",
         "Get a new TOTP secret, or make one the caller's own second factor.",
         &[
-            on(Read, second_factor::offer).returns::<SecondFactor<TotpOffer>>(),
+            on(Read, second_factor::offer).returns::<SecondFactor>(),
             with_effects(Write, second_factor::set),
         ],
     )

@@ -1,5 +1,6 @@
 //! A user's own second factor. A stolen token must not take the account from its owner, so a change needs all that a login does.
 
+use conclave_api::identity::TotpOffer;
 use conclave_access::mfa::enrolment::{Enrolment, required_passcode};
 use conclave_kernel::password_hash::{PasswordDone, PasswordWork};
 use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request};
@@ -21,10 +22,10 @@ pub struct PresentFactors {
 }
 
 #[derive(Response)]
-pub struct SecondFactor<Offer> {
+pub struct SecondFactor {
     /// Whether the caller's logins need a code already.
     required: bool,
-    totp: Offer,
+    totp: TotpOffer,
 }
 
 pub fn offer(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {

@@ -15,7 +15,7 @@ use zeroize::Zeroizing;
 
 use super::account;
 use super::standing::{self, State};
-use crate::draft::{Draft, decode};
+use crate::draft::Draft;
 
 #[derive(Request)]
 pub struct InvitedPassword {
@@ -35,7 +35,7 @@ pub fn look_up(ctx: &mut Context<'_>, types: RecordTypes, body: &Map<String, Val
     let Opened { invitation, enrolment, .. } = open(ctx, types, body)?;
     let shown = OpenInvitation {
         invitation: standing::show(&invitation, State::Open),
-        totp: decode(&enrolment.offer(ctx, &invitation.name)?)?,
+        totp: enrolment.offer(ctx, &invitation.name)?,
     };
     Ok(Reply::of(&shown).into())
 }

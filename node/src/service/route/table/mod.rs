@@ -28,7 +28,7 @@ mod requests;
 mod review;
 mod secrets;
 
-use conclave_kernel::backend::schema::{Field, integer, text};
+use conclave_kernel::backend::schema::{Field, text};
 
 pub(super) use self::mounts::{ENGINE, LOGIN_METHOD};
 use super::Route;
@@ -66,10 +66,5 @@ pub fn routes() -> impl Iterator<Item = &'static Route> {
     TABLES.iter().copied().flatten()
 }
 
-/// Of answers that are made with a `SortedPage`.
-const SORTED_PAGE: &[Field] = &[
-    text("after", "For the next page: the value of `next` in the previous answer."),
-    integer("limit", "The rows of a page, at most 50000. Default: 1000."),
-];
 /// Of changes that are made in batches.
 const CURSOR: &[Field] = &[text("after", "For the next batch: the value of `next` in the previous answer.")];

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use conclave_schema::Object;
 use conclave_api::cluster::init::{
     CheckShareRequest, CheckedShare, InitRequest, InitResult, InitStatus, SealStatus, UnsealRequest,
 };
@@ -131,10 +132,10 @@ pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Read], "sys/internal/specs/openapi", "Return the OpenAPI description of this API.")
         .reply(|_, request| openapi::answer(&request.call.query))
         .parameters(&[openapi::PARAMETERS])
-        .shape(Shape::Bare),
+.returns::<Object>().shape(Shape::Bare),
     // The help that `?help=1` behind any path asks for.
     route(Sys, &[Read], "sys/internal/path-help/{path}", "Return the help for a path.")
-        .any_token(|table, caller, path| path_help::answer(table, caller.acl(), path))
+        .any_token(|table, caller, path| path_help::answer(table, caller.acl(), path)).returns::<Object>()
         .shape(Shape::Bare),
     route(Sys, &[Write], "sys/tools/random", RANDOM)
         .plan(Any, |ctx, request| tool(ctx, request, ToolRequest::Random))

@@ -3,7 +3,7 @@
 use conclave_kernel::finding::{Finding, shown};
 
 use crate::cluster::Cluster;
-use crate::identity::KeyPin;
+use crate::certificates::KeyPin;
 use crate::service::sys::node_key::KeySettings;
 
 /// A key is replaced after one day.

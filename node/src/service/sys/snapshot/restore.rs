@@ -1,6 +1,6 @@
 //! Restores a backup, or the state that the last restore replaced.
 //!
-//! The whole file is verified first. Then [`Import`] brings it in: before its switch nothing has changed, and after it every node
+//! The whole file is verified first. Then [`Staging`] brings it in: before its switch nothing has changed, and after it every node
 //! has the whole backup. The replaced state is kept for the trash's time, and then deleted (`cluster/sweep.rs`).
 //!
 //! A backup of another cluster brings its keys along: from then on every node is sealed by them, and the cluster's own
@@ -32,7 +32,7 @@ use conclave_schema::{Encode as _, Response};
 use conclave_storage::format;
 use tokio::time::Instant;
 
-use super::import::{Import, kept_until_ms, next_batch, nothing_changed, unreadable};
+use super::staging::{Staging, kept_until_ms, next_batch, nothing_changed, unreadable};
 use super::upload::{self, is_own, newest_keys};
 use crate::backup::slot::RestoreMarker;
 use crate::backup::{self, Contents, Excerpt, room};
@@ -347,23 +347,23 @@ impl Job {
         let cluster = Arc::clone(&self.cluster);
         sweep::merge_after_earlier_release(&cluster).await.map_err(nothing_changed)?;
         let kept = if let Source::Kept { revision } = source { Some(revision) } else { None };
-        let mut import = Import::begin(&cluster, std::mem::take(&mut self.marker), kept).await?;
-        let report = self.import(&mut import, source).await;
-        import.end(report.is_ok()).await;
+        let mut staging = Staging::begin(&cluster, std::mem::take(&mut self.marker), kept).await?;
+        let report = self.stage_and_switch(&mut staging, source).await;
+        staging.end(report.is_ok()).await;
         let report = report?;
         // Before the answer, because the restore may have replaced the keys that this node holds.
         cluster.refresh_keys()?;
         self.finish(report)
     }
 
-    async fn import(&mut self, import: &mut Import<'_>, source: Source) -> Result<Option<Report>, Failure> {
+    async fn stage_and_switch(&mut self, staging: &mut Staging<'_>, source: Source) -> Result<Option<Report>, Failure> {
         let (mut is_foreign, mut handed_over) = (false, None);
         if let Source::Backup { file, contents, is_own } = source {
-            import.fill(file, is_own).await?;
+            staging.fill(file, is_own).await?;
             is_foreign = self.is_foreign(&contents);
             handed_over = (!is_own).then_some(contents);
         }
-        let theirs = self.cluster.view_of(import.target(), Lineage::load)?;
+        let theirs = self.cluster.view_of(staging.target(), Lineage::load)?;
         if self.mode.is_undo {
             self.lineage.exact_ms = theirs.exact_ms.or(self.mode.is_exact.then_some(self.mode.backup_ms));
         }
@@ -371,10 +371,10 @@ impl Job {
             self.lineage.add_restored(cluster_id, time_ms);
         }
         if let Some(contents) = handed_over {
-            return import.hand_over(&contents, &self.lineage, is_foreign).await.map(|()| None);
+            return staging.hand_over(&contents, &self.lineage, is_foreign).await.map(|()| None);
         }
-        let mut merger = run_blocking(|| self.cluster.view_of(import.target(), |view| self.merger(view)))?;
-        import.merge_and_switch(&mut merger, &self.lineage, is_foreign).await?;
+        let mut merger = run_blocking(|| self.cluster.view_of(staging.target(), |view| self.merger(view)))?;
+        staging.merge_and_switch(&mut merger, &self.lineage, is_foreign).await?;
         Ok(Some(merger.report))
     }
 

@@ -58,7 +58,7 @@ const PAUSE_MS_MAX: u64 = 32_000;
 const CLEANUP: Duration = Duration::from_secs(2);
 
 /// A restore under way. It leaves a note, which each piece renews and requires, so that of two at once the later wins.
-pub(super) struct Import<'a> {
+pub(super) struct Staging<'a> {
     cluster: &'a Cluster,
     marker: RestoreMarker,
     /// The id in the note.
@@ -70,7 +70,7 @@ pub(super) struct Import<'a> {
     changed: Arc<ChangedKeys>,
 }
 
-impl<'a> Import<'a> {
+impl<'a> Staging<'a> {
     /// Each piece requires `marker`: if the slots were switched meanwhile, it would delete the records being served. `kept`: the
     /// revision of the kept state's record, if that is to be restored. Else it is given up.
     pub(super) async fn begin(
@@ -83,7 +83,7 @@ impl<'a> Import<'a> {
             Slot::Second => slot::is_second,
         });
         let noted = cluster.view(|view| view.stamp(&slot::note_key()))?.map_or(0, |note| note.revision);
-        let mut import =
+        let mut staging =
             Self { cluster, marker, id: rand::random(), noted, noted_at: Instant::now(), changed };
         let mut txn = Txn::default();
         txn.delete(PAUSE_KEY);
@@ -94,9 +94,9 @@ impl<'a> Import<'a> {
             // Without it, the sweep never takes a half-filled slot for a state.
             txn.delete(plain_key(Kind::Mounts));
         }
-        import.write(import.target().place(txn)).await?;
+        staging.write(staging.target().place(txn)).await?;
         hit(Point::RestoreMarked);
-        Ok(import)
+        Ok(staging)
     }
 
     pub(super) fn target(&self) -> Slot {
@@ -242,7 +242,7 @@ impl<'a> Import<'a> {
         self.cluster.optimistic_now(|_, now_ms| now_ms)
     }
 
-    /// Records that expired during the import are behind the leader's cursor for expiry. Applying any entry
+    /// Records that expired during the restore are behind the leader's cursor for expiry. Applying any entry
     /// drops some of them.
     async fn drop_expired(&self) {
         for _ in 0..EXPIRED_PIECES_MAX {
