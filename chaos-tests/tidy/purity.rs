@@ -53,6 +53,15 @@ fn the_pure_rules_know_no_web_and_no_tasks() {
     );
 }
 
+/// A key from a free string may lie in an area that has no row, and restores would not merge its record.
+#[test]
+fn engines_make_keys_only_from_their_record_types() {
+    check(
+        |name| is_program(name) && name.starts_with("node/core/engines/"),
+        |text| rules::banned_words(text, &["EngineRecord"], "declare a row, and call `RecordType::key`"),
+    );
+}
+
 #[test]
 fn the_pure_rules_depend_on_no_library_that_does_io() {
     let mut findings = Vec::new();

@@ -6,7 +6,6 @@ use conclave_kernel::Operation::{Read, Write};
 use conclave_kernel::backend::endpoint::{on, with_effects};
 use conclave_kernel::backend::{Class, Endpoint, Engine, RecordType};
 use conclave_kernel::credential::CredentialType;
-use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::{ExternalRequest, Halt};
 use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, stored};
@@ -37,8 +36,9 @@ const ENDPOINTS: &[Endpoint] = &[
     .fields(&[FetchRequest::FIELDS]),
 ];
 
-const RECORD_TYPES: &[RecordType] =
-    &[RecordType::engine(&["ca"], "toy certificates", Class::Data(Merge::Backup))];
+const RECORD_TYPES: &[RecordType] = &[CA_RECORDS];
+
+const CA_RECORDS: RecordType = RecordType::engine(&["ca"], "toy certificates", Class::Data(Merge::Backup));
 
 impl Engine for Toy {
     fn name(&self) -> &'static str {
@@ -62,20 +62,17 @@ impl Engine for Toy {
     }
 }
 
-fn key(ctx: &Context<'_>, mount: &Mount) -> Vec<u8> {
-    ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), "ca"])
-}
-
 fn import(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let (key, mut txn) = (key(ctx, mount), mount.guarded_txn(ctx));
+    let key = CA_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
+    let mut txn = mount.guarded_txn(ctx);
     stored::put(ctx, &mut txn, &key, &format!("{}/ca", mount.uuid()), &request.raw_body.to_vec(), 0)?;
     let label = request.header("x-label").unwrap_or_default();
     Ok(Plan { txn, reply: Reply::raw(DER, request.raw_body.to_vec()).with_header("x-label", label) })
 }
 
 fn read(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Plan, Error> {
-    let der = stored::load::<Vec<u8>>(ctx.view, ctx.barrier, &key(ctx, mount), ctx.now_ms)?
-        .ok_or(Error::NotFound)?;
+    let key = CA_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
+    let der = stored::load::<Vec<u8>>(ctx.view, ctx.barrier, &key, ctx.now_ms)?.ok_or(Error::NotFound)?;
     Ok(Reply::raw(DER, der.value).with_header("replay-nonce", "n-1").into())
 }
 

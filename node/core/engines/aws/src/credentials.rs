@@ -1,6 +1,5 @@
 //! `creds/ROLE` and `sts/ROLE`: an IAM user who is deleted with the lease, or a session of STS, which ends by itself.
 
-use conclave_credentials::named::record_key;
 use conclave_credentials::{connection, dynamic_user, memo};
 use conclave_kernel::external_change::{ChangeResult, ExternalChange, INTENT_MS};
 use conclave_kernel::lease::foreign::{Adopted, ForeignLease};
@@ -17,7 +16,7 @@ use zeroize::Zeroizing;
 use crate::role::{self, ASSUMED_ROLE, FEDERATION_TOKEN, IAM_USER, Role, SESSION_TOKEN};
 use crate::root::{self, IAM, Root, STS};
 use crate::statement::{self, Answer, Form};
-use crate::{NAME, USERS, lifetime};
+use crate::{NAME, ROLE_RECORDS, USERS, lifetime};
 
 /// The group of the leases for which nothing can be revoked.
 const SESSIONS: &str = "sessions";
@@ -97,7 +96,7 @@ fn intend(
     let mut role = found.value;
     let root = root::required(ctx, mount)?;
     let mut txn = mount.guarded_txn(ctx);
-    txn.require(record_key(ctx.barrier, uuid, role::AREA, name), found.revision);
+    txn.require(ROLE_RECORDS.key(ctx.barrier, uuid, &[name]), found.revision);
     txn.require(connection::key(ctx.barrier, uuid), root.revision);
     let root = root.value;
     let is_user = role.credential_type == IAM_USER;

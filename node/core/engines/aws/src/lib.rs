@@ -18,16 +18,19 @@ mod statement;
 #[cfg(test)]
 mod tests;
 
+use conclave_credentials::connection::RETIRED;
+use conclave_credentials::records::{PLAIN_ROLE, needs_connection};
 use conclave_credentials::{connection, named};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::endpoint::{Handler, on, with_effects};
 use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::backend::schema::{PAGE, ignored};
-use conclave_kernel::backend::{Endpoint, Engine, Leases, RecordType, Schedule};
+use conclave_kernel::backend::{Class, Endpoint, Engine, Leases, RecordType, Schedule};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::external_change::ExternalChange;
 use conclave_kernel::lease::foreign::{Adopted, ForeignLease};
 use conclave_kernel::lease::secret::SecretLease;
+use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, View};
 use conclave_proto::log::Txn;
 
@@ -72,7 +75,7 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "roles",
         "List the roles.",
-        &[on(List, |ctx, mount, request| named::list(ctx, mount, role::AREA, request.query))],
+        &[on(List, |ctx, mount, request| named::list(ctx, mount, &ROLE_RECORDS, request.query))],
     )
     .parameters(&[PAGE]),
     Endpoint::new(
@@ -83,7 +86,7 @@ const ENDPOINTS: &[Endpoint] = &[
                 .returns::<role::Role>(),
             on(Write, |ctx, mount, request| role::write(ctx, mount, request.param("name"), request.body)),
             on(Delete, |ctx, mount, request| {
-                Ok(named::delete(ctx, mount, role::AREA, request.param("name")))
+                Ok(named::delete(ctx, mount, &ROLE_RECORDS, request.param("name")))
             }),
         ],
     )
@@ -101,6 +104,20 @@ const ENDPOINTS: &[Endpoint] = &[
         .shares_no_record()
         .returns_secret(),
 ];
+
+const RECORD_TYPES: &[RecordType] = &[CONNECTION_RECORDS, LIFETIME_RECORDS, ROLE_RECORDS, RETIRED];
+
+const CONNECTION_RECORDS: RecordType =
+    connection::record_type("AWS connections", Class::KeyMaterial(&root::OBJECT, root::merge))
+        .even_if_exact();
+const LIFETIME_RECORDS: RecordType = RecordType::engine(
+    &["config", lifetime::NAME],
+    "AWS lease settings",
+    Class::Configuration(&lifetime::OBJECT, Merge::Backup),
+);
+const ROLE_RECORDS: RecordType =
+    RecordType::engine(&["roles"], "AWS engine roles", Class::Configuration(&PLAIN_ROLE, Merge::Backup))
+        .with_references(|ctx, mounts, role| needs_connection(ctx, mounts, role, root::PATH));
 
 impl Engine for Aws {
     fn name(&self) -> &'static str {
@@ -120,7 +137,7 @@ impl Engine for Aws {
     }
 
     fn record_types(&self) -> &'static [RecordType] {
-        records::RECORD_TYPES
+        RECORD_TYPES
     }
 
     fn credential_types(&self) -> &'static [CredentialType] {

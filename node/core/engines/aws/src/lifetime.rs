@@ -1,12 +1,13 @@
 //! `config/lease`: how long IAM users last.
 
-use conclave_credentials::named::record_key;
 use conclave_kernel::object::{self, Object, ObjectType};
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, stored};
 use conclave_proto::duration;
 use conclave_schema::{Encode, Request, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+
+use crate::LIFETIME_RECORDS;
 
 pub const NAME: &str = "lease";
 
@@ -49,7 +50,7 @@ pub struct LifetimeResponse {
 }
 
 fn key(ctx: &Context<'_>, mount: &Mount) -> Vec<u8> {
-    record_key(ctx.barrier, mount.uuid(), "config", NAME)
+    LIFETIME_RECORDS.key(ctx.barrier, mount.uuid(), &[])
 }
 
 pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<Option<Lifetime>, Error> {

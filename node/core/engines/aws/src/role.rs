@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use conclave_credentials::named::{self, record_key};
+use conclave_credentials::named;
 use conclave_credentials::null_if_empty::NullIfEmpty;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Stored, stored};
 use conclave_schema::{Encode, Request, Response, lenient};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-pub const AREA: &str = "roles";
+use crate::ROLE_RECORDS;
+
 pub const IAM_USER: &str = "iam_user";
 pub const ASSUMED_ROLE: &str = "assumed_role";
 pub const FEDERATION_TOKEN: &str = "federation_token";
@@ -124,7 +125,7 @@ fn compact(document: &str) -> Result<String, Error> {
 }
 
 pub fn load(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<Stored<Role>>, Error> {
-    stored::load(ctx.view, ctx.barrier, &record_key(ctx.barrier, mount.uuid(), AREA, name), 0)
+    stored::load(ctx.view, ctx.barrier, &ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[name]), 0)
 }
 
 pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
@@ -153,7 +154,7 @@ pub fn write(
     role.policy_document = compact(&role.policy_document)?;
     role.check().map_err(Error::Invalid)?;
     let mut txn = mount.guarded_txn(ctx);
-    let key = record_key(ctx.barrier, mount.uuid(), AREA, name);
+    let key = ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[name]);
     txn.require(key.clone(), revision);
     stored::put(ctx, &mut txn, &key, name, &role, 0)?;
     Ok(Plan { txn, reply: Reply::no_content() })

@@ -14,21 +14,24 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::named::record_key;
-
 pub const NAME: &str = "connection";
-/// The area of its record type.
-pub const AREA: &[&str] = &["config", NAME];
+/// What the engines' rows share. Each gives it a name and a class, with [`record_type`].
+const RECORDS: RecordType = RecordType::engine(&["config", NAME], "connections", Class::Data(Merge::Backup));
 /// Connections that are only kept to revoke their leases.
 pub const RETIRED: RecordType =
     RecordType::engine(&["retired"], "retired connections", Class::Derived(Merge::Union));
 
+/// An engine's row for its connection.
+pub const fn record_type(name: &'static str, class: Class) -> RecordType {
+    RecordType::engine(RECORDS.area, name, class)
+}
+
 pub fn key(barrier: &Barrier, mount_uuid: &str) -> Vec<u8> {
-    record_key(barrier, mount_uuid, "config", NAME)
+    RECORDS.key(barrier, mount_uuid, &[])
 }
 
 fn retired_key(barrier: &Barrier, mount_uuid: &str) -> Vec<u8> {
-    record_key(barrier, mount_uuid, "retired", NAME)
+    RETIRED.key(barrier, mount_uuid, &[NAME])
 }
 
 pub fn load<T: DeserializeOwned>(ctx: &Context<'_>, mount_uuid: &str) -> Result<Option<Stored<T>>, Error> {

@@ -6,14 +6,15 @@
 //! EngineRecord [mount, "followers", role]   which they are. It outlasts the role, which may be created again
 //! ```
 
+use conclave_kernel::backend::{Class, RecordType};
 use conclave_kernel::due::{self, Item};
+use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
-use crate::named::{self, record_key};
-
-pub const AREA: &str = "followers";
+pub const RECORDS: RecordType =
+    RecordType::engine(&["followers"], "followers of static roles", Class::Derived(Merge::Backup));
 /// Secrets that can follow one static role: all of them fall due in one transaction.
 const FOLLOWERS_MAX: usize = 100;
 
@@ -54,7 +55,7 @@ pub fn add(
 pub fn wake(ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str, role: &str) -> Result<(), Error> {
     let (revision, followers) = load(ctx, mount_uuid, role)?;
     // A follower that is added concurrently must not miss this change.
-    txn.require(record_key(ctx.barrier, mount_uuid, AREA, role), revision);
+    txn.require(RECORDS.key(ctx.barrier, mount_uuid, &[role]), revision);
     let now_ms = ctx.now_ms;
     for Follower { engine, mount_uuid, name } in followers {
         due::put(ctx, txn, now_ms, &Item::Record { engine, mount_uuid, name })?;
@@ -64,12 +65,12 @@ pub fn wake(ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str, role: &str) 
 
 /// The followers of a role that are still there, and the revision of their record.
 fn load(ctx: &Context<'_>, mount_uuid: &str, role: &str) -> Result<(u64, Vec<Follower>), Error> {
-    let key = record_key(ctx.barrier, mount_uuid, AREA, role);
+    let key = RECORDS.key(ctx.barrier, mount_uuid, &[role]);
     let found = stored::load::<Vec<Follower>>(ctx.view, ctx.barrier, &key, 0)?;
     let Some(found) = found else { return Ok((0, Vec::new())) };
     let mut followers = Vec::with_capacity(found.value.len());
     for follower in found.value {
-        let key = named::path_key(ctx.barrier, &follower.mount_uuid, &follower.name);
+        let key = RecordType::foreign_key(ctx.barrier, &follower.mount_uuid, follower.name.split('/'));
         if ctx.view.stamp(&key)?.is_some() {
             followers.push(follower);
         }
@@ -85,7 +86,7 @@ fn put(
     revision: u64,
     followers: &Vec<Follower>,
 ) -> Result<(), Error> {
-    let key = record_key(ctx.barrier, mount_uuid, AREA, role);
+    let key = RECORDS.key(ctx.barrier, mount_uuid, &[role]);
     txn.require(key.clone(), revision);
     stored::put(ctx, txn, &key, role, followers, 0)
 }

@@ -6,6 +6,7 @@ pub mod request;
 
 use std::sync::Arc;
 
+use conclave_credentials::connection::RETIRED;
 use conclave_credentials::{named, password, username};
 use conclave_kernel::external_change::connection_url::ConnectionUrl;
 use conclave_kernel::external_change::{
@@ -24,12 +25,11 @@ use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use self::request::{PasswordSettings, Plugin, Usage};
+use crate::CONNECTION_RECORDS;
 use crate::dialect::{self, Details, Dialect, User, postgresql, redis};
-use crate::record_key;
 use crate::statement::decoded;
 
 pub const AREA: &str = "config";
-const RETIRED: &str = "retired";
 /// Characters of a connection's id.
 const ID_CHARACTERS: usize = 16;
 /// Connections at a time, if nothing is said, and at most.
@@ -322,7 +322,7 @@ impl Connection {
 
 /// The database with this name.
 pub fn load(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<Stored<Connection>>, Error> {
-    stored::load(ctx.view, ctx.barrier, &record_key(ctx.barrier, mount_uuid, AREA, name), 0)
+    stored::load(ctx.view, ctx.barrier, &CONNECTION_RECORDS.key(ctx.barrier, mount_uuid, &[name]), 0)
 }
 
 /// The database that a lease names: under its name, or where it was kept when it was deleted.
@@ -335,7 +335,7 @@ pub fn of_lease(
     if let Some(found) = load(ctx, mount_uuid, name)?.filter(|found| found.value.id == id) {
         return Ok(found);
     }
-    let retired = stored::load(ctx.view, ctx.barrier, &record_key(ctx.barrier, mount_uuid, RETIRED, id), 0)?;
+    let retired = stored::load(ctx.view, ctx.barrier, &RETIRED.key(ctx.barrier, mount_uuid, &[id]), 0)?;
     retired.ok_or_else(|| Error::invalid(format!("the configuration of database {name:?} is gone")))
 }
 
@@ -353,7 +353,7 @@ pub fn not_allowed(role: &str) -> Error {
 }
 
 pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Error> {
-    named::list(ctx, mount, AREA, query)
+    named::list(ctx, mount, &CONNECTION_RECORDS, query)
 }
 
 pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
@@ -391,7 +391,7 @@ pub fn write(
         }
     }
     let mut txn = mount.guarded_txn(ctx);
-    let key = record_key(ctx.barrier, mount.uuid(), AREA, name);
+    let key = CONNECTION_RECORDS.key(ctx.barrier, mount.uuid(), &[name]);
     txn.require(key.clone(), revision);
     stored::put(ctx, &mut txn, &key, name, &connection, 0)?;
     let mut reply = Reply::no_content();
@@ -535,12 +535,12 @@ fn is_unset(value: &Value) -> bool {
 pub fn delete(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
     let mut txn = mount.guarded_txn(ctx);
     if let Some(found) = load(ctx, mount.uuid(), name)? {
-        let key = record_key(ctx.barrier, mount.uuid(), AREA, name);
+        let key = CONNECTION_RECORDS.key(ctx.barrier, mount.uuid(), &[name]);
         txn.require(key.clone(), found.revision);
         txn.delete(key);
         let id = found.value.id.as_str();
         if secret::has_any(ctx.view, ctx.barrier, mount.uuid(), Some(id))? {
-            let key = record_key(ctx.barrier, mount.uuid(), RETIRED, id);
+            let key = RETIRED.key(ctx.barrier, mount.uuid(), &[id]);
             stored::put(ctx, &mut txn, &key, id, &found.value, 0)?;
         }
     }
@@ -559,11 +559,11 @@ pub fn keep_retired(
     if of_lease(ctx, mount_uuid, name, id).is_ok() {
         return Ok(());
     }
-    let retired = record_key(ctx.barrier, mount_uuid, RETIRED, id);
+    let retired = RETIRED.key(ctx.barrier, mount_uuid, &[id]);
     if txn.writes.iter().any(|write| write.key == retired) {
         return Ok(());
     }
-    for key in [record_key(ctx.barrier, mount_uuid, AREA, name), retired.clone()] {
+    for key in [CONNECTION_RECORDS.key(ctx.barrier, mount_uuid, &[name]), retired.clone()] {
         let before = stored::load::<Connection>(present, ctx.barrier, &key, 0)?.map(|found| found.value);
         if let Some(before) = before.filter(|before| before.id == id) {
             return stored::put(ctx, txn, &retired, id, &before, ctx.now_ms + CARRIED_MS_MAX);
@@ -574,11 +574,11 @@ pub fn keep_retired(
 
 /// Deletes one of those that were kept aside, once it has no users any more.
 pub fn clear_retired(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, Error> {
-    let below = ctx.barrier.key(conclave_kernel::crypto::Kind::EngineRecord, [mount.uuid(), RETIRED]);
+    let below = RETIRED.key(ctx.barrier, mount.uuid(), &[]);
     for id in stored::names_below(ctx.view, ctx.barrier, &below, 0)? {
         if !secret::has_any(ctx.view, ctx.barrier, mount.uuid(), Some(&id))? {
             let mut txn = mount.guarded_txn(ctx);
-            txn.delete(record_key(ctx.barrier, mount.uuid(), RETIRED, &id));
+            txn.delete(RETIRED.key(ctx.barrier, mount.uuid(), &[&id]));
             return Ok(Some(txn));
         }
     }
@@ -598,7 +598,8 @@ pub fn reset(
         None => Ok(PlanOutcome::change(Txn::default(), Box::new(ExternalChange::login(system)))),
         Some(ChangeResult { result: Err(message), .. }) => Err(Error::Upstream(message.clone())),
         Some(_) => {
-            let (key, mut txn) = (record_key(ctx.barrier, mount.uuid(), AREA, name), mount.guarded_txn(ctx));
+            let key = CONNECTION_RECORDS.key(ctx.barrier, mount.uuid(), &[name]);
+            let mut txn = mount.guarded_txn(ctx);
             txn.require(key.clone(), found.revision);
             stored::put(ctx, &mut txn, &key, name, &found.value, 0)?;
             Ok(Plan { txn, reply: Reply::no_content() }.into())
@@ -608,12 +609,12 @@ pub fn reset(
 
 /// As [`reset`], for all databases of a plugin, and without a login.
 pub fn reload(ctx: &mut Context<'_>, mount: &Mount, plugin: &str) -> Result<Plan, Error> {
-    let below = ctx.barrier.key(conclave_kernel::crypto::Kind::EngineRecord, [mount.uuid(), AREA]);
+    let below = CONNECTION_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     let mut txn = mount.guarded_txn(ctx);
     let mut names = Vec::new();
     for name in stored::names_below(ctx.view, ctx.barrier, &below, 0)? {
         if let Some(found) = load(ctx, mount.uuid(), &name)?.filter(|found| found.value.plugin == plugin) {
-            let key = record_key(ctx.barrier, mount.uuid(), AREA, &name);
+            let key = CONNECTION_RECORDS.key(ctx.barrier, mount.uuid(), &[&name]);
             txn.require(key.clone(), found.revision);
             stored::put(ctx, &mut txn, &key, &name, &found.value, 0)?;
             names.push(name);

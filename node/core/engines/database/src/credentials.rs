@@ -15,7 +15,7 @@ use serde_json::json;
 use crate::connection::{self, Connection};
 use crate::credential::Credential;
 use crate::statement::decoded;
-use crate::{NAME, dialect, record_key, role};
+use crate::{CONNECTION_RECORDS, NAME, ROLE_RECORDS, dialect, role};
 
 /// So much longer than its lease a user can log in, so that clocks may differ.
 const GRACE_MS: u64 = 5_000;
@@ -57,11 +57,11 @@ fn intend(
     let Stored { value: role, revision, .. } =
         role.ok_or_else(|| Error::invalid(format!("unknown role: {name}")))?;
     let mut txn = mount.guarded_txn(ctx);
-    txn.require(record_key(ctx.barrier, mount.uuid(), role::AREA, name), revision);
+    txn.require(ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[name]), revision);
     let found = connection::load(ctx, mount.uuid(), &role.db_name)?;
     let Stored { value: connection, revision, .. } =
         found.ok_or_else(|| connection::unknown(&role.db_name))?;
-    txn.require(record_key(ctx.barrier, mount.uuid(), connection::AREA, &role.db_name), revision);
+    txn.require(CONNECTION_RECORDS.key(ctx.barrier, mount.uuid(), &[&role.db_name]), revision);
     if !connection.allows(name) {
         return Err(connection::not_allowed(name));
     }
@@ -130,7 +130,7 @@ pub fn adopt(
         .unwrap_or_else(|| role.db_name.clone());
     let found = connection::load(ctx, mount.uuid(), &db_name)?;
     let Stored { value: connection, revision, .. } = found.ok_or_else(|| connection::unknown(&db_name))?;
-    txn.require(record_key(ctx.barrier, mount.uuid(), connection::AREA, &db_name), revision);
+    txn.require(CONNECTION_RECORDS.key(ctx.barrier, mount.uuid(), &[&db_name]), revision);
     // A role is often taken off the list while its leases run out.
     if db_name != role.db_name && !connection.allows(name) {
         return Err(Error::invalid(format!(

@@ -32,19 +32,19 @@ mod tests;
 use conclave_api::database::{DatabaseReconciliation, ReconcileRequest};
 use conclave_api::rotation::ConsumerReport;
 use conclave_credentials::dynamic_user::DynamicUser;
-use conclave_credentials::named::record_key;
 use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::endpoint::{self, on, with_effects};
 use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{
-    Endpoint, Engine, Engines, Leases, NextRotation, RecordType, Schedule, StaticCredentials,
+    Class, Endpoint, Engine, Engines, Leases, NextRotation, RecordType, Schedule, StaticCredentials,
 };
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::due::{Entry, Step};
 use conclave_kernel::external_change::{ChangeResult, ExternalChange};
 use conclave_kernel::lease::foreign::{Adopted, ForeignLease};
 use conclave_kernel::lease::secret::SecretLease;
+use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, MountTable, PlanOutcome, Request, View};
 use conclave_proto::log::Txn;
 use conclave_schema::lenient;
@@ -191,6 +191,35 @@ const ENDPOINTS: &[Endpoint] = &[
     .fields(&[ConsumerReport::FIELDS]),
 ];
 
+const RECORD_TYPES: &[RecordType] = &[
+    CONNECTION_RECORDS,
+    ROLE_RECORDS,
+    STATIC_ROLE_RECORDS,
+    conclave_credentials::followers::RECORDS,
+    VERIFICATION_RECORDS,
+    conclave_credentials::connection::RETIRED,
+];
+
+const CONNECTION_RECORDS: RecordType = RecordType::engine(
+    &[connection::AREA],
+    "database connections",
+    Class::KeyMaterial(&connection::object::OBJECT, connection::object::merge),
+)
+.with_references(connection::object::references)
+.even_if_exact();
+const ROLE_RECORDS: RecordType =
+    RecordType::engine(&[role::AREA], "database roles", Class::Configuration(&records::ROLE, Merge::Backup))
+        .with_references(|ctx, mounts, source| records::references(ctx, mounts, source, role::AREA));
+const STATIC_ROLE_RECORDS: RecordType = RecordType::engine(
+    &[static_role::AREA],
+    "static database roles",
+    Class::KeyMaterial(&static_role::object::OBJECT, static_role::object::merge),
+)
+.with_references(|ctx, mounts, source| records::references(ctx, mounts, source, static_role::AREA))
+.even_if_exact();
+const VERIFICATION_RECORDS: RecordType =
+    RecordType::engine(&["verification"], "plans to verify passwords", Class::Derived(Merge::Backup));
+
 impl Engine for Database {
     fn name(&self) -> &'static str {
         NAME
@@ -209,7 +238,7 @@ impl Engine for Database {
     }
 
     fn record_types(&self) -> &'static [RecordType] {
-        records::RECORD_TYPES
+        RECORD_TYPES
     }
 
     fn credential_types(&self) -> &'static [CredentialType] {
@@ -217,10 +246,13 @@ impl Engine for Database {
     }
 
     fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
-        let Some((area @ ("config" | "roles" | static_role::AREA), name)) = path.split_once('/') else {
-            return Ok(false);
+        let (row, name) = match path.split_once('/') {
+            Some((connection::AREA, name)) => (&CONNECTION_RECORDS, name),
+            Some((role::AREA, name)) => (&ROLE_RECORDS, name),
+            Some((static_role::AREA, name)) => (&STATIC_ROLE_RECORDS, name),
+            _ => return Ok(false),
         };
-        Ok(ctx.view.stamp(&record_key(ctx.barrier, mount.uuid(), area, name))?.is_none())
+        Ok(ctx.view.stamp(&row.key(ctx.barrier, mount.uuid(), &[name]))?.is_none())
     }
 
     fn sudo_reason(&self, path: &str, body: &Map<String, Value>) -> Option<&'static str> {

@@ -13,7 +13,7 @@ use std::ops::ControlFlow;
 
 use conclave_api::database::{DatabaseReconciliation, ReconcileRequest};
 use conclave_credentials::memo;
-use conclave_kernel::crypto::Kind;
+use conclave_kernel::backend::RecordType;
 use conclave_kernel::external_change::{ChangeResult, ExternalChange, ExternalUser};
 use conclave_kernel::hold;
 use conclave_kernel::lease::secret::{self, NewSecret};
@@ -29,9 +29,9 @@ use serde_json::{Value, json};
 use crate::connection::{self, Connection};
 use crate::credentials::{self, User};
 use crate::own_names::{Origin, OwnNames};
-use crate::role::{self, Role};
-use crate::static_role::{self, StaticRole};
-use crate::{NAME, record_key};
+use crate::role::Role;
+use crate::static_role::StaticRole;
+use crate::{CONNECTION_RECORDS, NAME, ROLE_RECORDS, STATIC_ROLE_RECORDS};
 
 /// Users that one request drops, and names of each kind that it reports.
 const DROPPED_MAX: usize = 100;
@@ -120,7 +120,7 @@ fn begin(
 ) -> Result<PlanOutcome, Error> {
     let connection = &found.value;
     let mut txn = mount.guarded_txn(ctx);
-    txn.require(record_key(ctx.barrier, mount.uuid(), connection::AREA, &connection.name), found.revision);
+    txn.require(CONNECTION_RECORDS.key(ctx.barrier, mount.uuid(), &[&connection.name]), found.revision);
     orphans.truncate(DROPPED_MAX);
     let mut leases = Vec::new();
     let mut revokes = Vec::new();
@@ -184,7 +184,7 @@ fn compare(
     users: Vec<ExternalUser>,
 ) -> Result<UnmanagedUsers, Error> {
     let mut roles = Vec::new();
-    each(ctx, mount.uuid(), role::AREA, |name, role: Role| {
+    each(ctx, mount.uuid(), &ROLE_RECORDS, |name, role: Role| {
         if role.db_name == connection.name {
             let own_template = role.credential.username_template().unwrap_or_default();
             roles.push((name, own_template.to_owned()));
@@ -217,10 +217,10 @@ fn known(ctx: &Context<'_>) -> Result<BTreeSet<String>, Error> {
     let table = MountTable::load(ctx.view, ctx.barrier)?;
     for mount in table.iter().filter(|mount| mount.engine_type() == NAME) {
         let mut add = |name: &str| known.insert(name.to_ascii_lowercase());
-        each(ctx, mount.uuid(), connection::AREA, |_, connection: Connection| {
+        each(ctx, mount.uuid(), &CONNECTION_RECORDS, |_, connection: Connection| {
             add(&connection.username());
         })?;
-        each(ctx, mount.uuid(), static_role::AREA, |_, role: StaticRole| {
+        each(ctx, mount.uuid(), &STATIC_ROLE_RECORDS, |_, role: StaticRole| {
             add(&role.username);
             add(&role.alternate_username);
         })?;
@@ -237,10 +237,10 @@ fn known(ctx: &Context<'_>) -> Result<BTreeSet<String>, Error> {
 fn each<T: DeserializeOwned>(
     ctx: &Context<'_>,
     mount_uuid: &str,
-    area: &str,
+    row: &RecordType,
     mut visit: impl FnMut(String, T),
 ) -> Result<(), Error> {
-    let below = ctx.barrier.key(Kind::EngineRecord, [mount_uuid, area]);
+    let below = row.key(ctx.barrier, mount_uuid, &[]);
     scan(ctx.view, &below, None, |key, record| {
         let opened = ctx.barrier.open(key, &record.sealed)?;
         visit(opened.path, serde_json::from_slice(&opened.payload).map_err(|_| stored::unknown())?);

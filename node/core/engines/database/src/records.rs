@@ -1,14 +1,10 @@
 //! What the engine stores and hands out.
 
-use conclave_credentials::followers;
 use conclave_credentials::records::{References, api_path, needs_password_policy};
 use conclave_kernel::Operation::Read;
-use conclave_kernel::backend::{Class, RecordType};
 use conclave_kernel::credential::{CredentialType, Tracking};
-use conclave_kernel::crypto::Kind;
 use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack, Source};
 use conclave_kernel::reference::Reference;
-use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, MountTable, stored};
 use conclave_schema::Encode;
 use serde::Deserialize;
@@ -16,33 +12,7 @@ use zeroize::Zeroizing;
 
 use crate::credential::Credential;
 use crate::role::{self, Role};
-use crate::{connection, static_role};
-
-pub const RECORD_TYPES: &[RecordType] = &[
-    RecordType::engine(
-        &[connection::AREA],
-        "database connections",
-        Class::KeyMaterial(&connection::object::OBJECT, connection::object::merge),
-    )
-    .with_references(connection::object::references)
-    .even_if_exact(),
-    RecordType::engine(&[role::AREA], "database roles", Class::Configuration(&ROLE, Merge::Backup))
-        .with_references(|ctx, mounts, source| references(ctx, mounts, source, role::AREA)),
-    RecordType::engine(
-        &[static_role::AREA],
-        "static database roles",
-        Class::KeyMaterial(&static_role::object::OBJECT, static_role::object::merge),
-    )
-    .with_references(|ctx, mounts, source| references(ctx, mounts, source, static_role::AREA))
-    .even_if_exact(),
-    RecordType::engine(&[followers::AREA], "followers of static roles", Class::Derived(Merge::Backup)),
-    RecordType::engine(
-        &[static_role::verification::AREA],
-        "plans to verify passwords",
-        Class::Derived(Merge::Backup),
-    ),
-    conclave_credentials::connection::RETIRED,
-];
+use crate::{STATIC_ROLE_RECORDS, connection};
 
 pub const CREDENTIAL_TYPES: &[CredentialType] = &[
     CredentialType {
@@ -60,7 +30,8 @@ pub const CREDENTIAL_TYPES: &[CredentialType] = &[
     },
 ];
 
-const ROLE: ObjectType = ObjectType { patterns: &["roles/{name}"], read: read_role, put_back: put_back_role };
+pub const ROLE: ObjectType =
+    ObjectType { patterns: &["roles/{name}"], read: read_role, put_back: put_back_role };
 
 fn read_role(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
     let mut role: Role = source.parse()?;
@@ -88,13 +59,13 @@ fn put_back_role(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack
         }
         _ => {}
     }
-    let mut txn = role::require_free(ctx, earlier.mount()?, role::STATIC_AREA, earlier.name())?;
+    let mut txn = role::require_free(ctx, earlier.mount()?, &STATIC_ROLE_RECORDS, earlier.name())?;
     txn.append(earlier.put(ctx, &role)?.txn);
     Ok(txn.into())
 }
 
 /// Of both kinds of role.
-fn references(ctx: &Context<'_>, mounts: &MountTable, source: &Source<'_>, area: &str) -> References {
+pub fn references(ctx: &Context<'_>, mounts: &MountTable, source: &Source<'_>, area: &str) -> References {
     #[derive(Deserialize)]
     struct Needs {
         db_name: String,
@@ -113,7 +84,7 @@ fn references(ctx: &Context<'_>, mounts: &MountTable, source: &Source<'_>, area:
 }
 
 fn static_paths(ctx: &Context<'_>, mount: &Mount) -> Result<Vec<String>, Error> {
-    let below = ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), static_role::AREA]);
+    let below = STATIC_ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     let names = stored::names_below(ctx.view, ctx.barrier, &below, 0)?;
     Ok(names.iter().map(|name| format!("static-creds/{name}")).collect())
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use conclave_credentials::{named, username};
+use conclave_kernel::backend::RecordType;
 use conclave_kernel::{Context, Error, Mount, Plan, Query, Reply, Stored, stored};
 use conclave_proto::log::Txn;
 use conclave_schema::{Request, Response};
@@ -10,12 +11,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::credential::{Credential, CredentialSettings};
-use crate::record_key;
 use crate::statement::{decoded, statements};
+use crate::{ROLE_RECORDS, STATIC_ROLE_RECORDS};
 
 pub const AREA: &str = "roles";
-/// Of static roles, which share their names with roles.
-pub const STATIC_AREA: &str = "static-roles";
 
 #[derive(Request)]
 #[api(ignored = "name")]
@@ -78,11 +77,11 @@ pub struct Role {
 }
 
 pub fn load(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<Stored<Role>>, Error> {
-    stored::load(ctx.view, ctx.barrier, &record_key(ctx.barrier, mount_uuid, AREA, name), 0)
+    stored::load(ctx.view, ctx.barrier, &ROLE_RECORDS.key(ctx.barrier, mount_uuid, &[name]), 0)
 }
 
 pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Error> {
-    named::list(ctx, mount, AREA, query)
+    named::list(ctx, mount, &ROLE_RECORDS, query)
 }
 
 pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
@@ -102,9 +101,10 @@ pub fn shown(role: &Role) -> RoleResponse {
     }
 }
 
-/// A transaction which requires that the other kind of role, in `area`, does not have this name.
-pub fn require_free(ctx: &Context<'_>, mount: &Mount, area: &str, name: &str) -> Result<Txn, Error> {
-    let (key, mut txn) = (record_key(ctx.barrier, mount.uuid(), area, name), mount.guarded_txn(ctx));
+/// A transaction which requires that the other kind of role, in `row`, does not have this name.
+pub fn require_free(ctx: &Context<'_>, mount: &Mount, row: &RecordType, name: &str) -> Result<Txn, Error> {
+    let key = row.key(ctx.barrier, mount.uuid(), &[name]);
+    let mut txn = mount.guarded_txn(ctx);
     if ctx.view.stamp(&key)?.is_some() {
         return Err(Error::invalid("Role and Static Role names must be unique"));
     }
@@ -119,7 +119,7 @@ pub fn write(
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
     named::check_name(name)?;
-    let mut txn = require_free(ctx, mount, STATIC_AREA, name)?;
+    let mut txn = require_free(ctx, mount, &STATIC_ROLE_RECORDS, name)?;
     let before = load(ctx, mount.uuid(), name)?;
     let revision = before.as_ref().map_or(0, |before| before.revision);
     let mut role = before.map(|before| before.value).unwrap_or_default();
@@ -143,7 +143,7 @@ pub fn write(
         let made = username::generate(ctx, template, "", name);
         made.map_err(|error| Error::invalid(format!("common_name_template: {error}")))?;
     }
-    let key = record_key(ctx.barrier, mount.uuid(), AREA, name);
+    let key = ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[name]);
     txn.require(key.clone(), revision);
     stored::put(ctx, &mut txn, &key, name, &role, 0)?;
     Ok(Plan { txn, reply: Reply::no_content() })
@@ -153,7 +153,7 @@ pub fn write(
 pub fn delete(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
     let mut txn = Txn::default();
     if let Some(role) = load(ctx, mount.uuid(), name)? {
-        let key = record_key(ctx.barrier, mount.uuid(), AREA, name);
+        let key = ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[name]);
         txn.require(key.clone(), role.revision);
         txn.delete(key);
     }

@@ -13,8 +13,8 @@ use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
+use crate::CONNECTION_RECORDS;
 use crate::connection::{self, Connection};
-use crate::record_key;
 
 /// What the next decision must know of the last.
 #[derive(Serialize, Deserialize)]
@@ -38,8 +38,8 @@ pub fn rotate(
 ) -> Result<PlanOutcome, Error> {
     let found = connection::load(ctx, mount.uuid(), name)?.ok_or_else(|| connection::unknown(name))?;
     let Stored { value: mut connection, revision, .. } = found;
-    let (key, mut txn) =
-        (record_key(ctx.barrier, mount.uuid(), connection::AREA, name), mount.guarded_txn(ctx));
+    let key = CONNECTION_RECORDS.key(ctx.barrier, mount.uuid(), &[name]);
+    let mut txn = mount.guarded_txn(ctx);
     txn.require(key.clone(), revision);
     let Some(changed) = changed else {
         let change = begin(ctx, &mut connection, revision)?;

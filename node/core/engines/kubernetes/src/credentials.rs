@@ -1,6 +1,5 @@
 //! `creds/ROLE`: a token for one caller. What is made for it is deleted with its lease.
 
-use conclave_credentials::named::record_key;
 use conclave_credentials::{connection, dynamic_user, memo};
 use conclave_kernel::external_change::{ChangeResult, ExternalChange};
 use conclave_kernel::lease::foreign::{Adopted, ForeignLease};
@@ -16,7 +15,7 @@ use zeroize::Zeroizing;
 use crate::config::Config;
 use crate::manifest::Selector;
 use crate::role::{self, Role};
-use crate::{NAME, OBJECTS, objects};
+use crate::{NAME, OBJECTS, ROLE_RECORDS, objects};
 
 /// The group of the leases for which nothing can be revoked.
 const TOKENS: &str = "tokens";
@@ -140,7 +139,7 @@ fn intend(
     let config = connection::load::<Config>(ctx, uuid)?;
     let config = config.ok_or_else(|| Error::invalid("there is no API server: write config first"))?;
     let mut txn = mount.guarded_txn(ctx);
-    txn.require(record_key(ctx.barrier, uuid, role::AREA, name), role.revision);
+    txn.require(ROLE_RECORDS.key(ctx.barrier, uuid, &[name]), role.revision);
     txn.require(connection::key(ctx.barrier, uuid), config.revision);
     let role = role.value;
     let config = config.value;

@@ -16,16 +16,19 @@ mod role;
 #[cfg(test)]
 mod tests;
 
+use conclave_credentials::connection::RETIRED;
+use conclave_credentials::records::{PLAIN_ROLE, needs_connection};
 use conclave_credentials::{connection, named};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::endpoint::{on, with_effects};
 use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::backend::schema::PAGE;
-use conclave_kernel::backend::{Endpoint, Engine, Leases, RecordType};
+use conclave_kernel::backend::{Class, Endpoint, Engine, Leases, RecordType};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::external_change::ExternalChange;
 use conclave_kernel::lease::foreign::{Adopted, ForeignLease};
 use conclave_kernel::lease::secret::SecretLease;
+use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, View};
 use conclave_proto::log::Txn;
 
@@ -50,7 +53,7 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "roles",
         "List the roles.",
-        &[on(List, |ctx, mount, request| named::list(ctx, mount, role::AREA, request.query))],
+        &[on(List, |ctx, mount, request| named::list(ctx, mount, &ROLE_RECORDS, request.query))],
     )
     .parameters(&[PAGE]),
     Endpoint::new(
@@ -61,7 +64,7 @@ const ENDPOINTS: &[Endpoint] = &[
                 .returns::<role::RoleResponse>(),
             on(Write, |ctx, mount, request| role::write(ctx, mount, request.param("name"), request.body)),
             on(Delete, |ctx, mount, request| {
-                Ok(named::delete(ctx, mount, role::AREA, request.param("name")))
+                Ok(named::delete(ctx, mount, &ROLE_RECORDS, request.param("name")))
             }),
         ],
     )
@@ -75,6 +78,20 @@ const ENDPOINTS: &[Endpoint] = &[
     .at_leader()
     .shares_no_record(),
 ];
+
+const RECORD_TYPES: &[RecordType] = &[CONNECTION_RECORDS, ROLE_RECORDS, RETIRED];
+
+const CONNECTION_RECORDS: RecordType = connection::record_type(
+    "Kubernetes connections",
+    Class::Configuration(&config::OBJECT, Merge::With(config::merge)),
+)
+.even_if_exact();
+const ROLE_RECORDS: RecordType = RecordType::engine(
+    &["roles"],
+    "Kubernetes engine roles",
+    Class::Configuration(&PLAIN_ROLE, Merge::Backup),
+)
+.with_references(|ctx, mounts, role| needs_connection(ctx, mounts, role, config::PATH));
 
 impl Engine for Kubernetes {
     fn name(&self) -> &'static str {
@@ -94,7 +111,7 @@ impl Engine for Kubernetes {
     }
 
     fn record_types(&self) -> &'static [RecordType] {
-        records::RECORD_TYPES
+        RECORD_TYPES
     }
 
     fn credential_types(&self) -> &'static [CredentialType] {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use conclave_credentials::named::{self, record_key};
+use conclave_credentials::named;
 use conclave_credentials::null_if_empty::NullIfEmpty;
 use conclave_credentials::username;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Stored, stored};
@@ -10,9 +10,9 @@ use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::ROLE_RECORDS;
 use crate::manifest::{self, Selector};
 
-pub const AREA: &str = "roles";
 pub const CLUSTER_ROLE: &str = "ClusterRole";
 const NAME_TEMPLATE: &str = r#"{{ printf "v-%s-%s-%s-%s" (.DisplayName | truncate 8) (.RoleName | truncate 8) (unix_time) (random 24) | truncate 62 | lowercase }}"#;
 /// Longest name of an object, in bytes.
@@ -135,7 +135,7 @@ fn renamed(error: Error) -> Error {
 }
 
 pub fn load(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<Stored<Role>>, Error> {
-    stored::load(ctx.view, ctx.barrier, &record_key(ctx.barrier, mount.uuid(), AREA, name), 0)
+    stored::load(ctx.view, ctx.barrier, &ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[name]), 0)
 }
 
 pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
@@ -166,7 +166,7 @@ pub fn write(
     };
     role.check(ctx)?;
     let mut txn = mount.guarded_txn(ctx);
-    let key = record_key(ctx.barrier, mount.uuid(), AREA, name);
+    let key = ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[name]);
     txn.require(key.clone(), revision);
     stored::put(ctx, &mut txn, &key, name, &role, 0)?;
     Ok(Plan { txn, reply: Reply::no_content() })

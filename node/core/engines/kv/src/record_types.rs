@@ -33,25 +33,10 @@ pub(crate) const V2: &[RecordType] = &[
     RecordType::new(Kind::KvReference, "references between secrets", Class::Derived(Merge::Backup)),
     RecordType::new(Kind::KvMeta, "secrets", Class::Data(Merge::With(destroyed::merge_metadata)))
         .with_references(references),
-    RecordType::engine(
-        &[destroyed::AREA],
-        "tombstones of destroyed versions",
-        Class::Revocation(Merge::With(destroyed::merge_tombstone)),
-    ),
-    RecordType::engine(
-        &[rotators::AREA],
-        "rotators",
-        Class::Configuration(&rotators::OBJECT, Merge::With(rotators::merge)),
-    ),
-    RecordType::engine(&[rotation::AREA], "rotations of secrets", Class::Data(Merge::With(rotation::merge)))
-        .with_references(rotation::references)
-        .even_if_exact(),
-    RecordType::engine(
-        &[rotation::ENDED],
-        "rotated values to revoke",
-        Class::Derived(Merge::With(rotation::merge)),
-    )
-    .even_if_exact(),
+    destroyed::RECORDS,
+    rotators::RECORDS,
+    rotation::RECORDS,
+    rotation::ENDED_RECORDS,
 ];
 
 /// The mounts of a secret's replication, and those whom its policy names.

@@ -12,6 +12,7 @@ use conclave_proto::log::Txn;
 use quick_cache::sync::Cache;
 use serde::{Deserialize, Serialize};
 
+use crate::CATALOG_RECORDS;
 use crate::records::{self, after_s};
 use crate::settings::{CrlSettings, TidySettings};
 use crate::x509::certificate::Certificate;
@@ -516,7 +517,7 @@ fn has_room(kind: &str, count: usize) -> Result<(), Error> {
 }
 
 pub fn record_key(ctx: &Context<'_>, mount_uuid: &str) -> Vec<u8> {
-    records::key(ctx, mount_uuid, &[CATALOG])
+    CATALOG_RECORDS.key(ctx.barrier, mount_uuid, &[])
 }
 
 /// The catalog of one mount, as it is stored.

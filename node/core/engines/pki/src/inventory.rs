@@ -9,9 +9,9 @@ use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::Authority;
-use crate::records::{self, CERTIFICATES};
 use crate::x509::certificate::Certificate;
 use crate::x509::serial::Serial;
+use crate::{CERTIFICATE_RECORDS, records};
 
 #[derive(Serialize, Deserialize)]
 pub struct Issued {
@@ -52,14 +52,14 @@ impl Issued {
 
     pub fn put(&self, ctx: &mut Context<'_>, txn: &mut Txn, authority: &Authority<'_>) -> Result<(), Error> {
         let Certificate { serial, not_after_s, .. } = &self.certificate;
-        let key = records::serial_key(ctx, authority.mount_uuid, CERTIFICATES, serial);
+        let key = records::serial_key(ctx, authority.mount_uuid, &CERTIFICATE_RECORDS, serial);
         let expires_at_ms = records::expiry_ms(ctx, *not_after_s, authority.tidy.run.safety_buffer);
         stored::put(ctx, txn, &key, &serial.text(), self, expires_at_ms)
     }
 }
 
 pub fn find(ctx: &Context<'_>, mount_uuid: &str, serial: &Serial) -> Result<Option<Issued>, Error> {
-    let key = records::serial_key(ctx, mount_uuid, CERTIFICATES, serial);
+    let key = records::serial_key(ctx, mount_uuid, &CERTIFICATE_RECORDS, serial);
     Ok(stored::load(ctx.view, ctx.barrier, &key, ctx.now_ms)?.map(|found| found.value))
 }
 
@@ -69,7 +69,7 @@ pub fn each(
     mount_uuid: &str,
     mut visit: impl FnMut(Issued) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    scan(ctx.view, &records::key(ctx, mount_uuid, &[CERTIFICATES]), None, |key, record| {
+    scan(ctx.view, &CERTIFICATE_RECORDS.key(ctx.barrier, mount_uuid, &[]), None, |key, record| {
         if !stored::has_expired(record.expires_at_ms, ctx.now_ms) {
             ctx.view.spend(5)?;
             visit(

@@ -44,7 +44,7 @@ mod x509;
 use std::sync::LazyLock;
 
 use conclave_kernel::backend::importable::Importable;
-use conclave_kernel::backend::{Endpoint, Engine, Engines, Leases, RecordType, Schedule};
+use conclave_kernel::backend::{Class, Endpoint, Engine, Engines, Leases, RecordType, Schedule};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::due::{Entry, Step};
 use conclave_kernel::external_call::{ExternalRequest, ExternalResult};
@@ -53,6 +53,7 @@ use conclave_kernel::finding::Finding;
 use conclave_kernel::hold::Hold;
 use conclave_kernel::lease::foreign::{Adopted, ForeignLease};
 use conclave_kernel::lease::secret::SecretLease;
+use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, MountTable, View, stored};
 use conclave_proto::log::Txn;
 use conclave_schema::lenient;
@@ -63,6 +64,44 @@ use self::revocation::Publisher;
 use self::x509::serial::Serial;
 
 pub struct Pki;
+
+const RECORD_TYPES: &[RecordType] = &[
+    CATALOG_RECORDS,
+    ROLE_RECORDS,
+    CERTIFICATE_RECORDS,
+    REVOCATION_RECORDS,
+    CRL_RECORDS,
+    CRL_PIECE_RECORDS,
+    CRL_QUEUE_RECORDS,
+    PROGRESS_RECORDS,
+];
+
+const CATALOG_RECORDS: RecordType = RecordType::engine(
+    &[catalog::CATALOG],
+    restore::ISSUERS,
+    Class::KeyMaterial(&record_types::IN_CATALOG, restore::merge_catalog),
+)
+.with_references(record_types::issuer_references);
+const ROLE_RECORDS: RecordType =
+    RecordType::engine(&["roles"], "PKI roles", Class::Configuration(&record_types::ROLE, Merge::Backup))
+        .with_references(record_types::role_references);
+/// Without its record a certificate would still be valid, and could not be revoked by its serial number.
+const CERTIFICATE_RECORDS: RecordType =
+    RecordType::engine(&["certs"], "X.509 certificates", Class::Credential(None, Merge::Union));
+const REVOCATION_RECORDS: RecordType = RecordType::engine(
+    &["revoked"],
+    restore::REVOCATIONS,
+    Class::Revocation(Merge::With(restore::merge_revocation)),
+);
+const CRL_RECORDS: RecordType =
+    RecordType::engine(&[crl::HEADS], "CRLs", Class::Derived(Merge::With(restore::merge_crl)))
+        .even_if_exact();
+const CRL_PIECE_RECORDS: RecordType =
+    RecordType::engine(&[crl::PIECES], "entries of CRLs", Class::Derived(Merge::Backup));
+const CRL_QUEUE_RECORDS: RecordType =
+    RecordType::engine(&[crl::QUEUE], "queued entries of CRLs", Class::Derived(Merge::Backup));
+const PROGRESS_RECORDS: RecordType =
+    RecordType::engine(&[status::PROGRESS], "positions of PKI upkeep", Class::Derived(Merge::Backup));
 
 impl Engine for Pki {
     fn name(&self) -> &'static str {
@@ -102,7 +141,7 @@ impl Engine for Pki {
 
     fn record_types(&self) -> &'static [RecordType] {
         static ALL: LazyLock<Vec<RecordType>> =
-            LazyLock::new(|| [record_types::ROWS, acme::record_types::ROWS].concat());
+            LazyLock::new(|| [RECORD_TYPES, acme::record_types::ROWS].concat());
         &ALL
     }
 

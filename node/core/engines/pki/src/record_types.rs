@@ -1,39 +1,18 @@
-//! The engine's rows in the table of record types, with the objects in its records and what they refer to.
+//! The objects in the engine's records, and what they refer to.
 
-use conclave_kernel::backend::{Class, RecordType};
 use conclave_kernel::object::{self, Earlier, Object, ObjectType, PutBack, Source, fingerprint};
 use conclave_kernel::reference::Reference;
-use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, MountTable, stored};
 use conclave_proto::log::Txn;
 use conclave_schema::Encode;
 use serde_json::json;
 
-use crate::catalog::{Authority, CATALOG, Catalog, Issuer, Key, Stage};
-use crate::records::{self, CERTIFICATES, REVOKED, now_s};
-use crate::role::{ROLES, Role};
-use crate::{api, crl, renewal, restore, status, withdrawal};
+use crate::catalog::{Authority, Catalog, Issuer, Key, Stage};
+use crate::records::{self, now_s};
+use crate::role::Role;
+use crate::{api, crl, renewal, withdrawal};
 
-pub const ROWS: &[RecordType] = &[
-    RecordType::engine(&[CATALOG], restore::ISSUERS, Class::KeyMaterial(&IN_CATALOG, restore::merge_catalog))
-        .with_references(issuer_references),
-    RecordType::engine(&[ROLES], "PKI roles", Class::Configuration(&ROLE, Merge::Backup))
-        .with_references(role_references),
-    // Without its record a certificate would still be valid, and could not be revoked by its serial number.
-    RecordType::engine(&[CERTIFICATES], "X.509 certificates", Class::Credential(None, Merge::Union)),
-    RecordType::engine(
-        &[REVOKED],
-        restore::REVOCATIONS,
-        Class::Revocation(Merge::With(restore::merge_revocation)),
-    ),
-    RecordType::engine(&[crl::HEADS], "CRLs", Class::Derived(Merge::With(restore::merge_crl)))
-        .even_if_exact(),
-    RecordType::engine(&[crl::PIECES], "entries of CRLs", Class::Derived(Merge::Backup)),
-    RecordType::engine(&[crl::QUEUE], "queued entries of CRLs", Class::Derived(Merge::Backup)),
-    RecordType::engine(&[status::PROGRESS], "positions of PKI upkeep", Class::Derived(Merge::Backup)),
-];
-
-const ROLE: ObjectType = ObjectType {
+pub const ROLE: ObjectType = ObjectType {
     patterns: &["roles/{name}"],
     read: |_, source| {
         let role: Role = source.parse()?;
@@ -42,7 +21,7 @@ const ROLE: ObjectType = ObjectType {
     put_back: object::put_unchanged,
 };
 
-const IN_CATALOG: ObjectType = ObjectType {
+pub const IN_CATALOG: ObjectType = ObjectType {
     patterns: &[
         "issuer/{issuer_ref}",
         "key/{key_ref}",
@@ -166,7 +145,7 @@ fn put_back_issuer(
     Ok(warnings)
 }
 
-fn role_references(
+pub fn role_references(
     ctx: &Context<'_>,
     table: &MountTable,
     source: &Source<'_>,
@@ -178,7 +157,7 @@ fn role_references(
 }
 
 /// An issuer that renews itself needs its parent.
-fn issuer_references(
+pub fn issuer_references(
     ctx: &Context<'_>,
     table: &MountTable,
     source: &Source<'_>,

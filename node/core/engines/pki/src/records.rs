@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use conclave_kernel::crypto::Kind;
+use conclave_kernel::backend::RecordType;
 use conclave_kernel::event::Announcement;
 use conclave_kernel::paging::Page;
 use conclave_kernel::scan::scan;
@@ -12,15 +12,9 @@ use conclave_proto::log::Txn;
 use crate::x509::serial::Serial;
 
 pub const ENGINE: &str = "pki";
-pub const CERTIFICATES: &str = "certs";
-pub const REVOKED: &str = "revoked";
 pub const DAY_S: i64 = 86_400;
 /// Serial numbers in one answer at most.
 const LISTED_MAX: usize = 100_000;
-
-pub fn key(ctx: &Context<'_>, mount_uuid: &str, segments: &[&str]) -> Vec<u8> {
-    ctx.barrier.key(Kind::EngineRecord, std::iter::once(mount_uuid).chain(segments.iter().copied()))
-}
 
 /// All mounts of this engine, with those in the trash.
 pub fn mounts(table: &MountTable) -> Vec<Mount> {
@@ -48,13 +42,18 @@ pub fn announce(
 }
 
 /// Keys are hashes, so a sorted page would have to read all records. Below their first byte, it reads those of its own range.
-pub fn serial_key(ctx: &Context<'_>, mount_uuid: &str, folder: &str, serial: &Serial) -> Vec<u8> {
+pub fn serial_key(ctx: &Context<'_>, mount_uuid: &str, row: &RecordType, serial: &Serial) -> Vec<u8> {
     let text = serial.text();
-    key(ctx, mount_uuid, &[folder, &text[..2], &text])
+    row.key(ctx.barrier, mount_uuid, &[&text[..2], &text])
 }
 
-/// A page of the serial numbers in a folder. Each record's path is its serial number.
-pub fn serials(ctx: &Context<'_>, mount_uuid: &str, folder: &str, page: &Page) -> Result<Vec<String>, Error> {
+/// A page of the serial numbers of a row. Each record's path is its serial number.
+pub fn serials(
+    ctx: &Context<'_>,
+    mount_uuid: &str,
+    row: &RecordType,
+    page: &Page,
+) -> Result<Vec<String>, Error> {
     let after = page.after.as_deref().unwrap_or_default().to_ascii_lowercase().replace('-', ":");
     let (limit, mut serials) = (page.limit.unwrap_or(usize::MAX), Vec::new());
     for first in (0..=u8::MAX).map(|byte| hex::encode([byte])) {
@@ -64,7 +63,7 @@ pub fn serials(ctx: &Context<'_>, mount_uuid: &str, folder: &str, page: &Page) -
         if after.get(..2).is_some_and(|start| first.as_str() < start) {
             continue;
         }
-        scan(ctx.view, &key(ctx, mount_uuid, &[folder, &first]), None, |key, record| {
+        scan(ctx.view, &row.key(ctx.barrier, mount_uuid, &[&first]), None, |key, record| {
             if !stored::has_expired(record.expires_at_ms, ctx.now_ms) {
                 serials.extend(
                     Some(ctx.barrier.open(key, &record.sealed)?.path).filter(|serial| *serial > after),

@@ -22,7 +22,7 @@ use crate::records::{self, DAY_S, ENGINE, after_s, now_s};
 use crate::role::BACKDATING_S;
 use crate::x509::certificate::Certificate;
 use crate::x509::template::{Template, Validity};
-use crate::{crl, revocation};
+use crate::{REVOCATION_RECORDS, crl, revocation};
 
 /// With more issuers or keys than this, a renewal might not fit into the catalog.
 const ENTRIES_MAX: usize = 100;
@@ -235,7 +235,7 @@ fn renew(
 ) -> Result<Catalog, Error> {
     let (parent, lineage) = parent_of(ctx, table, old)?;
     let (issuing, mut template) = prepare(ctx, authority, old, &parent, &lineage)?;
-    txn.require(records::serial_key(ctx, parent.mount_uuid, records::REVOKED, &old.certificate.serial), 0);
+    txn.require(records::serial_key(ctx, parent.mount_uuid, &REVOCATION_RECORDS, &old.certificate.serial), 0);
     let mut catalog = authority.edit();
     template.key_id = Some(old.certificate.key_id());
     let like = old.certificate.algorithm.filter(|algorithm| !algorithm.name.is_empty());

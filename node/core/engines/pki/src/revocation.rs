@@ -9,13 +9,13 @@ use conclave_proto::log::Txn;
 use crate::catalog::Authority;
 use crate::crl::{self, Crl, Revocation};
 use crate::inventory::{self, Issued};
-use crate::records::{self, REVOKED};
 use crate::status;
 use crate::x509::certificate::Certificate;
 use crate::x509::serial::Serial;
+use crate::{REVOCATION_RECORDS, records};
 
 pub fn find(ctx: &Context<'_>, mount_uuid: &str, serial: &Serial) -> Result<Option<Revocation>, Error> {
-    let key = records::serial_key(ctx, mount_uuid, REVOKED, serial);
+    let key = records::serial_key(ctx, mount_uuid, &REVOCATION_RECORDS, serial);
     Ok(stored::load(ctx.view, ctx.barrier, &key, ctx.now_ms)?.map(|found| found.value))
 }
 
@@ -122,7 +122,8 @@ fn record(
         not_after_s: *not_after_s,
         reason,
     };
-    let (key, text) = (records::serial_key(ctx, mount_uuid, REVOKED, serial), serial.text());
+    let key = records::serial_key(ctx, mount_uuid, &REVOCATION_RECORDS, serial);
+    let text = serial.text();
     txn.require(key.clone(), ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision));
     let expires_at_ms = records::expiry_ms(ctx, *not_after_s, authority.tidy.run.revoked_safety_buffer);
     stored::put(ctx, txn, &key, &text, &revocation, expires_at_ms)?;

@@ -8,14 +8,13 @@ use conclave_keys::key_type::{Family, KeyType};
 use conclave_schema::{Invalid, Object, Request, Response, Value, lenient};
 use serde::{Deserialize, Serialize};
 
+use crate::ROLE_RECORDS;
 use crate::catalog::DEFAULT;
-use crate::records;
 use crate::x509::der;
 use crate::x509::extension::{self, Extension, KeyUsage, Policy};
 use crate::x509::name::{self, GeneralName};
 use crate::x509::signature::{PublicKey, family_name};
 
-pub const ROLES: &str = "roles";
 pub const ANY: &str = "any";
 pub const PERMIT: &str = "permit";
 /// How far certificates are dated back, for verifiers whose clocks are behind.
@@ -209,7 +208,7 @@ impl Role {
     }
 
     pub fn names(ctx: &Context<'_>, mount_uuid: &str) -> Result<Vec<String>, Error> {
-        stored::names_below(ctx.view, ctx.barrier, &records::key(ctx, mount_uuid, &[ROLES]), 0)
+        stored::names_below(ctx.view, ctx.barrier, &ROLE_RECORDS.key(ctx.barrier, mount_uuid, &[]), 0)
     }
 
     /// Checks a role that is to be stored, and fills in what follows from its other fields.
@@ -357,7 +356,7 @@ impl Role {
 }
 
 pub fn record_key(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Vec<u8> {
-    records::key(ctx, mount_uuid, &[ROLES, name])
+    ROLE_RECORDS.key(ctx.barrier, mount_uuid, &[name])
 }
 
 /// The size that 0 stands for, or the given one if there is such a key.

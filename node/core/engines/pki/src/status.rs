@@ -13,8 +13,9 @@ use serde::{Deserialize, Serialize};
 use crate::catalog::{self, Authority, Issuer};
 use crate::crl::Revocation;
 use crate::inventory::{self, Issued};
-use crate::records::{self, REVOKED, now_s};
+use crate::records::{self, now_s};
 use crate::x509::certificate::Certificate;
+use crate::{PROGRESS_RECORDS, REVOCATION_RECORDS};
 
 pub const PROGRESS: &str = "status";
 /// Earlier revocations that one transaction adds.
@@ -85,7 +86,8 @@ pub fn advance(
     table: &MountTable,
     mount_uuid: &str,
 ) -> Result<(), Error> {
-    let (key, own) = (records::key(ctx, mount_uuid, &[PROGRESS]), Authority::load(ctx, mount_uuid)?);
+    let key = PROGRESS_RECORDS.key(ctx.barrier, mount_uuid, &[]);
+    let own = Authority::load(ctx, mount_uuid)?;
     let progress = stored::load_cached::<Progress>(ctx.view, ctx.barrier, &key, 0)?.map(|found| found.value);
     let is_current = matches!(progress, Some(Progress::Catalog(revision)) if revision == own.revision);
     if is_current || own.revision == 0 || !certificate_status::is_kept(ctx) {
@@ -127,7 +129,7 @@ fn add_revocations(
     from: Option<&[u8]>,
 ) -> Result<Option<Vec<u8>>, Error> {
     let (view, mut count) = (ctx.view, 0);
-    scan(view, &records::key(ctx, own.mount_uuid, &[REVOKED]), from, |key, _| {
+    scan(view, &REVOCATION_RECORDS.key(ctx.barrier, own.mount_uuid, &[]), from, |key, _| {
         if count == BATCH {
             return Ok(ControlFlow::Break(()));
         }

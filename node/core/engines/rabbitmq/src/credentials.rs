@@ -2,7 +2,6 @@
 
 use conclave_credentials::connection;
 use conclave_credentials::dynamic_user::{self, NewUser};
-use conclave_credentials::named::record_key;
 use conclave_kernel::external_change::ExternalChange;
 use conclave_kernel::lease::foreign::{Adopted, ForeignLease};
 use conclave_kernel::lease::secret::{self, NewSecret, SecretLease};
@@ -12,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::connection::Connection;
-use crate::{CONFIG, NAME, lifetime, management, role};
+use crate::{CONNECTION_RECORDS, LIFETIME_RECORDS, NAME, ROLE_RECORDS, lifetime, management, role};
 
 pub const AREA: &str = "creds";
 
@@ -49,13 +48,9 @@ fn intend(
     let lifetime = lifetime::load(ctx, mount.uuid())?;
     let mut txn = mount.guarded_txn(ctx);
     let lifetime_revision = lifetime.as_ref().map_or(0, |found| found.revision);
-    for (area, name, revision) in [
-        (role::AREA, name, role.revision),
-        (CONFIG, connection::NAME, revision),
-        (CONFIG, lifetime::NAME, lifetime_revision),
-    ] {
-        txn.require(record_key(ctx.barrier, mount.uuid(), area, name), revision);
-    }
+    txn.require(ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[name]), role.revision);
+    txn.require(CONNECTION_RECORDS.key(ctx.barrier, mount.uuid(), &[]), revision);
+    txn.require(LIFETIME_RECORDS.key(ctx.barrier, mount.uuid(), &[]), lifetime_revision);
     let lifetime = lifetime.map(|found| found.value).unwrap_or_default();
     let password = connection.make_password(ctx)?;
     let username = connection.make_username(ctx, request.requester.display_name, name)?;

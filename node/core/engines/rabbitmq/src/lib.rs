@@ -18,17 +18,20 @@ mod role;
 #[cfg(test)]
 mod tests;
 
+use conclave_credentials::connection::RETIRED;
 use conclave_credentials::dynamic_user::DynamicUser;
 use conclave_credentials::named;
+use conclave_credentials::records::{PLAIN_ROLE, needs_connection};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::endpoint::{on, with_effects};
 use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::backend::schema::PAGE;
-use conclave_kernel::backend::{Endpoint, Engine, Leases, RecordType};
+use conclave_kernel::backend::{Class, Endpoint, Engine, Leases, RecordType};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::external_change::ExternalChange;
 use conclave_kernel::lease::foreign::{Adopted, ForeignLease};
 use conclave_kernel::lease::secret::SecretLease;
+use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, View};
 use conclave_proto::log::Txn;
 
@@ -40,8 +43,6 @@ pub struct RabbitMq;
 
 /// Its name, as leases keep it.
 const NAME: &str = "rabbitmq";
-/// The part of a mount that has its settings.
-const CONFIG: &str = "config";
 
 const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
@@ -62,7 +63,7 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "roles",
         "List the roles.",
-        &[on(List, |ctx, mount, request| named::list(ctx, mount, role::AREA, request.query))],
+        &[on(List, |ctx, mount, request| named::list(ctx, mount, &ROLE_RECORDS, request.query))],
     )
     .parameters(&[PAGE]),
     Endpoint::new(
@@ -72,7 +73,7 @@ const ENDPOINTS: &[Endpoint] = &[
             on(Read, |ctx, mount, request| role::read(ctx, mount, request.param("name"))).returns::<Role>(),
             on(Write, |ctx, mount, request| role::write(ctx, mount, request.param("name"), request.body)),
             on(Delete, |ctx, mount, request| {
-                Ok(named::delete(ctx, mount, role::AREA, request.param("name")))
+                Ok(named::delete(ctx, mount, &ROLE_RECORDS, request.param("name")))
             }),
         ],
     )
@@ -88,6 +89,23 @@ const ENDPOINTS: &[Endpoint] = &[
     .at_leader()
     .returns_secret(),
 ];
+
+const RECORD_TYPES: &[RecordType] = &[CONNECTION_RECORDS, LIFETIME_RECORDS, ROLE_RECORDS, RETIRED];
+
+const CONNECTION_RECORDS: RecordType = conclave_credentials::connection::record_type(
+    "RabbitMQ connections",
+    Class::Configuration(&connection::OBJECT, Merge::With(connection::merge)),
+)
+.with_references(connection::references)
+.even_if_exact();
+const LIFETIME_RECORDS: RecordType = RecordType::engine(
+    &["config", lifetime::NAME],
+    "RabbitMQ lease settings",
+    Class::Configuration(&lifetime::OBJECT, Merge::Backup),
+);
+const ROLE_RECORDS: RecordType =
+    RecordType::engine(&["roles"], "RabbitMQ roles", Class::Configuration(&PLAIN_ROLE, Merge::Backup))
+        .with_references(|ctx, mounts, role| needs_connection(ctx, mounts, role, connection::PATH));
 
 impl Engine for RabbitMq {
     fn name(&self) -> &'static str {
@@ -107,7 +125,7 @@ impl Engine for RabbitMq {
     }
 
     fn record_types(&self) -> &'static [RecordType] {
-        records::RECORD_TYPES
+        RECORD_TYPES
     }
 
     fn credential_types(&self) -> &'static [CredentialType] {

@@ -1,13 +1,12 @@
 //! `config/lease`: how long users last.
 
-use conclave_credentials::named::record_key;
 use conclave_kernel::object::{self, Object, ObjectType};
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Stored, stored};
 use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::CONFIG;
+use crate::LIFETIME_RECORDS;
 
 pub const NAME: &str = "lease";
 
@@ -32,7 +31,7 @@ pub struct Lifetime {
 }
 
 pub fn load(ctx: &Context<'_>, mount_uuid: &str) -> Result<Option<Stored<Lifetime>>, Error> {
-    stored::load(ctx.view, ctx.barrier, &record_key(ctx.barrier, mount_uuid, CONFIG, NAME), 0)
+    stored::load(ctx.view, ctx.barrier, &LIFETIME_RECORDS.key(ctx.barrier, mount_uuid, &[]), 0)
 }
 
 pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
@@ -44,7 +43,7 @@ pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
     let lifetime = Lifetime::parse(body)?;
     let mut txn = mount.guarded_txn(ctx);
-    let key = record_key(ctx.barrier, mount.uuid(), CONFIG, NAME);
+    let key = LIFETIME_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     stored::put(ctx, &mut txn, &key, NAME, &lifetime, 0)?;
     Ok(Plan { txn, reply: Reply::no_content() })
 }

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use conclave_credentials::named::{self, record_key};
+use conclave_credentials::named;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Stored, stored};
 use conclave_schema::{Request, Response};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-pub const AREA: &str = "roles";
+use crate::ROLE_RECORDS;
+
 /// Permissions of one role at most: the broker is asked for each when a user is made.
 const PERMISSIONS_MAX: usize = 200;
 
@@ -53,7 +54,7 @@ pub struct TopicPermissions {
 }
 
 pub fn load(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<Stored<Role>>, Error> {
-    stored::load(ctx.view, ctx.barrier, &record_key(ctx.barrier, mount_uuid, AREA, name), 0)
+    stored::load(ctx.view, ctx.barrier, &ROLE_RECORDS.key(ctx.barrier, mount_uuid, &[name]), 0)
 }
 
 pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
@@ -86,7 +87,7 @@ pub fn write(
         return Err(Error::invalid(format!("a role has at most {PERMISSIONS_MAX} permissions")));
     }
     let mut txn = mount.guarded_txn(ctx);
-    stored::put(ctx, &mut txn, &record_key(ctx.barrier, mount.uuid(), AREA, name), name, &role, 0)?;
+    stored::put(ctx, &mut txn, &ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[name]), name, &role, 0)?;
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 

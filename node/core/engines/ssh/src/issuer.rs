@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use crate::key::{self, NewKey, PrivateKey};
-use crate::records;
+use crate::{ISSUER_RECORDS, records};
 
 pub const ISSUERS: &str = "issuers";
 pub const DEFAULT: &str = "default";
@@ -152,7 +152,7 @@ impl Issuers {
 
 /// The issuers, and a transaction that requires them.
 pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<(Arc<Issuers>, Txn), Error> {
-    let key = records::key(ctx, mount.uuid(), &[ISSUERS]);
+    let key = ISSUER_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     let mut txn = mount.guarded_txn(ctx);
     let (revision, issuers) = stored::load_shared(ctx.view, ctx.barrier, &key)?
         .map(|found| (found.revision, found.value))
@@ -169,7 +169,7 @@ pub fn change(
     edit: impl FnOnce(&mut Issuers) -> Result<Reply, Error>,
 ) -> Result<Plan, Error> {
     let (issuers, mut txn) = load(ctx, mount)?;
-    let key = records::key(ctx, mount.uuid(), &[ISSUERS]);
+    let key = ISSUER_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     let mut issuers = Arc::unwrap_or_clone(issuers);
     let reply = edit(&mut issuers)?;
     stored::put(ctx, &mut txn, &key, ISSUERS, &issuers, 0)?;

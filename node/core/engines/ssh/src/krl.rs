@@ -13,7 +13,7 @@ use conclave_schema::Response;
 use serde::{Deserialize, Serialize};
 
 use crate::key::string;
-use crate::{issuer, records};
+use crate::{KRL_RECORDS, REVOCATION_RECORDS, issuer, records};
 
 pub const REVOKED: &str = "revoked";
 pub const KRL: &str = "krl";
@@ -42,7 +42,7 @@ pub struct Trust {
 
 /// Must be in each transaction that adds an entry. It requires nothing, so revocations do not conflict.
 pub fn note_change(ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str) -> Result<(), Error> {
-    let key = records::key(ctx, mount_uuid, &[KRL]);
+    let key = KRL_RECORDS.key(ctx.barrier, mount_uuid, &[]);
     let now_ms = ctx.now_ms;
     stored::put(ctx, txn, &key, KRL, &now_ms, 0)?;
     records::announce(ctx, txn, mount_uuid, "ssh/revoke", "revoke")
@@ -51,7 +51,7 @@ pub fn note_change(ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str) -> Re
 /// Its version is the time of its last change.
 fn encode(ctx: &Context<'_>, mount_uuid: &str, changed_ms: u64) -> Result<Vec<u8>, Error> {
     let mut serials = BTreeMap::<Vec<u8>, BTreeSet<u64>>::new();
-    scan(ctx.view, &records::key(ctx, mount_uuid, &[REVOKED]), None, |key, record| {
+    scan(ctx.view, &REVOCATION_RECORDS.key(ctx.barrier, mount_uuid, &[]), None, |key, record| {
         if !stored::has_expired(record.expires_at_ms, ctx.now_ms) {
             let entry: Entry = serde_json::from_slice(&ctx.barrier.open(key, &record.sealed)?.payload)
                 .map_err(|_| stored::unknown())?;
@@ -71,7 +71,7 @@ fn encode(ctx: &Context<'_>, mount_uuid: &str, changed_ms: u64) -> Result<Vec<u8
 
 /// Anybody may ask for it, so it is put together once for each change.
 fn current(ctx: &Context<'_>, mount_uuid: &str) -> Result<Vec<u8>, Error> {
-    let key = records::key(ctx, mount_uuid, &[KRL]);
+    let key = KRL_RECORDS.key(ctx.barrier, mount_uuid, &[]);
     let cached = ctx.view.opened(&key, &mut || {
         // By a cursor, as the entries are: on a view that is not consistent, they must not be older than this revision.
         let Some((_, record)) = ctx.view.cursor_below(&key).seek(&key)?.filter(|(found, _)| *found == key)

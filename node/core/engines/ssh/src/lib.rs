@@ -27,14 +27,55 @@ mod role;
 mod tests;
 
 use conclave_kernel::backend::importable::Importable;
-use conclave_kernel::backend::{Endpoint, Engine, Leases, RecordType};
+use conclave_kernel::backend::{Class, Endpoint, Engine, Leases, RecordType};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::external_change::ExternalChange;
 use conclave_kernel::lease::secret::SecretLease;
+use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, MountTable, View};
 use conclave_proto::log::Txn;
 
 pub struct Ssh;
+
+const RECORD_TYPES: &[RecordType] = &[
+    ISSUER_RECORDS,
+    ROLE_RECORDS,
+    ZERO_ADDRESS_RECORDS,
+    CERTIFICATE_RECORDS,
+    HOLDER_RECORDS,
+    REVOCATION_RECORDS,
+    LEAVER_RECORDS,
+    KRL_RECORDS,
+];
+
+const ISSUER_RECORDS: RecordType = RecordType::engine(
+    &[issuer::ISSUERS],
+    record_types::AUTHORITIES,
+    Class::KeyMaterial(&record_types::ISSUER, record_types::merge_issuers),
+);
+const ROLE_RECORDS: RecordType =
+    RecordType::engine(&["roles"], "SSH roles", Class::Configuration(&record_types::ROLE, Merge::Backup))
+        .with_references(record_types::role_references);
+const ZERO_ADDRESS_RECORDS: RecordType = RecordType::engine(
+    &[otp::ZERO_ADDRESS],
+    "SSH roles for any address",
+    Class::Configuration(&record_types::UNBOUND_ROLES, Merge::Backup),
+);
+/// Without its record a certificate would still be valid, and offboarding would miss it.
+const CERTIFICATE_RECORDS: RecordType =
+    RecordType::engine(&["certs"], "SSH certificates", Class::Credential(None, Merge::Union));
+const HOLDER_RECORDS: RecordType =
+    RecordType::engine(&["holders"], "holders of SSH certificates", Class::Derived(Merge::Union));
+const REVOCATION_RECORDS: RecordType =
+    RecordType::engine(&[krl::REVOKED], "revocations of SSH certificates", Class::Revocation(Merge::Union));
+const LEAVER_RECORDS: RecordType = RecordType::engine(
+    &[revocation::LEAVERS],
+    "pending SSH revocations",
+    Class::Derived(Merge::With(record_types::merge_job)),
+);
+const KRL_RECORDS: RecordType =
+    RecordType::engine(&[krl::KRL], "KRLs", Class::Derived(Merge::With(record_types::merge_krl)))
+        .even_if_exact();
 
 impl Engine for Ssh {
     fn name(&self) -> &'static str {
@@ -58,7 +99,7 @@ impl Engine for Ssh {
     }
 
     fn record_types(&self) -> &'static [RecordType] {
-        record_types::ROWS
+        RECORD_TYPES
     }
 
     fn credential_types(&self) -> &'static [CredentialType] {

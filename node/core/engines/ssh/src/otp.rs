@@ -14,7 +14,8 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use crate::records::{self, ENGINE, items};
+use crate::ZERO_ADDRESS_RECORDS;
+use crate::records::{ENGINE, items};
 use crate::role::{self, OtpRole, Role};
 
 const OTP: &str = "otp";
@@ -74,7 +75,7 @@ fn record_key(ctx: &Context<'_>, mount: &Mount, password: &str) -> Vec<u8> {
 
 /// The roles that are for any address, which `txn` then requires.
 fn unbound_roles(ctx: &Context<'_>, txn: &mut Txn, mount: &Mount) -> Result<Vec<String>, Error> {
-    let key = records::key(ctx, mount.uuid(), &[ZERO_ADDRESS]);
+    let key = ZERO_ADDRESS_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     let (revision, names) = stored::load(ctx.view, ctx.barrier, &key, 0)?
         .map(|found| (found.revision, found.value))
         .unwrap_or_default();
@@ -88,7 +89,7 @@ fn put_unbound_roles(
     mount: &Mount,
     names: &[String],
 ) -> Result<Plan, Error> {
-    let key = records::key(ctx, mount.uuid(), &[ZERO_ADDRESS]);
+    let key = ZERO_ADDRESS_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     stored::put(ctx, &mut txn, &key, ZERO_ADDRESS, &names, 0)?;
     Ok(Plan { txn, reply: Reply::no_content() })
 }

@@ -1,44 +1,23 @@
-//! The engine's rows in the table of record types: the objects in its records, what they refer to, and how a restore merges them.
+//! The objects in the engine's records, what they refer to, and how a restore merges them.
 
-use conclave_kernel::backend::{Class, RecordType};
 use conclave_kernel::object::{self, Earlier, Object, ObjectType, PutBack, Source, fingerprint};
 use conclave_kernel::reference::Reference;
-use conclave_kernel::restore::{Difference, Merge, Outcome};
+use conclave_kernel::restore::{Difference, Outcome};
 use conclave_kernel::{Context, Error, Mount, MountTable};
 use conclave_proto::log::Txn;
 use conclave_schema::Encode;
 use serde_json::json;
 
-use crate::issuer::{self, DEFAULT, ISSUERS, Issuer, Issuers};
-use crate::krl::{KRL, REVOKED};
-use crate::otp::ZERO_ADDRESS;
+use crate::issuer::{self, DEFAULT, Issuer, Issuers};
 use crate::records;
-use crate::revocation::{CERTIFICATES, HOLDERS, LEAVERS};
-use crate::role::{self, ROLES, Role};
+use crate::role::{self, Role};
 
-const AUTHORITIES: &str = "SSH issuers";
+pub const AUTHORITIES: &str = "SSH issuers";
 
-pub const ROWS: &[RecordType] = &[
-    RecordType::engine(&[ISSUERS], AUTHORITIES, Class::KeyMaterial(&ISSUER, merge_issuers)),
-    RecordType::engine(&[ROLES], "SSH roles", Class::Configuration(&ROLE, Merge::Backup))
-        .with_references(role_references),
-    RecordType::engine(
-        &[ZERO_ADDRESS],
-        "SSH roles for any address",
-        Class::Configuration(&UNBOUND_ROLES, Merge::Backup),
-    ),
-    // Without its record a certificate would still be valid, and offboarding would miss it.
-    RecordType::engine(&[CERTIFICATES], "SSH certificates", Class::Credential(None, Merge::Union)),
-    RecordType::engine(&[HOLDERS], "holders of SSH certificates", Class::Derived(Merge::Union)),
-    RecordType::engine(&[REVOKED], "revocations of SSH certificates", Class::Revocation(Merge::Union)),
-    RecordType::engine(&[LEAVERS], "pending SSH revocations", Class::Derived(Merge::With(merge_job))),
-    RecordType::engine(&[KRL], "KRLs", Class::Derived(Merge::With(merge_krl))).even_if_exact(),
-];
-
-const ISSUER: ObjectType =
+pub const ISSUER: ObjectType =
     ObjectType { patterns: &["issuer/{issuer_ref}"], read: read_issuers, put_back: put_back_issuer };
 
-const ROLE: ObjectType = ObjectType {
+pub const ROLE: ObjectType = ObjectType {
     patterns: &["roles/{role}"],
     read: |_, source| {
         let role: Role = source.parse()?;
@@ -47,7 +26,7 @@ const ROLE: ObjectType = ObjectType {
     put_back: object::put_unchanged,
 };
 
-const UNBOUND_ROLES: ObjectType = ObjectType {
+pub const UNBOUND_ROLES: ObjectType = ObjectType {
     patterns: &["config/zeroaddress"],
     read: |_, source| {
         let names: Vec<String> = source.parse()?;
@@ -105,7 +84,7 @@ fn put_back_issuer(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBa
     Ok(back)
 }
 
-fn role_references(
+pub fn role_references(
     ctx: &Context<'_>,
     table: &MountTable,
     source: &Source<'_>,
@@ -118,7 +97,11 @@ fn role_references(
 }
 
 /// Deleting is the only way to withdraw an issuer, and hosts trust all that the mount has. So a deleted one stays so.
-fn merge_issuers(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
+pub fn merge_issuers(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    difference: &mut Difference<'_>,
+) -> Result<(), Error> {
     let Some(present) = difference.load_present::<Issuers>(ctx)?.map(|found| found.value) else {
         return Ok(());
     };
@@ -151,7 +134,7 @@ fn merge_issuers(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Differen
 }
 
 /// A job that was finished must not run again, since it would revoke later certificates.
-fn merge_job(_: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
+pub fn merge_job(_: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
     if difference.present.is_some() || difference.has_ended() {
         difference.take_present(txn);
     }
@@ -159,7 +142,7 @@ fn merge_job(_: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>
 }
 
 /// Its version never goes back.
-fn merge_krl(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
+pub fn merge_krl(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
     let now_ms = ctx.now_ms;
     difference.put(ctx, txn, &now_ms)
 }

@@ -1,15 +1,10 @@
-//! Where a mount's records are, and what all handlers share.
+//! What all handlers share.
 
-use conclave_kernel::crypto::Kind;
 use conclave_kernel::event::Announcement;
 use conclave_kernel::{Context, Error};
 use conclave_proto::log::Txn;
 
 pub const ENGINE: &str = "ssh";
-
-pub fn key(ctx: &Context<'_>, mount_uuid: &str, segments: &[&str]) -> Vec<u8> {
-    ctx.barrier.key(Kind::EngineRecord, std::iter::once(mount_uuid).chain(segments.iter().copied()))
-}
 
 /// The items of a list with commas.
 pub fn items(list: &str) -> impl Iterator<Item = &str> {

@@ -14,12 +14,9 @@ use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
 use ssh_key::{Certificate, PublicKey};
 
-use crate::issuer;
 use crate::krl::{self, Entry, REVOKED};
-use crate::records;
+use crate::{CERTIFICATE_RECORDS, HOLDER_RECORDS, LEAVER_RECORDS, REVOCATION_RECORDS, issuer};
 
-pub const CERTIFICATES: &str = "certs";
-pub const HOLDERS: &str = "holders";
 pub const LEAVERS: &str = "leavers";
 /// Records are kept for so long after a certificate's end, for hosts whose clocks are behind.
 const BUFFER_S: u64 = 86_400;
@@ -111,8 +108,8 @@ impl Issued {
         let name = self.name();
         let expires_at_ms = self.expiry_ms(ctx);
         let keys = [
-            records::key(ctx, mount_uuid, &[CERTIFICATES, &name]),
-            records::key(ctx, mount_uuid, &[HOLDERS, &self.entity_id, &name]),
+            CERTIFICATE_RECORDS.key(ctx.barrier, mount_uuid, &[&name]),
+            HOLDER_RECORDS.key(ctx.barrier, mount_uuid, &[&self.entity_id, &name]),
         ];
         stored::put(ctx, txn, &keys[0], &name, self, expires_at_ms)?;
         if self.entity_id.is_empty() {
@@ -128,7 +125,7 @@ impl Issued {
         for serial in
             [u64::from_str_radix(digits.trim_start_matches("0x"), 16), digits.parse()].into_iter().flatten()
         {
-            let key = records::key(ctx, mount_uuid, &[CERTIFICATES, &format!("{serial:x}")]);
+            let key = CERTIFICATE_RECORDS.key(ctx.barrier, mount_uuid, &[&format!("{serial:x}")]);
             if let Some(found) = stored::load(ctx.view, ctx.barrier, &key, ctx.now_ms)? {
                 return Ok(Some(found.value));
             }
@@ -138,10 +135,10 @@ impl Issued {
 
     /// Other authorities count their serial numbers, so two may have the same.
     fn revocation_key(&self, ctx: &Context<'_>, mount_uuid: &str) -> Vec<u8> {
-        records::key(
-            ctx,
+        REVOCATION_RECORDS.key(
+            ctx.barrier,
             mount_uuid,
-            &[REVOKED, &format!("{}-{}", self.name(), hex::encode(&self.authority))],
+            &[&format!("{}-{}", self.name(), hex::encode(&self.authority))],
         )
     }
 
@@ -172,7 +169,7 @@ pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
     let names = stored::names_below(
         ctx.view,
         ctx.barrier,
-        &records::key(ctx, mount.uuid(), &[CERTIFICATES]),
+        &CERTIFICATE_RECORDS.key(ctx.barrier, mount.uuid(), &[]),
         ctx.now_ms,
     )?;
     Ok(Reply::of(&Keys { keys: paging::page(names, request.query)? }).into())
@@ -214,7 +211,7 @@ fn presented(ctx: &Context<'_>, mount: &Mount, text: &str) -> Result<Issued, Err
 /// All IDs under which a person may have certificates. An entity that was deleted is known by these alone.
 fn holders(ctx: &Context<'_>, mount_uuid: &str, entity: &str) -> Result<Vec<String>, Error> {
     let mut ids = ids_of_entity(ctx, entity)?;
-    let folder = records::key(ctx, mount_uuid, &[HOLDERS, entity]);
+    let folder = HOLDER_RECORDS.key(ctx.barrier, mount_uuid, &[entity]);
     if ids.iter().all(|id| id != entity) && any_below(ctx.view, &folder)? {
         ids.push(entity.to_owned());
     }
@@ -256,7 +253,7 @@ fn revoke_all_of(
     mount_uuid: &str,
     entity_id: &str,
 ) -> Result<(), Error> {
-    let key = records::key(ctx, mount_uuid, &[LEAVERS, entity_id]);
+    let key = LEAVER_RECORDS.key(ctx.barrier, mount_uuid, &[entity_id]);
     stored::put(ctx, txn, &key, LEAVERS, &entity_id, 0)
 }
 
@@ -264,7 +261,7 @@ pub fn next_batch(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, E
     let mut txn = mount.guarded_txn(ctx);
     let uuid = mount.uuid();
     let Some(job_key) =
-        scan(ctx.view, &records::key(ctx, uuid, &[LEAVERS]), None, |_, _| Ok(ControlFlow::Break(())))?
+        scan(ctx.view, &LEAVER_RECORDS.key(ctx.barrier, uuid, &[]), None, |_, _| Ok(ControlFlow::Break(())))?
     else {
         return Ok(None);
     };
@@ -272,7 +269,7 @@ pub fn next_batch(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, E
     txn.require(job_key.clone(), job.revision);
     let view = ctx.view;
     let mut count = 0;
-    let stopped = scan(view, &records::key(ctx, uuid, &[HOLDERS, &job.value]), None, |key, record| {
+    let stopped = scan(view, &HOLDER_RECORDS.key(ctx.barrier, uuid, &[&job.value]), None, |key, record| {
         if count == BATCH {
             return Ok(ControlFlow::Break(()));
         }
@@ -312,7 +309,7 @@ fn credential(ctx: &Context<'_>, mount: &Mount, issued: Issued) -> Result<Creden
 }
 
 fn each(ctx: &Context<'_>, mount: &Mount, selection: &Selection, visit: Visit<'_>) -> Result<(), Error> {
-    scan(ctx.view, &records::key(ctx, mount.uuid(), &[CERTIFICATES]), None, |key, record| {
+    scan(ctx.view, &CERTIFICATE_RECORDS.key(ctx.barrier, mount.uuid(), &[]), None, |key, record| {
         let issued: Issued = serde_json::from_slice(&ctx.barrier.open(key, &record.sealed)?.payload)
             .map_err(|_| stored::unknown())?;
         let is_valid = issued.valid_before_s > ctx.confirmed_ms() / 1_000

@@ -10,10 +10,9 @@ use conclave_schema::{Either, Invalid, Object, Request, Response, Value, lenient
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use crate::ROLE_RECORDS;
 use crate::issuer::DEFAULT;
-use crate::records::{self, items};
-
-pub const ROLES: &str = "roles";
+use crate::records::items;
 
 /// The fields have the names and types that the API has: lists are texts with commas, and durations seconds.
 #[derive(Serialize, Deserialize)]
@@ -174,7 +173,7 @@ pub fn find(
     mount: &Mount,
     name: &str,
 ) -> Result<Option<stored::Stored<Arc<Role>>>, Error> {
-    stored::load_shared(ctx.view, ctx.barrier, &records::key(ctx, mount.uuid(), &[ROLES, name]))
+    stored::load_shared(ctx.view, ctx.barrier, &ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[name]))
 }
 
 /// The role in the request's path, which `txn` then requires.
@@ -185,12 +184,12 @@ pub fn of_request(
     request: &Request<'_>,
 ) -> Result<Arc<Role>, Error> {
     let found = find(ctx, mount, request.param("role"))?.ok_or_else(|| Error::invalid("unknown role"))?;
-    txn.require(records::key(ctx, mount.uuid(), &[ROLES, request.param("role")]), found.revision);
+    txn.require(ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[request.param("role")]), found.revision);
     Ok(found.value)
 }
 
 pub fn names(ctx: &Context<'_>, mount: &Mount) -> Result<Vec<String>, Error> {
-    stored::names_below(ctx.view, ctx.barrier, &records::key(ctx, mount.uuid(), &[ROLES]), 0)
+    stored::names_below(ctx.view, ctx.barrier, &ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[]), 0)
 }
 
 pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
@@ -254,11 +253,11 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         "otp" => Role::Otp(otp_role(request)?),
         _ => return Err(Error::invalid("missing key type: key_type must be ca or otp")),
     };
-    let key = records::key(ctx, mount.uuid(), &[ROLES, name]);
+    let key = ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[name]);
     stored::put(ctx, &mut txn, &key, name, &role, 0)?;
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
 pub fn delete(ctx: &mut Context<'_>, txn: &mut Txn, mount: &Mount, name: &str) {
-    txn.delete(records::key(ctx, mount.uuid(), &[ROLES, name]));
+    txn.delete(ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[name]));
 }

@@ -14,9 +14,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
+use crate::KEY_RECORDS;
+
 /// Version of the record's form: every field that came later has a default.
 const FORMAT: u32 = 1;
-pub const KEYS: &str = "keys";
 const KEY_BYTES_DEFAULT: i64 = 20;
 const KEY_BYTES_MAX: i64 = 256;
 /// Length of a side.
@@ -135,7 +136,7 @@ pub fn codes_record_key(ctx: &Context<'_>, mount: &Mount, name: &str) -> Vec<u8>
 }
 
 pub fn record_key(ctx: &Context<'_>, mount: &Mount, name: &str) -> Vec<u8> {
-    ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), KEYS, name])
+    KEY_RECORDS.key(ctx.barrier, mount.uuid(), &[name])
 }
 
 pub fn load(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<Stored<Key>>, Error> {
@@ -147,7 +148,7 @@ pub fn load(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<Store
 }
 
 pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Error> {
-    let below = ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), KEYS]);
+    let below = KEY_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     let names = stored::names_below(ctx.view, ctx.barrier, &below, 0)?;
     Ok(Reply::of(&Keys { keys: paging::page(names, query)? }).into())
 }

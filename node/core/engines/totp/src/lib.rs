@@ -15,7 +15,7 @@ use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::endpoint::on;
 use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::backend::schema::PAGE;
-use conclave_kernel::backend::{Endpoint, Engine, RecordType};
+use conclave_kernel::backend::{Class, Endpoint, Engine, RecordType};
 use conclave_kernel::credential::CredentialType;
 
 pub struct Totp;
@@ -52,6 +52,11 @@ const ENDPOINTS: &[Endpoint] = &[
     .unchecked_fields(&[code::CodeRequest::FIELDS]),
 ];
 
+const RECORD_TYPES: &[RecordType] = &[KEY_RECORDS];
+
+const KEY_RECORDS: RecordType =
+    RecordType::engine(&["keys"], records::NAME, Class::KeyMaterial(&records::KEY, records::merge));
+
 impl Engine for Totp {
     fn name(&self) -> &'static str {
         "totp"
@@ -70,7 +75,7 @@ impl Engine for Totp {
     }
 
     fn record_types(&self) -> &'static [RecordType] {
-        records::RECORD_TYPES
+        RECORD_TYPES
     }
 
     fn credential_types(&self) -> &'static [CredentialType] {

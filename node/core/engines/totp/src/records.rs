@@ -1,7 +1,6 @@
 //! What the engine stores and hands out, and how its keys outlast restores.
 
 use conclave_kernel::Operation::Write;
-use conclave_kernel::backend::{Class, RecordType};
 use conclave_kernel::credential::{CredentialType, Tracking};
 use conclave_kernel::object::{self, Object, ObjectType};
 use conclave_kernel::restore::{Difference, Outcome};
@@ -11,10 +10,7 @@ use conclave_schema::Encode;
 
 use crate::key::{self, Key};
 
-const NAME: &str = "TOTP keys";
-
-pub const RECORD_TYPES: &[RecordType] =
-    &[RecordType::engine(&[key::KEYS], NAME, Class::KeyMaterial(&KEY, merge))];
+pub const NAME: &str = "TOTP keys";
 
 pub const CREDENTIAL_TYPES: &[CredentialType] = &[CredentialType {
     name: "totp-seed",
@@ -22,7 +18,7 @@ pub const CREDENTIAL_TYPES: &[CredentialType] = &[CredentialType {
     tracking: Tracking::Untracked { advice: "its creator may have kept the seed: enrol a new one" },
 }];
 
-const KEY: ObjectType = ObjectType {
+pub const KEY: ObjectType = ObjectType {
     patterns: &["keys/{name}"],
     read: |_, source| {
         let key: Key = source.parse()?;
@@ -32,7 +28,7 @@ const KEY: ObjectType = ObjectType {
     put_back: object::put_unchanged,
 };
 
-fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
+pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
     let (mount, path) = (difference.mount.ok_or_else(stored::unknown)?, difference.path(ctx)?);
     let name = path.rsplit('/').next().unwrap_or_default();
     if difference.has_ended() {

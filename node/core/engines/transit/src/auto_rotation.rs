@@ -2,20 +2,19 @@
 
 use std::ops::ControlFlow;
 
-use conclave_kernel::crypto::Kind;
 use conclave_kernel::scan::scan;
 use conclave_kernel::{Context, Error, Mount, hold, stored};
 use conclave_proto::log::Txn;
 
-use crate::key;
-use crate::schedule::{self, DUE, Due, NEXT, Next};
+use crate::schedule::{self, Due, NEXT, Next};
+use crate::{DUE_RECORDS, NEXT_RECORDS, key};
 
 /// How long a key with too many versions waits for the next attempt.
 const LATER_MS: u64 = 24 * 60 * 60 * 1_000;
 
 /// Rotates a key that is due, or finds out when the next one is; `None`: not yet.
 pub fn next_batch(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, Error> {
-    let next_key = ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), NEXT]);
+    let next_key = NEXT_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     let next = stored::load::<Next>(ctx.view, ctx.barrier, &next_key, 0)?;
     let Some(next) = next.filter(|next| next.value.at_ms <= ctx.now_ms) else { return Ok(None) };
     // The other server rotates them too, and a version's number must not come to mean two keys.
@@ -23,7 +22,7 @@ pub fn next_batch(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, E
         return Ok(None);
     }
     let mut earliest: Option<Due> = None;
-    let below = ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), DUE]);
+    let below = DUE_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     scan(ctx.view, &below, None, |key, record| {
         let payload = ctx.barrier.open(key, &record.sealed)?.payload;
         let due: Due = serde_json::from_slice(&payload).map_err(|_| stored::unknown())?;
@@ -41,7 +40,7 @@ pub fn next_batch(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, E
         }
         Some(due) => {
             let Some(found) = key::load(ctx, mount, &due.name)? else {
-                txn.delete(ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), DUE, &due.name]));
+                txn.delete(DUE_RECORDS.key(ctx.barrier, mount.uuid(), &[&due.name]));
                 return Ok(Some(txn));
             };
             let mut rotated = found.key.clone();

@@ -1,10 +1,11 @@
 //! `config/keys` and `cache-config`: settings for all keys of a mount.
 
-use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, stored};
 use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+
+use crate::{CACHE_RECORDS, CONFIG_RECORDS};
 
 pub const CONFIG: &str = "config";
 pub const CACHE: &str = "cache";
@@ -20,7 +21,7 @@ pub struct Config {
 }
 
 pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<Config, Error> {
-    let at = ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), CONFIG]);
+    let at = CONFIG_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     Ok(stored::load(ctx.view, ctx.barrier, &at, 0)?.map(|found| found.value).unwrap_or_default())
 }
 
@@ -31,7 +32,7 @@ pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
     let config = load(ctx, mount)?.updated(body)?;
     let mut txn = mount.guarded_txn(ctx);
-    let at = ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), CONFIG]);
+    let at = CONFIG_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     stored::put(ctx, &mut txn, &at, CONFIG, &config, 0)?;
     Ok(Plan { txn, reply: Reply::of(&config) })
 }
@@ -44,7 +45,7 @@ pub struct Cache {
 }
 
 pub fn read_cache(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
-    let at = ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), CACHE]);
+    let at = CACHE_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     let cache = stored::load::<Cache>(ctx.view, ctx.barrier, &at, 0)?;
     Ok(Reply::of(&cache.map(|found| found.value).unwrap_or_default()).into())
 }
@@ -57,7 +58,7 @@ pub fn write_cache(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Valu
         )));
     }
     let mut txn = mount.guarded_txn(ctx);
-    let at = ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), CACHE]);
+    let at = CACHE_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     stored::put(ctx, &mut txn, &at, CACHE, &cache, 0)?;
     let mut reply = Reply::of(&cache);
     if cache.size != 0 {

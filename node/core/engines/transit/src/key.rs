@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use conclave_faults::{Bug, planted};
-use conclave_kernel::crypto::Kind;
 use conclave_kernel::object::fingerprint;
 use conclave_kernel::{Barrier, Context, Error, Mount, fields, promotion, stored};
 use conclave_keys::key_type::{Family, KeyType};
@@ -15,7 +14,7 @@ use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use crate::schedule;
+use crate::{KEY_RECORDS, WRAPPING_KEY_RECORDS, schedule};
 
 /// Version of the record's form: every field that came later has a default.
 const FORMAT: u32 = 1;
@@ -23,9 +22,6 @@ const FORMAT: u32 = 1;
 const NAME_BYTES_MAX: usize = 256;
 /// Version numbers that a promoted site leaves to the old one.
 const SKIPPED_VERSIONS: u32 = 100;
-pub const KEYS: &str = "keys";
-/// For the mount's own keys, whose names begin with a slash.
-pub const OWN: &str = "own";
 
 /// The stored form of a key.
 #[derive(Clone, Serialize, Deserialize)]
@@ -291,12 +287,12 @@ pub fn check_name(name: &str) -> Result<(), Error> {
 }
 
 pub fn prefix(barrier: &Barrier, mount: &Mount) -> Vec<u8> {
-    barrier.key(Kind::EngineRecord, [mount.uuid(), KEYS])
+    KEY_RECORDS.key(barrier, mount.uuid(), &[])
 }
 
 pub fn record_key(barrier: &Barrier, mount: &Mount, name: &str) -> Vec<u8> {
-    let place = if name.starts_with('/') { OWN } else { KEYS };
-    barrier.key(Kind::EngineRecord, [mount.uuid(), place, name])
+    let row = if name.starts_with('/') { &WRAPPING_KEY_RECORDS } else { &KEY_RECORDS };
+    row.key(barrier, mount.uuid(), &[name])
 }
 
 /// The key of this name, if there is one.

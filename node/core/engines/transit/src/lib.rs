@@ -31,12 +31,33 @@ mod tests;
 mod text;
 
 use conclave_kernel::backend::importable::Importable;
-use conclave_kernel::backend::{Endpoint, Engine, RecordType};
+use conclave_kernel::backend::{Class, Endpoint, Engine, RecordType};
 use conclave_kernel::credential::CredentialType;
+use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, MountTable};
 use conclave_proto::log::Txn;
 
 pub struct Transit;
+
+const RECORD_TYPES: &[RecordType] =
+    &[KEY_RECORDS, WRAPPING_KEY_RECORDS, CONFIG_RECORDS, CACHE_RECORDS, DUE_RECORDS, NEXT_RECORDS];
+
+const KEY_RECORDS: RecordType =
+    RecordType::engine(&["keys"], "transit keys", Class::KeyMaterial(&records::KEY, records::merge));
+/// For the mount's own keys, whose names begin with a slash.
+const WRAPPING_KEY_RECORDS: RecordType =
+    RecordType::engine(&["own"], "wrapping keys for imports", Class::Derived(Merge::Union));
+const CONFIG_RECORDS: RecordType = RecordType::engine(
+    &[config::CONFIG],
+    "transit settings",
+    Class::Configuration(&records::CONFIG, Merge::Backup),
+);
+const CACHE_RECORDS: RecordType =
+    RecordType::engine(&[config::CACHE], "transit cache sizes", Class::Data(Merge::Backup));
+const DUE_RECORDS: RecordType =
+    RecordType::engine(&["due"], "rotation times of transit keys", Class::Derived(Merge::Backup));
+const NEXT_RECORDS: RecordType =
+    RecordType::engine(&[schedule::NEXT], "next rotations of transit keys", Class::Derived(Merge::Backup));
 
 impl Engine for Transit {
     fn name(&self) -> &'static str {
@@ -56,7 +77,7 @@ impl Engine for Transit {
     }
 
     fn record_types(&self) -> &'static [RecordType] {
-        records::RECORD_TYPES
+        RECORD_TYPES
     }
 
     fn credential_types(&self) -> &'static [CredentialType] {

@@ -2,28 +2,17 @@
 
 use conclave_faults::{Bug, planted};
 use conclave_kernel::Operation::Read;
-use conclave_kernel::backend::{Class, RecordType};
 use conclave_kernel::credential::{CredentialType, Tracking};
 use conclave_kernel::object::{self, Earlier, Object, ObjectType, PutBack, Source, fingerprint};
-use conclave_kernel::restore::{Difference, Merge, Outcome};
+use conclave_kernel::restore::{Difference, Outcome};
 use conclave_kernel::{Context, Error, Mount, stored};
 use conclave_proto::log::Txn;
 use serde_json::json;
 
-use crate::config::{self, Config};
+use crate::config::Config;
 use crate::key::{self, Key};
-use crate::schedule;
 
 const VERSIONS: &str = "transit key versions";
-
-pub const RECORD_TYPES: &[RecordType] = &[
-    RecordType::engine(&[key::KEYS], "transit keys", Class::KeyMaterial(&KEY, merge)),
-    RecordType::engine(&[key::OWN], "wrapping keys for imports", Class::Derived(Merge::Union)),
-    RecordType::engine(&[config::CONFIG], "transit settings", Class::Configuration(&CONFIG, Merge::Backup)),
-    RecordType::engine(&[config::CACHE], "transit cache sizes", Class::Data(Merge::Backup)),
-    RecordType::engine(&[schedule::DUE], "rotation times of transit keys", Class::Derived(Merge::Backup)),
-    RecordType::engine(&[schedule::NEXT], "next rotations of transit keys", Class::Derived(Merge::Backup)),
-];
 
 pub const CREDENTIAL_TYPES: &[CredentialType] = &[CredentialType {
     name: "exported-transit-key",
@@ -44,8 +33,8 @@ pub const CREDENTIAL_TYPES: &[CredentialType] = &[CredentialType {
     },
 }];
 
-const KEY: ObjectType = ObjectType { patterns: &["keys/{name}"], read, put_back };
-const CONFIG: ObjectType = ObjectType {
+pub const KEY: ObjectType = ObjectType { patterns: &["keys/{name}"], read, put_back };
+pub const CONFIG: ObjectType = ObjectType {
     patterns: &["config/keys"],
     read: |_, source| {
         let config: Config = source.parse()?;
@@ -95,7 +84,7 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
     Ok(PutBack { warnings, ..txn.into() })
 }
 
-fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
+pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
     let mount = difference.mount.ok_or_else(stored::unknown)?;
     let restored = difference.load_restored::<Key>(ctx)?.map(|found| found.value);
     if let Some(key) = restored.as_ref().filter(|_| difference.has_ended()) {

@@ -1,11 +1,11 @@
 //! Automatic rotation of keys: when each key is due, and the earliest of these times.
 
-use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Context, Error, Mount, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
-pub const DUE: &str = "due";
+use crate::{DUE_RECORDS, NEXT_RECORDS};
+
 pub const NEXT: &str = "next";
 
 /// When a key is due, in the cluster's time.
@@ -29,7 +29,7 @@ pub fn note(
     name: &str,
     due_ms: Option<u64>,
 ) -> Result<(), Error> {
-    let at = ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), DUE, name]);
+    let at = DUE_RECORDS.key(ctx.barrier, mount.uuid(), &[name]);
     let Some(at_ms) = due_ms else {
         if ctx.view.stamp(&at)?.is_some() {
             txn.delete(at);
@@ -37,7 +37,7 @@ pub fn note(
         return Ok(());
     };
     stored::put(ctx, txn, &at, name, &Due { name: name.to_owned(), at_ms }, 0)?;
-    let at = ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), NEXT]);
+    let at = NEXT_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     let next = stored::load::<Next>(ctx.view, ctx.barrier, &at, 0)?;
     // Written even if it stays the same: a concurrent search for the next key would miss this one.
     txn.require(at.clone(), next.as_ref().map_or(0, |next| next.revision));

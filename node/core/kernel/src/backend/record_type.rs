@@ -73,6 +73,7 @@ pub enum Class {
     /// It goes to the trash, and no restore may lose it.
     KeyMaterial(&'static ObjectType, MergeFn),
     /// It grants access, and no restore may revive it. It is an object too if it has settings, as a user has.
+    /// [`Merge::Union`] is only for what ends by a revocation record, as a certificate does.
     Credential(Option<&'static ObjectType>, Merge),
     /// It says that something has ended.
     Revocation(Merge),
@@ -82,7 +83,18 @@ pub enum Class {
 
 impl RecordType {
     /// All records of a kind.
+    ///
+    /// # Panics
+    /// If the merge would break the promise of the class. Rows are constants, so such a row does not compile.
     pub const fn new(kind: Kind, name: &'static str, class: Class) -> Self {
+        assert!(
+            !matches!(class, Class::Credential(_, Merge::Backup)),
+            "a restore would revive these credentials: use Merge::Intersection or Merge::With"
+        );
+        assert!(
+            !matches!(class, Class::Revocation(Merge::Backup | Merge::Intersection)),
+            "a restore would lose these revocations: use Merge::Union or Merge::With"
+        );
         Self {
             kind,
             area: &[],
@@ -139,9 +151,23 @@ impl RecordType {
         }
     }
 
+    /// The key of one of its records in a mount, or with fewer segments the prefix of several. The segments follow the area.
+    pub fn key(&self, barrier: &Barrier, mount_uuid: &str, segments: &[&str]) -> Vec<u8> {
+        barrier.key(self.kind, [&mount_uuid].into_iter().chain(self.area).chain(segments).copied())
+    }
+
     /// What the keys of its records begin with.
     pub fn prefix(&self, barrier: &Barrier, mount: Option<&Mount>) -> Vec<u8> {
         barrier.key(self.kind, mount.map(Mount::uuid).into_iter().chain(self.area.iter().copied()))
+    }
+
+    /// The key of another engine's record, whose row the caller cannot name. It is not for writing. `path` begins with the area.
+    pub fn foreign_key<'s>(
+        barrier: &Barrier,
+        mount_uuid: &'s str,
+        path: impl IntoIterator<Item = &'s str>,
+    ) -> Vec<u8> {
+        barrier.key(Kind::EngineRecord, std::iter::once(mount_uuid).chain(path))
     }
 }
 

@@ -9,14 +9,16 @@ use conclave_schema::lenient;
 use serde_json::{Map, Value};
 
 use super::request::Plugin;
-use super::{AREA, Connection, DETAILS, OTHER_LOGINS, check_key_file, configured, load};
+use super::{Connection, DETAILS, OTHER_LOGINS, check_key_file, configured, load};
+use crate::CONNECTION_RECORDS;
 use crate::dialect::{self, Details};
-use crate::record_key;
 
 pub const ROW: Importable = Importable {
     pattern: "config/{name}",
     writes: &["config/{name}"],
-    state: Some(|ctx, mount, name| record_state(ctx, &record_key(ctx.barrier, mount.uuid(), AREA, name))),
+    state: Some(|ctx, mount, name| {
+        record_state(ctx, &CONNECTION_RECORDS.key(ctx.barrier, mount.uuid(), &[name]))
+    }),
     plan,
 };
 
@@ -46,7 +48,8 @@ fn plan(ctx: &mut Context<'_>, mount: &Mount, name: &str, body: &Map<String, Val
     }
     check_key_file(&connection.details, &*connection.system(0)?)?;
     username::check(ctx, &connection.username_template()?)?;
-    let (key, mut txn) = (record_key(ctx.barrier, mount.uuid(), AREA, name), mount.guarded_txn(ctx));
+    let key = CONNECTION_RECORDS.key(ctx.barrier, mount.uuid(), &[name]);
+    let mut txn = mount.guarded_txn(ctx);
     txn.require(key.clone(), revision.unwrap_or_default());
     stored::put(ctx, &mut txn, &key, name, &connection, 0)?;
     Hold::add_imported(ctx, &mut txn, mount.uuid())?;

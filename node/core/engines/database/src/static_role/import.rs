@@ -12,7 +12,7 @@ use zeroize::Zeroizing;
 use super::api::StaticRoleRequest;
 use super::{StaticRole, checked_connection, configure, load, put, rotation};
 use crate::connection::Account;
-use crate::role;
+use crate::{ROLE_RECORDS, role};
 
 /// Of a password or a private key.
 const SECRET_BYTES_MAX: usize = 8 * 1_024;
@@ -54,7 +54,7 @@ struct ImportedPassword {
 fn plan(ctx: &mut Context<'_>, mount: &Mount, name: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
     named::check_name(name)?;
     let uuid = mount.uuid();
-    let mut txn = role::require_free(ctx, mount, role::AREA, name)?;
+    let mut txn = role::require_free(ctx, mount, &ROLE_RECORDS, name)?;
     let (revision, mut role) =
         load(ctx, uuid, name)?.map(|found| (found.revision, found.value)).unwrap_or_default();
     role.rotation.clear_failure(ctx.barrier, &mut txn, uuid, name);

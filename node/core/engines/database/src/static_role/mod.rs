@@ -26,9 +26,9 @@ use self::api::{LastRotation, Settings, StaticAccount, StaticRoleRequest, Static
 use self::verification::Verification;
 use crate::connection::{self, Account, Connection};
 use crate::credential::Credential;
-use crate::{record_key, role};
+use crate::{ROLE_RECORDS, STATIC_ROLE_RECORDS, role};
 
-pub const AREA: &str = role::STATIC_AREA;
+pub const AREA: &str = "static-roles";
 /// Shortest time between two passwords, in seconds.
 const PERIOD_S_MIN: u64 = 5;
 const MS_PER_S: u64 = 1_000;
@@ -147,7 +147,7 @@ impl StaticRole {
 }
 
 pub fn key(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Vec<u8> {
-    record_key(ctx.barrier, mount_uuid, AREA, name)
+    STATIC_ROLE_RECORDS.key(ctx.barrier, mount_uuid, &[name])
 }
 
 pub fn load(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<Stored<StaticRole>>, Error> {
@@ -155,7 +155,7 @@ pub fn load(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<St
 }
 
 pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Error> {
-    named::list(ctx, mount, AREA, query)
+    named::list(ctx, mount, &STATIC_ROLE_RECORDS, query)
 }
 
 pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
@@ -203,7 +203,7 @@ pub fn write(
         return rotation::finish(ctx, mount, name, changed);
     }
     named::check_name(name)?;
-    let mut txn = role::require_free(ctx, mount, role::AREA, name)?;
+    let mut txn = role::require_free(ctx, mount, &ROLE_RECORDS, name)?;
     let before = load(ctx, mount.uuid(), name)?;
     let revision = before.as_ref().map_or(0, |before| before.revision);
     let mut role = before.map(|before| before.value).unwrap_or_default();

@@ -8,7 +8,7 @@ use conclave_proto::log::Txn;
 use conclave_schema::Encode;
 
 use super::{AREA, StaticRole, checked_connection, load, put, rotation};
-use crate::{connection, record_key, role};
+use crate::{CONNECTION_RECORDS, ROLE_RECORDS, connection, role};
 
 pub const OBJECT: ObjectType = ObjectType { patterns: &["static-roles/{name}"], read: object, put_back };
 
@@ -49,7 +49,7 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
         role = role.with_passwords_of(&present.value);
     }
     checked_connection(ctx, mount, name, &role)?;
-    let mut txn = role::require_free(ctx, mount, role::AREA, name)?;
+    let mut txn = role::require_free(ctx, mount, &ROLE_RECORDS, name)?;
     role.plan_rotation(ctx)?;
     replace(ctx, &mut txn, mount.uuid(), name, present, role)?;
     Ok(txn.into())
@@ -94,7 +94,7 @@ fn keep_connection(
     difference: &Difference<'_>,
     name: &str,
 ) -> Result<(), Error> {
-    let key = record_key(ctx.barrier, difference.mount_uuid(), connection::AREA, name);
+    let key = CONNECTION_RECORDS.key(ctx.barrier, difference.mount_uuid(), &[name]);
     if let (None, Some(present)) = (ctx.view.stamp(&key)?, difference.present_view.get(&key)?) {
         txn.put(key, present.sealed);
     }

@@ -7,7 +7,6 @@
 
 use std::ops::ControlFlow;
 
-use conclave_kernel::crypto::Kind;
 use conclave_kernel::failing::{self, Failure, Work};
 use conclave_kernel::scan::scan;
 use conclave_kernel::{Barrier, Context, Error, Mount, Stored, hold, stored};
@@ -15,9 +14,9 @@ use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
 use crate::credential::Credential;
-use crate::record_key;
 use crate::static_role::api::StaticRoleRequest;
 use crate::static_role::{self, StaticRole, rotation};
+use crate::{STATIC_ROLE_RECORDS, VERIFICATION_RECORDS};
 
 /// Between two logins, in seconds: unless a role says otherwise, and at least.
 const PERIOD_S_DEFAULT: u64 = 300;
@@ -27,7 +26,6 @@ const MS_PER_S: u64 = 1_000;
 const PIECE_ROLES: usize = 32;
 /// For so long after a promotion, a password is withheld until it was tried.
 const DOUBTED_MS_MAX: u64 = 30_000;
-pub const AREA: &str = "verification";
 const PLANNED: &str = "planned";
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -145,7 +143,7 @@ pub fn put(
 /// Plans logins for the next of the roles that an earlier release has stored, and that fall due only when they are rotated.
 /// After a promotion it goes through all roles again, and has them tried at once.
 pub fn plan_for_earlier(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, Error> {
-    let progress_key = record_key(ctx.barrier, mount.uuid(), AREA, PLANNED);
+    let progress_key = VERIFICATION_RECORDS.key(ctx.barrier, mount.uuid(), &[PLANNED]);
     // The key to go on from, if there is any left.
     let progress = stored::load::<Option<String>>(ctx.view, ctx.barrier, &progress_key, 0)?;
     let promoted_at = hold::of_promotion(ctx)?.map(|hold| hold.revision);
@@ -158,7 +156,7 @@ pub fn plan_for_earlier(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<T
         }
     };
     let (mut names, mut count) = (Vec::new(), 0);
-    let below = ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), static_role::AREA]);
+    let below = STATIC_ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     let next = scan(ctx.view, &below, from.as_deref(), |key, record| {
         if count == PIECE_ROLES {
             return Ok(ControlFlow::Break(()));

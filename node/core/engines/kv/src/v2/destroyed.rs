@@ -9,9 +9,9 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
+use conclave_kernel::backend::{Class, RecordType};
 use conclave_kernel::context::new_uuid;
-use conclave_kernel::crypto::Kind;
-use conclave_kernel::restore::{Difference, Outcome};
+use conclave_kernel::restore::{Difference, Merge, Outcome};
 use conclave_kernel::scan::scan;
 use conclave_kernel::time::DAY_MS;
 use conclave_kernel::{Context, Error, Mount, MountTable, format, stored};
@@ -22,7 +22,12 @@ use serde::{Deserialize, Serialize};
 use super::{Meta, Slot, resource_policy};
 use crate::{records, trashed};
 
-pub(crate) const AREA: &str = "destroyed";
+pub(crate) const RECORDS: RecordType = RecordType::engine(
+    &["destroyed"],
+    "tombstones of destroyed versions",
+    Class::Revocation(Merge::With(merge_tombstone)),
+);
+
 /// How long a tombstone is kept: longer than a year of backups.
 const KEPT_MS: u64 = 400 * DAY_MS;
 
@@ -57,7 +62,7 @@ pub(crate) fn note(
     places.extend(former.filter(|(mount, _)| mount.is_versioned()).map(|(mount, path)| (mount.uuid(), path)));
     for (mount_uuid, path) in places {
         path.clone_into(&mut tombstone.path);
-        let key = ctx.barrier.key(Kind::EngineRecord, [mount_uuid, AREA, path, &id]);
+        let key = RECORDS.key(ctx.barrier, mount_uuid, &[path, &id]);
         stored::put(ctx, txn, &key, &id, &tombstone, expires_ms)?;
     }
     Ok(())
@@ -66,7 +71,7 @@ pub(crate) fn note(
 /// Destroys in an imported secret what was destroyed at its path, and returns the numbers. The present metadata cannot tell: it also
 /// has as destroyed what an earlier import could not read.
 pub(super) fn repeat(ctx: &Context<'_>, slot: &Slot<'_>, imported: &mut Meta) -> Result<Vec<u64>, Error> {
-    let prefix = ctx.barrier.key(Kind::EngineRecord, [slot.mount.uuid(), AREA, slot.path.as_str()]);
+    let prefix = RECORDS.key(ctx.barrier, slot.mount.uuid(), &[slot.path.as_str()]);
     let mut numbers = Vec::new();
     stored::each_below(ctx.view, ctx.barrier, &prefix, ctx.now_ms, |_, tombstone: Tombstone| {
         numbers.extend(tombstone.destroy(imported, slot.meta.as_ref()));
@@ -83,7 +88,7 @@ pub(crate) fn has_any(
     path: &SecretPath,
     saved: &Meta,
 ) -> Result<bool, Error> {
-    let prefix = ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), AREA, path.as_str()]);
+    let prefix = RECORDS.key(ctx.barrier, mount.uuid(), &[path.as_str()]);
     let found = scan(ctx.view, &prefix, None, |key, _| {
         let tombstone = stored::load::<Tombstone>(ctx.view, ctx.barrier, key, ctx.now_ms)?;
         let is_meant = tombstone

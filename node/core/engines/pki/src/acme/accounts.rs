@@ -12,11 +12,12 @@ use super::directory::json_reply;
 use super::exchange::{Answer, Exchange};
 use super::jwk::Jwk;
 use super::jws::{Jws, Signer};
-use super::model::{ACCOUNTS, Account, BINDINGS, Binding, KEYS, Status};
+use super::model::{Account, Binding, Status};
 use super::problem::{
     ACCOUNT_DOES_NOT_EXIST, CONFLICT, EXTERNAL_ACCOUNT_REQUIRED, INVALID_CONTACT, MALFORMED, Refusal,
     UNAUTHORIZED, UNSUPPORTED_CONTACT,
 };
+use super::record_types::{ACCOUNTS, BINDINGS, KEYS};
 use crate::x509::name::GeneralName;
 
 const BINDING: &str = "externalAccountBinding";
@@ -80,7 +81,7 @@ fn bind(
             .because("the binding is unknown, used up, for another directory, or signed with another key")
     };
     let Signer::Id(id) = &inner.signer else { return Err(refusal()) };
-    let binding: Binding = exchange.store.get(ctx, &[BINDINGS, id])?.ok_or_else(refusal)?;
+    let binding: Binding = exchange.store.get(ctx, &BINDINGS, &[id])?.ok_or_else(refusal)?;
     let mac_key =
         Zeroizing::new(URL_SAFE_NO_PAD.decode(binding.key.as_bytes()).map_err(|_| stored::unknown())?);
     if !inner.has_mac_by(&mac_key) || binding.directory != exchange.directory.path {
@@ -89,7 +90,7 @@ fn bind(
     if Jwk::parse(&json!(inner.payload))? != *key {
         return Err(MALFORMED.because("the payload of the binding must be the key of the account"));
     }
-    exchange.store.delete(ctx, &[BINDINGS, id]);
+    exchange.store.delete(ctx, &BINDINGS, &[id]);
     Ok(Some((id.clone(), binding)))
 }
 
@@ -98,8 +99,8 @@ pub fn create(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
     let (Signer::Key(key), Some(_)) = (&jws.signer, &jws.payload) else {
         return Err(MALFORMED.because("a request for an account needs jwk and a payload"));
     };
-    if let Some(id) = exchange.store.get::<String>(ctx, &[KEYS, &directory.path, &key.thumbprint])?
-        && let Some(account) = exchange.store.get(ctx, &[ACCOUNTS, &id])?
+    if let Some(id) = exchange.store.get::<String>(ctx, &KEYS, &[&directory.path, &key.thumbprint])?
+        && let Some(account) = exchange.store.get(ctx, &ACCOUNTS, &[&id])?
     {
         exchange.admit(&account)?;
         return Ok(reply(exchange, 200, &account));
@@ -155,12 +156,12 @@ pub fn change_key(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer 
     {
         return Err(MALFORMED.because("account and oldKey must be those of the outer JWS"));
     }
-    if let Some(id) = exchange.store.get::<String>(ctx, &[KEYS, &directory.path, &key.thumbprint])? {
+    if let Some(id) = exchange.store.get::<String>(ctx, &KEYS, &[&directory.path, &key.thumbprint])? {
         return Err(CONFLICT
             .because("an account has the new key already")
             .with_header("location", directory.account_url(&id)));
     }
-    exchange.store.delete(ctx, &[KEYS, &directory.path, &account.key.thumbprint]);
+    exchange.store.delete(ctx, &KEYS, &[&directory.path, &account.key.thumbprint]);
     account.key = key.clone();
     account.put(ctx, &mut exchange.store)?;
     Ok(reply(exchange, 200, &account))

@@ -1,5 +1,6 @@
 //! What operators do with a token: the settings, keys for external account binding, and a look at accounts.
 
+use conclave_kernel::backend::RecordType;
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::paging::page;
 use conclave_kernel::time::agreed_time_text;
@@ -10,8 +11,9 @@ use zeroize::Zeroizing;
 
 use super::directory;
 use super::identifier::Identifier;
-use super::model::{ACCOUNTS, Account, BINDINGS, Binding, Status, random_text, time_or_empty};
-use super::settings::{NOT_REQUIRED, SETTINGS, SIGN_VERBATIM, Settings};
+use super::model::{Account, Binding, Status, random_text, time_or_empty};
+use super::record_types::{ACCOUNTS, BINDINGS, SETTINGS};
+use super::settings::{NOT_REQUIRED, SIGN_VERBATIM, Settings};
 use super::store::Store;
 use crate::catalog::Authority;
 use crate::x509::der::time_text;
@@ -119,7 +121,7 @@ pub fn write_settings(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_
     if settings.enabled {
         settings.check_references(ctx, &mut store)?;
     }
-    store.put(ctx, &[SETTINGS], &settings, 0)?;
+    store.put(ctx, &SETTINGS, &[], &settings, 0)?;
     let mut reply = describe_settings(&settings);
     if settings.enabled
         && settings.default_directory_policy == SIGN_VERBATIM
@@ -152,7 +154,7 @@ pub fn create_binding(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_
         key,
         maker: request.requester.maker(),
     };
-    store.put(ctx, &[BINDINGS, &id], &binding, 0)?;
+    store.put(ctx, &BINDINGS, &[&id], &binding, 0)?;
     let data = AcmeNewBinding { id, binding: describe_binding(ctx, &binding), key: binding.key };
     Ok(Plan { txn: store.txn, reply: Reply::of(&data) })
 }
@@ -160,17 +162,17 @@ pub fn create_binding(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_
 fn listed(
     ctx: &Context<'_>,
     store: &Store<'_>,
-    folder: &str,
+    row: &RecordType,
     request: &Request<'_>,
 ) -> Result<Vec<String>, Error> {
-    page(stored::names_below(ctx.view, ctx.barrier, &store.key(ctx, &[folder]), ctx.now_ms)?, request.query)
+    page(stored::names_below(ctx.view, ctx.barrier, &store.key(ctx, row, &[]), ctx.now_ms)?, request.query)
 }
 
 pub fn list_bindings(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let mut store = store_of(ctx, mount);
     let mut entries = Vec::new();
-    for id in listed(ctx, &store, BINDINGS, request)? {
-        let binding = store.get(ctx, &[BINDINGS, &id])?.ok_or_else(stored::unknown)?;
+    for id in listed(ctx, &store, &BINDINGS, request)? {
+        let binding = store.get(ctx, &BINDINGS, &[&id])?.ok_or_else(stored::unknown)?;
         entries.push((id, describe_binding(ctx, &binding)));
     }
     Ok(Reply::of(&KeysWithInfo::from_iter(entries)).into())
@@ -178,17 +180,17 @@ pub fn list_bindings(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>
 
 pub fn delete_binding(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let mut store = store_of(ctx, mount);
-    let path = [BINDINGS, request.param("key_id")];
-    if store.get::<Binding>(ctx, &path)?.is_none() {
+    let path = [request.param("key_id")];
+    if store.get::<Binding>(ctx, &BINDINGS, &path)?.is_none() {
         let warning = "No key id found: it was deleted, or an account has used it.".to_owned();
         return Ok(Reply { warnings: vec![warning], ..Reply::empty(200) }.into());
     }
-    store.delete(ctx, &path);
+    store.delete(ctx, &BINDINGS, &path);
     Ok(Plan { txn: store.txn, reply: Reply::no_content() })
 }
 
 pub fn list_accounts(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    Ok(Reply::of(&Keys { keys: listed(ctx, &store_of(ctx, mount), ACCOUNTS, request)? }).into())
+    Ok(Reply::of(&Keys { keys: listed(ctx, &store_of(ctx, mount), &ACCOUNTS, request)? }).into())
 }
 
 fn describe_orders(
@@ -213,7 +215,8 @@ fn describe_orders(
 /// Reads an account with its orders, or sets its status.
 pub fn account(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let mut store = store_of(ctx, mount);
-    let mut account: Account = store.get(ctx, &[ACCOUNTS, request.param("keyid")])?.ok_or(Error::NotFound)?;
+    let mut account: Account =
+        store.get(ctx, &ACCOUNTS, &[request.param("keyid")])?.ok_or(Error::NotFound)?;
     let mut orders = None;
     if request.operation == Operation::Write {
         let wanted = AccountRequest::parse(request.body)?.status;

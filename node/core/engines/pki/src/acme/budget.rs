@@ -10,9 +10,9 @@ use ipnet::Ipv6Net;
 use serde::{Deserialize, Serialize};
 
 use super::problem::{RATE_LIMITED, Refusal};
+use super::record_types::BUDGETS;
 use super::store::Store;
 
-pub const BUDGETS: &str = "budgets";
 const REFILL_MS: u64 = 24 * 3_600_000;
 /// What an account costs; a name in an order costs 1.
 pub const ACCOUNT_COST: usize = 5;
@@ -50,7 +50,7 @@ impl Payer {
 
     pub fn charge(&self, ctx: &mut Context<'_>, store: &mut Store<'_>, cost: usize) -> Result<(), Refusal> {
         for (name, size, who) in self.budgets() {
-            let full_ms = store.get::<u64>(ctx, &[BUDGETS, name])?.unwrap_or(ctx.now_ms);
+            let full_ms = store.get::<u64>(ctx, &BUDGETS, &[name])?.unwrap_or(ctx.now_ms);
             let full_ms = full_ms + cost as u64 * (REFILL_MS / size);
             if let wait_ms @ 1.. = full_ms.saturating_sub(ctx.now_ms + REFILL_MS) {
                 let detail = format!("{who} begun too much that has led to no certificate: try again later");
@@ -58,17 +58,17 @@ impl Payer {
                     .because(&detail)
                     .with_header("retry-after", wait_ms.div_ceil(1_000).to_string()));
             }
-            store.put(ctx, &[BUDGETS, name], &full_ms, full_ms)?;
+            store.put(ctx, &BUDGETS, &[name], &full_ms, full_ms)?;
         }
         Ok(())
     }
 
     pub fn refund(&self, ctx: &mut Context<'_>, store: &mut Store<'_>, cost: usize) -> Result<(), Error> {
         for (name, size, _) in self.budgets() {
-            let Some(full_ms) = store.get::<u64>(ctx, &[BUDGETS, name])? else { continue };
+            let Some(full_ms) = store.get::<u64>(ctx, &BUDGETS, &[name])? else { continue };
             match full_ms.saturating_sub(cost as u64 * (REFILL_MS / size)) {
-                full_ms if full_ms > ctx.now_ms => store.put(ctx, &[BUDGETS, name], &full_ms, full_ms)?,
-                _ => store.delete(ctx, &[BUDGETS, name]),
+                full_ms if full_ms > ctx.now_ms => store.put(ctx, &BUDGETS, &[name], &full_ms, full_ms)?,
+                _ => store.delete(ctx, &BUDGETS, &[name]),
             }
         }
         Ok(())

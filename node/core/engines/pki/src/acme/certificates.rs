@@ -11,14 +11,13 @@ use super::directory::{Directory, json_reply};
 use super::exchange::{Answer, Exchange};
 use super::identifier::Identifier;
 use super::jws::Signer;
-use super::model::{
-    AUTHORIZATIONS, Account, Authorization, HOLDERS, Holder, ORDERS, Order, Outcome, PROVEN, Status,
-};
+use super::model::{Account, Authorization, Holder, Order, Outcome, Status};
 use super::orders;
 use super::problem::{
     ALREADY_REVOKED, BAD_CSR, BAD_REVOCATION_REASON, MALFORMED, NOT_FOUND, ORDER_NOT_READY, Refusal,
     UNAUTHORIZED,
 };
+use super::record_types::{AUTHORIZATIONS, HOLDERS, ORDERS, PROVEN};
 use crate::catalog::{Issuer, NotAfterBehavior, Stage};
 use crate::inventory::{self, Issued};
 use crate::issuance::{self, Leaf};
@@ -138,14 +137,14 @@ pub fn finalize(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
     let Certificate { serial, not_after_s, .. } = issue(ctx, exchange, &account, &order, &csr)?;
     if let Some((old, holder)) = orders::replaced(ctx, exchange, &order)? {
         let holder = Holder { is_replaced: true, ..holder };
-        exchange.store.put(ctx, &[HOLDERS, &old], &holder, holder.expires_ms)?;
+        exchange.store.put(ctx, &HOLDERS, &[&old], &holder, holder.expires_ms)?;
     }
     let (store, tidy) = (&mut exchange.store, &directory.authority.tidy);
     let expires_ms = expiry_ms(ctx, not_after_s, 0).max(order.expires_ms);
     let holder = Holder { account: account.id.clone(), is_replaced: false, expires_ms };
-    store.put(ctx, &[HOLDERS, &serial.text()], &holder, expires_ms)?;
+    store.put(ctx, &HOLDERS, &[&serial.text()], &holder, expires_ms)?;
     order.outcome = Some(Outcome { serial, not_after_s, csr_hash });
-    store.put(ctx, &[ORDERS, &account.id, &order.id], &order, expires_ms)?;
+    store.put(ctx, &ORDERS, &[&account.id, &order.id], &order, expires_ms)?;
     let is_first = account.is_stranger() && matches!(order.payer, Payer::Stranger(_));
     order.payer.refund(ctx, store, order.identifiers.len() + if is_first { ACCOUNT_COST } else { 0 })?;
 
@@ -193,16 +192,17 @@ fn may_revoke(
     certificate: &Certificate,
 ) -> Result<bool, Error> {
     let store = &mut exchange.store;
-    match store.get::<Holder>(ctx, &[HOLDERS, &certificate.serial.text()])? {
+    match store.get::<Holder>(ctx, &HOLDERS, &[&certificate.serial.text()])? {
         None => return Ok(false),
         Some(holder) if holder.account == account => return Ok(true),
         Some(_) => {}
     }
     for name in certificate.names() {
-        let Some(id) = store.get::<String>(ctx, &[PROVEN, account, &name.text().unwrap_or_default()])? else {
+        let Some(id) = store.get::<String>(ctx, &PROVEN, &[account, &name.text().unwrap_or_default()])?
+        else {
             return Ok(false);
         };
-        let found = store.get::<Authorization>(ctx, &[AUTHORIZATIONS, account, &id])?;
+        let found = store.get::<Authorization>(ctx, &AUTHORIZATIONS, &[account, &id])?;
         if found.is_none_or(|found| found.status != Status::Valid) {
             return Ok(false);
         }

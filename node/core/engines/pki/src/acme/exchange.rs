@@ -5,12 +5,13 @@ use conclave_proto::wire::HEADER_IDEMPOTENCY_KEY;
 
 use super::directory::Directory;
 use super::jws::{Jws, Signer};
-use super::model::{ACCOUNTS, Account, Status};
+use super::model::{Account, Status};
 use super::nonce;
 use super::problem::{
     ACCOUNT_DOES_NOT_EXIST, DEACTIVATED, EXTERNAL_ACCOUNT_REQUIRED, MALFORMED, MEDIA_TYPE, Refusal,
     UNAUTHORIZED,
 };
+use super::record_types::ACCOUNTS;
 use super::settings::ALWAYS_REQUIRED;
 use super::store::Store;
 
@@ -87,7 +88,7 @@ impl Exchange<'_> {
             Signer::Id(url) => url,
         };
         let id = url.strip_prefix(&self.directory.account_url("")).unwrap_or_default();
-        let account = self.store.get::<Account>(ctx, &[ACCOUNTS, id])?;
+        let account = self.store.get::<Account>(ctx, &ACCOUNTS, &[id])?;
         let account = account.filter(|account| account.directory == self.directory.path);
         let account = account.ok_or_else(|| {
             ACCOUNT_DOES_NOT_EXIST.because("this directory has no such account: register again")

@@ -12,7 +12,8 @@ use zeroize::Zeroizing;
 
 use super::admin::store_of;
 use super::jwk::Jwk;
-use super::model::{ACCOUNTS, Account, BINDINGS, Binding, HOLDERS, Holder, KEYS, Status};
+use super::model::{Account, Binding, Holder, Status};
+use super::record_types::{ACCOUNTS, BINDINGS, HOLDERS, KEYS};
 use crate::catalog::Authority;
 use crate::x509::serial::Serial;
 use crate::{inventory, records};
@@ -30,7 +31,7 @@ pub const ROWS: &[Importable] = &[
     Importable {
         pattern: "eab/{name}",
         writes: &["config/acme"],
-        state: Some(|ctx, mount, id| record_state(ctx, &store_of(ctx, mount).key(ctx, &[BINDINGS, id]))),
+        state: Some(|ctx, mount, id| record_state(ctx, &store_of(ctx, mount).key(ctx, &BINDINGS, &[id]))),
         plan: binding,
     },
     Importable { pattern: "acme/cert/{name}", writes: &["revoke"], state: None, plan: holder },
@@ -103,13 +104,13 @@ fn new_account(id: &str, given: Registration<'_>) -> Result<Account, Error> {
 /// An account that has ended here stays so, and one that is here keeps its key: its client may have changed it.
 fn account(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
     let mut store = store_of(ctx, mount);
-    let mut account = match store.get::<Account>(ctx, &[ACCOUNTS, id])? {
+    let mut account = match store.get::<Account>(ctx, &ACCOUNTS, &[id])? {
         Some(present) if present.status != Status::Valid => return Ok(Txn::default()),
         Some(present) => present,
         None => new_account(id, Registration::parse(body)?)?,
     };
     if store
-        .get::<String>(ctx, &[KEYS, &account.directory, &account.key.thumbprint])?
+        .get::<String>(ctx, &KEYS, &[&account.directory, &account.key.thumbprint])?
         .is_some_and(|other| other != id)
     {
         return Err(Error::invalid("another account has its key here: its client has registered again"));
@@ -137,8 +138,8 @@ fn binding(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Va
         )));
     }
     // Required, since an account may be using it up right now.
-    store.get::<Binding>(ctx, &[BINDINGS, id])?;
-    store.put(ctx, &[BINDINGS, id], &Binding { directory, created_ms, key, maker: Maker::default() }, 0)?;
+    store.get::<Binding>(ctx, &BINDINGS, &[id])?;
+    store.put(ctx, &BINDINGS, &[id], &Binding { directory, created_ms, key, maker: Maker::default() }, 0)?;
     Ok(store.txn)
 }
 
@@ -155,10 +156,10 @@ fn holder(
         found.flatten().ok_or_else(|| Error::invalid("its certificate is not here"))?.certificate;
     let mut store = store_of(ctx, mount);
     let serial = certificate.serial.text();
-    if store.get::<Holder>(ctx, &[HOLDERS, &serial])?.is_none() {
+    if store.get::<Holder>(ctx, &HOLDERS, &[&serial])?.is_none() {
         let expires_ms = records::expiry_ms(ctx, certificate.not_after_s, 0);
         let holder = Holder { account: ForeignHolder::parse(body)?.account, is_replaced: false, expires_ms };
-        store.put(ctx, &[HOLDERS, &serial], &holder, expires_ms)?;
+        store.put(ctx, &HOLDERS, &[&serial], &holder, expires_ms)?;
     }
     Ok(store.txn)
 }

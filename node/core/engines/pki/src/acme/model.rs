@@ -13,16 +13,10 @@ use zeroize::Zeroizing;
 use super::budget::Payer;
 use super::identifier::Identifier;
 use super::jwk::Jwk;
+use super::record_types::{ACCOUNTS, AUTHORIZATIONS, KEYS, ORDERS};
 use super::store::Store;
 use crate::x509::serial::Serial;
 
-pub const BINDINGS: &str = "bindings";
-pub const ACCOUNTS: &str = "accounts";
-pub const KEYS: &str = "keys";
-pub const ORDERS: &str = "orders";
-pub const AUTHORIZATIONS: &str = "authorizations";
-pub const PROVEN: &str = "proven";
-pub const HOLDERS: &str = "holders";
 /// Orders of an account that one answer names.
 const LISTED_MAX: usize = 1_000;
 
@@ -95,16 +89,17 @@ impl Account {
     }
 
     pub fn put(&self, ctx: &mut Context<'_>, store: &mut Store<'_>) -> Result<(), Error> {
-        store.put(ctx, &[KEYS, &self.directory, &self.key.thumbprint], &self.id, self.expires_ms)?;
-        store.put(ctx, &[ACCOUNTS, &self.id], self, self.expires_ms)
+        store.put(ctx, &KEYS, &[&self.directory, &self.key.thumbprint], &self.id, self.expires_ms)?;
+        store.put(ctx, &ACCOUNTS, &[&self.id], self, self.expires_ms)
     }
 
     pub fn orders(&self, ctx: &Context<'_>, store: &mut Store<'_>) -> Result<Vec<(Order, Status)>, Error> {
-        let (folder, mut orders) = (store.key(ctx, &[ORDERS, &self.id]), Vec::new());
+        let folder = store.key(ctx, &ORDERS, &[&self.id]);
+        let mut orders = Vec::new();
         // A list changes nothing, so its many records need not be required.
         let required = store.txn.preconditions.len();
         for id in stored::first_names_below(ctx.view, ctx.barrier, &folder, ctx.now_ms, LISTED_MAX)? {
-            let order: Order = store.get(ctx, &[ORDERS, &self.id, &id])?.ok_or_else(stored::unknown)?;
+            let order: Order = store.get(ctx, &ORDERS, &[&self.id, &id])?.ok_or_else(stored::unknown)?;
             let status = order.status(ctx, store)?;
             store.txn.preconditions.truncate(required);
             orders.push((order, status));
@@ -148,7 +143,7 @@ impl Order {
         let mut status = Status::Ready;
         for id in self.authorization_ids() {
             match store
-                .get::<Authorization>(ctx, &[AUTHORIZATIONS, &self.account, &id])?
+                .get::<Authorization>(ctx, &AUTHORIZATIONS, &[&self.account, &id])?
                 .map(|one| one.status)
             {
                 Some(Status::Valid) => {}
@@ -188,7 +183,7 @@ pub struct Challenge {
 
 impl Authorization {
     pub fn put(&self, ctx: &mut Context<'_>, store: &mut Store<'_>) -> Result<(), Error> {
-        store.put(ctx, &[AUTHORIZATIONS, &self.account, &self.id], self, self.expires_ms)
+        store.put(ctx, &AUTHORIZATIONS, &[&self.account, &self.id], self, self.expires_ms)
     }
 }
 

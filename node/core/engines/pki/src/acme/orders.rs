@@ -12,10 +12,9 @@ use super::budget::Payer;
 use super::directory::{Directory, json_reply};
 use super::exchange::{Answer, Exchange};
 use super::identifier::Identifier;
-use super::model::{
-    AUTHORIZATIONS, Account, Authorization, Challenge, HOLDERS, Holder, ORDERS, Order, Status, random_text,
-};
+use super::model::{Account, Authorization, Challenge, Holder, Order, Status, random_text};
 use super::problem::{ALREADY_REPLACED, MALFORMED, NOT_FOUND, REJECTED_IDENTIFIER, Refusal};
+use super::record_types::{AUTHORIZATIONS, HOLDERS, ORDERS};
 use super::validation;
 use crate::policy::Policy;
 use crate::x509::name;
@@ -42,7 +41,7 @@ pub fn replaced(
 ) -> Result<Option<(String, Holder)>, Refusal> {
     let Some(id) = &order.replaces else { return Ok(None) };
     let (_, serial) = certificate_id(id).ok_or_else(|| MALFORMED.because("replaces is malformed"))?;
-    let holder = exchange.store.get::<Holder>(ctx, &[HOLDERS, &serial.text()])?;
+    let holder = exchange.store.get::<Holder>(ctx, &HOLDERS, &[&serial.text()])?;
     Ok(holder.filter(|holder| holder.account == order.account).map(|holder| (serial.text(), holder)))
 }
 
@@ -111,13 +110,13 @@ pub fn create(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
         };
         authorization.put(ctx, &mut exchange.store)?;
     }
-    exchange.store.put(ctx, &[ORDERS, &order.account, &order.id], &order, order.expires_ms)?;
+    exchange.store.put(ctx, &ORDERS, &[&order.account, &order.id], &order, order.expires_ms)?;
     Ok(Reply { status: 201, ..reply(ctx, directory, &order, Status::Pending) })
 }
 
 /// The order that the path names. Records are below their account, so that of another is not found.
 pub fn find(ctx: &Context<'_>, exchange: &mut Exchange<'_>, account: &Account) -> Result<Order, Refusal> {
-    let found = exchange.store.get(ctx, &[ORDERS, &account.id, exchange.request.param("order_id")])?;
+    let found = exchange.store.get(ctx, &ORDERS, &[&account.id, exchange.request.param("order_id")])?;
     found.ok_or_else(|| NOT_FOUND.because("the account has no such order, or it has expired"))
 }
 
@@ -140,7 +139,8 @@ fn find_authorization(
     exchange: &mut Exchange<'_>,
     account: &Account,
 ) -> Result<Authorization, Refusal> {
-    let found = exchange.store.get(ctx, &[AUTHORIZATIONS, &account.id, exchange.request.param("auth_id")])?;
+    let found =
+        exchange.store.get(ctx, &AUTHORIZATIONS, &[&account.id, exchange.request.param("auth_id")])?;
     found.ok_or_else(|| NOT_FOUND.because("the account has no such authorization, or it has expired"))
 }
 

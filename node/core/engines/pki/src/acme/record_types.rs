@@ -15,11 +15,8 @@ use serde::de::DeserializeOwned;
 use subtle::ConstantTimeEq as _;
 
 use super::admin::KEY_PREFIX;
-use super::budget::BUDGETS;
-use super::model::{
-    ACCOUNTS, AUTHORIZATIONS, Account, BINDINGS, Binding, HOLDERS, KEYS, ORDERS, PROVEN, Status,
-};
-use super::settings::{ALL, SETTINGS, Settings};
+use super::model::{Account, Binding, Status};
+use super::settings::{ALL, Settings};
 use super::store::{FOLDER, Store};
 use crate::catalog::Authority;
 use crate::records;
@@ -28,26 +25,37 @@ use crate::role::Role;
 const ACCOUNTS_NAME: &str = "ACME accounts";
 const CONFIG_PATH: &str = "config/acme";
 
-pub const ROWS: &[RecordType] = &[
-    RecordType::engine(&[FOLDER, SETTINGS], "ACME settings", Class::Configuration(&CONFIG, Merge::Backup))
-        .with_references(references),
-    RecordType::engine(
-        &[FOLDER, BINDINGS],
-        "ACME binding keys",
-        Class::Credential(None, Merge::Intersection),
-    ),
-    RecordType::engine(
-        &[FOLDER, ACCOUNTS],
-        ACCOUNTS_NAME,
-        Class::Credential(None, Merge::With(merge_account)),
-    ),
-    RecordType::engine(&[FOLDER, KEYS], "keys of ACME accounts", Class::Derived(Merge::With(merge_key))),
-    RecordType::engine(&[FOLDER, ORDERS], "ACME orders", Class::Derived(Merge::Intersection)),
-    RecordType::engine(&[FOLDER, AUTHORIZATIONS], "ACME authorizations", Class::Derived(Merge::Intersection)),
-    RecordType::engine(&[FOLDER, PROVEN], "names proven by ACME", Class::Derived(Merge::Backup)),
-    RecordType::engine(&[FOLDER, HOLDERS], "holders of ACME certificates", Class::Derived(Merge::Union)),
-    RecordType::engine(&[FOLDER, BUDGETS], "ACME budgets", Class::Derived(Merge::Backup)),
-];
+pub const ROWS: &[RecordType] =
+    &[SETTINGS, BINDINGS, ACCOUNTS, KEYS, ORDERS, AUTHORIZATIONS, PROVEN, HOLDERS, BUDGETS];
+
+pub const SETTINGS: RecordType =
+    RecordType::engine(&[FOLDER, "settings"], "ACME settings", Class::Configuration(&CONFIG, Merge::Backup))
+        .with_references(references);
+pub const BINDINGS: RecordType = RecordType::engine(
+    &[FOLDER, "bindings"],
+    "ACME binding keys",
+    Class::Credential(None, Merge::Intersection),
+);
+pub const ACCOUNTS: RecordType = RecordType::engine(
+    &[FOLDER, "accounts"],
+    ACCOUNTS_NAME,
+    Class::Credential(None, Merge::With(merge_account)),
+);
+pub const KEYS: RecordType =
+    RecordType::engine(&[FOLDER, "keys"], "keys of ACME accounts", Class::Derived(Merge::With(merge_key)));
+pub const ORDERS: RecordType =
+    RecordType::engine(&[FOLDER, "orders"], "ACME orders", Class::Derived(Merge::Intersection));
+pub const AUTHORIZATIONS: RecordType = RecordType::engine(
+    &[FOLDER, "authorizations"],
+    "ACME authorizations",
+    Class::Derived(Merge::Intersection),
+);
+pub const PROVEN: RecordType =
+    RecordType::engine(&[FOLDER, "proven"], "names proven by ACME", Class::Derived(Merge::Backup));
+pub const HOLDERS: RecordType =
+    RecordType::engine(&[FOLDER, "holders"], "holders of ACME certificates", Class::Derived(Merge::Union));
+pub const BUDGETS: RecordType =
+    RecordType::engine(&[FOLDER, "budgets"], "ACME budgets", Class::Derived(Merge::Backup));
 
 const CONFIG: ObjectType = ObjectType {
     patterns: &[CONFIG_PATH],
@@ -115,7 +123,7 @@ pub const ACCOUNT: CredentialType = CredentialType {
     issued_at: &[],
     tracking: Tracking::Stored {
         each: |ctx, mount, _, visit| {
-            each(ctx, mount, &[FOLDER, ACCOUNTS], |_, account: Account| {
+            each(ctx, mount, &ACCOUNTS, &[], |_, account: Account| {
                 if account.status == Status::Valid && account.binding.is_some() {
                     visit(of_account(account))
                 } else {
@@ -126,7 +134,7 @@ pub const ACCOUNT: CredentialType = CredentialType {
         // Clients know it by its URL.
         find: |ctx, mount, text, visit| {
             let id = text.rsplit('/').next().unwrap_or_default();
-            each(ctx, mount, &[FOLDER, ACCOUNTS, id], |_, account| visit(of_account(account)))
+            each(ctx, mount, &ACCOUNTS, &[id], |_, account| visit(of_account(account)))
         },
         end: end_accounts,
     },
@@ -142,7 +150,7 @@ pub const BINDING: CredentialType = CredentialType {
     ],
     tracking: Tracking::Stored {
         each: |ctx, mount, _, visit| {
-            each(ctx, mount, &[FOLDER, BINDINGS], |id, binding| visit(of_binding(id, binding)))
+            each(ctx, mount, &BINDINGS, &[], |id, binding| visit(of_binding(id, binding)))
         },
         find: find_binding,
         end: end_bindings,
@@ -153,10 +161,11 @@ pub const BINDING: CredentialType = CredentialType {
 fn each<T: DeserializeOwned>(
     ctx: &Context<'_>,
     mount: &Mount,
+    row: &RecordType,
     path: &[&str],
     mut visit: impl FnMut(String, T) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    scan(ctx.view, &records::key(ctx, mount.uuid(), path), None, |key, _| {
+    scan(ctx.view, &row.key(ctx.barrier, mount.uuid(), path), None, |key, _| {
         if let Some((id, found)) = stored::load_named(ctx.view, ctx.barrier, key, ctx.now_ms)? {
             visit(id, found.value)?;
         }
@@ -185,7 +194,7 @@ fn end_accounts(
 ) -> Result<(), Error> {
     let mut store = Store { mount_uuid: mount.uuid(), txn: Txn::default() };
     for credential in accounts {
-        if let Some(account) = store.get::<Account>(ctx, &[ACCOUNTS, &credential.id])? {
+        if let Some(account) = store.get::<Account>(ctx, &ACCOUNTS, &[&credential.id])? {
             Account { status: Status::Revoked, revoked_ms: ctx.now_ms, ..account }.put(ctx, &mut store)?;
         }
     }
@@ -207,9 +216,9 @@ fn of_binding(id: String, binding: Binding) -> Credential {
 /// By its id, or by the key itself.
 fn find_binding(ctx: &Context<'_>, mount: &Mount, text: &str, visit: Visit<'_>) -> Result<(), Error> {
     if !text.starts_with(KEY_PREFIX) {
-        return each(ctx, mount, &[FOLDER, BINDINGS, text], |id, binding| visit(of_binding(id, binding)));
+        return each(ctx, mount, &BINDINGS, &[text], |id, binding| visit(of_binding(id, binding)));
     }
-    each(ctx, mount, &[FOLDER, BINDINGS], |id, binding: Binding| {
+    each(ctx, mount, &BINDINGS, &[], |id, binding: Binding| {
         if bool::from(binding.key.as_bytes().ct_eq(text.as_bytes())) {
             visit(of_binding(id, binding))
         } else {
@@ -227,8 +236,8 @@ fn end_bindings(
     let mut store = Store { mount_uuid: mount.uuid(), txn: Txn::default() };
     for credential in bindings {
         // Reading requires it, so that an account which takes it meanwhile is found.
-        store.get::<Binding>(ctx, &[BINDINGS, &credential.id])?;
-        store.delete(ctx, &[BINDINGS, &credential.id]);
+        store.get::<Binding>(ctx, &BINDINGS, &[&credential.id])?;
+        store.delete(ctx, &BINDINGS, &[&credential.id]);
     }
     txn.append(store.txn);
     Ok(())

@@ -9,12 +9,12 @@ use conclave_schema::{Request, Response};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use super::record_types::SETTINGS;
 use super::store::Store;
 use crate::catalog::Authority;
 use crate::records::DAY_S;
 use crate::role::{self, Role};
 
-pub const SETTINGS: &str = "settings";
 pub const SIGN_VERBATIM: &str = "sign-verbatim";
 pub const FORBID: &str = "forbid";
 pub const NOT_REQUIRED: &str = "not-required";
@@ -79,7 +79,7 @@ fn networks(texts: &[String]) -> Result<Vec<IpNet>, Error> {
 
 impl Settings {
     pub fn load(ctx: &Context<'_>, store: &mut Store<'_>) -> Result<Arc<Self>, Error> {
-        let key = store.key(ctx, &[SETTINGS]);
+        let key = store.key(ctx, &SETTINGS, &[]);
         let found = stored::load_shared(ctx.view, ctx.barrier, &key)?;
         let (revision, settings) = found.map(|found| (found.revision, found.value)).unwrap_or_default();
         store.txn.require(key, revision);

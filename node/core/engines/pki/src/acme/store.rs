@@ -1,11 +1,10 @@
 //! Reads and writes the server's records. The transaction requires all that was read, or found missing (I7).
 
+use conclave_kernel::backend::RecordType;
 use conclave_kernel::{Context, Error, Stored, stored};
 use conclave_proto::log::Txn;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-
-use crate::records;
 
 pub const FOLDER: &str = "acme";
 
@@ -15,8 +14,8 @@ pub struct Store<'m> {
 }
 
 impl Store<'_> {
-    pub fn key(&self, ctx: &Context<'_>, path: &[&str]) -> Vec<u8> {
-        records::key(ctx, self.mount_uuid, &[&[FOLDER], path].concat())
+    pub fn key(&self, ctx: &Context<'_>, row: &RecordType, path: &[&str]) -> Vec<u8> {
+        row.key(ctx.barrier, self.mount_uuid, path)
     }
 
     pub fn load_at<T: DeserializeOwned>(
@@ -28,23 +27,30 @@ impl Store<'_> {
         stored::load(ctx.view, ctx.barrier, key, ctx.now_ms)
     }
 
-    pub fn get<T: DeserializeOwned>(&mut self, ctx: &Context<'_>, path: &[&str]) -> Result<Option<T>, Error> {
-        Ok(self.load_at(ctx, &self.key(ctx, path))?.map(|found| found.value))
+    pub fn get<T: DeserializeOwned>(
+        &mut self,
+        ctx: &Context<'_>,
+        row: &RecordType,
+        path: &[&str],
+    ) -> Result<Option<T>, Error> {
+        Ok(self.load_at(ctx, &self.key(ctx, row, path))?.map(|found| found.value))
     }
 
     /// `expires_ms`: 0 for never.
     pub fn put(
         &mut self,
         ctx: &mut Context<'_>,
+        row: &RecordType,
         path: &[&str],
         value: &impl Serialize,
         expires_ms: u64,
     ) -> Result<(), Error> {
-        let key = self.key(ctx, path);
-        stored::put(ctx, &mut self.txn, &key, path.last().unwrap_or(&""), value, expires_ms)
+        let key = self.key(ctx, row, path);
+        let name = path.last().or(row.area.last()).unwrap_or(&"");
+        stored::put(ctx, &mut self.txn, &key, name, value, expires_ms)
     }
 
-    pub fn delete(&mut self, ctx: &Context<'_>, path: &[&str]) {
-        self.txn.delete(self.key(ctx, path));
+    pub fn delete(&mut self, ctx: &Context<'_>, row: &RecordType, path: &[&str]) {
+        self.txn.delete(self.key(ctx, row, path));
     }
 }

@@ -13,8 +13,9 @@ use conclave_proto::log::Txn;
 use serde_json::Value;
 
 use super::identifier::Identifier;
-use super::model::{AUTHORIZATIONS, Authorization, Challenge, PROVEN, Status};
+use super::model::{Authorization, Challenge, Status};
 use super::problem::{CONNECTION, DNS, INCORRECT_RESPONSE, SERVER_INTERNAL};
+use super::record_types::{AUTHORIZATIONS, PROVEN};
 use super::settings::Settings;
 use super::store::Store;
 use crate::records::ENGINE;
@@ -69,8 +70,8 @@ fn finish(
     (challenge.status, challenge.error, challenge.at_ms, authorization.status) =
         (status, error, ctx.now_ms, status);
     if status == Status::Valid {
-        let path = [PROVEN, &authorization.account, &authorization.identifier.text()];
-        store.put(ctx, &path, &authorization.id, authorization.expires_ms)?;
+        let path = [authorization.account.as_str(), &authorization.identifier.text()];
+        store.put(ctx, &PROVEN, &path, &authorization.id, authorization.expires_ms)?;
     }
     authorization.put(ctx, &mut store)?;
     Ok(Step::Commit(store.txn))
@@ -80,7 +81,7 @@ fn finish(
 fn waiting(ctx: &Context<'_>, store: &mut Store<'_>, name: &str) -> Result<Option<Authorization>, Error> {
     let (account, id) =
         name.strip_prefix(PREFIX).and_then(|rest| rest.split_once('/')).ok_or_else(stored::unknown)?;
-    let found = store.get::<Authorization>(ctx, &[AUTHORIZATIONS, account, id])?;
+    let found = store.get::<Authorization>(ctx, &AUTHORIZATIONS, &[account, id])?;
     Ok(found.filter(|found| found.status == Status::Pending && found.challenge.is_some()))
 }
 

@@ -12,13 +12,13 @@ use x509_parser::prelude::{FromDer as _, X509Name};
 
 use super::request::as_invalid;
 use crate::catalog::{Authority, DEFAULT};
-use crate::records::{self, CERTIFICATES, REVOKED, now_s};
+use crate::records::{self, now_s};
 use crate::x509::certificate::Certificate;
 use crate::x509::der;
 use crate::x509::name::GeneralName;
 use crate::x509::serial::Serial;
 use crate::x509::signature::family_name;
-use crate::{inventory, revocation};
+use crate::{CERTIFICATE_RECORDS, REVOCATION_RECORDS, inventory, revocation};
 
 const DER: &str = "application/pkix-cert";
 const PEM: &str = "application/pem-certificate-chain";
@@ -100,15 +100,15 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
 }
 
 pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let folder = if request.pattern == "certs/revoked" { REVOKED } else { CERTIFICATES };
-    let keys = records::serials(ctx, mount.uuid(), folder, &Page::of(request.query)?)?;
+    let row = if request.pattern == "certs/revoked" { &REVOCATION_RECORDS } else { &CERTIFICATE_RECORDS };
+    let keys = records::serials(ctx, mount.uuid(), row, &Page::of(request.query)?)?;
     Ok(Reply::of(&Keys { keys }).into())
 }
 
 pub fn list_detailed(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let page = Page::of(request.query)?;
     let page = Page { limit: Some(page.limit.unwrap_or(usize::MAX).min(DETAILED_MAX + 1)), ..page };
-    let serials = records::serials(ctx, mount.uuid(), CERTIFICATES, &page)?;
+    let serials = records::serials(ctx, mount.uuid(), &CERTIFICATE_RECORDS, &page)?;
     let mut info = BTreeMap::new();
     if serials.len() > DETAILED_MAX {
         return Err(Error::TooLarge(format!(

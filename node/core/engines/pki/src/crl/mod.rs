@@ -32,6 +32,7 @@ use crate::x509::der::{ENUMERATED, tlv};
 use crate::x509::extension::{self, Extension};
 use crate::x509::serial::Serial;
 use crate::x509::signature::BYTES_PER_STEP;
+use crate::{CRL_QUEUE_RECORDS, CRL_RECORDS};
 
 pub const HEADS: &str = "crl";
 pub const QUEUE: &str = "crl-queue";
@@ -124,13 +125,14 @@ impl Head {
     }
 
     fn put(&self, ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str) -> Result<(), Error> {
-        stored::put(ctx, txn, &records::key(ctx, mount_uuid, &[HEADS, &self.scope]), HEADS, self, 0)
+        stored::put(ctx, txn, &CRL_RECORDS.key(ctx.barrier, mount_uuid, &[&self.scope]), HEADS, self, 0)
     }
 }
 
 /// The revision and the head of a scope, which is empty if there is none.
 pub fn head(ctx: &Context<'_>, mount_uuid: &str, scope: &str) -> Result<(u64, Arc<Head>), Error> {
-    let found = stored::load_shared(ctx.view, ctx.barrier, &records::key(ctx, mount_uuid, &[HEADS, scope]))?;
+    let found =
+        stored::load_shared(ctx.view, ctx.barrier, &CRL_RECORDS.key(ctx.barrier, mount_uuid, &[scope]))?;
     Ok(found.map_or_else(
         || (0, Arc::new(Head { scope: scope.to_owned(), ..Head::default() })),
         |found| (found.revision, found.value),
@@ -141,7 +143,7 @@ pub fn head(ctx: &Context<'_>, mount_uuid: &str, scope: &str) -> Result<(u64, Ar
 pub fn scopes(ctx: &Context<'_>, authority: &Authority<'_>) -> Result<BTreeSet<String>, Error> {
     let with_keys = authority.issuers.iter().filter(|issuer| !issuer.key_id.is_empty());
     let mut scopes: BTreeSet<String> = with_keys.map(|issuer| issuer.scope.clone()).collect();
-    scan(ctx.view, &records::key(ctx, authority.mount_uuid, &[HEADS]), None, |key, _| {
+    scan(ctx.view, &CRL_RECORDS.key(ctx.barrier, authority.mount_uuid, &[]), None, |key, _| {
         scopes.extend(
             stored::load_shared::<Head>(ctx.view, ctx.barrier, key)?.map(|head| head.value.scope.clone()),
         );
@@ -157,7 +159,7 @@ pub fn enqueue(
     mount_uuid: &str,
     revocation: &Revocation,
 ) -> Result<(), Error> {
-    let key = records::key(ctx, mount_uuid, &[QUEUE, &revocation.scope, &revocation.serial.text()]);
+    let key = CRL_QUEUE_RECORDS.key(ctx.barrier, mount_uuid, &[&revocation.scope, &revocation.serial.text()]);
     stored::put(ctx, txn, &key, QUEUE, revocation, 0)?;
     let item = Item::Record {
         engine: ENGINE.to_owned(),
@@ -179,7 +181,7 @@ pub fn raise_number(
     if head.number >= number {
         return Ok(());
     }
-    txn.require(records::key(ctx, mount_uuid, &[HEADS, scope]), revision);
+    txn.require(CRL_RECORDS.key(ctx.barrier, mount_uuid, &[scope]), revision);
     // Without its settings it is stale, so it is signed again.
     Head { number, settings: String::new(), ..Head::clone(&head) }.put(ctx, txn, mount_uuid)
 }
@@ -227,7 +229,7 @@ impl<'a> Crl<'a> {
     }
 
     fn queue_key(&self, ctx: &Context<'_>) -> Vec<u8> {
-        records::key(ctx, self.authority.mount_uuid, &[QUEUE, &self.head.scope])
+        CRL_QUEUE_RECORDS.key(ctx.barrier, self.authority.mount_uuid, &[&self.head.scope])
     }
 
     fn header(&self, number: u64, now_s: i64) -> Option<Header<'a>> {
@@ -270,7 +272,7 @@ impl<'a> Crl<'a> {
         renew: bool,
     ) -> Result<bool, Error> {
         let (old, mount_uuid, now_s) = (&*self.head, self.authority.mount_uuid, now_s(ctx));
-        let key = records::key(ctx, mount_uuid, &[HEADS, &old.scope]);
+        let key = CRL_RECORDS.key(ctx.barrier, mount_uuid, &[&old.scope]);
         self.authority.guard(ctx, txn);
         if !planted::is(Bug::CrlUnguarded) {
             txn.require(key.clone(), self.revision);

@@ -4,7 +4,7 @@
 use conclave_kernel::{Context, Error, stored};
 use conclave_proto::log::Txn;
 
-use crate::records;
+use crate::CRL_PIECE_RECORDS;
 use crate::x509::der::Element;
 use crate::x509::signature::BYTES_PER_STEP;
 
@@ -63,7 +63,7 @@ impl<'a> Pieces<'a> {
     }
 
     fn key(&self, ctx: &Context<'_>, name: &str) -> Vec<u8> {
-        records::key(ctx, self.mount_uuid, &[PIECES, self.scope, name])
+        CRL_PIECE_RECORDS.key(ctx.barrier, self.mount_uuid, &[self.scope, name])
     }
 
     pub fn names(&self) -> Vec<String> {

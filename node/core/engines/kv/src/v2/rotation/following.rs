@@ -3,9 +3,9 @@
 //! The static role is what rotates them. The transaction that takes new ones into use has the secrets fall due that follow the role
 //! (`conclave_credentials::followers`); then the leader writes the next version of each.
 
+use conclave_credentials::followers;
 use conclave_credentials::schedule::Schedule;
-use conclave_credentials::{followers, named};
-use conclave_kernel::backend::{Engines, NextRotation, StaticCredentials};
+use conclave_kernel::backend::{Engines, NextRotation, RecordType, StaticCredentials};
 use conclave_kernel::due::{self, Entry};
 use conclave_kernel::reference::Reference;
 use conclave_kernel::time::agreed_time_text;
@@ -167,7 +167,7 @@ pub fn fall_due(
 impl Source {
     pub fn reference(&self, ctx: &Context<'_>, table: &MountTable) -> Result<Reference, Error> {
         let Ok(mount) = self.mount(table) else { return Ok(Reference::Mount(self.mount_uuid.clone())) };
-        let key = named::record_key(ctx.barrier, mount.uuid(), STATIC_ROLES, &self.static_role);
+        let key = RecordType::foreign_key(ctx.barrier, mount.uuid(), [STATIC_ROLES, &self.static_role]);
         let path = format!("{}static-roles/{}", mount.path(), self.static_role);
         Ok(Reference::object("static role", path, ctx.view.stamp(&key)?.is_some()))
     }

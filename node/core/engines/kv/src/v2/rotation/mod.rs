@@ -32,16 +32,16 @@ use std::ops::ControlFlow;
 
 use conclave_api::system::WebhookKey;
 use conclave_credentials::consumers::Consumers;
-use conclave_credentials::named;
 use conclave_credentials::records::needs_password_policy;
 use conclave_kernel::backend::Engine as _;
+use conclave_kernel::backend::{Class, RecordType};
 use conclave_kernel::context::new_uuid;
-use conclave_kernel::crypto::Kind;
 use conclave_kernel::due::{self, Item};
 use conclave_kernel::failing::{self, Failure, Work};
 use conclave_kernel::listing::{Listing, keys_reply};
 use conclave_kernel::paging::Page;
 use conclave_kernel::reference::Reference;
+use conclave_kernel::restore::Merge;
 use conclave_kernel::scan::{any_below, scan};
 use conclave_kernel::time::agreed_time_text;
 use conclave_kernel::{
@@ -66,6 +66,16 @@ use crate::{V2, nothing_listed, prefix_to_list};
 
 pub(crate) const AREA: &str = "rotation";
 pub(crate) const ENDED: &str = "ended";
+
+pub(crate) const RECORDS: RecordType =
+    RecordType::engine(&[AREA], "rotations of secrets", Class::Data(Merge::With(merge)))
+        .with_references(references)
+        .even_if_exact();
+
+pub(crate) const ENDED_RECORDS: RecordType =
+    RecordType::engine(&[ENDED], "rotated values to revoke", Class::Derived(Merge::With(merge)))
+        .even_if_exact();
+
 /// How many past rotations are kept.
 const HISTORY: usize = 10;
 /// How long a record is left alone at most that nothing is planned for: then its entry in the index is checked.
@@ -241,9 +251,15 @@ impl Rotation {
     }
 }
 
-/// `name`: [`AREA`] with the secret's path behind it, or [`ENDED`] with an id.
+/// `name`: [`AREA`] with the secret's path behind it, [`ENDED`] with an id, or a rotator's path.
 fn record_key(barrier: &Barrier, mount_uuid: &str, name: &str) -> Vec<u8> {
-    named::path_key(barrier, mount_uuid, name)
+    let mut segments = name.split('/');
+    let row = match segments.next() {
+        Some(ENDED) => &ENDED_RECORDS,
+        Some(rotators::AREA) => &rotators::RECORDS,
+        _ => &RECORDS,
+    };
+    row.key(barrier, mount_uuid, &segments.collect::<Vec<_>>())
 }
 
 fn name_of(path: &SecretPath) -> String {
@@ -343,7 +359,7 @@ pub(crate) fn is_about(path: &str) -> bool {
 
 /// Whether any secret of a mount is rotated.
 pub(crate) fn is_used(ctx: &Context<'_>, mount: &Mount) -> Result<bool, Error> {
-    any_below(ctx.view, &record_key(ctx.barrier, mount.uuid(), AREA))
+    any_below(ctx.view, &RECORDS.key(ctx.barrier, mount.uuid(), &[]))
 }
 
 /// Whether a secret's rotation is configured, for policies that distinguish `create`.
@@ -358,10 +374,9 @@ pub(super) fn list(
     request: &Request<'_>,
 ) -> Result<Plan, Error> {
     let page = Page::of(request.query)?;
-    let root = &[mount.uuid(), AREA];
+    let root = &[&[mount.uuid()], RECORDS.area].concat();
     let prefix = prefix_to_list(path)?;
-    let names =
-        Listing { kind: Kind::EngineRecord, root, prefix, page, with_payloads: false }.children(ctx)?;
+    let names = Listing { kind: RECORDS.kind, root, prefix, page, with_payloads: false }.children(ctx)?;
     if names.is_empty() { nothing_listed(false) } else { Ok(keys_reply(&names).into()) }
 }
 

@@ -6,8 +6,9 @@
 
 use conclave_api::system::WebhookKey;
 use conclave_credentials::named;
+use conclave_kernel::backend::{Class, RecordType};
 use conclave_kernel::object::{Object, ObjectType};
-use conclave_kernel::restore::{Difference, Outcome};
+use conclave_kernel::restore::{Difference, Merge, Outcome};
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, Stored, stored};
 use conclave_proto::log::Txn;
 use conclave_schema::{Encode, Request, Response};
@@ -16,6 +17,10 @@ use serde::{Deserialize, Serialize};
 use super::settings::{Address, AddressRequest, AddressResponse};
 
 pub(crate) const AREA: &str = "rotators";
+
+pub(crate) const RECORDS: RecordType =
+    RecordType::engine(&[AREA], "rotators", Class::Configuration(&OBJECT, Merge::With(merge)));
+
 const OTHER_TYPE: &str = "the type of a rotator cannot be changed: register one with another name";
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -120,7 +125,7 @@ impl Named {
 }
 
 fn key(ctx: &Context<'_>, mount: &Mount, name: &str) -> Vec<u8> {
-    named::record_key(ctx.barrier, mount.uuid(), AREA, name)
+    RECORDS.key(ctx.barrier, mount.uuid(), &[name])
 }
 
 fn load(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<Stored<Rotator>>, Error> {
@@ -133,7 +138,7 @@ pub(crate) fn is_about(path: &str) -> bool {
 }
 
 pub(crate) fn list(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    named::list(ctx, mount, AREA, request.query)
+    named::list(ctx, mount, &RECORDS, request.query)
 }
 
 pub(crate) fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
