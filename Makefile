@@ -39,10 +39,10 @@ help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):[^#]*## /\1\t/p' $(MAKEFILE_LIST) | awk -F '\t' '{ printf "  make %-13s %s\n", $$1, $$2 }'
 
 setup: ## install what the build, the tests with outside servers, chaos and the bench need, if it is missing
-	@deploy/setup "$(VENV)" test-external
+	@deploy/build/setup "$(VENV)" test-external
 
 build-tools:
-	@deploy/setup "$(VENV)" try
+	@deploy/build/setup "$(VENV)" try
 
 # The libraries are compiled where the tests find them, and with the same features (chaos-tests/workspace-hack).
 define build-trial
@@ -59,19 +59,19 @@ client: ## the command line and the agent without the server, not optimised: tar
 	@install "$(TARGET_DIR)/client/conclave-client" "$(TARGET_DIR)/client/conclave"
 
 release-tools:
-	@deploy/setup "$(VENV)" release
+	@deploy/build/setup "$(VENV)" release
 
 build: release-tools ## build the program: target/release/conclave
 	cargo build --locked --release -p conclave-node --bin conclave
 
 optimised: release-tools ## build it as packages have it, a fifth faster, by two builds: target/optimised/conclave
-	@deploy/optimised "$(OPTIMISED)"
+	@deploy/build/optimised "$(OPTIMISED)"
 
 package: optimised ## a Debian package and a plain archive: target/package
-	@deploy/package "$(OPTIMISED)/conclave" "$(TARGET_DIR)/package"
+	@deploy/build/package "$(OPTIMISED)/conclave" "$(TARGET_DIR)/package"
 
 image-tools:
-	@deploy/setup "$(VENV)" image
+	@deploy/build/setup "$(VENV)" image
 
 image: image-tools $(if $(PROGRAM),,build) ## a container image, without an engine: target/conclave-image.tar; PROGRAM names another build
 	@deploy/image/build "$(or $(PROGRAM),$(CONCLAVE))" "$(TARGET_DIR)/conclave-image.tar"
@@ -82,51 +82,51 @@ release-client:
 # PROGRAM and CLIENT name programs that are built already.
 dist: image-tools $(if $(PROGRAM),,optimised) $(if $(CLIENT),,release-client) ## archives, package, image and chart, with checksums and components: target/dist
 	@rm -rf "$(TARGET_DIR)/dist"
-	@deploy/dist "$(TARGET_DIR)/dist" "$(or $(CLIENT),$(CONCLAVE)-client)" "$(or $(PROGRAM),$(OPTIMISED)/conclave)"
+	@deploy/build/dist "$(TARGET_DIR)/dist" "$(or $(CLIENT),$(CONCLAVE)-client)" "$(or $(PROGRAM),$(OPTIMISED)/conclave)"
 
 dist-client: $(if $(CLIENT),,release-client) ## the same for the client alone, as on macOS
 	@rm -rf "$(TARGET_DIR)/dist"
-	@deploy/dist "$(TARGET_DIR)/dist" "$(or $(CLIENT),$(CONCLAVE)-client)"
+	@deploy/build/dist "$(TARGET_DIR)/dist" "$(or $(CLIENT),$(CONCLAVE)-client)"
 
 cross: build-tools ## compile the client for macOS, and run the server for arm64 under qemu; PLATFORMS selects
-	@for platform in $(PLATFORMS); do deploy/cross $$platform "$(TARGET_DIR)/cross" || exit; done
+	@for platform in $(PLATFORMS); do deploy/build/cross $$platform "$(TARGET_DIR)/cross" || exit; done
 
 demo: ## three nodes, a killed leader, nothing lost: a minute's tour; PROGRAM names another build than that of `make try`
-	@deploy/setup "$(VENV)" demo
+	@deploy/build/setup "$(VENV)" demo
 	$(if $(PROGRAM),,$(build-trial))
-	deploy/demo "$(or $(PROGRAM),$(TRY)/conclave)" "$(VENV)"
+	deploy/build/demo "$(or $(PROGRAM),$(TRY)/conclave)" "$(VENV)"
 
 docs: ## the manual as a searchable site, with its links checked: target/docs/site
-	@deploy/setup "$(VENV)" docs
+	@deploy/build/setup "$(VENV)" docs
 	@"$(TARGET_DIR)/docs-venv/bin/python" deploy/manual/stage.py "$(TARGET_DIR)/docs"
 	"$(TARGET_DIR)/docs-venv/bin/zensical" build --strict --clean --config-file "$(TARGET_DIR)/docs/mkdocs.yml"
 	@echo 'To read it at http://127.0.0.1:8000, run: python3 -m http.server --bind 127.0.0.1 --directory "$(TARGET_DIR)/docs/site"'
 
 quick: build-tools ## the unit tests of the crates P, or of those that have changed; T selects tests by name
-	@deploy/quick "$(P)" "$(T)" $(TEST_FEATURES)
+	@deploy/build/quick "$(P)" "$(T)" $(TEST_FEATURES)
 
 verify: ## format, lints and house rules; changes nothing
-	@deploy/test $@ "$(VENV)" $(TEST_FEATURES)
+	@deploy/build/test $@ "$(VENV)" $(TEST_FEATURES)
 
 test: ## the tests that need no outside server, browser or root
-	@deploy/test $@ "$(VENV)" $(TEST_FEATURES)
+	@deploy/build/test $@ "$(VENV)" $(TEST_FEATURES)
 
 test-external: ## the tests that do; those that cannot run here are counted, and fail with CI=true
-	@deploy/test $@ "$(VENV)" $(TEST_FEATURES)
+	@deploy/build/test $@ "$(VENV)" $(TEST_FEATURES)
 
 test-all: ## verify, both of these, and what is slow: the package, Kubernetes, more databases, rustdoc
-	@deploy/test $@ "$(VENV)" $(TEST_FEATURES) --features conclave-node/full
+	@deploy/build/test $@ "$(VENV)" $(TEST_FEATURES) --features conclave-node/full
 
 test-setup: ## the setup of demo and test, and the console's bundling, in a bare Debian 12; needs root or sudo
-	@deploy/bare-debian bookworm $(foreach purpose,demo test,'CI=true deploy/setup target/venv $(purpose) --no-compile')
+	@deploy/build/bare-debian bookworm $(foreach purpose,demo test,'CI=true deploy/build/setup target/venv $(purpose) --no-compile')
 
 test-fresh: ## demo and test of the committed code, in a bare Debian of each release in DEBIAN; needs root or sudo
-	@status=0; for release in $(DEBIAN); do deploy/bare-debian $$release 'CI=true make demo' 'CI=true make test' || status=1; done; exit $$status
+	@status=0; for release in $(DEBIAN); do deploy/build/bare-debian $$release 'CI=true make demo' 'CI=true make test' || status=1; done; exit $$status
 
 fix: build-tools ## format and apply the lints' own suggestions
 	cargo clippy --locked --workspace --all-targets --fix --allow-dirty --allow-staged $(TEST_FEATURES)
 	cargo fmt --all
-	deploy/console format
+	deploy/build/console format
 
 bench: setup $(if $(PROGRAM),,build) ## measure Conclave beside OpenBao; PROGRAM names another build
 	cargo build --locked --release -p conclave-bench
@@ -156,7 +156,7 @@ chaos-crashes: setup ## HOURS (0.33) of nodes that end or lose their power at ev
 
 soak: setup build ## one cluster of seven lives for HOURS (2) after an upgrade from FROM, and nothing may grow; needs root
 	cargo build --locked --release -p conclave-chaos
-	@from=$${CONCLAVE_FROM:-$$(deploy/release "$(FROM)" "$(TARGET_DIR)/releases")} && \
+	@from=$${CONCLAVE_FROM:-$$(deploy/build/release "$(FROM)" "$(TARGET_DIR)/releases")} && \
 		$(TARGET_DIR)/release/conclave-chaos --conclave "$(CONCLAVE)" --venv "$(VENV)" --out "$(TARGET_DIR)/soak/$(SEED)" \
 		--soak --from "$$from" --nodes $(or $(NODES),7) --clients 1 --slower $(or $(SLOWER),5) --seed $(SEED) \
 		--hours $(if $(filter file,$(origin HOURS)),2,$(HOURS)) $(CHAOS_ARGS)
@@ -172,7 +172,7 @@ model: build-tools ## check elections, leases, handovers and promotions in every
 
 upgrade: build-tools ## a cluster of the release FROM (e817c344) becomes today's, node by node, while clients work
 	cargo test --locked --workspace --test cluster --no-run $(TEST_FEATURES)
-	CONCLAVE_FROM=$${CONCLAVE_FROM:-$$(deploy/release "$(FROM)" "$(TARGET_DIR)/releases")} \
+	CONCLAVE_FROM=$${CONCLAVE_FROM:-$$(deploy/build/release "$(FROM)" "$(TARGET_DIR)/releases")} \
 		cargo test --locked --workspace --test cluster $(TEST_FEATURES) \
 		upgrade:: -- --ignored --nocapture --test-threads 1
 
@@ -180,4 +180,4 @@ record: build-tools ## keep what this release stores and offers: RELEASE names i
 	CONCLAVE_RELEASE="$(RELEASE)" cargo test --locked --workspace --test cluster a_release_is_recorded -- --ignored
 
 audit: build-tools ## licences, sources, bans and, where its database can be reached, advisories
-	@deploy/audit
+	@deploy/build/audit

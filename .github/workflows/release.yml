@@ -24,7 +24,7 @@ jobs:
         with:
           persist-credentials: false
       - run: make dist
-      - run: deploy/smoke-test target/optimised/conclave
+      - run: deploy/build/smoke-test target/optimised/conclave
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.runner }}

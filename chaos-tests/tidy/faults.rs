@@ -81,7 +81,7 @@ fn an_unfit_target_is_found() {
         "test: verify\n\tcargo test --release --features fail-points\n",
         "try:\n\tcargo build $(TEST_FEATURES)\n",
         "FLAGS := --features fail-points\n",
-        "demo:\n\tCONCLAVE_PLANTED_BUG=x deploy/demo\n",
+        "demo:\n\tCONCLAVE_PLANTED_BUG=x deploy/build/demo\n",
     ] {
         assert_eq!(makefile_findings(bad).len(), 1, "{bad}");
     }

@@ -29,7 +29,7 @@ fn a_test_gets_none_of_the_developers_settings_and_a_program_all() {
         let program = home.path().join(folder).join("program");
         std::fs::create_dir(home.path().join(folder)).unwrap();
         std::os::unix::fs::symlink("/bin/sh", &program).unwrap();
-        let mut command = Command::new(root().join("deploy/isolate"));
+        let mut command = Command::new(root().join("deploy/build/isolate"));
         command.arg(program).args(["-c", "env; ls -A \"$HOME\"; exit 7"]).env("HOME", home.path());
         command.envs(STRAY.map(|name| (name, "theirs"))).env("RIGHTS_SEED", "3");
         let output = command.env("TEST_KEEP", "AA WANTED").env("WANTED", "two words").output().unwrap();
@@ -51,7 +51,7 @@ fn a_test_gets_none_of_the_developers_settings_and_a_program_all() {
 #[test]
 fn only_programs_of_tests_lose_their_optimisation() {
     let passed = |arguments: &str| {
-        let mut command = Command::new(root().join("deploy/rustc"));
+        let mut command = Command::new(root().join("deploy/build/rustc"));
         printed(&command.arg("echo").args(arguments.split(' ')).output().unwrap())
     };
     assert_eq!(passed("-C opt-level=1 --test"), "-C opt-level=1 --test -C opt-level=0\n");
@@ -64,7 +64,7 @@ fn only_programs_of_tests_lose_their_optimisation() {
 fn a_crate_is_compiled_incrementally_from_its_second_time_on() {
     let folder = tempfile::tempdir().unwrap();
     let passed = || {
-        let mut command = Command::new(root().join("deploy/rustc"));
+        let mut command = Command::new(root().join("deploy/build/rustc"));
         command.args("echo --crate-name a -C extra-filename=-1f -C incremental=i --out-dir".split(' '));
         printed(&command.arg(folder.path()).output().unwrap())
     };
@@ -78,7 +78,7 @@ fn skips_are_named_in_the_last_lines_and_fail_in_ci() {
     let run = |tests: &str, ci: &str| {
         let report = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&report, format!("<testsuites><testsuite>{tests}</testsuite></testsuites>")).unwrap();
-        let mut command = Command::new(root().join("deploy/count-skips"));
+        let mut command = Command::new(root().join("deploy/build/count-skips"));
         let output =
             command.arg(report.path()).env("CI", ci).env("EXPECTED_SKIP", "no pods").output().unwrap();
         (output.status.code(), printed(&output))
@@ -147,7 +147,7 @@ fn is_uncounted_skip(line: &str) -> bool {
 
 #[test]
 fn only_files_that_exist_are_exempt_from_the_lints() {
-    let list = read("deploy/unlinted.txt".as_ref());
+    let list = read("deploy/build/unlinted.txt".as_ref());
     let gone = list.lines().filter(|line| !line.starts_with('#') && !root().join(line).exists());
-    assert_clean(&gone.map(|name| format!("{name}: take it off deploy/unlinted.txt")).collect::<Vec<_>>());
+    assert_clean(&gone.map(|name| format!("{name}: take it off deploy/build/unlinted.txt")).collect::<Vec<_>>());
 }

@@ -63,7 +63,7 @@ impl Machine {
 
     /// The error is what it has printed.
     fn check(&self, purpose: &str) -> Result<(), String> {
-        let mut command = Command::new(root().join("deploy/system-packages"));
+        let mut command = Command::new(root().join("deploy/build/system-packages"));
         command.arg(purpose).arg(self.bin.path().join("still-missing"));
         command.env_clear().env("PATH", self.bin.path()).env("LIBCLANG_PATH", self.bin.path());
         let output = command.output().unwrap();

@@ -18,7 +18,7 @@ const { values, positionals } = parseArgs({
     valkey: { type: "string", default: "" },
   },
 });
-if (positionals.length !== 1) throw new Error("Name the program conclave, as deploy/console says.");
+if (positionals.length !== 1) throw new Error("Name the program conclave, as deploy/build/console says.");
 
 export const options = {
   ...values,

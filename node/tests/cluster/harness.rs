@@ -17,7 +17,7 @@ use tokio_rustls::client::TlsStream;
 
 /// The program under test.
 pub const CONCLAVE: &str = env!("CARGO_BIN_EXE_conclave");
-/// For a cleared environment: as `deploy/isolate` does, these keep a program from a cloud's metadata service.
+/// For a cleared environment: as `deploy/build/isolate` does, these keep a program from a cloud's metadata service.
 pub const NO_METADATA: [(&str, &str); 3] = [
     ("AWS_EC2_METADATA_DISABLED", "true"),
     ("GCE_METADATA_HOST", "127.0.0.1:1"),

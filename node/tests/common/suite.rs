@@ -1,4 +1,4 @@
-//! What `deploy/setup` has installed for the tests. Under plain cargo that may be nothing.
+//! What `deploy/build/setup` has installed for the tests. Under plain cargo that may be nothing.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};

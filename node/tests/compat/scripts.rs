@@ -77,7 +77,7 @@ impl Suite {
             println!("SKIPPED: chromium is not on this machine");
             return;
         }
-        let mut command = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/console"));
+        let mut command = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/build/console"));
         command.args(["journeys", CONCLAVE, "--valkey"]).arg(installed("databases/valkey/bin/valkey-server"));
         assert_passes("the journeys", command.args(options));
     }
