@@ -149,5 +149,7 @@ fn is_uncounted_skip(line: &str) -> bool {
 fn only_files_that_exist_are_exempt_from_the_lints() {
     let list = read("deploy/build/unlinted.txt".as_ref());
     let gone = list.lines().filter(|line| !line.starts_with('#') && !root().join(line).exists());
-    assert_clean(&gone.map(|name| format!("{name}: take it off deploy/build/unlinted.txt")).collect::<Vec<_>>());
+    assert_clean(
+        &gone.map(|name| format!("{name}: take it off deploy/build/unlinted.txt")).collect::<Vec<_>>(),
+    );
 }

@@ -16,9 +16,9 @@ use serde_json::json;
 
 use crate::audit::settings::{Authorities, DeviceSettings, Endpoint, Target};
 use crate::audit::writable_folder;
+use crate::certificates::{FileCertificate, IdentityStore};
 use crate::config::listener::ListenerSettings;
 use crate::config::{ApiTls, CheckFormat, Config, ConfigError};
-use crate::certificates::{FileCertificate, IdentityStore};
 
 /// Each message begins with the setting that it concerns.
 #[derive(Default)]

@@ -45,11 +45,11 @@ use self::reported::Reported;
 use self::watchers::{WATCHED_KINDS, Watchers};
 use crate::backup::slot::{self, RestoreMarker, Slot};
 use crate::backup::{Draft, DraftError, handover};
+use crate::certificates::{ClusterId, IdentityError, LiveTls, certificate_der};
 use crate::config::Config;
 use crate::failure::Failure;
 use crate::fair::Queues;
 use crate::fault::Faults;
-use crate::certificates::{ClusterId, IdentityError, LiveTls, certificate_der};
 use crate::raft::{
     Deadlines, Environment, Fence, JumpLimit, Member, Membership, PeerBook, PeerError, Peers, ProposeError,
     Proposer, RaftError, RaftNode, RaftNodeConfig, ReadIndexError, ReadIndexService, Role, WallClock,

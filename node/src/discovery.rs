@@ -13,12 +13,12 @@ use futures::future::join_all;
 use serde::Deserialize;
 use tokio::time::Instant;
 
+use crate::certificates::LiveTls;
+use crate::certificates::tls::Dates;
 use crate::cluster::Cluster;
 use crate::cluster::pace::Pace;
 use crate::config::Config;
 use crate::config::formation::Target;
-use crate::certificates::LiveTls;
-use crate::certificates::tls::Dates;
 use crate::member_api::{self, MemberApiError};
 use crate::raft::PeerError;
 use crate::raft::roster::Access;

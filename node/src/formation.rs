@@ -18,8 +18,8 @@ use parking_lot::Mutex;
 
 use self::proof::Prover;
 use self::transport::{Http, Transport};
-use crate::config::formation::Target;
 use crate::certificates::{ClusterId, PeerIdentity};
+use crate::config::formation::Target;
 
 #[derive(Default)]
 pub struct FormationState {

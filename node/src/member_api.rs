@@ -10,8 +10,8 @@ use conclave_cloud::http::{Client, DOCUMENT_BYTES_MAX, Request, Settings, parse_
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::config::{ApiTls, Config};
 use crate::certificates::IdentityError;
+use crate::config::{ApiTls, Config};
 
 /// A member gave no answer that can be used.
 #[derive(Debug, thiserror::Error)]

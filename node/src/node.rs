@@ -28,6 +28,10 @@ pub use self::error::StartError;
 use self::loss::{Data, open_storage};
 pub use self::loss::{LOSS_FILE, Loss};
 use crate::audit::{Activities, AuditLog};
+use crate::certificates::ca::certificates_in;
+use crate::certificates::{
+    FileCertificate, Identity, IdentityError, IdentityStore, LiveTls, NodeKey, PeerIdentity, validity_of,
+};
 use crate::cluster::Cluster;
 use crate::config::listener::ListenerSettings;
 use crate::config::{ApiTls, Config};
@@ -36,10 +40,6 @@ use crate::discovery;
 use crate::disk::Disk;
 use crate::fault::Faults;
 use crate::formation::FormationState;
-use crate::certificates::ca::certificates_in;
-use crate::certificates::{
-    FileCertificate, Identity, IdentityError, IdentityStore, LiveTls, NodeKey, PeerIdentity, validity_of,
-};
 use crate::raft::roster::epoch;
 use crate::raft::roster::fence::FENCE_FILE;
 use crate::raft::roster::peer_book::{PEER_BOOK_FILE, PeerBook};

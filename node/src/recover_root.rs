@@ -17,12 +17,12 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::auto_seal::Seal;
+use crate::certificates::IdentityStore;
 use crate::config::formation::{Pem, Target};
 use crate::config::{ApiTls, Config, ServerArgs};
 use crate::formation::patience;
 use crate::formation::proof::{Offer, random_text};
 use crate::formation::transport::Http;
-use crate::certificates::IdentityStore;
 use crate::service::sys::handshake::send;
 use crate::service::sys::root_recovery::{
     CHALLENGE_PATH, CONTEXT, Challenge, EncryptedRootToken, PROMOTION_PATH, Proof, ProofKey, TOKEN_PATH,

@@ -15,9 +15,9 @@ use conclave_storage::types::Node as Address;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
+use crate::certificates::tls::Dates;
 use crate::discovery;
 use crate::formation::patience;
-use crate::certificates::tls::Dates;
 use crate::node::{Loss, Node, StartError};
 use crate::raft::roster::peer_book::PeerBook;
 use crate::raft::roster::progress::LocalProgress;

@@ -15,7 +15,7 @@ pub fn matches_glob(pattern: &str, text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-use super::*;
+    use super::*;
 
     #[test]
     fn a_star_stands_for_anything() {
@@ -37,5 +37,4 @@ use super::*;
             assert_eq!(matches_glob(pattern, text), expected, "{pattern} {text}");
         }
     }
-
 }

@@ -8,9 +8,9 @@ use conclave_kernel::format;
 use conclave_proto::peer::RenewCertificateRequest;
 use tokio::time::Instant;
 
+use crate::certificates::validity_of;
 use crate::cluster::Cluster;
 use crate::cluster::pace::tick;
-use crate::certificates::validity_of;
 use crate::node::Node;
 use crate::service::Service;
 use crate::service::sys::node_key::{self, KeySettings, is_certificate_due};

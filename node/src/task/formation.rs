@@ -10,10 +10,10 @@ use std::time::{Duration, SystemTime};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
+use crate::certificates::{ClusterId, PeerIdentity};
 use crate::config::formation::Target;
 use crate::formation::Findings;
 use crate::formation::vote::Vote;
-use crate::certificates::{ClusterId, PeerIdentity};
 use crate::node::Node;
 use crate::raft::PeerBook;
 use crate::service::sys::handshake::{Peer, enabled_seals, greet};

@@ -1,7 +1,8 @@
 """Renders the references of the API, the command line and the configuration from the program, and compares them with the manual.
 
 `CONCLAVE` names the program. `CLUSTER_JSON` names the `cluster.json` of a running `conclave dev`; without it, the script starts a cluster.
-With `--write`, it replaces the pages. The reference of the metrics comes from a unit test beside their table.
+With `--write`, it replaces the pages, and the console's types.
+The reference of the metrics comes from a unit test beside their table.
 """
 
 import difflib
@@ -19,6 +20,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
+
+import console_types
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 UPDATE = "CONCLAVE=target/debug/conclave python3 node/tests/manual/reference.py --write"
@@ -43,7 +46,7 @@ All paths are below `/v1/`. `{mount}` is the path at which an engine or a login 
 
 ## OpenAPI
 
-`sys/internal/specs/openapi` returns this page as OpenAPI 3.0. Where engines share a path, its body is any of theirs.
+`sys/internal/specs/openapi` returns this page as OpenAPI 3.0, with the responses. Where engines share a path, its body and response are any of theirs.
 To generate a client, add `?generic_mount_paths=true`: then each engine and login method has paths of its own, such as
 `/{pki_mount_path}/issue/{role}`. Requests are typed. Of answers only the envelope is, so `data` is a plain object.
 The tests generate a client with `openapi-python-client`."""
@@ -167,8 +170,7 @@ def field_rows(item: dict[str, Any], schemas: dict[str, Any]) -> Iterator[list[s
             yield ["the whole body", "bytes", f"`{media_type}`"]
 
 
-def api_page(cluster_json: Path) -> str:
-    document = openapi(cluster_json)
+def api_page(document: dict[str, Any]) -> str:
     # By section: the methods of each path and summary, and the paths that have each table of fields.
     purposes: dict[str, dict[tuple[str, str], list[str]]] = defaultdict(lambda: defaultdict(list))
     fields: dict[str, dict[str, list[str]]] = defaultdict(lambda: defaultdict(list))
@@ -283,14 +285,16 @@ def running_cluster() -> Iterator[Path]:
 
 def main() -> None:
     with running_cluster() as cluster_json:
-        pages = {"api.md": api_page(cluster_json), "command-line.md": command_line_page(), "configuration.md": configuration_page()}
+        document = openapi(cluster_json)
+    pages = {"api.md": api_page(document), "command-line.md": command_line_page(), "configuration.md": configuration_page()}
+    files = {DOCS / "reference" / name: text for name, text in pages.items()}
+    files[console_types.FILE] = console_types.render(document, UPDATE)
     differences: list[str] = []
-    for name, text in pages.items():
-        path = DOCS / "reference" / name
+    for path, text in files.items():
         if sys.argv[1:] == ["--write"]:
             path.write_text(text, encoding="utf-8")
         stored = path.read_text(encoding="utf-8")
-        differences += difflib.unified_diff(stored.splitlines(), text.splitlines(), f"reference/{name}", "the program", n=0, lineterm="")
+        differences += difflib.unified_diff(stored.splitlines(), text.splitlines(), path.name, "the program", n=0, lineterm="")
     if differences:
         sys.exit("\n".join([*differences, f"The reference differs from the program. To update it: {UPDATE}"]))
 

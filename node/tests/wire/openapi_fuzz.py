@@ -1,5 +1,5 @@
 """Schemathesis makes requests from the description, valid ones and others. Each gets an answer, none with the
-status 500 but for `AS_IN_VAULT`, and no field that is described is reported as unknown.
+status 500 but for `AS_IN_VAULT`, and no field that is described is reported as unknown. Each answer with the status 200 fits the description.
 
 Usage: openapi_fuzz.py [EXAMPLES [PATTERN]]     so many of each kind, for each operation whose method and path match
 
@@ -21,6 +21,7 @@ import requests
 import schemathesis
 from hypothesis import strategies
 from openapi_node import NOWHERE, Node, running
+from openapi_replies import Replies
 from schemathesis import GenerationMode
 
 INSIDE = "--inside"
@@ -124,7 +125,7 @@ def prepare(node: Node, document: dict[str, Any]) -> None:
     USUAL["csr"] = node.ask("pki/intermediate/generate/internal", {"common_name": NAME, "key_type": "ec"})["data"]["csr"]
 
 
-def fuzz(node: Node, operation: Any, fields: dict[str, Any], examples: int, statuses: Counter[int]) -> list[str]:
+def fuzz(node: Node, replies: Replies, operation: Any, fields: dict[str, Any], examples: int, statuses: Counter[int]) -> list[str]:
     faults = []
     mount = {part.name: part.name.removesuffix("_mount_path") for part in operation.path_parameters if part.name.endswith("_mount_path")}
     names = {part.name: part.definition["schema"].get("enum", [NAME])[0] for part in operation.path_parameters} | mount
@@ -148,6 +149,10 @@ def fuzz(node: Node, operation: Any, fields: dict[str, Any], examples: int, stat
         is_disowned = unknown and fields.keys() & unknown[1].split() and not operation.path.endswith(("{field}", "/rotation/{path}"))
         if (answer.status_code == 500 and not AS_IN_VAULT.search(f"{operation.path} {answer.text}")) or is_disowned:
             faults.append(f"{answer.text.strip()}: {shown}")
+        # A generated name, such as one with a slash, may lead to another route.
+        is_described = answer.status_code == 200 and not has_own_names and answer.headers.get("Content-Type") == "application/json"
+        if is_described and (fault := replies.fault(case.method, operation.path, answer.json())):
+            faults.append(f"{fault}: {shown}")
 
     usual = {name: USUAL[name] for name in USUAL if name in fields} | RECORDS.get(operation.path[1:].format(**names), {})
     for name, field in fields.items():
@@ -180,6 +185,7 @@ def main() -> None:
         os.chdir(node.folder)
         document = node.description(by_type=True)
         prepare(node, document)
+        replies = Replies(document)
         schema = schemathesis.openapi.from_dict(document)
         schema.config.generation.update(with_security_parameters=False)
         operations = {found.ok().label: found.ok() for found in schema.get_all_operations()}
@@ -188,7 +194,7 @@ def main() -> None:
         # What takes records away, or changes the rules for others, comes late.
         late = ["^DELETE", " /sys/", "/revoke$", "config", r"(/roles?/\{\w+|_ref)\}$"]
         for label in sorted(chosen, key=lambda label: ([bool(re.search(sign, label)) for sign in late], label)):
-            faults += fuzz(node, operations[label], posted_fields(document, label), examples, statuses)[:3]
+            faults += fuzz(node, replies, operations[label], posted_fields(document, label), examples, statuses)[:3]
             # Else all further requests would pass by being refused.
             node.ask("auth/token/lookup-self")
     print(f"{len(chosen)} operations, {statuses.total()} requests, by status: {sorted(statuses.items())}")

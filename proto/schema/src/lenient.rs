@@ -356,5 +356,4 @@ mod tests {
             assert!(!error.to_string().contains("canary"), "{error}");
         }
     }
-
 }

@@ -24,3 +24,10 @@ impl<T> FromIterator<(String, T)> for KeysWithInfo<T> {
         Self { keys, key_info }
     }
 }
+
+/// A scan that finds nothing has no members.
+#[derive(Response)]
+pub struct Scanned<T> {
+    #[api(flatten)]
+    pub found: Option<T>,
+}

@@ -53,7 +53,7 @@ pub fn cursor(body: &Map<String, Value>) -> Result<Option<Vec<u8>>, Error> {
 
 #[cfg(test)]
 mod tests {
-use super::*;
+    use super::*;
 
     #[test]
     fn a_query_gives_a_number_once() {

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use conclave_schema::{Encode, Request};
-use serde_json::{Map, Value, json};
+use conclave_schema::Request;
+use serde_json::{Map, Value};
 
 use crate::error::Error;
 
@@ -19,7 +19,7 @@ pub struct PageRequest {
     limit: Option<i64>,
 }
 
-pub struct SortedPage<Row = Value> {
+pub struct SortedPage<Row> {
     after: String,
     limit: usize,
     rows: BTreeMap<String, Row>,
@@ -37,14 +37,7 @@ pub struct Rows<Row> {
     pub next: Option<String>,
 }
 
-impl SortedPage {
-    /// As [`Self::parse`], for rows that are JSON.
-    pub fn of(request: &Map<String, Value>) -> Result<Self, Error> {
-        Self::parse(request)
-    }
-}
-
-impl<Row: Encode> SortedPage<Row> {
+impl<Row> SortedPage<Row> {
     /// The page that a [`PageRequest`] asks for.
     pub fn parse(request: &Map<String, Value>) -> Result<Self, Error> {
         let PageRequest { after, limit } = PageRequest::parse(request)?;
@@ -74,26 +67,21 @@ impl<Row: Encode> SortedPage<Row> {
         let next = self.rows.last_key_value().filter(|_| self.has_more).map(|(key, _)| key.clone());
         Rows { rows: self.rows.into_values().collect(), total: self.total, next }
     }
-
-    /// [`Rows`] as JSON, with the rows under `name`.
-    pub fn into_json(self, name: &str) -> Value {
-        let Rows { rows, total, next } = self.into_rows();
-        let mut page = json!({ "total": total, "next": next });
-        page[name] = rows.to_json();
-        page
-    }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     fn page(request: Value) -> Result<Value, Error> {
-        let mut page = SortedPage::of(request.as_object().unwrap())?;
+        let mut page = SortedPage::parse(request.as_object().unwrap())?;
         for name in ["d", "b", "e", "a", "c"] {
-            page.add(name.to_owned(), || name.into());
+            page.add(name.to_owned(), || name);
         }
-        Ok(page.into_json("rows"))
+        let Rows { rows, total, next } = page.into_rows();
+        Ok(json!({ "rows": rows, "total": total, "next": next }))
     }
 
     #[test]

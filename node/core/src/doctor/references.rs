@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 
 use conclave_access::identity::{self, ResolvedEntity};
 use conclave_access::policy::{name, store};
+use conclave_api::kv::{TrashEntry, TrashedObject};
 use conclave_kernel::mount::record::MountRecord;
 use conclave_kernel::mount::with_slash;
 use conclave_kernel::object::Source;
@@ -143,19 +144,17 @@ impl Examiner<'_> {
     fn in_trash(&self, ctx: &Context<'_>, path: &str) -> Result<Option<String>, Error> {
         let (realm, _) = Realm::of(self.types, self.review.mounts, path);
         let undo = Undo { realm, caller: self.caller, author: Requester::default(), place_of: self.place_of };
-        let (folder, mut page) = (
-            path.strip_suffix("issuer/default").map(|mount| format!("{mount}issuer/")),
-            SortedPage::of(&Map::new())?,
-        );
-        undo.list_trash(ctx, folder.as_deref().unwrap_or(path), &mut page)?;
-        let page = page.into_json("entries");
-        let is_meant = |entry: &&Value| {
-            let aliases = entry["aliases"].as_array().into_iter().flatten();
-            folder.is_some() || aliases.chain([&entry["path"], &entry["request_path"]]).any(|own| own == path)
+        let folder = path.strip_suffix("issuer/default").map(|mount| format!("{mount}issuer/"));
+        let mut page = SortedPage::parse(&Map::new())?;
+        undo.each_trashed(ctx, folder.as_deref().unwrap_or(path), &mut |key, entry| page.add(key, || entry))?;
+        let is_other_path = |object: &TrashedObject| {
+            object.request_path == path || object.aliases.iter().any(|alias| alias == path)
         };
-        let entries = page["entries"].as_array().into_iter().flatten().filter(is_meant);
-        let newest = entries.max_by_key(|entry| entry["deleted_time"].as_str());
-        Ok(newest.and_then(|entry| entry["path"].as_str()).map(str::to_owned))
+        let is_meant = |entry: &TrashEntry| {
+            folder.is_some() || entry.path == path || entry.object.as_ref().is_some_and(is_other_path)
+        };
+        let entries = page.into_rows().rows.into_iter().filter(is_meant);
+        Ok(entries.max_by(|one, other| one.deleted_time.cmp(&other.deleted_time)).map(|newest| newest.path))
     }
 }
 

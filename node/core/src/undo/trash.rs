@@ -17,10 +17,6 @@ use super::{Undo, may_name};
 
 impl Undo<'_> {
     /// Adds the entries of [`Self::each_trashed`] to a page of JSON.
-    pub fn list_trash(&self, ctx: &Context<'_>, prefix: &str, page: &mut SortedPage) -> Result<(), Error> {
-        self.each_trashed(ctx, prefix, &mut |key, entry| page.add(key, || entry.to_json()))
-    }
-
     /// Visits those whose whole paths begin with `prefix`, each with its key for a page.
     pub fn each_trashed(
         &self,

@@ -7,7 +7,7 @@ use conclave_access::review::{Review, dry_run, tokens};
 use conclave_api::review::{OffboardReport, OffboardRequest, PagePosition, SharedSecret};
 use conclave_core::credentials::Credentials;
 use conclave_core::offboard;
-use conclave_kernel::sorted_page::SortedPage;
+use conclave_kernel::sorted_page::{Rows, SortedPage};
 use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, restore, stored};
 use conclave_kv::search::Scope;
 use conclave_proto::log::Txn;
@@ -57,10 +57,8 @@ pub fn refuse_unknown_fields(request: &Permitted<'_>) -> Result<(), Error> {
 }
 
 /// A page of the secrets in KV that somebody may read.
-#[derive(Response)]
 pub(super) struct Readable {
     pub paths: Vec<String>,
-    #[api(flatten)]
     pub page: PagePosition,
 }
 
@@ -71,7 +69,8 @@ impl Readable {
         readers: &[Caller],
         request: &Map<String, Value>,
     ) -> Result<Self, Error> {
-        Self::from_json(&scope.readable_by(ctx, readers, request)?).map_err(|_| stored::unknown())
+        let Rows { rows, total, next } = scope.readable_by(ctx, readers, request)?;
+        Ok(Self { paths: rows, page: PagePosition { total, next } })
     }
 }
 

@@ -5,7 +5,7 @@ use conclave_kernel::Operation;
 use conclave_kernel::Operation::{List, Patch, Read, Scan, Write};
 use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::schema::{Body, Field, Fields, PAGE};
-use conclave_schema::list::Keys;
+use conclave_schema::list::{Keys, Scanned};
 use conclave_schema::response::Schema;
 use conclave_schema::{Object, Response};
 
@@ -95,8 +95,12 @@ impl Row {
     /// The `data` of a successful answer; `None`: it has none.
     pub fn response(&self, operation: Operation) -> Option<&'static Schema> {
         let declared = self.responses.iter().find(|(own, _)| *own == operation).map(|(_, schema)| *schema);
-        let lists = matches!(operation, List | Scan) && self.supports_any(&[operation]);
-        declared.or(lists.then_some(Keys::SCHEMA))
+        declared.or(match operation {
+            _ if !self.supports_any(&[operation]) => None,
+            List => Some(Keys::SCHEMA),
+            Scan => Some(Scanned::<Keys>::SCHEMA),
+            _ => None,
+        })
     }
 
     /// The names in braces.

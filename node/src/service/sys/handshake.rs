@@ -15,6 +15,7 @@ use serde_json::Value;
 use tokio::time::{Instant, timeout};
 
 use crate::auto_seal::Seal;
+use crate::certificates::ClusterId;
 use crate::config::formation::{LISTED_MAX, Target};
 use crate::config::is_node_name;
 use crate::failure::Failure;
@@ -22,7 +23,6 @@ use crate::formation::patience;
 use crate::formation::proof::{MESSAGE_BYTES_MAX, Offer, Role, SharedKey, random_text};
 use crate::formation::transport::Transport;
 use crate::formation::vote::Vote;
-use crate::certificates::ClusterId;
 use crate::node::Node;
 use crate::service::answer::Answer;
 use crate::service::call::Call;

@@ -21,11 +21,11 @@ use conclave_schema::Encode as _;
 use serde_json::{Map, Value};
 use tokio::time::Instant;
 
+use crate::certificates::{ClusterCa, ClusterId, Identity, NodeKey, PeerIdentity};
 use crate::cluster::Cluster;
 use crate::cluster::clock::RecordedJump;
 use crate::failure::Failure;
 use crate::formation::patience;
-use crate::certificates::{ClusterCa, ClusterId, Identity, NodeKey, PeerIdentity};
 use crate::node::{Bootstrap, Node};
 use crate::service::Service;
 use crate::service::answer::Answer;

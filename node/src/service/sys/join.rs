@@ -15,13 +15,13 @@ use conclave_storage::types::Suffrage;
 use tokio::time::Instant;
 
 use super::admission::{JoinRequest, JoinResponse};
+use crate::certificates::ca::certificates_in;
+use crate::certificates::tls::pinned_client;
+use crate::certificates::{CaFingerprint, Identity, NodeKey, PeerIdentity, certificate_der};
 use crate::cluster::Cluster;
 use crate::config::formation::NO_AUTO_JOIN;
 use crate::failure::Failure;
 use crate::formation::patience;
-use crate::certificates::ca::certificates_in;
-use crate::certificates::tls::pinned_client;
-use crate::certificates::{CaFingerprint, Identity, NodeKey, PeerIdentity, certificate_der};
 use crate::member_api::{self, MemberApiError};
 use crate::node::Node;
 use crate::service::Service;

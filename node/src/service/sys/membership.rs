@@ -20,13 +20,13 @@ use tokio::time::Instant;
 
 use super::admission;
 use super::registry::Registry;
+use crate::certificates::ClusterCa;
+use crate::certificates::authorities::{self, Authorities, Replacement};
 use crate::cluster::Cluster;
 use crate::cluster::contacts::Contact;
 use crate::discovery::MemberAddress;
 use crate::failure::Failure;
 use crate::health::Problem;
-use crate::certificates::ClusterCa;
-use crate::certificates::authorities::{self, Authorities, Replacement};
 use crate::raft::{Member, MembershipError, Role};
 use crate::service::Service;
 use crate::service::answer::Answer;

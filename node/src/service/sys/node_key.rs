@@ -10,10 +10,10 @@ use tokio::time::Instant;
 
 use super::membership::load_ca;
 use super::registry::Registry;
-use crate::cluster::Cluster;
-use crate::failure::Failure;
 use crate::certificates::ca::{NODE_VALIDITY, Terms, Usage};
 use crate::certificates::{Authorities, KeyOrigin, KeyPin, certificate_der, public_key_of_request};
+use crate::cluster::Cluster;
+use crate::failure::Failure;
 use crate::node::Node;
 use crate::service::question::{Question, ask_peer};
 

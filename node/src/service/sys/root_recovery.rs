@@ -21,9 +21,9 @@ use zeroize::Zeroizing;
 
 use super::handshake::parse;
 use crate::auto_seal;
+use crate::certificates::NodeKey;
 use crate::failure::Failure;
 use crate::formation::proof::{Offer, Role, SharedKey};
-use crate::certificates::NodeKey;
 use crate::node::Node;
 use crate::service::Service;
 use crate::service::answer::Answer;

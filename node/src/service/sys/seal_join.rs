@@ -14,6 +14,8 @@ use tokio::time::Instant;
 use super::admission::{JoinRequest, JoinResponse};
 use super::handshake::{Basis, Challenge, Credential, enabled_seals, fetch_challenge};
 use super::seal_admission::{self, Application};
+use crate::certificates::NodeKey;
+use crate::certificates::{ClusterId, Identity, PeerIdentity};
 use crate::cluster::Cluster;
 use crate::config::formation::{Pem, Target};
 use crate::failure::Failure;
@@ -21,8 +23,6 @@ use crate::formation::PendingJoin;
 use crate::formation::patience;
 use crate::formation::proof::SharedKey;
 use crate::formation::vote::Vote;
-use crate::certificates::NodeKey;
-use crate::certificates::{ClusterId, Identity, PeerIdentity};
 use crate::node::Node;
 
 /// How long a member may take to admit: it greets this node, and then asks the leader.

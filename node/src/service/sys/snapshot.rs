@@ -1,9 +1,9 @@
 //! `sys/storage/raft/snapshot`: creating backups on request, and restoring them, whole or in part.
 
-mod staging;
 mod part;
 mod restore;
 mod save;
+mod staging;
 mod upload;
 
 pub use part::restore_part;

@@ -11,10 +11,10 @@ use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::{describe, is_this_node};
+use crate::certificates::{ClusterId, PeerIdentity};
 use crate::formation::mark::Mark;
 use crate::formation::progress::Progress;
 use crate::formation::vote::Vote;
-use crate::certificates::{ClusterId, PeerIdentity};
 use crate::node::Node;
 use crate::service::sys::handshake::{Peer, cast_vote, greet, try_ports};
 use crate::service::sys::init::{FIRST_NODE_ID, check_may_found, initialize_unattended};

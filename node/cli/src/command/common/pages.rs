@@ -105,4 +105,3 @@ pub fn time_cell(time: &impl Encode) -> String {
     let whole = time.as_str().and_then(|text| text.split_once('.'));
     whole.map_or_else(|| cell(time), |(seconds, _)| cell(&format!("{seconds}Z")))
 }
-

@@ -8,7 +8,6 @@ use conclave_kernel::backend::mfa_codes::Codes;
 use conclave_kernel::{Context, Error, Mount, MountTable};
 use conclave_keys::totp::otpauth;
 use conclave_proto::log::Txn;
-use conclave_schema::Encode as _;
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 

@@ -1,9 +1,9 @@
 //! Token roles: they allow callers to create tokens beyond their own rights, within the role's
 //! limits.
 
-use conclave_proto::glob::matches_glob;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Barrier, Context, Error, Stored, View, fields, stored};
+use conclave_proto::glob::matches_glob;
 use conclave_proto::log::Txn;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};

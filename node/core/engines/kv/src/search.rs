@@ -216,15 +216,15 @@ impl<'a> Scope<'a> {
         ctx: &Context<'_>,
         callers: &[Caller],
         request: &Map<String, Value>,
-    ) -> Result<Value, Error> {
-        let mut page = SortedPage::of(request)?;
+    ) -> Result<Rows<String>, Error> {
+        let mut page = SortedPage::parse(request)?;
         self.each(ctx, |secret| {
             if callers.iter().any(|caller| rights::could_read(caller, &secret)) {
-                page.add(secret.shown(), || secret.shown().into());
+                page.add(secret.shown(), || secret.shown());
             }
             Ok(())
         })?;
-        Ok(page.into_json("paths"))
+        Ok(page.into_rows())
     }
 
     /// The secrets whose values these entities know, each with the reason: they wrote them, or `others` says so.

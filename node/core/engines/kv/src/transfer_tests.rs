@@ -10,6 +10,7 @@ use conclave_kernel::plan::Requester;
 use conclave_kernel::sorted_page::SortedPage;
 use conclave_kernel::time::DAY_MS;
 use conclave_kernel::{Context, Error, MountTable, Plan, Reply};
+use conclave_schema::Encode;
 use proptest::prelude::*;
 use serde_json::{Map, Value, json};
 
@@ -99,7 +100,7 @@ impl Cluster {
         let listed = self.apply(|ctx, acl, table| {
             let mut page = SortedPage::parse(&Map::new())?;
             trash::list(ctx, acl, table, "", &mut page)?;
-            Ok(Reply::json(&page.into_json("entries")).into())
+            Ok(Reply::json(&page_json("entries", page)).into())
         });
         listed.unwrap()["entries"].as_array().unwrap().clone()
     }
@@ -115,7 +116,7 @@ impl Cluster {
                 _ => {
                     let mut page = conclave_kernel::sorted_page::SortedPage::parse(&request)?;
                     scope.find_value(ctx, request["value"].as_str().unwrap().trim(), &mut page)?;
-                    Ok(conclave_kernel::Reply::json(&page.into_json("versions")))
+                    Ok(conclave_kernel::Reply::json(&page_json("versions", page)))
                 }
             };
             reply.map(Plan::from)
@@ -454,4 +455,9 @@ fn an_import_needs_the_rights_of_the_single_requests() {
         "{results}"
     );
     assert_eq!((cluster.names("v1/"), cluster.names("v2/metadata/")), (json!(["a"]), json!(["a", "own"])));
+}
+
+fn page_json(name: &str, page: SortedPage<impl Encode>) -> Value {
+    let page = page.into_rows();
+    json!({ name: page.rows.to_json(), "total": page.total, "next": page.next })
 }

@@ -5,8 +5,8 @@
 use conclave_access::identity::ResolvedEntity;
 use conclave_access::policy::template;
 use conclave_faults::{Bug, planted};
-use conclave_kernel::fields::glob;
 use conclave_kernel::{Context, Error, stored};
+use conclave_proto::glob::matches_glob;
 
 use crate::role::Role;
 use crate::x509::name::{
@@ -67,10 +67,12 @@ impl<'r> Policy<'r> {
             return Err(Error::invalid("common name not allowed by this role"));
         }
         all(SERIAL_NUMBER, "serial_number", &|number| {
-            role.allowed_serial_numbers.iter().any(|pattern| glob(pattern, number))
+            role.allowed_serial_numbers.iter().any(|pattern| matches_glob(pattern, number))
         })?;
         all(USER_ID, "user_id", &|id| {
-            role.allowed_user_ids.iter().any(|pattern| pattern.eq_ignore_ascii_case(id) || glob(pattern, id))
+            role.allowed_user_ids
+                .iter()
+                .any(|pattern| pattern.eq_ignore_ascii_case(id) || matches_glob(pattern, id))
         })?;
         if planted::is(Bug::RequestedNamesUnchecked) {
             return Ok(());
@@ -86,7 +88,9 @@ impl<'r> Policy<'r> {
                     let ranges = &role.allowed_ip_sans_cidr;
                     (role.allow_ip_sans && (ranges.is_empty() || ranges.iter().any(is_in)), "an IP address")
                 }
-                GeneralName::Uri(uri) => (self.uris.iter().any(|pattern| glob(pattern, uri)), "a URI"),
+                GeneralName::Uri(uri) => {
+                    (self.uris.iter().any(|pattern| matches_glob(pattern, uri)), "a URI")
+                }
                 GeneralName::Other { oid, value } => {
                     let mut allowed = role
                         .allowed_other_sans
@@ -94,7 +98,7 @@ impl<'r> Policy<'r> {
                         .filter_map(|other| GeneralName::parse_other(other).ok());
                     (
                         role.allowed_other_sans == ["*"]
-                            || allowed.any(|(own, pattern)| own == *oid && glob(pattern, value)),
+                            || allowed.any(|(own, pattern)| own == *oid && matches_glob(pattern, value)),
                         "an other SAN",
                     )
                 }
@@ -139,7 +143,7 @@ impl<'r> Policy<'r> {
         let matches = |domain: &String| {
             role.allow_bare_domains && (name == *domain || host == domain)
                 || is_subdomain(domain)
-                || role.allow_glob_domains && domain.contains('*') && glob(domain, &name)
+                || role.allow_glob_domains && domain.contains('*') && matches_glob(domain, &name)
         };
         role.allow_any_name
             || role.allow_localhost && ["localhost", "localdomain"].into_iter().any(is_local)

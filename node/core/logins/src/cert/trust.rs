@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use conclave_proto::glob::matches_glob;
 use conclave_kernel::Error;
+use conclave_proto::glob::matches_glob;
 use conclave_tls::{Usage, explain_to_holder, find_issuer};
 use rustls_pki_types::{CertificateDer, UnixTime};
 use subtle::ConstantTimeEq as _;

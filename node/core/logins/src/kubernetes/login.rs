@@ -8,9 +8,10 @@ use conclave_access::params::is_within;
 use conclave_access::token::{LoginOrigin, Method};
 use conclave_api::auth::KubernetesLogin;
 use conclave_kernel::external_call::{ExternalResponses, Halt};
-use conclave_kernel::fields::{body_warnings, glob};
+use conclave_kernel::fields::body_warnings;
 use conclave_kernel::{Context, Error, Mount, Request};
 use conclave_keys::jose::{Algorithm, Compact, Expected, Leeways, Verified, verify_by};
+use conclave_proto::glob::matches_glob;
 
 use super::access::Access;
 use super::account::Account;
@@ -105,7 +106,7 @@ fn account(
     };
     expected.check(algorithm, &claims).map_err(Error::refused)?;
     let account = Account::of(&claims).ok_or(Error::Denied)?;
-    let is_one = |list: &[String], name: &str| list.iter().any(|one| glob(one, name));
+    let is_one = |list: &[String], name: &str| list.iter().any(|one| matches_glob(one, name));
     if !is_one(&role.names, &account.name) {
         return Err(Error::refused("service account name not authorized").into());
     }

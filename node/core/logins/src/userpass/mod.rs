@@ -14,7 +14,7 @@ use conclave_access::old_names::{OldCidrs, OldTtls};
 use conclave_access::params::TokenRequest;
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
 use conclave_api::auth::UserpassLogin;
-use conclave_api::identity::{EnrolmentRequest, TotpOffer};
+use conclave_api::identity::EnrolmentRequest;
 use conclave_kernel::Operation::{Delete, Read, Write};
 use conclave_kernel::backend::endpoint::{on, with_effects};
 use conclave_kernel::backend::{Endpoint, RecordType};
@@ -46,10 +46,7 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "second-factor",
         "Get a new TOTP secret, or make one the caller's own second factor.",
-        &[
-            on(Read, second_factor::offer).returns::<SecondFactor>(),
-            with_effects(Write, second_factor::set),
-        ],
+        &[on(Read, second_factor::offer).returns::<SecondFactor>(), with_effects(Write, second_factor::set)],
     )
     .fields(&[PresentFactors::FIELDS, EnrolmentRequest::FIELDS]),
     rows::list::<User>("users", "List users."),

@@ -1,7 +1,7 @@
 //! A user's own second factor. A stolen token must not take the account from its owner, so a change needs all that a login does.
 
-use conclave_api::identity::TotpOffer;
 use conclave_access::mfa::enrolment::{Enrolment, required_passcode};
+use conclave_api::identity::TotpOffer;
 use conclave_kernel::password_hash::{PasswordDone, PasswordWork};
 use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request};
 use conclave_schema::{Deferred, Request, Response};

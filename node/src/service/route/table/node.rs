@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use conclave_schema::Object;
 use conclave_api::cluster::init::{
     CheckShareRequest, CheckedShare, InitRequest, InitResult, InitStatus, SealStatus, UnsealRequest,
 };
@@ -11,6 +10,7 @@ use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::schema::{Field, text};
 use conclave_kernel::{Context, Error, Plan};
 use conclave_keys::tools::{self, HashRequest, HashResponse, RandomRequest, RandomResponse, ToolRequest};
+use conclave_schema::Object;
 use conclave_schema::list::KeysWithInfo;
 use conclave_schema::{Encode as _, Request, Response};
 use zeroize::Zeroizing;
@@ -132,10 +132,12 @@ pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Read], "sys/internal/specs/openapi", "Return the OpenAPI description of this API.")
         .reply(|_, request| openapi::answer(&request.call.query))
         .parameters(&[openapi::PARAMETERS])
-.returns::<Object>().shape(Shape::Bare),
+        .returns::<Object>()
+        .shape(Shape::Bare),
     // The help that `?help=1` behind any path asks for.
     route(Sys, &[Read], "sys/internal/path-help/{path}", "Return the help for a path.")
-        .any_token(|table, caller, path| path_help::answer(table, caller.acl(), path)).returns::<Object>()
+        .any_token(|table, caller, path| path_help::answer(table, caller.acl(), path))
+        .returns::<Object>()
         .shape(Shape::Bare),
     route(Sys, &[Write], "sys/tools/random", RANDOM)
         .plan(Any, |ctx, request| tool(ctx, request, ToolRequest::Random))

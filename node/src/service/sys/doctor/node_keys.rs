@@ -2,8 +2,8 @@
 
 use conclave_kernel::finding::{Finding, shown};
 
-use crate::cluster::Cluster;
 use crate::certificates::KeyPin;
+use crate::cluster::Cluster;
 use crate::service::sys::node_key::KeySettings;
 
 /// A key is replaced after one day.

@@ -356,7 +356,11 @@ impl Job {
         self.finish(report)
     }
 
-    async fn stage_and_switch(&mut self, staging: &mut Staging<'_>, source: Source) -> Result<Option<Report>, Failure> {
+    async fn stage_and_switch(
+        &mut self,
+        staging: &mut Staging<'_>,
+        source: Source,
+    ) -> Result<Option<Report>, Failure> {
         let (mut is_foreign, mut handed_over) = (false, None);
         if let Source::Backup { file, contents, is_own } = source {
             staging.fill(file, is_own).await?;
