@@ -146,7 +146,8 @@ impl Cluster {
         storage.reader.changes().follow(WATCHED_KINDS);
         let raft = RaftNode::start(raft_config, storage).await?;
         tokio::spawn({
-            let (failure, faults) = (raft.failure(), faults.clone());
+            let failure = raft.failure();
+            let faults = faults.clone();
             async move {
                 if let Some(why) = failure.await {
                     faults.report(why);

@@ -71,12 +71,14 @@ fn address_has_changed(own_addr: &str, cluster: &Cluster) -> bool {
 
 /// Exchanges addresses with all others. The error message says why some are not found.
 async fn round(config: &Config, tls: &LiveTls, cluster: &Cluster, own_addr: &str) -> Result<(), String> {
-    let (this_node, roster) = (cluster.node_id, cluster.raft().roster());
+    let this_node = cluster.node_id;
+    let roster = cluster.raft().roster();
     roster.note_own_address(this_node, own_addr, cluster.book.starts());
     let known = roster.known_addresses();
     let others = known.addresses.iter().map(|address| address.node_id).filter(|other| *other != this_node);
     let exchanges = others.map(|other| {
-        let (known, deadline) = (known.clone(), Instant::now() + TIMEOUT);
+        let known = known.clone();
+        let deadline = Instant::now() + TIMEOUT;
         async move {
             match cluster.peers.exchange_addresses(other, known, deadline).await {
                 Ok(theirs) => {
@@ -102,7 +104,8 @@ async fn round(config: &Config, tls: &LiveTls, cluster: &Cluster, own_addr: &str
 
 /// Learns the cluster address of the member whose API is at `url`.
 async fn find(config: &Config, tls: &LiveTls, cluster: &Cluster, url: &str) -> Result<(), String> {
-    let (this_node, roster) = (cluster.node_id, cluster.raft().roster());
+    let this_node = cluster.node_id;
+    let roster = cluster.raft().roster();
     let found = ask(config, tls, url, Dates::Ignored).await.map_err(|error| format!("{url}: {error}"))?;
     if found.node_id == this_node {
         return Err(format!(

@@ -175,7 +175,8 @@ pub fn without_leader(cluster: &Cluster) -> Option<Problem> {
     for set in cluster.membership.quorum_sets() {
         let missing = set.iter().filter(|voter| !reaches(voter));
         let missing: Vec<_> = missing.map(|voter| cluster.membership.name(*voter)).collect();
-        let (voters, reached) = (set.len(), set.len() - missing.len());
+        let voters = set.len();
+        let reached = set.len() - missing.len();
         if reached <= voters / 2 {
             return Some(Problem::NoMajority {
                 voters,

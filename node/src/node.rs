@@ -294,7 +294,8 @@ impl Node {
         }
         let Some(Data::Open(storage)) = bootstrap.storage.take() else { return Err(StartError::Again) };
         let peer_service = self.peer_service.get().ok_or(StartError::Again)?;
-        let (environment, faults) = (self.environment.clone(), self.faults.clone());
+        let environment = self.environment.clone();
+        let faults = self.faults.clone();
         let cluster =
             Cluster::start(&self.config, Arc::clone(&self.tls), *storage, environment, faults).await?;
         match &self.environment {

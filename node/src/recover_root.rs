@@ -136,7 +136,8 @@ async fn unwrap(seals: &[Seal], offers: &[Offer]) -> Result<Secret<[u8; 32]>, St
         let seal = seal.ok_or_else(|| format!("The seal {name} is not in this command's settings"))?;
         seal.unwrap(CONTEXT, &offer.wrapped).await.map_err(|error| format!("The seal {name}: {error}"))
     });
-    let (mut attempts, mut reasons) = (attempts.collect::<FuturesUnordered<_>>(), String::new());
+    let mut attempts = attempts.collect::<FuturesUnordered<_>>();
+    let mut reasons = String::new();
     while let Some(attempt) = attempts.next().await {
         match attempt {
             Ok(secret) => return Ok(secret),

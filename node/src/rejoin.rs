@@ -128,7 +128,8 @@ async fn ask_members(
     let data_dir = &node.config.data_dir;
     let own = node.tls.identity();
     let names = PeerBook::names_at(data_dir).map_err(StartError::Rejoining)?;
-    let (tls, here) = (Arc::clone(&node.tls), Handle::current());
+    let tls = Arc::clone(&node.tls);
+    let here = Handle::current();
     let dialer = match &node.environment {
         None => Dialer::new(tls, names, Arc::clone(roster), here.clone(), here),
         Some(given) => Dialer::over(given.transport.clone(), Arc::clone(roster)),

@@ -200,7 +200,8 @@ static SWITCHES: LazyLock<BTreeSet<String>> = LazyLock::new(|| switches(&Argumen
 
 /// In the command `ssh`, the place of the first word that is no flag: all from there on is for ssh, such as `ls -la`.
 fn destination_of_ssh(args: &[OsString]) -> Option<usize> {
-    let (mut at, mut is_ssh) = (1, false);
+    let mut at = 1;
+    let mut is_ssh = false;
     loop {
         match args.get(at)?.to_str()? {
             "--" => return None,

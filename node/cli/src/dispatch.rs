@@ -112,7 +112,8 @@ pub fn has_fields(command: &Command) -> bool {
 
 /// Under another name it begins as that program's line does, with the version of the API: scripts read the second word.
 fn version(local: &Local) -> String {
-    let (own, api) = (local.version, API_VERSION);
+    let own = local.version;
+    let api = API_VERSION;
     match crate::called_as() {
         None => format!("Conclave v{own}\n"),
         Some("bao") => format!("OpenBao v{api} (Conclave v{own})\n"),

@@ -134,7 +134,8 @@ pub fn failing_rotations(
 
 /// Secrets, tokens and roles.
 pub fn examine_contents(ctx: &Context<'_>, examiner: &Examiner<'_>) -> Result<Vec<Finding>, Error> {
-    let (review, mut findings) = (examiner.review, examiner.of_engines(ctx)?);
+    let review = examiner.review;
+    let mut findings = examiner.of_engines(ctx)?;
     findings.extend(examiner.missing_targets(ctx)?);
     let mut access = AccessFindings::default();
     let hidden = review.each_principal(ctx, &PrincipalKind::ALL, &mut |principal| {

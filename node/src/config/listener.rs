@@ -116,7 +116,8 @@ pub(super) fn cluster_address(listeners: &[ListenerSettings]) -> SocketAddr {
         let port = listener.address.port();
         // Vault opens no such port for `storage "file"`, so a second listener often has the next one.
         let is_free = |port: &u16| {
-            let (own, is_any) = (listener.address.ip(), |ip: IpAddr| ip.is_unspecified());
+            let own = listener.address.ip();
+            let is_any = |ip: IpAddr| ip.is_unspecified();
             let mut others = listeners.iter().filter(|other| other.address.port() == *port);
             !others.any(|other| other.address.ip() == own || is_any(own) || is_any(other.address.ip()))
         };
@@ -176,8 +177,9 @@ fn tls(block: &mut Block, warnings: &mut Vec<String>) -> Result<(ApiTls, Handsha
     const REQUIRE: &str = "tls_require_and_verify_client_cert";
     let is_disabled = block.flag("tls_disable")? == Some(true);
     let mut path = |key: &str| Ok::<_, ConfigError>(filled(block, key)?.map(PathBuf::from));
-    let (certificate, key, ca_file) =
-        (path("tls_cert_file")?, path("tls_key_file")?, path("tls_client_ca_file")?);
+    let certificate = path("tls_cert_file")?;
+    let key = path("tls_key_file")?;
+    let ca_file = path("tls_client_ca_file")?;
     let tls = match (certificate, key) {
         _ if is_disabled => ApiTls::Disabled,
         (Some(certificate), Some(key)) => ApiTls::Files { certificate, key },

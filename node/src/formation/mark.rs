@@ -42,7 +42,8 @@ impl<'a> Mark<'a> {
         if let Some(data) = self.check(Some(cluster_id)).await? {
             return Ok(data);
         }
-        let (metadata, data) = (json!({ "name": self.name }), json!({ "cluster_id": cluster_id }));
+        let metadata = json!({ "name": self.name });
+        let data = json!({ "cluster_id": cluster_id });
         let body = json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data });
         self.ask(Method::POST, Some(&body), 409).await?;
         let data = self.check(Some(cluster_id)).await?;

@@ -123,7 +123,8 @@ impl Answer {
         if let Some(bound) = failure.bound() {
             metrics::refused(bound);
         }
-        let (retry_after, body) = (failure.retry_after(), Body::Failure(failure.clone()));
+        let retry_after = failure.retry_after();
+        let body = Body::Failure(failure.clone());
         Self { retry_after, body, ..Self::new(failure.status(), Bytes::new()) }
     }
 

@@ -55,7 +55,9 @@ impl Drop for Listed<'_> {
 
 impl InFlight {
     pub fn add(&self, route: &'static Route, call: &Call, began: Instant) -> Listed<'_> {
-        let (id, client, operation) = (call.request_id.clone(), call.client, call.operation);
+        let id = call.request_id.clone();
+        let client = call.client;
+        let operation = call.operation;
         let own = self.0.local();
         let mut shard = own.lock();
         let number = shard.next_number;

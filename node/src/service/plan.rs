@@ -300,7 +300,8 @@ fn identify_token(
     token: &str,
     from: Option<IpAddr>,
 ) -> Result<Identified, Failure> {
-    let (barrier, caches) = (&unsealed.barrier, unsealed.caches.tokens.local());
+    let barrier = &unsealed.barrier;
+    let caches = unsealed.caches.tokens.local();
     match token::identify(view, barrier, caches, now_ms, token, from) {
         // A token that is not there may be one that comes back.
         Err(Error::Denied) if !RestoreMarker::load(view)?.is_whole() => Err(Failure::Restoring),

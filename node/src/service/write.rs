@@ -173,7 +173,8 @@ impl Service {
             .get()
             .cloned()
             .unwrap_or_else(|| Bytes::copy_from_slice(&rand::random::<[u8; ATTEMPT_ID_BYTES]>()));
-        let (began, mut may_be_applied) = (Instant::now(), false);
+        let began = Instant::now();
+        let mut may_be_applied = false;
         // The node that the client asked writes the audit records, and the leader may act as soon as it has
         // the request (I9).
         self.record_before_effect(call).await?;

@@ -92,7 +92,8 @@ impl Proxy {
 
     /// The agent's token. Waits for a login in progress.
     async fn own_token(&self, read: Option<&Read<'_>>) -> Option<Secret<String>> {
-        let (token, connectivity) = (&self.upstream.token, &self.upstream.connectivity);
+        let token = &self.upstream.token;
+        let connectivity = &self.upstream.connectivity;
         let mut access = token.access.subscribe();
         let logged_in = async {
             access.wait_for(|access| !matches!(access, Access::Pending | Access::Revoked)).await.is_ok()

@@ -90,7 +90,8 @@ pub fn all(
         }),
     );
     let resolve = {
-        let (known, effects) = (Arc::clone(known), Arc::clone(effects));
+        let known = Arc::clone(known);
+        let effects = Arc::clone(effects);
         move |query: Query| {
             let found = known.get(&query).and_then(Option::as_ref);
             effects.lock().queries.insert(query);
@@ -105,7 +106,8 @@ pub fn all(
             Ok(list(Query::List { path }))
         }),
     );
-    let (issue, file) = (resolve.clone(), content.file.clone());
+    let issue = resolve.clone();
+    let file = content.file.clone();
     functions.insert(
         "pkiCert".into(),
         Arc::new(move |args| {
@@ -124,7 +126,8 @@ pub fn all(
             }))
         }),
     );
-    let (sandbox, effects) = (content.sandbox.clone(), Arc::clone(effects));
+    let sandbox = content.sandbox.clone();
+    let effects = Arc::clone(effects);
     functions.insert("file".into(), Arc::new(move |args| included::read(args, sandbox.as_deref(), &effects)));
     let nested = Arc::clone(nested);
     functions.insert("executeTemplate".into(), Arc::new(move |args| nested.execute(args)));

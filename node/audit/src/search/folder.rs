@@ -80,7 +80,8 @@ impl Folder {
             let unused = logs.len();
             let (log, next) = logs.entry(file.first.log.clone()).or_insert((unused, None));
             let next = next.replace(file.first.clone());
-            let (name, first_ns) = (&file.name, nanoseconds(file.first.time));
+            let name = &file.name;
+            let first_ns = nanoseconds(file.first.time);
             let modified_ns =
                 file.status.mtime().saturating_add(MODIFIED_SLACK_S).saturating_mul(1_000_000_000);
             if since_ns.is_none_or(|since_ns| since_ns <= modified_ns) {
@@ -162,7 +163,8 @@ impl Folder {
         opened.rewind()?;
         // Not beyond the length that it had: a busy log has no end.
         let mut lines = Lines::new(opened.take(file.status.len()))?;
-        let (mut count, mut last) = (0, Vec::new());
+        let mut count = 0;
+        let mut last = Vec::new();
         while let Some(line) = lines.read()? {
             if count % LINES_PER_CHECK == 0 && must_stop() {
                 return Err(io::ErrorKind::TimedOut.into());

@@ -82,7 +82,8 @@ struct Sighting {
 
 impl Sighting {
     fn new(record: &Record<'_>) -> Self {
-        let (path, auth) = (record.request.path.to_string(), &record.auth);
+        let path = record.request.path.to_string();
+        let auth = &record.auth;
         Self { time_ns: record.time_ns, path, who: auth.who(), entity_id: auth.entity_id.clone() }
     }
 

@@ -170,7 +170,8 @@ pub async fn run(secrets: Secrets, client: &Client) -> Result<Report, Failure> {
             ))
         }
         Secrets::Move { source, destination } => {
-            let (from, to) = (trimmed(&source), trimmed(&destination));
+            let from = trimmed(&source);
+            let to = trimmed(&destination);
             relocate(from, to, format!("Success! Moved the secrets engine {from}/ to {to}/"), client).await
         }
     }

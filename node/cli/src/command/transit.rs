@@ -70,7 +70,8 @@ fn wrap(key: &[u8], pem: &str) -> Option<Vec<u8>> {
     let public =
         OaepPublicEncryptingKey::new(PublicEncryptingKey::from_der(&from_base64(pem)?).ok()?).ok()?;
     let ephemeral = Zeroizing::new(rand::random::<[u8; 32]>());
-    let (mut head, mut rest) = (vec![0; public.ciphertext_size()], vec![0; key.len() + WRAP_BYTES_MAX]);
+    let mut head = vec![0; public.ciphertext_size()];
+    let mut rest = vec![0; key.len() + WRAP_BYTES_MAX];
     let head = public.encrypt(&OAEP_SHA256_MGF1SHA256, ephemeral.as_slice(), &mut head, None).ok()?;
     let rest = AesKek::new(&AES_256, ephemeral.as_slice()).ok()?.wrap_with_padding(key, &mut rest).ok()?;
     Some([&*head, &*rest].concat())

@@ -85,7 +85,8 @@ struct Exporter {
 pub async fn run(args: Export, session: &Session) -> Result<Report, Failure> {
     let client = session.client()?;
     let (Export::Vault { scope, .. } | Export::Files { scope, .. }) = &args;
-    let (paths, is_dry_run) = (selected_paths(&scope.only)?, scope.dry_run);
+    let paths = selected_paths(&scope.only)?;
+    let is_dry_run = scope.dry_run;
     let mounts = if scope.only.is_empty() {
         // With the visible ones, a part would pass for everything.
         let hint = "To export everything, the token must read sys/mounts. Name a part with -only.";
@@ -211,7 +212,8 @@ impl Exporter {
         let mut folders = Vec::new();
         loop {
             folders.extend(keys.extract_if(.., |key| key.ends_with('/')));
-            let (client, target) = (&self.client, &self.target);
+            let client = &self.client;
+            let target = &self.target;
             let copies = keys.into_iter().map(|key| mount.at(&key)).map(|secret| async move {
                 let outcome: Result<Outcome, Failure> = match target {
                     Target::Vault(vault) => vault.secret(&secret).await,

@@ -45,8 +45,8 @@ async fn fields(
 
 /// What can be written of a secret's metadata. Vault refuses empty values, which the clouds' tags can have.
 fn settings(metadata: &Value) -> Value {
-    let (mut settings, mut custom) =
-        (members(metadata, &SETTINGS), object(&metadata["custom_metadata"]).clone());
+    let mut settings = members(metadata, &SETTINGS);
+    let mut custom = object(&metadata["custom_metadata"]).clone();
     custom.retain(|_, value| *value != "");
     settings["custom_metadata"] = custom.into();
     settings

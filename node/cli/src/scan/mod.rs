@@ -79,7 +79,8 @@ pub async fn run(args: Scan, session: &Session) -> Result<Report, Failure> {
         }
         None => {}
     }
-    let (mut known, mut gaps) = (Known::default(), Gaps::default());
+    let mut known = Known::default();
+    let mut gaps = Gaps::default();
     if args.install_hook {
         if !args.only.is_empty() {
             let read = known.read(session, &args.only).await;
@@ -105,7 +106,8 @@ pub async fn run(args: Scan, session: &Session) -> Result<Report, Failure> {
             gaps.warnings.push(format!("there is no secret that you may read in {}", some_of(&tops)));
         }
     }
-    let (progress, mut outcome) = (Progress::start("Scanning"), Ok(()));
+    let progress = Progress::start("Scanning");
+    let mut outcome = Ok(());
     let results = conclave_scan::search(&known.matcher, &mut |feed| outcome = source.read(feed, &mut gaps));
     drop(progress);
     outcome?;

@@ -72,7 +72,8 @@ impl Known {
         }
         let client = &client;
         let reads = readable.iter().map(|place| async move { (place.shown(), place.fields(client).await) });
-        let (mut reads, mut refused) = (futures::stream::iter(reads).buffered(READS_AT_ONCE), Vec::new());
+        let mut reads = futures::stream::iter(reads).buffered(READS_AT_ONCE);
+        let mut refused = Vec::new();
         while let Some((path, fields)) = reads.next().await {
             match fields {
                 Ok(fields) => self.add(&path, &fields),

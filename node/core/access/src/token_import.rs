@@ -305,7 +305,9 @@ fn update(
     contents: CubbyholeContents,
 ) -> Result<bool, Error> {
     let (uses_before, contents_before) = item.mark.split_once(' ').unwrap_or_default();
-    let (hash, mut entry, mut expires_ms) = (here.hash.as_str(), (*here.entry).clone(), here.expires_at_ms);
+    let hash = here.hash.as_str();
+    let mut entry = (*here.entry).clone();
+    let mut expires_ms = here.expires_at_ms;
     // In a namespace, the name of a policy is qualified while there is no such policy.
     entry.policies = policies;
     if given.renewed_ms >= entry.renewed_ms {

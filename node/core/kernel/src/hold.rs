@@ -79,7 +79,8 @@ impl Hold {
         mut mounts: BTreeSet<String>,
         reason: String,
     ) -> Result<(), Error> {
-        let (mut since_ms, mut revision) = (ctx.now_ms, 0);
+        let mut since_ms = ctx.now_ms;
+        let mut revision = 0;
         if let Some(hold) = Self::load(ctx.view, ctx.barrier)? {
             // The hold of the cluster covers them, and its revision must stay that of the restore.
             let Scope::Mounts(held) = hold.scope else { return Ok(()) };

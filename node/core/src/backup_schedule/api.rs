@@ -70,7 +70,8 @@ fn start(ctx: &mut Context<'_>, named: &str) -> Result<Plan, Error> {
     }
     let (status, revision) = status::load(ctx.view, ctx.barrier, named)?;
     let mut status = status.unwrap_or_else(|| Status::new(ctx.now_ms));
-    let (mut txn, mut warnings) = (Txn::default(), Vec::new());
+    let mut txn = Txn::default();
+    let mut warnings = Vec::new();
     if status.run.is_some() {
         warnings
             .push("No backup was started, because one is being made: ask again when it is done".to_owned());

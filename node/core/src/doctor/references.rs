@@ -30,7 +30,8 @@ impl Examiner<'_> {
         for (position, range) in index.ranges.iter().enumerate() {
             let Some(references) = range.row.references else { continue };
             scan(ctx.view, &range.prefix, None, |key, record| {
-                let (mount_uuid, expires_at_ms) = (range.mount.map_or("", Mount::uuid), record.expires_at_ms);
+                let mount_uuid = range.mount.map_or("", Mount::uuid);
+                let expires_at_ms = record.expires_at_ms;
                 if stored::has_expired(expires_at_ms, ctx.now_ms) || index.position(key) != Some(position) {
                     return Ok(ControlFlow::Continue(()));
                 }

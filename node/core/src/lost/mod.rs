@@ -115,7 +115,8 @@ impl Loss {
         change: impl Into<String>,
         advice: impl Into<String>,
     ) -> Self {
-        let (change, advice) = (change.into(), advice.into());
+        let change = change.into();
+        let advice = advice.into();
         Self {
             category,
             noun,

@@ -29,7 +29,8 @@ pub fn plan_set(
     exists: impl Fn(&Context<'_>) -> Result<bool, Error>,
 ) -> Result<Plan, Error> {
     let (mount, below) = table.resolve(path).unzip();
-    let (below, is_kv) = (below.unwrap_or(path), mount.is_some_and(Mount::is_kv));
+    let below = below.unwrap_or(path);
+    let is_kv = mount.is_some_and(Mount::is_kv);
     SecretPath::parse_prefix(below).map_err(|error| Error::invalid(error.to_string()))?;
     let mut protected = mount.map_or(&table.protected, |mount| &mount.record.protected).clone();
     match (protected.binary_search_by(|known| known.as_str().cmp(below)), is_protected) {

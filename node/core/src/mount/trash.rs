@@ -42,7 +42,8 @@ pub(super) fn dispose(
         drop_records(table, oldest.record.uuid)?;
         warnings.push(format!("The trash holds at most {TRASHED_MAX} mounts: the oldest was purged"));
     }
-    let (record, deleted_by) = (mount.record.clone(), deletion.by.clone());
+    let record = mount.record.clone();
+    let deleted_by = deletion.by.clone();
     table.trashed.push(TrashedMount {
         record,
         deleted_ms: now_ms,
@@ -71,7 +72,8 @@ pub(super) fn plan_expiry(ctx: &mut Context<'_>, table: &MountTable) -> Result<O
 
 /// Purges mounts, without a check of rights.
 pub fn plan_drop(ctx: &mut Context<'_>, table: &MountTable, purged: &[&TrashedMount]) -> Result<Txn, Error> {
-    let (mut table, mut txn) = (table.clone(), Txn::default());
+    let mut table = table.clone();
+    let mut txn = Txn::default();
     for TrashedMount { record, is_incomplete, .. } in purged {
         if !is_incomplete {
             super::purged::forget(ctx, &mut txn, &record.uuid)?;

@@ -88,7 +88,8 @@ impl<'a> History<'a> {
         )?;
         let (revision, expires_at_ms, Index { home, versions }) =
             found.map(|found| (found.revision, found.expires_at_ms, found.value)).unwrap_or_default();
-        let (name, saved) = (name.to_owned(), versions.iter().map(|version| version.number).collect());
+        let name = name.to_owned();
+        let saved = versions.iter().map(|version| version.number).collect();
         Ok(Self {
             realm,
             kind,
@@ -254,7 +255,8 @@ pub fn changes(from: &Value, to: &Value) -> Vec<FieldChange> {
         [from, to].into_iter().filter_map(Value::as_object).flat_map(Map::keys).collect();
     let mut found = Vec::new();
     for name in names {
-        let (from, to) = (&from[name], &to[name]);
+        let from = &from[name];
+        let to = &to[name];
         if from.is_object() && to.is_object() {
             let nested = changes(from, to).into_iter();
             found.extend(

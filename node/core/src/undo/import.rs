@@ -52,7 +52,8 @@ impl Undo<'_> {
             Some(changed) if changed != item.mark && !item.overwrites => return Ok(Outcome::Differs),
             _ => {}
         }
-        let (query, cause) = (&Query::default(), VersionCause::Write);
+        let query = &Query::default();
+        let cause = VersionCause::Write;
         Tracker { realm: self.realm, path, query, author: self.author, cause }.track(ctx, &mut planned)?;
         txn.append(planned);
         Ok(Outcome::Brought(after.unwrap_or_default()))

@@ -114,7 +114,8 @@ impl Tracker<'_> {
             .iter()
             .map(|write| &write.key)
             .filter(|key| self.realm.type_of(ctx.barrier, key).is_some());
-        let (keys, mut differences) = (BTreeSet::from_iter(keys.cloned()), Differences::default());
+        let keys = BTreeSet::from_iter(keys.cloned());
+        let mut differences = Differences::default();
         if keys.is_empty() {
             return Ok(differences);
         }

@@ -141,7 +141,8 @@ impl Undo<'_> {
         named: &str,
     ) -> Result<Step, Error> {
         let (Entry { path, home, .. }, whole) = (&entry.value, entry.value.whole(ctx, self.realm)?);
-        let (named, cause) = (entry.value.judged_path(named), VersionCause::Restore);
+        let named = entry.value.judged_path(named);
+        let cause = VersionCause::Restore;
         self.put_back(ctx, batch, &Candidate { path, named, home, stored: &whole, cause, entry: Some(entry) })
     }
 

@@ -35,7 +35,8 @@ enum State {
 impl Subject<'_> {
     fn version(&self, number: u64) -> Result<&Version, Error> {
         self.history.find(number).ok_or_else(|| {
-            let (path, word) = (&self.path, quoted(&self.path));
+let path = &self.path;
+let word = quoted(&self.path);
             Error::invalid(format!("{path} has no version {number}, or no longer. To see those that are kept: conclave history list {word}"))
         })
     }
@@ -49,7 +50,8 @@ impl Subject<'_> {
 
     fn live(&self) -> Result<&Found, Error> {
         let State::Live(found) = &self.state else {
-            let (path, word) = (&self.path, quoted(&self.path));
+            let path = &self.path;
+            let word = quoted(&self.path);
             return Err(Error::invalid(format!(
                 "{path} is in the trash, with its history. To bring both back: conclave trash restore {word}"
             )));
@@ -61,7 +63,9 @@ impl Subject<'_> {
 impl<'a> Undo<'a> {
     /// The caller must be allowed to read `path`.
     fn subject(&self, ctx: &Context<'_>, path: &str) -> Result<Subject<'a>, Error> {
-        let (realm, canonical, path) = (self.realm, self.canonical(ctx, path), self.realm.full_path(path));
+        let realm = self.realm;
+        let canonical = self.canonical(ctx, path);
+        let path = self.realm.full_path(path);
         if realm.mount.is_some_and(|mount| mount.is_kv()) && !realm.is_object_path(&canonical) {
             return Err(Error::invalid(
                 "secrets have versions of their own: see 'conclave kv metadata get', 'kv diff' and 'kv rollback'",

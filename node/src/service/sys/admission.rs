@@ -66,7 +66,8 @@ impl JoinRequest {
     /// That of `node`, without a token.
     pub fn of(node: &Node, key: &NodeKey) -> Result<Self, IdentityError> {
         let Address { name, api_addr, cluster_addr, zone, suffrage, .. } = node.address();
-        let (names, storage_format) = (node.certificate_names(), *format::READ.end());
+        let names = node.certificate_names();
+        let storage_format = *format::READ.end();
         Ok(Self {
             token: String::new(),
             csr: key.csr_pem()?,
@@ -352,7 +353,8 @@ pub(super) fn certify(
         .issuer_for_peers()
         .issue(&request.csr, node_id, &request.names, SystemTime::now())
         .map_err(|error| Failure::invalid(error.to_string()))?;
-    let (cluster_id, ca) = (cluster.cluster_id.to_string(), ca.trusted_by_peers());
+    let cluster_id = cluster.cluster_id.to_string();
+    let ca = ca.trusted_by_peers();
     Ok(JoinResponse { node_id, cluster_id, certificate, ca })
 }
 

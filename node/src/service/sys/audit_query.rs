@@ -162,7 +162,8 @@ impl Search {
 
 /// Adds what the state knows and the logs do not.
 fn complete(ctx: &Context<'_>, query: &mut Query) -> Result<Additions, Error> {
-    let (mounts, mut added) = (MountTable::load(ctx.view, ctx.barrier)?, Additions::default());
+    let mounts = MountTable::load(ctx.view, ctx.barrier)?;
+    let mut added = Additions::default();
     if let Some(name) = &query.by {
         query.entity_ids = identity::entity_ids(ctx, &mounts, name)?;
         let former = identity::former::load(ctx.view, ctx.barrier, name)?;

@@ -115,7 +115,8 @@ pub fn of_contents(
     caller: &Caller,
     mounts: &MountTable,
 ) -> Result<Vec<Finding>, Error> {
-    let (review, may_name_secret) = (Review { acl, mounts, methods: METHODS }, conclave_kv::search::may_name);
+    let review = Review { acl, mounts, methods: METHODS };
+    let may_name_secret = conclave_kv::search::may_name;
     let examiner = Examiner { types: RECORD_TYPES, review, caller, place_of, may_name_secret };
     let mut findings = examine_contents(ctx, &examiner)?;
     findings.extend(conclave_teams::project::drift::finding(ctx, review.acl, mounts)?);
@@ -298,7 +299,8 @@ pub async fn of_lost_majority(cluster: &Cluster, members: &[Member]) -> Option<F
 }
 
 fn of_heavy_caller(heavy: &HeavyCaller) -> Finding {
-    let (client, requests) = (&heavy.caller.client, heavy.resource.requests());
+    let client = &heavy.caller.client;
+    let requests = heavy.resource.requests();
     let name = if client.display_name.is_empty() { "no valid token" } else { &client.display_name };
     let problem =
         format!("A heavy caller saturates the node with {requests}: {} ({name})", heavy.caller.label);
@@ -334,7 +336,8 @@ fn of_audit(node: &Node, cluster: &Cluster) -> Result<Vec<Finding>, Failure> {
     for device in plan::audit_devices(cluster, None)?.unwrap_or_default().devices {
         if device.r#type == "file" && !is_set(&device.options, "rotate_max_files") {
             let remedy = "Enable it again with rotation, which deletes the oldest records. It misses the requests between the two commands";
-            let (name, options) = (quoted(&device.name), with_rotation(device.options));
+            let name = quoted(&device.name);
+            let options = with_rotation(device.options);
             let description = match device.description.as_str() {
                 "" => String::new(),
                 text => format!(" -description={}", quoted(text)),

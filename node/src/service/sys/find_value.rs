@@ -106,7 +106,9 @@ fn add_credentials(
     for found in
         (Credentials { engines: ENGINES, methods: METHODS, mounts, grants: &[] }).find(ctx, wanted)?
     {
-        let (name, id, mount) = (found.kind.name, &found.credential.id, found.mount.path());
+        let name = found.kind.name;
+        let id = &found.credential.id;
+        let mount = found.mount.path();
         let path = match name {
             "access-key" => format!("sys/access-keys/{id}"),
             "lease" => id.clone(),

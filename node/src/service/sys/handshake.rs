@@ -206,7 +206,8 @@ impl Credential {
         wait: Duration,
     ) -> Result<T, String> {
         let message = serde_json::to_string(message).map_err(|error| error.to_string())?;
-        let (nonce, own_nonce) = (challenge.nonce.clone(), random_text());
+        let nonce = challenge.nonce.clone();
+        let own_nonce = random_text();
         let mac = self.key.mac(Role::Caller, &[&nonce, &own_nonce, path, &message]);
         let signed = Signed { nonce, own_nonce, basis: self.basis.clone(), message, mac };
         let body = serde_json::to_vec(&signed).map_err(|error| error.to_string())?;
@@ -245,7 +246,8 @@ pub fn enabled_seals(node: &Node) -> impl Iterator<Item = &Seal> {
 
 /// `GET sys/cluster/handshake`.
 pub async fn challenge(node: &Node) -> Answer {
-    let (cluster, prover) = (node.cluster(), &node.formation.prover);
+    let cluster = node.cluster();
+    let prover = &node.formation.prover;
     let opens = |seal: &Seal| cluster.as_ref().is_some_and(|cluster| cluster.seal.proofs.opens(seal.name()));
     // A caller takes the first that works, and is admitted only by one of the cluster's own.
     let mut seals: Vec<_> = enabled_seals(node).collect();
@@ -287,7 +289,8 @@ pub fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
 impl<'a> Verified<'a> {
     /// Whatever is wrong with the proof, the refusal is the same: a stranger learns nothing of what was unwrapped.
     pub async fn of(node: &'a Node, call: &Call) -> Result<Self, Failure> {
-        let (signed, prover) = (parse::<Signed>(&call.body)?, &node.formation.prover);
+        let signed = parse::<Signed>(&call.body)?;
+        let prover = &node.formation.prover;
         if !prover.is_fresh(&signed.nonce) {
             return Err(Failure::Denied);
         }

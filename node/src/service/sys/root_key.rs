@@ -71,7 +71,8 @@ async fn replace(
 ) -> Result<Option<SealConfig>, Failure> {
     let unsealed = current_keys(service, cluster).await?;
     let (config, revision) = load(cluster)?;
-    let (present, next) = (&*unsealed.root_key, &RootKey::generate(&mut rand::rng()));
+    let present = &*unsealed.root_key;
+    let next = &RootKey::generate(&mut rand::rng());
     if !config.is_root_key(present) {
         return Ok(None);
     }
@@ -193,7 +194,8 @@ pub async fn prepare_here(service: &Service, future: &str, wrapped: &[u8]) -> Re
     let unsealed = current_keys(service, &cluster).await?;
     let next = unwrap_root_key(unsealed.root_key.expose(), CONTEXT, wrapped);
     cluster.seal.announce(next.ok_or_else(|| Failure::invalid("the root key was replaced meanwhile"))?);
-    let (present, future) = (load(&cluster)?.0, SealConfig::from_bytes(future.as_bytes())?);
+    let present = load(&cluster)?.0;
+    let future = SealConfig::from_bytes(future.as_bytes())?;
     let (before, after) =
         join(prove(&cluster, &present, None, PATIENCE), prove(&cluster, &future, None, PATIENCE)).await;
     // A seal that fails here already must not hold up the answer to a leak.

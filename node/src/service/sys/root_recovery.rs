@@ -120,7 +120,8 @@ pub async fn challenge(service: &Service, call: &Call) -> Result<Answer, Failure
         service.read_index(&cluster).await?;
     }
     let config = cluster.seal_config().ok_or(Failure::NotInitialized)?;
-    let (nonce, slots) = (node.formation.prover.nonce(), config.slots());
+    let nonce = node.formation.prover.nonce();
+    let slots = config.slots();
     let secret =
         if is_promotion { promotion_secret(node, &nonce) } else { node.formation.prover.secret_of(&nonce) };
     let tried = join_all(slots.iter().map(|slot| offer(node, &config, slot, &secret))).await;
@@ -171,7 +172,8 @@ pub(super) fn check_promotion(
 
 /// As for every act of a node, the audit log has the request before this runs.
 pub async fn token(service: &Service, call: &Call) -> Result<Answer, Failure> {
-    let (node, proof) = (service.node(), parse::<Proof>(&call.body)?);
+    let node = service.node();
+    let proof = parse::<Proof>(&call.body)?;
     let prover = &node.formation.prover;
     let key = ProofKey::of_data(node.tls.identity().key()).and_seal(&prover.secret_of(&proof.nonce));
     key.check(TOKEN_PATH, &proof)?;

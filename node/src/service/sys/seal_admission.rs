@@ -52,7 +52,8 @@ pub struct Application {
 
 /// `POST sys/cluster/admit/NAME`.
 pub async fn admit(service: &Arc<Service>, call: &Call) -> Result<Answer, Failure> {
-    let (node, cluster) = (service.node(), service.unsealed_cluster()?);
+    let node = service.node();
+    let cluster = service.unsealed_cluster()?;
     let verified = Verified::of(node, call).await?;
     let application: Application = verified.message()?;
     let request = JoinRequest::parse(application.request.to_string().as_bytes())?;
@@ -135,7 +136,8 @@ async fn replace_and_add(
     request: &Value,
 ) -> Result<JoinResponse, AttemptError> {
     let request = JoinRequest::parse(request.to_string().as_bytes())?;
-    let (name, data_dir) = (request.name.as_str(), &node.config.data_dir);
+    let name = request.name.as_str();
+    let data_dir = &node.config.data_dir;
     let _no_other_change = cluster.admitting.lock().await;
     read_barrier(cluster, Instant::now() + node.config.request_wait).await?;
     let unsealed = cluster.seal.unsealed().filter(|_| cluster.leader() == Some(cluster.node_id));

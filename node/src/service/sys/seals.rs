@@ -211,7 +211,8 @@ pub async fn prove_here(cluster: &Cluster, config: &str, only: Option<&str>) -> 
         let opener = proof.as_ref().ok().filter(|opener| is_disabled(cluster, opener))?;
         Some((slot.name.clone(), opener.clone()))
     });
-    let (unused, disabled) = (unused.collect(), disabled.collect());
+    let unused = unused.collect();
+    let disabled = disabled.collect();
     let warnings = cluster.seal.configured.iter().filter_map(Seal::token_warning).collect();
     Ok(json!(Proven { unused, disabled, warnings, failures: proofs.iter().map(failure).collect() }))
 }

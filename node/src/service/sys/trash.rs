@@ -61,7 +61,8 @@ fn plan_purge(
 }
 
 pub fn list_protected(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
-    let (caller, table) = (request.rights(ctx)?, request.mounts);
+    let caller = request.rights(ctx)?;
+    let table = request.mounts;
     let may_name = |mount: Option<&Mount>, below: &str| {
         let Some(mount) = mount.filter(|mount| mount.is_kv()) else {
             return undo::may_name(caller, &[mount.map_or("", Mount::path), below].concat());

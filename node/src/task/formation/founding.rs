@@ -22,10 +22,12 @@ use crate::service::sys::seal_join::bound_by;
 
 /// `peers`: the listed nodes, of which none has proven to be a member. `vote`: this node's own.
 pub async fn found(node: &Arc<Node>, peers: &[Peer], vote: Option<Vote>) -> Result<(), String> {
-    let (config, name) = (&node.config, &node.config.node_name);
+    let config = &node.config;
+    let name = &node.config.node_name;
     let peers = &peers[..config.formation.listed.len()];
     if let Some(first) = peers.first().filter(|first| !is_this_node(node, first)) {
-        let (first, others) = (first.target.url(), describe(node, peers));
+        let first = first.target.url();
+        let others = describe(node, peers);
         let hint = match peers.iter().any(|peer| is_this_node(node, peer)) {
             true => "",
             false => {
@@ -77,7 +79,8 @@ async fn all_reach_each_other(node: &Node, peers: &[Peer]) -> Result<(), String>
         // It may have found its entry in the list only by that answer.
         let addr = if is_this_node(node, peer) { node.address().cluster_addr } else { told };
         if let Some(other) = by_addr.insert(addr.clone(), &peer.target) {
-            let (one, other) = (peer.target.url(), other.url());
+            let one = peer.target.url();
+            let other = other.url();
             return Err(format!(
                 "{other} and {one} both have the cluster address {addr}: give each a cluster_addr of its own"
             ));

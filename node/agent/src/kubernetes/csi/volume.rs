@@ -63,7 +63,8 @@ impl Volume {
     ) -> Self {
         let method = Method::at("jwt", mount.parameters.mount());
         let mount = Arc::new(Mutex::new(mount));
-        let (newest, own_api) = (Arc::clone(&mount), Arc::clone(&api));
+        let newest = Arc::clone(&mount);
+        let own_api = Arc::clone(&api);
         let proof: login::Proof = Box::new(move || {
             let (mount, api) = (Arc::clone(&newest.lock()), Arc::clone(&own_api));
             Box::pin(async move {

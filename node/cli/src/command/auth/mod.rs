@@ -154,7 +154,8 @@ pub async fn run(auth: Auth, client: &Client) -> Result<Report, Failure> {
         Auth::Move { source, destination } => {
             // OpenBao requires the prefix for this request, and for no other.
             let plain = |path: &str| trimmed(path.strip_prefix("auth/").unwrap_or(path)).to_owned();
-            let (from, to) = (plain(&source), plain(&destination));
+            let from = plain(&source);
+            let to = plain(&destination);
             let success = format!("Success! Moved the auth method {from}/ to {to}/");
             relocate(&format!("auth/{from}"), &format!("auth/{to}"), success, client).await
         }

@@ -43,7 +43,8 @@ pub async fn secrets_below(
     count_max: usize,
     client: &Client,
 ) -> Result<Vec<Location>, Error> {
-    let (mut folders, mut secrets) = (vec![top.clone()], Vec::new());
+    let mut folders = vec![top.clone()];
+    let mut secrets = Vec::new();
     while let Some(folder) = folders.pop().filter(|_| secrets.len() <= count_max) {
         for name in names(&folder, Request::list, client).await? {
             let below = folder.at(format!("{}/{name}", folder.key()).trim_matches('/'));

@@ -28,7 +28,8 @@ impl Pages {
         mut fields: Value,
         rows_name: &'static str,
     ) -> Result<Self, Failure> {
-        let (progress, mut rows) = (Progress::start("Searching"), Vec::new());
+        let progress = Progress::start("Searching");
+        let mut rows = Vec::new();
         fields["limit"] = PAGE_ROWS.into();
         loop {
             let given = object(&fields).iter().filter(|(_, field)| !field.is_null());

@@ -86,7 +86,8 @@ fn duration(text: &str) -> Result<Duration, String> {
 }
 
 pub async fn run(args: Debug, client: &Client, version: &str) -> Result<Report, Failure> {
-    let (client, began) = (client.first_node(), Timestamp::now());
+    let client = client.first_node();
+    let began = Timestamp::now();
     let health = client.send(Request::get(HEALTH).any_status()).await?;
     let default = || format!("conclave-debug-{}", began.strftime("%Y-%m-%dT%H-%M-%SZ"));
     let (folder, archive) = places(&args.output.clone().unwrap_or_else(default), args.compress);

@@ -119,7 +119,8 @@ impl Folder {
         deletion: &Deletion,
         client: &Client,
     ) -> Result<Report, Failure> {
-        let (shown, found) = (self.location.shown(), self.below.len() as u64);
+        let shown = self.location.shown();
+        let found = self.below.len() as u64;
         let own = self.with_own.then_some(&self.location);
         protect::check(&self.below.iter().chain(own).map(Location::shown).collect::<Vec<_>>(), client)
             .await?;
@@ -164,7 +165,9 @@ impl Folder {
         doing: &str,
         send: impl AsyncFn(&Location) -> Result<Answer, Error>,
     ) -> Result<(u64, bool), Failure> {
-        let (progress, mut changed, mut is_in_trash) = (Progress::start("Working"), 0, false);
+        let progress = Progress::start("Working");
+        let mut changed = 0;
+        let mut is_in_trash = false;
         let own = self.with_own.then_some(std::slice::from_ref(&self.location));
         for secrets in self.below.chunks(AT_ONCE).chain(own) {
             let mut stopped = None;

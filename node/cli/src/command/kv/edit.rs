@@ -45,7 +45,8 @@ pub async fn run(args: Edit, client: &Client) -> Result<Report, Failure> {
         ));
     }
     stored.has_references |= args.references;
-    let (mut editor, mut text) = (Editor::new()?, pretty(&stored.fields));
+    let mut editor = Editor::new()?;
+    let mut text = pretty(&stored.fields);
     loop {
         text = editor.edit(&text).await?;
         let failure = match editor.unless_interrupted(save(&location, &mut stored, &mut text, client)).await?

@@ -329,7 +329,8 @@ pub fn author(version: &Value) -> Option<(String, Value)> {
 }
 
 fn secret(path: &str, answer: &Answer, author: Option<(String, Value)>) -> Report {
-    let (data, mut metadata) = (&answer.data()["data"], object(&answer.data()["metadata"]).clone());
+    let data = &answer.data()["data"];
+    let mut metadata = object(&answer.data()["metadata"]).clone();
     metadata.extend(author);
     let mut shown = table::titled_path("Secret Path", path);
     shown.push('\n');
@@ -417,7 +418,8 @@ async fn delete(args: Delete, client: &Client) -> Result<Report, Failure> {
 }
 
 async fn destroy(args: Destroy, client: &Client) -> Result<Report, Failure> {
-    let (versions, path) = (counted(args.versions.len() as u64, "version"), printable(&args.target.full()?));
+    let versions = counted(args.versions.len() as u64, "version");
+    let path = printable(&args.target.full()?);
     terminal::confirm(&format!("Destroy {versions} of {path}? {FINAL}"), args.yes)?;
     change_versions(&args.target, &args.versions, Kind::Destroy, client).await
 }
@@ -429,7 +431,8 @@ async fn change_versions(
     client: &Client,
 ) -> Result<Report, Failure> {
     let location = target.find_key(client).await?.versioned()?;
-    let (path, body) = (location.path(kind), versions_body(versions));
+    let path = location.path(kind);
+    let body = versions_body(versions);
     let written = format!("Success! Data written to: {path}");
     let (request, done, success) = match kind {
         Kind::Undelete => (Request::put(path, body), "restored", written),

@@ -202,7 +202,8 @@ impl Selection {
 
     fn report(&self, totals: Totals, [verb, done]: [&str; 2], to: Option<&str>) -> Report {
         let Totals { mounts, secrets, in_use, .. } = totals;
-        let (what, path) = (totals.described(), printable(to.unwrap_or(&self.path)));
+        let what = totals.described();
+        let path = printable(to.unwrap_or(&self.path));
         let mut shown = match (self.dry_run, mounts + secrets + totals.objects()) {
             (true, _) => format!("Would {verb} {what} at: {path}\n"),
             (false, 0) => format!("Nothing was {} at: {path}\n", done.to_lowercase()),

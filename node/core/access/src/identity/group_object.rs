@@ -52,7 +52,8 @@ fn read(ctx: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
         let too_many = || json!(format!("more than {MEMBERS_KEPT_MAX}, which are not kept"));
         shown["member_entity_ids"] = members.as_ref().map_or_else(too_many, |ids| json!(ids));
     }
-    let (path, alias) = (id_path(&group.id), name_path(&group));
+    let path = id_path(&group.id);
+    let alias = name_path(&group);
     Ok(vec![Object::new("group", path, &Kept { group, members }, shown).also_at(alias)])
 }
 

@@ -52,7 +52,8 @@ impl<'a> Merge<'a> {
     /// `wins`: a change on the other server replaces one made here.
     fn field<T: Serialize + PartialEq>(&mut self, here: &mut T, there: T, wins: bool) {
         let digest = |value: &T| hex::encode(&Sha256::digest(json!(value).to_string())[..12]);
-        let (last, now) = (self.last.next().unwrap_or_default(), digest(&there));
+        let last = self.last.next().unwrap_or_default();
+        let now = digest(&there);
         if last != now && *here != there {
             if wins || self.overwrites || last == digest(here) {
                 *here = there;

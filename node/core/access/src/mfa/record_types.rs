@@ -47,7 +47,8 @@ fn objects(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
 }
 
 fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
-    let (mut table, mut plan) = (Table::load(ctx)?, PutBack::default());
+    let mut table = Table::load(ctx)?;
+    let mut plan = PutBack::default();
     if earlier.path.starts_with(METHODS) {
         let method: Method = earlier.parse()?;
         if !method.name.is_empty()
@@ -144,7 +145,8 @@ fn lifted(ctx: &mut Context<'_>, present: &dyn View) -> Result<Vec<String>, Erro
         Some(group) => identity::member_ids(ctx, &group.value.id, MEMBERS_SHOWN_MAX),
         None => Ok(Vec::new()),
     };
-    let (restored, mut names) = (members(ctx)?, Vec::new());
+    let restored = members(ctx)?;
+    let mut names = Vec::new();
     let present = Context { view: present, rng: &mut *ctx.rng, ..*ctx };
     for id in members(&present)?.iter().filter(|id| restored.binary_search(id).is_err()) {
         names

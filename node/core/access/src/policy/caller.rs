@@ -90,7 +90,8 @@ impl Caller {
         ] {
             let access =
                 Access { creates, own_route, ..Access::new(operation, path.trim_start_matches('/')) };
-            let (name, scope) = (access.needed().name(), scope(&access)?);
+            let name = access.needed().name();
+            let scope = scope(&access)?;
             let verdict = self.decide(&access, &scope);
             let restriction =
                 self.acl.find(access.path, operation).and_then(|grant| self.acl.restriction(&access, grant));

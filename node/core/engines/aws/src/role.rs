@@ -115,7 +115,8 @@ fn compact(document: &str) -> Result<String, Error> {
     if !document.is_empty() && serde_json::from_str::<Map<String, Value>>(document).is_err() {
         return Err(Error::invalid("cannot parse policy_document: it must be a JSON object"));
     }
-    let (mut is_quoted, mut is_escaped) = (false, false);
+    let mut is_quoted = false;
+    let mut is_escaped = false;
     let is_kept = |sign: &char| {
         is_quoted ^= *sign == '"' && !is_escaped;
         is_escaped = *sign == '\\' && !is_escaped;

@@ -255,7 +255,8 @@ pub fn put(
     before: Option<&Rotation>,
     root: &Stored<Root>,
 ) -> Result<(), Error> {
-    let (engine, name) = (NAME.to_owned(), connection::NAME.to_owned());
+    let engine = NAME.to_owned();
+    let name = connection::NAME.to_owned();
     let listed = format!("{mount_uuid}/{name}");
     let item = Item::Record { engine, mount_uuid: mount_uuid.to_owned(), name };
     let now = root.value.rotation.as_ref();
@@ -388,7 +389,8 @@ fn object(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
 }
 
 fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
-    let (uuid, mut txn) = (earlier.mount()?.uuid(), Txn::default());
+    let uuid = earlier.mount()?.uuid();
+    let mut txn = Txn::default();
     let mut root = Stored { revision: 0, expires_at_ms: 0, value: earlier.parse::<Root>()? };
     let mut before = None;
     if let Some(Stored { revision, value: present, .. }) = connection::load::<Root>(ctx, uuid)? {

@@ -156,8 +156,11 @@ pub struct RotatedKey {
 }
 
 pub fn rotate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
-    let (mut found, mut txn) = (root::required(ctx, mount)?, mount.guarded_txn(ctx));
-    let (uuid, now_ms, before) = (mount.uuid(), ctx.now_ms, found.value.rotation.clone());
+    let mut found = root::required(ctx, mount)?;
+    let mut txn = mount.guarded_txn(ctx);
+    let uuid = mount.uuid();
+    let now_ms = ctx.now_ms;
+    let before = found.value.rotation.clone();
     let Some(changed) = request.changed() else {
         check_room(&found.value, None)?;
         return Ok(PlanOutcome::change(Txn::default(), ask(&found.value, uuid, (0, Asked::Room))));
@@ -210,7 +213,8 @@ impl Schedule for Unfinished {
         _name: &str,
         changed: Option<&ChangeResult>,
     ) -> Result<Step, Error> {
-        let (mut txn, found) = (Txn::default(), connection::load::<Root>(ctx, mount_uuid)?);
+        let mut txn = Txn::default();
+        let found = connection::load::<Root>(ctx, mount_uuid)?;
         let before = found.as_ref().and_then(|found| found.value.rotation.clone());
         let Some((mut found, before)) = found.zip(before.filter(|before| before.due_ms == entry.due_ms))
         else {

@@ -38,7 +38,9 @@ pub fn add(
     item: &Item,
 ) -> Result<(), Error> {
     let Item::Record { engine, mount_uuid: own_uuid, name } = item else { return Err(stored::unknown()) };
-    let (engine, own_uuid, name) = (engine.clone(), own_uuid.clone(), name.clone());
+    let engine = engine.clone();
+    let own_uuid = own_uuid.clone();
+    let name = name.clone();
     let new = Follower { engine, mount_uuid: own_uuid, name };
     let (revision, mut followers) = load(ctx, mount_uuid, role)?;
     followers.retain(|follower| *follower != new);

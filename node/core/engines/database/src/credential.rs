@@ -190,7 +190,8 @@ impl Credential {
 
     /// Refuses keys and certificates for a database that takes passwords only.
     pub fn check_supported_by(&self, connection: &Connection) -> Result<(), Error> {
-        let (dialect, kind) = (connection.dialect()?, self.name());
+        let dialect = connection.dialect()?;
+        let kind = self.name();
         if matches!(self, Self::Password { .. }) || dialect.takes_keys() {
             return Ok(());
         }

@@ -83,7 +83,8 @@ fn intend(
         },
         places: distinct(dialect.places(&creation)),
     };
-    let (mut ttl_s, mut max_ttl_s) = (role.default_ttl_s, role.max_ttl_s);
+    let mut ttl_s = role.default_ttl_s;
+    let mut max_ttl_s = role.max_ttl_s;
     if let Credential::ClientCertificate(_) = role.credential {
         // A certificate cannot be made to last longer.
         ttl_s = if ttl_s > 0 { ttl_s } else { mount.effective_default_lease_s() };
@@ -137,7 +138,8 @@ pub fn adopt(
             "its role no longer belongs to config/{db_name}: revoke it on the old server"
         )));
     }
-    let (username, dialect) = (dynamic_user::foreign_name(foreign)?, connection.dialect()?);
+    let username = dynamic_user::foreign_name(foreign)?;
+    let dialect = connection.dialect()?;
     if username == connection.username() {
         return Err(Error::invalid("the cluster itself logs in as its user"));
     }
@@ -172,7 +174,8 @@ fn distinct(mut places: Vec<String>) -> Vec<String> {
 pub fn revocation(ctx: &Context<'_>, lease: &SecretLease) -> Result<ExternalChange, Error> {
     let (user, Stored { value: connection, revision, .. }) = of(ctx, lease)?;
     let role = role::load(ctx, &lease.mount_uuid, &user.role)?.map(|role| role.value).unwrap_or_default();
-    let (kept, todays) = (decoded(&user.revocation_statements), decoded(&role.revocation_statements));
+    let kept = decoded(&user.revocation_statements);
+    let todays = decoded(&role.revocation_statements);
     let dialect = connection.dialect()?;
     let are_places_certain = !user.places.is_empty();
     let mut places = user.places;

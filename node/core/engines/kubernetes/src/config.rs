@@ -95,7 +95,8 @@ impl Config {
             let has_more = url.query().or(url.fragment()).is_some() || url.authority().contains('@');
             matches!(url.scheme(), "http" | "https") && !has_more
         };
-        let (url, authorities) = (self.url(), &self.settings.kubernetes_ca_cert);
+        let url = self.url();
+        let authorities = &self.settings.kubernetes_ca_cert;
         if !url.is_empty() && !Url::parse(&url).is_ok_and(is_plain) {
             return Err(Error::invalid(
                 "kubernetes_host must be a URL such as https://kubernetes.example:6443",
@@ -176,7 +177,8 @@ fn object(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
 }
 
 fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
-    let (mut config, mut warnings) = (earlier.parse::<Config>()?, Vec::new());
+    let mut config = earlier.parse::<Config>()?;
+    let mut warnings = Vec::new();
     if let Some(present) = earlier.present::<Config>(ctx)? {
         warnings = move_warnings(ctx, earlier.mount()?, &present, &config)?;
         config.token = present.token;

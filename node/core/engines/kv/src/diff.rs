@@ -89,7 +89,8 @@ fn folders(
     let mut unreadable = 0_u64;
     let shows_own = shows_all && locations.iter().all(|location| location.path.is_some());
     for (side, location) in locations.into_iter().enumerate() {
-        let (other, mut is_empty) = (locations[1 - side], true);
+        let other = locations[1 - side];
+        let mut is_empty = true;
         location.each(ctx, None, |secret| {
             let name = location.relative(&secret.path).unwrap_or_default();
             let is_shown = |one: &Secret<'_>| match name {
@@ -155,7 +156,8 @@ fn compare(
     let parse = |at: usize| {
         values[at].as_ref().map_or(Ok(WipedValue(Value::Null)), |value| WipedValue::parse(&value.json))
     };
-    let (old, new) = (parse(0)?, parse(1)?);
+    let old = parse(0)?;
+    let new = parse(1)?;
     let names: BTreeSet<&String> =
         [&old, &new].into_iter().filter_map(|side| side.0.as_object()).flat_map(Map::keys).collect();
     let mut fields = ChangedFields::default();

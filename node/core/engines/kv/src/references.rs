@@ -185,13 +185,16 @@ pub fn events<'t>(
         _ => format!("kv-v2/reference-{operation}"),
     };
     let mounts = referrers::mounts(ctx, table)?;
-    let (mut seen, mut level, mut events) = (BTreeSet::from([target.clone()]), vec![target], Vec::new());
+    let mut seen = BTreeSet::from([target.clone()]);
+    let mut level = vec![target];
+    let mut events = Vec::new();
     for _ in 0..DEPTH_MAX {
         for target in std::mem::take(&mut level) {
             each_referrer(ctx, &mounts, (&target, false), |referrer, _| {
                 if seen.insert(referrer.shown()) {
                     level.push(referrer.shown());
-                    let (event_type, path) = (event_type.clone(), format!("data/{}", referrer.path.as_str()));
+                    let event_type = event_type.clone();
+                    let path = format!("data/{}", referrer.path.as_str());
                     let versions = referrer.meta.map(|meta| (meta.current(), meta.oldest_version));
                     let event =
                         Announcement { event_type, data_path: path.clone(), path, versions, name: None };
@@ -214,7 +217,8 @@ pub fn warning(
     txn: &Txn,
 ) -> Result<Option<String>, Error> {
     let preview = Preview::new(ctx.view, &txn.writes, None);
-    let (mut changed, mut new_table) = (Vec::new(), None);
+    let mut changed = Vec::new();
+    let mut new_table = None;
     for write in &txn.writes {
         let is = |kind: Kind| kind.matches(&write.key);
         if is(Kind::Mounts) {
@@ -231,7 +235,9 @@ pub fn warning(
     let ctx = &Context { view: &preview, rng: &mut *ctx.rng, ..*ctx };
     let root = Rights { caller: &Acl::root().into(), table: new_table.as_ref().unwrap_or(table) };
     let mounts = referrers::mounts(ctx, root.table)?;
-    let (mut tried, mut named, mut count) = (BTreeSet::new(), BTreeSet::new(), 0);
+    let mut tried = BTreeSet::new();
+    let mut named = BTreeSet::new();
+    let mut count = 0;
     for (target, is_recursive) in &changed {
         each_referrer(ctx, &mounts, (target, *is_recursive), |referrer, _| {
             if tried.len() == TRIED_MAX {
@@ -282,7 +288,8 @@ pub fn written_referrers(
     if seen.is_empty() {
         return Ok(seen);
     }
-    let (mounts, mut open) = (referrers::mounts(ctx, table)?, Vec::from_iter(seen.clone()));
+    let mounts = referrers::mounts(ctx, table)?;
+    let mut open = Vec::from_iter(seen.clone());
     while let Some(target) = open.pop() {
         each_referrer(ctx, &mounts, (&target, false), |referrer, _| {
             if seen.len() == TRIED_MAX {
@@ -355,14 +362,16 @@ pub(crate) fn check_copy(
 
 /// For a copy that keeps reading from the folder that is copied.
 pub(crate) fn copy_warning(secret: &Secret<'_>, source: &Location<'_>) -> Option<String> {
-    let (meta, folder) = (secret.meta.as_ref()?, format!("{}/", source.shown().trim_end_matches('/')));
+    let meta = secret.meta.as_ref()?;
+    let folder = format!("{}/", source.shown().trim_end_matches('/'));
     let target = meta.targets(meta.current()).find(|target| format!("{target}/").starts_with(&folder))?;
     Some(format!("The copy of {} still refers to {target}, and not to the copy of that", secret.shown()))
 }
 
 /// The secrets of a mount that nobody can read.
 pub(crate) fn findings(ctx: &Context<'_>, table: &MountTable, mount: &Mount) -> Result<Vec<Finding>, Error> {
-    let (root, mut findings) = (Rights { caller: &Acl::root().into(), table }, Vec::new());
+    let root = Rights { caller: &Acl::root().into(), table };
+    let mut findings = Vec::new();
     if referrers::mounts(ctx, table)?.iter().all(|other| other.uuid() != mount.uuid()) {
         return Ok(findings);
     }

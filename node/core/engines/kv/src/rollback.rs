@@ -41,7 +41,8 @@ pub fn plan<'c>(
     }
     let json = JsonText::of(write.checked_data()?).into_bytes();
     let details = meta.details()?;
-    let (mut newest, mut other) = (None::<(u64, Value)>, None);
+    let mut newest = None::<(u64, Value)>;
+    let mut other = None;
     for number in
         meta.numbers().rev().filter(|number| meta.is_readable(*number, ctx.now_ms)).take(VERSIONS_MAX)
     {

@@ -327,7 +327,8 @@ impl<'a> Scope<'a> {
                 true => found.contains(wanted),
                 false => mac_of(found.trim().as_bytes()) == mac,
             };
-            let (parsed, bytes) = (WipedValue::parse(&value.json)?, value.bytes()?);
+            let parsed = WipedValue::parse(&value.json)?;
+            let bytes = value.bytes()?;
             let is_whole = as_object.is_some_and(|mac| mac == printed(&parsed))
                 || as_base64.is_some_and(|mac| mac == mac_of(bytes.trim_ascii()))
                 || match str::from_utf8(&bytes) {
@@ -367,7 +368,8 @@ impl<'a> Scope<'a> {
             self.locations().into_iter().map(|location| (location, None)).chain(of_trash)
         {
             self.each_at(ctx, &location, |secret| {
-                let (mut versions, details) = (secret.stored_versions().into_iter(), secret.details()?);
+                let mut versions = secret.stored_versions().into_iter();
+                let details = secret.details()?;
                 versions.try_for_each(|number| {
                     look(&secret, number, secret.value(ctx, &details, number)?, trash_id)
                 })

@@ -172,7 +172,9 @@ impl<'a> Transfer<'a> {
 
     pub fn next_batch(&self, ctx: &mut Context<'_>, from: Option<&[u8]>) -> Result<Batch, Error> {
         let (secrets, mut next) = self.sources(ctx, from, BATCH_SECRETS)?;
-        let (mut txn, mut written, mut bytes) = (Txn::default(), 0, 0);
+        let mut txn = Txn::default();
+        let mut written = 0;
+        let mut bytes = 0;
         let author = Author::of(self.requester);
         for (done, secret) in secrets.iter().enumerate() {
             if bytes >= BATCH_BYTES {
@@ -229,7 +231,8 @@ impl<'a> Transfer<'a> {
         let Some(meta) = secret.meta.as_ref().filter(|meta| meta.is_used_by_clouds()) else {
             return Ok(None);
         };
-        let (shown, target) = (secret.shown(), self.target.mount);
+        let shown = secret.shown();
+        let target = self.target.mount;
         if let Some(number) = meta.readable_version(ctx.now_ms).filter(|_| !target.is_versioned())
             && !secret.value(ctx, &meta.details()?, number)?.is_derivable()
         {
@@ -377,7 +380,8 @@ impl<'a> Transfer<'a> {
         secret: &Secret<'_>,
         existing: &Secret<'_>,
     ) -> Result<Option<Step>, Error> {
-        let (caller, place) = (self.caller, Place::from(existing));
+        let caller = self.caller;
+        let place = Place::from(existing);
         rights::require_read(caller, secret.into())?;
         if !place.holds(caller, &place.right(Operation::Write, "data"), "data") {
             // A caller without any right there gets the same refusal as for a free path.
@@ -453,13 +457,16 @@ impl<'a> Transfer<'a> {
         source: &Secret<'_>,
         target: &Secret<'_>,
     ) -> Result<Vec<&'static str>, Error> {
-        let (now_ms, metas) = (ctx.now_ms, source.meta.as_ref().zip(target.meta.as_ref()));
+        let now_ms = ctx.now_ms;
+        let metas = source.meta.as_ref().zip(target.meta.as_ref());
         let compared = |secret: &Secret<'_>| match metas {
             Some(_) => secret.stored_versions(),
             None => Vec::from_iter(secret.readable_version(now_ms)),
         };
-        let (ours, theirs) = (compared(source), compared(target));
-        let (our_details, their_details) = (source.details()?, target.details()?);
+        let ours = compared(source);
+        let theirs = compared(target);
+        let our_details = source.details()?;
+        let their_details = target.details()?;
         if ours.len() != theirs.len() || (metas.is_some() && ours != theirs) {
             return Ok(vec![VERSIONS]);
         }

@@ -150,7 +150,9 @@ impl<'a> Selection<'a> {
         };
         self.check_found(ctx, selected.len() + scheduled.len())?;
         let mut txn = target.mount.guarded_txn(ctx);
-        let (mut restored, mut in_use, mut bytes) = (0_u64, 0_u64, 0);
+        let mut restored = 0_u64;
+        let mut in_use = 0_u64;
+        let mut bytes = 0;
         for (done, (path, entries)) in selected.iter().enumerate() {
             if bytes >= BATCH_BYTES {
                 next = self.select(ctx, done, rights::require_read)?.1;
@@ -240,7 +242,8 @@ impl<'a> Selection<'a> {
         ctx: &Context<'_>,
         require: fn(&Caller, Place<'_>) -> Result<(), Error>,
     ) -> Result<BTreeSet<SecretPath>, Error> {
-        let (mount, mut paths) = (self.source.mount, BTreeSet::new());
+        let mount = self.source.mount;
+        let mut paths = BTreeSet::new();
         let mut add = |uuid: &str, path: SecretPath| {
             if uuid == mount.uuid()
                 && self.source.relative(&path).is_some()
@@ -267,7 +270,8 @@ impl<'a> Selection<'a> {
         if count > 0 || self.from.is_some() {
             return Ok(());
         }
-        let (shown, path) = (self.source.shown(), self.source.path.clone());
+        let shown = self.source.shown();
+        let path = self.source.path.clone();
         let found = path.map(|path| Secret::find(ctx, self.source.mount, path)).transpose()?.flatten();
         let meta = found
             .filter(|secret| rights::may_read(self.caller, secret, "data"))
@@ -298,7 +302,9 @@ impl<'a> Selection<'a> {
         count_max: usize,
         require: fn(&Caller, Place<'_>) -> Result<(), Error>,
     ) -> Result<(Selected, Option<Vec<u8>>), Error> {
-        let (mount, mut selected, mut next) = (self.source.mount, Vec::new(), None);
+        let mount = self.source.mount;
+        let mut selected = Vec::new();
+        let mut next = None;
         let mut add = |path: SecretPath, mut entries: Vec<Stored<Entry>>| {
             if selected.len() == count_max {
                 return Ok(ControlFlow::Break(()));

@@ -285,7 +285,8 @@ impl Catalog {
         if !issuer.manual_chain.is_empty() {
             return issuer.manual_chain.iter().filter_map(|id| self.issuer_by_id(id)).collect();
         }
-        let (mut chain, mut last) = (vec![issuer], issuer);
+        let mut chain = vec![issuer];
+        let mut last = issuer;
         loop {
             let is_new = |parent: &&Issuer| chain.iter().all(|link| link.scope != parent.scope);
             let parents =

@@ -131,7 +131,8 @@ impl<'a> Issuing<'a> {
         self.authority.guard(ctx, txn);
         template.offer(url_extensions(&self.urls));
         let signer = Signer { key: self.key, algorithm, certificate: Some(&self.issuer.certificate) };
-        let (maker, is_held) = (template.maker.clone(), template.is_held);
+        let maker = template.maker.clone();
+        let is_held = template.is_held;
         Ok(Issued { maker, is_held, ..Issued::new(template.sign(ctx, key, &signer)?, &self.issuer.scope) })
     }
 }

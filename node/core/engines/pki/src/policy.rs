@@ -122,7 +122,8 @@ impl<'r> Policy<'r> {
 
     /// `name` is a host, perhaps with a wildcard, or an email address.
     fn allows_host(&self, name: &str) -> bool {
-        let (role, name) = (self.role, name.to_ascii_lowercase());
+        let role = self.role;
+        let name = name.to_ascii_lowercase();
         let (is_email, host) = name.split_once('@').map_or((false, name.as_str()), |(_, host)| (true, host));
         let is_wildcard = host.contains('*');
         let (first, rest) = if is_wildcard { host.split_once('.').unwrap_or((host, "")) } else { ("", host) };

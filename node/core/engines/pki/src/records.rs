@@ -36,7 +36,8 @@ pub fn announce(
     event_type: &str,
     path: &str,
 ) -> Result<(), Error> {
-    let (event_type, path) = (event_type.to_owned(), path.to_owned());
+    let event_type = event_type.to_owned();
+    let path = path.to_owned();
     Announcement { event_type, data_path: path.clone(), path, ..Announcement::default() }
         .put(ctx, txn, mount_uuid)
 }
@@ -55,7 +56,8 @@ pub fn serials(
     page: &Page,
 ) -> Result<Vec<String>, Error> {
     let after = page.after.as_deref().unwrap_or_default().to_ascii_lowercase().replace('-', ":");
-    let (limit, mut serials) = (page.limit.unwrap_or(usize::MAX), Vec::new());
+    let limit = page.limit.unwrap_or(usize::MAX);
+    let mut serials = Vec::new();
     for first in (0..=u8::MAX).map(|byte| hex::encode([byte])) {
         if serials.len() >= limit.min(LISTED_MAX + 1) {
             break;

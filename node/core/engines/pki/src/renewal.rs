@@ -255,7 +255,9 @@ fn renew(
     catalog.default_issuer.clone_from(&authority.default_issuer);
     let next = catalog.issuer_mut(&id)?;
     let Issuer { certificate, key_id, scope, parent_scope, .. } = next.clone();
-    let (name, manual_chain, stage) = (String::new(), Vec::new(), Stage::Next(switch_s(old)));
+    let name = String::new();
+    let manual_chain = Vec::new();
+    let stage = Stage::Next(switch_s(old));
     *next = Issuer {
         id: id.clone(),
         name,

@@ -128,8 +128,9 @@ fn record(
     let expires_at_ms = records::expiry_ms(ctx, *not_after_s, authority.tidy.run.revoked_safety_buffer);
     stored::put(ctx, txn, &key, &text, &revocation, expires_at_ms)?;
     status::revoke(ctx, txn, authority, issued, revocation.revoked_ms)?;
-    let (event_type, path, data_path) =
-        ("pki/revoke".to_owned(), "revoke".to_owned(), format!("cert/{text}"));
+    let event_type = "pki/revoke".to_owned();
+    let path = "revoke".to_owned();
+    let data_path = format!("cert/{text}");
     Announcement { event_type, path, data_path, versions: None, name: Some(text) }
         .put(ctx, txn, mount_uuid)?;
     Ok(Some(revocation))

@@ -53,14 +53,16 @@ pub fn withdraw<'c>(
     all: &'c [Authority<'_>],
     mut ended: Vec<&'c Certificate>,
 ) -> Result<(), Error> {
-    let (now_s, revoked_ms) = (records::confirmed_s(ctx), ctx.agreed_ms);
+    let now_s = records::confirmed_s(ctx);
+    let revoked_ms = ctx.agreed_ms;
     let is_valid = |issuer: &&Issuer| {
         issuer.revoked_ms == 0 && !issuer.key_id.is_empty() && issuer.certificate.not_after_s >= now_s
     };
     let mut valid: Vec<&Issuer> =
         all.iter().flat_map(|authority| &authority.issuers).filter(is_valid).collect();
     while let Some(certificate) = ended.pop() {
-        let (scope, fingerprint) = (certificate.scope(), certificate.fingerprint());
+        let scope = certificate.scope();
+        let fingerprint = certificate.fingerprint();
         let expires_at_ms = records::expiry_ms(ctx, certificate.not_after_s, 0);
         certificate_status::put_revoked(ctx, txn, &fingerprint, revoked_ms, expires_at_ms)?;
         valid.retain(|issuer| issuer.certificate.der != certificate.der);
@@ -128,7 +130,8 @@ fn add_revocations(
     all: &[Authority<'_>],
     from: Option<&[u8]>,
 ) -> Result<Option<Vec<u8>>, Error> {
-    let (view, mut count) = (ctx.view, 0);
+    let view = ctx.view;
+    let mut count = 0;
     scan(view, &REVOCATION_RECORDS.key(ctx.barrier, own.mount_uuid, &[]), from, |key, _| {
         if count == BATCH {
             return Ok(ControlFlow::Break(()));

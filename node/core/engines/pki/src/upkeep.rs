@@ -11,7 +11,8 @@ use crate::{renewal, status};
 
 /// It follows from the records alone, so it also works after a restore, and during a hold.
 pub fn next_batch(ctx: &mut Context<'_>, table: &MountTable, mount: &Mount) -> Result<Option<Txn>, Error> {
-    let (mut txn, authority) = (mount.guarded_txn(ctx), Authority::load(ctx, mount.uuid())?);
+    let mut txn = mount.guarded_txn(ctx);
+    let authority = Authority::load(ctx, mount.uuid())?;
     for scope in crl::scopes(ctx, &authority)? {
         let crl = Crl::load(ctx, &authority, &scope)?;
         if crl.needs_renewal(ctx)? || crl.is_forgotten(ctx)? {
@@ -63,7 +64,8 @@ pub fn publish_queue(
     mount_uuid: &str,
     scope: &str,
 ) -> Result<Step, Error> {
-    let (mut txn, table) = (Txn::default(), MountTable::load(ctx.view, ctx.barrier)?);
+    let mut txn = Txn::default();
+    let table = MountTable::load(ctx.view, ctx.barrier)?;
     txn.require(MountTable::record_key(ctx.barrier), table.revision());
     // A revocation that this view lacks may have written the entry again.
     txn.require(entry.key.clone(), ctx.view.stamp(&entry.key)?.map_or(0, |stamp| stamp.revision));

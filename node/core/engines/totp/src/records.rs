@@ -29,7 +29,8 @@ pub const KEY: ObjectType = ObjectType {
 };
 
 pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
-    let (mount, path) = (difference.mount.ok_or_else(stored::unknown)?, difference.path(ctx)?);
+    let mount = difference.mount.ok_or_else(stored::unknown)?;
+    let path = difference.path(ctx)?;
     let name = path.rsplit('/').next().unwrap_or_default();
     if difference.has_ended() {
         difference

@@ -330,7 +330,8 @@ fn no_entry() -> Value {
 
 fn entry(key: &Key, version: &Version) -> Result<Value, Error> {
     let mut document = no_entry();
-    let (material, key_type) = (&version.material, key.key_type);
+    let material = &version.material;
+    let key_type = key.key_type;
     document["hmac_key"] = text::encode(&version.hmac).as_str().into();
     document["time"] = time_text(version.created_ms).into();
     document["creation_time"] = (version.created_ms / 1_000).into();
@@ -361,7 +362,8 @@ fn entry(key: &Key, version: &Version) -> Result<Value, Error> {
         }
         Family::Rsa => {
             let public = rsa::public(material.public())?;
-            let (n, e) = (number(&public.n_bytes())?, number(&public.e_bytes())?);
+            let n = number(&public.n_bytes())?;
+            let e = number(&public.e_bytes())?;
             document["rsa_public_key"] = json!({ "N": n, "E": e });
             if material.has_secret() {
                 let secret = rsa::private(material.secret())?;
@@ -499,7 +501,8 @@ fn read_ec(key_type: KeyType, entry: &Value) -> Option<Material> {
     if !entry["ec_d"].is_null() {
         return Material::of_secret(key_type, bytes_of(&entry["ec_d"], length)?).ok();
     }
-    let (x, y) = (bytes_of(&entry["ec_x"], length)?, bytes_of(&entry["ec_y"], length)?);
+    let x = bytes_of(&entry["ec_x"], length)?;
+    let y = bytes_of(&entry["ec_y"], length)?;
     let public = [&[0x04][..], &x, &y].concat();
     // Checks that the point is on the curve.
     ec::public_der(key_type, &public).ok()?;

@@ -165,7 +165,8 @@ fn answer(
 }
 
 fn write(key: &Key, version: &Version, kind: Kind, format: Format) -> Result<String, Error> {
-    let (material, family) = (&version.material, key.key_type.family());
+    let material = &version.material;
+    let family = key.key_type.family();
     let of_bytes = |bytes: &[u8]| match format {
         Format::Usual | Format::Raw => Ok(text::encode(bytes).to_string()),
         Format::Der | Format::Pem => Err(Error::invalid("unknown format for this key; supported is raw")),

@@ -65,7 +65,9 @@ fn read(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
 }
 
 fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
-    let (mount, mut key, mut warnings) = (earlier.mount()?, earlier.parse::<Key>()?, Vec::new());
+    let mount = earlier.mount()?;
+    let mut key = earlier.parse::<Key>()?;
+    let mut warnings = Vec::new();
     let present = key::load(ctx, mount, &key.name)?;
     if let Some(present) = present.as_ref().filter(|present| present.key.agrees_with(&key)) {
         let former = std::mem::replace(&mut key, present.key.clone());

@@ -175,7 +175,8 @@ impl Endpoint {
 /// Matches `path` against a pattern, and returns what its last variable part stands for: empty if it has none. `{path}` stands for any
 /// number of segments, and only fixed ones may follow it. Another name in braces stands for one segment.
 pub fn capture<'p>(mut pattern: &str, path: &'p str) -> Option<&'p str> {
-    let (mut path, mut captured) = (path.trim_end_matches('/'), "");
+    let mut path = path.trim_end_matches('/');
+    let mut captured = "";
     loop {
         // Patterns are ASCII, so this splits no character of the path.
         let same =

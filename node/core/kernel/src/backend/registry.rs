@@ -18,7 +18,8 @@ impl Engines {
     /// The engine that answers below a mount.
     pub fn of(self, mount: &Mount) -> Result<&'static dyn Engine, Error> {
         self.iter().find(|engine| engine.serves(mount)).ok_or_else(|| {
-            let (path, engine_type) = (mount.path(), mount.engine_type());
+            let path = mount.path();
+            let engine_type = mount.engine_type();
             Error::Corrupt(format!("{path} has the type {engine_type}, which this release does not know"))
         })
     }

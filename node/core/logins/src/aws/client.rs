@@ -274,7 +274,8 @@ impl ClientConfig {
     pub fn iam(&self, partition: &str) -> Result<Iam, Error> {
         let partition = Partition::from_name(partition)
             .ok_or_else(|| Error::invalid("users and roles of this partition cannot be looked up in IAM"))?;
-        let (usual, region) = (format!("https://{}", partition.iam_host), partition.iam_region);
+        let usual = format!("https://{}", partition.iam_host);
+        let region = partition.iam_region;
         let endpoint = if self.iam_endpoint.is_empty() { &usual } else { &self.iam_endpoint };
         let url = endpoint_of("iam_endpoint", endpoint)?;
         Ok(Iam { host: authority(&url), url: url.into(), region })

@@ -166,7 +166,8 @@ fn host_of(url: &str) -> Result<String, Error> {
 /// The body must be `GetCallerIdentity`, and nothing else.
 fn check_body(body: &str) -> Result<(), Error> {
     let invalid = || Error::invalid("iam request body is invalid");
-    let (mut actions, mut versions) = (0, 0);
+    let mut actions = 0;
+    let mut versions = 0;
     for (name, value) in url::form_urlencoded::parse(body.as_bytes()) {
         match (&*name, &*value) {
             ("Action", ACTION) => actions += 1,

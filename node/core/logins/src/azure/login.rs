@@ -57,7 +57,8 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
 
 /// All tenants have the same keys: only the issuer tells them apart. It is not the URL of the document that names it.
 fn verify(ctx: &Context<'_>, request: &Request<'_>, config: &Config, token: &str) -> Result<Claims, Halt> {
-    let (library, url) = (platform::library(request), config.discovery_url()?);
+    let library = platform::library(request);
+    let url = config.discovery_url()?;
     let document = library.object(&url).map_err(|cause| platform::unreadable(&url, cause))?;
     let text = |name: &str| document.get(name).and_then(Value::as_str).filter(|text| !text.is_empty());
     let (Some(issuer), Some(keys_url)) =

@@ -108,7 +108,8 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
         }
         _ => difference.take_present(txn),
     }
-    let (path, mut settings) = (difference.path(ctx)?, config::load(ctx, difference.mount_uuid())?);
+    let path = difference.path(ctx)?;
+    let mut settings = config::load(ctx, difference.mount_uuid())?;
     settings.add_crl(path.rsplit('/').next().unwrap_or_default());
     settings.put(ctx, txn, difference.mount_uuid())
 }

@@ -260,7 +260,8 @@ impl Role {
     }
 
     fn warnings(&self, mount: &Mount) -> Vec<String> {
-        let (default_s, max_s) = (mount.effective_default_lease_s(), mount.effective_max_lease_s());
+        let default_s = mount.effective_default_lease_s();
+        let max_s = mount.effective_max_lease_s();
         let TokenParams { ttl_s, max_ttl_s, period_s, .. } = self.params;
         let mut warnings = Vec::new();
         if ttl_s > default_s {

@@ -67,7 +67,9 @@ fn prove(
     config: &Config,
     attempt: &Attempt<Role>,
 ) -> Result<Caller, Halt> {
-    let (role, token, library) = (&attempt.role.value, &attempt.token, platform::library(request));
+    let role = &attempt.role.value;
+    let token = &attempt.token;
+    let library = platform::library(request);
     let unproven = Compact::parse(token).map_err(Error::invalid)?.unproven_claims();
     let issuer = unproven.get("iss").and_then(Value::as_str).unwrap_or_default();
     let is_from_google = issuer == GOOGLE || GOOGLE.strip_prefix("https://") == Some(issuer);
@@ -98,7 +100,8 @@ fn prove(
 
 /// A token without an audience may have been made for any other service.
 fn check_audience(claims: &Claims, role_name: &str) -> Result<(), Error> {
-    let (wanted, given) = (format!("vault/{role_name}"), audiences(claims).unwrap_or_default());
+    let wanted = format!("vault/{role_name}");
+    let given = audiences(claims).unwrap_or_default();
     if given.is_empty() || !given.iter().all(|audience| audience.to_ascii_lowercase().ends_with(&wanted)) {
         return Err(Error::invalid(format!("the token's audience (aud) must end in {wanted:?}")));
     }

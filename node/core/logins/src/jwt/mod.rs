@@ -137,8 +137,8 @@ fn default_role(
     let Ok(name) = conclave_access::method::subject(&source.parse::<config::Config>()?.default_role) else {
         return Ok(Vec::new());
     };
-    let (mount, exists) =
-        (objects::mount_path(table, source), named::load::<Role>(ctx, source.mount_uuid, &name)?.is_some());
+    let mount = objects::mount_path(table, source);
+    let exists = named::load::<Role>(ctx, source.mount_uuid, &name)?.is_some();
     Ok(vec![(format!("{mount}config"), Reference::object("role", format!("{mount}role/{name}"), exists))])
 }
 

@@ -271,7 +271,8 @@ impl Config {
                 return Err(Error::invalid(message));
             }
         }
-        let (certificate, key) = (secrets.client_tls_cert.as_bytes(), secrets.client_tls_key.as_bytes());
+        let certificate = secrets.client_tls_cert.as_bytes();
+        let key = secrets.client_tls_key.as_bytes();
         if !certificate.is_empty() || !key.is_empty() {
             conclave_tls::Identity::from_pem(certificate, key).map_err(|error| {
                 Error::invalid(format!("client_tls_cert and client_tls_key cannot be used: {error}"))

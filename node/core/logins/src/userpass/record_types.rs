@@ -42,7 +42,8 @@ const USER: ObjectType = ObjectType {
 };
 
 fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
-    let (mut user, mut warnings) = (earlier.parse::<User>()?, Vec::new());
+    let mut user = earlier.parse::<User>()?;
+    let mut warnings = Vec::new();
     match earlier.present::<User>(ctx)? {
         Some(present) => {
             user.is_invited |= present.is_invited;
@@ -76,7 +77,8 @@ fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) 
         // It was deleted. A new user of its name must not get its policies.
         namesake => {
             if namesake.is_some() {
-                let (mount, path) = (difference.mount.map_or("", Mount::path), difference.path(ctx)?);
+                let mount = difference.mount.map_or("", Mount::path);
+                let path = difference.path(ctx)?;
                 let name = path.rsplit('/').next().unwrap_or_default();
                 difference.warnings.push(format!(
                     "{mount}{USERS}/{name} was deleted and created again, and stays as it is now"

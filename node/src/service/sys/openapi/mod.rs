@@ -177,7 +177,9 @@ impl Builder {
     }
 
     fn request_body(&mut self, rows: &[&Row], json_type: &str) -> Option<Value> {
-        let (mut content, mut choices, mut is_required) = (Map::new(), Vec::new(), true);
+        let mut content = Map::new();
+        let mut choices = Vec::new();
+        let mut is_required = true;
         for row in rows {
             let fields = row.body.fields();
             let required: Vec<&str> =

@@ -190,7 +190,8 @@ impl Part<'_> {
         is_mount: bool,
         is_object: bool,
     ) -> Result<Method, Error> {
-        let (record, shown) = (&self.mount.record, self.mount.path());
+        let record = &self.mount.record;
+        let shown = self.mount.path();
         if is_object || !self.mount.is_kv() && (!is_mount || self.to == self.path) {
             if table.iter().any(|live| live.uuid() == record.uuid) {
                 return Ok(Method::Objects(record.uuid.clone()));

@@ -237,10 +237,12 @@ struct Job {
 
 impl Job {
     fn new(cluster: &Arc<Cluster>, call: &Call, mode: Mode) -> Result<Self, Failure> {
-        let (marker, mut lineage) = (cluster.marker()?, cluster.view(Lineage::load)?);
+        let marker = cluster.marker()?;
+        let mut lineage = cluster.view(Lineage::load)?;
         let mode = Mode { follows_exact: lineage.exact_ms.is_some(), ..mode };
         lineage.recoveries.extend(&cluster.recoveries);
-        let (request_id, caller) = (call.request_id.clone(), Secret::new(call.token()?.to_owned()));
+        let request_id = call.request_id.clone();
+        let caller = Secret::new(call.token()?.to_owned());
         Ok(Self {
             cluster: Arc::clone(cluster),
             request_id,
@@ -305,7 +307,8 @@ impl Job {
     }
 
     fn merger(&self, restored: &dyn View) -> Result<Merger, Failure> {
-        let (unsealed, caller) = (newest_keys(&self.cluster)?, Some(self.caller.clone()));
+        let unsealed = newest_keys(&self.cluster)?;
+        let caller = Some(self.caller.clone());
         let now_ms = self.cluster.optimistic_now(|_, now_ms| now_ms);
         let new = |ctx: &mut Context<'_>| Merger::new(ctx, RECORD_TYPES, METHODS, self.mode, caller);
         Ok(self.cluster.plan_on(restored, now_ms, &unsealed.barrier, new)?.with_probes(plan::probes_of))
@@ -361,7 +364,8 @@ impl Job {
         staging: &mut Staging<'_>,
         source: Source,
     ) -> Result<Option<Report>, Failure> {
-        let (mut is_foreign, mut handed_over) = (false, None);
+        let mut is_foreign = false;
+        let mut handed_over = None;
         if let Source::Backup { file, contents, is_own } = source {
             staging.fill(file, is_own).await?;
             is_foreign = self.is_foreign(&contents);

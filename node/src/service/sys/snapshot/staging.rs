@@ -106,7 +106,9 @@ impl<'a> Staging<'a> {
     pub(super) async fn fill(&mut self, file: File, is_own: bool) -> Result<(), Failure> {
         let (sender, mut pieces) = mpsc::channel(PIECES_WAITING_MAX);
         let reading = tokio::task::spawn_blocking(move || send_pieces(file, is_own, &sender));
-        let (cluster, slot, mut from) = (self.cluster, self.target(), Vec::new());
+        let cluster = self.cluster;
+        let slot = self.target();
+        let mut from = Vec::new();
         let mut overwrite = |wanted: &mut VecDeque<Record>| {
             run_blocking(|| {
                 cluster.view_of(slot, |view| slot::overwrite(slot, view, &mut from, wanted, PIECE_DELETES))
@@ -193,7 +195,8 @@ impl<'a> Staging<'a> {
     }
 
     async fn merge(&mut self, merger: &mut Merger) -> Result<(), Failure> {
-        let (cluster, slot) = (self.cluster, self.target());
+        let cluster = self.cluster;
+        let slot = self.target();
         while !merger.is_done() {
             let txn = run_blocking(|| cluster.view_of(slot, |view| next_batch(cluster, view, merger)))?;
             self.write(slot.place(txn)).await?;
@@ -223,7 +226,8 @@ impl<'a> Staging<'a> {
 
     /// Takes the note and any pause away; if that fails, they end by themselves.
     pub(super) async fn end(self, has_switched: bool) {
-        let (key, mut txn) = (slot::note_key(), Txn::default());
+        let key = slot::note_key();
+        let mut txn = Txn::default();
         txn.require(key.clone(), self.noted);
         txn.delete(key);
         txn.delete(PAUSE_KEY);
@@ -304,7 +308,8 @@ impl<'a> Staging<'a> {
     }
 
     fn plan_marker(&self, content: Vec<u8>) -> Txn {
-        let (key, mut txn) = (plain_key(Kind::RestoreMarker), Txn::default());
+        let key = plain_key(Kind::RestoreMarker);
+        let mut txn = Txn::default();
         txn.require(key.clone(), self.marker.revision);
         txn.put(key, content);
         txn
@@ -407,7 +412,8 @@ pub(super) fn nothing_changed(failure: Failure) -> Failure {
 fn send_pieces(file: File, is_own: bool, sender: &mpsc::Sender<VecDeque<Record>>) -> Result<(), FormatError> {
     let send =
         |piece| sender.blocking_send(piece).map_err(|_| std::io::Error::other("the restore has ended"));
-    let (mut piece, mut bytes) = (VecDeque::new(), 0);
+    let mut piece = VecDeque::new();
+    let mut bytes = 0;
     backup::read(BufReader::new(file), &mut |record| {
         let comes_back = match part_of(&record.key) {
             Some(Backup::Restored(_)) => true,

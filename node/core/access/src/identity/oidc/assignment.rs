@@ -66,7 +66,8 @@ pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
 /// # Errors
 /// [`Error::Invalid`]: a client needs it.
 pub fn delete(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
-    let (loaded, name) = (Loaded::load(ctx)?, asked.captured);
+    let loaded = Loaded::load(ctx)?;
+    let name = asked.captured;
     if name == ALLOW_ALL {
         return Err(Error::invalid(format!("deletion of assignment {ALLOW_ALL:?} not allowed")));
     }

@@ -184,7 +184,8 @@ impl NamedKey {
     pub fn sign(&self, ctx: &mut Context<'_>, loaded: &Loaded, claims: &Value) -> Result<String, Error> {
         let missing = || Error::invalid("the key has no key pair yet: rotate it once");
         let key = self.signing.as_ref().ok_or_else(missing)?;
-        let (algorithm, key_type) = (self.algorithm, self.algorithm.key_type());
+        let algorithm = self.algorithm;
+        let key_type = self.algorithm.key_type();
         ctx.view.spend(key_type.steps())?;
         let header = json!({ "alg": algorithm.name(), "kid": key.id }).to_string();
         let signed = format!("{}.{}", BASE64.encode(header), BASE64.encode(claims.to_string()));
@@ -273,7 +274,8 @@ pub fn write_with(ctx: &mut Context<'_>, asked: &OidcCall<'_>, set_pairs: SetPai
 /// # Errors
 /// [`Error::Invalid`]: a role or a client needs it.
 pub fn delete(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
-    let (loaded, name) = (Loaded::load(ctx)?, asked.captured);
+    let loaded = Loaded::load(ctx)?;
+    let name = asked.captured;
     if name == DEFAULT {
         return Err(Error::invalid(format!("deletion of key {DEFAULT:?} not allowed")));
     }

@@ -100,7 +100,9 @@ fn objects(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
 
 fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
     let loaded = Loaded::load(ctx)?;
-    let (mut table, name, mut warnings) = (loaded.table.clone(), earlier.name().to_owned(), Vec::new());
+    let mut table = loaded.table.clone();
+    let name = earlier.name().to_owned();
+    let mut warnings = Vec::new();
     match earlier.path.split('/').nth(2) {
         Some("config") => table.issuer = earlier.parse()?,
         Some("role") => table.roles.extend([(name, earlier.parse()?)]),

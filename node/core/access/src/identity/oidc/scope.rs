@@ -67,7 +67,8 @@ pub fn claims_of(
 
 /// A scope that tells other services a name of `subject`, if a client admits everybody.
 pub fn scope_with_name(ctx: &Context<'_>, subject: &Subject) -> Result<Option<String>, Error> {
-    let (loaded, mut nameless) = (Loaded::load(ctx)?, subject.clone());
+    let loaded = Loaded::load(ctx)?;
+    let mut nameless = subject.clone();
     if let Some(entity) = &mut nameless.entity {
         entity.name.clear();
         entity.aliases.iter_mut().for_each(|alias| alias.name.clear());
@@ -114,7 +115,8 @@ pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
 /// # Errors
 /// [`Error::Invalid`]: a provider needs it.
 pub fn delete(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
-    let (loaded, name) = (Loaded::load(ctx)?, asked.captured);
+    let loaded = Loaded::load(ctx)?;
+    let name = asked.captured;
     let refers = |provider: &Provider| provider.scopes_supported.iter().any(|one| one == name);
     let providers = Table::names_of(&loaded.table.providers, refers);
     if !providers.is_empty() {

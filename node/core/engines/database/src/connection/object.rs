@@ -58,7 +58,8 @@ fn object(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
 }
 
 fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
-    let (mut connection, mut warnings) = (earlier.parse::<Connection>()?, Vec::new());
+    let mut connection = earlier.parse::<Connection>()?;
+    let mut warnings = Vec::new();
     if let Some(present) = earlier.present::<Connection>(ctx)? {
         if present.plugin != connection.plugin {
             return Err(Error::invalid("that version has another plugin_name: delete the connection first"));

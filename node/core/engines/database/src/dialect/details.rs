@@ -42,7 +42,8 @@ impl Details {
         if template.is_empty() {
             return Err(Error::invalid("connection_url cannot be empty"));
         }
-        let (username, password) = (self.text("username"), Zeroizing::new(self.text("password")));
+        let username = self.text("username");
+        let password = Zeroizing::new(self.text("password"));
         let names_one = |text: &str| text.contains("{{username}}") || text.contains("{{password}}");
         if names_one(&username) || names_one(&password) {
             return Err(Error::invalid("username and/or password cannot contain the template variables"));

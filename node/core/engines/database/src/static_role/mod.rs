@@ -357,7 +357,8 @@ pub fn put(
     Stored { revision, value: mut role, .. }: Stored<StaticRole>,
     due_ms: u64,
 ) -> Result<(), Error> {
-    let (key, item) = (key(ctx, mount_uuid, name), rotation::item(mount_uuid, name));
+    let key = key(ctx, mount_uuid, name);
+    let item = rotation::item(mount_uuid, name);
     txn.require(key.clone(), revision);
     if revision != 0 && role.due_ms != due_ms {
         txn.delete(due::key(ctx.barrier, role.due_ms, &item));

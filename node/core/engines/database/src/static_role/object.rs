@@ -38,7 +38,9 @@ fn object(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
 }
 
 fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
-    let (mount, name, mut role) = (earlier.mount()?, earlier.name(), earlier.parse::<StaticRole>()?);
+    let mount = earlier.mount()?;
+    let name = earlier.name();
+    let mut role = earlier.parse::<StaticRole>()?;
     let present = load(ctx, mount.uuid(), name)?;
     if let Some(present) = &present {
         if !role.has_same_users(&present.value) {
@@ -57,7 +59,8 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
 
 pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
     let Some(mut present) = difference.load_last_known::<StaticRole>(ctx)? else { return Ok(()) };
-    let (uuid, name) = (difference.mount.ok_or_else(stored::unknown)?.uuid(), difference.path(ctx)?);
+    let uuid = difference.mount.ok_or_else(stored::unknown)?.uuid();
+    let name = difference.path(ctx)?;
     let restored = difference.load_restored::<StaticRole>(ctx)?;
     let is_other = restored.as_ref().is_none_or(|restored| restored.value.rotated_ms != present.rotated_ms);
     let role = match restored.as_ref().map(|found| &found.value) {
@@ -111,7 +114,8 @@ fn replace(
     mut role: StaticRole,
 ) -> Result<(), Error> {
     role.verification.failure = None;
-    let (mut revision, due_ms) = (0, rotation::next_due_ms(&role));
+    let mut revision = 0;
+    let due_ms = rotation::next_due_ms(&role);
     if let Some(mut replaced) = replaced {
         replaced.value.verification.clear_failure(ctx.barrier, txn, mount_uuid, name);
         (revision, role.due_ms) = (replaced.revision, replaced.value.due_ms);

@@ -225,7 +225,8 @@ pub fn plan(
     } else {
         role.rotation.planned_ms = role.next_ms(ctx, ctx.now_ms)?;
     }
-    let (mut txn, due_ms) = (mount.guarded_txn(ctx), next_due_ms(role));
+    let mut txn = mount.guarded_txn(ctx);
+    let due_ms = next_due_ms(role);
     static_role::put(ctx, &mut txn, mount.uuid(), name, found, due_ms)?;
     Ok(txn)
 }
@@ -330,7 +331,8 @@ fn advance(
         let connection = found_connection.ok_or_else(|| connection::unknown(&role.db_name))?;
         return Ok((Step::change(Txn::default(), change(ctx, &connection, role, next, account)?), Ok(())));
     }
-    let (mut txn, result) = (Txn::default(), outcome(work, changed));
+    let mut txn = Txn::default();
+    let result = outcome(work, changed);
     role.verification.is_doubted = false;
     // A database that cannot be reached says nothing of a password.
     match &changed.result {
@@ -413,7 +415,8 @@ pub fn fall_due(
     if verification::next_ms(&found.value) <= ctx.now_ms && hold::of_promotion(ctx)?.is_some() {
         return verify(ctx, mount_uuid, name, found);
     }
-    let (role, now_ms) = (&mut found.value, ctx.now_ms);
+    let role = &mut found.value;
+    let now_ms = ctx.now_ms;
     let ended = role.rotation.previous.as_ref().filter(|previous| previous.ends_ms <= now_ms).cloned();
     let result = if role.rotation.next.is_some() {
         begin(ctx, mount_uuid, role).map(Some)

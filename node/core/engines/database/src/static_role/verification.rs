@@ -155,7 +155,8 @@ pub fn plan_for_earlier(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<T
             (revision, Some(hex::decode(from).map_err(|_| stored::unknown())?))
         }
     };
-    let (mut names, mut count) = (Vec::new(), 0);
+    let mut names = Vec::new();
+    let mut count = 0;
     let below = STATIC_ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     let next = scan(ctx.view, &below, from.as_deref(), |key, record| {
         if count == PIECE_ROLES {

@@ -147,7 +147,8 @@ impl Given {
         if values.map(|value| value.len()).sum::<usize>() > BYTES_MAX {
             return Err(Error::TooLarge(format!("all versions together have more than {BYTES_MAX} bytes")));
         }
-        let (suffix, mut ids) = (&self.arn_suffix, BTreeSet::new());
+        let suffix = &self.arn_suffix;
+        let mut ids = BTreeSet::new();
         let faults = [
             ("description", self.description.chars().count() > DESCRIPTION_CHARS_MAX),
             (
@@ -258,7 +259,8 @@ impl GivenVersion {
             }
             (None, None) => kept,
         };
-        let (none, created_ms) = (Value::from_bytes(b"", false), self.created_ms);
+        let none = Value::from_bytes(b"", false);
+        let created_ms = self.created_ms;
         loop {
             if secret.added.len() >= usize::try_from(VERSIONS_MAX).unwrap_or(usize::MAX) {
                 return Err(Error::invalid(format!("a secret has at most {VERSIONS_MAX} versions")));

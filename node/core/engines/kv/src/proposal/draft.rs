@@ -63,7 +63,9 @@ impl Drafter<'_> {
     pub fn draft(&self, ctx: &Context<'_>, changes: Option<&Json>) -> Result<Proposal, Error> {
         let mount = self.target.mount;
         approval::require_versions(mount)?;
-        let (mut edits, mut named, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
+        let mut edits = Vec::new();
+        let mut named = BTreeSet::new();
+        let mut bytes = 0;
         let mut add = |change: &Map<String, Json>| {
             let edit = self.edit(ctx, change)?;
             if !named.insert(edit.path.clone()) {
@@ -123,7 +125,8 @@ impl Drafter<'_> {
         let change = &Change::parse(change)?;
         let name =
             change.secret.as_deref().map_or(DEFAULT_SECRET, |name| if name == "." { "" } else { name });
-        let (mount, path) = (self.target.mount, self.target.join(name)?);
+        let mount = self.target.mount;
+        let path = self.target.join(name)?;
         let found = Secret::find(ctx, mount, path.clone())?;
         let place = Place::of(mount, &path, found.as_ref());
         let is_compared = rights::may_read(self.caller, place, "data");
@@ -134,7 +137,8 @@ impl Drafter<'_> {
         let base = Base::of(place.meta, ctx.now_ms);
         let expected = change.base_version.get()?;
         check_version(path.as_str(), expected, base.version)?;
-        let (secret, names_base) = (name.to_owned(), expected.is_some());
+        let secret = name.to_owned();
+        let names_base = expected.is_some();
         let mut edit = Edit {
             secret,
             path: path.as_str().to_owned(),
@@ -205,7 +209,8 @@ impl Drafter<'_> {
             Some(TargetRead { path: found.shown(), data_path, version: Some(version), operation: None });
 
         let new = read_plain(ctx, found, version)?;
-        let (mut offered, present) = (WipedValue::parse(&new.json)?, WipedValue::parse(&old.json)?);
+        let mut offered = WipedValue::parse(&new.json)?;
+        let present = WipedValue::parse(&old.json)?;
         if new.has_references {
             retarget(&mut offered.0, &source.shown(), &self.target.shown());
         }
@@ -262,8 +267,10 @@ impl Edit {
     /// Takes the keys of `new` that differ. `removes` is asked about each key that only `old` has.
     fn compare(&mut self, old: &Value, new: &Value, removes: impl Fn(&str) -> bool) -> Result<(), Error> {
         let has_references = old.has_references || new.has_references;
-        let (old, new) = (fields_of(old, has_references)?, fields_of(new, has_references)?);
-        let (old, mut new) = (entries(&old), entries(&new));
+        let old = fields_of(old, has_references)?;
+        let new = fields_of(new, has_references)?;
+        let old = entries(&old);
+        let mut new = entries(&new);
         let only_old = old.keys().filter(|key| !new.contains_key(*key));
         self.removed = only_old.filter(|key| removes(key)).map(|&key| key.to_owned()).collect();
         if self.is_compared {
@@ -370,7 +377,8 @@ fn retarget(value: &mut Json, from: &str, to: &str) {
     match value {
         Json::String(text) => {
             let opening = format!("${{{from}");
-            let (mut parts, mut done) = (Vec::new(), 0);
+            let mut parts = Vec::new();
+            let mut done = 0;
             for (at, _) in text.match_indices(&opening) {
                 let end = at + opening.len();
                 if !text[..at].ends_with('$') && text[end..].starts_with(['/', '#']) {

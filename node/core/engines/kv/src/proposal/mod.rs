@@ -342,7 +342,8 @@ impl Proposal {
         mount: &Mount,
         author: &Author,
     ) -> Result<Txn, Error> {
-        let (mut txn, mut written) = (Txn::default(), Vec::new());
+        let mut txn = Txn::default();
+        let mut written = Vec::new();
         for edit in &mut self.edits {
             if edit.is_stale(ctx, mount)? {
                 return Err(Error::invalid(format!(

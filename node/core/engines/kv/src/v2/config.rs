@@ -36,7 +36,8 @@ pub(super) fn write(
     if config == *mount.kv_config() {
         return Ok(Reply::no_content().into());
     }
-    let (earlier, plain) = (mount.kv_config(), Meta::new(0));
+    let earlier = mount.kv_config();
+    let plain = Meta::new(0);
     // A negative duration has overruled those of all secrets, which would count again.
     let lifts_overruling = earlier.delete_version_after_s < 0 && config.delete_version_after_s >= 0;
     if lifts_overruling || plain.keeps_less(&config, (&plain, earlier)) {

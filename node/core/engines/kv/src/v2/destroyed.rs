@@ -53,7 +53,8 @@ pub(crate) fn note(
     if tombstone.versions.is_empty() || ctx.view.format() < format::HISTORY {
         return Ok(());
     }
-    let (id, expires_ms) = (new_uuid(ctx), ctx.now_ms + KEPT_MS);
+    let id = new_uuid(ctx);
+    let expires_ms = ctx.now_ms + KEPT_MS;
     let mut places = BTreeSet::from([(slot.mount.uuid(), slot.path.as_str())]);
     // An import brings the secret to the path that it was moved from.
     let table =
@@ -152,7 +153,8 @@ impl Tombstone {
         let former = self.former_paths.iter().filter_map(|former| table.resolve(former));
         let mut open: Vec<(Mount, &str)> = former.map(|(mount, path)| (mount.clone(), path)).collect();
         open.push((own.clone(), &self.path));
-        let (mut seen, mut count) = (BTreeSet::new(), 0);
+        let mut seen = BTreeSet::new();
+        let mut count = 0;
         while let Some((mount, name)) = open.pop() {
             let (true, Ok(path)) = (seen.insert((mount.uuid().to_owned(), name)), SecretPath::parse(name))
             else {

@@ -461,7 +461,8 @@ struct VersionsJson<'a>(&'a Meta);
 impl Serialize for VersionsJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut json = serializer.serialize_map(None)?;
-        let (meta, authors) = (self.0, self.0.authors());
+        let meta = self.0;
+        let authors = self.0.authors();
         let details = meta.details().ok().filter(|_| meta.is_used_by_clouds());
         for version in self.0.versions() {
             let state = VersionStateJson(

@@ -48,7 +48,8 @@ pub(super) fn patch(
 impl value::Value {
     /// `has_references` is about the patch; by default it has if this value has. What is text on one side stays text.
     pub(crate) fn patched(&self, patch: &Value, has_references: Option<bool>) -> Result<Self, Error> {
-        let (mut merged, mut patch) = (WipedValue::parse(&self.json)?, WipedValue(patch.clone()));
+        let mut merged = WipedValue::parse(&self.json)?;
+        let mut patch = WipedValue(patch.clone());
         match (self.has_references, has_references) {
             (false, Some(true)) => escape(&mut merged.0),
             (true, Some(false)) => escape(&mut patch.0),

@@ -211,7 +211,8 @@ impl Value {
 
     /// Says what a cloud's client gets instead, if that has another shape.
     pub(crate) fn change_of_form(&self, next: &Self) -> Option<String> {
-        let (was, is) = (self.shape(), next.shape());
+        let was = self.shape();
+        let is = next.shape();
         (was != is).then(|| format!("{} instead of {}", is.noun(), was.noun()))
     }
 }

@@ -95,7 +95,8 @@ fn bind(
 }
 
 pub fn create(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
-    let (jws, directory) = (exchange.authenticate(ctx)?.0, exchange.directory);
+    let jws = exchange.authenticate(ctx)?.0;
+    let directory = exchange.directory;
     let (Signer::Key(key), Some(_)) = (&jws.signer, &jws.payload) else {
         return Err(MALFORMED.because("a request for an account needs jwk and a payload"));
     };
@@ -108,7 +109,8 @@ pub fn create(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
     if jws.field("onlyReturnExisting") == true {
         return Err(ACCOUNT_DOES_NOT_EXIST.because("this directory has no account with this key"));
     }
-    let (contact, bound) = (contacts(&jws)?.unwrap_or_default(), bind(ctx, exchange, &jws, key)?);
+    let contact = contacts(&jws)?.unwrap_or_default();
+    let bound = bind(ctx, exchange, &jws, key)?;
     let mut account = Account {
         id: new_uuid(ctx),
         directory: directory.path.clone(),
@@ -135,7 +137,8 @@ pub fn update(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
     if account.id != exchange.request.param("kid") {
         return Err(UNAUTHORIZED.because("this is the URL of another account"));
     }
-    let (contact, deactivates) = (contacts(&jws)?, jws.field("status") == "deactivated");
+    let contact = contacts(&jws)?;
+    let deactivates = jws.field("status") == "deactivated";
     if contact.is_some() || deactivates {
         account.contact = contact.unwrap_or(account.contact);
         if deactivates {

@@ -95,7 +95,8 @@ fn issue(
     let directory = exchange.directory;
     let issuing = directory.issuing(ctx)?;
     let mut sign = || {
-        let (role, csr) = (effective_role(ctx, exchange, issuing.issuer)?, Csr::verified(ctx, csr)?);
+        let role = effective_role(ctx, exchange, issuing.issuer)?;
+        let csr = Csr::verified(ctx, csr)?;
         role.check_key(&csr.public_key)?;
         if csr.public_key.der == account.key.der {
             return Err(Error::invalid("a certificate must not have the key of the account"));
@@ -124,7 +125,8 @@ fn issue(
 /// The order becomes valid in the transaction that stores its certificate, so it is never `processing`.
 pub fn finalize(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
     let ((jws, mut account), directory) = (exchange.by_account(ctx)?, exchange.directory);
-    let (mut order, csr) = (orders::find(ctx, exchange, &account)?, jws.bytes("csr"));
+    let mut order = orders::find(ctx, exchange, &account)?;
+    let csr = jws.bytes("csr");
     let csr_hash = hex::encode(Sha2_256.digest(&csr));
     // The first answer may have been lost with its node.
     if order.outcome.as_ref().is_some_and(|outcome| outcome.csr_hash == csr_hash) {
@@ -139,7 +141,8 @@ pub fn finalize(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
         let holder = Holder { is_replaced: true, ..holder };
         exchange.store.put(ctx, &HOLDERS, &[&old], &holder, holder.expires_ms)?;
     }
-    let (store, tidy) = (&mut exchange.store, &directory.authority.tidy);
+    let store = &mut exchange.store;
+    let tidy = &directory.authority.tidy;
     let expires_ms = expiry_ms(ctx, not_after_s, 0).max(order.expires_ms);
     let holder = Holder { account: account.id.clone(), is_replaced: false, expires_ms };
     store.put(ctx, &HOLDERS, &[&serial.text()], &holder, expires_ms)?;
@@ -169,7 +172,8 @@ fn issuer_of<'d>(directory: &'d Directory<'_>, issued: &Issued) -> Option<&'d Is
 }
 
 pub fn download(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
-    let (account, directory) = (exchange.reader(ctx)?, exchange.directory);
+    let account = exchange.reader(ctx)?;
+    let directory = exchange.directory;
     let outcome = orders::find(ctx, exchange, &account)?.outcome;
     let issued =
         outcome.map(|outcome| inventory::find(ctx, exchange.mount.uuid(), &outcome.serial)).transpose()?;
@@ -244,7 +248,8 @@ pub fn revoke(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
 
 /// A certificate is to be renewed after two thirds to three quarters of its lifetime, and at once if it is no longer accepted.
 pub fn renewal_info(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
-    let (directory, mount_uuid) = (exchange.directory, exchange.mount.uuid());
+    let directory = exchange.directory;
+    let mount_uuid = exchange.mount.uuid();
     let id = orders::certificate_id(exchange.request.param("cert_id"));
     let (key_id, serial) =
         id.ok_or_else(|| MALFORMED.because("the identifier of the certificate is malformed"))?;

@@ -49,8 +49,8 @@ pub fn serve(
             if answer.is_err() {
                 exchange.store.txn.writes.truncate(exchange.kept_writes);
             }
-            let (mut reply, index) =
-                (reply_of(answer)?, format!("<{}>;rel=\"index\"", directory.url("directory")));
+            let mut reply = reply_of(answer)?;
+            let index = format!("<{}>;rel=\"index\"", directory.url("directory"));
             match reply.headers.iter_mut().find(|(name, _)| name == "link") {
                 Some((_, links)) => *links = format!("{links}, {index}"),
                 None => reply.headers.push(("link".to_owned(), index)),

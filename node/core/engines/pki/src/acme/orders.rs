@@ -200,8 +200,8 @@ pub fn authorization(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answ
 
 pub fn challenge(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
     let (jws, account) = exchange.by_account(ctx)?;
-    let (mut authorization, name) =
-        (find_authorization(ctx, exchange, &account)?, exchange.request.param("challenge_type"));
+    let mut authorization = find_authorization(ctx, exchange, &account)?;
+    let name = exchange.request.param("challenge_type");
     let offered = authorization.identifier.challenges().iter().find(|offered| json!(offered) == name);
     if let (Some(offered), Some(_), None, Status::Pending) =
         (offered, &jws.payload, &authorization.challenge, authorization.status)

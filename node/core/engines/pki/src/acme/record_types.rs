@@ -93,11 +93,13 @@ fn references(
     table: &MountTable,
     source: &Source<'_>,
 ) -> Result<Vec<(String, Reference)>, Error> {
-    let (mount, settings) = (records::mount_path(table, source.mount_uuid), source.parse::<Settings>()?);
+    let mount = records::mount_path(table, source.mount_uuid);
+    let settings = source.parse::<Settings>()?;
     if !settings.enabled {
         return Ok(Vec::new());
     }
-    let (authority, mut all) = (Authority::load(ctx, source.mount_uuid)?, Vec::new());
+    let authority = Authority::load(ctx, source.mount_uuid)?;
+    let mut all = Vec::new();
     let is_lineage = |name: &str| authority.issuers.iter().any(|issuer| issuer.lineage == name);
     let issuers = settings.allowed_issuers.iter().filter(|name| *name != ALL && !is_lineage(name));
     all.extend(issuers.map(|name| authority.reference(mount, name)));

@@ -63,8 +63,8 @@ fn finish(
     mut authorization: Authorization,
     error: Option<Value>,
 ) -> Result<Step, Error> {
-    let (item, status) =
-        (item(&store, &authorization), if error.is_none() { Status::Valid } else { Status::Invalid });
+    let item = item(&store, &authorization);
+    let status = if error.is_none() { Status::Valid } else { Status::Invalid };
     let challenge = authorization.challenge.as_mut().ok_or_else(stored::unknown)?;
     store.txn.delete(due::key(ctx.barrier, challenge.at_ms, &item));
     (challenge.status, challenge.error, challenge.at_ms, authorization.status) =
@@ -154,7 +154,8 @@ pub fn on_response(
 }
 
 fn judge(identifier: &Identifier, challenge: &Challenge, response: &ExternalResponse) -> Result<(), String> {
-    let (expected, body) = (challenge.key_authorization.as_bytes(), response.body.as_slice());
+    let expected = challenge.key_authorization.as_bytes();
+    let body = response.body.as_slice();
     let digest = Sha2_256.digest(expected);
     let (is_proof, problem) = match challenge.challenge_type {
         ChallengeType::Http if response.status != 200 => {

@@ -255,8 +255,8 @@ impl<'a> Crl<'a> {
     fn settings(&self) -> String {
         let flags = [self.authority.crl.disable, self.authority.crl.enable_delta].map(u8::from).to_vec();
         let parts = self.header(0, 0).map(|header| {
-            let (expiry, extensions) =
-                (header.next_update_s.to_be_bytes().to_vec(), extension::encode_all(&header.extensions));
+            let expiry = header.next_update_s.to_be_bytes().to_vec();
+            let extensions = extension::encode_all(&header.extensions);
             [flags, expiry, header.algorithm.name.into(), header.issuer.key_id(), extensions].concat()
         });
         hex::encode(&HashAlgorithm::Sha2_256.digest(&parts.unwrap_or_default())[..8])
@@ -271,7 +271,9 @@ impl<'a> Crl<'a> {
         added: &[Revocation],
         renew: bool,
     ) -> Result<bool, Error> {
-        let (old, mount_uuid, now_s) = (&*self.head, self.authority.mount_uuid, now_s(ctx));
+        let old = &*self.head;
+        let mount_uuid = self.authority.mount_uuid;
+        let now_s = now_s(ctx);
         let key = CRL_RECORDS.key(ctx.barrier, mount_uuid, &[&old.scope]);
         self.authority.guard(ctx, txn);
         if !planted::is(Bug::CrlUnguarded) {
@@ -288,7 +290,8 @@ impl<'a> Crl<'a> {
         new.retain(|entry| unlisted.remove(entry.serial()));
 
         let clocks_ms = ctx.now_ms + ctx.view.clock_jump().ahead_ms;
-        let (number, renew) = (clocks_ms.max(old.number + 1), renew || self.needs_renewal(ctx)?);
+        let number = clocks_ms.max(old.number + 1);
+        let renew = renew || self.needs_renewal(ctx)?;
         // An entry must be on a scheduled CRL after its certificate's end (RFC 5280, 3.3).
         pieces.change(
             ctx,
@@ -330,7 +333,8 @@ impl<'a> Crl<'a> {
 
     /// Each path that templates can read it at gets an event, since policies decide by that path who sees one.
     fn announce(&self, ctx: &mut Context<'_>, txn: &mut Txn) -> Result<(), Error> {
-        let (authority, now_s) = (self.authority, now_s(ctx));
+        let authority = self.authority;
+        let now_s = now_s(ctx);
         let mut paths = vec!["cert/crls".to_owned()];
         let mut add = |complete: String, delta: String| {
             paths.extend(std::iter::once(complete).chain(authority.crl.enable_delta.then_some(delta)))

@@ -51,7 +51,8 @@ impl<'a> Pieces<'a> {
                 .ok_or_else(|| Error::Corrupt("a piece of a CRL is missing".to_owned()))?;
             ctx.view.spend(record.sealed.len() / BYTES_PER_STEP)?;
             let payload = ctx.barrier.open(&key, &record.sealed)?.payload;
-            let (mut rest, mut entries) = (payload.as_slice(), Vec::new());
+            let mut rest = payload.as_slice();
+            let mut entries = Vec::new();
             while let Some((end, after)) = rest.split_first_chunk() {
                 let (entry, after) = Element::split(after).ok_or_else(stored::unknown)?;
                 entries.push(Entry { not_after_s: i64::from_be_bytes(*end), der: entry.raw.to_vec() });
@@ -91,7 +92,9 @@ impl<'a> Pieces<'a> {
     ) -> Result<(), Error> {
         let is_expired =
             |entry: &Entry| expired_before_s.is_some_and(|before_s| entry.not_after_s < before_s);
-        let (count, mut replaced, mut pool) = (self.all.len(), 0, Vec::new());
+        let count = self.all.len();
+        let mut replaced = 0;
+        let mut pool = Vec::new();
         let is_changing = !added.is_empty() || self.entries().any(is_expired);
         for (at, (name, entries)) in std::mem::take(&mut self.all).into_iter().enumerate() {
             let has_room =
@@ -106,7 +109,8 @@ impl<'a> Pieces<'a> {
         }
         pool.extend(added);
         for (at, entries) in pool.chunks(ENTRIES_MAX).enumerate() {
-            let (name, mut payload) = (format!("{number}-{at}"), Vec::new());
+            let name = format!("{number}-{at}");
+            let mut payload = Vec::new();
             for entry in entries {
                 payload.extend(entry.not_after_s.to_be_bytes());
                 payload.extend(&entry.der);

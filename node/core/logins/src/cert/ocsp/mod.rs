@@ -54,7 +54,8 @@ pub fn standing(
             "it names no OCSP responder, or too many: set ocsp_servers_override",
         ));
     }
-    let (request, mut undetermined) = (id.to_request(), None);
+    let request = id.to_request();
+    let mut undetermined = None;
     let issuer = issuer.clone().into_owned();
     let inquiry = Arc::new(Inquiry { id, issuer, named: settings.certificates()?, now_ms });
     for server in servers {

@@ -123,7 +123,8 @@ impl Part<'_> {
     }
 
     fn count_ended(&self, ctx: &Context<'_>) -> Result<BTreeMap<&'static str, usize>, Error> {
-        let (index, mut counts) = (RECORD_TYPES.index(ctx.barrier, [self.mount]), BTreeMap::new());
+        let index = RECORD_TYPES.index(ctx.barrier, [self.mount]);
+        let mut counts = BTreeMap::new();
         for row in
             RECORD_TYPES.rows(Some(self.mount)).filter(|row| matches!(row.class, Class::Credential(..)))
         {
@@ -244,7 +245,8 @@ impl Part<'_> {
             let mut from = Some(prefix.clone());
             while let Some(first) = from {
                 let piece = self.commit(|ctx, _, table| {
-                    let (mut txn, mut bytes) = (self.guard(ctx, table, begun_ms)?, 0);
+                    let mut txn = self.guard(ctx, table, begun_ms)?;
+                    let mut bytes = 0;
                     let index = RECORD_TYPES.index(ctx.barrier, [self.mount]);
                     let next = scan(&self.records, &prefix, Some(&first), |key, record| {
                         if bytes >= PIECE_BYTES {

@@ -60,7 +60,8 @@ pub struct FollowRequest {
 impl FollowRequest {
     /// With the usual fields.
     pub fn new(mount: &str, static_role: &str) -> Self {
-        let (mount, static_role) = (mount.trim_end_matches('/').to_owned(), static_role.to_owned());
+        let mount = mount.trim_end_matches('/').to_owned();
+        let static_role = static_role.to_owned();
         Self {
             mount,
             static_role,
@@ -151,7 +152,8 @@ pub fn fall_due(
     place: &Target<'_>,
     mut found: Stored<Rotation>,
 ) -> Result<due::Step, Error> {
-    let (mut txn, rotation) = (place.mount.guarded_txn(ctx), &mut found.value);
+    let mut txn = place.mount.guarded_txn(ctx);
+    let rotation = &mut found.value;
     if entry.due_ms != rotation.due_ms {
         txn.delete(entry.key.clone());
     }
@@ -189,7 +191,8 @@ impl Source {
         next: NextRotation,
     ) -> Result<Txn, Error> {
         let table = MountTable::load(ctx.view, ctx.barrier)?;
-        let (mount, schedule) = (self.mount(&table)?, schedule.map(|schedule| json!(schedule)));
+        let mount = self.mount(&table)?;
+        let schedule = schedule.map(|schedule| json!(schedule));
         engines.of(mount)?.plan_static_role(ctx, mount, &self.static_role, schedule.as_ref(), next)
     }
 

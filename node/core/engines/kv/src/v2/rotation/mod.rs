@@ -296,7 +296,8 @@ fn put(
     name: &str,
     Stored { revision, value: mut rotation, .. }: Stored<Rotation>,
 ) -> Result<(), Error> {
-    let (key, item) = (record_key(ctx.barrier, mount_uuid, name), item(mount_uuid, name));
+    let key = record_key(ctx.barrier, mount_uuid, name);
+    let item = item(mount_uuid, name);
     // Storage has an entry for each: one that is never due would outlast its mount.
     let due_ms = rotation.next_ms().clamp(ctx.now_ms, ctx.now_ms + LOOK_MS);
     txn.require(key.clone(), revision);
@@ -443,7 +444,8 @@ pub(super) fn write(
     let mut found =
         found.unwrap_or_else(|| Stored { revision: 0, expires_at_ms: 0, value: Rotation::default() });
     let rotation = &mut found.value;
-    let (schedule, was_paused) = (rotation.settings.schedule.clone(), rotation.settings.is_paused);
+    let schedule = rotation.settings.schedule.clone();
+    let was_paused = rotation.settings.is_paused;
     let made_key = rotation.settings.configure(ctx, request.body, is_new)?;
     if is_new || rotation.settings.schedule != schedule || rotation.settings.is_paused != was_paused {
         rotation.plan_next(ctx);
