@@ -14,7 +14,7 @@ use conclave_kernel::reference::Reference;
 use conclave_kernel::scan::scan;
 use conclave_kernel::sorted_page::SortedPage;
 use conclave_kernel::{Context, Error, Mount, Operation, stored};
-use serde_json::{Map, Value};
+use serde_json::Map;
 
 use super::{Examiner, Examples, Finding, NAMED_MAX, quoted};
 use crate::undo::{Realm, Undo};

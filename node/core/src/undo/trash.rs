@@ -5,10 +5,8 @@ use std::collections::BTreeMap;
 use conclave_api::kv::{TrashEntry, TrashRestoreRequest, TrashSelection, TrashedObject};
 use conclave_kernel::mount::is_at_or_below;
 use conclave_kernel::shell::quoted;
-use conclave_kernel::sorted_page::SortedPage;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, MountTable, Operation, Stored};
-use conclave_schema::Encode;
 
 use super::entry::{self, Entry};
 use super::put_back::{BATCH_OBJECTS, Batch, Candidate, Step};
@@ -16,7 +14,6 @@ use super::track::VersionCause;
 use super::{Undo, may_name};
 
 impl Undo<'_> {
-    /// Adds the entries of [`Self::each_trashed`] to a page of JSON.
     /// Visits those whose whole paths begin with `prefix`, each with its key for a page.
     pub fn each_trashed(
         &self,

@@ -8,10 +8,9 @@ use conclave_api::review::{OffboardReport, OffboardRequest, PagePosition, Shared
 use conclave_core::credentials::Credentials;
 use conclave_core::offboard;
 use conclave_kernel::sorted_page::{Rows, SortedPage};
-use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, restore, stored};
+use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, restore};
 use conclave_kv::search::Scope;
 use conclave_proto::log::Txn;
-use conclave_schema::Response;
 use serde_json::{Map, Value};
 
 use super::Permitted;
