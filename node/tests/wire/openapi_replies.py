@@ -17,7 +17,8 @@ class Replies:
     def fault(self, method: str, path: str, answer: Any) -> str | None:
         """What is wrong with the body of an answer with the status 200. `path` is the description's."""
         name = self.document["paths"][path][method.lower()]["responses"]["200"]["$ref"].rpartition("/")[2]
-        if name == "Answer" and (answer.get("data") or "request_id" not in answer):
+        # RFC 8555 describes the answers of ACME, which have no envelope.
+        if name == "Answer" and (answer.get("data") or ("request_id" not in answer and "/acme/" not in path)):
             return "the row does not declare its response"
         if name not in self.validators:
             content = self.document["components"]["responses"][name]["content"].get("application/json")

@@ -2,9 +2,8 @@
 
 use std::time::{Duration, SystemTime};
 
-use conclave_api::system::{LeaseIdRequest, LeaseInfo, LeaseRenewRequest};
+use conclave_api::system::{LeaseIdRequest, LeaseRenewRequest};
 use conclave_client::{Client, Request};
-use conclave_schema::Response as _;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
@@ -94,9 +93,9 @@ impl Lease {
 
     /// Another client may have renewed the lease for a different time. A lookup also finds a lease whose revocation is pending.
     fn looked_up(mut self, data: &Json) -> Option<Self> {
-        let found = LeaseInfo::from_json(data).ok()?;
-        let left = seconds(&found.ttl.into()).filter(|left| !left.is_zero())?;
-        if self.is_renewable && !found.renewable {
+        // Members are read one by one: a missing `renewable`, or an unexpected type elsewhere, does not end the lease.
+        let left = seconds(&data["ttl"]).filter(|left| !left.is_zero())?;
+        if self.is_renewable && data["renewable"] == false {
             return None;
         }
         if left.abs_diff(time_until(self.ends_at)) > TTL_TOLERANCE {
@@ -136,6 +135,7 @@ mod tests {
         for ended in [json!({"ttl": 0}), json!({"ttl": -5}), json!({"ttl": 50, "renewable": false})] {
             assert!(looked_up(ended).is_none());
         }
+        assert!(looked_up(json!({"ttl": 50, "issue_time": 1})).is_some());
         let shortened = looked_up(json!({"ttl": 9, "renewable": true})).unwrap();
         assert!(
             time_until(shortened.ends_at) <= Duration::from_secs(9) && shortened.due_at < shortened.ends_at

@@ -2,9 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use conclave_api::token::{Auth, TokenLookup};
 use conclave_client::{Client, Request};
-use conclave_schema::Response;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -27,21 +25,20 @@ pub struct TokenLease {
     is_renewable: bool,
 }
 
+// Members are read one by one, so that an unexpected type in another cannot stop the renewals.
 impl TokenLease {
     /// `auth`: of the answer to a login or a renewal that began at this time.
     pub fn granted(auth: &Value, at: SystemTime) -> Self {
-        let auth = Auth::from_json(auth).unwrap_or_default();
-        let ttl = seconds(&auth.lease_duration.into()).unwrap_or_default();
-        Self { ttl, ends_at: (!ttl.is_zero()).then(|| at + ttl), is_renewable: auth.renewable }
+        let ttl = seconds(&auth["lease_duration"]).unwrap_or_default();
+        Self { ttl, ends_at: (!ttl.is_zero()).then(|| at + ttl), is_renewable: auth["renewable"] == true }
     }
 
     /// `data`: of the answer to a lookup. In its last second, a token has the same TTL as one that never expires.
     pub fn looked_up(data: &Value) -> Self {
-        let Ok(token) = TokenLookup::from_json(data) else { return Self::default() };
-        let ttl = seconds(&token.ttl.into()).unwrap_or_default();
-        let expires = !ttl.is_zero() || token.expire_time.is_some();
+        let ttl = seconds(&data["ttl"]).unwrap_or_default();
+        let expires = !ttl.is_zero() || data["expire_time"].is_string();
         let ends_at = expires.then(|| SystemTime::now() + ttl.max(SECOND));
-        Self { ttl, ends_at, is_renewable: token.renewable == Some(true) }
+        Self { ttl, ends_at, is_renewable: data["renewable"] == true }
     }
 
     pub fn has_ended(&self) -> bool {
@@ -129,6 +126,14 @@ mod tests {
                 .is_some()
         );
         assert!(TokenLease::looked_up(&json!({"ttl": 0, "expire_time": null})).ends_at.is_none());
+    }
+
+    #[test]
+    fn a_member_of_an_unexpected_type_does_not_stop_renewals() {
+        let answer = json!({"ttl": 60, "lease_duration": 60, "renewable": true, "num_uses": "0"});
+        for lease in [TokenLease::looked_up(&answer), TokenLease::granted(&answer, SystemTime::now())] {
+            assert!(lease.is_renewable && lease.ends_at.is_some());
+        }
     }
 
     #[test]

@@ -5,12 +5,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use conclave_api::token::Auth;
 use conclave_client::{Body, Error, Secret, access_ttl};
 use conclave_proto::wire::{
     FIELD_ACCESS_TTL, HEADER_ACCESS_TTL, HEADER_CONSISTENCY, HEADER_STALE_FOR, HEADER_TOKEN,
 };
-use conclave_schema::Response as _;
 use http_body_util::{Either, Full};
 use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, HeaderName, HeaderValue};
 use hyper::{Request, Response, StatusCode};
@@ -263,10 +261,9 @@ impl Proxy {
             }
             (None, None, Some(caches)) => {
                 let login: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
-                if let Ok(auth) = Auth::from_json(&login["auth"])
-                    && !auth.client_token.is_empty()
+                if let Some(token) = login["auth"]["client_token"].as_str().filter(|token| !token.is_empty())
                 {
-                    caches.logged_in(&Secret::new(auth.client_token.to_string()));
+                    caches.logged_in(&Secret::new(token.to_owned()));
                 }
             }
             _ => {}

@@ -4,14 +4,12 @@ use conclave_access::policy::{Acl, Caller};
 use conclave_access::review::who::Probe;
 use conclave_access::review::{reach, who};
 use conclave_access::token;
-use conclave_api::kv::SecretReferences;
 use conclave_api::review::{ReachReport, ReachRequest, ReadableSecrets};
 use conclave_core::cloud_api::access_key::AccessKey;
-use conclave_kernel::{Context, Error, MountTable, Reply, stored};
+use conclave_kernel::{Context, Error, MountTable, Reply};
 use conclave_kv::Location;
 use conclave_kv::references::{self, Rights};
 use conclave_kv::search::{Scope, may_name};
-use conclave_schema::Response;
 use serde_json::Map;
 
 use super::review::{ONLY_LISTED, Readable, review, shared_readable_by};
@@ -84,7 +82,7 @@ fn follow_references(
         match references::list(ctx, rights, typed, &Map::from_iter([("limit".to_owned(), 10.into())])) {
             // It is no secret, or none that the caller may know.
             Err(Error::Invalid(_) | Error::Refused(_)) => return Ok(notes),
-            listed => SecretReferences::from_json(&listed?).map_err(|_| stored::unknown())?,
+            listed => listed?,
         };
     let names: Vec<_> = listed.referrers.iter().map(|row| row.path.as_str()).collect();
     if !names.is_empty() {

@@ -14,8 +14,7 @@ const COUNTED_MAX: usize = 1_000;
 
 /// `None`: it is no key-value mount.
 pub fn kv_version(mount: &MountInfo) -> Option<Version> {
-    let option = mount.options.as_ref().and_then(|options| options.get("version"));
-    let version = if option.is_some_and(|version| version == "2") { Version::Two } else { Version::One };
+    let version = if mount.version() == Some("2") { Version::Two } else { Version::One };
     matches!(mount.r#type.as_str(), "kv" | "generic").then_some(version)
 }
 

@@ -10,7 +10,7 @@ mod search;
 mod transfer;
 
 use clap::{Args, Subcommand};
-use conclave_api::kv::{VersionMetadata, VersionedSecret, WriteOptions, WriteSecretRequest};
+use conclave_api::kv::{SecretVersion, VersionMetadata, VersionedSecret, WriteOptions, WriteSecretRequest};
 use conclave_api::system::TuneRequest;
 use conclave_client::{Answer, Client, Request, is_encrypted};
 use conclave_schema::Response;
@@ -298,8 +298,8 @@ async fn get(args: Get, for_person: bool, client: &Client) -> Result<Report, Fai
 
 /// The number of the version that a read has found, even a deleted one.
 fn version_of(answer: &Answer) -> Option<u64> {
-    let secret = VersionedSecret::from_json(answer.data()).ok()?;
-    Some(secret.metadata.version).filter(|&version| version > 0)
+    let metadata = SecretVersion::from_json(&answer.data()["metadata"]).ok()?;
+    Some(metadata.version).filter(|&version| version > 0)
 }
 
 async fn with_folder_hint(failure: Failure, location: &Location, client: &Client) -> Failure {

@@ -1,7 +1,7 @@
 //! `conclave kv references`, and what other commands need to keep references.
 
 use clap::Args;
-use conclave_api::kv::{SecretReferences, SecretVersion, VersionedSecret};
+use conclave_api::kv::{SecretReferences, SecretVersion};
 use conclave_client::{Answer, Client, Error, Request};
 use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
@@ -57,7 +57,7 @@ pub async fn read_raw(client: &Client, request: Request) -> Result<Answer, Error
 
 /// `data` is that of a read from a versioned mount.
 pub fn has_references(data: &Value) -> bool {
-    VersionedSecret::from_json(data).is_ok_and(|secret| secret.metadata.state.references)
+    SecretVersion::from_json(&data["metadata"]).is_ok_and(|version| version.state.references)
 }
 
 /// Sets the option in the body of a write.

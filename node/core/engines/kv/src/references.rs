@@ -15,7 +15,6 @@ use conclave_kernel::finding::Finding;
 use conclave_kernel::sorted_page::{Rows, SortedPage};
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation};
 use conclave_proto::log::Txn;
-use conclave_schema::Encode;
 use serde_json::{Map, Value};
 
 use crate::rights::{self, Place};
@@ -77,13 +76,13 @@ pub fn is_known(ctx: &Context<'_>, rights: &Rights<'_>, typed: &str) -> Result<b
     Ok(find(ctx, rights.table, typed)?.is_some_and(|found| may_know(rights.caller, (&found).into())))
 }
 
-/// `sys/secrets/references/PATH`: the JSON of [`SecretReferences`].
+/// `sys/secrets/references/PATH`.
 pub fn list(
     ctx: &Context<'_>,
     &Rights { caller, table }: &Rights<'_>,
     typed: &str,
     request: &Map<String, Value>,
-) -> Result<Value, Error> {
+) -> Result<SecretReferences, Error> {
     let location = Location::find(table, typed)?;
     let is_recursive = ReferencesRequest::parse(request)?.recursive;
     let mount = location.mount;
@@ -124,7 +123,7 @@ pub fn list(
     let meta = readable.and_then(|own| own.meta);
     let refers_to = meta.iter().flat_map(|meta| meta.targets(meta.current())).map(str::to_owned).collect();
     let Rows { rows, total, next } = page.into_rows();
-    Ok(SecretReferences { refers_to, referrers: rows, hidden, total, next }.to_json())
+    Ok(SecretReferences { refers_to, referrers: rows, hidden, total, next })
 }
 
 pub(crate) fn find<'t>(

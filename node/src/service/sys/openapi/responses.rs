@@ -170,8 +170,11 @@ fn component_name(path: &str) -> String {
     let segments: Vec<&str> = path.trim_start_matches("conclave_").split("::").collect();
     let (area, name) = match segments[..] {
         ["api" | "schema" | "kernel" | "node", .., name] => ("", name),
+        // Some engines have the names of login methods.
+        ["logins", method, .., name] => return format!("{}Auth{name}", capitalized_words(method)),
         ["access", "identity", area @ "oidc", .., name]
-        | ["access" | "core" | "logins", area, .., name]
+        | ["pki", area @ "acme", .., name]
+        | ["access" | "core", area, .., name]
         | [area, .., name] => (area, name),
         _ => ("", path),
     };

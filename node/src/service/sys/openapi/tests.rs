@@ -42,10 +42,11 @@ fn every_write_declares_its_body_and_every_field_has_one_line_of_help() {
 #[test]
 fn every_read_declares_its_response() {
     let lacks_it = |row: &Row| {
-        // Such a row may answer GET with its list.
-        row.supports_any(&[Read])
-            && !row.has_raw_answer
-            && row.response(Read).or(row.response(List)).is_none()
+        // RFC 8555 describes ACME's answers, and a login has only `auth`.
+        let has_data =
+            !row.has_raw_answer && !row.pattern.contains("/acme/") && !row.pattern.ends_with("oidc/callback");
+        // A row may answer GET with its list.
+        row.supports_any(&[Read]) && has_data && row.response(Read).or(row.response(List)).is_none()
     };
     let lacking: Vec<_> =
         rows().into_iter().filter(lacks_it).map(|row| (row.mount_type, row.pattern)).collect();

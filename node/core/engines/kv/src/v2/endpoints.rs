@@ -13,7 +13,7 @@ use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::trash::DELETION;
 use conclave_kernel::{Error, Operation, Request};
 use conclave_proto::path::SecretPath;
-use conclave_schema::list::KeysWithInfo;
+use conclave_schema::list::{KeysWithInfo, Scanned};
 
 use super::rotation::{FollowRequest, RotationRequest, RotationStatus, rotators};
 use super::{config, data, import, metadata, patch, rotation, subkeys, versions};
@@ -120,7 +120,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
             on(List, |ctx, mount, request| metadata::list(ctx, mount, request.param("path"), request, true))
                 .returns::<KeysWithInfo<SecretMetadata>>(),
             on(Scan, |ctx, mount, request| metadata::list(ctx, mount, request.param("path"), request, true))
-                .returns::<KeysWithInfo<SecretMetadata>>(),
+                .returns::<Scanned<KeysWithInfo<SecretMetadata>>>(),
         ],
     )
     .parameters(&[metadata::ListQuery::FIELDS, PAGE]),
