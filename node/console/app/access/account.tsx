@@ -1,16 +1,15 @@
 //! The caller's own password and second factor.
 
+import type { UserpassAuthSecondFactor } from "../lib/api-types.ts";
 import { read, write } from "../lib/api.ts";
 import { useLoad } from "../lib/load.ts";
 import { readIfAllowed } from "../lib/rights.ts";
 import { me } from "../lib/session.ts";
-import { Authenticator, NEW_PASSWORD, type Offer, PASSCODE, requireSame } from "../ui/authenticator.tsx";
+import { Authenticator, NEW_PASSWORD, PASSCODE, requireSame } from "../ui/authenticator.tsx";
 import { Await, Badge, Button, Card, Empty } from "../ui/basics.tsx";
 import { prompt } from "../ui/dialog.tsx";
 import type { Input } from "../ui/form.tsx";
 import { Page } from "../ui/page.tsx";
-
-type Factor = { required: boolean; totp: Offer };
 
 const CURRENT = { label: "Current password", type: "password", autocomplete: "current-password" } as const;
 
@@ -31,7 +30,7 @@ function changePassword(mount: string): void {
 }
 
 async function setUp(path: string): Promise<void> {
-  const { required, totp } = await read<Factor>(path);
+  const { required, totp } = await read<UserpassAuthSecondFactor>(path);
   const inputs: Record<string, Input> = {
     current_password: CURRENT,
     ...(required && { current_passcode: { label: "Passcode of the old device" } }),
@@ -48,7 +47,7 @@ async function setUp(path: string): Promise<void> {
 }
 
 function SecondFactor({ path }: { path: string }) {
-  const loaded = useLoad(path, () => readIfAllowed<Factor>(path));
+  const loaded = useLoad(path, () => readIfAllowed<UserpassAuthSecondFactor>(path));
   const action = loaded.data && <Button onClick={() => setUp(path)}>{loaded.data.required ? "Move to a new device" : "Set up"}</Button>;
   return (
     <Card title="Second factor" actions={action}>

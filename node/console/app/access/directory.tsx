@@ -1,6 +1,13 @@
 //! The lists of people, roles and groups. Each name leads to what it reaches.
 
 import { HistoryButton } from "../history/history.tsx";
+import type {
+  GithubAuthMappingResponse,
+  IdentityListedEntity,
+  IdentityListedGroup,
+  ParamsTokenSettings,
+  TokenRoleResponse,
+} from "../lib/api-types.ts";
 import { read, unless } from "../lib/api.ts";
 import { items } from "../lib/format.ts";
 import { POLLED, useLoad, useRights } from "../lib/load.ts";
@@ -15,8 +22,7 @@ import { Policies, ReachLink } from "./principals.tsx";
 
 /** `path` is where its policies can be read. */
 type Entry = { name: string; at: string; path: string };
-type Entity = { name: string; aliases?: { name: string; mount_path: string; mount_type: string }[] | null };
-type Holder = { token_policies?: string[] | null; policies?: string[] | null; allowed_policies?: string[] | null; value?: string };
+type Holder = Partial<ParamsTokenSettings & TokenRoleResponse & GithubAuthMappingResponse>;
 
 /** The folders with the policies of the users and groups of another system. */
 const MAPPED: Record<string, { users: string; groups: string }> = {
@@ -50,7 +56,7 @@ async function described<T>(path: string): Promise<[string, T][]> {
 
 export async function people(): Promise<Entry[]> {
   const users = (await Promise.all([...mountsOf("userpass").map((at) => entriesAt(at, "users")), mapped("users")])).flat();
-  const others = (await described<Entity>("identity/entity/id")).flatMap(([id, { name, aliases }]) => {
+  const others = (await described<IdentityListedEntity>("identity/entity/id")).flatMap(([id, { name, aliases }]) => {
     const path = `identity/entity/id/${id}`;
     if (!aliases?.length) return [{ name, at: "", path }];
     const isListed = (alias: { name: string; mount_path: string }) =>
@@ -159,7 +165,7 @@ export function Roles() {
 
 export function Groups() {
   const load = async () => [
-    ...(await described<{ name: string; num_member_entities: number }>("identity/group/id")).map(([id, group]) => ({
+    ...(await described<IdentityListedGroup>("identity/group/id")).map(([id, group]) => ({
       name: group.name,
       path: `identity/group/id/${id}`,
       members: String(group.num_member_entities),

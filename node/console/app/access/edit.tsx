@@ -1,5 +1,6 @@
 //! The dialogs that create and change users, roles and groups.
 
+import type { ApproleAuthRoleSetting, EntityResponse, GroupResponse, NewSecretId, PersonEntity } from "../lib/api-types.ts";
 import { call, read, write } from "../lib/api.ts";
 import { items } from "../lib/format.ts";
 import { useLoad, useRights } from "../lib/load.ts";
@@ -62,8 +63,8 @@ export async function newUser(mounts: string[]): Promise<void> {
 }
 
 async function credentialsOf(role: string, warnings?: Notes) {
-  const roleId = (await readIfAllowed<{ role_id: string }>(`${role}/role-id`))?.role_id;
-  const { secret_id } = await write<{ secret_id: string }>(`${role}/secret-id`);
+  const roleId = (await readIfAllowed<ApproleAuthRoleSetting>(`${role}/role-id`))?.role_id;
+  const { secret_id } = await write<NewSecretId>(`${role}/secret-id`);
   return (
     <>
       <p>The service logs in with these, also after you have logged out. The secret ID is shown only now.</p>
@@ -94,7 +95,7 @@ export async function newRole(mounts: string[]): Promise<void> {
 }
 
 async function entitiesOf(names: string): Promise<string[]> {
-  return Promise.all(items(names).map(async (name) => (await write<{ id: string }>("identity/person", { name, create: true })).id));
+  return Promise.all(items(names).map(async (name) => (await write<PersonEntity>("identity/person", { name, create: true })).id));
 }
 
 export async function newGroup(): Promise<void> {
@@ -112,13 +113,13 @@ export async function newGroup(): Promise<void> {
 
 /** Entities that logins have made have random names. */
 function MemberName({ id }: { id: string }) {
-  const load = () => readIfAllowed<{ name: string; aliases: { name: string }[] | null }>(`identity/entity/id/${id}`);
+  const load = () => readIfAllowed<EntityResponse>(`identity/entity/id/${id}`);
   const { data } = useLoad(id, load, { once: true });
   return <>{data?.aliases?.[0]?.name ?? data?.name ?? id}</>;
 }
 
 function Members({ path }: { path: string }) {
-  const loaded = useLoad(path, () => read<{ type: string; member_entity_ids: string[] | null }>(path));
+  const loaded = useLoad(path, () => read<GroupResponse>(path));
   const change = async (body: object) => {
     const { warnings } = await call("POST", path, { body });
     succeed("Changed the members");

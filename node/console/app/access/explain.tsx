@@ -1,6 +1,7 @@
 //! Which rule decides a request, and what would allow it.
 
 import { useState } from "preact/hooks";
+import type { Explanation } from "../lib/api-types.ts";
 import { write } from "../lib/api.ts";
 import { messageOf } from "../lib/format.ts";
 import { useLoad } from "../lib/load.ts";
@@ -8,22 +9,11 @@ import { go, link } from "../lib/router.ts";
 import { me } from "../lib/session.ts";
 import { Await, Card, Copyable, Facts, Notice } from "../ui/basics.tsx";
 import { Form, type Input, optionsOf } from "../ui/form.tsx";
-import { type PolicyRule, Rules } from "./principals.tsx";
-
-type Grant = { rules: PolicyRule[] };
-type Verdict = {
-  allowed: boolean;
-  reason: string;
-  path?: string;
-  decided_by?: Grant;
-  outranked?: Grant[];
-  without_value?: PolicyRule[];
-  would_allow?: string;
-};
+import { Rules } from "./principals.tsx";
 
 const OPERATIONS = ["read", "list", "write", "create", "update", "patch", "delete", "scan"];
 
-function Explanation({ verdict }: { verdict: Verdict }) {
+function Explanation({ verdict }: { verdict: Explanation }) {
   const { allowed, reason, path, decided_by: decided, outranked, without_value: ignored, would_allow: remedy } = verdict;
   return (
     <>
@@ -52,7 +42,7 @@ function Explanation({ verdict }: { verdict: Verdict }) {
 
 function Question({ query, ask }: { query: URLSearchParams; ask: (values: Record<string, string>) => void }) {
   const asked = { path: query.get("path"), operation: query.get("operation") ?? "read", accessor: query.get("accessor") || undefined };
-  const loaded = useLoad(asked, async () => (asked.path ? write<Verdict>("sys/policies/explain", asked) : null));
+  const loaded = useLoad(asked, async () => (asked.path ? write<Explanation>("sys/policies/explain", asked) : null));
   const inputs: Record<string, Input> = {
     path: { label: "Path", value: asked.path, placeholder: "secret/shop/db" },
     operation: { label: "Operation", value: asked.operation, options: optionsOf(OPERATIONS) },

@@ -1,5 +1,6 @@
 //! Writes the rules for a secret or a folder. They need `data/` and `metadata/`, which people forget.
 
+import type { SecretUsage } from "../lib/api-types.ts";
 import { ask } from "../lib/api.ts";
 import { counted } from "../lib/format.ts";
 import { parentOf, type Place, placeOf, stores } from "../lib/kv.ts";
@@ -36,7 +37,7 @@ function rulesFor(place: Place, writes: boolean): string {
 
 async function reachOf({ path }: Place): Promise<Reach> {
   const [way, parts] = [foldersOnTheWay(path), path.split("/")];
-  const report = () => ask<{ path: string }>("sys/secrets/report", "secrets", { path: way[0] ?? path });
+  const report = () => ask<SecretUsage>("sys/secrets/report", "secrets", { path: way[0] ?? path });
   const found = path.includes("{{") ? null : await ifAllowed("sys/secrets/report", "read", report);
   const fits = (names: string[]) => names.length >= parts.length && parts.every((part, at) => ["", "+", names[at]].includes(part));
   const count = found?.rows.filter((row) => fits(row.path.split("/"))).length ?? 0;

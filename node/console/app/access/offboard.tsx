@@ -1,31 +1,17 @@
 //! Ending everything that a person has, with the list of the secrets to rotate.
 
+import type { AuditQueryResponse, CredentialTally, OffboardReport } from "../lib/api-types.ts";
 import { call, write } from "../lib/api.ts";
+import type { MayLack, With } from "../lib/derived.ts";
 import { counted } from "../lib/format.ts";
 import { me } from "../lib/session.ts";
 import { download } from "../lib/transfer.ts";
 import { Badge, Button, Card, Facts, Notice, Warnings } from "../ui/basics.tsx";
 import { DialogForm, show } from "../ui/dialog.tsx";
 import { Table } from "../ui/table.tsx";
-import type { Principal } from "./principals.tsx";
 
-type Tally = { total: number; counts: Record<string, number>; credentials: { type: string; id: string; description: string }[] };
-type Plan = {
-  users: Principal[];
-  entity_id: string | null;
-  entity_name: string | null;
-  tokens: number;
-  could_read: string[];
-  next: string | null;
-  more_tokens: boolean;
-  // Earlier releases lack these.
-  held?: Tally;
-  created?: Tally;
-  without_maker?: Record<string, number>;
-  knows?: Record<string, string>;
-  could_read_other?: { path: string }[];
-};
-type Reads = { summary: { path: string }[]; lacking: unknown[]; truncated: boolean };
+type Plan = MayLack<OffboardReport, "held" | "created" | "without_maker" | "could_read_other">;
+type Reads = With<AuditQueryResponse, "summary">;
 
 /** The status after which the request is repeated. */
 const UNFINISHED = 202;
@@ -61,7 +47,7 @@ async function survey(name: string, mount: string | undefined) {
   };
 }
 
-function Created({ name, tally }: { name: string; tally: Tally | undefined }) {
+function Created({ name, tally }: { name: string; tally: CredentialTally | undefined }) {
   if (!tally?.total) return null;
   return (
     <Card title={`Still valid: credentials and access given to others (${tally.total})`}>

@@ -2,7 +2,9 @@
 
 import { useState } from "preact/hooks";
 import { HistoryButton } from "../history/history.tsx";
+import type { AclPolicy, PolicyDryRun, PrincipalChanges } from "../lib/api-types.ts";
 import { call, hasStatus, list, read, remove, unless } from "../lib/api.ts";
+import type { With } from "../lib/derived.ts";
 import { counted, messageOf } from "../lib/format.ts";
 import { stores } from "../lib/kv.ts";
 import { POLLED, useAction, useLoad, useRights, useSettled } from "../lib/load.ts";
@@ -14,13 +16,11 @@ import { Page } from "../ui/page.tsx";
 import { Table } from "../ui/table.tsx";
 import { ExplainBeside } from "./explain.tsx";
 import { askForRules, type Reach } from "./grant.ts";
-import { folded, Named, PolicyLink, type Principal } from "./principals.tsx";
+import { folded, Named, PolicyLink } from "./principals.tsx";
 import { Source } from "./source.tsx";
 
 /** The version of a new policy is -1, which is what check-and-set takes for it. */
-type Stored = { policy: string; version: number; cas_required?: boolean; expiration?: string };
-type Affected = Principal & { changes: { path: string; gains: string[]; loses: string[]; except: string[]; conditions_change: boolean }[] };
-type Trial = { holders: number; total: number; principals: Affected[] };
+type Stored = With<Partial<AclPolicy>, "policy" | "version">;
 
 const load = (name: string) => read<Stored>(`sys/policies/acl/${name}`).catch(unless({ policy: "", version: -1 }, 404));
 
@@ -59,14 +59,14 @@ export function PolicyList() {
   );
 }
 
-function Effects({ trial }: { trial: Trial }) {
+function Effects({ trial }: { trial: PolicyDryRun }) {
   const rows = folded(trial.principals);
   const none = (
     <Empty icon="people" title={trial.holders === 0 ? "Nobody has this policy" : "Nobody gains or loses"}>
       {trial.holders > 0 && `It is held by ${counted(trial.holders, "user, role, group or token", "users, roles, groups and tokens")}.`}
     </Empty>
   );
-  const effect = ({ path, gains, loses, except, conditions_change: isConditional }: Affected["changes"][number]) => (
+  const effect = ({ path, gains, loses, except, conditions_change: isConditional }: PrincipalChanges["changes"][number]) => (
     <div key={path} class="effect">
       <code>{path}</code> <Badges names={gains.map((one) => `gains ${one}`)} tone="good" />{" "}
       <Badges names={loses.map((one) => `loses ${one}`)} tone="bad" />
@@ -102,7 +102,7 @@ function Editor({ name, first }: { name: string; first: Stored }) {
   const tried = useSettled(text, 400);
   const mayTry = may(dryRun, "update") && tried.trim() !== "";
   const trial = useLoad([tried, mayTry, stored.version], async () =>
-    mayTry ? call<Trial>("POST", dryRun, { body: { policy: tried } }) : null,
+    mayTry ? call<PolicyDryRun>("POST", dryRun, { body: { policy: tried } }) : null,
   );
   const findings = hasStatus(trial.error, 400) ? [messageOf(trial.error)] : (trial.data?.warnings ?? []);
   const mayWrite = may(path, "create", "update");

@@ -1,15 +1,12 @@
 //! Users, roles, groups, entities and tokens in the answers about access, and who may reach a path.
 
+import type { CitedRule, PrincipalAccess, PrincipalName } from "../lib/api-types.ts";
 import { ask } from "../lib/api.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
 import { link } from "../lib/router.ts";
 import { me } from "../lib/session.ts";
 import { Await, Badge, Badges, Card, Empty, Warnings } from "../ui/basics.tsx";
 import { Table } from "../ui/table.tsx";
-
-export type Principal = { kind: string; name: string; mount?: string; holder?: string };
-export type PolicyRule = { policy: string; path?: string; line?: number; capabilities?: string[] };
-type Reaching = Principal & { may: string[]; may_if_template_fits: string[]; denied: boolean; conditions: boolean; rules: PolicyRule[] };
 
 export function ReachLink({ name }: { name: string }) {
   return me().may("sys/access/of/*", "read") ? <a href={link(`access/of/${name}`)}>{name}</a> : <>{name}</>;
@@ -32,7 +29,7 @@ export function Policies({ names }: { names: string[] }) {
   );
 }
 
-export function Named({ principal: { kind, name, mount, holder }, count = 1 }: { principal: Principal; count?: number }) {
+export function Named({ principal: { kind, name, mount, holder }, count = 1 }: { principal: PrincipalName; count?: number }) {
   if (kind === "token")
     return (
       <>
@@ -51,7 +48,7 @@ export function Named({ principal: { kind, name, mount, holder }, count = 1 }: {
   );
 }
 
-export function Rules({ rules }: { rules: PolicyRule[] }) {
+export function Rules({ rules }: { rules: CitedRule[] }) {
   return (
     <>
       {[...new Set(rules.map(({ policy }) => policy))].map((policy) => (
@@ -71,7 +68,7 @@ export function Rules({ rules }: { rules: PolicyRule[] }) {
 }
 
 /** Makes one row of the tokens of a holder that differ only in their accessors. */
-export function folded<T extends Principal>(rows: T[]): { row: T; count: number }[] {
+export function folded<T extends PrincipalName>(rows: T[]): { row: T; count: number }[] {
   const groups = new Map<string, { row: T; count: number }>();
   for (const row of rows) {
     const key = JSON.stringify(row.kind === "token" ? { ...row, name: "" } : row);
@@ -80,7 +77,7 @@ export function folded<T extends Principal>(rows: T[]): { row: T; count: number 
   return [...groups.values()];
 }
 
-function May({ row }: { row: Reaching }) {
+function May({ row }: { row: PrincipalAccess }) {
   if (row.denied && row.may.length === 0) return <Badge tone="bad">denied</Badge>;
   return (
     <>
@@ -92,7 +89,7 @@ function May({ row }: { row: Reaching }) {
 }
 
 export function Who({ path }: { path: string }) {
-  const loaded = useLoad(path, () => ask<Reaching>(`sys/access/who/${path}`, "principals"), POLLED);
+  const loaded = useLoad(path, () => ask<PrincipalAccess>(`sys/access/who/${path}`, "principals"), POLLED);
   return (
     <Await of={loaded}>
       {({ rows, warnings }) => (

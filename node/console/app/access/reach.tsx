@@ -1,7 +1,9 @@
 //! All that a person, role or group may reach.
 
 import { useState } from "preact/hooks";
+import type { PrincipalReach, ReachReport } from "../lib/api-types.ts";
 import { call } from "../lib/api.ts";
+import type { With } from "../lib/derived.ts";
 import { counted } from "../lib/format.ts";
 import { secretLink } from "../lib/kv.ts";
 import { useLoad } from "../lib/load.ts";
@@ -12,14 +14,12 @@ import { Page } from "../ui/page.tsx";
 import { Table } from "../ui/table.tsx";
 import { Edit } from "./edit.tsx";
 import { Offboard } from "./offboard.tsx";
-import { Policies, type PolicyRule, type Principal, Rules } from "./principals.tsx";
+import { Policies, Rules } from "./principals.tsx";
 import { reset } from "./reset.tsx";
 
-type Reached = { path: string; capabilities: string[]; conditions: boolean; rules: PolicyRule[] };
-type Holder = Principal & { disabled: boolean; policies: string[]; groups?: string[]; paths: Reached[]; templates: PolicyRule[] };
-type Answer = { principals: Holder[]; secrets: string[]; total: number };
+type Answer = With<ReachReport, "secrets" | "total">;
 
-function Paths({ holder }: { holder: Holder }) {
+function Paths({ holder }: { holder: PrincipalReach }) {
   const [showsDefault, setShowsDefault] = useState(false);
   const rows = holder.paths.filter((row) => showsDefault || row.rules.some((rule) => rule.policy !== "default"));
   const folder = holder.mount ? `${holder.mount}${holder.kind === "user" ? "users" : "role"}` : `identity/${holder.kind}/name`;
@@ -54,7 +54,7 @@ function Paths({ holder }: { holder: Holder }) {
       />
       <Table
         rows={rows}
-        textOf={(row) => row.path}
+        textOf={(row) => row.path ?? ""}
         columns={[
           ["Path", (row) => <code>{row.path}</code>],
           [

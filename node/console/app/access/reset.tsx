@@ -1,5 +1,6 @@
 //! The link for a person who has lost their password or phone.
 
+import type { ResetLink } from "../lib/api-types.ts";
 import { call } from "../lib/api.ts";
 import { Copyable, Notice, Time, Warnings } from "../ui/basics.tsx";
 import { confirmThen } from "../ui/dialog.tsx";
@@ -9,7 +10,7 @@ export function reset(mount: string, name: string): void {
   const text = `For a lost password or phone. Both stop working at once, and so do all sessions, tokens and access keys of ${name}. You get a link with which they set a new password and second factor.`;
   confirmThen(`Reset the login of ${name}`, text, "Reset", async () => {
     const path = `identity/reset/${mount.replace(/^auth\//, "")}${name}`;
-    const { status, data, warnings } = await call<{ link: string; expire_time: string }>("POST", path, { body: {} });
+    const { status, data, warnings } = await call<ResetLink>("POST", path, { body: {} });
     if (status === 202) throw new Error(`${name} is locked out, and there is no link yet. Press the button again.`);
     return (
       <>

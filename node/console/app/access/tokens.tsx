@@ -1,5 +1,6 @@
 //! The tokens that are valid: find, create and revoke them.
 
+import type { MatchingToken } from "../lib/api-types.ts";
 import { ask, call, write } from "../lib/api.ts";
 import { counted, items } from "../lib/format.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
@@ -11,16 +12,6 @@ import { confirmThen, prompt } from "../ui/dialog.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
 import { policyPicker } from "./edit.tsx";
 import { Policies } from "./principals.tsx";
-
-type Token = {
-  accessor: string;
-  holder: string;
-  display_name: string;
-  policies: string[];
-  issue_time: string;
-  expire_time: string | null;
-  suspended: boolean;
-};
 
 async function create(): Promise<void> {
   const [{ input, picked }, may] = await Promise.all([policyPicker(), rightsOn(["auth/token/create-orphan"])]);
@@ -62,7 +53,7 @@ export function confirmRevocation(accessor: string, holder: string): void {
   );
 }
 
-function Actions({ token: { accessor, holder } }: { token: Token }) {
+function Actions({ token: { accessor, holder } }: { token: MatchingToken }) {
   const revoke = () => confirmRevocation(accessor, holder);
   return (
     <Menu
@@ -78,7 +69,7 @@ function Actions({ token: { accessor, holder } }: { token: Token }) {
 export function Tokens({ query }: { query: URLSearchParams }) {
   const filter = { user: query.get("user"), role: query.get("role"), entity: query.get("entity") };
   const holder = filter.user ?? filter.role ?? filter.entity;
-  const loaded = useLoad(filter, () => ask<Token>("auth/token/search", "tokens", filter), POLLED);
+  const loaded = useLoad(filter, () => ask<MatchingToken>("auth/token/search", "tokens", filter), POLLED);
   const title = `${loaded.data ? counted(loaded.data.total, "token") : "Tokens"}${holder ? ` of ${holder}` : ""}`;
   return (
     <>

@@ -1,6 +1,7 @@
 //! The recent alerts about unusual requests.
 
 import { confirmRevocation } from "../access/tokens.tsx";
+import type { Alerts as AlertList, ListedAlert } from "../lib/api-types.ts";
 import { read, write } from "../lib/api.ts";
 import { counted } from "../lib/format.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
@@ -10,20 +11,7 @@ import { Await, Badge, Card, Empty, Menu, Time } from "../ui/basics.tsx";
 import { prompt } from "../ui/dialog.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
 
-type Alert = {
-  id: string;
-  rule: string;
-  summary: string;
-  display_name: string;
-  entity_id: string;
-  accessor: string;
-  count: number;
-  last_time: string;
-  paths: string[];
-  networks: string[];
-};
-
-function Actions({ alert: { id, rule, accessor, entity_id: entity, display_name: name } }: { alert: Alert }) {
+function Actions({ alert: { id, rule, accessor, entity_id: entity, display_name: name } }: { alert: ListedAlert }) {
   const silence = () =>
     prompt(`Silence ${rule} for ${name}`, {
       inputs: { ttl: { label: "For", value: "8h" }, comment: { label: "Why" } },
@@ -54,7 +42,7 @@ function Actions({ alert: { id, rule, accessor, entity_id: entity, display_name:
 export function Alerts() {
   return (
     <Card title="Unusual requests">
-      <Await of={useLoad("alerts", () => read<{ alerts: Alert[] }>("sys/alerts"), POLLED)}>
+      <Await of={useLoad("alerts", () => read<AlertList>("sys/alerts"), POLLED)}>
         {({ alerts }) => (
           <Table
             rows={alerts}

@@ -1,27 +1,18 @@
 //! Searches in the audit files of all nodes. An answer says what it covers, since each node has only its own part.
 
 import { useState } from "preact/hooks";
+import type { AuditQueryResponse } from "../lib/api-types.ts";
 import { call } from "../lib/api.ts";
+import type { With } from "../lib/derived.ts";
 import { counted } from "../lib/format.ts";
-import { type Json, isObject, plain } from "../lib/json.ts";
+import { isObject, plain } from "../lib/json.ts";
 import { useLoad } from "../lib/load.ts";
 import { go, link } from "../lib/router.ts";
 import { Await, Badge, Button, Card, Choice, Empty, Time, Warnings } from "../ui/basics.tsx";
 import { Form, optionsOf } from "../ui/form.tsx";
 import { Table } from "../ui/table.tsx";
 
-type Request = {
-  time: string;
-  node: string;
-  who: string;
-  owner: string | null;
-  operation: string;
-  path: string;
-  version: number | null;
-  from: string;
-  result: string;
-};
-type Found = { requests: Request[]; nodes: { name: string; from: string | null }[]; lacking: Json[]; truncated: boolean };
+type Found = With<AuditQueryResponse, "requests">;
 type Question = { path: string; by?: string; hours?: number; kind: string };
 
 const KINDS = ["Reads of values", "Writes", "Refused", "All"] as const;

@@ -1,5 +1,6 @@
 //! The schedules of backups and how they do, and a backup to download.
 
+import type { BackupSchedule, BackupScheduleStatus } from "../lib/api-types.ts";
 import { remove, send, write } from "../lib/api.ts";
 import { bytes, duration } from "../lib/format.ts";
 import { useLoad, useRights } from "../lib/load.ts";
@@ -11,15 +12,7 @@ import { create } from "../ui/create.ts";
 import { confirmThen, prompt, succeed } from "../ui/dialog.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
 
-type Settings = { interval: number; retain: number; storage_type: string; path_prefix: string };
-type Status = {
-  last_snapshot_end: string;
-  last_snapshot_size: number;
-  last_snapshot_error: string;
-  consecutive_errors: number;
-  next_snapshot_start: string;
-};
-type Schedule = { name: string; settings: Settings | null; status: Status | null };
+type Schedule = { name: string; settings: BackupSchedule | null; status: BackupScheduleStatus | null };
 
 const AUTO = "sys/storage/raft/snapshot-auto";
 
@@ -27,7 +20,7 @@ export const scheduleNames = (): Promise<string[] | null> => listIfAllowed(`${AU
 
 async function schedule(name: string): Promise<Schedule> {
   const part = <T,>(kind: string) => readIfAllowed<T>(`${AUTO}/${kind}/${name}`);
-  const [settings, status] = await Promise.all([part<Settings>("config"), part<Status>("status")]);
+  const [settings, status] = await Promise.all([part<BackupSchedule>("config"), part<BackupScheduleStatus>("status")]);
   return { name, settings, status };
 }
 
@@ -69,7 +62,7 @@ function Actions({ name }: { name: string }) {
   );
 }
 
-function Last({ status }: { status: Status }) {
+function Last({ status }: { status: BackupScheduleStatus }) {
   return (
     <>
       <Time at={status.last_snapshot_end} otherwise="none yet" /> {status.consecutive_errors > 0 && <Badge tone="bad">failing</Badge>}

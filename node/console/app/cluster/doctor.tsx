@@ -1,16 +1,16 @@
 //! What `conclave doctor` finds, with the remedies.
 
+import type { DoctorFinding, DoctorReport } from "../lib/api-types.ts";
 import { read } from "../lib/api.ts";
+import type { With } from "../lib/derived.ts";
 import { counted } from "../lib/format.ts";
 import { useLoad } from "../lib/load.ts";
 import { Await, Badges, Button, Card, Copyable, Empty } from "../ui/basics.tsx";
 import { Icon } from "../ui/icon.tsx";
 
-type Finding = { code: string; problem: string; remedy: string; nodes: string[]; commands: string[] };
-
 export function Doctor() {
-  const loaded = useLoad("doctor", () => read<{ findings: Finding[] }>("sys/doctor"));
-  const finding = ({ problem, remedy, nodes, commands }: Finding) => (
+  const loaded = useLoad("doctor", () => read<With<DoctorReport, "findings">>("sys/doctor"));
+  const finding = ({ problem, remedy, nodes, commands }: DoctorFinding) => (
     <li key={problem + nodes.join()}>
       <Icon name="warning" />
       <div>

@@ -1,8 +1,10 @@
 //! The nodes as a live picture: who leads, who follows how closely, and who is sealed or gone.
 
+import type { AutopilotState, ClusterMember, ClusterMembers, HoldResponse, NewJoinToken, Zone } from "../lib/api-types.ts";
 import { cutOff, read, write } from "../lib/api.ts";
+import type { MayLack } from "../lib/derived.ts";
 import { counted, shellWord } from "../lib/format.ts";
-import { health, type Reason } from "../lib/live.ts";
+import { health } from "../lib/live.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
 import { me } from "../lib/session.ts";
 import { useStore } from "../lib/store.ts";
@@ -12,35 +14,17 @@ import { ACTIONS, Table } from "../ui/table.tsx";
 import { Picture } from "./picture.tsx";
 import { Traffic } from "./traffic.tsx";
 
-type Member = {
-  id: string;
-  api_addr: string;
-  role: string;
-  status: string;
-  sealed: boolean | null;
-  serving: boolean | null;
-  reasons: Reason[];
-  /** Earlier releases have none of these. */
-  zone?: string;
-  suffrage?: string;
-  lag_entries?: number | null;
-  lag_ms?: number | null;
-  warnings?: Reason[];
-  pending?: string | null;
-  dead_since: string | null;
-};
-type Zone = { name: string; survives_loss: boolean };
-type Progress = { failure_tolerance: number; servers: Record<string, { version: string } | undefined> };
+type Member = MayLack<ClusterMember, "zone" | "suffrage" | "lag_entries" | "lag_ms" | "warnings" | "pending">;
 /** `title` is its role, but tells a learner that will vote from a non-voter and a spare. */
 type Node = Member & { title: string; version: string; state: string; tone: Tone };
 
 async function load(): Promise<{ nodes: Node[]; zones: Zone[]; tolerance: number | undefined }> {
   const mayAsk = !cutOff.value && me().may("sys/storage/raft/autopilot/state", "read");
   const [{ members, zones = [] }, progress] = await Promise.all([
-    read<{ members: Member[]; zones?: Zone[] }>("sys/cluster/members"),
-    mayAsk ? read<Progress>("sys/storage/raft/autopilot/state").catch(() => null) : null,
+    read<MayLack<ClusterMembers, "zones">>("sys/cluster/members"),
+    mayAsk ? read<AutopilotState>("sys/storage/raft/autopilot/state").catch(() => null) : null,
   ]);
-  const nodes = members.map((member): Node => {
+  const nodes = members.map((member: Member): Node => {
     const server = progress?.servers[member.id];
     const [state, tone] = stateOf(member);
     const { role, suffrage = "voter" } = member;
@@ -73,13 +57,13 @@ function addNode(): void {
     text: "A join token admits one node. The others unseal it. Unless it is a non-voter, it votes once it has caught up.",
     verb: "Create a join token",
     submit: async () => {
-      const made = await write<{ api_addr: string; token: string; expire_time: string }>("sys/cluster/join-token");
+      const made = await write<NewJoinToken>("sys/cluster/join-token");
       return (
         <>
           <p>
             Start <code>conclave server</code> on the new machine, and run this there. The token ends <Time at={made.expire_time} />.
           </p>
-          <Copyable name="command" text={`conclave join --addr ${shellWord(made.api_addr)} --token ${made.token}`} />
+          <Copyable name="command" text={`conclave join --addr ${shellWord(made.api_addr ?? location.origin)} --token ${made.token}`} />
         </>
       );
     },
@@ -146,7 +130,7 @@ function Actions({ node: { id, role }, nodes }: { node: Node; nodes: Node[] }) {
 }
 
 function Hold() {
-  const { data } = useLoad("hold", () => read<{ held: boolean }>("sys/hold"), POLLED);
+  const { data } = useLoad("hold", () => read<HoldResponse>("sys/hold"), POLLED);
   return data?.held ? (
     <Notice tone="warn">
       This cluster is held: revocations, rotations and backups wait until somebody runs <code>conclave operator activate</code>.

@@ -1,7 +1,9 @@
 //! Certificate authorities: a new certificate by a role, and a timeline of those that end.
 
 import { useState } from "preact/hooks";
+import type { PkiExpiring, PkiExpiringCertificate, PkiLeaf } from "../lib/api-types.ts";
 import { read, write } from "../lib/api.ts";
+import type { With } from "../lib/derived.ts";
 import { counted, items } from "../lib/format.ts";
 import { POLLED, useLoad, useRights } from "../lib/load.ts";
 import { ifAllowed } from "../lib/rights.ts";
@@ -11,14 +13,7 @@ import { optionsOf } from "../ui/form.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
 import { mountsOf, namesIn } from "./engines.ts";
 
-type Certificate = { serial_number: string; common_name: string; alt_names: string[]; role: string; is_ca: boolean; not_after: string };
-type Expiring = {
-  certificates: Certificate[];
-  total: number;
-  issuers: { issuer_id: string; common_name: string; not_after: string; replaced_at: string | null }[];
-  roles: { name: string; fails_from: string }[];
-};
-type Issued = { certificate: string; private_key: string; ca_chain: string[]; expiration: number };
+type Issued = With<PkiLeaf, "private_key" | "ca_chain">;
 
 const DAY_S = 86_400;
 const SPANS = { "7 days": 7 * DAY_S, "30 days": 30 * DAY_S, "1 year": 365 * DAY_S };
@@ -69,7 +64,7 @@ function Remaining({ until, span }: { until: string; span: Span }) {
   );
 }
 
-function Outlook({ issuers, roles }: Expiring) {
+function Outlook({ issuers, roles }: PkiExpiring) {
   return (
     <>
       {issuers
@@ -88,9 +83,9 @@ function Outlook({ issuers, roles }: Expiring) {
   );
 }
 
-function Timeline({ mount, span, expiring }: { mount: string; span: Span; expiring: Expiring }) {
+function Timeline({ mount, span, expiring }: { mount: string; span: Span; expiring: PkiExpiring }) {
   const may = useRights(`${mount}revoke`);
-  const revoke = ({ common_name: name, serial_number }: Certificate) =>
+  const revoke = ({ common_name: name, serial_number }: PkiExpiringCertificate) =>
     confirmThen(
       `Revoke ${name}`,
       "Clients that check revocations refuse it from now on. This cannot be undone.",
@@ -98,7 +93,7 @@ function Timeline({ mount, span, expiring }: { mount: string; span: Span; expiri
       () => write(`${mount}revoke`, { serial_number }),
       `Revoked ${name}`,
     );
-  const nameOf = (row: Certificate) => row.common_name || (row.alt_names[0] ?? row.serial_number);
+  const nameOf = (row: PkiExpiringCertificate) => row.common_name || (row.alt_names[0] ?? row.serial_number);
   return (
     <>
       <Outlook {...expiring} />
@@ -146,7 +141,7 @@ function Authority({ mount, span }: { mount: string; span: Span }) {
   const path = `${mount}expiring`;
   // Not polled: the server reads all certificates of the mount for it.
   const expiring = useLoad([path, span], () =>
-    ifAllowed(path, "read", () => read<Expiring>(path, { within: SPANS[span], limit: ROWS_MAX })),
+    ifAllowed(path, "read", () => read<PkiExpiring>(path, { within: SPANS[span], limit: ROWS_MAX })),
   );
   const action = usable.length > 0 && (
     <Button icon="plus" label={`Get a certificate from ${mount}`} onClick={() => issue(mount, usable)}>

@@ -1,13 +1,14 @@
 //! Users of databases and message brokers: new ones with a lease, and static roles whose passwords are rotated.
 
+import type { CredentialsDynamicUser, DatabaseRoleResponse, DatabaseStaticAccount, DatabaseStaticRoleResponse } from "../lib/api-types.ts";
 import { call, read, write } from "../lib/api.ts";
 import { duration } from "../lib/format.ts";
-import { type JsonObject, plain } from "../lib/json.ts";
+import { plain } from "../lib/json.ts";
 import { POLLED, useLoad, useRights } from "../lib/load.ts";
 import { listIfAllowed, readIfAllowed } from "../lib/rights.ts";
 import { go, link } from "../lib/router.ts";
 import { me, type Mount } from "../lib/session.ts";
-import { type Rotation, RotationState } from "../secrets/rotation.tsx";
+import { RotationState } from "../secrets/rotation.tsx";
 import { Await, Badge, Button, Card, Copyable, Empty, Facts, Menu, Notice, Time } from "../ui/basics.tsx";
 import { confirmThen, Outcome, show } from "../ui/dialog.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
@@ -15,10 +16,10 @@ import { mountsOf, namesIn } from "./engines.ts";
 
 type Role = { mount: string; name: string; isStatic: boolean };
 
-const CREDENTIALS = ["username", "password", "rsa_private_key", "private_key", "client_certificate"];
+const CREDENTIALS = ["username", "password", "rsa_private_key", "private_key", "client_certificate"] as const;
 
 async function fetchUser(path: string, name: string): Promise<void> {
-  const { data, lease_id: lease, lease_duration: seconds } = await call<JsonObject>("GET", path);
+  const { data, lease_id: lease, lease_duration: seconds } = await call<CredentialsDynamicUser | DatabaseStaticAccount>("GET", path);
   const parts = CREDENTIALS.filter((field) => data[field]);
   const content = (
     <Outcome>
@@ -41,7 +42,11 @@ async function fetchUser(path: string, name: string): Promise<void> {
 
 function State({ role: { mount, name, isStatic } }: { role: Role }) {
   const path = `${mount}${isStatic ? "static-roles" : "roles"}/${name}`;
-  const { data } = useLoad(path, () => readIfAllowed<Rotation & { default_ttl?: number }>(path), isStatic ? POLLED : {});
+  const { data } = useLoad(
+    path,
+    () => readIfAllowed<Partial<DatabaseStaticRoleResponse & DatabaseRoleResponse>>(path),
+    isStatic ? POLLED : {},
+  );
   if (!isStatic) return <>A new user each time{!!data?.default_ttl && <small>for {duration(data.default_ttl)}</small>}</>;
   return (
     <>
@@ -61,11 +66,12 @@ function Actions({ role: { mount, name, isStatic } }: { role: Role }) {
   const own = at(isStatic ? "static-roles" : "roles");
   const may = useRights(`sys/history/versions/${own}`, credentials, at("rotate-role"), at("static-roles"));
   const showRotation = async () => {
-    const rotation = await read<Rotation & { version?: number }>(at("static-roles"));
+    const rotation = await read<DatabaseStaticRoleResponse>(at("static-roles"));
+    const rotations = rotation.rotations?.map((time) => ({ time }));
     show(
       `Rotation of ${name}`,
       <Outcome>
-        <RotationState rotation={rotation} newest={rotation.version} />
+        <RotationState rotation={{ ...rotation, rotations }} newest={rotation.version} />
       </Outcome>,
       "wide",
     );

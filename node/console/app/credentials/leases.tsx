@@ -1,5 +1,6 @@
 //! Leases by their paths, and the revocations and rotations that keep failing.
 
+import type { FailingResponse, FailingWork, LeaseInfo } from "../lib/api-types.ts";
 import { list, read, write } from "../lib/api.ts";
 import { findPlace, parentOf, secretLink } from "../lib/kv.ts";
 import { POLLED, useLoad, useRights } from "../lib/load.ts";
@@ -9,13 +10,10 @@ import { Await, Badge, Button, Card, Empty, Menu, Time } from "../ui/basics.tsx"
 import { confirmThen, succeed } from "../ui/dialog.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
 
-type Lease = { issue_time: string; expire_time: string | null };
-type Failed = { work: string; path: string; since: string | null };
-
 const folderLink = (prefix: string) => link("credentials/leases", { prefix });
 
 function Term({ id }: { id: string }) {
-  const { data } = useLoad(id, () => write<Lease>("sys/leases/lookup", { lease_id: id }));
+  const { data } = useLoad(id, () => write<LeaseInfo>("sys/leases/lookup", { lease_id: id }));
   return data ? (
     <>
       ends <Time at={data.expire_time} otherwise="never" />
@@ -95,14 +93,14 @@ export function Leases({ query }: { query: URLSearchParams }) {
   );
 }
 
-function linkOf({ work, path }: Failed): string {
+function linkOf({ work, path }: FailingWork): string {
   if (work === "revocation") return folderLink(parentOf(path));
   const place = findPlace(path);
   return place ? secretLink(place.mount + place.name.replace(/^rotation\//, ""), { tab: "rotation" }) : link("credentials/databases");
 }
 
 export function Failing() {
-  const loaded = useLoad("failing", () => read<{ failing: Failed[] }>("sys/failing"), POLLED);
+  const loaded = useLoad("failing", () => read<FailingResponse>("sys/failing"), POLLED);
   return (
     <Card title="Work that keeps failing in other systems">
       <Await of={loaded}>

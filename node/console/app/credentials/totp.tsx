@@ -1,6 +1,7 @@
 //! One-time codes for accounts that a team shares.
 
 import { useEffect, useState } from "preact/hooks";
+import type { TotpCode } from "../lib/api-types.ts";
 import { read, remove } from "../lib/api.ts";
 import { POLLED, useLoad, useRights } from "../lib/load.ts";
 import { Await, Button, Card, CopyButton, Empty, Menu } from "../ui/basics.tsx";
@@ -10,17 +11,15 @@ import { Enable } from "../ui/mounts.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
 import { mountsOf, namesIn } from "./engines.ts";
 
-type Code = { code: string; generated: number; expire_time: number };
-
 const SECONDS_TO_USE = 4;
 
 /** Waits for the next code if this one would end before anybody can use it. */
-async function usableCode(path: string): Promise<Code> {
-  const first = await read<Code>(path);
+async function usableCode(path: string): Promise<TotpCode> {
+  const first = await read<TotpCode>(path);
   const seconds = first.expire_time - first.generated;
   if (seconds >= SECONDS_TO_USE) return first;
   await new Promise((resolve) => setTimeout(resolve, 1000 * seconds));
-  return read<Code>(path);
+  return read<TotpCode>(path);
 }
 
 /** A code goes when it ends, and the next needs a click: each is a read in the audit log. */

@@ -1,6 +1,7 @@
 //! The keys of the transit engine, and what they do with a text.
 
 import type { VNode } from "preact";
+import type { TransitDecrypted, TransitEncrypted, TransitKeyResponse, TransitSigned, TransitVerified } from "../lib/api-types.ts";
 import { write } from "../lib/api.ts";
 import { POLLED, useLoad, useRights } from "../lib/load.ts";
 import { readIfAllowed } from "../lib/rights.ts";
@@ -12,8 +13,7 @@ import { Enable } from "../ui/mounts.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
 import { mountsOf, namesIn } from "./engines.ts";
 
-type Key = { type: string; latest_version: number; derived: boolean; supports_encryption: boolean; supports_signing: boolean };
-type Result = Record<"ciphertext" | "plaintext" | "signature", string> & { valid: boolean };
+type Result = TransitEncrypted & TransitDecrypted & TransitSigned & TransitVerified;
 type Use = { inputs: Record<string, Input>; body: (text: string, signature: string) => object; show: (result: Result) => VNode };
 
 const TYPES = ["aes256-gcm96", "chacha20-poly1305", "ed25519", "ecdsa-p256", "rsa-3072"];
@@ -62,7 +62,7 @@ const USES: Record<string, Use> = {
   },
 };
 
-function Actions({ mount, name, found }: { mount: string; name: string; found: Key | null }) {
+function Actions({ mount, name, found }: { mount: string; name: string; found: TransitKeyResponse | null }) {
   const at = (use: string) => `${mount}${use.toLowerCase()}/${name}`;
   const rotation = `${mount}keys/${name}/rotate`;
   const may = useRights(...Object.keys(USES).map(at), rotation);
@@ -97,7 +97,7 @@ function Actions({ mount, name, found }: { mount: string; name: string; found: K
 }
 
 function Described({ mount, name, part }: { mount: string; name: string; part: "type" | "actions" }) {
-  const { data } = useLoad([mount, name], () => readIfAllowed<Key>(`${mount}keys/${name}`));
+  const { data } = useLoad([mount, name], () => readIfAllowed<TransitKeyResponse>(`${mount}keys/${name}`));
   if (part === "type")
     return data ? (
       <>

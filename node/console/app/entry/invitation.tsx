@@ -1,16 +1,15 @@
 //! The page that an invitation or a reset link opens. Looking at it changes nothing, so previews do not use the link up.
 
+import type { AcceptedInvitation, OpenInvitation } from "../lib/api-types.ts";
 import { call } from "../lib/api.ts";
 import { useLoad } from "../lib/load.ts";
 import { go, link } from "../lib/router.ts";
 import { logIn, logOut } from "../lib/session.ts";
-import { Authenticator, NEW_PASSWORD, type Offer, PASSCODE, requireSame } from "../ui/authenticator.tsx";
+import { Authenticator, NEW_PASSWORD, PASSCODE, requireSame } from "../ui/authenticator.tsx";
 import { Button, complain, Failure, Loading, Notice, tell } from "../ui/basics.tsx";
 import { Form } from "../ui/form.tsx";
 import { Frame, useFragment } from "./frame.tsx";
 import { remember } from "./login.tsx";
-
-type Invited = { name: string; role: string; projects: string[]; invited_by: string; totp: Offer; reset?: boolean };
 
 const post = <T,>(path: string, body: object) => call<T>("POST", path, { body, token: "" });
 
@@ -21,7 +20,7 @@ async function firstLogin(path: string, password: string, passcode: string): Pro
   await logIn(auth.client_token, true);
 }
 
-function Join({ code, invited: { name, role, projects, invited_by, totp, reset } }: { code: string; invited: Invited }) {
+function Join({ code, invited: { name, role, projects, invited_by, totp, reset } }: { code: string; invited: OpenInvitation }) {
   const inputs = {
     password: { ...NEW_PASSWORD, label: "Password", hint: "At least 12 characters." },
     again: { ...NEW_PASSWORD, label: "Password again" },
@@ -29,7 +28,7 @@ function Join({ code, invited: { name, role, projects, invited_by, totp, reset }
   };
   const submit = async ({ password, again, passcode }: Record<keyof typeof inputs, string>) => {
     requireSame(password, again);
-    const { data } = await post<{ login_path: string }>("sys/invitation/accept", { code, password, passcode, totp_secret: totp.secret });
+    const { data } = await post<AcceptedInvitation>("sys/invitation/accept", { code, password, passcode, totp_secret: totp.secret });
     remember("Password", data.login_path.replace(/^auth\/|\/login\/[^/]+$/g, ""));
     // The sender may be logged in in this tab.
     await logOut().catch(() => null);
@@ -56,7 +55,7 @@ function Join({ code, invited: { name, role, projects, invited_by, totp, reset }
 
 export function Invitation() {
   const code = useFragment();
-  const lookUp = async () => (code ? (await post<Invited>("sys/invitation/lookup", { code })).data : null);
+  const lookUp = async () => (code ? (await post<OpenInvitation>("sys/invitation/lookup", { code })).data : null);
   const { data, error, reload } = useLoad(code, lookUp, { once: true });
   return (
     <Frame title={data?.reset ? "Reset your login" : data ? "Your invitation" : "Your link"}>

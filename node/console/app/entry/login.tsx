@@ -1,7 +1,8 @@
 //! The login: by password, LDAP, OIDC or GitHub, with a second factor, or with a token. The address stays, so the view that was asked for follows.
 
 import { useEffect, useState } from "preact/hooks";
-import { type Auth, call, cutOff, hasStatus } from "../lib/api.ts";
+import type { Auth, MfaRequirement } from "../lib/api-types.ts";
+import { call, cutOff, hasStatus } from "../lib/api.ts";
 import { useAction, useLoad } from "../lib/load.ts";
 import { route } from "../lib/router.ts";
 import { expired, logIn, type Mount, visibleMounts } from "../lib/session.ts";
@@ -15,7 +16,6 @@ const METHODS = ["Password", "LDAP", "OIDC", "GitHub", "Token"] as const;
 /** The first of these that is listed for the login page is offered. */
 const PREFERRED = { oidc: "OIDC", ldap: "LDAP", userpass: "Password", github: "GitHub" } as const;
 type Method = (typeof METHODS)[number];
-type Requirement = NonNullable<Auth["mfa_requirement"]>;
 type Accept = (auth: Auth) => Promise<void>;
 
 const post = async (path: string, body: object) => (await call("POST", path, { body, token: "" })).auth;
@@ -32,7 +32,7 @@ export function remember(method: Method, mount = ""): void {
   if (mount) localStorage.setItem(`mount ${method}`, mount);
 }
 
-function SecondFactor({ needed, accept, cancel }: { needed: Requirement; accept: Accept; cancel: () => void }) {
+function SecondFactor({ needed, accept, cancel }: { needed: MfaRequirement; accept: Accept; cancel: () => void }) {
   const methods = new Map(Object.values(needed.mfa_constraints).flatMap(({ any }) => any.slice(0, 1).map(({ id, name }) => [id, name])));
   const inputOf = (name = ""): Input => ({ label: methods.size > 1 ? `Code ${name}` : "Code", autocomplete: "one-time-code" });
   const submit = async (codes: Record<string, string>) => {
@@ -121,7 +121,7 @@ function FirstFactor({ method, listed, accept }: { method: Method; listed: Mount
 
 export function Login() {
   const [chosen, setChosen] = useState(METHODS.find((one) => one === localStorage.getItem("method")));
-  const [needed, setNeeded] = useState<Requirement | null>(null);
+  const [needed, setNeeded] = useState<MfaRequirement | null>(null);
   const isCutOff = useStore(cutOff);
   const listed = useLoad("logins", async () => (await visibleMounts("").catch(() => null))?.logins ?? [], { once: true }).data;
   const callback = useAction();

@@ -1,6 +1,7 @@
 //! The login at an OpenID provider, within this tab, and at the address that providers have registered for Vault.
 
-import { type Auth, call, encodePath } from "../lib/api.ts";
+import type { Auth, OidcAuthUrl } from "../lib/api-types.ts";
+import { call, encodePath } from "../lib/api.ts";
 import { randomPassword } from "../lib/fields.ts";
 import { go, route } from "../lib/router.ts";
 
@@ -9,14 +10,14 @@ type Pending = { mount: string; nonce: string; back: string };
 export const isCallback = (path: string): boolean => /^vault\/auth\/.+\/oidc\/callback$/.test(path);
 
 /** A login by the device flow. */
-export type Device = { mount: string; nonce: string; auth_url: string; state?: string; user_code?: string };
+export type Device = OidcAuthUrl & { mount: string; nonce: string };
 
 /** Leaves for the provider, unless the role has the device flow. */
 export async function beginOidc(mount: string, role: string): Promise<Device | null> {
   const pending: Pending = { mount, nonce: randomPassword(), back: route.value.href };
   const redirect = `${location.origin}/ui/vault/auth/${encodePath(mount)}/oidc/callback`;
   const body = { role, redirect_uri: redirect, client_nonce: pending.nonce };
-  const { data } = await call<Device>("POST", `auth/${mount}/oidc/auth_url`, { body, token: "" });
+  const { data } = await call<OidcAuthUrl>("POST", `auth/${mount}/oidc/auth_url`, { body, token: "" });
   if (!/^https?:\/\//.test(data.auth_url)) {
     throw new Error(`The login cannot begin. Check the role's name, and that its allowed_redirect_uris have ${redirect}`);
   }

@@ -1,9 +1,10 @@
 //! Initialising a new cluster, and unsealing a sealed one.
 
 import { useState } from "preact/hooks";
+import type { InitResult, SealStatus } from "../lib/api-types.ts";
 import { send } from "../lib/api.ts";
 import { counted } from "../lib/format.ts";
-import { checkHealth, type SealStatus } from "../lib/live.ts";
+import { checkHealth } from "../lib/live.ts";
 import { useUnsaved } from "../lib/router.ts";
 import { Store } from "../lib/store.ts";
 import { download } from "../lib/transfer.ts";
@@ -11,10 +12,8 @@ import { Button, Check, Copyable, Facts, Notice } from "../ui/basics.tsx";
 import { Form } from "../ui/form.tsx";
 import { Frame } from "./frame.tsx";
 
-type Keys = { root_token: string; keys_base64?: string[] | null; recovery_keys_base64?: string[] | null };
-
 /** What the initialisation has returned. It stays in front of everything until it is stored. */
-export const newKeys = new Store<Keys | null>(null);
+export const newKeys = new Store<InitResult | null>(null);
 
 export function Initialise({ status }: { status: SealStatus }) {
   const kind = status.recovery_seal ? "recovery" : "secret";
@@ -36,7 +35,7 @@ export function Initialise({ status }: { status: SealStatus }) {
   );
 }
 
-export function NewKeys({ keys }: { keys: Keys }) {
+export function NewKeys({ keys }: { keys: InitResult }) {
   const [isStored, setStored] = useState(false);
   useUnsaved(true);
   const shares = [...(keys.keys_base64 ?? []), ...(keys.recovery_keys_base64 ?? [])];

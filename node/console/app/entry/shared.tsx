@@ -1,6 +1,7 @@
 //! The page that a link for sharing opens. It needs no login, and takes the secret only on a click, so previews do not use it up.
 
 import { useState } from "preact/hooks";
+import type { WrappingLookup } from "../lib/api-types.ts";
 import { call, unless } from "../lib/api.ts";
 import { type JsonObject, plain } from "../lib/json.ts";
 import { useLoad } from "../lib/load.ts";
@@ -8,11 +9,9 @@ import { Await, Copyable, Facts, Notice, Time } from "../ui/basics.tsx";
 import { Form } from "../ui/form.tsx";
 import { Frame, useFragment } from "./frame.tsx";
 
-type Wrapping = { creation_path: string; creation_time: string; creation_ttl: number };
-
 function Wrapped({ token }: { token: string }) {
   const [fields, setFields] = useState<JsonObject | null>(null);
-  const lookUp = async () => (await call<Wrapping>("POST", "sys/wrapping/lookup", { body: { token }, token: "" })).data;
+  const lookUp = async () => (await call<WrappingLookup>("POST", "sys/wrapping/lookup", { body: { token }, token: "" })).data;
   const wrapping = useLoad(token, async () => (token ? lookUp().catch(unless(null, 400, 403)) : null), { once: true });
   const open = async () => setFields((await call<JsonObject>("POST", "sys/wrapping/unwrap", { body: {}, token })).data);
   if (fields) {

@@ -1,8 +1,8 @@
 //! What differs between two versions of an object, field by field and line by line.
 
+import type { FieldChange } from "../lib/api-types.ts";
 import { type Json, stringify } from "../lib/json.ts";
 
-export type Change = { field: string; from: Json; to: Json };
 type Line = [sign: "-" | "+" | " ", text: string];
 
 /** Unchanged lines that are shown around a change. */
@@ -35,7 +35,7 @@ function compare(from: string[], to: string[]): Line[] {
   return lines;
 }
 
-function Field({ change: { field, from, to } }: { change: Change }) {
+function Field({ change: { field, from, to } }: { change: FieldChange }) {
   let lines = compare(linesOf(from), linesOf(to));
   // They differ in their type, or in the end of their last line.
   if (lines.every(([sign]) => sign === " ")) lines = compare([stringify(from)], [stringify(to)]);
@@ -54,7 +54,7 @@ function Field({ change: { field, from, to } }: { change: Change }) {
   );
 }
 
-export function Differences({ changes }: { changes: Change[] }) {
+export function Differences({ changes }: { changes: FieldChange[] }) {
   if (changes.length === 0) return <p class="muted">No field differs.</p>;
   return (
     <>

@@ -1,5 +1,6 @@
 //! The versions of a policy, role, group or connection: who changed what, and the way back.
 
+import type { FieldChange, HistoryDiff, HistoryRollback, ObjectAuthorship, ObjectHistory, ObjectVersion } from "../lib/api-types.ts";
 import { call, read, unless } from "../lib/api.ts";
 import type { JsonObject } from "../lib/json.ts";
 import { POLLED, useLoad, useRights } from "../lib/load.ts";
@@ -10,12 +11,7 @@ import { DialogForm, Outcome, show } from "../ui/dialog.tsx";
 import { Form } from "../ui/form.tsx";
 import { Page } from "../ui/page.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
-import { type Change, Differences } from "./differences.tsx";
-
-type Authorship = { operation: string; time: string | null; by: string | null };
-type Version = Authorship & { version: number; last_version: number; changed: string[] };
-type Versions = { type: string; deleted: Authorship | null; versions: Version[] };
-type Rollback = { replaces: number; changes: Change[] };
+import { Differences } from "./differences.tsx";
 
 export function HistoryButton({ path, name }: { path: string; name: string }) {
   const route = `sys/history/versions/${path}`;
@@ -29,7 +25,7 @@ export function HistoryButton({ path, name }: { path: string; name: string }) {
 
 async function askToRollBack(path: string, version: number): Promise<void> {
   const route = `sys/history/rollback/${path}`;
-  const { data, warnings } = await call<Rollback>("POST", route, { body: { version, dry_run: true } });
+  const { data, warnings } = await call<HistoryRollback>("POST", route, { body: { version, dry_run: true } });
   const submit = async () => {
     const done = await call("POST", route, { body: { version, cas: data.replaces } });
     void refreshSession().catch(() => null);
@@ -52,10 +48,10 @@ async function askToRollBack(path: string, version: number): Promise<void> {
 }
 
 /** What a version has changed. Of the oldest, all fields that are set. */
-function Changed({ path, version, isOldest }: { path: string; version: Version; isOldest: boolean }) {
-  const load = async (): Promise<Change[]> => {
-    if (!isOldest) return (await read<{ changes: Change[] }>(`sys/history/diff/${path}`, { to: version.version })).changes;
-    const { data } = await read<{ data: JsonObject }>(`sys/history/versions/${path}`, { version: version.version });
+function Changed({ path, version, isOldest }: { path: string; version: ObjectVersion; isOldest: boolean }) {
+  const load = async (): Promise<FieldChange[]> => {
+    if (!isOldest) return (await read<HistoryDiff>(`sys/history/diff/${path}`, { to: version.version })).changes;
+    const { data } = await read<ObjectVersion & { data: JsonObject }>(`sys/history/versions/${path}`, { version: version.version });
     return Object.entries(data).flatMap(([field, to]) => ((Array.isArray(to) ? to.length : to) ? [{ field, from: null, to }] : []));
   };
   return (
@@ -67,7 +63,7 @@ function Changed({ path, version, isOldest }: { path: string; version: Version; 
   );
 }
 
-function Written({ by: { time, by } }: { by: Authorship }) {
+function Written({ by: { time, by } }: { by: ObjectAuthorship }) {
   if (!time) return <span class="muted">time and author unknown</span>;
   return (
     <>
@@ -76,12 +72,12 @@ function Written({ by: { time, by } }: { by: Authorship }) {
   );
 }
 
-function List({ path, found: { type, deleted, versions }, chosen }: { path: string; found: Versions; chosen: string | null }) {
+function List({ path, found: { type, deleted, versions }, chosen }: { path: string; found: ObjectHistory; chosen: string | null }) {
   const route = `sys/history/rollback/${path}`;
   const may = useRights(route, path);
   const newest = versions.at(-1);
   const shown = versions.find(({ version }) => String(version) === chosen) ?? newest;
-  const number = (row: Version) => (
+  const number = (row: ObjectVersion) => (
     <>
       <a href={link(`history/${path}`, { version: row.version })} aria-current={row === shown ? "true" : undefined}>
         Version {row.version}
@@ -92,7 +88,7 @@ function List({ path, found: { type, deleted, versions }, chosen }: { path: stri
       {row.changed.length > 0 && <small>{row.changed.join(", ")}</small>}
     </>
   );
-  const rollBack = (row: Version) =>
+  const rollBack = (row: ObjectVersion) =>
     row !== newest && (
       <Button label={`Roll back to version ${row.version}`} onClick={() => askToRollBack(path, row.version)}>
         Roll back
@@ -124,7 +120,7 @@ function List({ path, found: { type, deleted, versions }, chosen }: { path: stri
 }
 
 export function History({ path, query }: { path: string; query: URLSearchParams }) {
-  const loaded = useLoad(path, () => read<Versions>(`sys/history/versions/${path}`).catch(unless(null, 404)), POLLED);
+  const loaded = useLoad(path, () => read<ObjectHistory>(`sys/history/versions/${path}`).catch(unless(null, 404)), POLLED);
   const none = (
     <Card>
       <Empty icon="clock" title="No history">

@@ -1,5 +1,6 @@
 //! Restores one secret, mount or object from a backup, after showing what would come back.
 
+import type { RestoredPart } from "../lib/api-types.ts";
 import { call } from "../lib/api.ts";
 import { counted } from "../lib/format.ts";
 import { refreshSession } from "../lib/session.ts";
@@ -7,11 +8,9 @@ import { Notice, Warnings } from "../ui/basics.tsx";
 import { DialogForm, show } from "../ui/dialog.tsx";
 import { Form } from "../ui/form.tsx";
 
-type Part = { to: string; mount: boolean; secrets: number; objects: number };
-
 export const PART = "sys/storage/raft/snapshot-part";
 
-const described = ({ to, mount, secrets, objects }: Part) =>
+const described = ({ to, mount, secrets, objects }: RestoredPart) =>
   `${mount ? "the mount" : secrets > 0 ? counted(secrets, "secret") : counted(objects, "object")} at ${to}`;
 
 /** For a dialog's end: a warning must stay until it is read. */
@@ -29,7 +28,11 @@ export function askForPart(): void {
   let file: File | undefined;
   const check = async ({ path }: { path: string }) => {
     const send = (isDryRun: boolean) =>
-      call<Part>("POST", `${PART}/${path.trim().replace(/^\/+|\/+$/g, "")}`, { body: file, query: { dry_run: isDryRun }, signal: null });
+      call<RestoredPart>("POST", `${PART}/${path.trim().replace(/^\/+|\/+$/g, "")}`, {
+        body: file,
+        query: { dry_run: isDryRun },
+        signal: null,
+      });
     const { data, warnings } = await send(true);
     if (!data.mount && !data.secrets && !data.objects)
       throw new Error([`Nothing is missing at ${data.to}`, ...(warnings ?? [])].join(". "));

@@ -1,23 +1,12 @@
 //! Requests to the API of the node that has served this page.
 
+import type { Answer as Envelope, Failure, Keys } from "./api-types.ts";
+import type { With } from "./derived.ts";
 import { parse, stringify } from "./json.ts";
 import { Store } from "./store.ts";
 
 export type Query = Record<string, string | number | boolean | null | undefined>;
-export type Auth = {
-  client_token: string;
-  lease_duration: number;
-  mfa_requirement: { mfa_request_id: string; mfa_constraints: Record<string, { any: { id: string; name?: string }[] }> } | null;
-};
-export type Answer<T> = {
-  status: number;
-  data: T;
-  auth: Auth;
-  wrap_info: { token: string };
-  warnings?: string[] | null;
-  lease_id: string;
-  lease_duration: number;
-};
+export type Answer<T> = With<Envelope, "auth" | "wrap_info" | "lease_id" | "lease_duration"> & { status: number; data: T };
 type Options = {
   body?: unknown;
   query?: Query;
@@ -107,7 +96,7 @@ export async function send(method: string, path: string, options: Options = {}):
 }
 
 async function refusal(response: Response, path: string): Promise<ApiError> {
-  const body: { errors?: string[] } | null = await response.json().catch(() => null);
+  const body: Failure | null = await response.json().catch(() => null);
   const fallback = response.status === 404 ? `There is nothing at ${path}.` : `The answer has the status ${response.status}.`;
   return new ApiError(response.status, path, body?.errors?.join(": ") || fallback);
 }
@@ -122,7 +111,7 @@ export const write = async <T = unknown>(path: string, body: object = {}): Promi
 export const remove = (path: string): Promise<Answer<unknown>> => call("DELETE", path);
 
 export async function list(path: string, query: Query = {}): Promise<string[]> {
-  return (await read<{ keys?: string[] }>(path, { list: true, ...query }).catch(unless(null, 404)))?.keys ?? [];
+  return (await read<Partial<Keys>>(path, { list: true, ...query }).catch(unless(null, 404)))?.keys ?? [];
 }
 
 /** The rows of a question, which are in its field `name`. `total` is larger if there are more than `limit`. */

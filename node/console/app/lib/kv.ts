@@ -1,6 +1,8 @@
 //! Secrets in both versions of the key-value engine, by the paths that people use: `secret/shop/db`, without `data/`.
 
+import type { KvSubkeys, SecretVersion, VersionMetadata, VersionedSecret } from "./api-types.ts";
 import { type Answer, call, hasStatus, list, type Query, read, unless } from "./api.ts";
+import type { With } from "./derived.ts";
 import { type Fields, mergePatch } from "./fields.ts";
 import type { JsonObject } from "./json.ts";
 import { ifAllowed } from "./rights.ts";
@@ -9,32 +11,6 @@ import { me, type Mount } from "./session.ts";
 
 /** A secret, or a folder if `path` ends in a slash. `api` gives its path at one of the engine's endpoints. */
 export type Place = { path: string; mount: string; name: string; isVersioned: boolean; api: (endpoint: string) => string };
-export type Version = {
-  created_time: string;
-  deletion_time: string;
-  destroyed: boolean;
-  created_by?: { actor: string };
-  /** What the clouds' clients get, if one of their APIs has written it. */
-  form?: "text" | "json" | "binary";
-  encoding?: "base64";
-  content_type?: string;
-  stages?: string[];
-  references?: boolean;
-};
-export type Metadata = {
-  current_version: number;
-  current_metadata_version: number;
-  /** When a cloud's API has scheduled its deletion. */
-  deleted_time?: string;
-  removal_time?: string;
-  /** Paths by their regions. */
-  replicas?: Record<string, string | null>;
-  replica_of?: Record<string, string | null>;
-  updated_time: string;
-  max_versions: number;
-  custom_metadata: Record<string, string> | null;
-  versions: Record<string, Version>;
-};
 /** `version` is for check-and-set: 0 if the secret is new, and missing if it is not known. */
 export type Snapshot = { fields: Fields; version: number | undefined; references?: boolean };
 /** `version` is the new one, if the engine has versions. */
@@ -47,7 +23,7 @@ export const stores = (): Mount[] => me().engines.filter((mount) => ["kv", "gene
 export const secretLink = (path: string, query?: Parameters<typeof link>[1]): string => link(`secrets/${path}`, query);
 export const parentOf = (path: string): string => path.replace(/[^/]*\/?$/, "");
 export const nameOf = (path: string): string => path.slice(parentOf(path).length);
-export const isDeleted = (version: Version): boolean =>
+export const isDeleted = (version: VersionMetadata): boolean =>
   version.deletion_time !== "" && Date.parse(version.deletion_time) <= Date.now() + 5000;
 
 export function findPlace(path: string): Place | null {
@@ -63,16 +39,14 @@ export function placeOf(path: string): Place {
   return place;
 }
 
-type Stored = { data: JsonObject | null; metadata: { version: number; references?: boolean } };
-
-const snapshotOf = (stored: Stored | undefined): Snapshot => ({
+const snapshotOf = (stored: VersionedSecret | undefined): Snapshot => ({
   fields: new Map(Object.entries(stored?.data ?? {})),
   version: stored?.metadata.version ?? 0,
   references: stored?.metadata.references ?? false,
 });
 
 async function readVersion(place: Place, query: Query): Promise<Snapshot> {
-  if (place.isVersioned) return snapshotOf(await read<Stored>(place.api("data"), query));
+  if (place.isVersioned) return snapshotOf(await read<VersionedSecret>(place.api("data"), query));
   return { fields: new Map(Object.entries(await read<JsonObject>(place.path))), version: undefined };
 }
 
@@ -85,15 +59,15 @@ export const readRaw = (place: Place, version?: number): Promise<Snapshot> => re
 export async function readNewest(place: Place): Promise<Snapshot> {
   if (!place.isVersioned) return readRaw(place).catch(unless({ fields: new Map(), version: undefined }, 404));
   // The answer 404 for a deleted version has its number.
-  return snapshotOf((await call<Stored | undefined>("GET", place.api("data"), { query: { raw: true }, accepts: 404 })).data);
+  return snapshotOf((await call<VersionedSecret | undefined>("GET", place.api("data"), { query: { raw: true }, accepts: 404 })).data);
 }
 
 /** The names of its fields, which is no read of the secret. */
-export async function readNames(place: Place, version?: number): Promise<string[]> {
-  return Object.keys((await read<{ subkeys: object }>(place.api("subkeys"), { version, depth: 1 })).subkeys);
+export async function readNames(place: Place, version?: number | null): Promise<string[]> {
+  return Object.keys((await read<With<KvSubkeys, "subkeys">>(place.api("subkeys"), { version, depth: 1 })).subkeys);
 }
 
-const writtenOf = ({ data, warnings }: Answer<{ version: number } | undefined>): Written => ({
+const writtenOf = ({ data, warnings }: Answer<SecretVersion | undefined>): Written => ({
   version: data?.version,
   warnings: warnings ?? [],
 });
@@ -118,7 +92,7 @@ export async function patchSecret(place: Place, base: Snapshot, fields: Fields, 
 }
 
 /** What the clouds' clients would get instead, if these fields do not fit the form of the version that they were made from. */
-export function changeOfForm(from: Version | undefined, before: Fields, after: Fields): string | null {
+export function changeOfForm(from: VersionMetadata | undefined, before: Fields, after: Fields): string | null {
   const [was, is] = [before, after].map((fields) => (fields.size === 1 ? fields.get("value") : undefined));
   if (!from?.form || from.form === "json" || typeof was !== "string") return null;
   const instead = `instead of ${from.form === "binary" ? "binary data" : "a plain text"}`;

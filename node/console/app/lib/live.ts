@@ -1,23 +1,10 @@
 //! Follows the node's health and the changes of secrets, and tells the views when to load again.
 
+import type { SealStatus } from "./api-types.ts";
 import { confirmedAt, cutOff, hasStatus, send, token, trouble } from "./api.ts";
 import { refreshSession, session } from "./session.ts";
 import { Store } from "./store.ts";
 
-export type Reason = { code: string; message: string };
-export type SealStatus = {
-  initialized: boolean;
-  sealed: boolean;
-  serving: boolean;
-  type: string;
-  recovery_seal: boolean;
-  t: number;
-  n: number;
-  progress: number;
-  version: string;
-  cluster_name?: string;
-  reasons?: Reason[];
-};
 /** `status` is the last one that the node gave. */
 export type Health = { answers: boolean; status: SealStatus | null; node: string };
 

@@ -1,9 +1,11 @@
 //! What the caller may do at a path. The console asks first and does not just try, since refusals raise alerts.
 
+import type { WriteSysCapabilitiesSelfResponse } from "./api-types.ts";
 import { cutOff, list, read, unless, write } from "./api.ts";
+import type { Data } from "./derived.ts";
 
 export type Rights = (path: string, ...anyOf: string[]) => boolean;
-type Capabilities = Record<string, string[]> | null;
+type Capabilities = Data<WriteSysCapabilitiesSelfResponse> | null;
 
 const PATHS_AT_ONCE = 500;
 const CHANGES = new Set(["create", "update", "patch", "delete"]);

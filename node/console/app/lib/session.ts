@@ -1,30 +1,23 @@
 //! Who is logged in, and what they may do. The token is in `sessionStorage`: it outlasts a reload, and stays in its tab.
 
+import type { ProjectList, ProjectSummary, PublicMount, ReadSysInternalUiMountsResponse, ResultantAcl, TokenLookup } from "./api-types.ts";
 import { call, hasStatus, read, token, trouble, unless, write } from "./api.ts";
+import type { Data, With } from "./derived.ts";
 import { type Rights, rightsOn } from "./rights.ts";
 import { Store } from "./store.ts";
 
-export type Mount = { path: string; type: string; description: string; options: { version?: string } | null };
-export type Self = { display_name: string; entity_id: string; policies: string[]; ttl: number; renewable: boolean; path?: string };
+export type Mount = PublicMount & { path: string };
+export type Self = With<Partial<TokenLookup>, "display_name" | "entity_id" | "policies" | "ttl">;
 /** A rule of the caller's policies. A path that ends in `*` stands for all that begin so. */
 export type Rule = { path: string; capabilities: string[] };
-/** `shared` has the paths outside of the project that its readers may read. */
-export type Environment = { name: string; production: boolean; approve_changes: boolean; shared: string[] };
-export type Project = {
-  name: string;
-  description: string;
-  mount: string;
-  environments: Environment[];
-  emergency: "maintainers" | "developers-read" | "developers" | "nobody";
+export type Project = ProjectSummary & {
+  emergency: "maintainers" | "developers-read" | "developers" | "nobody" | null;
   role: "viewer" | "developer" | "maintainer" | "administrator" | null;
-  member_count: number;
-  service_count: number;
 };
 type Projects = { projects: Project[]; isAdministrator: boolean };
 export type Session = Projects & { self: Self; engines: Mount[]; logins: Mount[]; rules: Rule[]; may: Rights };
 
-type Mounts = Record<"secret" | "auth", Record<string, Omit<Mount, "path">>>;
-type Acl = { root: boolean } & Partial<Record<"exact_paths" | "glob_paths", Record<string, { capabilities: string[] }>>>;
+type Mounts = Data<ReadSysInternalUiMountsResponse>;
 
 /** The paths by which the navigation and the pages decide what to offer. */
 const OFFERED = `sys/trash sys/mounts/* sys/auth/* sys/wrapping/wrap sys/secrets/search sys/secrets/report sys/secrets/diff/*
@@ -57,13 +50,13 @@ export async function visibleMounts(sent = token.value): Promise<Pick<Session, "
 }
 
 export async function visibleProjects(): Promise<Projects> {
-  const listed = await read<{ key_info: Record<string, Project>; can_create: boolean }>("sys/projects");
+  const listed = await read<Omit<ProjectList, "key_info"> & { key_info: Record<string, Project> }>("sys/projects");
   return { projects: Object.values(listed.key_info), isAdministrator: listed.can_create };
 }
 
-function rulesOf(acl: Acl | null): Rule[] {
+function rulesOf(acl: ResultantAcl | null): Rule[] {
   if (!acl || acl.root) return [{ path: "*", capabilities: ["root"] }];
-  const rules = (paths: Acl["exact_paths"], end: string) =>
+  const rules = (paths: ResultantAcl["exact_paths"], end: string) =>
     Object.entries(paths ?? {}).map(([path, { capabilities }]) => ({ path: path + end, capabilities }));
   return [...rules(acl.exact_paths, ""), ...rules(acl.glob_paths, "*")].filter((rule) => !rule.capabilities.includes("deny"));
 }
@@ -79,7 +72,7 @@ export async function refreshSession(): Promise<void> {
   const [self, mounts, acl, may, projects] = await Promise.all([
     read<Self>("auth/token/lookup-self").catch(unlessOnlyDenied),
     visibleMounts(),
-    read<Acl>("sys/internal/ui/resultant-acl").catch(unless(null, 403)),
+    read<ResultantAcl>("sys/internal/ui/resultant-acl").catch(unless(null, 403)),
     rightsOn(OFFERED),
     // A node of an earlier release has none, and a damaged one must not lock operators out. The page of the projects shows the error.
     visibleProjects().catch(unless({ projects: [], isAdministrator: false }, 400, 403, 404, 500)),

@@ -1,24 +1,13 @@
 //! A project with its members and services, as the server describes it.
 
+import type { ProjectDetails, ProjectService } from "../lib/api-types.ts";
 import { type Answer, call, read } from "../lib/api.ts";
 import { findPlace } from "../lib/kv.ts";
 import type { Project } from "../lib/projects.ts";
 import { me, refreshSession } from "../lib/session.ts";
 
-/** `via` is the group of a login method that gives the role. */
-export type Member = { name: string; entity_id: string; role: string; disabled: boolean; sponsors: string[]; via: string | null };
-export type Group = { mount: string; name: string; role: string };
-export type Service = {
-  name: string;
-  environment: string;
-  method: "approle" | "kubernetes" | "github";
-  bound: Record<string, string>;
-  created_by: string;
-  creation_time: string;
-};
-/** A secret or folder of this project that `environment`, which is another project's, may read. */
-export type Share = { path: string; environment: string };
-export type Details = Project & { members: Member[]; groups: Group[]; services: Service[]; shared_with: Share[]; drift: string[] };
+export type Service = ProjectService & { method: "approle" | "kubernetes" | "github" };
+export type Details = Project & Omit<ProjectDetails, "services"> & { services: Service[] };
 
 export const ROLES: [string, string][] = [
   ["viewer", "Viewer: reads all but production"],

@@ -2,7 +2,9 @@
 
 import { useState } from "preact/hooks";
 import { addSchedule, scheduleNames } from "../cluster/backups.tsx";
+import type { ReadSysAuditResponse } from "../lib/api-types.ts";
 import { read } from "../lib/api.ts";
+import type { Data } from "../lib/derived.ts";
 import { useLoad } from "../lib/load.ts";
 import type { Project } from "../lib/projects.ts";
 import { ifAllowed } from "../lib/rights.ts";
@@ -32,7 +34,7 @@ function enableAudit(): void {
 
 async function look() {
   const [devices, schedules, invited] = await Promise.all([
-    ifAllowed("sys/audit", "sudo", () => read<object>("sys/audit")),
+    ifAllowed("sys/audit", "sudo", () => read<Data<ReadSysAuditResponse>>("sys/audit")),
     scheduleNames(),
     invitations(),
   ]);

@@ -1,7 +1,9 @@
 //! Inviting people, and the invitations that were not accepted yet.
 
 import { useState } from "preact/hooks";
+import type { InvitationSummary, ReadSysInvitationsResponse, WriteSysInvitationsResponse } from "../lib/api-types.ts";
 import { type Answer, read, remove } from "../lib/api.ts";
+import type { Data } from "../lib/derived.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
 import { manages } from "../lib/projects.ts";
 import { ifAllowed } from "../lib/rights.ts";
@@ -13,22 +15,12 @@ import { ACTIONS, Table } from "../ui/table.tsx";
 import { post, ROLES } from "./api.ts";
 import { namesIn, PickSome } from "./parts.tsx";
 
-type Invitation = {
-  id: string;
-  name: string;
-  projects: string[];
-  role: string;
-  invited_by: string;
-  expire_time: string;
-  state: string;
-  reset?: boolean;
-};
-type Made = { invitations: (Invitation & { link: string })[] };
+type Made = Data<WriteSysInvitationsResponse>;
 
 const PATH = "sys/invitations";
 
-export const invitations = (project?: string): Promise<Invitation[] | null> =>
-  ifAllowed(PATH, "read", async () => (await read<{ invitations: Invitation[] }>(PATH, { project })).invitations);
+export const invitations = (project?: string): Promise<InvitationSummary[] | null> =>
+  ifAllowed(PATH, "read", async () => (await read<Data<ReadSysInvitationsResponse>>(PATH, { project })).invitations);
 
 function Links({ answer: { data, warnings } }: { answer: Answer<Made> }) {
   return (
@@ -90,7 +82,7 @@ export function makeOwnAccount(): void {
   });
 }
 
-function revoke({ id, name, reset }: Invitation): void {
+function revoke({ id, name, reset }: InvitationSummary): void {
   confirmThen(
     `Revoke the invitation of ${name}`,
     reset ? "The link stops working. The old password does not come back." : "The link stops working, for all its projects.",

@@ -1,14 +1,15 @@
 //! Which keys each environment of a project has. No value is fetched for that, and a key is called missing only if an answer proves it.
 
+import type { ProjectEnvironment, SecretDifference, SecretUsage } from "../lib/api-types.ts";
 import { ask, unless } from "../lib/api.ts";
 import { messageOf } from "../lib/format.ts";
 import { parentOf, type Place, placeOf, readNames } from "../lib/kv.ts";
-import { type Environment, environmentPath, manages, type Project } from "../lib/projects.ts";
+import { environmentPath, manages, type Project } from "../lib/projects.ts";
 import { rightsOn } from "../lib/rights.ts";
 
 /** A secret in one environment. */
 export type Held = {
-  environment: Environment;
+  environment: ProjectEnvironment;
   place: Place;
   /** `null`: the caller may not know. */
   keys: string[] | null;
@@ -26,16 +27,15 @@ export type Keys = { names: string[]; secrets: Secret[]; warnings: string[] };
 /** The answers of the last load, by what they depend on: the grid is polled, and seldom changes. */
 export type Cache = { current: Map<string, unknown> };
 
-type Report = { path: string; deleted: boolean; version: number; written_time: string };
 type Remember = <T>(key: string, load: () => Promise<T>) => Promise<T>;
 
 export const DEFAULT_SECRET = "app";
 export const lacks = ({ keys }: Held, key: string): boolean => keys !== null && !keys.includes(key);
 
 async function heldAt(
-  environment: Environment,
+  environment: ProjectEnvironment,
   place: Place,
-  report: Report | undefined,
+  report: SecretUsage | undefined,
   isWhole: boolean,
   remember: Remember,
 ): Promise<Held> {
@@ -65,8 +65,7 @@ async function markShared(project: Project, secrets: Secret[], remember: Remembe
   for (const live of columns.filter(({ production, readable }) => production && readable.length > 0)) {
     for (const test of columns.filter(({ production, readable }) => !production && readable.length > 0)) {
       const query = { with: live.path, recursive: true, all: true };
-      const compare = () =>
-        ask<{ to: { path: string } | null; unchanged?: string[] }>(`sys/secrets/diff/${test.path}`, "differences", query);
+      const compare = () => ask<SecretDifference>(`sys/secrets/diff/${test.path}`, "differences", query);
       const { rows } = await remember([...live.readable, ...test.readable].map(({ stamp }) => stamp).join(), compare);
       for (const { place, sameAs } of live.readable)
         rows.find(({ to }) => to?.path === place.path)?.unchanged?.forEach((key) => sameAs.set(key, test.name));
@@ -78,7 +77,7 @@ export async function loadKeys(project: Project, limit: number, cache: Cache): P
   const used = new Map<string, unknown>();
   const remember: Remember = async <T>(key: string, load: () => Promise<T>) =>
     used.set(key, cache.current.get(key) ?? (await load())).get(key) as T;
-  const { rows, total, warnings } = await ask<Report>("sys/secrets/report", "secrets", { path: `${project.mount}${project.name}/` });
+  const { rows, total, warnings } = await ask<SecretUsage>("sys/secrets/report", "secrets", { path: `${project.mount}${project.name}/` });
   const reports = new Map(rows.map((row) => [row.path, row]));
   const roots = project.environments.map(({ name }) => `${environmentPath(project, name)}/`);
   const found = rows.flatMap(({ path }) => roots.flatMap((root) => (`${path}/`.startsWith(root) ? path.slice(root.length) : [])));
@@ -88,7 +87,7 @@ export async function loadKeys(project: Project, limit: number, cache: Cache): P
     (one, other) => Number(other === DEFAULT_SECRET) - Number(one === DEFAULT_SECRET) || one.localeCompare(other),
   );
   const secretOf = async (name: string): Promise<Secret> => {
-    const inEnvironment = (environment: Environment) => {
+    const inEnvironment = (environment: ProjectEnvironment) => {
       const path = environmentPath(project, environment.name) + (name && `/${name}`);
       return heldAt(environment, placeOf(path), reports.get(path), rows.length === total, remember);
     };

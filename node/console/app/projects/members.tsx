@@ -1,12 +1,13 @@
 //! The people of a project, and the groups of OIDC and LDAP that have a role in it.
 
+import type { ProjectGroup, ProjectMember } from "../lib/api-types.ts";
 import { remove } from "../lib/api.ts";
 import { useRights } from "../lib/load.ts";
 import { me } from "../lib/session.ts";
 import { Badge, Button, Card, Empty, Menu } from "../ui/basics.tsx";
 import { confirmThen, prompt } from "../ui/dialog.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
-import { type Details, type Group, type Member, post, projectPath, ROLES } from "./api.ts";
+import { type Details, post, projectPath, ROLES } from "./api.ts";
 import { Invitations } from "./invitations.tsx";
 import { done } from "./parts.tsx";
 
@@ -14,7 +15,7 @@ const roleInput = (value = "developer") => ({ label: "Role", options: ROLES, val
 const roleOf = ({ role }: { role: string }) => <Badge tone={role === "maintainer" ? "accent" : "plain"}>{role}</Badge>;
 
 async function setRole(project: string, name: string, role: string) {
-  const answer = await post<Member>(`${projectPath(project, "members")}/${name}`, { role });
+  const answer = await post<ProjectMember>(`${projectPath(project, "members")}/${name}`, { role });
   return done(`${answer.data.name} is a ${answer.data.role}`, answer);
 }
 
@@ -27,7 +28,7 @@ function addMember(project: string): void {
   });
 }
 
-function MemberMenu({ project, member }: { project: string; member: Member }) {
+function MemberMenu({ project, member }: { project: string; member: ProjectMember }) {
   const { name, entity_id: id, sponsors, via } = member;
   const change = () =>
     prompt(`The role of ${name}`, {
@@ -68,13 +69,13 @@ function mapGroup(project: string): void {
     },
     verb: "Save",
     submit: async ({ name, mount, role }) => {
-      const answer = await post<Group>(projectPath(project, "groups"), { name: name.trim(), mount: mount.trim(), role });
+      const answer = await post<ProjectGroup>(projectPath(project, "groups"), { name: name.trim(), mount: mount.trim(), role });
       return done(`${answer.data.name} has the role ${answer.data.role}`, answer);
     },
   });
 }
 
-function unmapGroup(project: string, { name, mount }: Group): void {
+function unmapGroup(project: string, { name, mount }: ProjectGroup): void {
   confirmThen(`Remove the group ${name}`, `Its people lose the role that it gives them in ${project}.`, "Remove", async () =>
     done(`Removed ${name}`, await post(projectPath(project, "groups"), { name, mount, role: "none" })),
   );
@@ -83,7 +84,7 @@ function unmapGroup(project: string, { name, mount }: Group): void {
 export function Members({ project: { name: project, members, groups } }: { project: Details }) {
   const path = projectPath(project, "members", "*");
   const mayManage = useRights(path)(path, "update");
-  const person = ({ name, entity_id: id, disabled, via, sponsors }: Member) => (
+  const person = ({ name, entity_id: id, disabled, via, sponsors }: ProjectMember) => (
     <>
       {name} {id === me().self.entity_id && <Badge>you</Badge>} {disabled && <Badge tone="bad">disabled</Badge>}
       {via && <small>through the group {via}</small>}

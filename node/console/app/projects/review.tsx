@@ -3,6 +3,7 @@
 //! The write names the versions of the diff, so nothing is saved that was not shown. Each environment is one transaction.
 
 import { useState } from "preact/hooks";
+import type { ChangeResult } from "../lib/api-types.ts";
 import type { Answer } from "../lib/api.ts";
 import { type Fields, hasReference } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
@@ -24,7 +25,7 @@ import { Named } from "./parts.tsx";
 
 /** With `from` and without `changes`, all of that environment is promoted. */
 export type Batch = { environment: string; from?: string; changes?: (Proposed & { keys?: string[] })[] };
-type Result = { outcome: string; needs_approval: boolean; changes: ChangedSecret[]; request: Request | null };
+type Result = Omit<ChangeResult, "changes" | "request"> & { changes: ChangedSecret[]; request: Request | null };
 type Preview = Result & { batch: Batch; warnings: string[] };
 type Picking = { isPicked: (row: ChangedSecret, key: string) => boolean; flip: (row: ChangedSecret, key: string) => void };
 type Props = { project: Project; batches: Batch[]; back?: () => void };

@@ -1,6 +1,7 @@
 //! The services of a project. The lines to paste come from the server, as those of the command line do.
 
 import { useState } from "preact/hooks";
+import type { ServiceSetup } from "../lib/api-types.ts";
 import { type Answer, call, remove } from "../lib/api.ts";
 import { messageOf } from "../lib/format.ts";
 import { useRights } from "../lib/load.ts";
@@ -13,7 +14,7 @@ import { ACTIONS, Table } from "../ui/table.tsx";
 import { type Details, post, projectPath, type Service } from "./api.ts";
 import { done, Named, PickEnvironments, warningsOf } from "./parts.tsx";
 
-type Setup = Service & { secret_id?: string; instructions: { title: string; text: string }[] };
+type Setup = Service & ServiceSetup;
 type Method = Service["method"];
 
 const METHODS: Record<Method, string> = { approle: "AppRole", kubernetes: "Kubernetes", github: "GitHub Actions" };

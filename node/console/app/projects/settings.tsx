@@ -1,7 +1,8 @@
 //! The environments of a project, what they demand and what is shared with them, and the project's end.
 
+import type { OutgoingShare, ProjectEnvironment, ProposedShare, SharedPaths } from "../lib/api-types.ts";
 import { remove } from "../lib/api.ts";
-import type { Environment, Project } from "../lib/projects.ts";
+import type { Project } from "../lib/projects.ts";
 import { go, link } from "../lib/router.ts";
 import { me, refreshSession } from "../lib/session.ts";
 import { type Grounds, reasonInputs } from "../requests/ask.ts";
@@ -10,7 +11,7 @@ import { confirmThen, prompt } from "../ui/dialog.tsx";
 import { EnvironmentBadge } from "../ui/environment.tsx";
 import { optionsOf } from "../ui/form.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
-import { type Details, loadProject, post, projectPath, type Share } from "./api.ts";
+import { type Details, loadProject, post, projectPath } from "./api.ts";
 import { done } from "./parts.tsx";
 
 type List = "environments" | "production" | "approve_changes";
@@ -36,11 +37,14 @@ async function setListed(project: string, list: List, environment: string, isLis
 }
 
 async function changeShare(route: string, body: object, { reason, when }: Grounds) {
-  const answer = await post<{ id?: string } | undefined>(route, { ...body, ...(reason && { reason, emergency: when === "emergency" }) });
+  const answer = await post<Partial<SharedPaths & ProposedShare> | undefined>(route, {
+    ...body,
+    ...(reason && { reason, emergency: when === "emergency" }),
+  });
   return done(answer.data?.id ? `Proposed as ${answer.data.id}` : "Saved", answer);
 }
 
-function EnvironmentMenu({ of, environment }: { of: Project; environment: Environment }) {
+function EnvironmentMenu({ of, environment }: { of: Project; environment: ProjectEnvironment }) {
   const project = of.name;
   const { name, production, approve_changes: needsApproval, shared } = environment;
   // Only administrators take a protection away.
@@ -155,7 +159,7 @@ export function Drift({ project: { name, drift } }: { project: Details }) {
 function Shares({ project }: { project: Details }) {
   const shares = project.shared_with;
   const reason = { label: "Reason", optional: true, hint: "Only if changes need approval there. Otherwise the share ends at once." };
-  const stop = (share: Share) =>
+  const stop = (share: OutgoingShare) =>
     prompt<string>(`Stop sharing with ${share.environment}`, {
       text: `Its members and services can then read neither ${share.path} nor the secrets that refer to it.`,
       inputs: { ...reasonInputs(project), reason },
@@ -218,7 +222,7 @@ export function Settings({ project }: { project: Details }) {
           of={[
             ["Description", project.description || "–"],
             ["Its secrets are in", <code key="folder">{`${project.mount}${project.name}/`}</code>],
-            ["May skip approval in an emergency", EMERGENCY[project.emergency]],
+            ["May skip approval in an emergency", project.emergency && EMERGENCY[project.emergency]],
           ]}
         />
       </Card>

@@ -1,5 +1,6 @@
 //! Asking for access to an environment, or for a change in it.
 
+import type { ChangeResult } from "../lib/api-types.ts";
 import { call, cutOff } from "../lib/api.ts";
 import type { JsonObject } from "../lib/json.ts";
 import type { Place } from "../lib/kv.ts";
@@ -76,7 +77,9 @@ export async function propose(
   { reason, when }: Grounds,
 ): Promise<string[]> {
   const body = { environment, changes, reason, [when === "emergency" ? "emergency" : "propose"]: true };
-  const { data, warnings } = await call<{ request: Request | null }>("POST", `sys/projects/${project.name}/changes`, { body });
+  const { data, warnings } = await call<ChangeResult & { request: Request | null }>("POST", `sys/projects/${project.name}/changes`, {
+    body,
+  });
   if (!data.request) throw new Error("This would change nothing, so no request was made.");
   go(requestLink(data.request.id));
   return warnings ?? [];

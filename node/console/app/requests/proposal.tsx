@@ -1,9 +1,9 @@
 //! What a request would change, or has changed. Values are fetched only when somebody asks for them.
 
 import { useState } from "preact/hooks";
+import type { ProposedValues } from "../lib/api-types.ts";
 import { read, unless } from "../lib/api.ts";
 import type { Fields } from "../lib/fields.ts";
-import type { JsonObject } from "../lib/json.ts";
 import { findPlace, placeOf, readRaw, secretLink } from "../lib/kv.ts";
 import { useRights } from "../lib/load.ts";
 import { ChangeEntry } from "../secrets/changes.tsx";
@@ -14,7 +14,7 @@ import { type ChangedSecret, type Request, requestPath } from "./api.ts";
 type Sides = { before: Fields | null; after: Fields | null };
 
 async function fetchSides({ id, state, changes = [] }: Request): Promise<Sides[]> {
-  const proposed = state === "pending" ? (await read<{ values: Record<string, JsonObject> }>(`${requestPath(id)}/values`)).values : {};
+  const proposed = state === "pending" ? (await read<ProposedValues>(`${requestPath(id)}/values`)).values : {};
   const sides = async (one: ChangedSecret) => {
     const at = async (version: number) => (await readRaw(placeOf(one.path), version).catch(unless(null, 404)))?.fields ?? null;
     const old = (one.action === "destroy" && one.version) || one.base_version;

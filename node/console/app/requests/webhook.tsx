@@ -1,15 +1,14 @@
 //! The webhook that tells the approvers of all projects about requests.
 
+import type { AlertWebhookResponse, WebhookKey } from "../lib/api-types.ts";
 import { read, remove, unless, write } from "../lib/api.ts";
 import { useLoad, useRights } from "../lib/load.ts";
 import { Await, Button, Card, Copyable } from "../ui/basics.tsx";
 import { confirmThen, prompt } from "../ui/dialog.tsx";
 
-type Settings = { url: string; ca_cert: string };
-
 const PATH = "sys/requests/webhook";
 
-function edit(old: Settings | null): void {
+function edit(old: AlertWebhookResponse | null): void {
   prompt("Webhook", {
     inputs: {
       url: { label: "Address", value: old?.url, placeholder: "https://chat.example/hooks/…" },
@@ -17,7 +16,7 @@ function edit(old: Settings | null): void {
     },
     verb: "Save",
     submit: async ({ url, ca_cert }) => {
-      const made = await write<{ secret_key?: string } | undefined>(PATH, { url: url.trim(), ca_cert });
+      const made = await write<WebhookKey | undefined>(PATH, { url: url.trim(), ca_cert });
       if (!made?.secret_key) return "Saved the webhook";
       return (
         <>
@@ -35,7 +34,7 @@ const discard = () =>
 export function Webhook() {
   const may = useRights(PATH);
   const mayRead = may(PATH, "sudo") && may(PATH, "read");
-  const loaded = useLoad(mayRead, async () => (mayRead ? read<Settings>(PATH).catch(unless(null, 404)) : null));
+  const loaded = useLoad(mayRead, async () => (mayRead ? read<AlertWebhookResponse>(PATH).catch(unless(null, 404)) : null));
   const { data } = loaded;
   if (!mayRead) return null;
   const actions = data !== undefined && may(PATH, "update") && (
@@ -45,7 +44,7 @@ export function Webhook() {
     </>
   );
   // The path of a chat's webhook is its password.
-  const text = (found: Settings | null) =>
+  const text = (found: AlertWebhookResponse | null) =>
     found
       ? `Requests and decisions are sent to ${new URL(found.url).host}.`
       : "There is none, so approvers learn of a request only when they look.";

@@ -1,9 +1,10 @@
 //! What can be done with a secret or a folder as a whole: move, copy, delete, label and share.
 
+import type { SecretMetadata, TrashList } from "../lib/api-types.ts";
 import { call, read, remove, write, writeAll } from "../lib/api.ts";
 import { assign, merge } from "../lib/fields.ts";
 import { counted, duration } from "../lib/format.ts";
-import { listFolder, type Metadata, nameOf, parentOf, type Place, placeOf, readSecret, secretLink } from "../lib/kv.ts";
+import { listFolder, nameOf, parentOf, type Place, placeOf, readSecret, secretLink } from "../lib/kv.ts";
 import { go } from "../lib/router.ts";
 import { me } from "../lib/session.ts";
 import { Copyable, Notice } from "../ui/basics.tsx";
@@ -64,7 +65,7 @@ async function secretsIn(place: Place): Promise<Place[]> {
 }
 
 export async function discard(place: Place): Promise<void> {
-  const trash = me().may("sys/trash", "read") ? read<{ retention: number }>("sys/trash", { limit: 1 }) : null;
+  const trash = me().may("sys/trash", "read") ? read<TrashList>("sys/trash", { limit: 1 }) : null;
   const [secrets, seconds = null] = await Promise.all([secretsIn(place), trash?.then(({ retention }) => retention)]);
   const what = place.path.endsWith("/") ? `${counted(secrets.length, "secret")} in this folder` : "the secret";
   const undo =
@@ -122,7 +123,7 @@ function labelsOf(text: string, old: [string, string][]): Map<string, string> {
 
 /** Puts my changes of `base` on top of the labels as they are now. A patch would do that too, but needs another capability. */
 async function saveLabels(place: Place, base: Map<string, string>, mine: Map<string, string>): Promise<void> {
-  const now = await read<Metadata>(place.api("metadata"));
+  const now = await read<SecretMetadata>(place.api("metadata"));
   const theirs = new Map(Object.entries(now.custom_metadata ?? {}));
   const { merged, conflicts } = merge(base, mine, theirs);
   if (conflicts.length > 0) {
@@ -137,7 +138,7 @@ async function saveLabels(place: Place, base: Map<string, string>, mine: Map<str
   });
 }
 
-export function editLabels(place: Place, metadata: Metadata): void {
+export function editLabels(place: Place, metadata: SecretMetadata): void {
   const old = Object.entries(metadata.custom_metadata ?? {});
   const base = new Map(old);
   prompt("Labels", {

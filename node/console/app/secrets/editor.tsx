@@ -1,10 +1,11 @@
 //! Editing a secret, or writing a new one: as fields, JSON or `.env`.
 
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import type { SecretMetadata } from "../lib/api-types.ts";
 import { read, unless } from "../lib/api.ts";
 import { changes, type Fields, fromPasted, hasReference, randomPassword } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
-import { isListed, type Metadata, type Place, placeOf, readNames, readNewest, secretLink, type Snapshot, type Written } from "../lib/kv.ts";
+import { isListed, type Place, placeOf, readNames, readNewest, secretLink, type Snapshot, type Written } from "../lib/kv.ts";
 import { useAction, useLoad } from "../lib/load.ts";
 import { ifAllowed, rightsOn } from "../lib/rights.ts";
 import { go, useUnsaved } from "../lib/router.ts";
@@ -144,7 +145,7 @@ type Props = {
   /** The name of a field to add. */
   adds?: string | null;
   newest?: number | undefined;
-  versions?: Metadata["versions"];
+  versions?: SecretMetadata["versions"];
 };
 
 /** Completes the edit of a secret that is to be made in the folder `edit.place`. */
@@ -284,7 +285,7 @@ export function Editor({ place, start, isBlind = false, proposes = false, adds, 
 /** What an edit starts from if the secret may not be read. A proposal changes single fields, so it gets their names. */
 async function withoutValues(place: Place, proposes: boolean): Promise<Snapshot> {
   const metadata = place.isVersioned
-    ? await read<Metadata>(place.api("metadata")).catch(unless(null, 404)).catch(unless(undefined, 403))
+    ? await read<SecretMetadata>(place.api("metadata")).catch(unless(null, 404)).catch(unless(undefined, 403))
     : undefined;
   const version = metadata === null ? 0 : metadata?.current_version;
   const names = proposes ? await readNames(place, version).catch(unless([], 403, 404)) : [];

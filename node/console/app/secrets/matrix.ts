@@ -2,38 +2,30 @@
 //!
 //! A cell says “same” or “missing” only if an answer proves that.
 
+import type { SecretDifference, SecretUsage } from "../lib/api-types.ts";
 import { ask } from "../lib/api.ts";
 import { parentOf, placeOf } from "../lib/kv.ts";
 import { rightsOn } from "../lib/rights.ts";
 
 export type Standing = "present" | "same" | "differs" | "missing" | "no access" | "not compared";
 /** Each list has one entry for each folder. An empty `name` stands for the secret at the folder's own path. */
-export type Compared = { name: string; cells: Standing[]; fields: { name: string; cells: Standing[] }[]; reports: (Report | undefined)[] };
-type Report = { path: string; deleted: boolean; version: number | null; written_time: string | null };
-type Side = { path: string } | null;
-/** One secret in the first folder and in a later one. With `no_access` it has no fields. */
-type Pair = {
-  name?: string;
-  from: Side;
-  to: Side;
-  same?: boolean;
-  no_access?: [boolean, boolean];
-  added?: string[];
-  removed?: string[];
-  changed?: string[];
-  unchanged?: string[];
+export type Compared = {
+  name: string;
+  cells: Standing[];
+  fields: { name: string; cells: Standing[] }[];
+  reports: (SecretUsage | undefined)[];
 };
 
 export const pathIn = (folder: string, name: string): string => (name ? folder + name : folder.slice(0, -1));
 export const isReadable = (cell: Standing | undefined): boolean => cell === "present" || cell === "same" || cell === "differs";
 
-function standing(pair: Pair, side: 0 | 1): Standing {
+function standing(pair: SecretDifference, side: 0 | 1): Standing {
   if (pair.no_access?.[side]) return "no access";
   if (!(side === 0 ? pair.from : pair.to)) return "missing";
   return side === 0 || !pair.from ? "present" : pair.same ? "same" : "differs";
 }
 
-function fieldsOf(pairs: (Pair | undefined)[], cells: Standing[]): Compared["fields"] {
+function fieldsOf(pairs: (SecretDifference | undefined)[], cells: Standing[]): Compared["fields"] {
   const compared = cells.filter(isReadable).length > 1 ? pairs.filter((pair) => pair?.to) : [];
   const names = new Set(
     compared.flatMap((pair) => [pair?.added, pair?.removed, pair?.changed, pair?.unchanged].flatMap((list) => list ?? [])),
@@ -61,8 +53,8 @@ async function absent(path: string): Promise<Standing> {
 export async function compareFolders(folders: string[]): Promise<{ rows: Compared[]; warnings: string[] }> {
   const [first = "", ...later] = folders;
   const differ = (folder: string) =>
-    ask<Pair>(`sys/secrets/diff/${first.slice(0, -1)}`, "differences", { with: folder, recursive: true, all: true });
-  const report = (path: string) => ask<Report>("sys/secrets/report", "secrets", { path });
+    ask<SecretDifference>(`sys/secrets/diff/${first.slice(0, -1)}`, "differences", { with: folder, recursive: true, all: true });
+  const report = (path: string) => ask<SecretUsage>("sys/secrets/report", "secrets", { path });
   const [listed, answers] = await Promise.all([Promise.all(folders.map(report)), Promise.all(later.map(differ))]);
   const reports = new Map(listed.flatMap(({ rows }) => rows.map((one) => [one.path, one])));
   // A node of an earlier release sends only differences, without names.

@@ -1,8 +1,10 @@
 //! The names in a folder. Only the rows on the screen exist, so that a folder of any size scrolls and filters at once.
 
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
+import type { ListKvV2DetailedMetadataByPathResponse, SecretMetadata } from "../lib/api-types.ts";
 import { read, unless } from "../lib/api.ts";
-import { isDeleted, type Metadata, type Place, secretLink } from "../lib/kv.ts";
+import type { Data } from "../lib/derived.ts";
+import { isDeleted, type Place, secretLink } from "../lib/kv.ts";
 import { useSettled } from "../lib/load.ts";
 import { Badge, Badges, Time } from "../ui/basics.tsx";
 import { Icon } from "../ui/icon.tsx";
@@ -12,7 +14,8 @@ const ROW_PX = 44;
 const ROWS_BEYOND = 10;
 const DETAILS_AT_ONCE = 200;
 
-type Details = Map<string, Metadata | null>;
+type Details = Map<string, SecretMetadata | null>;
+type Listed = Data<ListKvV2DetailedMetadataByPathResponse>;
 
 /** The metadata of the `visible` names, which are some of `all`. What was fetched is shown until it is fetched anew. */
 function useDetails(place: Place, all: string[], visible: string[], isAllowed: boolean): Details {
@@ -22,21 +25,21 @@ function useDetails(place: Place, all: string[], visible: string[], isAllowed: b
   useEffect(() => {
     if (!isAllowed || wanted === undefined) return;
     const query = { list: true, limit: DETAILS_AT_ONCE, after: all[all.indexOf(wanted) - 1] };
-    const keep = (found: { key_info?: Record<string, Metadata> } | null) =>
+    const keep = (found: Listed | null) =>
       setKnown((old) => {
         const entries = [[wanted, null] as const, ...Object.entries(found?.key_info ?? {})];
         const fresh = new Set([...(old.of === all ? old.fresh : []), ...entries.map(([name]) => name)]);
         return { of: all, fresh, details: new Map([...old.details, ...entries]) };
       });
     // Without details the names are still of use.
-    read<object>(place.api("detailed-metadata"), query)
+    read<Listed>(place.api("detailed-metadata"), query)
       .catch(unless(null, 404))
       .then(keep, () => null);
   }, [wanted, all, isAllowed]);
   return known.details;
 }
 
-function Summary({ metadata }: { metadata: Metadata }) {
+function Summary({ metadata }: { metadata: SecretMetadata }) {
   const newest = metadata.versions[metadata.current_version];
   return (
     <>

@@ -1,6 +1,7 @@
 //! References between secrets: what refers to one, the warning before it goes away, and the help to write one.
 
 import type { VNode } from "preact";
+import type { SecretReferences } from "../lib/api-types.ts";
 import { read, unless } from "../lib/api.ts";
 import { counted } from "../lib/format.ts";
 import { type Place, placeOf, secretLink } from "../lib/kv.ts";
@@ -9,15 +10,14 @@ import { ifAllowed } from "../lib/rights.ts";
 import { Card, Facts, Failure, Notice } from "../ui/basics.tsx";
 import { prompt } from "../ui/dialog.tsx";
 
-/** `hidden` counts the references from secrets that the caller may not list. */
-type Links = { refers_to: string[]; referrers: { path: string; target: string }[]; total: number; hidden: number };
-
 const PATHS_SHOWN = 8;
 
 /** `null`: the caller may not ask, or the node is of a release without references. */
-function linksOf({ path }: Place): Promise<Links | null> {
+function linksOf({ path }: Place): Promise<SecretReferences | null> {
   const question = `sys/secrets/references/${path.replace(/\/$/, "")}`;
-  return ifAllowed(question, "read", () => read<Links>(question, { recursive: path.endsWith("/"), limit: 1000 }).catch(unless(null, 404)));
+  return ifAllowed(question, "read", () =>
+    read<SecretReferences>(question, { recursive: path.endsWith("/"), limit: 1000 }).catch(unless(null, 404)),
+  );
 }
 
 /** A dialog has no links: it would stay open over the other page. */
@@ -39,7 +39,7 @@ function Paths({ paths, isLinked }: { paths: string[]; isLinked: boolean }) {
 }
 
 /** `null` if there are none. */
-function referrersIn({ referrers, total, hidden }: Links, isLinked: boolean, shown = referrers): VNode | null {
+function referrersIn({ referrers, total, hidden }: SecretReferences, isLinked: boolean, shown = referrers): VNode | null {
   const cut = total - referrers.length;
   if (shown.length + cut + hidden === 0) return null;
   return (

@@ -1,19 +1,10 @@
 //! The last look before a write. If somebody else has written meanwhile, both edits are merged, and shown again.
 
 import { useState } from "preact/hooks";
+import type { SecretMetadata } from "../lib/api-types.ts";
 import { unless } from "../lib/api.ts";
 import { assign, changes, type Fields, hasReference, merge } from "../lib/fields.ts";
-import {
-  changeOfForm,
-  isConflict,
-  type Metadata,
-  patchSecret,
-  type Place,
-  readNewest,
-  type Snapshot,
-  writeSecret,
-  type Written,
-} from "../lib/kv.ts";
+import { changeOfForm, isConflict, patchSecret, type Place, readNewest, type Snapshot, writeSecret, type Written } from "../lib/kv.ts";
 import { useLoad } from "../lib/load.ts";
 import { rightsOn } from "../lib/rights.ts";
 import { type Grounds, propose, reasonInputs, type Target } from "../requests/ask.ts";
@@ -37,7 +28,7 @@ export type Edit = {
 };
 type Props = {
   edit: Edit;
-  versions: Metadata["versions"] | undefined;
+  versions: SecretMetadata["versions"] | undefined;
   onSaved: (written: Written) => void;
   onClose: (rebased: Edit | null) => void;
 };

@@ -1,5 +1,6 @@
 //! How a secret or the password of a static role is rotated, and which consumers have the newest version.
 
+import type { KvRotationStatus, WebhookKey } from "../lib/api-types.ts";
 import { read, unless, write } from "../lib/api.ts";
 import { duration } from "../lib/format.ts";
 import type { Place } from "../lib/kv.ts";
@@ -8,23 +9,8 @@ import { Await, Badge, Button, Card, Copyable, Empty, Facts, Notice, Time } from
 import { confirmThen, prompt } from "../ui/dialog.tsx";
 import { Table } from "../ui/table.tsx";
 
-export type Rotation = {
-  url?: string;
-  rotator?: string;
-  field?: string;
-  rotator_name?: string;
-  paused?: boolean;
-  mount?: string;
-  static_role?: string;
-  rotation_period?: number;
-  rotation_schedule?: string;
-  next_rotation?: string | null;
-  previous_ends?: string | null;
-  step?: string | null;
-  failure?: string;
-  consumers?: Record<string, number>;
-  rotations?: { time: string; version?: number; error?: string }[];
-};
+/** A static role has only some of the members. */
+type Rotation = Partial<KvRotationStatus>;
 
 export function RotationState({ rotation, newest }: { rotation: Rotation; newest: number | undefined }) {
   const { rotation_period: period, rotation_schedule: schedule, static_role: role, consumers } = rotation;
@@ -80,7 +66,7 @@ export function RotationState({ rotation, newest }: { rotation: Rotation; newest
       {!!rotation.rotations?.length && (
         <Card title="Last rotations">
           <Table
-            rows={rotation.rotations.toSorted((one, other) => Date.parse(other.time) - Date.parse(one.time))}
+            rows={rotation.rotations.toSorted((one, other) => Date.parse(other.time ?? "") - Date.parse(one.time ?? ""))}
             columns={[
               ["When", (past) => <Time at={past.time} />],
               [
@@ -115,7 +101,7 @@ function setUp(place: Place): void {
     },
     verb: "Set up",
     submit: async (values) => {
-      const made = await write<{ secret_key: string }>(place.api("rotation"), { rotator: "webhook", ...values });
+      const made = await write<WebhookKey>(place.api("rotation"), { rotator: "webhook", ...values });
       return (
         <>
           <p>Give this key to the webhook, which checks signatures with it. It is shown only now.</p>
@@ -128,7 +114,7 @@ function setUp(place: Place): void {
 
 export function SecretRotation({ place, newest }: { place: Place; newest: number | undefined }) {
   const [settings, rotate, confirm] = [place.api("rotation"), place.api("rotate"), place.api("confirm-rotation")];
-  const loaded = useLoad(settings, () => read<Rotation>(settings).catch(unless(null, 404)), { watch: place.path, everyMs: 5000 });
+  const loaded = useLoad(settings, () => read<KvRotationStatus>(settings).catch(unless(null, 404)), { watch: place.path, everyMs: 5000 });
   const may = useRights(settings, rotate, confirm);
   const none = (
     <Card>

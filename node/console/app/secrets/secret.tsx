@@ -3,9 +3,10 @@
 import { useEffect, useState } from "preact/hooks";
 import { Who } from "../access/principals.tsx";
 import { Activity } from "../cluster/audit.tsx";
+import type { SecretMetadata, SecretUsage } from "../lib/api-types.ts";
 import { ask, read, unless } from "../lib/api.ts";
 import { shellWord } from "../lib/format.ts";
-import { isListed, type Metadata, nameOf, parentOf, type Place, secretLink } from "../lib/kv.ts";
+import { isListed, nameOf, parentOf, type Place, secretLink } from "../lib/kv.ts";
 import { changed } from "../lib/live.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
 import { type Rights, rightsOn } from "../lib/rights.ts";
@@ -24,16 +25,8 @@ import { SecretRotation } from "./rotation.tsx";
 import { Values } from "./values.tsx";
 import { formOf, isPending, isReadable, rollBack, undelete, Versions } from "./versions.tsx";
 
-type Report = {
-  path: string;
-  version: number | null;
-  deleted: boolean;
-  written_by: string | null;
-  written_time: string | null;
-  last_read_hour: string | null;
-};
 /** `metadata` and `report` are missing for a caller who may not have them. `exists` is `null` if only a read would tell. */
-type Known = { may: Rights; metadata: Metadata | undefined; report: Report | undefined; exists: boolean | null };
+type Known = { may: Rights; metadata: SecretMetadata | undefined; report: SecretUsage | undefined; exists: boolean | null };
 
 const ENDPOINTS = ["data", "metadata", "subkeys", "delete", "undelete", "destroy", "rotation"];
 
@@ -41,10 +34,10 @@ async function learn(place: Place): Promise<Known> {
   const may = await rightsOn([...ENDPOINTS.map(place.api), `sys/access/who/${place.path}`]);
   const [metadata, reports] = await Promise.all([
     place.isVersioned && may(place.api("metadata"), "read")
-      ? read<Metadata>(place.api("metadata")).catch(unless(null, 404)).catch(unless(undefined, 403))
+      ? read<SecretMetadata>(place.api("metadata")).catch(unless(null, 404)).catch(unless(undefined, 403))
       : undefined,
     me().may("sys/secrets/report", "read")
-      ? ask<Report>("sys/secrets/report", "secrets", { path: place.path, limit: 1 }).catch(() => null)
+      ? ask<SecretUsage>("sys/secrets/report", "secrets", { path: place.path, limit: 1 }).catch(() => null)
       : null,
   ]);
   const report = reports?.rows.find((row) => row.path === place.path);
@@ -114,7 +107,7 @@ function About({ place, known: { metadata, report, may }, version }: { place: Pl
             "Last read",
             lastRead && isRecent(lastRead) ? "in this hour" : <Time key="read" at={lastRead} otherwise="none noted" />,
           ],
-          written?.form && ["Form", formOf(written).join(", ")],
+          !!written?.form && ["Form", formOf(written).join(", ")],
           written?.stages && ["Staging labels", <Badges key="stages" names={written.stages} />],
           metadata?.replicas && ["Replicas", <Badges key="replicas" names={endsOf(metadata.replicas)} />],
           labels.length > 0 && ["Labels", <Badges key="labels" names={labels} />],

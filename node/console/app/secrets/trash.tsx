@@ -1,6 +1,7 @@
 //! Disabled mounts, and deleted secrets, keys and configuration, until their time in the trash ends.
 
 import { askForPart, outcomeOf, PART } from "../history/part.tsx";
+import type { TrashEntry, TrashList } from "../lib/api-types.ts";
 import { call, write } from "../lib/api.ts";
 import { counted, duration } from "../lib/format.ts";
 import { POLLED, useLoad, useRights } from "../lib/load.ts";
@@ -13,22 +14,6 @@ import { Page } from "../ui/page.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
 import { checkAudience, destination } from "./actions.tsx";
 
-type Entry = {
-  id: string;
-  path: string;
-  type: string;
-  versions?: number;
-  deleted_by: string;
-  deleted_time: string;
-  purge_time: string;
-  /** These are of policies, roles, keys and the like. */
-  object?: boolean;
-  key?: boolean;
-  overwritten?: boolean;
-  name?: string | null;
-};
-type Contents = { entries: Entry[]; total: number; retention: number };
-
 const FORCE: Input = {
   label: "If another key is there now",
   options: [
@@ -37,7 +22,7 @@ const FORCE: Input = {
   ],
 };
 
-function Actions({ entry: { id, path, object, key } }: { entry: Entry }) {
+function Actions({ entry: { id, path, object, key } }: { entry: TrashEntry }) {
   const [restore = "", purge = ""] = ["restore", "purge"].map((verb) => `sys/trash/${verb}/${path.replace(/\/$/, "")}`);
   const may = useRights(restore, purge, `sys/history/versions/${path}`);
   const warned = new Set<string>();
@@ -87,14 +72,14 @@ function Actions({ entry: { id, path, object, key } }: { entry: Entry }) {
   );
 }
 
-function described({ type, name, versions, overwritten }: Entry): string {
+function described({ type, name, versions, overwritten }: TrashEntry): string {
   return [name ? `${type} ${name}` : type, versions && counted(versions, "version"), overwritten && "overwritten"]
     .filter(Boolean)
     .join(", ");
 }
 
 export function Trash() {
-  const loaded = useLoad("trash", () => call<Contents>("GET", "sys/trash", { query: { limit: 5000 } }), { ...POLLED, watch: "" });
+  const loaded = useLoad("trash", () => call<TrashList>("GET", "sys/trash", { query: { limit: 5000 } }), { ...POLLED, watch: "" });
   return (
     <Page
       title="Trash"

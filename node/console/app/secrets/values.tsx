@@ -2,11 +2,12 @@
 
 import type { VNode } from "preact";
 import { useState } from "preact/hooks";
+import type { VersionMetadata } from "../lib/api-types.ts";
 import { hasStatus, unless } from "../lib/api.ts";
 import { envWarnings, type Fields, toEnv, toJson } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
 import { type Json, plain } from "../lib/json.ts";
-import { type Place, readNames, readRaw, readSecret, type Version } from "../lib/kv.ts";
+import { type Place, readNames, readRaw, readSecret } from "../lib/kv.ts";
 import { useLoad } from "../lib/load.ts";
 import { link } from "../lib/router.ts";
 import { me } from "../lib/session.ts";
@@ -20,7 +21,7 @@ import { isOnRequest } from "./environment.tsx";
 type Props = {
   place: Place;
   version: number | undefined;
-  state: Version | undefined;
+  state: VersionMetadata | undefined;
   mayRead: boolean;
   mayName: boolean;
   missing: VNode | null;

@@ -1,8 +1,9 @@
 //! The history of a secret: who has written what, the difference that each version has made, and the way back.
 
+import type { SecretMetadata, VersionMetadata } from "../lib/api-types.ts";
 import { write } from "../lib/api.ts";
 import { changes } from "../lib/fields.ts";
-import { isConflict, isDeleted, type Metadata, type Place, readNewest, readRaw, secretLink, type Version, writeSecret } from "../lib/kv.ts";
+import { isConflict, isDeleted, type Place, readNewest, readRaw, secretLink, writeSecret } from "../lib/kv.ts";
 import type { Rights } from "../lib/rights.ts";
 import { proposalTarget } from "../requests/ask.ts";
 import { Badge, Badges, Button, Card, Menu, Time } from "../ui/basics.tsx";
@@ -12,17 +13,17 @@ import { Changes } from "./changes.tsx";
 import { confirmChange } from "./environment.tsx";
 import { referrerWarning } from "./references.tsx";
 
-type Numbered = Version & { number: number };
+type Numbered = VersionMetadata & { number: number };
 
-export const isReadable = (version: Version): boolean => !version.destroyed && !isDeleted(version);
+export const isReadable = (version: VersionMetadata): boolean => !version.destroyed && !isDeleted(version);
 
 /** A rotation has not taken it into use, so its value may work nowhere yet. */
-export const isPending = (version: Version | undefined): boolean => !!version?.stages?.includes("AWSPENDING");
+export const isPending = (version: VersionMetadata | undefined): boolean => !!version?.stages?.includes("AWSPENDING");
 
 /** What the clouds' clients get. */
-export function formOf({ form, encoding, content_type }: Version): string[] {
-  const names = { text: "plain text", json: "JSON", binary: encoding ? "binary, shown in Base64" : "binary" };
-  return [form ? names[form] : "", content_type ?? ""].filter(Boolean);
+export function formOf({ form, encoding, content_type }: VersionMetadata): string[] {
+  const names: Record<string, string> = { text: "plain text", json: "JSON", binary: encoding ? "binary, shown in Base64" : "binary" };
+  return [form ? (names[form] ?? "") : "", content_type ?? ""].filter(Boolean);
 }
 
 export async function undelete(place: Place, number: number): Promise<void> {
@@ -60,7 +61,7 @@ export async function rollBack(place: Place, number: number): Promise<void> {
   );
 }
 
-export function Versions({ place, metadata, may }: { place: Place; metadata: Metadata; may: Rights }) {
+export function Versions({ place, metadata, may }: { place: Place; metadata: SecretMetadata; may: Rights }) {
   const versions = Object.entries(metadata.versions)
     .map(([number, version]): Numbered => Object.assign({ number: Number(number) }, version))
     .toReversed();

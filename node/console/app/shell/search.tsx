@@ -2,6 +2,7 @@
 
 import { useEffect, useState } from "preact/hooks";
 import { people } from "../access/directory.tsx";
+import type { SecretMatch } from "../lib/api-types.ts";
 import { ask, list } from "../lib/api.ts";
 import { findPlace, secretLink, stores } from "../lib/kv.ts";
 import { useLoad, useSettled } from "../lib/load.ts";
@@ -14,7 +15,6 @@ import { Icon, type IconName } from "../ui/icon.tsx";
 import { parts } from "./places.ts";
 
 type Hit = { name: string; href: string; icon: IconName; note: string };
-type Match = { path: string; fields: string[]; custom_metadata: Record<string, string> };
 
 const SECRETS_SHOWN = 30;
 
@@ -48,8 +48,8 @@ async function names(): Promise<Hit[]> {
 
 async function secrets(text: string): Promise<{ hits: Hit[]; total: number }> {
   if (!text || !me().may("sys/secrets/search", "read")) return { hits: [], total: 0 };
-  const { rows, total } = await ask<Match>("sys/secrets/search", "secrets", { text, words: true, limit: SECRETS_SHOWN });
-  const noteOf = ({ fields, custom_metadata: labels }: Match) =>
+  const { rows, total } = await ask<SecretMatch>("sys/secrets/search", "secrets", { text, words: true, limit: SECRETS_SHOWN });
+  const noteOf = ({ fields, custom_metadata: labels }: SecretMatch) =>
     [...fields, ...Object.entries(labels).map((label) => label.join(": "))].join(", ");
   return { hits: rows.map((row) => ({ name: row.path, href: secretLink(row.path), icon: "key", note: noteOf(row) })), total };
 }

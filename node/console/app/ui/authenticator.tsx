@@ -1,8 +1,7 @@
 //! What the forms share in which people choose their own password and second factor.
 
+import type { TotpOffer } from "../lib/api-types.ts";
 import { Copyable } from "./basics.tsx";
-
-export type Offer = { secret: string; url: string; barcode: string };
 
 export const NEW_PASSWORD = { type: "password", autocomplete: "new-password" } as const;
 export const PASSCODE = { label: "Passcode", hint: "The digits that the app shows now.", autocomplete: "one-time-code" } as const;
@@ -11,7 +10,7 @@ export function requireSame(password: string, again: string): void {
   if (password !== again) throw new Error("The two passwords differ.");
 }
 
-export function Authenticator({ offer }: { offer: Offer }) {
+export function Authenticator({ offer }: { offer: TotpOffer }) {
   return (
     <div class="authenticator">
       {offer.barcode && <img src={`data:image/png;base64,${offer.barcode}`} alt="QR code for an authenticator app" />}

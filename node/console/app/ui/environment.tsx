@@ -1,9 +1,9 @@
 //! The name of an environment. Production has a colour and a sign of its own, wherever it appears.
 
-import type { Environment } from "../lib/projects.ts";
+import type { ProjectEnvironment } from "../lib/api-types.ts";
 import { Icon } from "./icon.tsx";
 
-export function EnvironmentBadge({ of }: { of: Pick<Environment, "name" | "production"> }) {
+export function EnvironmentBadge({ of }: { of: Pick<ProjectEnvironment, "name" | "production"> }) {
   if (!of.production) return <span class="badge environment plain">{of.name}</span>;
   return (
     <span class="badge environment production" title="Production">
