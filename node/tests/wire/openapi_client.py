@@ -40,9 +40,9 @@ def secrets(root: Client, models: Any) -> None:
     place = ("secret", "shop/db")
     root("secrets.write_kv_v2_data_by_path", *place, body=body(user="ann"))
     root("secrets.patch_kv_v2_data_by_path", *place, body=body(port="5432"))
-    assert root("secrets.read_kv_v2_data_by_path", *place).data["data"] == {"user": "ann", "port": "5432"}
-    assert root("secrets.read_kv_v2_data_by_path", *place, version=1).data["data"] == {"user": "ann"}
-    assert root("secrets.read_kv_v2_metadata_by_path", "secret", "shop", list_=True).data["keys"] == ["db"]
+    assert root("secrets.read_kv_v2_data_by_path", *place).data.data.to_dict() == {"user": "ann", "port": "5432"}
+    assert root("secrets.read_kv_v2_data_by_path", *place, version=1).data.data.to_dict() == {"user": "ann"}
+    assert root("secrets.read_kv_v2_metadata_by_path", "secret", "shop", list_=True).data.keys == ["db"]
     root("secrets.write_kv_v2_destroy_by_path", *place, body=models.KvV2DestroyByPathRequest(versions=[1]), status=204)
     root("secrets.read_kv_v2_data_by_path", *place, version=1, status=404)
 
@@ -52,16 +52,16 @@ def keys(root: Client, models: Any) -> None:
         root("system.write_sys_mounts_by_path", engine, body=models.SysMountsByPathRequest(type_=engine), status=204)
     key, plaintext = ("transit", "orders"), base64.b64encode(b"4111").decode()
     sealed = root("secrets.write_transit_encrypt_by_name", *key, body=models.TransitEncryptByNameRequest(plaintext=plaintext))
-    opened = root("secrets.write_transit_decrypt_by_name", *key, body=models.TransitDecryptByNameRequest(ciphertext=sealed.data["ciphertext"]))
-    assert opened.data["plaintext"] == plaintext
-    assert root("secrets.list_transit_keys", "transit").data["keys"] == ["orders"]
+    opened = root("secrets.write_transit_decrypt_by_name", *key, body=models.TransitDecryptByNameRequest(ciphertext=sealed.data.ciphertext))
+    assert opened.data.plaintext == plaintext
+    assert root("secrets.list_transit_keys", "transit").data.keys == ["orders"]
 
     authority = models.PkiRootGenerateByExportedRequest(common_name="Root", key_type="ec", ttl="48h")
     root("secrets.write_pki_root_generate_by_exported", "pki", "internal", body=authority)
     role = models.PkiRolesByNameRequest(allowed_domains=["example.com"], allow_subdomains=True, key_type="ec", key_bits=256)
     root("secrets.write_pki_roles_by_name", "pki", "web", body=role)
     issued = root("secrets.write_pki_issue_by_role", "pki", "web", body=models.PkiIssueByRoleRequest(common_name="a.example.com", ttl="1h"))
-    assert root("secrets.read_pki_ca_pem", "pki").payload.read().decode().strip() == issued.data["issuing_ca"].strip()
+    assert root("secrets.read_pki_ca_pem", "pki").payload.read().decode().strip() == issued.data.issuing_ca.strip()
 
 
 def login(node: Node, root: Client, models: Any) -> None:
@@ -72,14 +72,14 @@ def login(node: Node, root: Client, models: Any) -> None:
     # The second write must leave the policies alone.
     for settings in ({"token_policies": ["shop"], "role_id": "shop-id"}, {"token_ttl": "10m"}):
         root("auth.write_auth_approle_role_by_name", *role, body=models.AuthApproleRoleByNameRequest(**settings), status=204)
-    secret_id = root("auth.write_auth_approle_role_by_name_secret_id", *role).data["secret_id"]
+    secret_id = root("auth.write_auth_approle_role_by_name_secret_id", *role).data.secret_id
     proof = models.AuthApproleLoginRequest(role_id="shop-id", secret_id=secret_id)
     auth = Client(node, "")("auth.write_auth_approle_login", "services", body=proof).auth
-    assert auth["lease_duration"] == 600
-    shop = Client(node, auth["client_token"])
-    assert shop("secrets.read_kv_v2_data_by_path", "secret", "shop/db").data["data"]["user"] == "ann"
+    assert auth.lease_duration == 600
+    shop = Client(node, auth.client_token)
+    assert shop("secrets.read_kv_v2_data_by_path", "secret", "shop/db").data.data["user"] == "ann"
     assert "permission denied" in shop("system.read_sys_mounts", status=403).errors[0]
-    assert shop("system.read_sys_seal_status")["sealed"] is False
+    assert shop("system.read_sys_seal_status").sealed is False
 
 
 def main() -> None:
