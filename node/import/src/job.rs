@@ -27,6 +27,9 @@ use crate::{
 /// A snapshot's time is that of its packing, which comes after its last change, and is rounded.
 const SNAPSHOT_LAG_MS: i64 = 5_000;
 
+const STALE_GROUPS: &str = "external groups: a login that is kept out does not update them. So the person's other logins \
+                            keep the snapshot's memberships, and lack what a new group would deny";
+
 pub struct Job {
     pub to: Client,
     pub selection: Selection,
@@ -87,6 +90,9 @@ async fn from_storage(importer: &mut Importer, gone: Vec<mount_paths::Gone>) -> 
     }
     mount_paths::remove(importer, gone).await?;
     import_all(importer).await?;
+    if !importer.gaps.missing_policies.is_empty() {
+        importer.note(STALE_GROUPS);
+    }
     // Last, because quotas would slow the import down.
     settings::all(importer).await?;
     if let Some(journal) = &mut importer.journal {

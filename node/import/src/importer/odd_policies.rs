@@ -20,7 +20,8 @@ pub struct Holder {
 
 pub fn dropped_line(name: &str) -> String {
     format!(
-        "the policy name {name:?}: it is left out, since no policy has it there, and none can have it here"
+        "the policy name {name:?}: it is left out, since no policy has it there, and none can have it here. So a token is \
+         renewed here even if this name was given to its user or taken away since the login"
     )
 }
 
