@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::roster::log_index;
+use crate::roster::{contains, log_index};
 
 pub const FENCE_FILE: &str = "fence.json";
 
@@ -126,9 +126,12 @@ impl Fence {
         leader: Option<u64>,
     ) {
         let mut state = self.state.lock();
-        let is_newer = log_index(known).is_some_and(|known| membership_index > known);
         // A node that has never been a member is merely not added yet.
-        if !is_newer || state.record.member_since.is_none() {
+        let Some(member_since) = state.record.member_since else { return };
+        let Some(known_index) = log_index(known) else { return };
+        // The answer to a call that was admitted just before the removal can bring the membership without this node.
+        let knows_removal = known_index > member_since && !contains(known, self.node_id);
+        if membership_index <= known_index && !knows_removal {
             return;
         }
         state.refused_by.insert(peer);
@@ -306,6 +309,17 @@ mod tests {
             node.observe_refusal(2, index, &known, Some(1));
         }
         assert!(!node.is_fenced());
+    }
+
+    #[test]
+    fn a_node_that_has_heard_of_its_removal_is_fenced_by_a_refusal_that_brings_no_news() {
+        let dir = tempfile::tempdir().unwrap();
+        let node = fence(&dir);
+        node.observe_membership(&membership(5, &[1, 2, 3]), STORED);
+        node.observe_refusal(1, 4, &membership(4, &[1, 2]), Some(1));
+        assert!(!node.is_fenced(), "that membership is from before it joined");
+        node.observe_refusal(1, 9, &membership(9, &[1, 2]), Some(1));
+        assert!(node.is_fenced());
     }
 
     #[test]

@@ -52,7 +52,7 @@ impl Roster {
         let committed = self.committed();
         let headers = introduction(ca, epoch, &committed)?;
         let outdated = std::mem::take(&mut *self.introductions.outdated.lock());
-        // A removed node fences itself only when it is refused by a membership that it does not know.
+        // A removed node of an earlier release fences itself only when it is refused by a membership that it does not know.
         let members = outdated.into_iter().filter(|node_id| contains(&committed, *node_id));
         *self.introductions.unsent.lock() = members.map(|node_id| (node_id, headers.clone())).collect();
         Ok(())
