@@ -31,7 +31,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
     ("conclave-hcl", &[], &[]),
     ("conclave-storage", &["conclave-proto", "conclave-faults", "conclave-runtime"], &[]),
     ("conclave-kernel", &[BASE, "conclave-schema"], &[]),
-    ("conclave-keys", &["conclave-kernel conclave-schema"], &[]),
+    ("conclave-keys", &["conclave-kernel conclave-proto conclave-schema"], &[]),
     ("conclave-access", &[API, BASE, "conclave-hcl", "conclave-kernel", "conclave-keys"], &[]),
     // It knows no engine and no login method. Their tests use its cluster in memory.
     ("conclave-core", &[BASE, FLOORS], &[LEAVES]),

@@ -9,6 +9,7 @@
 //! - [`duration`]: durations as Go writes them;
 //! - [`glob`]: patterns with `*`;
 //! - [`path`]: the validation of names and paths;
+//! - [`pem`]: keys and certificates as text;
 //! - [`secret`]: values that must never be printed;
 //! - [`time_layout`]: times in the layouts of Go;
 //! - [`wire`]: header names and limits that clients and servers share.
@@ -22,6 +23,7 @@ pub mod duration;
 mod epoch;
 pub mod glob;
 pub mod path;
+pub mod pem;
 pub mod policy_name;
 pub mod secret;
 pub mod time_layout;

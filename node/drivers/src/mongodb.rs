@@ -6,11 +6,10 @@ use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use conclave_kernel::external_change::{
     ExternalSystem, ExternalUser, NewPassword, RevokedUser, TlsSettings, USERS_MAX,
 };
+use conclave_proto::pem;
 use conclave_tls::UNTRUSTED;
 use futures::future::BoxFuture;
 use mongodb::Client;
@@ -246,9 +245,7 @@ fn set_tls(options: &mut ClientOptions, settings: &TlsSettings) -> Result<Vec<Ow
 /// As PEM. Without the system's, the driver would know only a list of its own.
 fn authorities(settings: &TlsSettings) -> Result<String, String> {
     let roots = crate::trust::roots(settings)?;
-    let block =
-        |der| format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", STANDARD.encode(der));
-    Ok(roots.certificates().unwrap_or_default().iter().map(block).collect())
+    Ok(roots.certificates().unwrap_or_default().iter().map(|der| pem::write("CERTIFICATE", der)).collect())
 }
 
 /// Without the whole answer in hexadecimal digits, which the driver adds.

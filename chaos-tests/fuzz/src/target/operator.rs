@@ -40,8 +40,8 @@ pub fn bodies(input: &[u8]) {
 /// Every body that the endpoint accepts must be one that the rules can apply.
 fn initialize(body: &Map<String, Value>, static_key: Option<StaticKey>) {
     let automatic = static_key.is_some();
-    let mut parameters = match init::parameters(body, automatic) {
-        Ok(parameters) => parameters,
+    let mut parameters = match init::sealing(body, automatic) {
+        Ok(sealing) => sealing.parameters,
         Err(failure) => return check_refusal(&failure),
     };
     parameters.slots.extend(static_key.map(Into::into));

@@ -1,24 +1,33 @@
 //! Rules for fields that many handlers share. [`conclave_schema`] reads the fields themselves.
 
-use conclave_schema::lenient::{self, integer_in};
+use conclave_schema::input::Input;
 pub use conclave_schema::lenient::{boolean_of, integer_of, moment_ms_of, network_text, text_of};
+use conclave_schema::{Invalid, lenient};
 use serde_json::{Map, Value};
 
 use crate::error::Error;
 pub use crate::known_fields::{body_warnings, query_warnings, unknown_warning};
-use crate::query::Query;
 
-/// A whole number from the query; empty counts as absent.
-pub fn query_integer(query: &Query, name: &str) -> Result<Option<i64>, Error> {
-    let refuse = |expected: &str| {
-        Error::invalid(format!("error converting input for field {name:?}: expected {expected}"))
-    };
-    let mut given = query.0.iter().filter(|(key, _)| key == name).map(|(_, value)| value.as_str());
-    let first = given.next().filter(|text| !text.is_empty());
-    if given.next().is_some() {
-        return Err(refuse("one integer"));
+/// A whole number in [`crate::Query::fields`]. An empty parameter counts as absent, and a repeated one is refused.
+pub fn query_integer(query: &Map<String, Value>, name: &str) -> Result<Option<i64>, Invalid> {
+    match query.get(name) {
+        Some(Value::Array(_)) => {
+            Err(Invalid::new(format!("error converting input for field {name:?}: expected one integer")))
+        }
+        Some(Value::String(text)) if text.is_empty() => Ok(None),
+        _ => lenient::integer(query, name),
     }
-    first.map(|text| integer_in(text).ok_or_else(|| refuse("an integer"))).transpose()
+}
+
+/// For a field whose `null` means that it is absent, and not 0, false or the empty text.
+pub fn unless_null<'a, T: Input<'a> + Default>(
+    body: &'a Map<String, Value>,
+    name: &str,
+) -> Result<T, Invalid> {
+    if body.get(name).is_some_and(Value::is_null) {
+        return Ok(T::default());
+    }
+    Ok(T::read(body, name)?.unwrap_or_default())
 }
 
 /// Whether a name has only letters, digits and `_`, and between them also `-` and `.`.
@@ -54,10 +63,12 @@ pub fn cursor(body: &Map<String, Value>) -> Result<Option<Vec<u8>>, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::query::Query;
 
     #[test]
     fn a_query_gives_a_number_once() {
-        let query = |text: &[&str]| Query(text.iter().map(|v| ("n".to_owned(), (*v).to_owned())).collect());
+        let query =
+            |text: &[&str]| Query(text.iter().map(|v| ("n".to_owned(), (*v).to_owned())).collect()).fields();
         assert_eq!(query_integer(&query(&["2"]), "n"), Ok(Some(2)));
         assert_eq!(query_integer(&query(&[""]), "n"), Ok(None));
         assert_eq!(query_integer(&query(&[]), "n"), Ok(None));

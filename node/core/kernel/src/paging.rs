@@ -20,7 +20,7 @@ impl Page {
 
     /// `limit` of 0 or less means no limit, as for OpenBao.
     pub fn of(query: &Query) -> Result<Self, Error> {
-        let limit = fields::query_integer(query, LIMIT)?
+        let limit = fields::query_integer(&query.fields(), LIMIT)?
             .and_then(|limit| usize::try_from(limit).ok())
             .filter(|&limit| limit > 0);
         Ok(Self { after: query.first("after").filter(|after| !after.is_empty()).map(str::to_owned), limit })

@@ -1,24 +1,8 @@
 //! Keys and certificates as text (RFC 7468).
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
+pub use conclave_proto::pem::write;
 use rustls_pki_types::pem::{PemObject as _, SectionKind};
 use zeroize::Zeroizing;
-
-/// Characters of a line.
-const LINE: usize = 64;
-
-pub fn write(label: &str, der: &[u8]) -> String {
-    let text = Zeroizing::new(BASE64.encode(der));
-    let mut pem = format!("-----BEGIN {label}-----\n");
-    pem.reserve(text.len() + text.len() / LINE + 64);
-    for line in text.as_bytes().chunks(LINE) {
-        pem.extend(line.iter().map(|byte| char::from(*byte)));
-        pem.push('\n');
-    }
-    pem.push_str(&format!("-----END {label}-----\n"));
-    pem
-}
 
 /// The first public key in a text.
 pub fn public_key(text: &str) -> Option<Vec<u8>> {

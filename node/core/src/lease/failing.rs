@@ -4,8 +4,8 @@ use conclave_api::system::{FailingResponse, FailingWork};
 use conclave_kernel::backend::Engines;
 use conclave_kernel::failing::{Work, oldest, overview};
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, MountTable, Plan, Query, Reply, stored};
-use conclave_schema::{Invalid, Object, Request, Value, lenient};
+use conclave_kernel::{Context, Error, MountTable, Plan, Query, Reply, fields, stored};
+use conclave_schema::Request;
 
 use crate::lease::revoke;
 
@@ -15,19 +15,8 @@ const SHOWN_MAX: usize = 1_000;
 #[derive(Request)]
 pub struct FailingQuery {
     /// List at most this many of each kind. Default and maximum: 1000.
-    #[api(with = one_integer)]
+    #[api(with = fields::query_integer)]
     limit: Option<i64>,
-}
-
-/// An empty parameter counts as absent, and a repeated one is refused.
-fn one_integer(query: &Object, name: &str) -> Result<Option<i64>, Invalid> {
-    match query.get(name) {
-        Some(Value::Array(_)) => {
-            Err(Invalid::new(format!("error converting input for field {name:?}: expected one integer")))
-        }
-        Some(Value::String(text)) if text.is_empty() => Ok(None),
-        _ => lenient::integer(query, name),
-    }
 }
 
 /// The oldest of each kind, and how many there are. It opens only the records that it names.

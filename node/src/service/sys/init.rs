@@ -51,8 +51,7 @@ pub async fn init(service: &Service, call: &Call) -> Result<Answer, Failure> {
     }
     let body = call.json()?;
     let automatic = node.config.seals.iter().any(|seal| !seal.is_disabled());
-    let mut parameters = parameters(body, automatic)?;
-    let peer_unseal = InitRequest::parse(body)?.peer_unseal.unwrap_or(true);
+    let Sealing { mut parameters, peer_unseal } = sealing(body, automatic)?;
     let mut bootstrap = node.lock_bootstrap().await;
     check_is_new(node)?;
     super::seal_join::check_init(node)?;
@@ -198,8 +197,14 @@ impl Recipients {
     }
 }
 
-/// How the cluster is to be sealed, by the body of `init`. If the node has `automatic` seals, their slots are still to be added.
-pub fn parameters(body: &Map<String, Value>, automatic: bool) -> Result<Parameters, Failure> {
+/// How a new cluster is to be sealed.
+pub struct Sealing {
+    pub parameters: Parameters,
+    peer_unseal: bool,
+}
+
+/// Reads the body of `init`. If the node has `automatic` seals, their slots are still to be added.
+pub fn sealing(body: &Map<String, Value>, automatic: bool) -> Result<Sealing, Failure> {
     let request = InitRequest::parse(body)?;
     let (shares, threshold) = if automatic {
         // Not every client knows that a cluster which unseals itself has keys of another name: without any, a lost root token
@@ -228,7 +233,8 @@ pub fn parameters(body: &Map<String, Value>, automatic: bool) -> Result<Paramete
     }
     let byte =
         |number: i64| u8::try_from(number).map_err(|_| Failure::invalid("shares must be less than 256"));
-    Ok(Parameters { shares: byte(shares)?, threshold: byte(threshold)?, slots: Vec::new() })
+    let parameters = Parameters { shares: byte(shares)?, threshold: byte(threshold)?, slots: Vec::new() };
+    Ok(Sealing { parameters, peer_unseal: request.peer_unseal.unwrap_or(true) })
 }
 
 fn become_first_member(node: &Arc<Node>, cluster_id: ClusterId) -> Result<ClusterCa, Failure> {

@@ -3,10 +3,9 @@
 use aws_lc_rs::encoding::AsDer as _;
 use aws_lc_rs::rsa::{KeyPair, KeySize};
 use aws_lc_rs::signature::KeyPair as _;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use conclave_api::system::{AccessKeyRequest, NewAccessKey};
 use conclave_client::{Client, Request};
+use conclave_proto::pem;
 use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
 use serde_json::json;
@@ -16,20 +15,14 @@ use crate::output::Report;
 /// As Google's own keys have.
 const KEY_SIZE: KeySize = KeySize::Rsa2048;
 
-fn pem(label: &str, der: &[u8]) -> String {
-    // 48 bytes fill a line of 64 characters.
-    let lines: String = der.chunks(48).map(|bytes| STANDARD.encode(bytes) + "\n").collect();
-    format!("-----BEGIN {label}-----\n{lines}-----END {label}-----\n")
-}
-
 /// Registers the public half of a new key at `path`. The private half does not leave this machine.
 pub async fn create(path: &str, mut request: AccessKeyRequest, client: &Client) -> Result<Report, Failure> {
     fn failed<E>(_: E) -> Failure {
         Failure::local("cannot generate an RSA key")
     }
     let key = KeyPair::generate(KEY_SIZE).map_err(failed)?;
-    let private_key = pem("PRIVATE KEY", key.as_der().map_err(failed)?.as_ref());
-    request.public_key = pem("PUBLIC KEY", key.public_key().as_der().map_err(failed)?.as_ref());
+    let private_key = pem::write("PRIVATE KEY", key.as_der().map_err(failed)?.as_ref());
+    request.public_key = pem::write("PUBLIC KEY", key.public_key().as_der().map_err(failed)?.as_ref());
     let answer = client.send(Request::post(path, request.to_body())).await?;
     let id = NewAccessKey::from_json(answer.data())?.access_key_id;
     let node = client.addresses().first().map_or("", |address| address.trim_end_matches('/'));

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use aws_lc_rs::key_wrap::{AES_256, AesKek, KeyWrapPadded as _};
 use conclave_api::transit::TransitWrappingKey;
+use conclave_kernel::fields::unless_null;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply};
 use conclave_keys::hash::HashAlgorithm;
 use conclave_keys::key_type::{Family, KeyType};
@@ -12,8 +13,7 @@ use conclave_keys::material::Material;
 use conclave_keys::prepared::PreparedKey;
 use conclave_keys::{ec, pem, rsa};
 use conclave_proto::log::Txn;
-use conclave_schema::input::Input;
-use conclave_schema::{Deferred, Invalid, Request};
+use conclave_schema::{Deferred, Request};
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
@@ -72,11 +72,6 @@ pub struct DerivationRequest {
     /// How the sides agree on the key.
     #[api(choice = "ecdh")]
     key_derivation_algorithm: String,
-}
-
-/// Takes `null` as absent, and not as empty.
-fn unless_null<'a, T: Input<'a>>(body: &'a Map<String, Value>, name: &str) -> Result<Option<T>, Invalid> {
-    if body.get(name).is_some_and(Value::is_null) { Ok(None) } else { T::read(body, name) }
 }
 
 /// `wrapping_key`: the public key that wraps keys for import. It is generated at the first request.

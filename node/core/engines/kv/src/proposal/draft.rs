@@ -5,9 +5,9 @@ use std::ops::ControlFlow;
 
 use conclave_access::policy::Caller;
 use conclave_kernel::backend::read_rights::TargetRead;
+use conclave_kernel::fields::unless_null;
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::{Context, Error, Operation, stored};
-use conclave_schema::input::Input;
 use conclave_schema::{Deferred, Invalid, Request};
 use prost::Message as _;
 use serde::Deserialize as _;
@@ -314,14 +314,6 @@ fn action_of(change: &Map<String, Json>) -> Result<Action, Error> {
         )));
     }
     Ok(action)
-}
-
-/// Here `null` means that the field is absent, and not 0, false or the empty text.
-fn unless_null<'a, T: Input<'a> + Default>(change: &'a Map<String, Json>, name: &str) -> Result<T, Invalid> {
-    if change.get(name).is_some_and(Json::is_null) {
-        return Ok(T::default());
-    }
-    Ok(T::read(change, name)?.unwrap_or_default())
 }
 
 /// Exactly as they are sent: a key may have commas and spaces.

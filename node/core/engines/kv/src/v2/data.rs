@@ -6,7 +6,7 @@ use conclave_api::kv::WriteSecretRequest;
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::{Context, Error, Mount, Plan, Request, fields};
 use conclave_proto::path::SecretPath;
-use conclave_schema::{Invalid, Object, Request, lenient};
+use conclave_schema::Request;
 use serde::Serialize;
 use zeroize::Zeroizing;
 
@@ -26,14 +26,14 @@ const TARGET_FRAME_BYTES: usize = 8;
 #[derive(Request)]
 pub(super) struct VersionQuery {
     /// The version. Default: the current one.
-    #[api(with = one_integer)]
-    version: i64,
+    #[api(with = fields::query_integer)]
+    version: Option<i64>,
 }
 
 impl VersionQuery {
     /// 0 or a negative number means the current version too.
     pub(super) fn number(&self) -> Option<u64> {
-        u64::try_from(self.version).ok().filter(|&number| number > 0)
+        u64::try_from(self.version?).ok().filter(|&number| number > 0)
     }
 }
 
@@ -42,14 +42,6 @@ impl VersionQuery {
 pub(super) struct RawQuery {
     /// Return references as they are written.
     raw: bool,
-}
-
-/// A parameter that a query must not repeat.
-pub(super) fn one_integer(query: &Object, name: &str) -> Result<i64, Invalid> {
-    if query.get(name).is_some_and(|given| given.is_array()) {
-        return Err(Invalid::new(format!("error converting input for field {name:?}: expected one integer")));
-    }
-    Ok(lenient::integer(query, name)?.unwrap_or(0))
 }
 
 #[derive(Serialize)]

@@ -16,8 +16,8 @@ use crate::wiped::WipedValue;
 #[api(ignored = "path")]
 pub(super) struct SubkeysQuery {
     /// How many levels of nested objects to show. Default: all.
-    #[api(with = data::one_integer)]
-    depth: i64,
+    #[api(with = fields::query_integer)]
+    depth: Option<i64>,
 }
 
 /// [`read`] writes it by hand, to share the writer of `metadata` with `data/`.
@@ -36,7 +36,7 @@ pub(super) fn read(
 ) -> Result<Plan, Error> {
     let query = request.query.fields();
     // 0 means all; less than 0 gives the top only, as Vault does.
-    let depth = match SubkeysQuery::parse(&query)?.depth {
+    let depth = match SubkeysQuery::parse(&query)?.depth.unwrap_or(0) {
         0 => usize::MAX,
         depth => usize::try_from(depth).unwrap_or(1),
     };

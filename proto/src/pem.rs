@@ -1,0 +1,21 @@
+//! Writes keys and certificates as text (RFC 7468).
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use zeroize::Zeroizing;
+
+/// Characters of a line.
+const LINE: usize = 64;
+
+/// One block, with a final newline.
+pub fn write(label: &str, der: &[u8]) -> String {
+    let text = Zeroizing::new(BASE64.encode(der));
+    let mut pem = format!("-----BEGIN {label}-----\n");
+    pem.reserve(text.len() + text.len() / LINE + 64);
+    for line in text.as_bytes().chunks(LINE) {
+        pem.extend(line.iter().map(|byte| char::from(*byte)));
+        pem.push('\n');
+    }
+    pem.push_str(&format!("-----END {label}-----\n"));
+    pem
+}
