@@ -129,6 +129,8 @@ def clients_work() -> None:
     client.revoke_certificate(serial, mount_point="p256")
     check(client.read_certificate(serial, mount_point="p256")["data"]["revocation_time"] > 0, "hvac has revoked it")
     issuer = client.read_issuer("default", mount_point="p256")["data"]["issuer_id"]
+    replaced = request(NODES[-1]["api_addr"], "POST", "/v1/p256/root/replace", {"default": issuer, "default_follows_latest_issuer": False})
+    equal((replaced.status, replaced.json.get("warnings")), (200, None), "root/replace knows the fields that it applies")
     for year, status in ((2020, 200), (2099, 304)):
         since = {"If-Modified-Since": email.utils.format_datetime(datetime(year, 1, 1, tzinfo=UTC), usegmt=True)}
         equal(request(NODES[-1]["api_addr"], "GET", f"/v1/p256/issuer/{issuer}/crl/der", None, None, since).status, status, f"a CRL since {year}")

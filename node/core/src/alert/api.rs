@@ -75,7 +75,6 @@ pub struct RuleResponse {
 }
 
 #[derive(Request, Response)]
-#[api(ignored = "name")]
 pub struct AlertSilence {
     /// How long the silence lasts.
     #[api(duration, required)]

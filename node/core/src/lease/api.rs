@@ -122,6 +122,7 @@ pub fn handle(
             let waits = waits(body)?;
             revoke_prefix(ctx, captured, waits, false)
         }
+        // As in Vault, its leases end within the request. `sync` only decides whether the node then waits for their secrets.
         R::RevokeForce => revoke_prefix(ctx, captured, true, true),
         R::Count => count(ctx, table, query),
         R::Irrevocable => irrevocable(ctx, table, query),

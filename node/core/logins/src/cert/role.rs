@@ -219,7 +219,7 @@ impl Role {
         }
 
         self.old_names.apply(&mut self.params, body, &OLD_NAMES)?;
-        // `lease` is an even older name of `ttl`.
+        // `lease` is an even older name of `ttl`. It may exceed `token_max_ttl`, which limits each token anyway.
         if !body.contains_key("token_ttl")
             && !body.contains_key("ttl")
             && let Some(lease_s) = given.lease.get()?

@@ -283,7 +283,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
         "Make the issuer next the default.",
         &[on(Write, config::write).returns::<PkiDefaultIssuer>()],
     )
-    .fields(&[config::Replacement::FIELDS]),
+    .fields(&[config::Replacement::FIELDS, config::FollowsLatest::FIELDS]),
     Endpoint::new(
         "intermediate/set-signed",
         "Import the certificate of an intermediate, and its chain.",
