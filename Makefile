@@ -156,7 +156,7 @@ chaos-crashes: setup ## HOURS (0.33) of nodes that end or lose their power at ev
 
 soak: setup build ## one cluster of seven lives for HOURS (2) after an upgrade from FROM, and nothing may grow; needs root
 	cargo build --locked --release -p conclave-chaos
-	@from=$${CONCLAVE_FROM:-$$(deploy/build/release "$(FROM)" "$(TARGET_DIR)/releases")} && \
+	@from=$${CONCLAVE_FROM:-$$(deploy/build/old-release "$(FROM)" "$(TARGET_DIR)/releases")} && \
 		$(TARGET_DIR)/release/conclave-chaos --conclave "$(CONCLAVE)" --venv "$(VENV)" --out "$(TARGET_DIR)/soak/$(SEED)" \
 		--soak --from "$$from" --nodes $(or $(NODES),7) --clients 1 --slower $(or $(SLOWER),5) --seed $(SEED) \
 		--hours $(if $(filter file,$(origin HOURS)),2,$(HOURS)) $(CHAOS_ARGS)
@@ -172,7 +172,7 @@ model: build-tools ## check elections, leases, handovers and promotions in every
 
 upgrade: build-tools ## a cluster of the release FROM (e817c344) becomes today's, node by node, while clients work
 	cargo test --locked --workspace --test cluster --no-run $(TEST_FEATURES)
-	CONCLAVE_FROM=$${CONCLAVE_FROM:-$$(deploy/build/release "$(FROM)" "$(TARGET_DIR)/releases")} \
+	CONCLAVE_FROM=$${CONCLAVE_FROM:-$$(deploy/build/old-release "$(FROM)" "$(TARGET_DIR)/releases")} \
 		cargo test --locked --workspace --test cluster $(TEST_FEATURES) \
 		upgrade:: -- --ignored --nocapture --test-threads 1
 
