@@ -3,6 +3,7 @@
 //! ```text
 //! ImportJournal  [sources, source]       the number of the newest run, and what its client knows of the source
 //! ImportJournal  [source, group, hash]   one item: its fingerprint at the source, and the client's note
+//! ImportJournal  [removals, source, id]  an import has removed that item and its entry
 //! ```
 //!
 //! IDs, fingerprints and notes are made by the client with a key of the source, and mean nothing here. The number of a run is a fencing
@@ -11,8 +12,10 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
+use conclave_kernel::backend::{Class, RecordType};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::import::{Item, Outcome};
+use conclave_kernel::restore::{Difference, Merge};
 use conclave_kernel::scan::{delete_below, scan};
 use conclave_kernel::view::Record;
 use conclave_kernel::{Context, Error, Plan, Reply, Stored, fields, stored};
@@ -24,8 +27,9 @@ use serde_json::{Map, Value};
 
 use crate::restore::views::Pending;
 
-/// No source has this name.
+/// No source has these names.
 const SOURCES: &str = "*";
+const REMOVED: &str = "*removed";
 /// Items in one request or answer.
 const ITEMS_MAX: usize = 1_024;
 const NAME_BYTES_MAX: usize = 128;
@@ -34,6 +38,20 @@ const NOTE_BYTES_MAX: usize = 64 * 1024;
 const DELETES_MAX: usize = 8_192;
 /// The revision of what an earlier item of the same batch has written.
 const UNCOMMITTED: u64 = u64::MAX;
+
+/// A restore brings entries back, while some items stay deleted, such as users. These records outlast it, so that such a deletion
+/// is not taken for an operator's.
+pub const REMOVALS: RecordType = RecordType {
+    area: &[REMOVED],
+    ..RecordType::new(Kind::ImportJournal, "removals by imports", Class::Derived(Merge::With(merge_removal)))
+};
+
+fn merge_removal(_: &mut Context<'_>, txn: &mut Txn, record: &mut Difference<'_>) -> Result<(), Error> {
+    if record.is_present_newer {
+        record.take_present(txn);
+    }
+    Ok(())
+}
 
 type Fields = Map<String, Value>;
 pub type Handler<'h> = dyn FnMut(&mut Context<'_>, &mut Txn, &Item<'_>) -> Result<Outcome, Error> + 'h;
@@ -63,6 +81,9 @@ struct JournalItem {
     fingerprint: String,
     #[api(bytes_max = NOTE_BYTES_MAX)]
     note: String,
+    /// An import has removed the item, and a restore has brought its entry back.
+    #[api(read_only, omit_empty)]
+    removed: bool,
 }
 
 #[derive(Request)]
@@ -176,6 +197,14 @@ impl<'a> Journal<'a> {
         Ok(ctx.barrier.key(Kind::ImportJournal, [self.0, group, name]))
     }
 
+    fn removal_key(self, ctx: &Context<'_>, id: &str) -> Vec<u8> {
+        ctx.barrier.key(Kind::ImportJournal, [REMOVED, self.0, id])
+    }
+
+    fn was_removed(self, ctx: &Context<'_>, id: &str) -> Result<bool, Error> {
+        Ok(ctx.view.stamp(&self.removal_key(ctx, id))?.is_some())
+    }
+
     /// A transaction that requires the request's `run` to be the newest, and that number. It is 0 before the first.
     fn fence(self, ctx: &Context<'_>, given_run: Option<i64>) -> Result<(Txn, i64), Error> {
         let (revision, run) = self.head(ctx)?.map_or((0, 0), |head| (head.revision, head.value.run));
@@ -212,7 +241,8 @@ impl<'a> Journal<'a> {
     pub fn delete(self, ctx: &Context<'_>) -> Result<Plan, Error> {
         let mut txn = Txn::default();
         let prefix = ctx.barrier.key(Kind::ImportJournal, [self.0]);
-        let is_done = delete_below(ctx.view, &mut txn, [prefix, self.head_key(ctx)], DELETES_MAX)?;
+        let removals = ctx.barrier.key(Kind::ImportJournal, [REMOVED, self.0]);
+        let is_done = delete_below(ctx.view, &mut txn, [prefix, removals, self.head_key(ctx)], DELETES_MAX)?;
         Ok(Plan { txn, reply: Reply::of(&JournalDeletion { done: is_done }) })
     }
 
@@ -221,25 +251,30 @@ impl<'a> Journal<'a> {
         let request = EntriesRequest::parse(body)?;
         let mut txn = self.fence_begun(ctx, request.run)?;
         for item in request.items {
-            let JournalItem { id, fingerprint, note } = JournalItem::parse(item)?;
+            let JournalItem { id, fingerprint, note, .. } = JournalItem::parse(item)?;
             let entry = Entry { fingerprint, note, mark: String::new() };
             let key = self.key(ctx, &id)?;
+            let removal_key = self.removal_key(ctx, &id);
             if entry.note.is_empty() {
                 txn.delete(key);
+                stored::put(ctx, &mut txn, &removal_key, &id, &(), 0)?;
             } else {
                 stored::put(ctx, &mut txn, &key, &id, &entry, 0)?;
+                txn.delete(removal_key);
             }
         }
         Ok(Plan { txn, reply: Reply::no_content() })
     }
 
-    /// The entries of `ids` that exist, or a page of those of a `group`.
+    /// The entries of `ids` that a batch would go by, or a page of all of a `group`.
     pub fn lookup(self, ctx: &Context<'_>, body: &Fields) -> Result<Plan, Error> {
         let mut found = Vec::new();
         let mut next = None;
         let shown = |key: &[u8]| {
             let entry = stored::load_named::<Entry>(ctx.view, ctx.barrier, key, 0)?;
-            Ok::<_, Error>(entry.map(|(id, Stored { value, .. })| JournalItem {
+            let Some((id, Stored { value, .. })) = entry else { return Ok(None) };
+            Ok::<_, Error>(Some(JournalItem {
+                removed: self.was_removed(ctx, &id)?,
                 id,
                 fingerprint: value.fingerprint,
                 note: value.note,
@@ -250,7 +285,7 @@ impl<'a> Journal<'a> {
                 return Err(Error::invalid(format!("a request has at most {ITEMS_MAX} ids")));
             }
             for id in ids {
-                found.extend(shown(&self.key(ctx, &id)?)?);
+                found.extend(shown(&self.key(ctx, &id)?)?.filter(|item| !item.removed));
             }
         } else {
             let group = GroupRequest::parse(body)?.group;
@@ -342,21 +377,26 @@ impl Batch<'_> {
         handler: &mut Handler<'_>,
     ) -> Result<(&'static str, Txn), Error> {
         let BatchItem { entry, data } = BatchItem::parse(item)?;
-        let JournalItem { id, fingerprint, note } = entry;
+        let JournalItem { id, fingerprint, note, .. } = entry;
         let key = self.journal.map(|journal| journal.key(ctx, &id)).transpose()?;
         let before = key
             .as_ref()
             .map(|key| stored::load::<Entry>(ctx.view, ctx.barrier, key, 0))
             .transpose()?
             .flatten();
-        let is_unchanged = before.as_ref().is_some_and(|before| before.value.fingerprint == fingerprint);
+        let removal_key = match self.journal {
+            Some(journal) if journal.was_removed(ctx, &id)? => Some(journal.removal_key(ctx, &id)),
+            _ => None,
+        };
+        let known = before.as_ref().filter(|_| removal_key.is_none());
+        let is_unchanged = known.is_some_and(|before| before.value.fingerprint == fingerprint);
         let mut txn = Txn::default();
         if is_unchanged && !self.overwrites {
             return Ok(("unchanged", txn));
         }
         let item = Item {
             fields: data.get()?.ok_or_else(|| Error::invalid("missing data"))?,
-            is_known: before.is_some() && !self.revives,
+            is_known: known.is_some() && !self.revives,
             mark: before.as_ref().map_or("", |before| &before.value.mark),
             overwrites: self.overwrites,
         };
@@ -369,6 +409,9 @@ impl Batch<'_> {
         if let Some(key) = key.filter(|_| !is_unchanged || mark != item.mark) {
             stored::put(ctx, &mut txn, &key, &id, &Entry { fingerprint, note, mark }, 0)?;
             txn.require(key, before.map_or(0, |before| before.revision));
+        }
+        if let Some(key) = removal_key {
+            txn.delete(key);
         }
         Ok((status, txn))
     }

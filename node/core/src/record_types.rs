@@ -10,7 +10,7 @@ use conclave_kernel::{Context, Error};
 use conclave_proto::log::Txn;
 
 use crate::quota::references::{of_lease_quotas, of_rate_limits};
-use crate::{cloud_api, invitation};
+use crate::{cloud_api, import, invitation};
 
 pub const COMMON: &[&[RecordType]] = &[
     token::RECORD_TYPES,
@@ -43,6 +43,7 @@ pub const OWN: &[RecordType] = &[
     RecordType::new(Kind::ParkedDue, "parked work", Derived(Merge::Backup)),
     RecordType::new(Kind::PurgedRecord, "records of purged mounts", Derived(Merge::Union)),
     RecordType::new(Kind::ImportJournal, "journals of imports", Derived(Merge::Backup)),
+    import::REMOVALS,
     VERSIONS,
     TRASHED,
     RecordType { area: &["sys"], ..VERSIONS },

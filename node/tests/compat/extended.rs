@@ -34,6 +34,11 @@ fn a_rehearsal_names_what_keeps_an_untidy_vault_from_moving() {
 }
 
 #[test]
+fn later_imports_from_vault_follow_restores_and_external_groups() {
+    Extended.run_on_one_node(&["later_imports.py vault"]);
+}
+
+#[test]
 fn the_file_storage_of_vault_is_imported_and_then_the_difference() {
     Extended.run_on_one_node(&["moving_files.py"]);
 }

@@ -15,6 +15,11 @@ fn a_rehearsal_names_what_keeps_an_untidy_openbao_from_moving() {
     External.run_on_one_node(&["untidy_move.py openbao"]);
 }
 
+#[test]
+fn later_imports_from_openbao_follow_restores_and_external_groups() {
+    External.run_on_one_node(&["later_imports.py openbao"]);
+}
+
 /// Against moto, which creates AWS keys and checks signatures.
 #[test]
 fn backups_go_to_a_bucket_that_checks_signatures_and_come_back() {

@@ -55,3 +55,36 @@ def steps(move: Move) -> Iterator[None]:
     equal((missed, len(found["different"])), ([], len(expected)), f"the differences in {found}")
     check("canary" not in json.dumps(found), "the report has a secret")
     equal(here.status("GET", "verify-transit/keys/new"), 404, "a missing key after it was compared")
+
+
+def steps_of_deleted_issuers(move: Move) -> Iterator[None]:
+    old = move.old
+    only = ["-only=verify-roots", "-only=verify-ssh"]
+    old.mount("verify-roots", "pki")
+    old.mount("verify-ssh", "ssh")
+    old.write("verify-ssh/config/ca", {"key_type": "ed25519"})
+    for name in [] if old.is_vault else ["deleted", "renamed"]:
+        old.write(f"verify-ssh/issuers/import/{name}", {"key_type": "ed25519", "generate_signing_key": True})
+    for name, subject in [("kept", "Root"), ("namesake", "Root"), ("other", "Other")]:
+        old.write("verify-roots/root/generate/internal", {"common_name": subject, "issuer_name": name, "key_type": "ec"})
+        old.write(f"verify-roots/roles/{name}", {"issuer_ref": name, "allow_any_name": True, "key_type": "ec", "ttl": "1h"})
+        serial = old.write(f"verify-roots/issue/{name}", {"common_name": "a.example"})["serial_number"]
+        old.write("verify-roots/revoke", {"serial_number": serial})
+    yield
+
+    equal(move.verify(*only)["notes"], [], "the notes on issuers that have all come")
+    deleted = ["verify-roots/issuer/namesake", "verify-roots/issuer/other"]
+    expected = []
+    if not old.is_vault:
+        deleted.append("verify-ssh/issuer/deleted")
+        old.write("verify-ssh/issuer/renamed", {"issuer_name": "new"})
+        expected.append("it differs in issuer_name")
+    for path in deleted:
+        old.delete(path)
+        expected.append("it exists here, and not on the other server")
+    old.read("verify-roots/crl/rotate")
+    equal(sorted(line.split(": ")[1] for line in move.verify(*only)["different"]), expected, "issuers that have changed there")
+    yield
+
+    found = move.verify(*only)
+    equal(found["different"] + found["unknown"] + found["notes"], [], "issuers that are deleted on both servers")

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use conclave_kernel::{Context, Error, Mount, Plan, Reply};
+use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply};
 use conclave_proto::duration;
 use conclave_proto::log::Txn;
 use ipnet::IpNet;
@@ -49,6 +49,8 @@ pub struct TokenTerms {
     pub who: ResolvedEntity,
     /// The login creates the entity.
     pub is_new: bool,
+    /// The login updates the entity's external groups.
+    pub reports_groups: bool,
     /// Warnings about the token, for its holder.
     pub warnings: Vec<String>,
     /// Marks the codes and states of the login as used. These writes are committed even if the
@@ -105,17 +107,32 @@ pub fn plan_login(
         ..TokenEntry::new(String::new(), policies, accepted.path, ctx.now_ms)
     };
     let mut txn = mount.guarded_txn(ctx);
+    let reports_groups = accepted.groups.is_some();
     let (who, is_new) = entity_of(ctx, &mut txn, &entry, params, accepted.alias_meta, accepted.groups)?;
     entry.entity_id = who.entity.id.clone();
     let own_from = txn.preconditions.len();
-    let token = Box::new(TokenTerms { entry, who, is_new, warnings, spent: Txn::default(), own_from });
+    let token = Box::new(TokenTerms {
+        entry,
+        who,
+        is_new,
+        reports_groups,
+        warnings,
+        spent: Txn::default(),
+        own_from,
+    });
     Ok(AcceptedLogin { txn, reply: Reply { warnings: accepted.warnings, ..Reply::empty(200) }, token })
 }
 
 /// Creates the token of a login that needs no further proof, in the login's own transaction.
-pub(crate) fn issue(ctx: &mut Context<'_>, mut plan: Plan, terms: TokenTerms) -> Result<Plan, Error> {
-    let TokenTerms { mut entry, who, is_new, warnings, .. } = terms;
-    check_rules(ctx, &entry.policies, &who.policies)?;
+pub(crate) fn issue(ctx: &mut Context<'_>, mut plan: Plan, terms: TokenTerms) -> Result<PlanOutcome, Error> {
+    let TokenTerms { mut entry, who, is_new, reports_groups, warnings, .. } = terms;
+    match check_rules(ctx, &entry.policies, &who.policies) {
+        // The groups are proven, and what they deny must hold for the person's other logins and tokens.
+        Err(refusal @ Error::Invalid(_)) if reports_groups && !is_new => {
+            return Ok(PlanOutcome::Denied(plan.txn, refusal));
+        }
+        checked => checked?,
+    }
     let ends_ms = ctx.now_ms.saturating_add(entry.ttl_ms);
     let token = mount_root::issue(ctx, &mut plan.txn, &mut entry, ends_ms)?;
     let auth = AuthBlock::of(&entry, token.expose(), true, entry.ttl_ms, &who.policies);
@@ -123,7 +140,7 @@ pub(crate) fn issue(ctx: &mut Context<'_>, mut plan: Plan, terms: TokenTerms) ->
     let details = AuditDetails { entity_created: is_new, no_default_policy, ..AuditDetails::default() };
     auth.hand_over(&mut plan.reply, &details);
     plan.reply.warnings.extend(warnings);
-    Ok(plan)
+    Ok(PlanOutcome::Ready(plan))
 }
 
 /// The entity of the login's alias after the login, and whether the login creates it.

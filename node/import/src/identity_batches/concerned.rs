@@ -27,7 +27,7 @@ impl Source<'_> {
         importer: &mut Importer,
         results: &mut Results,
     ) -> Result<(), Failure> {
-        let Results { failed, held_back } = results;
+        let Results { failed, held_back, held_while_member } = results;
         let mut children_here = BTreeMap::<String, Vec<String>>::new();
         let (mut children, mut open) = (BTreeMap::<String, Vec<String>>::new(), Vec::new());
         for bucket in groups(&self.folder) {
@@ -68,6 +68,7 @@ impl Source<'_> {
         }
         let lacking = with_descendants(open, children);
         *held_back = with_descendants(held_back.iter().cloned().collect(), children_here);
+        let mut open_members = BTreeSet::new();
         let mut open_logins = BTreeSet::new();
         let mut refused_logins = BTreeSet::new();
         for bucket in groups(&self.folder) {
@@ -75,10 +76,15 @@ impl Source<'_> {
                 let is_held_back = held_back.contains(&one.id);
                 for id in &one.entity_ids {
                     let has_failed = failed.contains(&membership_id(&one.id, id));
-                    if has_failed || lacking.contains(&one.id) {
-                        importer.gaps.entities.insert(id.clone());
+                    if !has_failed && !lacking.contains(&one.id) {
+                        continue;
                     }
-                    if is_held_back && !has_failed {
+                    importer.gaps.entities.insert(id.clone());
+                    if has_failed || !is_held_back {
+                        open_members.insert(id.clone());
+                    } else if one.alias.is_some() {
+                        held_while_member.insert(id.clone());
+                    } else {
                         held_back.insert(id.clone());
                     }
                 }
@@ -91,6 +97,7 @@ impl Source<'_> {
                 }
             }
         }
+        held_while_member.retain(|id| !open_members.contains(id));
         importer.gaps.open_aliases.extend(&open_logins - &refused_logins);
         Ok(())
     }
@@ -100,7 +107,7 @@ impl Source<'_> {
         importer: &mut Importer,
         results: &Results,
     ) -> Result<(), Failure> {
-        let Results { failed, held_back } = results;
+        let Results { failed, held_back, held_while_member } = results;
         let mut refused_logins = BTreeSet::new();
         for bucket in entities(&self.folder) {
             for one in bucket?.1 {
@@ -122,17 +129,15 @@ impl Source<'_> {
                     is_here = has_members(&target, &wanted) && distinct(&one.aliases).all(has);
                 }
                 let gaps = &mut importer.gaps;
-                let is_held_back = held_back.contains(&one.id);
+                let has_own_gap = !is_here || gaps.names_policy(&json!(one.policies));
+                let is_held_back =
+                    held_back.contains(&one.id) || (held_while_member.contains(&one.id) && !has_own_gap);
                 if is_held_back {
                     let here =
                         distinct(&one.aliases).filter(|alias| !failed.contains(&alias_id(&one.id, alias)));
                     refused_logins.extend(here.map(login_of));
                 }
-                if !is_here
-                    || is_held_back
-                    || gaps.entities.contains(&one.id)
-                    || gaps.names_policy(&json!(one.policies))
-                {
+                if has_own_gap || is_held_back || gaps.entities.contains(&one.id) {
                     gaps.aliases.extend(distinct(&one.aliases).filter(|_| !is_plain).map(login_of));
                     gaps.entities.extend(one.merged_ids.into_iter().chain([one.id]));
                 }

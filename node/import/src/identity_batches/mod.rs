@@ -66,6 +66,9 @@ struct Results {
     failed: BTreeSet<String>,
     /// Entities and groups that are here with [`HELD_BACK`].
     held_back: BTreeSet<String>,
+    /// Entities that an external group holds back, and whose other groups lack nothing. A login can end the membership, so this
+    /// hold makes up for nothing but what that group lacks.
+    held_while_member: BTreeSet<String>,
 }
 
 pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {

@@ -71,6 +71,9 @@ pub struct Single {
     members: Vec<String>,
     here: String,
     passwords: String,
+    /// An import has removed it before a restore. So if it is missing, no operator has deleted it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    was_removed: bool,
 }
 
 /// What the cluster knows of the source as a whole.
@@ -181,7 +184,11 @@ impl Journal {
             let entries;
             (entries, page) = self.lookup(request).await?;
             for (id, entry) in entries {
-                self.singles.insert(id, self.open_note(id, &entry)?);
+                let mut note = self.open_note(id, &entry)?;
+                if let Some(single) = &mut note.single {
+                    single.was_removed |= entry["removed"] == true;
+                }
+                self.singles.insert(id, note);
             }
         }
         Ok(())
@@ -416,7 +423,7 @@ impl Importer {
         let Some(journal) = &self.journal else { return Ok(Change::New) };
         let Some(single) = journal.single(path) else { return Ok(Change::New) };
         let Some(target) = target else {
-            if single.there.is_empty() || self.revives() {
+            if single.there.is_empty() || single.was_removed || self.revives() {
                 return Ok(Change::New);
             }
             self.skip(format!(
@@ -425,7 +432,8 @@ impl Importer {
             return Ok(Change::DeletedHere);
         };
         let is_untouched = journal.is_untouched(path, target);
-        if single.is_pending || (self.overwrites && !is_untouched) {
+        // Writing it ends `was_removed`, so that a later deletion here is the operator's again.
+        if single.is_pending || (single.was_removed && is_untouched) || (self.overwrites && !is_untouched) {
             return Ok(Change::Changed);
         }
         if single.there == journal.fingerprint(&source.to_string()) {
@@ -460,6 +468,7 @@ impl Importer {
         note.single = Some(Single {
             order: note.single.unwrap_or_default().order,
             is_pending: false,
+            was_removed: false,
             there: journal.fingerprint(&source.to_string()),
             members: object(source).keys().cloned().collect(),
             here: journal.fingerprint_of(target, object(source).keys().map(String::as_str)),

@@ -6,6 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use conclave_client::Request;
 use serde_json::{Value, json};
+use x509_parser::extensions::ParsedExtension;
 use x509_parser::parse_x509_crl;
 use x509_parser::pem::parse_x509_pem;
 use x509_parser::time::ASN1Time;
@@ -99,23 +100,84 @@ async fn transit_version(
 /// A server links an issuer only to the key of its certificate.
 pub async fn issuer(servers: &Servers, mount: &str, path: &str) -> Verdict {
     let (source, target) =
-        servers.same(Request::get(path), "certificate ca_chain issuer_name revoked").await?;
+        match servers.same(Request::get(path), "certificate ca_chain issuer_name revoked").await {
+            Err(Finding::OnlyHere) => return issuer_only_here(servers, mount, path).await,
+            compared => compared?,
+        };
     expect(is_empty(&source["key_id"]) || !is_empty(&target["key_id"]), "its key is missing here")?;
     let usage = |issuer: &Value| json!({ "usage": text(&issuer["usage"]).split(',').collect::<Vec<_>>() });
     members::compare(&usage(&source), &usage(&target), "")?;
     if is_empty(&source["key_id"]) || !text(&source["usage"]).contains("crl-signing") {
         return Ok(());
     }
+    revocations(servers, mount, path, text(&source["certificate"])).await
+}
+
+/// One that the other server has deleted would go on signing here.
+async fn issuer_only_here(servers: &Servers, mount: &str, path: &str) -> Verdict {
+    let target = servers.target(Request::get(path)).await?;
+    // Before version 1.11, Vault lists no issuers.
+    for name in ["ca", "ca_chain"] {
+        let source = servers.source(Request::get(format!("{mount}cert/{name}"))).await?;
+        if text(&source["certificate"]).contains(text(&target["certificate"]).trim()) {
+            return Err(Finding::Absent);
+        }
+    }
+    Err(if is_empty(&target["key_id"]) { Finding::OnlyHere.or_own() } else { Finding::OnlyHere })
+}
+
+/// Roles choose an issuer by its name.
+pub async fn ssh_issuer(servers: &Servers, mount: &str, path: &str) -> Verdict {
+    let (source, target) = servers.each(Request::get(path)).await?;
+    if source.is_null() && !target.is_null() {
+        // Vault lists no issuers. Its only key is compared as `config/ca`.
+        let default = servers.source(Request::get(format!("{mount}config/ca"))).await?;
+        if members::compare(&default, &target, "public_key").is_ok() {
+            return Err(Finding::Absent);
+        }
+    }
+    expect_both(&source, &target)?;
+    members::compare(&source, &target, "public_key issuer_name")
+}
+
+async fn revocations(servers: &Servers, mount: &str, path: &str, issuer_pem: &str) -> Verdict {
     let (source, target) = servers.each(Request::get(format!("{path}/crl"))).await?;
     let ((number_there, there), (number_here, here)) = (crl(&source)?, crl(&target)?);
     for serial in there.difference(&here) {
-        match certificate(servers, &format!("{mount}cert/{serial}")).await {
+        let revoked_path = format!("{mount}cert/{serial}");
+        let revoked = servers.source(Request::get(&revoked_path)).await?;
+        // Vault lists the certificates of deleted issuers on the default issuer's CRL, where they mean nothing.
+        if has_other_issuer(text(&revoked["certificate"]), issuer_pem) == Some(true) {
+            continue;
+        }
+        match certificate(servers, &revoked_path).await {
             Err(Finding::Absent | Finding::Note(_)) => {}
             Err(finding @ (Finding::Unknown(_) | Finding::Fatal(_))) => return Err(finding),
             _ => return expect(false, &format!("its CRL lacks {serial} here")),
         }
     }
     expect(number_here >= number_there, "its CRL has a lower number here")
+}
+
+/// By names and key IDs, as verifiers find a certificate's CRL. `None`: they do not tell.
+fn has_other_issuer(certificate_pem: &str, issuer_pem: &str) -> Option<bool> {
+    let (_, certificate) = parse_x509_pem(certificate_pem.as_bytes()).ok()?;
+    let (_, issuer) = parse_x509_pem(issuer_pem.as_bytes()).ok()?;
+    let certificate = certificate.parse_x509().ok()?;
+    let issuer = issuer.parse_x509().ok()?;
+    if certificate.issuer().to_string() != issuer.subject().to_string() {
+        return Some(true);
+    }
+    let named_key =
+        certificate.extensions().iter().find_map(|extension| match extension.parsed_extension() {
+            ParsedExtension::AuthorityKeyIdentifier(authority) => authority.key_identifier.as_ref(),
+            _ => None,
+        })?;
+    let own_key = issuer.extensions().iter().find_map(|extension| match extension.parsed_extension() {
+        ParsedExtension::SubjectKeyIdentifier(id) => Some(id),
+        _ => None,
+    })?;
+    Some(named_key.0 != own_key.0)
 }
 
 /// The number and the serial numbers of the CRL in a response.

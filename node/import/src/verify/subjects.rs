@@ -18,6 +18,7 @@ pub enum Check {
     Lease,
     Transit,
     Issuer,
+    SshIssuer,
     Certificate,
     Code,
     KeySet,
@@ -59,7 +60,7 @@ pub const SUBJECTS: &[Subject] = &[
     settings("kv-v2 kubernetes", "config"),
     row("transit", "transit keys", "keys/*", Check::Transit),
     row("totp", "TOTP keys", "code/*", Check::Code).listed_at("keys/"),
-    row("pki", "issuers", "issuer/*", Check::Issuer).listed_at("issuers/").or_own(),
+    row("pki", "issuers", "issuer/*", Check::Issuer).listed_at("issuers/"),
     row("pki", "certificates", "cert/ca", Check::Only("certificate")),
     row("pki", "certificates", "cert/*", Check::Certificate).listed_at("certs/").or_own(),
     settings("pki", "config/urls"),
@@ -67,7 +68,7 @@ pub const SUBJECTS: &[Subject] = &[
     settings("pki", "config/acme"),
     settings("ssh", "config/zeroaddress"),
     row("ssh", "issuers", "config/ca", Check::Only("public_key")),
-    row("ssh", "issuers", "issuer/*", Check::Only("public_key")).listed_at("issuers/").or_own(),
+    row("ssh", "issuers", "issuer/*", Check::SshIssuer).listed_at("issuers/"),
     roles("pki ssh database rabbitmq aws kubernetes auth/token", "roles/*"),
     roles("database aws", "static-roles/*"),
     row("database", "connections", "config/*", Check::Connection),
@@ -128,6 +129,10 @@ impl Subject {
     /// `None`: it is a single item.
     pub fn list(&self, mount: &str) -> Option<String> {
         let (folder, _) = self.pattern.split_once('*')?;
+        // This list needs no token, so this server has it under one spelling only.
+        if self.check == Check::Issuer {
+            return Some(format!("{mount}issuers"));
+        }
         let above = if self.check == Check::Lease { "sys/leases/lookup/" } else { "" };
         Some(format!("{above}{mount}{}", self.list.unwrap_or(folder)))
     }

@@ -45,7 +45,7 @@ pub fn complete_login(
             plan.reply.warnings.push(NOT_NEEDED.to_owned());
         }
         plan.txn.append(spent);
-        return login::issue(ctx, plan, *terms).map(PlanOutcome::Ready);
+        return login::issue(ctx, plan, *terms);
     }
     if request.codes.is_empty() {
         let id = new_id(ctx);
@@ -61,7 +61,7 @@ pub fn complete_login(
         Ok(()) => {
             plan.txn.append(checked);
             plan.txn.append(spent);
-            login::issue(ctx, plan, *terms).map(PlanOutcome::Ready)
+            login::issue(ctx, plan, *terms)
         }
         // A refused login stores only the count of wrong codes, and the marks of single-use proofs.
         Err(_) => {

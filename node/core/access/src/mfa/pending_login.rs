@@ -105,8 +105,16 @@ pub fn validate(
     txn.delete(key);
     let plan = Plan { txn, reply: Reply::empty(200) };
     let entry = TokenEntry { entity_id: who.entity.id.clone(), created_ms: ctx.now_ms, ..entry };
-    let terms = TokenTerms { entry, who, is_new: false, warnings, spent: Txn::default(), own_from: 0 };
-    login::issue(ctx, plan, terms).map(PlanOutcome::Ready)
+    let terms = TokenTerms {
+        entry,
+        who,
+        is_new: false,
+        reports_groups: false,
+        warnings,
+        spent: Txn::default(),
+        own_from: 0,
+    };
+    login::issue(ctx, plan, terms)
 }
 
 fn mount_of<'m>(mounts: &'m MountTable, entry: &TokenEntry) -> Option<&'m Mount> {

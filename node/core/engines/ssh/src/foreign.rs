@@ -34,7 +34,10 @@ fn issuer(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Val
         if issuers.twin_of(&new).is_none() && issuers.check_name(id, "").is_err() {
             return Err(Error::invalid("its ID is malformed, or another issuer has it here"));
         }
-        issuers.deleted.remove(id);
+        // The deletion has cleared the default, and the item that names it may count as unchanged.
+        if issuers.deleted.remove(id) && issuers.all.is_empty() {
+            id.clone_into(&mut issuers.default);
+        }
         match issuers.add(new)?.id {
             here if here == id => Ok(Reply::no_content()),
             here => Err(Error::invalid(format!(

@@ -213,7 +213,7 @@ fn adopt(
     }
     revocation::adopt(ctx, txn, authority, certificate).map_err(|error| match error {
         Error::Invalid(why) => Error::Invalid(format!(
-            "{why}: if its issuer was deleted, write that issuer's certificate to issuers/import/cert, and import again"
+            "{why}: if its issuer was deleted, write that issuer's certificate to issuers/import/cert on the other server, and import a new snapshot"
         )),
         error => error,
     })

@@ -1,0 +1,94 @@
+"""Imports that follow a restore, and logins that change external groups. Usage: later_imports.py openbao|vault"""
+
+import sys
+import time
+
+from basics import check, equal
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    NoEncryption,
+    PrivateFormat,
+    PublicFormat,
+)
+from directories import PASSWORD
+from move import Move
+from old_server import PROGRAMS, OldServer
+from signer import public_key, sign
+from wire import conclave
+
+
+def holds_by_external_groups(move: Move) -> None:
+    old = move.old
+    here = move.here
+    old.policy("bob's", {"old/*": ["deny"]})
+    accessor = old.mount("auth/sso", "jwt")
+    role = {"role_type": "jwt", "user_claim": "sub", "groups_claim": "groups", "bound_audiences": "us"}
+    old.write("auth/sso/config", {"jwt_validation_pubkeys": public_key()})
+    old.write("auth/sso/role/staff", role)
+    group = old.write("identity/group", {"name": "held", "type": "external", "policies": ["bob's"]})["id"]
+    old.write("identity/group-alias", {"name": "held", "canonical_id": group, "mount_accessor": accessor})
+
+    def login(name: str, *groups: str) -> dict[str, str]:
+        now = int(time.time())
+        return {"role": "staff", "jwt": sign({"sub": name, "aud": "us", "groups": groups, "iat": now, "exp": now + 3600})}
+
+    member = old.write("auth/sso/login", login("member", "held"), token="")["entity_id"]
+    joiner = old.write("auth/sso/login", login("joiner"), token="")["entity_id"]
+    move.bring()
+    entities = here.keys("identity/entity/id")
+    for name in ("joiner", "stranger"):
+        check("held back" in here.send("POST", "auth/sso/login", login(name, "held"), token="").text, f"{name} is not held back")
+    equal(here.read(f"identity/entity/id/{joiner}")["group_ids"], [group], "the groups after a refused login")
+    equal(here.keys("identity/entity/id"), entities, "the entities after refused logins")
+
+    here.policy("only-here", {"old/*": ["read"]})
+    old.write(f"identity/entity/id/{member}", {"policies": ["only-here"]})
+    old.write("auth/sso/role/new", role)
+    move.report = move.bring()
+    move.left("auth/sso/role", '"member"')
+    equal(here.status("GET", "auth/sso/role/new"), 404, "a role at which somebody could end their hold")
+
+
+def removals_before_a_restore(move: Move) -> None:
+    old = move.old
+    here = move.here
+    backup = str(old.folder / "backup.snap")
+    old.mount("auth/staff", "userpass")
+    old.mount("ssh", "ssh")
+    key = Ed25519PrivateKey.generate()
+    private = key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption()).decode()
+    public = key.public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode()
+    items = {
+        "auth/staff/users/returns": {"password": PASSWORD},
+        "ssh/config/ca": {"private_key": private, "public_key": public},
+    }
+    old.write("auth/staff/users/dismissed", {"password": PASSWORD})
+    for path, body in items.items():
+        old.write(path, body)
+    move.bring()
+    conclave("operator", "snapshot", "save", backup)
+    here.delete("auth/staff/users/dismissed")
+    for path in items:
+        old.delete(path)
+    move.bring()
+    conclave("operator", "snapshot", "restore", backup)
+    for path, body in items.items():
+        old.write(path, body)
+    move.bring()
+    equal([here.status("GET", path) for path in items], [200, 200], "what an import had removed before a restore")
+    here.delete("auth/staff/users/returns")
+    move.bring()
+    equal(here.keys("auth/staff/users"), [], "users that an operator has deleted")
+
+
+def main(name: str) -> None:
+    move = Move(OldServer(name))
+    removals_before_a_restore(move)
+    holds_by_external_groups(move)
+
+
+if PROGRAMS[sys.argv[1]]:
+    main(sys.argv[1])
+else:
+    print("SKIPPED: `make test-all` installs Vault with micromamba, which is not on this machine")
