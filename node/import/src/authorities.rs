@@ -11,6 +11,7 @@ use crate::error::ImportError;
 use crate::importer::{Importer, names, read, read_item};
 use crate::json::{set_members, text};
 use crate::mounts::Mount;
+use crate::refusals::Refused;
 use crate::remainder::{self, NotImported};
 use crate::stored::Folder;
 use crate::stored::engines::issuers::Catalog;
@@ -45,7 +46,7 @@ pub async fn pki(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
         is_keyless |= !text(&source["key_id"]).is_empty() && text(&here["key_id"]).is_empty();
         ids.extend(here["issuer_id"].as_str().map(|new| (id, new.to_owned())));
     }
-    default_issuer(importer, base, &ids).await?;
+    default_issuer(importer, mount, &ids).await?;
     roles(importer, base, &ids).await?;
     if importer.selection.selects(base) {
         revocations(importer, base).await?;
@@ -131,13 +132,9 @@ async fn pki_from_storage(importer: &mut Importer, mount: &Mount, folder: &Folde
 }
 
 /// Else the issuer whose key is imported first would become the default. `ids` leads from the IDs there to those here.
-async fn default_issuer(
-    importer: &mut Importer,
-    base: &str,
-    ids: &BTreeMap<String, String>,
-) -> Result<(), Failure> {
-    let path = format!("{base}config/issuers");
-    if ids.is_empty() || importer.read_target(&path).await?.is_none_or(|here| here["default"] != "") {
+async fn default_issuer(importer: &mut Importer, mount: &Mount, ids: &BTreeMap<String, String>) -> Result<(), Failure> {
+    let path = format!("{}config/issuers", mount.path);
+    if ids.is_empty() || importer.read_target(&path).await?.map_or(!mount.is_new, |here| here["default"] != "") {
         return Ok(());
     }
     let Some(mut source) = importer.read_source(&path).await? else { return Ok(()) };
@@ -174,8 +171,12 @@ async fn issuer(importer: &mut Importer, base: &str, source: &Value) -> Result<V
             format!("{base}issuers/import/cert"),
             json!({ "pem_bundle": source["certificate"], "issuer_id": source["issuer_id"] }),
         );
-        importer.send("certificates of issuers", &item, import).await?;
+        let is_written = importer.send("certificates of issuers", &item, import).await?;
         here = importer.or_skip(&item, find().await)?;
+        // It keeps its ID, so its settings can follow although it was not written.
+        if is_written && importer.is_dry_run {
+            here = json!({ "issuer_id": source["issuer_id"] });
+        }
     }
     let Some(path) = here["issuer_id"].as_str().map(|id| format!("{base}issuer/{id}")) else {
         return Ok(here);
@@ -210,10 +211,11 @@ async fn revocations(importer: &mut Importer, base: &str) -> Result<(), Failure>
         }
         let Some(source) = importer.read_source(&path).await? else { continue };
         let revoke = Request::post(format!("{base}revoke"), json!({ "certificate": source["certificate"] }));
-        let sent = importer.attempt(revoke).await;
+        let sent = importer.attempt_for(&path, revoke).await;
         importer.or_skip(&path, sent)?;
         // One that has expired is not taken.
-        if importer.is_dry_run || importer.or_skip(&path, is_revoked().await)? {
+        let is_ignored = !importer.or_skip(&path, is_revoked().await)?;
+if !importer.observe(Refused::Ignored(path.clone()), is_ignored) {
             importer.count_written("revoked certificates", &path);
         }
     }

@@ -123,6 +123,8 @@ impl Batches {
                     importer.take_refusal(&Refused::BatchItem(item.path.clone(), item.id.clone()))
                 {
                     *result = json!({ "status": "refused", "error": cause });
+                } else if importer.take_refusal(&ended(&item.path, &item.id)).is_some() {
+                    *result = json!({ "status": "ended" });
                 }
             }
             return self.report(importer, sent, &results);
@@ -163,7 +165,10 @@ impl Batches {
                     importer.count(&format!("{} as they were", self.kind));
                     Fate::Brought
                 }
-                "ended" => Fate::Needless("what has expired, or was revoked or deleted here"),
+                "ended" => {
+importer.keep_refusal(ended(&path, &id), "");
+Fate::Needless("what has expired, or was revoked or deleted here")
+}
                 _ => {
                     let differs = if self.is_overwritable {
                         DIFFERS
@@ -172,9 +177,7 @@ impl Batches {
                     };
                     let cause = result["error"].as_str().unwrap_or(differs);
                     importer.skip_one_of_many(self.kind, format!("{path}: {cause}"));
-                    if !importer.is_dry_run {
-                        importer.keep_refusal(Refused::BatchItem(path, id.clone()), cause);
-                    }
+importer.keep_refusal(Refused::BatchItem(path, id.clone()), cause);
                     self.failed.push(id);
                     Fate::Left(NAMED)
                 }
@@ -183,6 +186,10 @@ impl Batches {
         }
         Ok(())
     }
+}
+
+fn ended(path: &str, id: &str) -> Refused {
+    Refused::Ignored(format!("{path} {id}"))
 }
 
 fn journal(importer: &Importer) -> &Journal {

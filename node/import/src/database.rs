@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use crate::importer::{DIFFERS, Importer, read_item};
 use crate::json::{has_members, is_empty, object, set_members, text, texts};
 use crate::mounts::Mount;
+use crate::refusals::Refused;
 use crate::stored::Folder;
 use crate::stored::engines::database as stored;
 use crate::{engine_items, remainder};
@@ -201,7 +202,7 @@ async fn static_role(importer: &mut Importer, hold: &mut Hold<'_>, name: &str) -
     (body["password"], body["skip_import_rotation"]) = (password.into(), true.into());
     let is_written =
         hold.set(importer, &path).await? && importer.write("static database roles", &path, body).await?;
-    if is_written && !importer.is_dry_run && !is_current().await {
+    if is_written && importer.observe(Refused::Ignored(path), !is_current().await) {
         importer.skip(rotated);
     }
     Ok(())

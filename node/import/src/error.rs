@@ -16,7 +16,8 @@ impl From<Error> for ImportError {
     fn from(error: Error) -> Self {
         match error.refusal() {
             Some(refusal) if (400..500).contains(&refusal.status()) => Self::Item(reason(refusal)),
-            None if matches!(error, Error::Configuration(_)) => Self::Item(error.to_string()),
+            Some(refusal) if is_untried(&reason(refusal)) => Self::Item(reason(refusal)),
+            None if matches!(error, Error::Configuration(_) | Error::Path(_)) => Self::Item(error.to_string()),
             _ => Self::Fatal(error.into()),
         }
     }
@@ -35,6 +36,11 @@ impl From<ImportError> for Failure {
             ImportError::Fatal(failure) => failure,
         }
     }
+}
+
+/// Whether a throwaway node has refused to call another system. That may come with the status of an outage.
+pub fn is_untried(cause: &str) -> bool {
+    cause.contains("a rehearsal calls no other system") || cause.contains("a rehearsal does not call")
 }
 
 /// The errors of a refusal in one line.

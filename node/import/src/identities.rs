@@ -188,7 +188,8 @@ async fn write(
         let plain = Request::post(format!("identity/{class}"), plain);
         new["id"] = item.id.as_str().into();
         let import = Request::post(format!("identity/import/{class}"), new);
-        let Some(created) = importer.create(kind, &item.path, import, plain).await? else {
+        let path = format!("identity/{class}/id/{}", item.id);
+        let Some(created) = importer.create(kind, &item.path, &path, import, plain).await? else {
             return Ok(Outcome::Refused);
         };
         if let Some(id) = created["id"].as_str().filter(|id| item.id != *id) {
@@ -280,7 +281,7 @@ async fn alias(importer: &mut Importer, ids: &Ids, owner: &Item, source: &Value)
     let plain = Request::post(format!("identity/{class}-alias"), new.clone());
     new["id"] = source["id"].clone();
     let import = Request::post(format!("identity/import/{class}-alias"), new);
-    if importer.create("aliases", &owner.path, import, plain).await?.is_some() {
+    if importer.create("aliases", &owner.path, &path, import, plain).await?.is_some() {
         return Ok(true);
     }
     // No login uses an alias at a mount that is not imported. Only policies that name it are affected.

@@ -12,7 +12,8 @@ use jiff::Timestamp;
 use crate::ids::Ids;
 use crate::importer::Importer;
 use crate::importer::journal::Journal;
-use crate::importer::odd_policies::{dropped_line, report_holders};
+use crate::importer::odd_policies::report_holders;
+use crate::json::{object, text};
 use crate::offboarded::Offboarded;
 use crate::refusals::Refusals;
 use crate::report::Report;
@@ -20,15 +21,12 @@ use crate::selection::Selection;
 use crate::stored::Source;
 use crate::{
     authorities, cloud_engines, database, engine_items, identities, identity_batches, logins, mfa,
-    mount_paths, mounts, namespaces, oidc, policies, rabbitmq, remainder, secrets, settings, tokens, transit,
+    mount_paths, mounts, namespaces, oidc, policies, policy_names, rabbitmq, remainder, secrets, settings, tokens, transit,
     verify,
 };
 
 /// A snapshot's time is that of its packing, which comes after its last change, and is rounded.
 const SNAPSHOT_LAG_MS: i64 = 5_000;
-
-const STALE_GROUPS: &str = "external groups: a login that is kept out does not update them. So the person's other logins \
-                            keep the snapshot's memberships, and lack what a new group would deny";
 
 pub struct Job {
     pub to: Client,
@@ -44,6 +42,7 @@ impl Job {
         let mut importer = Importer::new(from.clone(), self.to, self.selection);
         importer.overwrites = self.overwrites;
         importer.is_dry_run = self.dry_run.is_some();
+        importer.refusals = self.dry_run;
         let work = Box::pin(from_server(&mut importer, &from)).await;
         importer.finish(shown, work)
     }
@@ -72,12 +71,28 @@ impl Job {
 }
 
 /// Imports into an empty node, and returns what that refuses. All is imported, since a part may need the rest.
-pub async fn refusals(store: Store, node: Client) -> Result<Refusals, Failure> {
+pub async fn refusals_of_storage(store: Store, node: Client) -> Result<Refusals, Failure> {
     let job = Job { to: node, selection: Selection::new(&[])?, overwrites: false, dry_run: None };
     let mut importer = job.importer_of(store).await?;
     importer.refusals = Some(Refusals::new());
     let gone = mount_paths::check(&mut importer).await?;
     Box::pin(from_storage(&mut importer, gone)).await?;
+    Ok(importer.refusals.unwrap_or_default())
+}
+
+/// The same from a running server, of which only what is selected is read, with what that may need.
+pub async fn refusals_of_server(from: Client, selection: Selection, node: Client) -> Result<Refusals, Failure> {
+    let mut importer = Importer::new(from, node, selection);
+    importer.refusals = Some(Refusals::new());
+    importer.selection.add(policies::PASSWORD_POLICIES);
+    let engines = importer.read_source(mounts::ENGINES.path).await?.unwrap_or_default();
+    for (path, mount) in object(&engines) {
+        // A role may need a key or a connection of its mount. Secrets and policies need no others.
+        if importer.selection.overlaps(path) && !matches!(text(&mount["type"]), "kv" | "generic" | "system") {
+            importer.selection.add(path);
+        }
+    }
+    Box::pin(import_all(&mut importer)).await?;
     Ok(importer.refusals.unwrap_or_default())
 }
 
@@ -90,9 +105,6 @@ async fn from_storage(importer: &mut Importer, gone: Vec<mount_paths::Gone>) -> 
     }
     mount_paths::remove(importer, gone).await?;
     import_all(importer).await?;
-    if !importer.gaps.missing_policies.is_empty() {
-        importer.note(STALE_GROUPS);
-    }
     // Last, because quotas would slow the import down.
     settings::all(importer).await?;
     if let Some(journal) = &mut importer.journal {
@@ -104,9 +116,9 @@ async fn from_storage(importer: &mut Importer, gone: Vec<mount_paths::Gone>) -> 
             journal.finish().await?;
         }
         importer.balance = Some(importer.ledger.balance(&journal.source, &importer.selection)?);
-        let dropped = journal.source.dropped_policies().clone();
-        for name in dropped {
-            importer.note(dropped_line(&name));
+        let replaced = journal.source.replaced_policies().clone();
+        for line in replaced.iter().filter_map(|name| policy_names::replaced_line(name)) {
+            importer.note(line);
         }
     }
     Ok(())
@@ -114,8 +126,10 @@ async fn from_storage(importer: &mut Importer, gone: Vec<mount_paths::Gone>) -> 
 
 async fn from_server(importer: &mut Importer, from: &Client) -> Result<(), Failure> {
     check_servers(from, &importer.to).await?;
-    import_all(importer).await?;
-    report_holders(importer).await?;
+    let imported = import_all(importer).await;
+    // Also after a failure: those who have come until then can log in.
+    let reported = report_holders(importer).await;
+    imported.and(reported)?;
     remainder::all(importer).await
 }
 

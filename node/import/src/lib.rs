@@ -28,6 +28,7 @@ mod namespaces;
 mod offboarded;
 mod oidc;
 mod policies;
+mod policy_names;
 mod policy_text;
 mod progress;
 mod rabbitmq;
@@ -49,7 +50,7 @@ mod verdict;
 mod verify;
 
 pub use self::importer::journal::forget;
-pub use self::job::{Job, check_servers, check_token, refusals};
+pub use self::job::{Job, check_servers, check_token, refusals_of_server, refusals_of_storage};
 pub use self::progress::Progress;
 pub use self::refusals::Refusals;
 pub use self::report::Report;

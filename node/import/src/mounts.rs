@@ -179,7 +179,7 @@ async fn create(
     let plain = Request::post(path, body.clone());
     body["accessor"] = mount.accessor.as_str().into();
     let import = Request::post(format!("sys/import/mounts/{}", mount.path.trim_end_matches('/')), body);
-    Ok(importer.create(table.kind, &mount.path, import, plain).await?.is_some())
+    Ok(importer.create(table.kind, &mount.path, path, import, plain).await?.is_some())
 }
 
 /// Gives a mount that the target had already the source's description, unless it has its own.

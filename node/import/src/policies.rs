@@ -19,7 +19,7 @@ use crate::routed::was_brought;
 
 const KIND: &str = "policies";
 const ACL_POLICIES: &str = "sys/policies/acl";
-const PASSWORD_POLICIES: &str = "sys/policies/password";
+pub const PASSWORD_POLICIES: &str = "sys/policies/password";
 const DEFAULT: &str = "sys/policies/acl/default";
 /// Built-in policies that nobody can change.
 const FIXED: [&str; 2] = ["response-wrapping", "root"];
@@ -35,10 +35,10 @@ pub async fn all(importer: &mut Importer, ids: &Ids, only_paths: Option<&[String
         importer.gaps.is_everywhere |= listed.is_err();
         for name in importer.or_skip(ACL_POLICIES, listed)? {
             let path = format!("{ACL_POLICIES}/{name}");
+            // The holders of an invalid name are refused or held back one by one.
             if importer.selection.selects(&path)
                 && !FIXED.contains(&name.as_str())
                 && !acl(importer, &path, ids, None).await?
-// Else its holders are refused or held back one by one.
 && policy_name::is_valid(&name)
             {
                 importer.gaps.is_everywhere = true;
@@ -76,11 +76,10 @@ async fn stored(importer: &mut Importer, ids: &Ids, only_paths: Option<&[String]
                         .is_some_and(|own| target["policy"] == confined(&own.text, only_paths))
                 })
         } else {
-            let is_gone = importer.journal.as_ref().is_some_and(|journal| journal.knows(&path));
             // In a namespace, such a name is qualified.
             only_paths.is_some()
                 || path == DEFAULT
-                || (is_gone && importer.is_dry_run && importer.selection.covers(&path))
+                || importer.deleted_policies.contains(name)
         };
         if !is_sound {
             importer.gaps.policies.insert(name.clone());

@@ -21,6 +21,13 @@ impl Selection {
         Ok(Self(paths))
     }
 
+    /// Selects a path too.
+    pub fn add(&mut self, path: &str) {
+        if !self.0.is_empty() {
+            self.0.entry(path.trim_end_matches('/').to_owned()).or_default();
+        }
+    }
+
     /// Whether an item that the other server has is selected.
     pub fn selects(&mut self, path: &str) -> bool {
         let mut is_selected = self.0.is_empty();

@@ -170,11 +170,10 @@ impl Tokens<'_> {
         keys.push(format!("{TOKENS}{}", token.name));
         keys.extend((!token.lease.is_null()).then(|| format!("{LEASES}{}", token.lease_id)));
         let ends_ms = token.expires_ms().min(inherited.ends_ms);
-        let has_ended =
-            |at: jiff::Timestamp| token.entry.is_object() && ends_ms <= at.as_millisecond().unsigned_abs();
+        let taken_ms = self.source.store.origin().taken.as_millisecond().unsigned_abs();
         let obstacle = self.obstacle(&importer.gaps, token).or(inherited.obstacle);
         let entity = text(&token.entry["entity_id"]);
-        let fate = if has_ended(self.source.store.origin().taken) {
+        let fate = if token.entry.is_object() && ends_ms <= taken_ms {
             Fate::Needless(ENDED)
         } else if !importer.selection.selects(&path) {
             Fate::Left(NOT_SELECTED)
@@ -184,10 +183,10 @@ impl Tokens<'_> {
             // If an earlier run has brought it, it is not revoked: its leases are still valid there.
             importer.offer(&path, &id);
             Fate::Needless("a token whose entity was deleted, which no server accepts")
-        } else if obstacle.is_some() || (importer.is_dry_run && has_ended(jiff::Timestamp::now())) {
+        } else if let Some(obstacle) = obstacle {
             // It is valid there, so if an earlier run has brought it, it stays.
             importer.offer(&path, &id);
-            obstacle.map_or(Fate::Needless(ENDED), |obstacle| leave(importer, token, obstacle))
+            leave(importer, token, obstacle)
         } else {
             let mut body = self.body(token, inherited);
             importer.translate_policies(&mut body)?;

@@ -94,8 +94,11 @@ async fn key(importer: &mut Importer, base: &str, name: &str) -> Result<bool, Fa
             return Ok(true);
         }
     }
-    // Reading a backup is noted in the key, so a dry run does not.
-    if !importer.is_dry_run {
+    if !importer.may_change_source() {
+        importer.note_untried(&path, "the other server would record the backup in the key");
+        importer.count_written("transit keys", &path);
+        return Ok(true);
+    }
         let backup = read_item(&from, Request::get(format!("{base}backup/{name}"))).await;
         let Some(backup) = importer.or_skip(&path, backup)? else { return Ok(target.is_some()) };
         let body = json!({ "force": target.is_some(), "backup": backup["backup"] });
@@ -104,7 +107,6 @@ async fn key(importer: &mut Importer, base: &str, name: &str) -> Result<bool, Fa
         if importer.or_skip(&path, restored)?.is_none() {
             return Ok(false);
         }
-    }
     importer.count_written("transit keys", &path);
     importer.read_back(&path, &outline).await?;
     Ok(true)

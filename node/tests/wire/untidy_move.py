@@ -1,10 +1,12 @@
 """Rehearses the move of a server with stale and odd records, and then makes it. Usage: untidy_move.py openbao|vault"""
 
 import contextlib
+import http.server
 import json
 import os
 import subprocess
 import sys
+import threading
 import time
 from pathlib import Path
 from typing import Any
@@ -13,6 +15,7 @@ from basics import check, equal, eventually
 from directories import PASSWORD, Slapd
 from move import Move
 from old_server import PROGRAMS, OldServer
+from signer import Signer
 
 CANARY = "canary-of-a-secret"
 
@@ -102,7 +105,7 @@ def the_node_ends_with_a_killed_rehearsal(old: OldServer, snapshot: Path) -> Non
 
 def after_the_import(move: Move, logins: list[str]) -> None:
     old, here = move.old, move.here
-    check("quoted" in str(move.bring()["notes"]), "a dropped policy name has no note")
+    check("quoted" in str(move.bring()["notes"]), "a replaced policy name has no note")
     verified = move.verify()
     equal(verified["different"] + verified["unknown"], [], "what -verify finds")
     for path in logins:
@@ -152,6 +155,43 @@ def from_the_running_server(move: Move) -> None:
     check("name/fine: its people are held back" in report and "held back" in refused.text, f"after the advice: {report}")
 
 
+def a_dry_run_of_the_running_server(move: Move) -> None:
+    old = move.old
+    for name in ("first", " padded ", "last"):
+        old.write("identity/entity", {"name": name})
+    old.write("plain/back%5Cslash", {"a": "b"})
+    old.write("transit/keys/free", {"exportable": True, "allow_plaintext_backup": True})
+    old.mount("auth/jwt", "jwt")
+    with Signer() as signer:
+        old.write("auth/jwt/config", {"oidc_discovery_url": signer.url})
+        dry = json.loads(move.run(f"-from={old.address}", "-dry-run").stdout)
+        equal(old.read("transit/keys/free").get("backup_info"), None, "what a dry run has recorded in a key")
+        real = json.loads(move.run(f"-from={old.address}").stdout)
+    equal(set(dry["left"]) ^ set(real["left"]), set(), "what only one of dry run and import leaves behind")
+    untried = [line.split(":")[0] for line in dry["notes"] if "was not tried" in line]
+    equal(untried, ["auth/jwt/config", "transit/keys/free"], "what a dry run cannot try")
+
+
+def an_import_that_stops_early(move: Move) -> None:
+    class FailsAtPolicies(http.server.BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            answer = move.old.send("GET", self.path.removeprefix("/v1/"))
+            self.send_response(500 if "sys/policies/password" in self.path else answer.status_code)
+            self.send_header("Content-Type", "application/json")
+            self.end_headers()
+            self.wfile.write(answer.content)
+
+        def log_message(self, *_: object) -> None:
+            pass
+
+    move.old.write("identity/entity/name/first", {"policies": ["bob's"]})
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), FailsAtPolicies) as proxy:
+        threading.Thread(target=proxy.serve_forever, daemon=True).start()
+        said = move.run(f"-from=http://127.0.0.1:{proxy.server_port}", code=2).stderr
+        proxy.shutdown()
+    check("stopped early" in said and "name/first: its people lack a restriction" in said, f"the report until then: {said}")
+
+
 def main(name: str) -> None:
     move = Move(OldServer(name))
     os.environ["TMPDIR"] = str(move.old.folder)
@@ -160,6 +200,8 @@ def main(name: str) -> None:
     the_node_ends_with_a_killed_rehearsal(move.old, verdicts(move))
     after_the_import(move, logins)
     from_the_running_server(move)
+    a_dry_run_of_the_running_server(move)
+    an_import_that_stops_early(move)
 
 
 if PROGRAMS[sys.argv[1]]:

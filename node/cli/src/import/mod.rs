@@ -26,6 +26,7 @@ const VAULT: &str = "vault";
 const TOKEN_FLAG: &str = "--from-token-file";
 /// The variable with the other server's token, if no file contains it.
 const TOKEN_VARIABLE: &str = "CONCLAVE_FROM_TOKEN";
+const NO_NODE: &str = "Only the program with the server finds out in a dry run what the cluster would refuse.";
 
 #[derive(Args)]
 #[command(override_usage = "conclave import FILE KEY\n       conclave import vault --from URL\n       \
@@ -179,13 +180,29 @@ async fn from_vault(args: Import, session: &Session, local: &Local) -> Result<Re
         (Some(_), None) if args.namespace.is_some() => {
             Err(Failure::usage("--namespace needs --snapshot or --storage"))
         }
-        (Some(url), None) => Ok(job.import_server(args.running(url)?, url).await?.into()),
+        (Some(url), None) => from_server(&args, job, url, local).await,
         (None, Some(path)) => from_storage(&args, job, &path.display().to_string(), local).await,
         (None, None) => Err(Failure::usage(
             "the address of the other server is missing: conclave import vault --from=https://..., or give its data with \
              --snapshot=FILE or --storage=DIR",
         )),
     }
+}
+
+async fn from_server(args: &Import, mut job: Job, url: &str, local: &Local) -> Result<Report, Failure> {
+    let from = args.running(url)?;
+    let can_rehearse = local.require_server().is_ok();
+    if args.dry_run && can_rehearse {
+        conclave_import::check_servers(&from, &job.to).await?;
+        let selection = Selection::new(&args.only)?;
+        let refusals = throwaway::with_node(async |node| conclave_import::refusals_of_server(from.clone(), selection, node).await);
+        job.dry_run = Some(refusals.await?);
+    }
+    let mut report = Report::from(job.import_server(from, url).await?);
+    if args.dry_run && !can_rehearse {
+        report.warn(NO_NODE);
+    }
+    Ok(report)
 }
 
 async fn from_storage(args: &Import, mut job: Job, shown: &str, local: &Local) -> Result<Report, Failure> {
@@ -195,7 +212,7 @@ async fn from_storage(args: &Import, mut job: Job, shown: &str, local: &Local) -
     let can_rehearse = local.require_server().is_ok();
     if args.dry_run && can_rehearse {
         job.dry_run = Some(
-            throwaway::with_node(async |node| conclave_import::refusals(store.clone(), node).await).await?,
+            throwaway::with_node(async |node| conclave_import::refusals_of_storage(store.clone(), node).await).await?,
         );
     }
     let imported = job.import_storage(store, shown).await?;
@@ -207,7 +224,7 @@ async fn from_storage(args: &Import, mut job: Job, shown: &str, local: &Local) -
         );
     }
     if args.dry_run && !can_rehearse {
-        report.warn("Only the program with the server finds out in a dry run what the cluster would refuse.");
+        report.warn(NO_NODE);
     }
     Ok(report)
 }

@@ -1,5 +1,6 @@
 //! An import from a source server to a target server: counts what was imported, and lists what was not.
 
+mod dry_run;
 pub mod journal;
 pub mod odd_policies;
 
@@ -69,6 +70,8 @@ pub struct Importer {
     pub balance: Option<Balance>,
     /// The mounts that were disabled here, or that a dry run would disable.
     pub disabled: BTreeSet<String>,
+    /// The names of the ACL policies that were deleted here, or that a dry run would delete.
+    pub deleted_policies: BTreeSet<String>,
     pub progress: Progress,
     pub selection: Selection,
     /// Overwrite items that differ at the target.
@@ -121,6 +124,7 @@ impl Importer {
             ledger: Ledger::default(),
             balance: None,
             disabled: BTreeSet::new(),
+            deleted_policies: BTreeSet::new(),
             progress: Progress::new(),
             selection,
             overwrites: false,
@@ -290,6 +294,8 @@ impl Importer {
         source: Value,
     ) -> Result<Outcome, Failure> {
         let change = self.change(path, &source, target.as_ref()).await?;
+        // A dry run cannot read the settings of a mount that it has not created.
+        let target = target.or_else(|| self.take_refusal(&Refused::Needless(path.to_owned())).map(|_| source.clone()));
         let body = match (change, &target, &self.journal) {
             // What this server did not keep is missing still.
             (Change::Unchanged, Some(target), Some(journal)) if journal.is_untouched(path, target) => {
@@ -300,6 +306,7 @@ impl Importer {
             (Change::DeletedHere, ..) => return Ok(Outcome::Refused),
             (Change::Changed, Some(target), Some(journal)) => journal.update(path, &source, target),
             (_, Some(target), _) if has_members(target, &source) => {
+                self.keep_refusal(Refused::Needless(path.to_owned()), "");
                 self.intend(path, removal).await?;
                 self.done(path, &source, target).await?;
                 return Ok(Outcome::Same);
@@ -361,7 +368,7 @@ impl Importer {
 
     /// As [`Importer::write`], for a request whose path is not that of the item.
     pub async fn send(&mut self, kind: &'static str, item: &str, request: Request) -> Result<bool, Failure> {
-        let sent = self.attempt(request).await;
+        let sent = self.attempt_for(item, request).await;
         let is_written = self.or_skip(item, sent.map(|()| true))?;
         if is_written {
             self.count_written(kind, item);
@@ -370,54 +377,47 @@ impl Importer {
     }
 
     /// Creates an item by `import`, which keeps its ID; or by `plain` with a new ID, if the token may not choose IDs.
-    /// Returns the data of the response, if it may have a new ID; `None`: it was refused.
+    /// Returns the data of the response, if it may have a new ID; `None`: it was refused. `path`: where the item is updated.
     pub async fn create(
         &mut self,
         kind: &'static str,
         item: &str,
+        path: &str,
         import: Request,
         plain: Request,
     ) -> Result<Option<Value>, Failure> {
-        if self.is_dry_run || self.is_stored() {
-            return Ok(self.send(kind, item, import).await?.then_some(Value::Null));
-        }
-        let mut sent = self.writer.send(import).await;
-        if sent.as_ref().is_err_and(|error| error.status() == Some(403)) {
-            sent = self.writer.send(plain).await;
-            if sent.is_ok() && !self.has_new_ids {
-                self.has_new_ids = true;
-                self.note(NEW_IDS);
-            }
-        }
-        let data =
-            self.or_skip(item, sent.map(|answer| Some(answer.data().clone())).map_err(ImportError::from))?;
+        let sent = if self.is_dry_run { Ok(Value::Null) } else { self.send_either(import, plain).await };
+        let sent = self.result_of(path, path, sent);
+        let data = self.or_skip(item, sent.map(Some))?;
         if data.is_some() {
             self.count_written(kind, item);
         }
         Ok(data)
     }
 
-    /// Changes this server, unless this is a dry run. Nothing is reported.
+    async fn send_either(&mut self, import: Request, plain: Request) -> Result<Value, ImportError> {
+        let mut sent = self.writer.send(import).await;
+        if !self.is_stored() && sent.as_ref().is_err_and(|error| error.status() == Some(403)) {
+            sent = self.writer.send(plain).await;
+            if sent.is_ok() && !self.has_new_ids {
+                self.has_new_ids = true;
+                self.note(NEW_IDS);
+            }
+        }
+        Ok(sent?.data().clone())
+    }
+
+    /// Changes this server, unless this is a dry run. A refusal is not reported.
     pub async fn attempt(&mut self, request: Request) -> Result<(), ImportError> {
-        let key = Refused::Request(request.path().to_owned());
-        if self.is_dry_run {
-            return self.take_refusal(&key).map_or(Ok(()), |cause| Err(ImportError::Item(cause)));
-        }
-        let sent = self.writer.send(request).await.map(drop).map_err(ImportError::from);
-        if let Err(ImportError::Item(cause)) = &sent {
-            self.keep_refusal(key, cause);
-        }
-        sent
+        let item = request.path().to_owned();
+        self.attempt_for(&item, request).await
     }
 
-    pub fn keep_refusal(&mut self, refused: Refused, cause: &str) {
-        if let Some(refusals) = &mut self.refusals {
-            refusals.entry(refused).or_insert_with(|| cause.to_owned());
-        }
-    }
-
-    pub fn take_refusal(&mut self, refused: &Refused) -> Option<String> {
-        self.refusals.as_mut()?.remove(refused)
+    /// As [`Importer::attempt`], for one of several items that are written at one path.
+    pub async fn attempt_for(&mut self, item: &str, request: Request) -> Result<(), ImportError> {
+        let path = request.path().to_owned();
+        let sent = if self.is_dry_run { Ok(()) } else { self.writer.send(request).await.map(drop) };
+        self.result_of(&path, item, sent.map_err(ImportError::from))
     }
 
     pub fn count_written(&mut self, kind: &'static str, item: &str) {
@@ -437,6 +437,7 @@ impl Importer {
     }
 
     pub fn count_removed(&mut self, item: &str) {
+        self.deleted_policies.extend(item.strip_prefix("sys/policies/acl/").map(str::to_owned));
         if self.has_room(List::Removed, "items") {
             self.removed.push(item.to_owned());
         }

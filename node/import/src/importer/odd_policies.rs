@@ -1,13 +1,14 @@
 //! Policy names that this server refuses, in the items of a running source. [`crate::stored::Source`] translates those in storage.
 
+use conclave_client::Request;
 use conclave_proto::policy_name;
 use conclave_toolkit::failure::Failure;
 use serde_json::Value;
 
-use super::{Importer, names};
+use super::{Importer, names, read};
 use crate::error::ImportError;
-use crate::gaps;
-use crate::json::texts;
+use crate::{gaps, policy_names};
+use crate::json::{text, texts};
 use crate::stored::fields::to_list;
 
 /// An item whose people should be held back.
@@ -18,21 +19,13 @@ pub struct Holder {
     policy: String,
 }
 
-pub fn dropped_line(name: &str) -> String {
-    format!(
-        "the policy name {name:?}: it is left out, since no policy has it there, and none can have it here. So a token is \
-         renewed here even if this name was given to its user or taken away since the login"
-    )
-}
-
-/// Drops those that no policy has, and holds back the people who have another.
+/// Replaces those that no policy has, and holds back the people who have another.
 pub async fn translate(importer: &mut Importer, path: &str, item: &mut Value) -> Result<(), ImportError> {
     // A role or user with such a policy is refused, which keeps its holders out.
     let is_role = item.get("token_policies").is_some();
     for field in ["policies", "token_policies", "value"] {
         let list = to_list(&item[field]);
-        let (valid, odd): (Vec<_>, Vec<_>) =
-            texts(&list).partition(|name| policy_name::is_valid(name.trim()));
+        let odd = Vec::from_iter(texts(&list).filter(|name| !policy_name::is_valid(name.trim())));
         if odd.is_empty() {
             continue;
         }
@@ -50,8 +43,9 @@ pub async fn translate(importer: &mut Importer, path: &str, item: &mut Value) ->
                 importer.holders.push(Holder { path, field, policy: (*name).to_owned() });
             }
             None => {
+let valid = Vec::from_iter(texts(&list).filter_map(policy_names::usable));
                 item[field] = if item[field].is_string() { valid.join(",").into() } else { valid.into() };
-                for line in odd.into_iter().map(dropped_line) {
+                for line in odd.into_iter().filter_map(policy_names::replaced_line) {
                     if !importer.notes.contains(&line) {
                         importer.note(line);
                     }
@@ -63,17 +57,33 @@ pub async fn translate(importer: &mut Importer, path: &str, item: &mut Value) ->
 }
 
 /// Reads back who is held back: an item that was here before changes only with `-overwrite`.
+/// All are reported, even if the cluster does not answer.
 pub async fn report_holders(importer: &mut Importer) -> Result<(), Failure> {
-    for Holder { path, field, policy } in std::mem::take(&mut importer.holders) {
-        let cause = format!("the policy {policy:?} did not come");
-        let target = importer.read_target(&path).await?;
-        let would_be_written = importer.is_dry_run && (importer.overwrites || target.is_none());
-        let is_held_back = target.is_some_and(|target| gaps::is_held_back(&to_list(&target[field])));
-        importer.skip(if is_held_back || would_be_written {
-            format!("{} with -overwrite", gaps::held_back_line(&path, &cause))
-        } else {
-            format!("{path}: its people lack a restriction here, because {cause}: import again with -overwrite to lock them out")
+    let mut reached = Ok(());
+    for holder in std::mem::take(&mut importer.holders) {
+        let mut found = None;
+        if reached.is_ok() {
+            match is_held_back(importer, &holder).await {
+                Err(ImportError::Fatal(failure)) => reached = Err(failure),
+                answer => found = answer.ok(),
+            }
+        }
+        let path = &holder.path;
+        let cause = format!("the policy {:?} did not come", holder.policy);
+        let remedy = "import again with -overwrite to lock them out";
+        importer.skip(match found {
+            Some(true) => format!("{} with -overwrite", gaps::held_back_line(path, &cause)),
+            Some(false) => format!("{path}: its people lack a restriction here, because {cause}: {remedy}"),
+            None => format!("{path}: it cannot be read here, and its people may lack a restriction, because {cause}: {remedy}"),
         });
     }
-    Ok(())
+    reached
+}
+
+async fn is_held_back(importer: &Importer, holder: &Holder) -> Result<bool, ImportError> {
+    let target = read(&importer.clients().1, Request::get(&holder.path)).await?.unwrap_or_default();
+    // An entity or group is created by its name, and updated by its ID.
+    let by_id = holder.path.split_once("/name/").map(|(class, _)| format!("{class}/id/{}", text(&target["id"])));
+    let is_planned = by_id.iter().chain([&holder.path]).any(|path| importer.planned.contains(path));
+    Ok(is_planned || gaps::is_held_back(&to_list(&target[holder.field])))
 }

@@ -47,6 +47,15 @@ struct Servers<'a> {
     limits: RefCell<LowerLimits>,
 }
 
+impl Servers<'_> {
+    async fn write(&self, request: Request) -> Result<(), ImportError> {
+        if !self.is_dry_run {
+            self.writer.send(request).await?;
+        }
+        Ok(())
+    }
+}
+
 /// Counts the secrets whose `max_versions` is below their mount's. Vault keeps the larger number of versions, this server the secret's.
 pub struct LowerLimits {
     of_mount: u64,
@@ -84,11 +93,6 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
     {
         let is_stored = importer.is_stored();
         let is_unset = |target: &Value| object(target).values().all(|value| is_empty(value) || value == "0s");
-        // A dry run cannot read the settings of a mount that it has not created.
-        if is_stored && importer.is_dry_run && mount.is_new && is_unset(&source) {
-            importer.offer(&config, &config);
-            importer.settle(&config);
-        } else {
             importer
                 .put_over(
                     |target| mount.is_new || (is_stored && is_unset(target)),
@@ -97,7 +101,6 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
                     set_members(&source).into(),
                 )
                 .await?;
-        }
     }
     if let Some(folder) = importer.folder(&mount.path) {
         return from_storage::secrets(importer, &folder).await;
@@ -143,9 +146,14 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
             }))
             .buffer_unordered(CONCURRENCY);
             while let Some((name, outcome)) = copied.next().await {
+                let path = format!("{}{name}", mount.path);
+                let outcome = match outcome {
+                    Ok(SecretOutcome::Same | SecretOutcome::Skipped(_)) => outcome,
+                    written => importer.result_of(&mount.path, &path, written),
+                };
                 let left = match outcome {
                     Ok(SecretOutcome::Imported { deleted }) => {
-                        importer.count_written("secrets", &format!("{}{name}", mount.path));
+                        importer.count_written("secrets", &path);
                         importer.count_deleted(deleted);
                         continue;
                     }
@@ -160,7 +168,7 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
                     Ok(SecretOutcome::Skipped(message)) | Err(ImportError::Item(message)) => message,
                     Err(ImportError::Fatal(failure)) => return Err(failure),
                 };
-                importer.skip(format!("{}{name}: {left}", mount.path));
+                importer.skip(format!("{path}: {left}"));
             }
         }
     }
@@ -176,9 +184,7 @@ async fn plain(servers: &Servers<'_>, path: &str) -> Result<SecretOutcome, Impor
         Some(_) if !servers.overwrites => return Ok(SecretOutcome::Skipped(DIFFERS.to_owned())),
         _ => {}
     }
-    if !servers.is_dry_run {
-        servers.writer.send(Request::put(path, source)).await?;
-    }
+    servers.write(Request::put(path, source)).await?;
     Ok(SecretOutcome::Imported { deleted: 0 })
 }
 
@@ -200,9 +206,6 @@ async fn versioned(servers: &Servers<'_>, mount: &str, name: &str) -> Result<Sec
     let numbers = readable(&source);
     let destroyed = object(&source["versions"]).values().filter(|state| state["destroyed"] == true).count();
     let deleted = object(&source["versions"]).len() - destroyed - numbers.len();
-    if servers.is_dry_run {
-        return Ok(SecretOutcome::Imported { deleted: deleted as u64 });
-    }
     let mut data = BTreeMap::new();
     let (mut bytes, mut cut) = (0, 0);
     // The newest first: above the size limit, the oldest are omitted.
@@ -219,7 +222,7 @@ async fn versioned(servers: &Servers<'_>, mount: &str, name: &str) -> Result<Sec
     let cas = target.map(|target| target["current_version"].clone());
     let options = cas.map_or_else(Map::new, |cas| Map::from_iter([("cas".to_owned(), cas)]));
     let body = json!({ "metadata": source, "data": data, "options": options });
-    servers.writer.send(Request::post(format!("{mount}import/{name}"), body)).await?;
+    servers.write(Request::post(format!("{mount}import/{name}"), body)).await?;
     if cut > 0 {
         return Ok(SecretOutcome::Partial(format!(
             "its {cut} oldest versions were not imported: together the versions are too large"

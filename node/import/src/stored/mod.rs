@@ -22,6 +22,7 @@ use zeroize::Zeroizing;
 
 use crate::error::ImportError;
 use crate::json::texts;
+use crate::policy_names;
 
 const AREAS: &[Area] = &[
     engines::aws::AREA,
@@ -150,7 +151,7 @@ pub struct Source {
     pub store: Store,
     by_path: BTreeMap<String, Folder>,
     by_prefix: BTreeMap<String, Folder>,
-    dropped_policies: Mutex<BTreeSet<String>>,
+    replaced_policies: Mutex<BTreeSet<String>>,
 }
 
 impl Source {
@@ -158,7 +159,7 @@ impl Source {
         Self {
             by_path: folders(&store).map(|folder| (folder.path.clone(), folder)).collect(),
             by_prefix: folders(&store).map(|folder| (folder.prefix.clone(), folder)).collect(),
-            dropped_policies: Mutex::default(),
+            replaced_policies: Mutex::default(),
             store,
         }
     }
@@ -172,17 +173,19 @@ impl Source {
         // Not `allowed_policies`, which would allow more if it became empty.
         for field in ["policies", "token_policies", "value"] {
             let Some(value) = item.get_mut(field) else { continue };
-            let (all, mut kept) = (fields::to_list(value), Vec::new());
+            let all = fields::to_list(value);
+let mut kept = Vec::new();
             for name in texts(&all) {
                 if policy_name::is_valid(name.trim())
                     || system::has_policy(&self.store, &name.trim().to_lowercase())?
                 {
-                    kept.push(name);
+                    kept.push(name.to_owned());
                 } else {
-                    self.dropped_policies().insert(name.to_owned());
+                    self.replaced_policies().insert(name.to_owned());
+kept.extend(policy_names::usable(name));
                 }
             }
-            if kept.len() < texts(&all).count() {
+            if !texts(&all).eq(kept.iter().map(String::as_str)) {
                 *value = if value.is_string() { kept.join(",").into() } else { kept.into() };
             }
         }
@@ -190,8 +193,8 @@ impl Source {
     }
 
     /// The names that no policy has there, and that none can have here.
-    pub fn dropped_policies(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.dropped_policies.lock().unwrap_or_else(PoisonError::into_inner)
+    pub fn replaced_policies(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.replaced_policies.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn folders(&self) -> impl Iterator<Item = &Folder> {

@@ -1,0 +1,55 @@
+//! Keeps the results of the writes to a throwaway node, and gives them to the dry run, which leaves its own writes out.
+
+use super::Importer;
+use crate::error::{ImportError, is_untried};
+use crate::refusals::Refused;
+
+impl Importer {
+    /// False in both passes of a dry run.
+    pub fn may_change_source(&self) -> bool {
+        self.refusals.is_none()
+    }
+
+    /// The result of a write. In a dry run, it fails if it has failed at the throwaway node.
+    pub fn result_of<T>(&mut self, path: &str, item: &str, result: Result<T, ImportError>) -> Result<T, ImportError> {
+        let refused = Refused::Request(path.to_owned(), item.to_owned());
+        if let Err(ImportError::Item(cause)) = &result {
+            self.keep_refusal(refused, cause);
+            return result;
+        }
+        let written = result?;
+        match self.take_refusal(&refused) {
+            Some(cause) if is_untried(&cause) => {
+                self.note_untried(item, "the cluster checks it with another system");
+                Ok(written)
+            }
+            Some(cause) => Err(ImportError::Item(cause)),
+            None => Ok(written),
+        }
+    }
+
+    /// Returns `is_seen`; in a dry run, whether the same was seen at the throwaway node.
+    pub fn observe(&mut self, refused: Refused, is_seen: bool) -> bool {
+        if self.is_dry_run {
+            return self.take_refusal(&refused).is_some();
+        }
+        if is_seen {
+            self.keep_refusal(refused, "");
+        }
+        is_seen
+    }
+
+    pub fn note_untried(&mut self, item: &str, cause: &str) {
+        self.note(format!("{item}: it was not tried, and may be refused, because {cause}"));
+    }
+
+    pub fn keep_refusal(&mut self, refused: Refused, cause: &str) {
+        if let Some(refusals) = self.refusals.as_mut().filter(|_| !self.is_dry_run) {
+            refusals.entry(refused).or_insert_with(|| cause.to_owned());
+        }
+    }
+
+    pub fn take_refusal(&mut self, refused: &Refused) -> Option<String> {
+        self.refusals.as_mut().filter(|_| self.is_dry_run)?.remove(refused)
+    }
+}

@@ -1,0 +1,45 @@
+//! Stand-ins for the policy names that no policy has at the source, and that none can have here.
+//!
+//! Such a name grants nothing, but it cannot be dropped: a token is renewed only while it has the same names as its user.
+
+use aws_lc_rs::digest;
+use conclave_proto::policy_name;
+
+/// Of the original, so that people can recognise it.
+const LETTERS_MAX: usize = 32;
+const HASH_BYTES: usize = 8;
+
+/// The name itself if a policy can have it here, or else its stand-in. `None`: it is blank, which the source ignores too.
+pub fn usable(name: &str) -> Option<String> {
+    if policy_name::is_valid(name.trim()) {
+        return Some(name.to_owned());
+    }
+    let name = name.trim().to_lowercase();
+    let letters: String = name.chars().filter(char::is_ascii_alphanumeric).take(LETTERS_MAX).collect();
+    let hash = digest::digest(&digest::SHA256, name.as_bytes());
+    (!name.is_empty()).then(|| format!("undefined-{letters}-{}", hex::encode(&hash.as_ref()[..HASH_BYTES])))
+}
+
+/// For the report.
+pub fn replaced_line(name: &str) -> Option<String> {
+    let stand_in = usable(name)?;
+    Some(format!(
+        "the policy name {name:?}: it is {stand_in} here, since no policy has it there, and none can have it here. It grants nothing"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stand_ins_are_valid_and_differ_where_the_names_do() {
+        for name in ["\"quoted\"", "a//b", "é", &"a".repeat(500)] {
+            assert!(policy_name::is_valid(&usable(name).unwrap()), "{name}");
+        }
+        assert_eq!(usable(" Bob's"), usable("bob's"));
+        assert_ne!(usable("'a'"), usable("\"a\""));
+        assert_eq!(usable("DB Admins").as_deref(), Some("DB Admins"));
+        assert_eq!(usable(" "), None);
+    }
+}
