@@ -5,6 +5,8 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use conclave_api::pki::PkiLeaf;
+use conclave_toolkit::json::lenient;
 use jiff::Timestamp;
 use serde_json::{Value as Json, json};
 use x509_parser::extensions::{GeneralName, ParsedExtension};
@@ -35,9 +37,9 @@ pub struct Certificate {
 impl Certificate {
     /// The certificate in the data of an answer, if it has one in PEM.
     pub fn issued(data: &Json) -> Option<Self> {
-        let parts = ["certificate", "private_key", "issuing_ca"].map(|name| &data[name]);
-        let chain = data["ca_chain"].as_array().into_iter().flatten();
-        Self::parse(&parts.into_iter().chain(chain).filter_map(Json::as_str).collect::<String>())
+        let PkiLeaf { signed, key, ca_chain, .. } = lenient(data);
+        let key = key.map(|key| key.private_key).unwrap_or_default();
+        Self::parse(&[signed.certificate.as_str(), &key, &signed.issuing_ca, &ca_chain.concat()].concat())
     }
 
     /// The certificate in a file, if it has the names of this request and the file also has its key, which the template may need.

@@ -4,7 +4,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::SystemTime;
 
+use conclave_api::database::LastRotation;
+use conclave_api::kv::VersionedSecret;
+use conclave_api::pki::SignedCertificate;
 use conclave_client::{Client, Request, is_encrypted};
+use conclave_toolkit::json::lenient;
 use conclave_toolkit::mount::{Kind, Location, Version};
 use futures::future::BoxFuture;
 use jiff::Timestamp;
@@ -51,29 +55,32 @@ impl Fetched {
 
     /// The paths for usage reports, with the versions that were read: also those of the targets of references.
     pub fn versions(&self, query: &Query) -> Vec<(String, u64)> {
-        let targets = self.response["data"]["metadata"]["targets"].as_object().into_iter().flatten();
+        let VersionedSecret { metadata, .. } = lenient(&self.response["data"]);
+        let targets = metadata.targets.into_iter().filter(|(_, version)| *version > 0);
         // In KV version 1, `metadata` would be a field that any writer can choose.
         let targets =
             targets.filter(|_| self.secret_path.path.ends_with(&format!("/data/{}", self.secret_path.key)));
         let targets = targets.filter_map(|(path, version)| {
             let (mount, name) = path.split_once("/data/")?;
-            Some((format!("{mount}/consumers/{name}"), version.as_u64().filter(|version| *version > 0)?))
+            Some((format!("{mount}/consumers/{name}"), version))
         });
-        self.version(query).into_iter().chain(targets).collect()
+        self.version(query, metadata.version).into_iter().chain(targets).collect()
     }
 
-    /// Of a KV secret or a static role.
-    fn version(&self, query: &Query) -> Option<(String, u64)> {
+    /// Of a KV secret or a static role. `kv_version` is 0 if the answer has none.
+    fn version(&self, query: &Query, kv_version: u64) -> Option<(String, u64)> {
         // A template that pins a version is not reported as a consumer of the newest one.
         if !matches!(query, Query::Read { path } if !path.contains('?')) {
             return None;
         }
-        let (SecretPath { path, key }, data) = (&self.secret_path, &self.response["data"]);
+        let SecretPath { path, key } = &self.secret_path;
+        let rotation: LastRotation = lenient(&self.response["data"]);
         let (mount, name, version) = match path.rsplit_once("static-creds/") {
-            Some((mount, role)) if data["last_vault_rotation"].is_string() => (mount, role, &data["version"]),
-            _ => (path.strip_suffix(&format!("data/{key}"))?, key.as_str(), &data["metadata"]["version"]),
+            Some((mount, role)) if rotation.last_vault_rotation.is_some() => (mount, role, rotation.version?),
+            _ if kv_version == 0 => return None,
+            _ => (path.strip_suffix(&format!("data/{key}"))?, key.as_str(), kv_version),
         };
-        Some((format!("{mount}consumers/{name}"), version.as_u64()?))
+        Some((format!("{mount}consumers/{name}"), version))
     }
 
     fn answer(&self, query: &Query, at: SystemTime, refresh: Refresh) -> Answer {
@@ -83,8 +90,10 @@ impl Fetched {
             Query::List { .. } => Answer { paths: vec![format!("{}/", self.secret_path.path)], ..answer },
             Query::Write { .. } => {
                 let data = &self.response["data"];
-                let serial = data["serial_number"].as_str().filter(|_| data["certificate"].is_string());
-                let path = serial.and_then(|serial| cache::status_path(&self.secret_path.path, serial));
+                let SignedCertificate { certificate, serial_number, .. } = lenient(data);
+                let is_certificate = !certificate.is_empty() && !serial_number.is_empty();
+                let path =
+                    cache::status_path(&self.secret_path.path, &serial_number).filter(|_| is_certificate);
                 let replace_at = at + answer.refresh_after;
                 let revocable = path.map(|path| {
                     let authority_key_id = Certificate::issued(data).unwrap_or_default().authority_key_id;

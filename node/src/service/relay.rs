@@ -46,8 +46,8 @@ impl Service {
 
 fn is_possible(route: &Route, call: &Call) -> bool {
     // Middleware and this node's own requests go on with its state, and the list of members has its contacts.
-    let needs_this_node =
-        route.middleware.is_some() || call.client.is_none() || route.is(Special::ListsMembers);
+    let has_local_middleware = route.middleware.is_some() && !route.is(Special::Offboards);
+    let needs_this_node = has_local_middleware || call.client.is_none() || route.is(Special::ListsMembers);
     // The leader could not get a private response again: its code is accepted only once, say.
     route.scope() == Scope::Replicated && !needs_this_node && !call.results.lock().responses.has_private()
 }

@@ -124,6 +124,7 @@ async fn a_person_loses_everything_at_all_nodes_and_the_next_of_that_name_inheri
     assert_eq!(planned["could_read"], json!(["secret/pay", "secret/shop/db", "secret/shop/stripe"]));
     assert_eq!((&planned["tokens"], &planned["users"][0]["name"]), (&json!(2), &json!("bob")));
     assert_eq!(planned["has_read"].as_array().unwrap().len(), 1, "{planned}");
+    secrets_to_rotate_follow_the_callers_rights(&cluster, node).await;
     assert_eq!((known_at(&cluster, &child).await, users.lock().len()), (3, 2));
 
     let done = as_root("identity offboard bob").await;
@@ -386,4 +387,23 @@ async fn a_user_changes_their_own_password_and_logs_out() {
         assert!(ann.run(0, line).await.expect(0).text.starts_with("Forgot") && !ann.token_file().exists());
     }
     assert_eq!(known_at(&cluster, &cluster.root_token).await, 1);
+}
+
+async fn secrets_to_rotate_follow_the_callers_rights(cluster: &Cluster, node: usize) {
+    let path = "identity/offboard/bob";
+    cluster.call(node, "POST", path, json!({ "to_rotate": true })).await.expect(400);
+    let body = json!({ "dry_run": true, "to_rotate": true });
+    let listed = cluster.call(node, "POST", path, body.clone()).await.expect(200).json();
+    let rows = listed["data"]["to_rotate"].as_array().unwrap();
+    assert_eq!(rows.len(), 3, "{listed}");
+    assert_eq!(rows[0]["path"], "secret/shop/stripe");
+    assert_eq!(rows[0]["reads"]["versions"], json!([1]));
+
+    let policy = r#"path "identity/offboard/*" { capabilities = ["update", "sudo"] }"#;
+    cluster.call(node, "PUT", "sys/policies/acl/offboard", json!({ "policy": policy })).await;
+    let created = cluster.call(node, "POST", "auth/token/create", json!({ "policies": ["offboard"] })).await;
+    let token = &text(&created.expect(200).json()["auth"]["client_token"]);
+    let limited = cluster.call_as(node, token, "POST", path, body).await.expect(200).json();
+    assert_eq!(limited["data"]["to_rotate"], json!([]));
+    assert!(limited["warnings"].to_string().contains("could not be searched"), "{limited}");
 }

@@ -2,6 +2,15 @@
 
 use conclave_schema::{Request, Response};
 
+#[derive(Response)]
+pub struct LastRotation {
+    #[api(omit_empty)]
+    pub last_vault_rotation: Option<String>,
+    /// With `confirmed_by_consumers`: what consumers report for the present password.
+    #[api(omit_empty)]
+    pub version: Option<u64>,
+}
+
 #[derive(Request)]
 #[api(client)]
 pub struct ReconcileRequest {

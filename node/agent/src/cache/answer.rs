@@ -6,8 +6,11 @@ use std::time::{Duration, SystemTime};
 
 use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
+use conclave_api::kv::VersionedSecret;
+use conclave_api::token::Envelope;
 use conclave_client::{Kept, access_ttl};
 use conclave_proto::wire::WARNING_STALE;
+use conclave_toolkit::json::lenient;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -65,16 +68,17 @@ pub struct Answer {
 impl Answer {
     /// `response`: the cluster's reply to a request for `path` at the time `at`. `body`: the part of it that is cached.
     pub fn new(path: &str, body: Bytes, response: &Json, at: SystemTime, refresh: Refresh) -> Self {
-        let lease = Lease::of(response, at, refresh.threshold);
+        let envelope: Envelope = lenient(response);
+        let lease = Lease::of(&envelope, at, refresh.threshold);
         let then = Timestamp::try_from(at).unwrap_or_default();
         let data = &response["data"];
-        let is_kv = data["metadata"]["version"].is_u64()
+        let VersionedSecret { metadata, .. } = lenient(data);
+        let is_kv = metadata.version > 0
             || (data["keys"].is_array() && path.contains("/metadata/"))
             // KV version 1 sets `lease_duration` as a refresh hint.
-            || response["lease_duration"].as_u64().is_some_and(|advised| advised > 0);
+            || envelope.lease_duration > 0;
         // Of references, as Vault's API names them, and as the route for AWS's agent does.
-        let targets =
-            data["metadata"]["targets"].as_object().into_iter().flatten().map(|(path, _)| path.as_str());
+        let targets = metadata.targets.keys().map(String::as_str);
         let for_aws =
             response["targets"].as_array().into_iter().flatten().filter_map(|one| one["data_path"].as_str());
         Self {
@@ -97,7 +101,7 @@ impl Answer {
             refresh_after: if is_kv { refresh.interval } else { refresh.after(response, then) },
             digest: digest(&SHA256, data.to_string().as_bytes()).as_ref().to_vec(),
             revocable: None,
-            stale_for: response["warnings"].as_array().into_iter().flatten().find_map(stale_for),
+            stale_for: envelope.warnings.iter().flatten().find_map(|warning| stale_for(warning)),
         }
     }
 
@@ -144,8 +148,8 @@ impl Answer {
     }
 }
 
-fn stale_for(warning: &Json) -> Option<Duration> {
-    let (age_ms, _) = warning.as_str()?.strip_prefix(WARNING_STALE)?.split_once(' ')?;
+fn stale_for(warning: &str) -> Option<Duration> {
+    let (age_ms, _) = warning.strip_prefix(WARNING_STALE)?.split_once(' ')?;
     Some(Duration::from_millis(age_ms.parse().ok()?).min(DURATION_MAX))
 }
 
@@ -154,8 +158,9 @@ pub fn time_until(time: SystemTime) -> Duration {
     time.duration_since(SystemTime::now()).unwrap_or_default()
 }
 
-pub fn seconds(value: &Json) -> Option<Duration> {
-    Some(Duration::from_secs(value.as_u64()?).min(DURATION_MAX))
+/// A TTL from the server. A negative one is zero.
+pub fn seconds(ttl_s: impl TryInto<u64>) -> Duration {
+    Duration::from_secs(ttl_s.try_into().unwrap_or(0)).min(DURATION_MAX)
 }
 
 #[cfg(test)]

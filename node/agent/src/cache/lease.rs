@@ -2,8 +2,10 @@
 
 use std::time::{Duration, SystemTime};
 
-use conclave_api::system::{LeaseIdRequest, LeaseRenewRequest};
+use conclave_api::system::{LeaseIdRequest, LeaseInfo, LeaseRenewRequest};
+use conclave_api::token::Envelope;
 use conclave_client::{Client, Request};
+use conclave_toolkit::json::lenient;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
@@ -33,10 +35,13 @@ pub struct Lease {
 impl Lease {
     /// The lease in a response from the time `at`. `threshold`: the fraction of the TTL after which one that is not
     /// renewable is replaced.
-    pub fn of(answer: &Json, at: SystemTime, threshold: f64) -> Option<Self> {
-        let id = answer["lease_id"].as_str().filter(|id| !id.is_empty())?.to_owned();
-        let ttl = seconds(&answer["lease_duration"]).filter(|ttl| !ttl.is_zero())?;
-        let is_renewable = answer["renewable"] == true;
+    pub fn of(envelope: &Envelope, at: SystemTime, threshold: f64) -> Option<Self> {
+        let id = envelope.lease_id.clone();
+        let ttl = seconds(envelope.lease_duration);
+        if id.is_empty() || ttl.is_zero() {
+            return None;
+        }
+        let is_renewable = envelope.renewable;
         let due_at = at + ttl.mul_f64(if is_renewable { RENEWAL_PART } else { threshold });
         Some(Self { id, ttl, is_renewable, allows_lookup: true, due_at, ends_at: at + ttl })
     }
@@ -54,7 +59,7 @@ impl Lease {
             let body = LeaseRenewRequest::new(&self.id, increment_s.into()).to_body();
             match client.send(Request::put("sys/leases/renew", body)).await.map_err(Fault::from) {
                 Ok(answer) => {
-                    self.renewed(began, seconds(&answer.body()["lease_duration"]).unwrap_or_default());
+                    self.renewed(began, seconds(lenient::<Envelope>(answer.body()).lease_duration));
                     return Ok(Some(self));
                 }
                 Err(fault) if matches!(fault.cause, Cause::Outage | Cause::InvalidToken) => {
@@ -93,9 +98,9 @@ impl Lease {
 
     /// Another client may have renewed the lease for a different time. A lookup also finds a lease whose revocation is pending.
     fn looked_up(mut self, data: &Json) -> Option<Self> {
-        // Members are read one by one: a missing `renewable`, or an unexpected type elsewhere, does not end the lease.
-        let left = seconds(&data["ttl"]).filter(|left| !left.is_zero())?;
-        if self.is_renewable && data["renewable"] == false {
+        let info: LeaseInfo = lenient(data);
+        let left = seconds(info.ttl);
+        if left.is_zero() || (self.is_renewable && info.renewable == Some(false)) {
             return None;
         }
         if left.abs_diff(time_until(self.ends_at)) > TTL_TOLERANCE {
@@ -113,8 +118,8 @@ mod tests {
     use super::*;
 
     fn lease(is_renewable: bool, at: SystemTime) -> Lease {
-        Lease::of(&json!({"lease_id": "a", "lease_duration": 100, "renewable": is_renewable}), at, 0.9)
-            .unwrap()
+        let response = json!({"lease_id": "a", "lease_duration": 100, "renewable": is_renewable});
+        Lease::of(&lenient(&response), at, 0.9).unwrap()
     }
 
     #[test]

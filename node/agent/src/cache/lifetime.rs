@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+use conclave_api::auth::NewSecretId;
+use conclave_api::pki::{SignedCertificate, SshSignedKey};
+use conclave_api::token::Envelope;
+use conclave_toolkit::json::lenient;
 use jiff::Timestamp;
 use serde_json::Value as Json;
 
@@ -48,12 +52,17 @@ impl Refresh {
 /// The time until the certificate, secret ID or token in this answer expires.
 pub fn lifetime(answer: &Json, now: Timestamp) -> Option<Duration> {
     let data = &answer["data"];
-    let lifetime_s = if !data["certificate"].is_null() || !data["signed_key"].is_null() {
-        data["expiration"].as_i64()?.saturating_sub(now.as_second())
-    } else if !data["secret_id"].is_null() {
-        data["secret_id_ttl"].as_i64()?
+    // The answer can be any engine's, so its members must tell its type.
+    let has = |field: &str| !data[field].is_null();
+    let now_s = i128::from(now.as_second());
+    let lifetime_s = if has("certificate") {
+        i128::from(lenient::<SignedCertificate>(data).expiration) - now_s
+    } else if has("signed_key") {
+        i128::from(lenient::<SshSignedKey>(data).expiration?) - now_s
+    } else if has("secret_id") {
+        lenient::<NewSecretId>(data).secret_id_ttl.into()
     } else {
-        answer["auth"]["lease_duration"].as_i64()?
+        lenient::<Envelope>(answer).auth?.lease_duration.into()
     };
     Some(Duration::from_secs(u32::try_from(lifetime_s).ok().filter(|seconds| *seconds > 0)?.into()))
 }

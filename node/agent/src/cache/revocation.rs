@@ -2,7 +2,10 @@
 
 use std::time::SystemTime;
 
+use conclave_api::pki::{PkiCertificate, PkiIssuerInfo};
 use conclave_client::{Client, Request};
+use conclave_schema::list::KeysWithInfo;
+use conclave_toolkit::json::lenient;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -40,18 +43,18 @@ pub fn status_path(issued_at: &str, serial: &str) -> Option<String> {
 ///
 /// A certificate that the mount does not know, as with `no_store`, is not revoked.
 pub async fn is_revoked(client: &Client, path: &str, authority_key_id: &str) -> Option<bool> {
-    let status = ask(client, Request::get(path)).await?;
-    // Members are read one by one, so that an unexpected type in another cannot hide a revocation.
-    if status["revocation_time"].as_u64() > Some(0) {
+    let status: PkiCertificate = lenient(&ask(client, Request::get(path)).await?);
+    if status.revocation_time > 0 {
         return Some(true);
     }
     let mount = path.rsplit_once("/cert/").map_or("", |(mount, _)| mount);
     let listed = ask(client, Request::list(format!("{mount}/issuers"))).await?;
-    let Some(issuers) = listed["key_info"].as_object() else { return Some(false) };
+    let issuers = lenient::<KeysWithInfo<PkiIssuerInfo>>(&listed).key_info;
     // Vault's list does not have the keys.
-    let has_keys = issuers.values().any(|issuer| issuer["subject_key_id"].is_string());
-    let is_valid_issuer =
-        |issuer: &Value| issuer["subject_key_id"] == authority_key_id && issuer["revoked"] == false;
+    let has_keys = issuers.values().any(|issuer| issuer.subject_key_id.is_some());
+    let is_valid_issuer = |issuer: &PkiIssuerInfo| {
+        issuer.subject_key_id.as_deref() == Some(authority_key_id) && !issuer.revoked
+    };
     Some(has_keys && !authority_key_id.is_empty() && !issuers.values().any(is_valid_issuer))
 }
 

@@ -3,11 +3,12 @@
 use std::path::Path;
 use std::time::Duration;
 
-use conclave_api::auth::{AppRoleLogin, CertLogin, JwtLogin, KubernetesLogin, LdapLogin};
+use conclave_api::auth::{AppRoleLogin, CertLogin, JwtLogin, KubernetesLogin, LdapLogin, NewSecretId};
 use conclave_api::token::{TokenOrOwnRequest, WrappingLookup};
 use conclave_client::{Client, Environment, Request, Secret};
-use conclave_schema::{Deferred, Response};
+use conclave_schema::Deferred;
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::json::lenient;
 use conclave_toolkit::{aws_login, platform_login};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -298,7 +299,7 @@ fn remove(path: &Path) {
 async fn unwrap_secret_id(client: &Client, token: &str, creation_path: &str) -> Result<String, Fault> {
     let lookup = TokenOrOwnRequest { token: Some(token.to_owned().into()) };
     let found = client.send(Request::post("sys/wrapping/lookup", lookup.to_body())).await?;
-    let path = WrappingLookup::from_json(found.data()).map(|found| found.creation_path).unwrap_or_default();
+    let path = lenient::<WrappingLookup>(found.data()).creation_path;
     if creation_path.trim_matches('/') != path.trim_matches('/') {
         return Err(Fault::new(
             Cause::Other,
@@ -310,10 +311,11 @@ async fn unwrap_secret_id(client: &Client, token: &str, creation_path: &str) -> 
         .send(Request::post("sys/wrapping/unwrap", json!({})))
         .await?;
     // Any response can be wrapped, also a user's own data: only this member counts.
-    unwrapped.data()["secret_id"]
-        .as_str()
-        .map(str::to_owned)
-        .ok_or_else(|| Fault::new(Cause::Other, "the wrapped response has no secret id"))
+    let NewSecretId { secret_id, .. } = lenient(unwrapped.data());
+    if secret_id.is_empty() {
+        return Err(Fault::new(Cause::Other, "the wrapped response has no secret id"));
+    }
+    Ok(secret_id.to_string())
 }
 
 #[cfg(test)]

@@ -2,7 +2,9 @@
 
 use std::time::{Duration, SystemTime};
 
+use conclave_api::token::{Envelope, TokenLookup};
 use conclave_client::{Client, Request};
+use conclave_toolkit::json::lenient;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -25,20 +27,21 @@ pub struct TokenLease {
     is_renewable: bool,
 }
 
-// Members are read one by one, so that an unexpected type in another cannot stop the renewals.
 impl TokenLease {
-    /// `auth`: of the answer to a login or a renewal that began at this time.
-    pub fn granted(auth: &Value, at: SystemTime) -> Self {
-        let ttl = seconds(&auth["lease_duration"]).unwrap_or_default();
-        Self { ttl, ends_at: (!ttl.is_zero()).then(|| at + ttl), is_renewable: auth["renewable"] == true }
+    /// `body`: of the answer to a login or a renewal that began at this time.
+    pub fn granted(body: &Value, at: SystemTime) -> Self {
+        let auth = lenient::<Envelope>(body).auth.unwrap_or_default();
+        let ttl = seconds(auth.lease_duration);
+        Self { ttl, ends_at: (!ttl.is_zero()).then(|| at + ttl), is_renewable: auth.renewable }
     }
 
     /// `data`: of the answer to a lookup. In its last second, a token has the same TTL as one that never expires.
     pub fn looked_up(data: &Value) -> Self {
-        let ttl = seconds(&data["ttl"]).unwrap_or_default();
-        let expires = !ttl.is_zero() || data["expire_time"].is_string();
+        let token: TokenLookup = lenient(data);
+        let ttl = seconds(token.ttl);
+        let expires = !ttl.is_zero() || token.expire_time.is_some();
         let ends_at = expires.then(|| SystemTime::now() + ttl.max(SECOND));
-        Self { ttl, ends_at, is_renewable: data["renewable"] == true }
+        Self { ttl, ends_at, is_renewable: token.renewable == Some(true) }
     }
 
     pub fn has_ended(&self) -> bool {
@@ -82,7 +85,7 @@ pub async fn renew(client: &Client, upstream: &Upstream, lease: &watch::Sender<T
         {
             Ok(answer) => {
                 backoff.reset();
-                let mut next = TokenLease::granted(&answer.body()["auth"], began);
+                let mut next = TokenLease::granted(answer.body(), began);
                 if next.is_last(before) {
                     // Its holder needs as long to take up a successor, however short the last TTL is.
                     (next.is_renewable, next.ttl) = (false, before.ttl);
@@ -131,7 +134,8 @@ mod tests {
     #[test]
     fn a_member_of_an_unexpected_type_does_not_stop_renewals() {
         let answer = json!({"ttl": 60, "lease_duration": 60, "renewable": true, "num_uses": "0"});
-        for lease in [TokenLease::looked_up(&answer), TokenLease::granted(&answer, SystemTime::now())] {
+        let login = json!({ "auth": answer });
+        for lease in [TokenLease::looked_up(&answer), TokenLease::granted(&login, SystemTime::now())] {
             assert!(lease.is_renewable && lease.ends_at.is_some());
         }
     }
@@ -140,7 +144,7 @@ mod tests {
     fn a_renewal_that_gives_less_is_the_last() {
         let lease = |lasts_s: u64, ago_s: u64| {
             TokenLease::granted(
-                &json!({"lease_duration": lasts_s}),
+                &json!({"auth": {"lease_duration": lasts_s}}),
                 SystemTime::now() - Duration::from_secs(ago_s),
             )
         };

@@ -316,10 +316,7 @@ impl<'l> Login<'l> {
             }
             fault
         })?;
-        Ok(Token {
-            secret: token_of(&answer)?,
-            lease: TokenLease::granted(&answer.body()["auth"], SystemTime::now()),
-        })
+        Ok(Token { secret: token_of(&answer)?, lease: TokenLease::granted(answer.body(), SystemTime::now()) })
     }
 
     /// A client without a token. `is_for_login`: with `reload`, the certificate is read again.

@@ -5,10 +5,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use conclave_api::token::Envelope;
 use conclave_client::{Body, Error, Secret, access_ttl};
 use conclave_proto::wire::{
     FIELD_ACCESS_TTL, HEADER_ACCESS_TTL, HEADER_CONSISTENCY, HEADER_STALE_FOR, HEADER_TOKEN,
 };
+use conclave_toolkit::json::lenient;
 use http_body_util::{Either, Full};
 use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, HeaderName, HeaderValue};
 use hyper::{Request, Response, StatusCode};
@@ -261,9 +263,9 @@ impl Proxy {
             }
             (None, None, Some(caches)) => {
                 let login: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
-                if let Some(token) = login["auth"]["client_token"].as_str().filter(|token| !token.is_empty())
-                {
-                    caches.logged_in(&Secret::new(token.to_owned()));
+                let token = lenient::<Envelope>(&login).auth.unwrap_or_default().client_token;
+                if !token.is_empty() {
+                    caches.logged_in(&Secret::new(token.to_string()));
                 }
             }
             _ => {}

@@ -12,9 +12,11 @@ use std::process::Command;
 use std::time::Duration;
 
 use clap::Args;
+use conclave_api::token::TokenLookup;
 use conclave_client::{Client, Environment};
 use conclave_toolkit::env_file::{self, EnvFile};
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::json::lenient;
 use serde_json::{Map, Value};
 
 pub use self::credential::Credential;
@@ -142,9 +144,8 @@ async fn next_session(session: &RunSession, paths: &[String]) -> (RunSession, Va
 /// False if the cluster does not respond at once: a warning is not worth delaying the start.
 async fn is_root(client: &Client) -> bool {
     let answer = tokio::time::timeout(LOOKUP_TIMEOUT, look_up(client)).await.ok().and_then(Result::ok);
-    // Only this member is read, so that an unexpected type in another cannot hide a root token.
     answer.is_some_and(|answer| {
-        answer.data()["policies"].as_array().is_some_and(|all| all.contains(&"root".into()))
+        lenient::<TokenLookup>(answer.data()).policies.iter().any(|name| name == "root")
     })
 }
 

@@ -1,11 +1,11 @@
 //! `conclave read`, `write`, `delete` and `list`: requests to any path of the API.
 
 use clap::Args;
-use conclave_api::token::TokenOrOwnRequest;
+use conclave_api::token::{Envelope, TokenOrOwnRequest};
 use conclave_client::{Answer, Client, Request, Secret};
 use conclave_toolkit::failure::Failure;
-use conclave_toolkit::json::object;
-use serde_json::{Map, Value, json};
+use conclave_toolkit::json::{lenient, object};
+use serde_json::{Map, Value};
 
 use super::trimmed;
 use crate::command::common::change;
@@ -190,17 +190,13 @@ pub fn wrapped(answer: &Answer) -> Option<Report> {
 /// The rows of a response's table: the lease, if there is one, then the data or the new token.
 fn rows(body: &Value, data: &Value) -> Map<String, Value> {
     let mut rows = Map::new();
-    let lease = body["lease_duration"].as_u64().filter(|seconds| *seconds > 0);
-    match (lease, body["lease_id"].as_str()) {
-        (Some(_), Some(id)) if !id.is_empty() => {
-            rows.insert("lease_id".to_owned(), json!(id));
-            rows.insert("lease_duration".to_owned(), body["lease_duration"].clone());
-            rows.insert("lease_renewable".to_owned(), body["renewable"].clone());
-        }
-        (Some(_), _) => {
-            rows.insert("refresh_interval".to_owned(), body["lease_duration"].clone());
-        }
-        (None, _) => {}
+    let Envelope { lease_id, lease_duration, renewable, .. } = lenient(body);
+    if lease_duration > 0 && lease_id.is_empty() {
+        rows.insert("refresh_interval".to_owned(), lease_duration.into());
+    } else if lease_duration > 0 {
+        rows.insert("lease_id".to_owned(), lease_id.into());
+        rows.insert("lease_duration".to_owned(), lease_duration.into());
+        rows.insert("lease_renewable".to_owned(), renewable.into());
     }
     for (name, value) in object(&body["auth"]) {
         let name = match name.as_str() {
@@ -218,6 +214,8 @@ fn rows(body: &Value, data: &Value) -> Map<String, Value> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     fn check(body: Value, expect: &str) {

@@ -11,9 +11,11 @@ use conclave_api::pki::{
     SshCertificateFields, SshHost, SshIssuer, SshOtp, SshOtpRequest, SshSignRequest, SshSignedKey,
 };
 use conclave_api::system::LeaseIdRequest;
+use conclave_api::token::Envelope;
 use conclave_client::{Answer, Client, Request};
 use conclave_schema::{Deferred, Response};
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::json::lenient;
 use serde_json::Value;
 use tempfile::NamedTempFile;
 
@@ -138,7 +140,7 @@ pub async fn run(args: Ssh, client: &Client) -> Result<Report, Failure> {
             let is_typed = ssh.get_program() == SSHPASS;
             let ended = connect(ssh, &args, client).await;
             // If the login has failed, the password still works.
-            let lease_id = made.body()["lease_id"].as_str().unwrap_or_default().to_owned();
+            let Envelope { lease_id, .. } = lenient(made.body());
             let lease = LeaseIdRequest { lease_id }.to_body();
             let revoked = client.send(Request::put("sys/leases/revoke", lease)).await;
             let mut report = ended?;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use conclave_api::cluster::node::ClusterIdentity;
 use conclave_api::policy::{AclPolicy, AclPolicyRequest};
 use conclave_api::system::{MountInfo, MountRequest, VisibleMounts};
 use conclave_client::{Client, Request};
@@ -9,6 +10,7 @@ use conclave_import::send;
 use conclave_schema::Response;
 use conclave_schema::list::Keys;
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::json::lenient;
 use conclave_toolkit::mount::{Kind, Location, Version};
 use serde_json::Value;
 
@@ -42,7 +44,9 @@ impl Vault {
     pub async fn check(&self) -> Result<(), Failure> {
         let here = self.here.send(Request::get("sys/seal-status")).await?;
         let there = self.there.send(Request::get("sys/seal-status")).await?;
-        if here.body()["cluster_id"].is_string() && here.body()["cluster_id"] == there.body()["cluster_id"] {
+        let here: ClusterIdentity = lenient(here.body());
+        let there: ClusterIdentity = lenient(there.body());
+        if !here.cluster_id.is_empty() && here.cluster_id == there.cluster_id {
             return Err(Failure::usage(
                 "both addresses belong to the same cluster: -to must be the other server",
             ));
@@ -105,7 +109,7 @@ impl Vault {
             ));
         }
         let body = AclPolicyRequest { policy: Some(text.clone()) }.to_body();
-        let mut outcome = self.put(path, &body, &|found| found["policy"] == *text).await?;
+        let mut outcome = self.put(path, &body, &|found| lenient::<AclPolicy>(found).policy == *text).await?;
         let has_ids = ["identity.entity.id", "identity.entity.aliases.", "identity.groups."];
         if let (Outcome::Written(notes), true) = (&mut outcome, has_ids.iter().any(|id| text.contains(id))) {
             notes.push("its templates may depend on IDs or accessors, which are different there".to_owned());

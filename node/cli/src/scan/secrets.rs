@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use conclave_api::kv::{FolderRequest, SecretReport};
+use conclave_api::kv::{FolderRequest, SecretReport, VersionedSecret};
 use conclave_api::policy::{CapabilitiesRequest, ResultantAcl, ResultantRule};
 use conclave_api::system::{MountInfo, VisibleMounts};
 use conclave_client::{Client, Error, Method, Request};
@@ -13,6 +13,7 @@ use conclave_proto::path::SecretPath;
 use conclave_scan::Matcher;
 use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::json::lenient;
 use conclave_toolkit::mount::Version;
 use futures::StreamExt as _;
 use serde_json::{Map, Value};
@@ -233,7 +234,8 @@ impl Place<'_> {
         };
         let data = if self.is_versioned { &answer.data()["data"] } else { answer.data() };
         let mut fields = client.decrypt_data(self.key, data.as_object().unwrap_or(&Map::new())).await?;
-        if let Some(ignored) = answer.data()["metadata"]["custom_metadata"][IGNORE_LABEL].as_str() {
+        let VersionedSecret { metadata, .. } = lenient(answer.data());
+        if let Some(ignored) = metadata.custom_metadata.unwrap_or_default().get(IGNORE_LABEL) {
             fields.retain(|name, _| !ignored.split([',', ' ']).any(|one| one == name || one == "*"));
         }
         Ok(fields)

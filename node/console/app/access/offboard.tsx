@@ -1,47 +1,48 @@
 //! Ending everything that a person has, with the list of the secrets to rotate.
 
-import type { AuditQueryResponse, CredentialTally, OffboardReport } from "../lib/api-types.ts";
-import { call, write } from "../lib/api.ts";
-import type { MayLack, With } from "../lib/derived.ts";
+import type { CredentialTally, OffboardReport } from "../lib/api-types.ts";
+import { call, unless } from "../lib/api.ts";
+import type { MayLack } from "../lib/derived.ts";
 import { counted } from "../lib/format.ts";
-import { me } from "../lib/session.ts";
 import { download } from "../lib/transfer.ts";
 import { Badge, Button, Card, Facts, Notice, Warnings } from "../ui/basics.tsx";
 import { DialogForm, show } from "../ui/dialog.tsx";
 import { Table } from "../ui/table.tsx";
 
-type Plan = MayLack<OffboardReport, "held" | "created" | "without_maker" | "could_read_other">;
-type Reads = With<AuditQueryResponse, "summary">;
+type Plan = MayLack<OffboardReport, "held" | "created" | "without_maker">;
 
 /** The status after which the request is repeated. */
 const UNFINISHED = 202;
+/** The server searches both the state and the audit logs. */
+const SURVEY_TIMEOUT_MS = 180_000;
 
 /** It is made first: once the person is gone, what they could read cannot be worked out. */
 async function survey(name: string, mount: string | undefined) {
-  const page = (after: string | null) =>
-    call<Plan>("POST", `identity/offboard/${name}`, { body: { dry_run: true, limit: 50_000, mount, ...(after && { after }) } });
-  const { data: plan, warnings } = await page(null);
-  let couldRead = plan.could_read.concat(plan.could_read_other?.map((row) => row.path) ?? []);
-  for (let { next } = plan; next;) {
-    const { data } = await page(next);
-    [couldRead, next] = [couldRead.concat(data.could_read), data.next];
+  const dryRun = (fields: object) =>
+    call<Plan>("POST", `identity/offboard/${name}`, {
+      body: { dry_run: true, limit: 50_000, mount, ...fields },
+      signal: AbortSignal.timeout(SURVEY_TIMEOUT_MS),
+    });
+  // A node of an earlier release refuses the field, and so may a policy. Neither must prevent the offboarding.
+  const listing = await dryRun({ to_rotate: true }).catch(unless(null, 400, 403));
+  const { data: plan, warnings } = listing ?? (await dryRun({}));
+  const reasons = new Map<string, string>();
+  let page = listing?.data;
+  while (page) {
+    for (const { path, reason } of page.to_rotate ?? []) {
+      if (!reasons.has(path)) reasons.set(path, reason);
+    }
+    page = page.next ? (await dryRun({ to_rotate: true, after: page.next })).data : undefined;
   }
-  const query = { paths: ["*"], by: name, reads: true, summary: true, limit: 50_000 };
-  const reads = me().may("sys/audit-query", "sudo") ? await write<Reads>("sys/audit-query", query).catch(() => null) : null;
-  const hasRead = new Set(reads?.summary.map((row) => row.path));
-  const knows = new Map(Object.entries(plan.knows ?? {}));
-  const secrets = [...new Set([...hasRead, ...knows.keys(), ...couldRead])].map((path) => ({
-    path,
-    why: hasRead.has(path) ? "has read" : (knows.get(path) ?? "could read"),
-  }));
-  const isCovered = reads && reads.lacking.length === 0 && !reads.truncated;
+  const secrets = [...reasons].map(([path, why]) => ({ path, why }));
+  const noList = `The secrets to rotate cannot be listed here. Before you go on, save the output of: conclave identity offboard -dry-run ${name}`;
   const knowsMakers = plan.without_maker && Object.keys(plan.without_maker).length === 0;
   return {
     plan,
     secrets,
     warnings: [
       ...(warnings ?? []),
-      ...(isCovered ? [] : ["The audit log could not be searched in full, so “has read” may lack secrets."]),
+      ...(plan.to_rotate ? [] : [noList]),
       ...(knowsMakers ? [] : ["Some credentials or grants have no recorded maker, so this person may have made more."]),
     ],
   };

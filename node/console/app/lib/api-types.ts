@@ -505,6 +505,19 @@ export type Explanation = {
   would_allow?: string;
 };
 
+export type Exposure = {
+  advice: string | null;
+  path: string;
+  reads: ExposureReads | null;
+  reason: string;
+};
+
+export type ExposureReads = {
+  last: string;
+  moved_to: string[] | null;
+  versions: number[];
+};
+
 export type FailingResponse = {
   failing: FailingWork[];
   passwords: number;
@@ -706,7 +719,7 @@ export type LeaseInfo = {
   issue_time: string;
   last_renewal: string | null;
   path: string;
-  renewable: boolean;
+  renewable?: boolean;
   ttl: number;
 };
 
@@ -869,6 +882,7 @@ export type OffboardReport = {
   moved?: Record<string, string[]>;
   next: string | null;
   revoke_created: boolean;
+  to_rotate?: Exposure[];
   tokens: number;
   total: number;
   users: PrincipalName[];

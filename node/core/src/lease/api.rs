@@ -264,7 +264,7 @@ fn describe_token(ctx: &Context<'_>, id: String) -> Result<LeaseInfo, Error> {
         expire_time: time(found.expires_at_ms),
         last_renewal: time(entry.renewed_ms),
         path: path.join("/"),
-        renewable: entry.renewable && found.expires_at_ms > 0,
+        renewable: Some(entry.renewable && found.expires_at_ms > 0),
         ttl: (found.expires_at_ms.saturating_sub(ctx.now_ms) / MS_PER_S) as i64,
     })
 }
@@ -277,7 +277,7 @@ fn describe_secret(ctx: &Context<'_>, found: &secret::StoredLease) -> LeaseInfo 
         expire_time: Some(time_text(lease.expires_ms)),
         last_renewal: (lease.renewed_ms > 0).then(|| time_text(lease.renewed_ms)),
         path: found.id.rsplit_once('/').map_or("", |(path, _)| path).to_owned(),
-        renewable: lease.renewable && lease.state == secret::State::Active,
+        renewable: Some(lease.renewable && lease.state == secret::State::Active),
         ttl: (lease.expires_ms.saturating_sub(ctx.now_ms) / MS_PER_S) as i64,
     }
 }

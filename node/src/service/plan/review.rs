@@ -97,7 +97,10 @@ pub fn offboard(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Plan
     let rights = permitted.rights(ctx)?;
     let mounts = with_trashed(permitted.mounts);
     let review = Review { mounts: &mounts, ..review(permitted) };
-    let OffboardRequest { dry_run, revoke_created, mount } = OffboardRequest::parse(request)?;
+    let OffboardRequest { dry_run, revoke_created, mount, to_rotate } = OffboardRequest::parse(request)?;
+    if to_rotate && (!dry_run || permitted.call.headers.wrap_ttl_s.is_some()) {
+        return Err(Error::invalid("to_rotate needs dry_run, and its response cannot be wrapped"));
+    }
     // A request with a wrong `limit` or `after` must fail before its first step.
     SortedPage::<String>::parse(request)?;
     let person = Person::find(ctx, review, name, mount.as_deref())?;
@@ -162,6 +165,8 @@ pub fn offboard(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Plan
         could_read_other,
         knows,
         moved,
+        // `sys::offboard` adds it.
+        to_rotate: None,
         dry_run,
         revoke_created,
     };

@@ -157,6 +157,8 @@ pub(in crate::service) enum Special {
     DeletesTokenRole,
     /// Its plan depends on all leases below a path.
     RevokesByPrefix,
+    /// A node that is behind relays it in spite of its middleware: locking a person out must not wait.
+    Offboards,
 }
 
 /// A row that has no handler yet.

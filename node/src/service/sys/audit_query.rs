@@ -22,7 +22,7 @@ use conclave_access::identity::{self, ResolvedEntity};
 use conclave_access::policy::Acl;
 use conclave_access::review::Review;
 use conclave_access::review::principal::PrincipalKind;
-use conclave_api::system::{AuditQueryResponse, LackingNode, SearchedNode};
+use conclave_api::system::{AUDIT_ROWS_MAX, AuditQueryResponse, LackingNode, SearchedNode};
 use conclave_core::leak::Leak;
 use conclave_core::undo::Realm;
 use conclave_kernel::{Context, Error, MountTable, Reply};
@@ -47,8 +47,7 @@ use crate::service::{Service, plan};
 
 /// How long the members search, following names included. Clients wait for a minute.
 pub(super) const SEARCH_TIME: Duration = Duration::from_secs(45);
-/// So many rows fit into a message between nodes.
-pub(super) const LIMIT_MAX: usize = 50_000;
+pub(super) const LIMIT_MAX: usize = AUDIT_ROWS_MAX as usize;
 const OTHER_PATHS_MAX: usize = 50_000;
 /// Each costs a search of all objects of its type.
 const RESOLVED_MAX: usize = 16;

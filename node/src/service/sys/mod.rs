@@ -24,6 +24,7 @@ pub mod metrics;
 pub mod monitor;
 pub mod mounts;
 pub mod node_key;
+pub mod offboard;
 pub mod openapi;
 pub mod path_help;
 pub mod peer_unseal;

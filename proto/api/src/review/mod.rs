@@ -2,6 +2,7 @@
 
 mod access;
 mod credentials;
+mod exposure;
 mod leak;
 mod offboard;
 mod tokens;
@@ -13,5 +14,7 @@ pub use self::access::{
 };
 pub use self::credentials::{CredentialCounts, CredentialMaker, CredentialSummary, CredentialTally};
 pub use self::leak::{LeakActivity, LeakReport, LeakRequest, LeakStatus, LeakedCredential};
-pub use self::offboard::{Belongings, OffboardReport, OffboardRequest, PersonSummary};
+pub use self::offboard::{
+    Belongings, Exposure, ExposureReads, OffboardReport, OffboardRequest, PersonSummary,
+};
 pub use self::tokens::{MatchingToken, MatchingTokens, RevokeMatchingRequest, RevokedTokens, TokenFilter};

@@ -16,6 +16,8 @@ pub struct OffboardRequest {
     pub revoke_created: bool,
     /// The auth mount of the user that is meant, if several have the name.
     pub mount: Option<String>,
+    /// In a dry run, also list the secrets to rotate. What the person has read needs the right to search the audit logs.
+    pub to_rotate: bool,
 }
 
 #[derive(Response)]
@@ -34,8 +36,32 @@ pub struct OffboardReport {
     /// The present paths of secrets, by their former path. Only in a dry run.
     #[api(omit_empty)]
     pub moved: Option<BTreeMap<String, Vec<String>>>,
+    /// On request. The most urgent is first. A later page may repeat a path: its first row counts.
+    #[api(omit_empty)]
+    pub to_rotate: Option<Vec<Exposure>>,
     pub dry_run: bool,
     pub revoke_created: bool,
+}
+
+/// A secret to rotate.
+#[derive(Response)]
+pub struct Exposure {
+    pub path: String,
+    /// `has read`, `could read`, or a reason from `knows`.
+    pub reason: String,
+    /// Null: no read was found.
+    pub reads: Option<ExposureReads>,
+    /// How to rotate a secret outside KV.
+    pub advice: Option<String>,
+}
+
+#[derive(Default, Response)]
+pub struct ExposureReads {
+    pub versions: BTreeSet<u64>,
+    /// The time of the last read.
+    pub last: String,
+    /// The secret's present paths, if it was moved.
+    pub moved_to: Option<Vec<String>>,
 }
 
 #[derive(Response)]

@@ -5,6 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use conclave_schema::{Invalid, Object, Request, Response};
 use serde::Deserialize as _;
 
+/// The largest `limit`: so many rows fit into a message between nodes.
+pub const AUDIT_ROWS_MAX: u64 = 50_000;
+
 #[derive(Default, Request)]
 #[api(client)]
 pub struct AuditQueryRequest {

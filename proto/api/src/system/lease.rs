@@ -53,7 +53,9 @@ pub struct LeaseInfo {
     pub last_renewal: Option<String>,
     /// Where it was issued.
     pub path: String,
-    pub renewable: bool,
+    // The agent takes `false` for a pending revocation, so a missing member must not read as that.
+    #[api(omit_empty)]
+    pub renewable: Option<bool>,
     /// The seconds that are left.
     ///
     /// Vault's is negative between a lease's expiry and its revocation.

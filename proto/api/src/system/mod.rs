@@ -13,8 +13,8 @@ pub use self::access_key::{AccessKeyInfo, AccessKeyRequest, AccessKeyToken, NewA
 pub use self::alert::{AlertDetails, Alerts, ListedAlert, ReceiverStatus, WebhookKey};
 pub use self::audit_device::{AuditDevice, AuditDeviceRequest, AuditDevices};
 pub use self::audit_query::{
-    AuditAccess, AuditFileSearch, AuditProvenance, AuditQueryRequest, AuditQueryResponse, AuditRequestRow,
-    AuditRows, AuditSighting, AuditSummaryRow, LackingNode, SearchedNode,
+    AUDIT_ROWS_MAX, AuditAccess, AuditFileSearch, AuditProvenance, AuditQueryRequest, AuditQueryResponse,
+    AuditRequestRow, AuditRows, AuditSighting, AuditSummaryRow, LackingNode, SearchedNode,
 };
 pub use self::hold::{Activation, HoldBacklog, HoldDetails, HoldResponse, HoldStatus};
 pub use self::lease::{

@@ -1,9 +1,23 @@
-//! The members of a response's envelope that hand out a token.
+//! A response's envelope, and its members that hand out a token.
 
 use std::collections::BTreeMap;
 
 use conclave_schema::Response;
 use zeroize::Zeroizing;
+
+/// The members beside `data`. The server writes them by hand, so that it need not parse the data.
+#[derive(Response)]
+pub struct Envelope {
+    pub request_id: String,
+    /// Empty: there is nothing to renew or revoke.
+    pub lease_id: String,
+    /// In seconds. Without `lease_id`, it says when to read again.
+    pub lease_duration: u64,
+    pub renewable: bool,
+    pub auth: Option<Auth>,
+    pub wrap_info: Option<WrapInfo>,
+    pub warnings: Option<Vec<String>>,
+}
 
 /// The `auth` of a response that issues or renews a token.
 #[derive(Default, Response)]

@@ -20,8 +20,6 @@ use crate::terminal::{Progress, printable};
 /// The members of a request in the JSON that a search of files prints.
 const FILE_MEMBERS: [&str; 9] =
     ["time", "who", "entity_id", "operation", "path", "from", "result", "request_id", "accessor_hash"];
-/// The most rows that the server returns.
-pub const ROWS_MAX: u64 = 50_000;
 const TRUNCATED: &str = "older requests are not shown: raise -limit, or narrow the search with -since";
 /// Neither repeats the name, which may be a token.
 const UNKNOWN: &str = "the name after -by is unknown: it matches no user, role, entity or credential, in the cluster or in the logs that were searched";

@@ -55,7 +55,12 @@ impl Offboard {
     }
 
     fn request(&self) -> OffboardRequest {
-        OffboardRequest { dry_run: false, revoke_created: self.revoke_created, mount: self.mount.clone() }
+        OffboardRequest {
+            dry_run: false,
+            revoke_created: self.revoke_created,
+            mount: self.mount.clone(),
+            to_rotate: false,
+        }
     }
 }
 
@@ -71,7 +76,7 @@ pub async fn run(args: Offboard, client: &Client) -> Result<Report, Failure> {
 
     let person = &report.belongings.person;
     let caller = person.entity_id.as_deref().unwrap_or(trimmed(&args.name));
-    let searched = search_reads(&mut answer, caller, &person.merged_entity_ids, client).await;
+    let searched = search_reads(&mut answer, person.read_queries(caller), client).await;
     let reads = searched.unwrap_or_else(|failure| {
         // Only a warning: the person is gone all the same.
         answer.warnings.push(format!("What this person has read is not known. {failure}"));
@@ -83,7 +88,7 @@ pub async fn run(args: Offboard, client: &Client) -> Result<Report, Failure> {
     if !args.revoke_created {
         sections.extend(belongings::staying(&report.belongings));
     }
-    sections.push(rotation::secrets_table(&report, &reads.rows));
+    sections.push(rotation::secrets_table(&report.exposures(&reads.rows)));
     sections.extend(reads.coverage);
     Ok(answer.report(sections.join("\n")))
 }
@@ -153,22 +158,14 @@ struct Reads {
 /// Also adds `has_read`, which stays null after a failure, `audit` and the warnings of the search to `output`.
 async fn search_reads(
     output: &mut Pages,
-    caller: &str,
-    merged_ids: &BTreeSet<String>,
+    queries: Vec<AuditQueryRequest>,
     client: &Client,
 ) -> Result<Reads, Failure> {
     let mut rows = Vec::new();
     let mut seen = BTreeSet::new();
     let mut coverage = None;
     output.data["has_read"] = Value::Null;
-    for id in std::iter::once(caller).chain(merged_ids.iter().map(String::as_str)) {
-        let request = AuditQueryRequest {
-            by: Some(id.to_owned()),
-            reads: true,
-            summary: true,
-            limit: Some(query::ROWS_MAX),
-            ..AuditQueryRequest::default()
-        };
+    for request in queries {
         let found = query::ask(client, &request.to_body()).await?;
         // As long as the entity exists, each of its IDs finds the reads of all.
         rows.extend(items(&found["summary"]).iter().filter(|row| seen.insert(row.to_string())).cloned());

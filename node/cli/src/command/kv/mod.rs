@@ -10,12 +10,12 @@ mod search;
 mod transfer;
 
 use clap::{Args, Subcommand};
-use conclave_api::kv::{SecretVersion, VersionMetadata, VersionedSecret, WriteOptions, WriteSecretRequest};
+use conclave_api::kv::{VersionMetadata, VersionedSecret, WriteOptions, WriteSecretRequest};
 use conclave_api::system::TuneRequest;
 use conclave_client::{Answer, Client, Request, is_encrypted};
 use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
-pub use conclave_toolkit::json::object;
+pub use conclave_toolkit::json::{lenient, object};
 use conclave_toolkit::mount::{Kind, Location, Version};
 use serde_json::{Map, Value, json};
 
@@ -298,7 +298,7 @@ async fn get(args: Get, for_person: bool, client: &Client) -> Result<Report, Fai
 
 /// The number of the version that a read has found, even a deleted one.
 fn version_of(answer: &Answer) -> Option<u64> {
-    let metadata = SecretVersion::from_json(&answer.data()["metadata"]).ok()?;
+    let VersionedSecret { metadata, .. } = lenient(answer.data());
     Some(metadata.version).filter(|&version| version > 0)
 }
 

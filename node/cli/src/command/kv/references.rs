@@ -1,10 +1,11 @@
 //! `conclave kv references`, and what other commands need to keep references.
 
 use clap::Args;
-use conclave_api::kv::{SecretReferences, SecretVersion};
+use conclave_api::kv::{SecretReferences, SecretVersion, VersionedSecret};
 use conclave_client::{Answer, Client, Error, Request};
 use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::json::lenient;
 use serde_json::{Map, Value};
 
 use super::SecretPath;
@@ -57,7 +58,7 @@ pub async fn read_raw(client: &Client, request: Request) -> Result<Answer, Error
 
 /// `data` is that of a read from a versioned mount.
 pub fn has_references(data: &Value) -> bool {
-    SecretVersion::from_json(&data["metadata"]).is_ok_and(|version| version.state.references)
+    lenient::<VersionedSecret>(data).metadata.state.references
 }
 
 /// Sets the option in the body of a write.

@@ -5,7 +5,7 @@ use conclave_api::kv::{
     FindValueRequest, FolderRequest, SecretMatch, SecretMatches, SecretReport, SecretReportRequest,
     SecretSearchRequest, SecretUsage, ValueMatch, ValueMatches,
 };
-use conclave_api::system::{AuditQueryRequest, AuditQueryResponse, AuditSummaryRow};
+use conclave_api::system::{AUDIT_ROWS_MAX, AuditQueryRequest, AuditQueryResponse, AuditSummaryRow};
 use conclave_client::{Client, Method};
 use conclave_schema::{Deferred, Response};
 use conclave_toolkit::failure::Failure;
@@ -172,7 +172,7 @@ fn readers_request(rows: Vec<ValueMatch>) -> AuditQueryRequest {
     let mut request = AuditQueryRequest {
         reads: true,
         summary: true,
-        limit: Some(query::ROWS_MAX),
+        limit: Some(AUDIT_ROWS_MAX),
         ..AuditQueryRequest::default()
     };
     for row in rows {

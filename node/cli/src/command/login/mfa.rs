@@ -1,17 +1,18 @@
 //! The MFA step of a login: the server issues the token only after the codes that it requires.
 
 use conclave_api::identity::MfaValidateRequest;
-use conclave_api::token::{Auth, MfaRequirement};
+use conclave_api::token::{Envelope, MfaRequirement};
 use conclave_client::{Answer, Client, Request};
-use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::json::lenient;
 use serde_json::Map;
 
 use super::read_hidden;
 
 /// The response with the token: `answer` itself, or that to the codes that it requires.
 pub async fn complete(client: &Client, answer: Answer, passcode: Option<String>) -> Result<Answer, Failure> {
-    let Some(requirement) = Auth::from_json(&answer.body()["auth"])?.mfa_requirement else {
+    let Envelope { auth, .. } = lenient(answer.body());
+    let Some(requirement) = auth.and_then(|auth| auth.mfa_requirement) else {
         return Ok(answer);
     };
     let Some(methods) = first_methods(&requirement) else { return Ok(answer) };

@@ -5,7 +5,9 @@ mod search;
 use clap::{Args, Subcommand};
 use conclave_api::policy::{AccessorCapabilitiesRequest, CapabilitiesRequest, TokenCapabilitiesRequest};
 use conclave_api::system::LeaseRevokeRequest;
-use conclave_api::token::{Auth, ByAccessorRequest, ByTokenRequest, TokenCreateRequest, TokenRenewRequest};
+use conclave_api::token::{
+    ByAccessorRequest, ByTokenRequest, Envelope, TokenCreateRequest, TokenRenewRequest,
+};
 use conclave_client::{Answer, Client, Request};
 use conclave_schema::{Deferred, Response as _};
 use conclave_toolkit::failure::Failure;
@@ -193,7 +195,7 @@ pub async fn run(token: Token, client: &Client) -> Result<Report, Failure> {
 
 /// The token's new lifetime. `None`: the answer is wrapped.
 fn granted_s(answer: &Answer) -> Result<Option<i64>, Failure> {
-    let auth = Option::<Auth>::from_json(&answer.body()["auth"])?;
+    let Envelope { auth, .. } = Envelope::from_json(answer.body())?;
     Ok(auth.and_then(|auth| i64::try_from(auth.lease_duration).ok()))
 }
 

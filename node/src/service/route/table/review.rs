@@ -10,8 +10,9 @@ use conclave_kernel::sorted_page::PageRequest;
 
 use super::super::Label::{Identity, Policy, TokenLookup, TokenRevoke};
 use super::super::row::Format::Any;
-use super::super::row::{Route, route};
+use super::super::row::{Route, Special, route};
 use crate::service::plan::{access_review, review};
+use crate::service::sys::offboard;
 
 pub(super) const ROUTES: &[Route] = &[
     route(
@@ -62,6 +63,8 @@ pub(super) const ROUTES: &[Route] = &[
     )
     .plan(Any, review::offboard)
     .fields(&[OffboardRequest::FIELDS, PageRequest::FIELDS]).returns::<OffboardReport>()
+    .middleware(|service, cluster, route, call| Box::pin(offboard::answer(service, cluster, route, call)))
+    .special(Special::Offboards)
     .sudo()
     .in_lower_case()
     .scanning(),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use conclave_api::token::{Auth, WrapInfo};
+use conclave_api::token::Envelope;
 use conclave_kernel::Operation;
 use conclave_schema::response::{Member, Presence, Response, Schema};
 use serde_json::{Map, Value, json};
@@ -21,15 +21,9 @@ impl Responses {
     pub fn new() -> Self {
         let mut all = Self::default();
         let texts = all.describe(<Option<Vec<String>>>::SCHEMA);
-        let envelope = json!({
-            "auth": all.describe(<Option<Auth>>::SCHEMA),
-            "wrap_info": all.describe(<Option<WrapInfo>>::SCHEMA),
-            "warnings": texts,
-            "request_id": all.describe(&Schema::Text),
-            "lease_id": all.describe(&Schema::Text),
-            "lease_duration": all.describe(&Schema::Integer),
-            "renewable": all.describe(&Schema::Boolean),
-        });
+        let Schema::Struct { members, .. } = Envelope::SCHEMA else { unreachable!("it is a struct") };
+        let envelope: Value =
+            members.iter().map(|member| (member.name, all.describe(member.schema))).collect();
         let object = |properties: Value| json!({ "type": "object", "properties": properties, "additionalProperties": true });
         all.add_json("Answer", "Done.", object(envelope));
         all.add_json("Failure", "As a rule: refused or failed.", object(json!({ "errors": texts })));

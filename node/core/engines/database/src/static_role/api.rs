@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use conclave_api::database::LastRotation;
 use conclave_api::rotation::{RotationSchedule, ScheduleRequest};
 use conclave_credentials::dynamic_user::Secrets;
 use conclave_schema::{Deferred, Request, Response};
@@ -67,15 +68,6 @@ pub struct Settings {
     pub skip_import_rotation: bool,
     #[api(omit_empty)]
     pub confirmed_by_consumers: bool,
-}
-
-#[derive(Response)]
-pub struct LastRotation {
-    #[api(omit_empty)]
-    pub last_vault_rotation: Option<String>,
-    /// With `confirmed_by_consumers`: what consumers report for the present password.
-    #[api(omit_empty)]
-    pub version: Option<u64>,
 }
 
 #[derive(Response)]

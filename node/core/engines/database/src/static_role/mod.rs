@@ -11,6 +11,7 @@ pub mod rotation;
 pub mod tests;
 pub mod verification;
 
+use conclave_api::database::LastRotation;
 use conclave_credentials::schedule::Schedule;
 use conclave_credentials::{followers, named};
 use conclave_kernel::backend::StaticCredentials;
@@ -22,7 +23,7 @@ use conclave_schema::input::bounded;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use self::api::{LastRotation, Settings, StaticAccount, StaticRoleRequest, StaticRoleResponse};
+use self::api::{Settings, StaticAccount, StaticRoleRequest, StaticRoleResponse};
 use self::verification::Verification;
 use crate::connection::{self, Account, Connection};
 use crate::credential::Credential;

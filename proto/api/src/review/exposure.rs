@@ -1,0 +1,77 @@
+//! Which secrets to rotate after a person has left.
+//!
+//! The server applies these rules for `to_rotate`. The command line applies them itself: it searches the audit logs only when
+//! the person is gone, and it also talks to servers without that field.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::offboard::{Exposure, ExposureReads, OffboardReport, PersonSummary};
+use crate::system::{AUDIT_ROWS_MAX, AuditQueryRequest, AuditSummaryRow};
+
+impl PersonSummary {
+    /// The searches that find what the person has read. Their results may overlap. `name` is for a person without an entity.
+    pub fn read_queries(&self, name: &str) -> Vec<AuditQueryRequest> {
+        let own = self.entity_id.as_deref().unwrap_or(name);
+        let callers = std::iter::once(own).chain(self.merged_entity_ids.iter().map(String::as_str));
+        let query = |caller: &str| AuditQueryRequest {
+            by: Some(caller.to_owned()),
+            reads: true,
+            summary: true,
+            limit: Some(AUDIT_ROWS_MAX),
+            ..AuditQueryRequest::default()
+        };
+        callers.map(query).collect()
+    }
+}
+
+impl OffboardReport {
+    /// The most urgent first: what the person has read, what they know otherwise, and what they could have read.
+    pub fn exposures(&self, rows: &[AuditSummaryRow]) -> Vec<Exposure> {
+        let advice = self.advice_by_path(rows);
+        let exposure = |path: &str, reason: &str| Exposure {
+            path: path.to_owned(),
+            reason: reason.to_owned(),
+            reads: None,
+            advice: advice.get(path).copied().cloned(),
+        };
+        let mut exposures = Vec::new();
+        let mut listed = BTreeSet::new();
+        for (path, mut reads) in reads_by_path(rows) {
+            reads.moved_to = self.moved.as_ref().and_then(|moved| moved.get(path)).cloned();
+            exposures.push(Exposure { reads: Some(reads), ..exposure(path, "has read") });
+            listed.insert(path);
+        }
+        for (path, reason) in self.knows.iter().flatten() {
+            if listed.insert(path) {
+                exposures.push(exposure(path, reason));
+            }
+        }
+        let outside_kv = self.could_read_other.iter().map(|secret| &secret.path);
+        for path in self.could_read.iter().chain(outside_kv) {
+            if !listed.contains(path.as_str()) {
+                exposures.push(exposure(path, "could read"));
+            }
+        }
+        exposures
+    }
+
+    /// How to rotate the secrets outside KV.
+    fn advice_by_path<'a>(&'a self, rows: &'a [AuditSummaryRow]) -> BTreeMap<&'a str, &'a String> {
+        let read = rows.iter().map(|row| (&row.access.path, &row.access.advice));
+        let readable = self.could_read_other.iter().map(|secret| (&secret.path, &secret.advice));
+        read.chain(readable).filter_map(|(path, advice)| Some((path.as_str(), advice.as_ref()?))).collect()
+    }
+}
+
+/// The audit logs have a row for each version and caller.
+fn reads_by_path(rows: &[AuditSummaryRow]) -> BTreeMap<&str, ExposureReads> {
+    let mut by_path = BTreeMap::<&str, ExposureReads>::new();
+    for row in rows {
+        let reads = by_path.entry(&row.access.path).or_default();
+        reads.versions.extend(row.access.version);
+        if row.last > reads.last {
+            reads.last.clone_from(&row.last);
+        }
+    }
+    by_path
+}
