@@ -144,6 +144,8 @@ pub struct BatchRequest<'a> {
     overwrite: bool,
     /// With `overwrite`: also bring items again that were deleted here.
     revive: bool,
+    /// Report each item's result, and write nothing. It needs no `run`.
+    dry_run: bool,
 }
 
 #[derive(Request)]
@@ -327,8 +329,8 @@ pub fn batch(ctx: &mut Context<'_>, body: &Fields, handler: &mut Handler<'_>) ->
         revives: request.revive,
     };
     let mut txn = match batch.journal {
-        Some(journal) => journal.fence_begun(ctx, request.run.get()?)?,
-        None => Txn::default(),
+        Some(journal) if !request.dry_run => journal.fence_begun(ctx, request.run.get()?)?,
+        _ => Txn::default(),
     };
     let mut written = Pending::default();
     let mut required = BTreeSet::new();
@@ -359,8 +361,12 @@ pub fn batch(ctx: &mut Context<'_>, body: &Fields, handler: &mut Handler<'_>) ->
             );
         }
     }
+    let reply = Reply::of(&BatchResponse { results });
+    if request.dry_run {
+        return Ok(reply.into());
+    }
     txn.append(written.into_txn());
-    Ok(Plan { txn, reply: Reply::of(&BatchResponse { results }) })
+    Ok(Plan { txn, reply })
 }
 
 struct Batch<'a> {

@@ -132,9 +132,15 @@ async fn pki_from_storage(importer: &mut Importer, mount: &Mount, folder: &Folde
 }
 
 /// Else the issuer whose key is imported first would become the default. `ids` leads from the IDs there to those here.
-async fn default_issuer(importer: &mut Importer, mount: &Mount, ids: &BTreeMap<String, String>) -> Result<(), Failure> {
+async fn default_issuer(
+    importer: &mut Importer,
+    mount: &Mount,
+    ids: &BTreeMap<String, String>,
+) -> Result<(), Failure> {
     let path = format!("{}config/issuers", mount.path);
-    if ids.is_empty() || importer.read_target(&path).await?.map_or(!mount.is_new, |here| here["default"] != "") {
+    if ids.is_empty()
+        || importer.read_target(&path).await?.map_or(!mount.is_new, |here| here["default"] != "")
+    {
         return Ok(());
     }
     let Some(mut source) = importer.read_source(&path).await? else { return Ok(()) };
@@ -215,7 +221,7 @@ async fn revocations(importer: &mut Importer, base: &str) -> Result<(), Failure>
         importer.or_skip(&path, sent)?;
         // One that has expired is not taken.
         let is_ignored = !importer.or_skip(&path, is_revoked().await)?;
-if !importer.observe(Refused::Ignored(path.clone()), is_ignored) {
+        if !importer.observe(Refused::Ignored(path.clone()), is_ignored) {
             importer.count_written("revoked certificates", &path);
         }
     }

@@ -1,6 +1,6 @@
 //! Streams what is numerous from a stored source to the cluster, in bounded batches of which several are in flight.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use conclave_client::{Error, Request};
 use conclave_toolkit::failure::Failure;
@@ -114,27 +114,47 @@ impl Batches {
         if sent.is_empty() {
             return Ok(());
         }
+        let body = journal(importer)
+            .batch(self.is_overwritable && importer.overwrites, self.is_overwritable && importer.revives());
         if importer.is_dry_run {
-            let mut results = foresee(journal(importer), &entries).await?;
-            for (item, result) in
-                sent.iter().zip(&mut results).filter(|(_, result)| result["status"] == "written")
-            {
-                if let Some(cause) =
-                    importer.take_refusal(&Refused::BatchItem(item.path.clone(), item.id.clone()))
-                {
-                    *result = json!({ "status": "refused", "error": cause });
-                } else if importer.take_refusal(&ended(&item.path, &item.id)).is_some() {
-                    *result = json!({ "status": "ended" });
-                }
-            }
+            let results = self.dry_run(importer, &sent, body, entries).await?;
             return self.report(importer, sent, &results);
         }
         self.wait(importer, if is_large { 0 } else { self.in_flight_max - 1 }).await?;
-        let body = journal(importer)
-            .batch(self.is_overwritable && importer.overwrites, self.is_overwritable && importer.revives());
         let task = tokio::spawn(deliver(importer.writer.clone(), self.route.clone(), body, entries));
         self.in_flight.push_back((sent, task));
         Ok(())
+    }
+
+    /// The cluster says how each item relates to what it has. But it lacks what earlier steps would have written, such as a mount or a
+    /// token's parent. So the throwaway node's results count for the items that are new to it.
+    async fn dry_run(
+        &self,
+        importer: &mut Importer,
+        sent: &[Sent],
+        mut body: Value,
+        entries: Vec<Value>,
+    ) -> Result<Vec<Value>, Failure> {
+        let known = known_fingerprints(journal(importer), &entries).await?;
+        body["items"] = entries.as_slice().into();
+        body["dry_run"] = true.into();
+        // Without a run, an earlier release refuses the batch instead of writing it.
+        body["run"] = Value::Null;
+        let here = match importer.writer.send(Request::post(&self.route, body)).await {
+            Ok(answer) => answer.data()["results"].clone(),
+            Err(error) if matches!(error.status(), Some(400..500)) => Value::Null,
+            Err(error) => return Err(error.into()),
+        };
+        let mut results = Vec::new();
+        for (index, (item, entry)) in sent.iter().zip(&entries).enumerate() {
+            let before = known.get(text(&entry["id"]));
+            results.push(match (text(&here[index]["status"]), before) {
+                ("same" | "unchanged" | "differs", _) | ("ended", Some(_)) => here[index].clone(),
+                ("", Some(before)) if *before == entry["fingerprint"] => json!({ "status": "unchanged" }),
+                _ => throwaway_result(importer, item),
+            });
+        }
+        Ok(results)
     }
 
     /// Until no more than so many batches are in flight.
@@ -166,9 +186,9 @@ impl Batches {
                     Fate::Brought
                 }
                 "ended" => {
-importer.keep_refusal(ended(&path, &id), "");
-Fate::Needless("what has expired, or was revoked or deleted here")
-}
+                    importer.keep_refusal(ended(&path, &id), "");
+                    Fate::Needless("what has expired, or was revoked or deleted here")
+                }
                 _ => {
                     let differs = if self.is_overwritable {
                         DIFFERS
@@ -177,7 +197,7 @@ Fate::Needless("what has expired, or was revoked or deleted here")
                     };
                     let cause = result["error"].as_str().unwrap_or(differs);
                     importer.skip_one_of_many(self.kind, format!("{path}: {cause}"));
-importer.keep_refusal(Refused::BatchItem(path, id.clone()), cause);
+                    importer.keep_refusal(Refused::BatchItem(path, id.clone()), cause);
                     self.failed.push(id);
                     Fate::Left(NAMED)
                 }
@@ -196,20 +216,25 @@ fn journal(importer: &Importer) -> &Journal {
     importer.journal.as_ref().expect("only a stored source has batches")
 }
 
-/// The results of a dry run, as far as the journal tells them.
-async fn foresee(journal: &Journal, entries: &[Value]) -> Result<Vec<Value>, Failure> {
-    let mut known = std::collections::BTreeMap::new();
-    if !journal.is_first {
-        let ids = Vec::from_iter(entries.iter().map(|entry| &entry["id"]));
-        let found = journal.lookup(json!({ "ids": ids })).await?.0.into_values();
-        known.extend(found.map(|entry| (text(&entry["id"]).to_owned(), entry)));
+fn throwaway_result(importer: &mut Importer, item: &Sent) -> Value {
+    if let Some(cause) = importer.take_refusal(&Refused::BatchItem(item.path.clone(), item.id.clone())) {
+        return json!({ "status": "refused", "error": cause });
     }
-    let status = |entry: &Value| match known.get(text(&entry["id"])) {
-        Some(before) if before["fingerprint"] == entry["fingerprint"] => "unchanged",
-        Some(before) if before["fingerprint"] == "" => "ended",
-        _ => "written",
-    };
-    Ok(entries.iter().map(|entry| json!({ "status": status(entry) })).collect())
+    let has_ended = importer.take_refusal(&ended(&item.path, &item.id)).is_some();
+    json!({ "status": if has_ended { "ended" } else { "written" } })
+}
+
+/// By ID, for those of the entries that the journal has.
+async fn known_fingerprints(
+    journal: &Journal,
+    entries: &[Value],
+) -> Result<BTreeMap<String, Value>, Failure> {
+    if journal.is_first {
+        return Ok(BTreeMap::new());
+    }
+    let ids = Vec::from_iter(entries.iter().map(|entry| &entry["id"]));
+    let found = journal.lookup(json!({ "ids": ids })).await?.0.into_values();
+    Ok(found.map(|entry| (text(&entry["id"]).to_owned(), entry["fingerprint"].clone())).collect())
 }
 
 /// Sends a batch. One item can spoil the whole request, by its size or depth, or because it is protected: then halves are sent.

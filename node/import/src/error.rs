@@ -17,7 +17,9 @@ impl From<Error> for ImportError {
         match error.refusal() {
             Some(refusal) if (400..500).contains(&refusal.status()) => Self::Item(reason(refusal)),
             Some(refusal) if is_untried(&reason(refusal)) => Self::Item(reason(refusal)),
-            None if matches!(error, Error::Configuration(_) | Error::Path(_)) => Self::Item(error.to_string()),
+            None if matches!(error, Error::Configuration(_) | Error::Path(_)) => {
+                Self::Item(error.to_string())
+            }
             _ => Self::Fatal(error.into()),
         }
     }

@@ -21,8 +21,8 @@ use crate::selection::Selection;
 use crate::stored::Source;
 use crate::{
     authorities, cloud_engines, database, engine_items, identities, identity_batches, logins, mfa,
-    mount_paths, mounts, namespaces, oidc, policies, policy_names, rabbitmq, remainder, secrets, settings, tokens, transit,
-    verify,
+    mount_paths, mounts, namespaces, oidc, policies, policy_names, rabbitmq, remainder, secrets, settings,
+    tokens, transit, verify,
 };
 
 /// A snapshot's time is that of its packing, which comes after its last change, and is rounded.
@@ -81,7 +81,11 @@ pub async fn refusals_of_storage(store: Store, node: Client) -> Result<Refusals,
 }
 
 /// The same from a running server, of which only what is selected is read, with what that may need.
-pub async fn refusals_of_server(from: Client, selection: Selection, node: Client) -> Result<Refusals, Failure> {
+pub async fn refusals_of_server(
+    from: Client,
+    selection: Selection,
+    node: Client,
+) -> Result<Refusals, Failure> {
     let mut importer = Importer::new(from, node, selection);
     importer.refusals = Some(Refusals::new());
     importer.selection.add(policies::PASSWORD_POLICIES);
@@ -99,9 +103,6 @@ pub async fn refusals_of_server(from: Client, selection: Selection, node: Client
 async fn from_storage(importer: &mut Importer, gone: Vec<mount_paths::Gone>) -> Result<(), Failure> {
     if let Some(journal) = importer.journal.as_mut().filter(|_| !importer.is_dry_run) {
         journal.begin().await?;
-    }
-    if importer.is_dry_run && importer.overwrites {
-        importer.note("-overwrite also replaces secrets and identities that were changed only here, which a dry run cannot list");
     }
     mount_paths::remove(importer, gone).await?;
     import_all(importer).await?;

@@ -285,7 +285,7 @@ async fn without_roles(importer: &mut Importer, mount: &Mount, paths: &MethodPat
     let is_open = importer.read_target(&path).await?.is_some_and(|target| !is_unset(&target));
     if !is_open && source.as_ref().is_some_and(|source| source["case_sensitive_names"] == true) {
         let request = Request::post(&path, json!({ "case_sensitive_names": true }));
-let sent = importer.attempt_for("case_sensitive_names", request).await;
+        let sent = importer.attempt_for("case_sensitive_names", request).await;
         importer.or_skip(&path, sent)?;
     }
     let mut has_gap = has_gap(&importer.gaps, mount) || !importer.selection.covers(&mount.path);

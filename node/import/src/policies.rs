@@ -39,7 +39,7 @@ pub async fn all(importer: &mut Importer, ids: &Ids, only_paths: Option<&[String
             if importer.selection.selects(&path)
                 && !FIXED.contains(&name.as_str())
                 && !acl(importer, &path, ids, None).await?
-&& policy_name::is_valid(&name)
+                && policy_name::is_valid(&name)
             {
                 importer.gaps.is_everywhere = true;
             }
@@ -77,9 +77,7 @@ async fn stored(importer: &mut Importer, ids: &Ids, only_paths: Option<&[String]
                 })
         } else {
             // In a namespace, such a name is qualified.
-            only_paths.is_some()
-                || path == DEFAULT
-                || importer.deleted_policies.contains(name)
+            only_paths.is_some() || path == DEFAULT || importer.deleted_policies.contains(name)
         };
         if !is_sound {
             importer.gaps.policies.insert(name.clone());

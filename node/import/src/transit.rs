@@ -99,14 +99,14 @@ async fn key(importer: &mut Importer, base: &str, name: &str) -> Result<bool, Fa
         importer.count_written("transit keys", &path);
         return Ok(true);
     }
-        let backup = read_item(&from, Request::get(format!("{base}backup/{name}"))).await;
-        let Some(backup) = importer.or_skip(&path, backup)? else { return Ok(target.is_some()) };
-        let body = json!({ "force": target.is_some(), "backup": backup["backup"] });
-        // A refusal has the status 500.
-        let restored = read_item(&to, Request::post(format!("{base}restore/{name}"), body)).await;
-        if importer.or_skip(&path, restored)?.is_none() {
-            return Ok(false);
-        }
+    let backup = read_item(&from, Request::get(format!("{base}backup/{name}"))).await;
+    let Some(backup) = importer.or_skip(&path, backup)? else { return Ok(target.is_some()) };
+    let body = json!({ "force": target.is_some(), "backup": backup["backup"] });
+    // A refusal has the status 500.
+    let restored = read_item(&to, Request::post(format!("{base}restore/{name}"), body)).await;
+    if importer.or_skip(&path, restored)?.is_none() {
+        return Ok(false);
+    }
     importer.count_written("transit keys", &path);
     importer.read_back(&path, &outline).await?;
     Ok(true)

@@ -1,4 +1,4 @@
-"""Imports that follow a restore, and logins that change external groups. Usage: later_imports.py openbao|vault"""
+"""Imports that follow changes here or a restore, and logins that change external groups. Usage: later_imports.py openbao|vault"""
 
 import sys
 import time
@@ -82,8 +82,28 @@ def removals_before_a_restore(move: Move) -> None:
     equal(here.keys("auth/staff/users"), [], "users that an operator has deleted")
 
 
+def dry_runs_with_clashes(move: Move) -> None:
+    move.old.mount("clash", "kv")
+    move.old.write("clash/edited", {"from": "there"})
+    move.old.write("clash/deleted", {"from": "there"})
+    move.bring("-only=clash")
+    move.here.delete("clash/deleted")
+    for name in ("edited", "created"):
+        move.here.write(f"clash/{name}", {"from": "here"})
+    for name in ("edited", "created", "deleted", "new"):
+        move.old.write(f"clash/{name}", {"from": "there, later"})
+    for flags, clashes in ((["-only=clash"], 2), (["-only=clash", "-overwrite"], 0)):
+        before = {name: move.here.read(f"clash/{name}") for name in move.here.keys("clash")}
+        dry = move.bring(*flags, "-dry-run")
+        equal({name: move.here.read(f"clash/{name}") for name in move.here.keys("clash")}, before, "secrets after a dry run")
+        real = move.bring(*flags)
+        equal(len(real["left"]), clashes, f"the clashes in {real['left']}")
+        equal((dry["left"], dry["keys"]), (real["left"], real["keys"]), f"the dry run with {flags}")
+
+
 def main(name: str) -> None:
     move = Move(OldServer(name))
+    dry_runs_with_clashes(move)
     removals_before_a_restore(move)
     holds_by_external_groups(move)
 

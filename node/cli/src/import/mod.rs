@@ -26,7 +26,8 @@ const VAULT: &str = "vault";
 const TOKEN_FLAG: &str = "--from-token-file";
 /// The variable with the other server's token, if no file contains it.
 const TOKEN_VARIABLE: &str = "CONCLAVE_FROM_TOKEN";
-const NO_NODE: &str = "Only the program with the server finds out in a dry run what the cluster would refuse.";
+const NO_NODE: &str =
+    "Only the program with the server finds out in a dry run what the cluster would refuse.";
 
 #[derive(Args)]
 #[command(override_usage = "conclave import FILE KEY\n       conclave import vault --from URL\n       \
@@ -195,7 +196,9 @@ async fn from_server(args: &Import, mut job: Job, url: &str, local: &Local) -> R
     if args.dry_run && can_rehearse {
         conclave_import::check_servers(&from, &job.to).await?;
         let selection = Selection::new(&args.only)?;
-        let refusals = throwaway::with_node(async |node| conclave_import::refusals_of_server(from.clone(), selection, node).await);
+        let refusals = throwaway::with_node(async |node| {
+            conclave_import::refusals_of_server(from.clone(), selection, node).await
+        });
         job.dry_run = Some(refusals.await?);
     }
     let mut report = Report::from(job.import_server(from, url).await?);
@@ -212,7 +215,10 @@ async fn from_storage(args: &Import, mut job: Job, shown: &str, local: &Local) -
     let can_rehearse = local.require_server().is_ok();
     if args.dry_run && can_rehearse {
         job.dry_run = Some(
-            throwaway::with_node(async |node| conclave_import::refusals_of_storage(store.clone(), node).await).await?,
+            throwaway::with_node(async |node| {
+                conclave_import::refusals_of_storage(store.clone(), node).await
+            })
+            .await?,
         );
     }
     let imported = job.import_storage(store, shown).await?;

@@ -11,7 +11,12 @@ impl Importer {
     }
 
     /// The result of a write. In a dry run, it fails if it has failed at the throwaway node.
-    pub fn result_of<T>(&mut self, path: &str, item: &str, result: Result<T, ImportError>) -> Result<T, ImportError> {
+    pub fn result_of<T>(
+        &mut self,
+        path: &str,
+        item: &str,
+        result: Result<T, ImportError>,
+    ) -> Result<T, ImportError> {
         let refused = Refused::Request(path.to_owned(), item.to_owned());
         if let Err(ImportError::Item(cause)) = &result {
             self.keep_refusal(refused, cause);

@@ -295,7 +295,8 @@ impl Importer {
     ) -> Result<Outcome, Failure> {
         let change = self.change(path, &source, target.as_ref()).await?;
         // A dry run cannot read the settings of a mount that it has not created.
-        let target = target.or_else(|| self.take_refusal(&Refused::Needless(path.to_owned())).map(|_| source.clone()));
+        let target =
+            target.or_else(|| self.take_refusal(&Refused::Needless(path.to_owned())).map(|_| source.clone()));
         let body = match (change, &target, &self.journal) {
             // What this server did not keep is missing still.
             (Change::Unchanged, Some(target), Some(journal)) if journal.is_untouched(path, target) => {

@@ -7,9 +7,9 @@ use serde_json::Value;
 
 use super::{Importer, names, read};
 use crate::error::ImportError;
-use crate::{gaps, policy_names};
 use crate::json::{text, texts};
 use crate::stored::fields::to_list;
+use crate::{gaps, policy_names};
 
 /// An item whose people should be held back.
 pub struct Holder {
@@ -43,7 +43,7 @@ pub async fn translate(importer: &mut Importer, path: &str, item: &mut Value) ->
                 importer.holders.push(Holder { path, field, policy: (*name).to_owned() });
             }
             None => {
-let valid = Vec::from_iter(texts(&list).filter_map(policy_names::usable));
+                let valid = Vec::from_iter(texts(&list).filter_map(policy_names::usable));
                 item[field] = if item[field].is_string() { valid.join(",").into() } else { valid.into() };
                 for line in odd.into_iter().filter_map(policy_names::replaced_line) {
                     if !importer.notes.contains(&line) {
@@ -83,7 +83,8 @@ pub async fn report_holders(importer: &mut Importer) -> Result<(), Failure> {
 async fn is_held_back(importer: &Importer, holder: &Holder) -> Result<bool, ImportError> {
     let target = read(&importer.clients().1, Request::get(&holder.path)).await?.unwrap_or_default();
     // An entity or group is created by its name, and updated by its ID.
-    let by_id = holder.path.split_once("/name/").map(|(class, _)| format!("{class}/id/{}", text(&target["id"])));
+    let by_id =
+        holder.path.split_once("/name/").map(|(class, _)| format!("{class}/id/{}", text(&target["id"])));
     let is_planned = by_id.iter().chain([&holder.path]).any(|path| importer.planned.contains(path));
     Ok(is_planned || gaps::is_held_back(&to_list(&target[holder.field])))
 }

@@ -93,14 +93,14 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
     {
         let is_stored = importer.is_stored();
         let is_unset = |target: &Value| object(target).values().all(|value| is_empty(value) || value == "0s");
-            importer
-                .put_over(
-                    |target| mount.is_new || (is_stored && is_unset(target)),
-                    "settings of mounts",
-                    &config,
-                    set_members(&source).into(),
-                )
-                .await?;
+        importer
+            .put_over(
+                |target| mount.is_new || (is_stored && is_unset(target)),
+                "settings of mounts",
+                &config,
+                set_members(&source).into(),
+            )
+            .await?;
     }
     if let Some(folder) = importer.folder(&mount.path) {
         return from_storage::secrets(importer, &folder).await;

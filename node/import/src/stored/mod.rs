@@ -174,7 +174,7 @@ impl Source {
         for field in ["policies", "token_policies", "value"] {
             let Some(value) = item.get_mut(field) else { continue };
             let all = fields::to_list(value);
-let mut kept = Vec::new();
+            let mut kept = Vec::new();
             for name in texts(&all) {
                 if policy_name::is_valid(name.trim())
                     || system::has_policy(&self.store, &name.trim().to_lowercase())?
@@ -182,7 +182,7 @@ let mut kept = Vec::new();
                     kept.push(name.to_owned());
                 } else {
                     self.replaced_policies().insert(name.to_owned());
-kept.extend(policy_names::usable(name));
+                    kept.extend(policy_names::usable(name));
                 }
             }
             if !texts(&all).eq(kept.iter().map(String::as_str)) {

@@ -2,7 +2,6 @@
 
 use std::sync::LazyLock;
 
-use conclave_proto::policy_name;
 use jiff::Timestamp;
 use percent_encoding::percent_decode_str;
 use regex::Regex;
@@ -11,6 +10,7 @@ use serde_json::Value;
 use super::findings::{Verdict, expect};
 use crate::json::{is_empty, object, text, texts};
 use crate::logins::capped_ttl;
+use crate::policy_names;
 use crate::stored::fields::to_list;
 use crate::stored::login_fields::policies;
 
@@ -40,7 +40,7 @@ fn meaning(item: &Value, name: &str) -> Value {
     normalized(&match name {
         // A policy that has such a name there is a difference of its own.
         "policies" | "token_policies" | "identity_policies" => {
-            policies(&texts(&to_list(value)).filter(|name| policy_name::is_valid(name.trim())).collect())
+            policies(&texts(&to_list(value)).filter_map(policy_names::usable).collect())
         }
         // The older name is returned only if it was used.
         "period" | "explicit_max_ttl" | "bound_cidrs" if is_empty(value) => {
