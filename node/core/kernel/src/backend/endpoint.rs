@@ -167,8 +167,9 @@ impl Endpoint {
         if !self.pattern.starts_with('{') && self.pattern.bytes().next() != path.bytes().next() {
             return false;
         }
-        // Rate limits and audit records know an open path by one spelling.
-        !(self.open && path.ends_with('/')) && capture(self.pattern, path).is_some()
+        // Rate limits and audit records know an open path by one spelling. But clients list with and without a slash.
+        let is_misspelled = self.open && path.ends_with('/') && !self.supports(Operation::List);
+        !is_misspelled && capture(self.pattern, path).is_some()
     }
 }
 
