@@ -5,7 +5,7 @@ use conclave_schema::Encode;
 pub use conclave_toolkit::counted;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::json::object;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use crate::output::{Report, table, value};
 use crate::terminal::{Progress, printable};
@@ -30,6 +30,8 @@ impl Pages {
     ) -> Result<Self, Failure> {
         let progress = Progress::start("Searching");
         let mut rows = Vec::new();
+        // Some members are only on the first page.
+        let mut data = Map::new();
         fields["limit"] = PAGE_ROWS.into();
         loop {
             let given = object(&fields).iter().filter(|(_, field)| !field.is_null());
@@ -39,14 +41,14 @@ impl Pages {
             };
             let answer = client.send(request.long_running()).await?;
             let warnings = answer.warnings().into_iter().map(str::to_owned).collect();
-            let mut page = object(answer.data()).clone();
-            if let Some(Value::Array(more)) = page.remove(rows_name) {
+            data.extend(object(answer.data()).clone());
+            if let Some(Value::Array(more)) = data.remove(rows_name) {
                 rows.extend(more);
             }
-            fields["after"] = page.remove("next").unwrap_or_default();
+            fields["after"] = data.remove("next").unwrap_or_default();
             if fields["after"].is_null() {
-                page.insert(rows_name.to_owned(), rows.into());
-                return Ok(Self { data: page.into(), warnings, rows_name });
+                data.insert(rows_name.to_owned(), rows.into());
+                return Ok(Self { data: data.into(), warnings, rows_name });
             }
             progress.set(format!("Fetched {} of {}", rows.len(), answer.data()["total"]));
         }
