@@ -27,8 +27,8 @@ pub(crate) fn open_path() -> Explanation {
     Explanation { allowed: true, reason, ..Explanation::default() }
 }
 
-/// The names of capabilities or actions, for a response.
-pub(crate) fn owned(names: Vec<&str>) -> Vec<String> {
+/// Copies names for a response.
+pub(crate) fn owned<'a>(names: impl IntoIterator<Item = &'a str>) -> Vec<String> {
     names.into_iter().map(str::to_owned).collect()
 }
 

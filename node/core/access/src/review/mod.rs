@@ -20,6 +20,7 @@ use conclave_api::review::CitedRule;
 use conclave_kernel::{Mount, MountTable, Operation};
 
 use crate::method::{LoginMethod, LoginMethods};
+use crate::policy::explain::owned;
 use crate::policy::iam::Cited;
 use crate::policy::{Acl, Grant, Right, Source};
 
@@ -86,8 +87,4 @@ impl<'a> Review<'a> {
 
 fn reading_policy(name: &str) -> Right {
     Right::new(Operation::Read, format!("sys/policies/acl/{name}"))
-}
-
-fn owned<'a>(names: impl IntoIterator<Item = &'a str>) -> Vec<String> {
-    names.into_iter().map(str::to_owned).collect()
 }
