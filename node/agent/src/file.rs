@@ -12,6 +12,8 @@ use tokio::net::UnixListener;
 const MODE_BITS: u32 = 0o7777;
 /// The default mode of a new file.
 const MODE: u32 = 0o644;
+/// The bit of a folder's mode that lets all users reach its files.
+const OTHERS_ENTER: u32 = 0o001;
 
 /// A file, and how it is written.
 pub struct Destination {
@@ -120,7 +122,19 @@ pub fn write(destination: &Destination, text: &[u8]) -> io::Result<bool> {
         }
         file.set_permissions(Permissions::from_mode(mode))
     })?;
+    if destination.mode.is_none() && present.is_none() && is_open_to_all(folder_of(path)) {
+        warn!(
+            "Warning: all users of this machine can read {}: set perms in its template, such as perms = \"0600\"",
+            path.display()
+        );
+    }
     Ok(true)
+}
+
+/// False only if this folder, or one above it, is known to keep other users out.
+fn is_open_to_all(folder: &Path) -> bool {
+    let is_closed = |folder: &Path| folder.metadata().is_ok_and(|found| found.mode() & OTHERS_ENTER == 0);
+    !folder.canonicalize().is_ok_and(|whole| whole.ancestors().any(is_closed))
 }
 
 /// The IDs of a user and a group, each given by name or by number.

@@ -103,6 +103,14 @@ impl Job {
             return Err(format!("the backup could not be verified and is deleted: {error}").into());
         }
         store.keep()?;
+        // Asked again, since the first backup may have created the folder.
+        if self.shares_disk() {
+            tracing::warn!(
+                folder = self.schedule.path_prefix.as_str(),
+                "the backup is on the same disk as the node's data, and would be lost with it: copy it elsewhere, or \
+                 schedule backups to shared storage or a bucket"
+            );
+        }
         let rotation_error = self.rotate(&mut *store, &name).err().map(|error| error.to_string());
         Ok(Outcome::Good { bytes, index: meta.index, rotation_error: rotation_error.unwrap_or_default() })
     }

@@ -3,6 +3,7 @@
 //! proxy.
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Once;
 
 use hyper::HeaderMap;
 use hyper::header::HeaderName;
@@ -25,6 +26,9 @@ pub fn address(peer: SocketAddr, headers: &HeaderMap, proxies: &Proxies) -> Resu
         if proxies.reject_not_authorized && headers.contains_key(FORWARDED_FOR) {
             return Err(Failure::invalid("this client's address may not send X-Forwarded-For"));
         }
+        if proxies.trusted.is_empty() && headers.contains_key(FORWARDED_FOR) {
+            warn_of_untrusted_proxy(peer.ip());
+        }
         return Ok(peer);
     }
     let mut hops = 0;
@@ -46,6 +50,19 @@ pub fn address(peer: SocketAddr, headers: &HeaderMap, proxies: &Proxies) -> Resu
         ));
     }
     Ok(SocketAddr::new(client, peer.port()))
+}
+
+/// Only once, since any client can send the header.
+fn warn_of_untrusted_proxy(sender: IpAddr) {
+    static WARNED: Once = Once::new();
+    WARNED.call_once(|| {
+        tracing::warn!(
+            %sender,
+            "X-Forwarded-For is ignored, because no proxy is trusted. If the sender is your load balancer, add it to \
+             trusted_proxies (in HCL: x_forwarded_for_authorized_addrs): until then, its clients share one address in \
+             rate limits, address bindings and the audit log"
+        );
+    });
 }
 
 /// Whether this is the address of a trusted proxy.

@@ -72,7 +72,9 @@ async fn the_second_site_goes_on_and_the_first_returns_as_the_second() {
     cluster.call_as(1, weak, "POST", PROMOTE, json!({ "zone": "b" })).await.expect(403);
     for (flags, words) in [(" -dry-run", "Nothing was changed"), ("", "Success!")] {
         let line = format!("operator site promote{flags} b");
-        let printed = Person::new(&cluster).run_as_root(1, &line).await.expect(0).text;
+        let done = Person::new(&cluster).run_as_root(1, &line).await.expect(0);
+        assert!(done.complaint.contains("keeps serving its own clients"), "{}", done.complaint);
+        let printed = done.text;
         assert!(printed.contains(words) && printed.contains("everything up to 20"), "{printed}");
     }
     let again = cluster.call(1, "POST", PROMOTE, json!({ "zone": "b" })).await.expect(200).json();

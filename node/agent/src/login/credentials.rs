@@ -18,6 +18,7 @@ use crate::config::Method;
 
 /// Where Kubernetes puts a pod's own token.
 const POD_TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
+const REMOVE_SECRET_ID: &str = "remove_secret_id_file_after_reading";
 /// The default interval at which credential files are checked for changes.
 const READ_PERIOD: Duration = Duration::from_secs(1);
 const READ_PERIOD_MIN: Duration = Duration::from_millis(100);
@@ -184,10 +185,11 @@ impl<'c> Credentials<'c> {
 
     /// Reads a credential into `kept` if its file is there, and removes the file unless the options for `kind` forbid that.
     fn consume(&self, kind: &str, file: &str, kept: &mut Option<String>) -> Result<(), Fault> {
-        let removes = self.is_true(&format!("remove_{kind}_after_reading"), true)?;
+        let option = format!("remove_{kind}_after_reading");
+        let removes = self.is_true(&option, true)?;
         let follows = self.is_true(&format!("remove_{kind}_follows_symlinks"), false)?;
         let target = follows.then(|| std::fs::canonicalize(file));
-        if let Some(credential) = read_if_present(file, kept.is_some())? {
+        if let Some(credential) = self.read_removable(file, kept.is_some(), &option)? {
             *kept = Some(credential);
             if removes {
                 remove(&target.and_then(Result::ok).unwrap_or_else(|| file.into()));
@@ -196,11 +198,25 @@ impl<'c> Credentials<'c> {
         Ok(())
     }
 
+    /// As [`read_if_present`]. If an earlier run may have removed the file because of `option`, the error says so.
+    fn read_removable(&self, file: &str, was_read: bool, option: &str) -> Result<Option<String>, Failure> {
+        let removes = self.is_true(option, true)?;
+        match read_if_present(file, was_read) {
+            Err(failure) if removes && matches!(Path::new(file).try_exists(), Ok(false)) => {
+                Err(Failure::refused(format!(
+                    "{failure}. The agent removes this file after reading it: write it again, and set {option} = false \
+                 if it must survive a restart"
+                )))
+            }
+            outcome => outcome,
+        }
+    }
+
     async fn approle(&self, client: &Client, consumed: &mut Consumed) -> Result<Value, Fault> {
         let role_id = read(self.required("role_id_file_path")?)?;
-        let removes = self.is_true("remove_secret_id_file_after_reading", true)?;
+        let removes = self.is_true(REMOVE_SECRET_ID, true)?;
         if let Some(file) = self.option("secret_id_file_path")
-            && let Some(found) = read_if_present(file, consumed.secret_id.is_some())?
+            && let Some(found) = self.read_removable(file, consumed.secret_id.is_some(), REMOVE_SECRET_ID)?
         {
             let unwrapped = match self.option("secret_id_response_wrapping_path") {
                 Some(creation_path) => unwrap_secret_id(client, &found, creation_path).await,
@@ -208,6 +224,7 @@ impl<'c> Credentials<'c> {
             };
             // After an outage the file is kept: its wrapping token has yet to be unwrapped.
             if removes && unwrapped.as_ref().err().is_none_or(|fault| fault.cause != Cause::Outage) {
+                info!("Removing {file}, since {REMOVE_SECRET_ID} is not false: a restart needs a new file");
                 remove(Path::new(file));
             }
             match unwrapped {

@@ -28,6 +28,10 @@ const TOKEN_FLAG: &str = "--from-token-file";
 const TOKEN_VARIABLE: &str = "CONCLAVE_FROM_TOKEN";
 const NO_NODE: &str =
     "Only the program with the server finds out in a dry run what the cluster would refuse.";
+const LEFT_BEHIND: &str =
+    "Clients may need what is listed as not imported. Work through that list before you switch.";
+const NOTHING_DELETED: &str = "An import from a running server deletes nothing. Users, roles and policies that were deleted \
+    there since an earlier import still give access here: delete them here too.";
 
 #[derive(Args)]
 #[command(override_usage = "conclave import FILE KEY\n       conclave import vault --from URL\n       \
@@ -201,11 +205,31 @@ async fn from_server(args: &Import, mut job: Job, url: &str, local: &Local) -> R
         });
         job.dry_run = Some(refusals.await?);
     }
-    let mut report = Report::from(job.import_server(from, url).await?);
+    let imported = job.import_server(from, url).await?;
+    let may_be_repeated = args.overwrite || has_unchanged_items(&imported.data);
+    let mut report = import_report(imported, args.is_partial());
+    if may_be_repeated && !args.dry_run {
+        report.warn(NOTHING_DELETED);
+    }
     if args.dry_run && !can_rehearse {
         report.warn(NO_NODE);
     }
     Ok(report)
+}
+
+/// Whether an import has found some of its items here already.
+fn has_unchanged_items(imported: &Value) -> bool {
+    object(&imported["taken"]).keys().any(|kind| kind.ends_with("as they were"))
+}
+
+/// With a warning if something stays behind, since the exit code is 0 all the same.
+fn import_report(imported: conclave_import::Report, is_partial: bool) -> Report {
+    let is_safe = Verdict::of_import(&imported, is_partial).is_safe();
+    let mut report = Report::from(imported);
+    if !is_safe {
+        report.warn(LEFT_BEHIND);
+    }
+    report
 }
 
 async fn from_storage(args: &Import, mut job: Job, shown: &str, local: &Local) -> Result<Report, Failure> {
@@ -222,13 +246,7 @@ async fn from_storage(args: &Import, mut job: Job, shown: &str, local: &Local) -
         );
     }
     let imported = job.import_storage(store, shown).await?;
-    let is_safe = Verdict::of_import(&imported, args.is_partial()).is_safe();
-    let mut report = Report::from(imported);
-    if !is_safe {
-        report.warn(
-            "Clients may need what is listed as not imported. Work through that list before you switch.",
-        );
-    }
+    let mut report = import_report(imported, args.is_partial());
     if args.dry_run && !can_rehearse {
         report.warn(NO_NODE);
     }
@@ -262,6 +280,7 @@ async fn from_cloud(args: Import, session: &Session) -> Result<Report, Failure> 
     }
     let has_token =
         args.from_token_file.is_some() || std::env::var(TOKEN_VARIABLE).is_ok_and(|token| !token.is_empty());
+    let is_partial = args.is_partial();
     let flags = cloud::Flags {
         token: has_token
             .then(|| token(args.from_token_file, TOKEN_FLAG, TOKEN_VARIABLE))
@@ -276,7 +295,7 @@ async fn from_cloud(args: Import, session: &Session) -> Result<Report, Failure> 
         overwrites: args.overwrite,
         is_dry_run: args.dry_run,
     };
-    Ok(cloud::run(&args.source, flags, session.client()?).await?.into())
+    Ok(import_report(cloud::run(&args.source, flags, session.client()?).await?, is_partial))
 }
 
 /// The other server's token.

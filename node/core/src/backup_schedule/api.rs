@@ -15,6 +15,8 @@ use super::{CONFIGURED, FIELDS, SCHEDULES_MAX, Schedule, Schedules};
 
 /// Longest name of a schedule, in bytes: it is a part of file names, and a label of metrics.
 const NAME_BYTES_MAX: usize = 64;
+const ONE_RETAINED: &str = "Only the newest backup is kept, so the first one after a mistake replaces the last good one. \
+    To keep more, set retain, such as retain=7";
 
 /// The requests about schedules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -109,8 +111,11 @@ fn write(
     let schedule = Schedule::parse(body, before)?;
     let known: Vec<&str> = Fields(FIELDS).names().chain(["name"]).collect();
     let warnings = unknown_warning(body.keys().map(String::as_str), &known);
-    let reply =
+    let mut reply =
         if warnings.is_empty() { Reply::no_content() } else { Reply { warnings, ..Reply::empty(200) } };
+    if before.is_none() && !body.contains_key("retain") {
+        reply.warnings.push(ONE_RETAINED.to_owned());
+    }
     let mut txn = Txn::default();
     if before != Some(&schedule) {
         schedules.by_name.insert(named.to_owned(), schedule);

@@ -10,9 +10,10 @@ use conclave_api::system::{AuditDeviceRequest, AuditDevices};
 use conclave_client::{Client, Request};
 use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use self::query::Query;
+use super::common::change;
 use super::trimmed;
 use crate::input;
 use crate::local::{AuditVerify, Local};
@@ -21,6 +22,10 @@ use crate::session::Session;
 
 /// The check was made, and found that the audit log was changed.
 const CODE_CHANGED: u8 = 2;
+/// The options that limit the files of a device, as `doctor` suggests them.
+const ROTATION: &str = "rotate_bytes=1073741824 rotate_max_files=10";
+const NO_DEVICE_LEFT: &str = "No audit device is left: requests are not recorded, and most alerts are off. \
+    Enable one with 'conclave audit enable'";
 
 #[derive(Subcommand)]
 pub enum Audit {
@@ -84,20 +89,7 @@ pub async fn run(audit: Audit, session: &Session, local: &Local) -> Result<Repor
     match audit {
         Audit::List { detailed } => list(&session.client()?, detailed).await,
         Audit::Enable(args) => enable(args, &session.client()?).await,
-        Audit::Disable { path } => {
-            let path = trimmed(&path);
-            let answer = crate::command::common::change::send(
-                &session.client()?,
-                Request::delete(format!("sys/audit/{path}")),
-            )
-            .await?;
-            let done = format!("Success! Disabled audit device (if it was enabled) at: {path}/");
-            Ok(crate::command::common::change::report(
-                &answer,
-                &done,
-                &format!("Nothing was disabled: there is no audit device at {path}/"),
-            ))
-        }
+        Audit::Disable { path } => disable(trimmed(&path), &session.client()?).await,
         Audit::Alerts => alerts::run(&session.client()?).await,
         Audit::Query(query) => query::run(query, session, local).await,
         Audit::Verify(args) => check(args, local.require_server()?.audit_verify).await,
@@ -116,10 +108,59 @@ async fn enable(args: Enable, client: &Client) -> Result<Report, Failure> {
     }
     .to_body();
     let answer = client.send(Request::put(format!("sys/audit/{path}"), body)).await?;
-    Ok(crate::command::common::change::done(
-        &answer,
-        &format!("Success! Enabled the {} audit device at: {path}/", args.device),
-    ))
+    let mut report =
+        change::done(&answer, &format!("Success! Enabled the {} audit device at: {path}/", args.device));
+    if args.device == "file" && grows_without_limit(&options) {
+        report.warn(format!(
+            "This device's files grow until their disk is full, and then requests are refused. Unless logrotate or \
+             another tool deletes them, disable the device, and enable it again with {ROTATION}"
+        ));
+    }
+    if args.device != "file" && enabled_devices(client).await.is_some_and(|all| is_only_required(&all, &path))
+    {
+        report.warn(format!(
+            "This is the only required audit device: without its collector, every request is refused. Add a file \
+             beside it: conclave audit enable -path=fallback file file_path=fallback.log {ROTATION}"
+        ));
+    }
+    Ok(report)
+}
+
+/// Whether a file device writes to a disk, not to a stream, and deletes nothing there.
+fn grows_without_limit(options: &Map<String, Value>) -> bool {
+    let file = options.get("file_path").or(options.get("path")).and_then(Value::as_str).unwrap_or_default();
+    let is_stream = file == "stdout" || file.starts_with("/dev/") || file.starts_with("/proc/");
+    let has_limit = options
+        .get("rotate_max_files")
+        .is_some_and(|count| count.as_str() != Some("0") && count.as_u64() != Some(0));
+    !is_stream && !has_limit
+}
+
+fn is_only_required(devices: &AuditDevices, path: &str) -> bool {
+    devices
+        .iter()
+        .filter(|(_, device)| {
+            !matches!(device.options.get("required").map(String::as_str), Some("false" | "0"))
+        })
+        .map(|(name, _)| name.trim_end_matches('/'))
+        .eq([path])
+}
+
+/// `None` if they cannot be listed: a change that has succeeded must not fail for the sake of a warning.
+async fn enabled_devices(client: &Client) -> Option<AuditDevices> {
+    let answer = client.send(Request::get("sys/audit")).await.ok()?;
+    AuditDevices::from_json(answer.data()).ok()
+}
+
+async fn disable(path: &str, client: &Client) -> Result<Report, Failure> {
+    let answer = change::send(client, Request::delete(format!("sys/audit/{path}"))).await?;
+    let done = format!("Success! Disabled audit device (if it was enabled) at: {path}/");
+    let nothing = format!("Nothing was disabled: there is no audit device at {path}/");
+    let mut report = change::report(&answer, &done, &nothing);
+    if !change::changed_nothing(&answer) && enabled_devices(client).await.is_some_and(|all| all.is_empty()) {
+        report.warn(NO_DEVICE_LEFT);
+    }
+    Ok(report)
 }
 
 async fn list(client: &Client, detailed: bool) -> Result<Report, Failure> {

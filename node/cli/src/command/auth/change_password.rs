@@ -8,7 +8,7 @@ use conclave_toolkit::failure::Failure;
 
 use crate::input;
 use crate::output::Report;
-use crate::terminal::printable;
+use crate::terminal::{has_keyboard, printable, quoted};
 
 const IN_SCRIPTS: &str = "give current_password=@FILE password=-";
 
@@ -41,7 +41,17 @@ pub async fn run(args: ChangePassword, client: &Client) -> Result<Report, Failur
     let hint = format!("Either the user is locked out, or their policies lack update on {path}");
     let sent = client.send(Request::post(path, data.into())).await;
     sent.map_err(|error| Failure::with_permission_hint(error, &hint))?;
-    Ok(Report::done(format!("Success! Changed the password of {}", printable(user))))
+    let mut report = Report::done(format!("Success! Changed the password of {}", printable(user)));
+    // A script changes a password as a routine, not after a theft.
+    if has_keyboard() {
+        let account = format!("{}/{user}", mount.strip_prefix("auth/").unwrap_or(mount));
+        report.warn(format!(
+            "Tokens from earlier logins stay valid. If the old password was stolen, ask an administrator to run: \
+             conclave auth reset {}",
+            quoted(&account)
+        ));
+    }
+    Ok(report)
 }
 
 pub fn prompt_new(remedy: &str) -> Result<String, Failure> {

@@ -28,6 +28,13 @@ const VERIFY_TITLES: [(&str, &str); 5] = [
     ("Verification Nonce", "nonce"),
     ("Verification Progress", quorum::PROGRESS),
 ];
+const EARLIER_BACKUPS: &str = "The new keys do not open earlier backups. Save a backup now, and keep any old keys as long \
+    as those backups: a restore into a new cluster may need them. If the old keys have leaked, first run \
+    'conclave operator rotate-root'";
+const UNVERIFIED: &str = "The old keys stop working as soon as the new ones are printed, even if that output is lost. \
+    To keep them valid until the new ones are verified, use -cancel, and start again with -init -verify.";
+const ONLY_COPY: &str = "These recovery keys are already valid, and this is their only copy. Store them now: without them, \
+    nobody can change the seals or make new recovery keys";
 
 #[derive(Args)]
 pub struct Rekey {
@@ -121,7 +128,8 @@ pub async fn run(args: Rekey, client: &Client) -> Result<Report, Failure> {
             return first_keys(answer.data());
         }
         let answer = client.send(Request::put(path, body)).await?.into_body();
-        return Ok(with_warnings(report(&answer, false), RekeyStatus::from_json(&answer)?.warnings));
+        let shown = with_warnings(report(&answer, false), RekeyStatus::from_json(&answer)?.warnings);
+        return Ok(if args.verify || args.backup { shown } else { shown.with_hint(UNVERIFIED) });
     }
     if args.status {
         return Ok(report(&client.send(Request::get(path)).await?.into_body(), args.verify));
@@ -144,7 +152,11 @@ pub async fn run(args: Rekey, client: &Client) -> Result<Report, Failure> {
     let answer = client.send(Request::put(update, body)).await?.into_body();
     let result = RekeyResult::from_json(&answer)?;
     let shown = match (result.complete, args.verify) {
-        (true, true) => Report::new("Success! The new keys have replaced the old ones.\n", &answer),
+        (true, true) => {
+            let mut replaced = Report::new("Success! The new keys have replaced the old ones.\n", &answer);
+            replaced.warn(EARLIER_BACKUPS);
+            replaced
+        }
         (true, false) => new_keys(&answer)?,
         (false, verify) => report(&answer, verify),
     };
@@ -186,7 +198,8 @@ fn first_keys(answer: &Value) -> Result<Report, Failure> {
     let made = NewKeyShares::from_json(answer)?;
     let mut text = key_lines(&made);
     text.push_str("\nThese recovery keys are shown only now: distribute them to different people.\n");
-    if let Some(nonce) = made.verification_nonce.filter(|nonce| !nonce.is_empty()) {
+    let verification = made.verification_nonce.as_deref().filter(|nonce| !nonce.is_empty());
+    if let Some(nonce) = verification {
         text.push_str(&format!(
             "They are valid once a quorum of them is verified:\n\
              conclave operator rekey --target=recovery --verify --nonce={nonce}\n"
@@ -195,7 +208,11 @@ fn first_keys(answer: &Value) -> Result<Report, Failure> {
     if made.encryption.pgp_fingerprints.is_some() {
         text.push_str(pgp_keys::HOW_TO_DECRYPT);
     }
-    Ok(Report::new(text, answer))
+    let mut shown = Report::new(text, answer);
+    if verification.is_none() && !made.encryption.backup {
+        shown.warn(ONLY_COPY);
+    }
+    Ok(shown)
 }
 
 fn key_lines(made: &NewKeyShares) -> String {
@@ -213,7 +230,7 @@ fn key_lines(made: &NewKeyShares) -> String {
 fn new_keys(answer: &Value) -> Result<Report, Failure> {
     let made = NewKeyShares::from_json(answer)?;
     let mut text = key_lines(&made);
-    match made.verification_nonce {
+    match &made.verification_nonce {
         Some(nonce) => text.push_str(&format!(
             "\nThe old keys stay valid until a quorum of the new ones is verified:\n\
              conclave operator rekey --verify --nonce={nonce}\n"
@@ -230,7 +247,11 @@ fn new_keys(answer: &Value) -> Result<Report, Failure> {
     if made.encryption.pgp_fingerprints.is_some() {
         text.push_str(pgp_keys::HOW_TO_DECRYPT);
     }
-    Ok(Report::new(text, answer))
+    let mut shown = Report::new(text, answer);
+    if made.verification_nonce.is_none() {
+        shown.warn(EARLIER_BACKUPS);
+    }
+    Ok(shown)
 }
 
 fn backed_up(answer: &Value) -> Result<Report, Failure> {
@@ -260,6 +281,14 @@ mod tests {
         assert!(text.contains("--nonce=n-1"), "{text}");
         answer.as_object_mut().unwrap().remove("verification_nonce");
         assert!(new_keys(&answer).unwrap().render(Format::Table, None).unwrap().contains("no longer valid"));
+    }
+
+    #[test]
+    fn first_keys_that_are_valid_at_once_come_with_a_warning() {
+        let mut answer = json!({"complete": true, "keys_base64": ["qg=="]});
+        assert_eq!(first_keys(&answer).unwrap().warnings(), [ONLY_COPY]);
+        answer["verification_nonce"] = "n-1".into();
+        assert!(first_keys(&answer).unwrap().warnings().is_empty());
     }
 
     #[test]

@@ -69,7 +69,7 @@ pub fn handle(
         R::EntityDeleteByName => entity::delete(ctx, on_delete, by_name),
         R::EntityListById => entity::list(ctx, mounts, false),
         R::EntityListByName => entity::list(ctx, mounts, true),
-        R::EntityMerge => merge::merge(ctx, body),
+        R::EntityMerge => merge::merge(ctx, on_delete, body),
         R::EntityDeleteAll => entity::delete_all(ctx, on_delete, body),
         R::EntityLookup => lookup::find_entity(ctx, mounts, body),
         R::EntityAliasCreate => alias::write(ctx, mounts, None, body),

@@ -11,8 +11,10 @@ use conclave_proto::log::Txn;
 use conclave_schema::Request;
 use serde_json::{Map, Value};
 
+use super::entity::OnDelete;
 use super::record::Entity;
 use super::{alias, former, member, store};
+use crate::policy::name::HELD_BACK;
 
 /// Entities that one request merges at most.
 const SOURCES_MAX: usize = 100;
@@ -34,7 +36,7 @@ pub struct MergeRequest {
     _force: bool,
 }
 
-pub fn merge(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
+pub fn merge(ctx: &mut Context<'_>, on_delete: OnDelete, body: &Map<String, Value>) -> Result<Plan, Error> {
     let request = MergeRequest::parse(body)?;
     let to = request.to_entity_id;
     if to.is_empty() {
@@ -58,16 +60,67 @@ pub fn merge(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, E
         store::entity(ctx, &to)?.ok_or_else(|| Error::invalid("entity id to merge to is invalid"))?;
     let mut after = Entity { updated_ms: ctx.now_ms, ..target.value.clone() };
     let mut txn = Txn::default();
+    let mut warnings = Vec::new();
     for id in &from {
         let source =
             store::entity(ctx, id)?.ok_or_else(|| Error::invalid("entity id to merge from is invalid"))?;
         absorb(ctx, &mut txn, &mut after, &source, &kept)?;
+        warnings.extend(losses(ctx, on_delete, &source.value, &target.value)?);
     }
     if after.merged_ids.len() > MERGED_MAX {
         return Err(Error::invalid(format!("at most {MERGED_MAX} entities can be merged into one")));
     }
     store::put_entity(ctx, &mut txn, Some(&target), &after)?;
-    Ok(Plan { txn, reply: Reply::no_content() })
+    Ok(Plan { txn, reply: Reply { warnings, ..Reply::no_content() } })
+}
+
+/// Warnings about what `source` has and `target` does not get.
+fn losses(
+    ctx: &Context<'_>,
+    on_delete: OnDelete,
+    source: &Entity,
+    target: &Entity,
+) -> Result<Vec<String>, Error> {
+    let from = &source.id;
+    let to = &target.id;
+    let mut warnings = Vec::new();
+    if is_locked_out(source) && !is_locked_out(target) {
+        warnings.push(format!(
+            "Entity {from} was locked out, but its logins and tokens now work as those of the remaining entity. \
+             To lock that out: conclave write identity/entity/id/{to} disabled=true"
+        ));
+    }
+    let lost: Vec<&str> = source
+        .policies
+        .iter()
+        .filter(|name| *name != HELD_BACK && !target.policies.contains(name))
+        .map(String::as_str)
+        .collect();
+    if !lost.is_empty() {
+        warnings.push(format!(
+            "These policies of entity {from} no longer grant or deny it anything: {}. To keep them, add them to \
+             the policies of identity/entity/id/{to}",
+            lost.join(", ")
+        ));
+    }
+    if has_second_factor(ctx, on_delete, from)? && !has_second_factor(ctx, on_delete, to)? {
+        warnings.push(format!(
+            "The second factor of entity {from} was not moved, so logins that require it fail. To make a new one: \
+             conclave write identity/mfa/method/totp/admin-generate method_id=ID entity_id={to}"
+        ));
+    }
+    Ok(warnings)
+}
+
+fn is_locked_out(entity: &Entity) -> bool {
+    entity.disabled || entity.policies.iter().any(|name| name == HELD_BACK)
+}
+
+/// MFA depends on this module, which therefore sees its records only as what a deletion would remove.
+fn has_second_factor(ctx: &Context<'_>, on_delete: OnDelete, id: &str) -> Result<bool, Error> {
+    let mut discarded = Txn::default();
+    on_delete(ctx, &mut discarded, id)?;
+    Ok(!discarded.is_empty())
 }
 
 /// Takes over the aliases and groups of `source`, and marks it as merged.

@@ -55,7 +55,7 @@ pub fn handle(ctx: &mut Context<'_>, request: MfaRequest, asked: &MfaCall<'_>) -
         R::AdminDestroy => secret::destroy(ctx, body),
         R::EnforcementList => enforcement::list(ctx),
         R::EnforcementRead => enforcement::read(ctx, captured),
-        R::EnforcementWrite => enforcement::write(ctx, mounts, captured, body),
+        R::EnforcementWrite => enforcement::write(ctx, mounts, asked.entity_id, captured, body),
         R::EnforcementDelete => enforcement::delete(ctx, captured),
     }
 }

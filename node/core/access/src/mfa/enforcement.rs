@@ -8,12 +8,17 @@ use conclave_schema::Response;
 use serde_json::{Map, Value};
 
 use super::method::listed;
+use super::secret;
 use super::table::{Enforcement, Table};
-use crate::identity::{self, AuthMounts, new_id};
+use crate::identity::{self, AuthMounts, ResolvedEntity, new_id};
 use crate::method;
 
 /// Maximum number of entries in each list.
 const IDS_MAX: usize = 256;
+const CALLER_LOCKED_OUT: &str = "This enforcement applies to you, and you have no second factor for it. Set one up or delete \
+    the enforcement while your token is still valid: you cannot log in again";
+const OTHERS_LOCKED_OUT: &str = "Users under this enforcement who have no second factor can no longer log in, administrators \
+    included. To give them one: conclave write identity/mfa/method/totp/admin-generate method_id=ID entity_id=ID";
 
 #[derive(Response)]
 pub struct LoginEnforcement {
@@ -52,11 +57,14 @@ impl Enforcement {
 pub fn write(
     ctx: &mut Context<'_>,
     mounts: &AuthMounts,
+    caller_entity_id: &str,
     name: &str,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
     let request = LoginEnforcementRequest::parse(body)?;
-    let plan = put(ctx, name, &request)?;
+    let mut table = Table::load(ctx)?;
+    let before = table.enforcements.get(name).cloned().unwrap_or_default();
+    let mut plan = put(ctx, &mut table, name, &request)?;
     if request
         .auth_method_accessors
         .unwrap_or_default()
@@ -78,17 +86,81 @@ pub fn write(
             return Err(Error::invalid("one of the provided entity ids doesn't exist"));
         }
     }
+    let after = table.enforcements.get(name).ok_or(Error::NotFound)?;
+    if locks_out(ctx, mounts, &table, after, caller_entity_id)? {
+        plan.reply.warnings.push(CALLER_LOCKED_OUT.to_owned());
+    }
+    if may_lock_out_more(ctx, &before, after)? {
+        plan.reply.warnings.push(OTHERS_LOCKED_OUT.to_owned());
+    }
     Ok(plan)
+}
+
+/// Whether `enforcement`, which is in `table`, refuses a login of this entity for lack of a second factor.
+fn locks_out(
+    ctx: &Context<'_>,
+    mounts: &AuthMounts,
+    table: &Table,
+    enforcement: &Enforcement,
+    entity_id: &str,
+) -> Result<bool, Error> {
+    if entity_id.is_empty() {
+        return Ok(false);
+    }
+    let Some(who) = ResolvedEntity::load(ctx.view, ctx.barrier, entity_id)? else { return Ok(false) };
+    let applies = who
+        .entity
+        .aliases
+        .iter()
+        .filter_map(|alias| mounts.find(&alias.mount_accessor))
+        .flat_map(|mount| table.matching_at(&mount.accessor, &mount.kind, &who))
+        .any(|matching| matching.name == enforcement.name);
+    Ok(applies && !has_second_factor(ctx, enforcement, &who.entity.id)?)
+}
+
+/// Only entities that are named are looked up: to check the users of a mount or a group would take a scan.
+fn may_lock_out_more(ctx: &Context<'_>, before: &Enforcement, after: &Enforcement) -> Result<bool, Error> {
+    let drops_method = before.method_ids.iter().any(|id| !after.method_ids.contains(id));
+    let is_affected = |id: &String, earlier: &[String]| drops_method || !earlier.contains(id);
+    for (selected, earlier) in [
+        (&after.mount_accessors, &before.mount_accessors),
+        (&after.mount_types, &before.mount_types),
+        (&after.group_ids, &before.group_ids),
+    ] {
+        if selected.iter().any(|id| is_affected(id, earlier)) {
+            return Ok(true);
+        }
+    }
+    for id in &after.entity_ids {
+        if is_affected(id, &before.entity_ids) && !has_second_factor(ctx, after, id)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn has_second_factor(ctx: &Context<'_>, enforcement: &Enforcement, entity_id: &str) -> Result<bool, Error> {
+    for method_id in &enforcement.method_ids {
+        if secret::load(ctx, method_id, entity_id)?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// As a write, but what it selects need not exist: that may be gone from the other server, or come with a later import.
 pub fn import(ctx: &mut Context<'_>, name: &str, body: &Map<String, Value>) -> Result<Plan, Error> {
-    put(ctx, name, &LoginEnforcementRequest::parse(body)?)
+    let mut table = Table::load(ctx)?;
+    put(ctx, &mut table, name, &LoginEnforcementRequest::parse(body)?)
 }
 
-fn put(ctx: &mut Context<'_>, name: &str, request: &LoginEnforcementRequest) -> Result<Plan, Error> {
+fn put(
+    ctx: &mut Context<'_>,
+    table: &mut Table,
+    name: &str,
+    request: &LoginEnforcementRequest,
+) -> Result<Plan, Error> {
     method::subject(name)?;
-    let mut table = Table::load(ctx)?;
     let mut after = match table.enforcements.get(name) {
         Some(present) => present.clone(),
         None => Enforcement {

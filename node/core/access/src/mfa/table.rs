@@ -96,6 +96,16 @@ impl Table {
 
     /// The enforcements that apply to a login of this entity at `mount`.
     pub fn matching(&self, mount: &Mount, who: &ResolvedEntity) -> Vec<&Enforcement> {
+        self.matching_at(mount.accessor(), mount.engine_type(), who)
+    }
+
+    /// As [`Self::matching`], for the mount with this accessor and type.
+    pub fn matching_at(
+        &self,
+        mount_accessor: &str,
+        mount_type: &str,
+        who: &ResolvedEntity,
+    ) -> Vec<&Enforcement> {
         let groups: BTreeSet<&String> = who.direct_group_ids.iter().chain(&who.inherited_group_ids).collect();
         self.enforcements
             .values()
@@ -105,8 +115,8 @@ impl Table {
                 let is_named = |id: &String| *id == who.entity.id || who.entity.merged_ids.contains(id);
                 enforcement.entity_ids.iter().any(is_named)
                     || enforcement.group_ids.iter().any(|id| groups.contains(id))
-                    || enforcement.mount_accessors.iter().any(|accessor| accessor == mount.accessor())
-                    || enforcement.mount_types.iter().any(|kind| kind == mount.engine_type())
+                    || enforcement.mount_accessors.iter().any(|accessor| accessor == mount_accessor)
+                    || enforcement.mount_types.iter().any(|kind| kind == mount_type)
             })
             .collect()
     }

@@ -6,7 +6,9 @@ use conclave_access::params::{lifetime_s, nets};
 use conclave_api::auth::NewSecretId;
 use conclave_api::auth::readers::exact_text;
 use conclave_kernel::context::new_uuid;
+use conclave_kernel::shell::quoted;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, Stored, fields, paging, restore};
+use conclave_proto::log::Txn;
 use conclave_schema::list::Keys;
 use conclave_schema::{Invalid, Request, Response, lenient};
 use ipnet::IpNet;
@@ -118,8 +120,10 @@ pub fn destroy_by_id(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>
     let role = existing_role(ctx, mount, name)?;
     let mut plan = Plan::from(Reply::no_content());
     for hash in secret_id::hashes(ctx.barrier, &role.value, &secret_id)? {
-        let found = secret_id::load(ctx, mount, &role.value, &hash)?;
-        plan.txn.append(destroy(ctx, mount, &role.value, found).txn);
+        if let Some(found) = secret_id::load(ctx, mount, &role.value, &hash)? {
+            plan.txn.append(destroy(ctx, mount, &role.value, &found));
+            plan.reply = destroyed(mount, name);
+        }
         restore::end_rolled_back(
             ctx.view,
             &mut plan.txn,
@@ -149,7 +153,18 @@ pub fn destroy_by_accessor(
     let role = existing_role(ctx, mount, name)?;
     let found = secret_id::by_accessor(ctx, mount, &role.value, &accessor)?;
     let found = found.ok_or_else(|| Error::invalid(NO_ACCESSOR))?;
-    Ok(destroy(ctx, mount, &role.value, Some(found)))
+    Ok(Plan { txn: destroy(ctx, mount, &role.value, &found), reply: destroyed(mount, name) })
+}
+
+/// The tokens are not counted: that takes a scan, and programs destroy secret IDs often.
+fn destroyed(mount: &Mount, role: &str) -> Reply {
+    let warning = format!(
+        "Tokens from logins with this secret ID stay valid. If it has leaked, revoke all tokens of the role: \
+         conclave token revoke -role={} -mount={}",
+        quoted(role),
+        quoted(mount.own_path().trim_end_matches('/'))
+    );
+    Reply { warnings: vec![warning], ..Reply::no_content() }
 }
 
 fn existing_role(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Stored<Role>, Error> {
@@ -175,11 +190,10 @@ fn shown(found: &SecretIdEntry) -> Reply {
     Reply::of(&found.stored.value.show())
 }
 
-fn destroy(ctx: &Context<'_>, mount: &Mount, role: &Role, found: Option<SecretIdEntry>) -> Plan {
-    let Some(found) = found else { return Reply::no_content().into() };
+fn destroy(ctx: &Context<'_>, mount: &Mount, role: &Role, found: &SecretIdEntry) -> Txn {
     let mut txn = mount.guarded_txn(ctx);
-    secret_id::delete(ctx, &mut txn, mount, role, &found);
-    Plan { txn, reply: Reply::no_content() }
+    secret_id::delete(ctx, &mut txn, mount, role, found);
+    txn
 }
 
 fn make(

@@ -248,7 +248,29 @@ pub fn update(
                        issued tokens' max TTL value will be truncated";
         warnings.push(message.to_owned());
     }
-    Ok(Plan { txn, reply: named::done(warnings) })
+    let mut reply = named::done(warnings);
+    // These must not change the status 204.
+    reply.warnings.extend(reset_warnings(&before, &role, body));
+    Ok(Plan { txn, reply })
+}
+
+/// Names the settings that have gone back to their defaults because `body` omits them.
+fn reset_warnings(before: &Role, after: &Role, body: &Map<String, Value>) -> Vec<String> {
+    let settings = [
+        ("role_type", "jwt", before.role_type != after.role_type),
+        ("callback_mode", "device", before.is_device != after.is_device),
+        ("bound_claims_type", "glob", before.comparison != after.comparison),
+    ];
+    let mut warnings = Vec::new();
+    for (field, earlier, has_changed) in settings {
+        if has_changed && !body.contains_key(field) {
+            warnings.push(format!(
+                "{field} was reset to its default because this write omits it, so logins may fail. To keep it, \
+                 repeat the write with {field}={earlier}"
+            ));
+        }
+    }
+    warnings
 }
 
 impl Role {

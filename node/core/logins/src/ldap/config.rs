@@ -1,5 +1,7 @@
 //! The settings of a mount: where the directory is, and how users and groups are found in it.
 
+use std::net::IpAddr;
+
 use conclave_access::old_names::OldNames;
 use conclave_access::params::{TokenParams, TokenSettings};
 use conclave_access::token::Method;
@@ -167,10 +169,32 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     ] {
         warnings.extend(applies.then(|| warning.to_owned()));
     }
-    Ok(Plan { txn: named::put(ctx, mount, CONFIG, revision, &config)?, reply: named::done(warnings) })
+    let mut reply = named::done(warnings);
+    // This one must not change the status 204.
+    reply.warnings.extend(config.settings.exposure_warning().map(str::to_owned));
+    Ok(Plan { txn: named::put(ctx, mount, CONFIG, revision, &config)?, reply })
+}
+
+/// By the host's text, since `Url` parses IPv4 addresses only for the web's schemes.
+fn is_loopback(url: &Url) -> bool {
+    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
 impl Settings {
+    /// If somebody on the network could read the passwords of logins.
+    fn exposure_warning(&self) -> Option<&'static str> {
+        let remote: Vec<Url> =
+            self.urls().filter_map(|url| Url::parse(url).ok()).filter(|url| !is_loopback(url)).collect();
+        if !self.starttls && remote.iter().any(|url| url.scheme() == "ldap") {
+            return Some("Passwords go to the directory in clear text: use ldaps://, or set starttls=true");
+        }
+        (self.insecure_tls && !remote.is_empty()).then_some(
+            "With insecure_tls, any server that poses as the directory gets the passwords: set certificate to the \
+             directory's CA, and insecure_tls=false",
+        )
+    }
+
     fn complete(&mut self) {
         for (setting, default) in [
             (&mut self.url, "ldap://127.0.0.1"),

@@ -45,6 +45,14 @@ pub fn check(bound: &Bound, environment: &Environment) -> Result<(), Error> {
     }))
 }
 
+/// Only for a new service: a branch is the recommended binding, and its protection at GitHub cannot be seen from here.
+pub fn branch_warning(bound: &Bound, environment: &Environment) -> Option<String> {
+    let is_for_branch = reference(bound).is_some_and(|name| !name.starts_with(TAGS));
+    let warning = "Everybody who can push to this branch can read production. Protect it at GitHub: under Settings, Rules, \
+                   add a branch ruleset that requires pull requests";
+    (environment.production && is_for_branch).then(|| warning.to_owned())
+}
+
 fn reference(bound: &Bound) -> Option<String> {
     let branch = bound.get("branch");
     match bound.get("tag").or(branch.filter(|name| name.starts_with(TAGS))) {

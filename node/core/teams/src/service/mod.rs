@@ -67,6 +67,7 @@ impl ServiceRequest<'_> {
         let method = login::method(&request.method)?;
         let bound = login::bound(method, environment, name, &request)?;
         let mount = login::mount(ctx, &self.actor, &mut draft, &project, method, &request.mount)?;
+        draft.warnings.extend(github::branch_warning(&bound, environment));
         let service = Service {
             environment: environment.name.clone(),
             name: name.to_owned(),

@@ -16,6 +16,9 @@ use crate::output::Report;
 use crate::session::Session;
 use crate::terminal;
 
+const SPLIT_BRAIN: &str = "If the old site is only cut off, it keeps serving its own clients, and their writes do not reach \
+    the promoted site. Stop its nodes or turn its clients away, if you can";
+
 #[derive(Args)]
 pub struct Promote {
     /// The zone whose nodes become the voters. The command must be sent to one of them
@@ -31,6 +34,12 @@ pub struct Promote {
 }
 
 pub async fn run(args: Promote, session: &Session, local: &Local) -> Result<Report, Failure> {
+    let mut report = promote(args, session, local).await?;
+    report.warn(SPLIT_BRAIN);
+    Ok(report)
+}
+
+async fn promote(args: Promote, session: &Session, local: &Local) -> Result<Report, Failure> {
     let request = ZonePromotionRequest { zone: args.zone, dry_run: args.dry_run };
     let mut body = object(&request.to_body()).clone();
     if args.own_node.is_given() {
