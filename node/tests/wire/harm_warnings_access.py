@@ -11,7 +11,17 @@ from typing import Any
 
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
-from wire import CLUSTER, NODES, TOKEN, check, conclave, environment, equal, eventually, request
+from wire import (
+    CLUSTER,
+    NODES,
+    TOKEN,
+    check,
+    conclave,
+    environment,
+    equal,
+    eventually,
+    request,
+)
 
 PROGRAM = os.environ["CONCLAVE"]
 ADDRESS = NODES[0]["api_addr"]
