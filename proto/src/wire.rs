@@ -42,6 +42,11 @@ pub const FIELD_ACCESS_TTL: &str = "access_ttl_ms";
 pub const HEADER_ACCESS_TTL: &str = "x-conclave-access-ttl-ms";
 /// Begins the warning of such an answer, and a duration follows. Servers and agents of release 0.4 have only this.
 pub const WARNING_ACCESS_ENDS: &str = "This read is recorded in your access request. The access ends in ";
+/// Begins the warning of a deletion that has ended a secret's rotation.
+pub const WARNING_ROTATION_ENDED: &str = "The rotation has ended, and the trash does not keep it. ";
+/// The warning of a deletion that is final although the client has not asked for that.
+pub const WARNING_TRASH_OFF: &str = "The trash is off, so only a backup can bring this back. To keep later \
+    deletions: conclave trash retention 7d";
 /// Begins the warning of a copy that more people can read than its source in production.
 pub const WARNING_WIDER_AUDIENCE: &str = "This gives production values to a wider audience: ";
 /// A warning that must not be lost where the answer has no body.

@@ -10,6 +10,7 @@ mod probes;
 mod references;
 pub(super) mod review;
 mod secrets;
+mod side_effects;
 mod statements;
 mod system;
 mod timed_access;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_core::lease::revoke::{Irrevocable, Progress, progress};
+use conclave_core::lease::revoke::{Irrevocable, Progress, is_progress_warning, progress};
 use conclave_core::lease::waits;
-use conclave_kernel::Error;
+use conclave_kernel::{Error, Reply};
 use conclave_runtime::blocking::run_blocking;
 use tokio::time::Instant;
 
@@ -43,7 +43,7 @@ impl Service {
             let Some(unsealed) = cluster.seal.unsealed() else { break };
             let look = || cluster.view_now(|view, now_ms| progress(view, &unsealed.barrier, now_ms, prefix));
             match run_blocking(look)? {
-                Progress::Done => return Ok(Answer { index: answer.index, ..Answer::no_content() }),
+                Progress::Done => return completed(answer, route, call),
                 // The leader has yet to forget this lease.
                 Progress::Failed(_) if is_forced => tokio::time::sleep(PAUSE).await,
                 Progress::Failed(Irrevocable { id, error }) => {
@@ -56,4 +56,16 @@ impl Service {
         }
         Ok(answer)
     }
+}
+
+/// Replaces the answer that the revocation has begun. A client that asks for all warnings gets those that still hold.
+fn completed(begun: Answer, route: &Route, call: &Call) -> Result<Answer, Failure> {
+    let index = begun.index;
+    let mut reply = Reply::no_content();
+    if call.headers.all_warnings {
+        reply.warnings = begun.into_reply()?.warnings;
+        reply.warnings.retain(|warning| !is_progress_warning(warning));
+        reply.show_warnings();
+    }
+    Ok(Answer { index, ..Answer::of(reply, route.shape, None) })
 }

@@ -139,7 +139,7 @@ def rehearse(database: PostgreSql, copy: Copy) -> None:
     check("not held" in conclave("operator", "activate"), "production has something to activate")
 
     told = copy.run("conclave operator activate")
-    for words in ("Success!", "no audit device", "no backup schedule"):
+    for words in ("Success!", "no audit device", "no backup schedule", "no receiver", "original cluster has stopped"):
         check(words in told, f"the activation does not say {words!r}: {told}")
     eventually(lambda: not any(database.can_log_in(*login) for login in in_use[:2]), "an active cluster leaves due work undone")
     check(database.can_log_in(*login_of(lasting)), "a restore has ended a lease that was not due")

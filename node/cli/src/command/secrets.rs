@@ -43,7 +43,7 @@ pub enum Secrets {
     },
     /// Change a secrets engine's settings
     Tune(Tune),
-    /// Move a secrets engine to another path, with its secrets
+    /// Move a secrets engine to another path with its secrets, and revoke its leases
     Move {
         /// Where the engine is mounted
         source: String,

@@ -46,7 +46,8 @@ impl Item {
         }
     }
 
-    fn parse(name: &str) -> Result<Self, Error> {
+    /// From the path that its entry is sealed with.
+    pub fn parse(name: &str) -> Result<Self, Error> {
         match name.split_once(':') {
             Some((LEASE, id)) => Ok(Self::Lease(id.to_owned())),
             Some((OWNER, owner)) => Ok(Self::Owner(owner.to_owned())),

@@ -1,5 +1,6 @@
 //! What mounts, secrets and objects have in common when they are deleted: they move to the trash, if the cluster has one.
 
+use conclave_proto::wire::WARNING_TRASH_OFF;
 use conclave_schema::lenient;
 
 use crate::Operation;
@@ -30,6 +31,11 @@ impl Deletion {
     pub fn of(query: &Query, requester: Requester<'_>) -> Result<Self, Error> {
         let skips_trash = lenient::boolean(&query.fields(), PURGE)?.unwrap_or(false);
         Ok(Self { skips_trash, by: requester.name() })
+    }
+
+    /// For a deletion that the trash does not take.
+    pub fn trash_off_warning(&self) -> Option<String> {
+        (!self.skips_trash).then(|| WARNING_TRASH_OFF.to_owned())
     }
 
     /// Until when the trash keeps what is deleted now, in Unix milliseconds; `None`: not at all.

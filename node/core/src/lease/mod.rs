@@ -11,6 +11,7 @@ mod import_tests;
 pub mod revoke;
 #[cfg(test)]
 mod tests;
+pub mod warnings;
 
 pub use api::{
     CountQuery, IrrevocableLeases, IrrevocableQuery, LeaseCounts, LeaseInPathRequest, LeaseRequest, handle,

@@ -136,6 +136,11 @@ const ENDING: &str = "The leases have ended. The leader is revoking their secret
 const LEFT: &str =
     "Some leases could not be revoked: the leader keeps retrying. See sys/leases?type=irrevocable.";
 
+/// Whether a warning says only that the revocation is not complete yet.
+pub fn is_progress_warning(warning: &str) -> bool {
+    [MORE, ENDING, LEFT].contains(&warning)
+}
+
 /// The next batch of work, if there is any.
 pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
     job_queue::next_batch(ctx, Kind::LeaseRevoking, |ctx, txn, job_key, mut job: Job| {

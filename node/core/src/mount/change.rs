@@ -26,9 +26,11 @@ use crate::quota;
 const RESERVED: [&str; 4] = ["auth/", "cubbyhole/", "identity/", "sys/"];
 /// Settings that a refusal names first.
 const TUNABLE: [&str; 4] = ["default_lease_ttl", "max_lease_ttl", "description", "options"];
-const UPGRADE_WARNING: &str =
+pub const UPGRADE_WARNING: &str =
     "Upgrading mount from version 1 to version 2: all secrets stay available meanwhile.";
-const MOVE_WARNING: &str = "The mount has been moved: only its path changed, no data was copied.";
+const MOVE_WARNING: &str = "The mount has been moved: no data was copied.";
+const LEASES_MOVE_WARNING: &str = "The move revokes all leases of the mount: applications must get new credentials \
+    from the new path.";
 const AUTH_MOVE_WARNING: &str = "The mount has been moved: all tokens from its logins were revoked.";
 
 #[derive(Request)]
@@ -306,6 +308,10 @@ pub fn remount(
         secret::end_all_of(context, &mut more, mount.uuid())?;
         MOVE_WARNING
     };
+    let mut warnings = vec![warning.to_owned()];
+    if secret::has_any(context.view, context.barrier, mount.uuid(), None)? {
+        warnings.push(LEASES_MOVE_WARNING.to_owned());
+    }
     quota::plan_move(context, &mut more, &from, &to)?;
     table.mounts.remove(&from);
     mount.record.path.clone_from(&to);
@@ -315,8 +321,7 @@ pub fn remount(
     table.moves.drain(..surplus);
     table.moves.push(MoveRecord { id: id.clone(), source: from, target: to });
 
-    let mut reply = Reply::of(&RemountResponse { migration_id: id });
-    reply.warnings.push(warning.to_owned());
+    let reply = Reply { warnings, ..Reply::of(&RemountResponse { migration_id: id }) };
     let mut txn = table.into_txn(context)?;
     txn.append(more);
     Ok(Plan { txn, reply })

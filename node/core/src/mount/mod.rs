@@ -12,7 +12,7 @@ mod tests;
 pub mod trash;
 
 pub use self::auth::{disable_auth, enable_auth};
-pub use self::change::{AccessorRequest, disable, enable, import, remount, tune};
+pub use self::change::{AccessorRequest, UPGRADE_WARNING, disable, enable, import, remount, tune};
 pub use self::reply::{
     TuneResponse, list, list_auth, list_engines, read, read_auth, read_tune, remount_status, ui_mount,
 };

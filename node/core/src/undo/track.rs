@@ -181,8 +181,8 @@ impl Tracker<'_> {
         txn: &mut Txn,
         lost: &[(Found, bool)],
     ) -> Result<Option<String>, Error> {
-        let purge_ms =
-            Deletion::of(self.query, self.author)?.purge_ms(ctx, self.realm.table.trash_retention_s);
+        let deletion = Deletion::of(self.query, self.author)?;
+        let purge_ms = deletion.purge_ms(ctx, self.realm.table.trash_retention_s);
         let deletion_id = new_uuid(ctx);
         for (found, was_overwritten) in lost {
             let object = &found.object;
@@ -225,7 +225,7 @@ impl Tracker<'_> {
         };
         match purge_ms {
             Some(purge_ms) => Ok(Some([lead, &undo_hint(&self.realm.full_path(path), purge_ms)].concat())),
-            None => kept_state_warning(ctx),
+            None => Ok(kept_state_warning(ctx)?.or_else(|| deletion.trash_off_warning())),
         }
     }
 

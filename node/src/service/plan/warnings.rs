@@ -67,6 +67,7 @@ impl Decision<'_> {
             if self.call.operation != Operation::Delete {
                 plan.reply.warnings.extend(advice::written(ctx, &actor(caller, table), &self.call.path));
             }
+            self.warn_of_side_effects(ctx, caller, table, body, plan)?;
             plan.reply.warnings.extend(self.survivors_warning(ctx, table)?);
             plan.reply.warnings.extend(self.credentials_warning(ctx, table, &plan.txn)?);
             plan.reply.show_warnings();

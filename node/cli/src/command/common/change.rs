@@ -1,7 +1,7 @@
 //! Requests that change something and have no other result: "Success" is printed only if they did.
 
 use conclave_client::{Answer, Client, Error, Request};
-use conclave_proto::wire::{HEADER_WARNINGS, WARNING_NOTHING_CHANGED, WARNINGS_ALL};
+use conclave_proto::wire::{HEADER_WARNINGS, WARNING_NOTHING_CHANGED, WARNING_TRASH_OFF, WARNINGS_ALL};
 use serde_json::json;
 
 use crate::output::Report;
@@ -31,6 +31,9 @@ pub fn done(answer: &Answer, message: &str) -> Report {
     match (undo_hint(answer), answer.warnings().len()) {
         (None, 0) => Report::done(message),
         (Some(hint), 1) => Report::done(message).with_hint(hint),
+        (None, 1) if answer.warnings().contains(&WARNING_TRASH_OFF) => {
+            Report::done(message).with_hint(WARNING_TRASH_OFF)
+        }
         _ => Report::answer(answer, format!("{message}\n")),
     }
 }

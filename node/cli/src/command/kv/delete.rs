@@ -1,7 +1,10 @@
 //! Deletes secrets and folders of them, and says why a command found nothing to act on.
 
+use std::collections::BTreeSet;
+
 use conclave_api::kv::SecretMetadata;
 use conclave_client::{Answer, Client, Error, Request};
+use conclave_proto::wire::{WARNING_ROTATION_ENDED, WARNING_TRASH_OFF};
 use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::mount::{Kind, Location, Version};
@@ -86,7 +89,7 @@ pub async fn undelete_folder(target: &SecretPath, client: &Client) -> Result<Rep
         change::send(client, Request::put(secret.path(Kind::Undelete), versions_body(&[newest]))).await
     };
     let shown = folder.location.shown();
-    Ok(match folder.change("restoring", undelete).await?.0 {
+    Ok(match folder.change("restoring", undelete).await?.changed {
         0 => change::nothing(&format!("Nothing was restored: no secret at or below {shown} is deleted")),
         restored => Report::new(
             format!("Success! Restored {} at: {shown}\n", counted(restored, "secret")),
@@ -140,7 +143,7 @@ impl Folder {
         }
         let delete =
             async |secret: &Location| change::send(client, deletion.request(secret.path(kind))).await;
-        let (deleted, is_in_trash) = self.change("deleting", delete).await?;
+        let Outcome { changed: deleted, is_in_trash, warnings } = self.change("deleting", delete).await?;
         if deleted == 0 {
             let reason = match found {
                 1.. => format!("all secrets in {shown}/ are deleted already"),
@@ -150,7 +153,8 @@ impl Folder {
             return Ok(change::nothing(&format!("Nothing was deleted: {reason}")));
         }
         let done = format!("Success! Deleted {} at: {shown}\n", counted(deleted, "secret"));
-        let report = Report::new(done, &json!({ "deleted": deleted }));
+        let mut report = Report::new(done, &json!({ "deleted": deleted }));
+        warnings.into_iter().for_each(|warning| report.warn(warning));
         let undo = if only_hides { Some("kv undelete") } else { is_in_trash.then_some("trash restore") };
         let folder = quoted(&if self.with_own { shown } else { shown + "/" });
         Ok(match undo {
@@ -159,15 +163,16 @@ impl Folder {
         })
     }
 
-    /// Sends a request for each secret. Returns how many have changed, and whether the trash has taken any.
+    /// Sends a request for each secret.
     async fn change(
         &self,
         doing: &str,
         send: impl AsyncFn(&Location) -> Result<Answer, Error>,
-    ) -> Result<(u64, bool), Failure> {
+    ) -> Result<Outcome, Failure> {
         let progress = Progress::start("Working");
         let mut changed = 0;
         let mut is_in_trash = false;
+        let mut warnings = BTreeSet::new();
         let own = self.with_own.then_some(std::slice::from_ref(&self.location));
         for secrets in self.below.chunks(AT_ONCE).chain(own) {
             let mut stopped = None;
@@ -179,6 +184,9 @@ impl Folder {
                     Ok(answer) => {
                         changed += u64::from(!change::changed_nothing(&answer));
                         is_in_trash |= change::undo_hint(&answer).is_some();
+                        warnings.extend(
+                            change::warnings(&answer).filter(|text| is_of_loss(text)).map(str::to_owned),
+                        );
                     }
                     Err(error) if error.status() == Some(404) => {}
                     // Policies for a folder need not cover its own name.
@@ -192,8 +200,21 @@ impl Folder {
             }
             progress.set(format!("Working: {changed} of {} secrets", self.below.len()));
         }
-        Ok((changed, is_in_trash))
+        Ok(Outcome { changed, is_in_trash, warnings })
     }
+}
+
+/// What has happened to the secrets of a folder.
+struct Outcome {
+    changed: u64,
+    /// The trash has taken at least one.
+    is_in_trash: bool,
+    warnings: BTreeSet<String>,
+}
+
+/// Other warnings, such as those of broken references, may be outdated when the whole folder is gone.
+fn is_of_loss(warning: &str) -> bool {
+    warning == WARNING_TRASH_OFF || warning.starts_with(WARNING_ROTATION_ENDED)
 }
 
 const NO_PATTERNS: &str = "* is part of a name here, not a pattern";

@@ -6,7 +6,8 @@ use conclave_api::kv::{
     SecretSearchRequest, SecretUsage, ValueMatch, ValueMatches,
 };
 use conclave_api::system::{AUDIT_ROWS_MAX, AuditQueryRequest, AuditQueryResponse, AuditSummaryRow};
-use conclave_client::{Client, Method};
+use conclave_api::teams::ApprovalList;
+use conclave_client::{Client, Method, Request};
 use conclave_schema::{Deferred, Response};
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
@@ -131,6 +132,7 @@ pub async fn find_value(args: FindValue, client: &Client) -> Result<Report, Fail
         cells,
         "No secret that you may list holds this value",
     );
+    found.warnings.extend(proposals_warning(client).await);
     found.data["readers"] = json!([]);
     for id in matches.iter().filter_map(|row| row.id.as_deref()) {
         let id = crate::terminal::quoted(id);
@@ -165,6 +167,17 @@ pub async fn find_value(args: FindValue, client: &Client) -> Result<Report, Fail
         }
     }
     Ok(found.report(shown))
+}
+
+/// If the caller can see proposed changes, whose values the search does not reach.
+async fn proposals_warning(client: &Client) -> Option<String> {
+    let answer = client.send(Request::get("sys/requests").query("state", "pending")).await.ok()?;
+    let pending = ApprovalList::from_json(answer.data()).ok()?.requests;
+    pending.iter().any(|row| row.request.kind == "change").then(|| {
+        "Changes that wait for approval were not searched, and 'kv destroy' does not reach them. Check them with \
+         'conclave access requests' and 'conclave access show -show-values ID'"
+            .to_owned()
+    })
 }
 
 /// The audit query for those who have read these versions.

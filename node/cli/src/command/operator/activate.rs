@@ -10,6 +10,9 @@ use serde_json::{Map, json};
 use crate::output::Report;
 
 const SCHEDULES: &str = "sys/storage/raft/snapshot-auto/config";
+const RECEIVERS: &str = "sys/alerts/receivers";
+const TWO_ACTIVE: &str = "Make sure that the original cluster has stopped: once active, this one revokes the database \
+    users that the original has issued, and rotates its passwords.";
 
 /// What a held cluster leaves undone, by the scope of its hold.
 pub fn held_work(hold: &HoldStatus) -> &'static str {
@@ -41,6 +44,9 @@ pub async fn run(args: Activate, client: &Client) -> Result<Report, Failure> {
         return Ok(Report::answer(&answer, "The cluster is not held: there is nothing to activate.\n"));
     };
     let mut report = Report::answer(&answer, render(&hold, args.dry_run));
+    if hold.waiting.revocations > 0 || hold.waiting.rotations > 0 {
+        report.warn(TWO_ACTIVE);
+    }
     if hold.status.scope == "cluster" {
         for warning in missing_safeguards(client).await {
             report.warn(warning);
@@ -70,12 +76,23 @@ async fn missing_safeguards(client: &Client) -> Vec<&'static str> {
     if devices.is_ok_and(|devices| devices.data().as_object().is_some_and(Map::is_empty)) {
         missing.push("This cluster has no audit device: enable one with 'conclave audit enable'.");
     }
-    let schedules = client.send(Request::list(SCHEDULES).any_status()).await;
-    if schedules.is_ok_and(|schedules| matches!(schedules.status(), 200 | 404) && schedules.keys().is_empty())
-    {
+    if is_known_empty(SCHEDULES, client).await {
         missing.push(
             "This cluster has no backup schedule: write one to sys/storage/raft/snapshot-auto/config/NAME.",
         );
     }
+    if is_known_empty(RECEIVERS, client).await {
+        missing.push("This cluster has no receiver of notifications: add one with 'conclave receiver add'.");
+    }
     missing
+}
+
+/// A list without entries may be a 404, but so is a path that an earlier release lacks, which comes with an error.
+async fn is_known_empty(path: &str, client: &Client) -> bool {
+    let listed = client.send(Request::list(path).any_status()).await;
+    listed.is_ok_and(|listed| {
+        matches!(listed.status(), 200 | 404)
+            && listed.keys().is_empty()
+            && listed.body()["errors"][0].is_null()
+    })
 }

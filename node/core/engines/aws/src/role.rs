@@ -151,6 +151,7 @@ pub fn write(
     }
     let (revision, before) =
         load(ctx, mount, name)?.map(|found| (found.revision, found.value)).unwrap_or_default();
+    let was_session_token = before.credential_type == SESSION_TOKEN;
     let mut role = before.updated(body)?;
     role.policy_document = compact(&role.policy_document)?;
     role.check().map_err(Error::Invalid)?;
@@ -158,5 +159,13 @@ pub fn write(
     let key = ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[name]);
     txn.require(key.clone(), revision);
     stored::put(ctx, &mut txn, &key, name, &role, 0)?;
-    Ok(Plan { txn, reply: Reply::no_content() })
+    let mut reply = Reply::no_content();
+    if role.credential_type == SESSION_TOKEN && !was_session_token {
+        reply.warnings.push(
+            "Callers of this role get all permissions of the cluster's own AWS user. To limit them, use the \
+             credential_type assumed_role or federation_token"
+                .to_owned(),
+        );
+    }
+    Ok(Plan { txn, reply })
 }

@@ -136,6 +136,13 @@ impl Connection {
         dialect::of(&self.plugin)
     }
 
+    /// For Redis, which accepts changes of users that it does not save.
+    pub fn restart_warning(&self) -> Result<Option<String>, Error> {
+        let warning = "Check that this server has an aclfile, and lets the cluster's user run ACL SAVE. Otherwise its \
+                       restart undoes new users and rotations, and after rotate-root the cluster cannot log in";
+        Ok((self.dialect()?.protocol() == Protocol::Redis).then(|| warning.to_owned()))
+    }
+
     /// # Errors
     /// [`Error::Invalid`]: as [`username::generate`].
     pub fn make_username(
@@ -402,6 +409,9 @@ pub fn write(
              to password information."
                 .to_owned(),
         );
+    }
+    if revision == 0 {
+        reply.warnings.extend(connection.restart_warning()?);
     }
     Ok(Plan { txn, reply }.into())
 }

@@ -69,8 +69,9 @@ pub fn rotate(
         return Ok(PlanOutcome::change(Txn::default(), Memo { is_login: true, ..memo }.kept_with(login)));
     }
     stored::put(ctx, &mut txn, &key, name, &connection, 0)?;
-    Ok(Plan { txn, reply: Reply { warnings: records::hold_warnings(ctx, mount)?, ..Reply::no_content() } }
-        .into())
+    let mut warnings = records::hold_warnings(ctx, mount)?;
+    warnings.extend(connection.restart_warning()?);
+    Ok(Plan { txn, reply: Reply { warnings, ..Reply::no_content() } }.into())
 }
 
 fn begin(

@@ -153,6 +153,7 @@ pub fn write(
     named::check_name(name)?;
     let (revision, before) =
         load(ctx, mount, name)?.map(|found| (found.revision, found.value)).unwrap_or_default();
+    let exceeded_namespaces = exceeds_namespaces(&before);
     let mut role = before.updated(body)?;
     role.allowed_kubernetes_namespaces.iter_mut().for_each(|name| name.make_ascii_lowercase());
     for list in [&mut role.allowed_kubernetes_namespaces, &mut role.token_default_audiences] {
@@ -169,5 +170,20 @@ pub fn write(
     let key = ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[name]);
     txn.require(key.clone(), revision);
     stored::put(ctx, &mut txn, &key, name, &role, 0)?;
-    Ok(Plan { txn, reply: Reply::no_content() })
+    let mut reply = Reply::no_content();
+    if exceeds_namespaces(&role) && !exceeded_namespaces {
+        reply.warnings.push(format!(
+            "Callers can send cluster_role_binding=true, and get this ClusterRole in all namespaces, not only the \
+             allowed ones. To forbid that, add it to denied_parameters in their policy for {}creds/{name}",
+            mount.path()
+        ));
+    }
+    Ok(Plan { txn, reply })
+}
+
+/// Whether callers can get permissions outside the namespaces that a role allows.
+fn exceeds_namespaces(role: &Role) -> bool {
+    role.kubernetes_role_type == CLUSTER_ROLE
+        && role.service_account_name.is_empty()
+        && !role.allowed_kubernetes_namespaces.iter().any(|name| name == "*")
 }

@@ -3,7 +3,6 @@
 //! A folder is checked as a whole first, and then transferred in batches. Each secret is in one transaction, so after an interruption it
 //! is at its old path or at its new one, and the same request does the rest.
 
-use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use conclave_access::policy::Caller;
@@ -14,7 +13,6 @@ use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, View, 
 use conclave_proto::duration;
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
-use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
 use crate::references::Rights;
@@ -113,9 +111,7 @@ pub fn handle(
 /// Whether the newest version has the fields of the client library's encryption, which binds it to its path below the mount.
 pub(crate) fn is_client_encrypted(ctx: &Context<'_>, secret: &Secret<'_>) -> Result<bool, Error> {
     let Some(newest) = secret.stored_versions().pop() else { return Ok(false) };
-    let names: BTreeMap<String, IgnoredAny> =
-        serde_json::from_slice(&secret.read(ctx, newest)?).unwrap_or_default();
-    Ok(names.contains_key("conclave_encrypted") && names.contains_key("ciphertext"))
+    Ok(v2::envelope::is_envelope(&secret.read(ctx, newest)?))
 }
 
 impl<'a> Transfer<'a> {
@@ -142,6 +138,16 @@ impl<'a> Transfer<'a> {
                     survey.warnings.extend(self.at_source(ctx, |ctx| self.loss(ctx, secret))?);
                     if !self.moves && self.source.shown() != self.target.shown() {
                         survey.warnings.extend(crate::references::copy_warning(secret, &self.source));
+                    }
+                    if !self.moves
+                        && path != secret.path
+                        && self.at_source(ctx, |ctx| is_client_encrypted(ctx, secret))?
+                    {
+                        survey.warnings.push(format!(
+                            "{} is encrypted by its client, and its copy cannot be decrypted under another name: \
+                             write it there with 'conclave kv put -encrypt=KEY'",
+                            secret.shown()
+                        ));
                     }
                     if let (Some(_), Some(meta)) = (self.backup, &secret.meta)
                         && v2::destroyed::has_any(ctx, secret.mount, &secret.path, meta)?

@@ -54,7 +54,8 @@ pub(crate) fn keep_as(
     load: impl FnOnce(&Context<'_>) -> Result<WholeSecret, Error>,
 ) -> Result<Reply, Error> {
     let Some(purge_ms) = deletion.purge_ms(ctx, mount.trash_retention_s) else {
-        return Ok(Reply { warnings: Vec::from_iter(kept_state_warning(ctx)?), ..Reply::no_content() });
+        let warning = kept_state_warning(ctx)?.or_else(|| deletion.trash_off_warning());
+        return Ok(Reply { warnings: Vec::from_iter(warning), ..Reply::no_content() });
     };
     let (secret, id) = (load(ctx)?, new_uuid(ctx));
     let mut records = Vec::new();

@@ -4,7 +4,7 @@
 use conclave_access::policy::Right;
 use conclave_kernel::mount::propose_command;
 use conclave_kernel::shell::quoted;
-use conclave_kernel::{Context, Operation};
+use conclave_kernel::{Context, Error, Operation};
 
 use super::record::{Project, Role};
 use crate::actor::Actor;
@@ -46,6 +46,25 @@ pub fn written(ctx: &Context<'_>, actor: &Actor<'_>, api_path: &str) -> Option<S
     let Place { project, endpoint, environment, .. } = Place::find(ctx, actor, api_path)?;
     let unknown = project.environment(environment).err().filter(|_| endpoint == "data")?;
     Some(format!("No role or service reads {}, since {unknown}", quoted(&project.folder(environment))))
+}
+
+/// For a mount that has moved. Both paths end in a slash.
+pub fn moved(ctx: &Context<'_>, actor: &Actor<'_>, from: &str, to: &str) -> Result<Option<String>, Error> {
+    let mut names = Vec::new();
+    Project::each(ctx, |project| {
+        if project.mount == from && actor.acl().holds(&Right::new(Operation::Read, project.path())) {
+            names.push(project.name);
+        }
+        Ok(())
+    })?;
+    names.sort_unstable();
+    Ok((!names.is_empty()).then(|| {
+        format!(
+            "These projects still grant access to the old path: {}. Run for each: conclave project update NAME -mount={}",
+            names.join(", "),
+            quoted(to)
+        )
+    }))
 }
 
 /// For a request that policies have refused; `None` if the caller's role does not explain that.

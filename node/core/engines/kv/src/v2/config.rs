@@ -1,6 +1,9 @@
 //! `config`: the settings of a mount. They are part of the mount table, so that using them costs no read.
 
 use conclave_api::kv::{KvSettings, KvSettingsRequest};
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::mount::KvConfig;
+use conclave_kernel::scan::any_below;
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Query, Reply, fields};
 use conclave_proto::duration;
 use serde_json::{Map, Value};
@@ -44,9 +47,29 @@ pub(super) fn write(
         mount.record.protected.iter().try_for_each(|path| mount.check_deletable(path))?;
         mount.check_no_approval(None, "the mount keeps fewer versions, or deletes them sooner")?;
     }
+    let mut warnings = Vec::from_iter(expiry_warning((&plain, earlier), (&plain, &config)));
+    let limit = plain.versions_to_keep(&config);
+    if limit < plain.versions_to_keep(earlier)
+        && any_below(context.view, &context.barrier.key(Kind::KvMeta, [mount.uuid()]))?
+    {
+        warnings.push(format!(
+            "The next write of a secret permanently removes its versions before the newest {limit}. To keep them, \
+             raise max_versions of the mount or of the secret before that write"
+        ));
+    }
     let mut table = MountTable::load(context.view, context.barrier)?;
     table.change(mount.uuid(), |mount| mount.set_kv_config(config))?;
     let mut txn = table.into_txn(context)?;
     event::announce_config(context, &mut txn, mount)?;
-    Ok(Plan { txn, reply: Reply::no_content() })
+    Ok(Plan { txn, reply: Reply { warnings, ..Reply::no_content() } })
+}
+
+/// If a change of settings turns on automatic deletion, which is easily mistaken for a cleanup of old versions.
+pub(super) fn expiry_warning(before: (&Meta, &KvConfig), after: (&Meta, &KvConfig)) -> Option<String> {
+    let expires = |(meta, config): (&Meta, &KvConfig)| meta.deletion_of_version_made(0, config).is_some();
+    (expires(after) && !expires(before)).then(|| {
+        "delete_version_after deletes each version written from now on, even while it is the current one. To limit \
+         only the history, set it to 0s and use max_versions"
+            .to_owned()
+    })
 }

@@ -14,7 +14,7 @@ use super::details::VersionDetails;
 use super::expansion::{self, Origin, Targets};
 use super::meta::{Meta, VersionJson};
 use super::value::Value;
-use super::{Author, Slot, VERSIONS_MAX};
+use super::{Author, Slot, VERSIONS_MAX, envelope};
 use crate::{records, reference_syntax};
 
 /// Approximate size of a read's answer without the secret, in bytes: custom metadata has no fixed
@@ -171,7 +171,7 @@ pub(crate) fn write_from(
     let asked = write.options.references.get()?;
     let mut value = value.with_references(asked == Some(true));
     expansion::check_write(context, request.read_rights, (slot.mount, slot.path), &mut value)?;
-    let mut warnings = Vec::new();
+    let mut warnings = Vec::from_iter(envelope::write_warning(data));
     if asked.is_none() {
         warnings.extend(data.as_object().and_then(reference_syntax::text_warning));
     }

@@ -9,12 +9,15 @@ use conclave_kernel::json_text::JsonText;
 use conclave_kernel::listing::{Listing, Names, keys_reply};
 use conclave_kernel::mount::KvConfig;
 use conclave_kernel::paging::Page;
+use conclave_kernel::trash::Deletion;
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply, Request, fields};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
+use conclave_proto::wire::WARNING_ROTATION_ENDED;
 use conclave_schema::Request;
 use serde::ser::{SerializeMap, Serializer};
 
+use super::config::expiry_warning;
 use super::meta::{Meta, MetaJson};
 use super::metadata_fields::Changes;
 use super::replicas::Link;
@@ -105,7 +108,7 @@ fn change(
     let earlier = slot.meta.take();
     let mut meta = earlier.clone().unwrap_or_else(|| Meta::new(context.now_ms));
     apply(changes, &mut meta)?;
-    if earlier.is_some_and(|earlier| meta.keeps_less(config, (&earlier, config))) {
+    if earlier.as_ref().is_some_and(|earlier| meta.keeps_less(config, (earlier, config))) {
         slot.mount.check_deletable(slot.path.as_str())?;
     }
     meta.metadata_version += 1;
@@ -117,7 +120,22 @@ fn change(
     if !reply.warnings.is_empty() {
         reply.status = 200;
     }
+    let earlier = earlier.unwrap_or_else(|| Meta::new(context.now_ms));
+    reply.warnings.extend(pruning_warning(&earlier, &meta, config));
+    reply.warnings.extend(expiry_warning((&earlier, config), (&meta, config)));
     Ok(Plan { txn, reply })
+}
+
+/// If the limit is lowered so far that the next write drops versions.
+fn pruning_warning(earlier: &Meta, meta: &Meta, config: &KvConfig) -> Option<String> {
+    let limit = meta.versions_to_keep(config);
+    let has_surplus = meta.stored_versions().any(|number| number + u64::from(limit) <= meta.current_version);
+    (has_surplus && limit < earlier.versions_to_keep(config)).then(|| {
+        format!(
+            "The next write permanently removes the versions before the newest {limit}. To keep them, raise \
+             max_versions before that write"
+        )
+    })
 }
 
 fn check_metadata_cas(meta: Option<&Meta>, config: &KvConfig, cas: Option<i64>) -> Result<(), Error> {
@@ -160,7 +178,16 @@ pub(super) fn delete(
         return Ok(Reply::no_content().into());
     }
     let load = |context: &Context<'_>| whole::export(context, mount, path)?.ok_or(Error::NotFound);
-    let reply = trashed::keep(context, &mut txn, (mount, path), request, load)?;
+    let deletion = Deletion::of(request.query, request.requester)?;
+    let is_restorable = deletion.purge_ms(context, mount.trash_retention_s).is_some();
+    let mut reply = trashed::keep_as(context, &mut txn, (mount, path), deletion, load)?;
+    if is_restorable && whole::is_rotated(context, mount, path)? {
+        reply.warnings.push(format!(
+            "{WARNING_ROTATION_ENDED}If you restore the secret, write {}rotation/{} again",
+            mount.path(),
+            path.as_str()
+        ));
+    }
     Ok(Plan { txn, reply })
 }
 

@@ -8,7 +8,7 @@ use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value};
 
 use super::meta::{Meta, VersionJson};
-use super::{Slot, data, event, expansion, value};
+use super::{Slot, data, envelope, event, expansion, value};
 use crate::reference_syntax::{escape, text_warning};
 use crate::wiped::{WipedValue, wipe};
 
@@ -31,7 +31,7 @@ pub(super) fn patch(
     let asked = write.options.references.get()?;
     let mut value = earlier.patched(patch, asked)?;
     expansion::check_write(context, request.read_rights, (mount, path), &mut value)?;
-    let mut warnings = Vec::new();
+    let mut warnings = Vec::from_iter(envelope::patch_warning(patch, &value.json));
     if asked.is_none() && !earlier.has_references {
         warnings.extend(patch.as_object().and_then(text_warning));
     }

@@ -38,6 +38,7 @@ use conclave_kernel::backend::{Class, RecordType};
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::due::{self, Item};
 use conclave_kernel::failing::{self, Failure, Work};
+use conclave_kernel::hold::is_held;
 use conclave_kernel::listing::{Listing, keys_reply};
 use conclave_kernel::paging::Page;
 use conclave_kernel::reference::Reference;
@@ -66,6 +67,8 @@ use crate::{V2, nothing_listed, prefix_to_list};
 
 pub(crate) const AREA: &str = "rotation";
 pub(crate) const ENDED: &str = "ended";
+const HELD_WARNING: &str = "This mount is on hold, but the rotation goes ahead in the real system. If the original \
+    cluster still runs, its value may stop working: rotate the secret there again";
 
 pub(crate) const RECORDS: RecordType =
     RecordType::engine(&[AREA], "rotations of secrets", Class::Data(Merge::With(merge)))
@@ -535,9 +538,13 @@ fn change_now(
     check_approved(ctx, mount, path.as_str(), proposed_as)?;
     change(ctx, &mut found.value)?;
     found.value.hurry();
+    let mut reply = Reply::no_content();
+    if !found.value.settings.is_random && is_held(ctx, mount.uuid())? {
+        reply.warnings.push(HELD_WARNING.to_owned());
+    }
     let mut txn = mount.guarded_txn(ctx);
     put(ctx, &mut txn, mount.uuid(), &name, found)?;
-    Ok(Plan { txn, reply: Reply::no_content() })
+    Ok(Plan { txn, reply })
 }
 
 #[cfg(test)]
