@@ -212,6 +212,17 @@ fn commands_that_change_nothing_say_so() {
     Basic.run(&["mistakes.py"]);
 }
 
+#[test]
+fn harmful_changes_to_mounts_and_secrets_warn() {
+    Basic.run(&["harm_warnings_engines.py"]);
+}
+
+/// It replaces the key shares.
+#[test]
+fn harmful_changes_to_logins_and_operation_warn() {
+    Basic.run_on_one_node(&["harm_warnings_access.py"]);
+}
+
 /// It stops a node.
 #[test]
 fn operators_look_into_a_cluster_with_bao_as_with_conclave() {
