@@ -109,7 +109,7 @@ async function setUp(page: Page, project: string): Promise<string> {
 async function checkServices(project: string, lines: string): Promise<void> {
   for (const name of ENVIRONMENTS) {
     const own = lines.slice(lines.indexOf(`# ${project}/${name}:`));
-    const [, secret_id, role_id] = /printf %s (\S+)[^]*?role_id=(\S+)/.exec(own) ?? [];
+    const [, secret_id, role_id] = /printf %s (\S+)[^]*?CONCLAVE_ROLE_ID=(\S+)/.exec(own) ?? [];
     const token = (await api("POST", "auth/approle/login", { role_id, secret_id }, "")).auth.client_token;
     const { data } = await api<{ data: { API_KEY: string } }>("GET", `secret/data/${project}/${name}/app`, undefined, token);
     assert.equal(data.data.API_KEY, `${project}-${name}-${CANARY}`);

@@ -83,7 +83,7 @@ const hasFocus = (element: Locator) => element.and(element.page().locator(":focu
 async function policy(): Promise<void> {
   const page = await visit("/ui/access/policies", ROOT);
   await press(page, "New policy");
-  await submit(page, "Write it", { Name: "Shop RW" });
+  await submit(page, "Write it", { Name: "Shop, RW" });
   await see(page, "Choose a name such as");
   await submit(page, "Write it", { Name: "Shop-RW" });
   await fill(page, { "Text of the policy": "# none yet" });

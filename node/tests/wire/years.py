@@ -221,7 +221,7 @@ def one_node_is_off_for_years(cluster: Cluster, tenant: Tenant) -> None:
     cluster.start_node(off)
     cluster.settle()
     tenant.work()
-    equal(subprocess.check_output(show_key), key, "a node's key: if renewals changed it, members would have to check dates")
+    cluster.until(lambda: subprocess.check_output(show_key) != key, "the node replaces the key of its expired certificate")
     check(cluster.trusted.read_text() not in cluster.authorities(), "each node has the renewed CA")
     cluster.give_out_authority()
 

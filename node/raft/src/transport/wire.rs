@@ -72,7 +72,7 @@ pub fn vote_request_to_proto(request: &VoteRequest) -> peer::VoteRequest {
     }
 }
 
-/// The claim of a handover is left out: see [`crate::promise`].
+/// The claim of a handover is left out: see `promise.rs` in `conclave-consensus`.
 pub fn vote_request_from_proto(request: &peer::VoteRequest) -> Result<VoteRequest, ConvertError> {
     let vote = required_vote(request.vote.as_ref(), "vote_request.vote")?;
     Ok(VoteRequest::new(vote, request.last_log_id.as_ref().map(log_id_from_proto)))
