@@ -8,6 +8,7 @@ use conclave_core::mount::UPGRADE_WARNING;
 use conclave_kernel::mount::with_slash;
 use conclave_kernel::{Context, Error, MountTable, Operation, Plan};
 use conclave_teams::project::advice;
+use conclave_teams::request::reads::RecordingView;
 use serde_json::{Map, Value};
 
 use super::Decision;
@@ -35,7 +36,7 @@ impl Decision<'_> {
         }
         let pattern = self.route.pattern;
         let found = if self.route.is_engine() {
-            self.engine_warning(ctx, table, body).map(Vec::from_iter)
+            self.engine_warning(ctx, caller, table, body).map(Vec::from_iter)
         } else if pattern.starts_with("sys/leases/revoke") || pattern.starts_with("sys/revoke") {
             warnings::of_leases(ctx, ENGINES, &plan.txn, pattern.contains("revoke-force"))
         } else if pattern.starts_with("auth/token/revoke") {
@@ -64,6 +65,7 @@ impl Decision<'_> {
     fn engine_warning(
         &self,
         ctx: &Context<'_>,
+        caller: &Identified,
         table: &MountTable,
         body: &Map<String, Value>,
     ) -> Result<Option<String>, Error> {
@@ -73,6 +75,10 @@ impl Decision<'_> {
                 Ok(Some(ROOT_ROTATED.to_owned()))
             }
             (_, Some(("data", path))) if mount.is_versioned() => {
+                // The look at the current version would be listed as a read in the caller's access request.
+                if RecordingView::of(ctx.view, caller, ctx.now_ms).is_some() {
+                    return Ok(None);
+                }
                 let Some(fields) = body.get("data") else { return Ok(None) };
                 conclave_kv::unencrypted_warning(ctx, mount, path, fields)
             }

@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::node_key::KeySettings;
-use crate::audit::settings::Target;
+use crate::audit::settings::{Stream, Target};
 use crate::cluster::Cluster;
 use crate::envelope::Shape;
 use crate::failure::Failure;
@@ -334,7 +334,9 @@ fn of_audit(node: &Node, cluster: &Cluster) -> Result<Vec<Finding>, Failure> {
         }
     }
     for device in plan::audit_devices(cluster, None)?.unwrap_or_default().devices {
-        if device.r#type == "file" && !is_set(&device.options, "rotate_max_files") {
+        let path = device.options.get("file_path").or(device.options.get("path"));
+        let is_stream = path.is_some_and(|path| path == "stdout" || Stream::named(path).is_some());
+        if device.r#type == "file" && !is_stream && !is_set(&device.options, "rotate_max_files") {
             let remedy = "Enable it again with rotation, which deletes the oldest records. It misses the requests between the two commands";
             let name = quoted(&device.name);
             let options = with_rotation(device.options);
