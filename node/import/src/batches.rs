@@ -23,6 +23,14 @@ const BYTES_MAX: usize = 512 * 1024;
 const IN_FLIGHT_MAX: usize = 4;
 /// The requests share this thread with the reading of the store, which gives way after so many items.
 const YIELD_ITEMS: usize = 16;
+/// The words of refusals that are due to what the cluster has, and not to what it still lacks.
+const CLASHES: [&str; 5] = [
+    "has this name here",
+    "has this ID here",
+    "has other versions here",
+    "is in use here",
+    "here: delete that issuer",
+];
 
 pub struct Item {
     /// In the API. The report shows it.
@@ -137,10 +145,7 @@ impl Batches {
     ) -> Result<Vec<Value>, Failure> {
         let known = known_fingerprints(journal(importer), &entries).await?;
         body["items"] = entries.as_slice().into();
-        body["dry_run"] = true.into();
-        // Without a run, an earlier release refuses the batch instead of writing it.
-        body["run"] = Value::Null;
-        let here = match importer.writer.send(Request::post(&self.route, body)).await {
+        let here = match importer.writer.send(Request::post(&self.route, as_dry_run(body))).await {
             Ok(answer) => answer.data()["results"].clone(),
             Err(error) if matches!(error.status(), Some(400..500)) => Value::Null,
             Err(error) => return Err(error.into()),
@@ -150,6 +155,7 @@ impl Batches {
             let before = known.get(text(&entry["id"]));
             results.push(match (text(&here[index]["status"]), before) {
                 ("same" | "unchanged" | "differs", _) | ("ended", Some(_)) => here[index].clone(),
+                ("refused", _) if is_clash(text(&here[index]["error"])) => here[index].clone(),
                 ("", Some(before)) if *before == entry["fingerprint"] => json!({ "status": "unchanged" }),
                 _ => throwaway_result(importer, item),
             });
@@ -214,6 +220,17 @@ fn ended(path: &str, id: &str) -> Refused {
 
 fn journal(importer: &Importer) -> &Journal {
     importer.journal.as_ref().expect("only a stored source has batches")
+}
+
+pub fn as_dry_run(mut batch: Value) -> Value {
+    batch["dry_run"] = true.into();
+    // Without a run, an earlier release refuses the batch instead of writing it.
+    batch["run"] = Value::Null;
+    batch
+}
+
+fn is_clash(refusal: &str) -> bool {
+    CLASHES.iter().any(|words| refusal.contains(words))
 }
 
 fn throwaway_result(importer: &mut Importer, item: &Sent) -> Value {

@@ -427,6 +427,10 @@ async fn entry(
         return Ok(outcome);
     }
     body.retain(|name, _| !NOT_WRITTEN.contains(&name.as_str()));
+    // An update of a role may not name it, even with its present value.
+    if source["local_secret_ids"] == false {
+        body.remove("local_secret_ids");
+    }
     if method == "userpass" && is_new && !importer.is_stored() {
         // The user gets the same policies, and a random password that nobody knows.
         let password = BASE64.encode(rand::random::<[u8; 32]>());

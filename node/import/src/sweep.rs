@@ -9,7 +9,7 @@ use conclave_toolkit::failure::Failure;
 use futures::stream::{self, StreamExt as _};
 use serde_json::json;
 
-use crate::batches::deliver;
+use crate::batches::{as_dry_run, deliver};
 use crate::error::ImportError;
 use crate::error::reason;
 use crate::importer::journal::{BATCHED, Journal, Note, SINGLE};
@@ -153,6 +153,7 @@ impl Importer {
         let request = match &note.removal {
             Removal::None | Removal::Mount(_) => return Ok(Swept::Forgotten),
             Removal::Keep(advice) => return Err(ImportError::Item(advice.clone())),
+            Removal::Setting if self.has_removed_parent(&note.path) => return Ok(Swept::Forgotten),
             Removal::Setting => {
                 return match read_item(&to, Request::get(&note.path)).await {
                     Ok(Some(_)) => Err(ImportError::Item("change or delete it here".to_owned())),
@@ -167,8 +168,8 @@ impl Importer {
             {
                 return Ok(Swept::Remembered);
             }
-            _ if self.is_dry_run => return Ok(Swept::Removed),
             Removal::Secret => return self.remove_secret(id, note).await,
+            _ if self.is_dry_run => return Ok(Swept::Removed),
             Removal::Delete(path) => Request::delete(path),
             Removal::Post(path, body) => Request::post(path, body.clone()),
         };
@@ -188,6 +189,7 @@ impl Importer {
         let mut entry = journal.entry(BATCHED, id, None);
         entry["data"] = json!({ "path": note.path, "deleted": true });
         let body = journal.batch(self.overwrites, false);
+        let body = if self.is_dry_run { as_dry_run(body) } else { body };
         let result = deliver(self.writer.clone(), kv::ROUTE.to_owned(), body, vec![entry])
             .await?
             .pop()

@@ -101,9 +101,36 @@ def dry_runs_with_clashes(move: Move) -> None:
         equal((dry["left"], dry["keys"]), (real["left"], real["keys"]), f"the dry run with {flags}")
 
 
+def dry_runs_after_changes_on_both_sides(move: Move) -> None:
+    old = move.old
+    old.mount("auth/apps", "approle")
+    old.mount("keys", "transit")
+    old.write("keys/keys/both", {})
+    for name in ("gone", "lowered"):
+        old.write(f"auth/apps/role/{name}", {"token_policies": "admin"})
+    move.bring()
+    old.write("auth/apps/role/lowered", {"token_policies": "reader"})
+    move.run(f"-from={old.address}", "-only=auth/apps", "-overwrite")
+    equal(move.here.read("auth/apps/role/lowered")["token_policies"], ["reader"], "a role that was overwritten")
+
+    old.delete("auth/apps/role/gone")
+    old.delete("clash/new")
+    move.here.write("clash/new", {"from": "here"})
+    for server in (old, move.here):
+        server.write("identity/group", {"name": "both"})
+        server.write("keys/keys/both/rotate", {})
+    dry = move.bring("-dry-run")
+    move.report = move.bring()
+    for words in ("has this name here", "has other versions here", "-overwrite deletes it"):
+        move.left(words)
+    equal(set(dry["left"]) ^ set(move.report["left"]), set(), "what only one of dry run and import leaves behind")
+    move.here.delete("identity/group/name/both")
+
+
 def main(name: str) -> None:
     move = Move(OldServer(name))
     dry_runs_with_clashes(move)
+    dry_runs_after_changes_on_both_sides(move)
     removals_before_a_restore(move)
     holds_by_external_groups(move)
 

@@ -444,6 +444,11 @@ impl Importer {
         }
     }
 
+    /// Such as the role of a role ID. In a dry run, both can still be read.
+    pub fn has_removed_parent(&self, path: &str) -> bool {
+        path.rsplit_once('/').is_some_and(|(parent, _)| self.removed.iter().any(|item| item == parent))
+    }
+
     /// As [`Importer::skip`], in bounded memory.
     pub fn skip_one_of_many(&mut self, kind: &'static str, message: String) {
         if self.has_room(List::Skipped, kind) {
