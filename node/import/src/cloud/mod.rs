@@ -1,6 +1,6 @@
 //! `import aws`, `gcp` and `azure`: copies the secrets of a cloud's store into a KV mount, with their versions, labels and tags.
 //!
-//! Each cloud's module reads a [`Secret`]. The cluster compares it with what it has, and writes it in one step (`import/`).
+//! Each cloud's module reads a `Secret`. The cluster compares it with what it has, and writes it in one step (`import/`).
 //! To resume, a run begins with the secrets that are missing here, and reads no value of one whose listing is unchanged.
 
 mod aws;
