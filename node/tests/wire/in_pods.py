@@ -194,6 +194,9 @@ def fitting() -> None:
         release.helm()
         refused = attempt("helm", "upgrade", "conclave", CHART, "-n", release.name, "--reuse-values", "--set=storage.size=2Gi")
         check(refused.returncode != 0 and "--cascade=orphan" in refused.stderr, f"another size says what to do: {refused}")
+        for override in ("nameOverride", "fullnameOverride"):
+            refused = attempt("helm", "upgrade", "conclave", CHART, "-n", release.name, "--reuse-values", f"--set={override}=other")
+            check(refused.returncode != 0 and "an empty cluster" in refused.stderr, f"another {override} is refused: {refused}")
         with release.working_client("the StatefulSet is replaced for larger volumes"):
             type_in(release, block("kubernetes-fitting.md", "--cascade=orphan"))
             release.helm("--wait", storage={"size": "2Gi"})

@@ -14,6 +14,24 @@ is read as in `(.Values.tls).port`.
 {{- .Values.fullnameOverride | default $usual | trunc 50 | trimSuffix "-" -}}
 {{- end }}
 
+{{/*
+Under a new name, the pods would get new volumes and found an empty cluster. A name that has volumes is not new. In a subchart, servers
+of another application may be a second cluster.
+*/}}
+{{- define "conclave.refuseNewName" -}}
+{{- $name := include "conclave.name" . }}
+{{- if and .Release.IsUpgrade (not (lookup "apps/v1" "StatefulSet" .Release.Namespace $name)) }}
+{{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
+{{- $labels := .spec.selector.matchLabels | default dict }}
+{{- $isServer := and (eq (get $labels "app.kubernetes.io/instance") $.Release.Name) (eq (get $labels "app.kubernetes.io/component") "server") }}
+{{- $isOwn := or (not (contains "/charts/" $.Template.BasePath)) (eq (get $labels "app.kubernetes.io/name") (include "conclave.application" $)) }}
+{{- if and $isServer $isOwn (not (lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "data-%s-0" $name))) }}
+{{- fail (printf "this upgrade would replace the servers %s by an empty cluster named %s. Keep nameOverride and fullnameOverride as they were, or install a new release and restore a backup into it" .metadata.name $name) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{/* A pod is POD.<this>. */}}
 {{- define "conclave.domain" -}}
 {{ include "conclave.name" . }}-internal.{{ .Release.Namespace }}.svc

@@ -12,6 +12,7 @@
 {{- end }}
 {{- $sets = append $sets (dict "suffix" "-non-voter" "replicas" $nonVoters "zones" .Values.nonVoters.zones "labels" (dict "conclave-non-voter" "true")) }}
 {{- end }}
+{{- include "conclave.refuseNewName" . }}
 {{- if and $backup.existingClaim $backup.s3.bucket }}
 {{- fail "set only one of backup.existingClaim and backup.s3.bucket" }}
 {{- end }}
