@@ -143,6 +143,13 @@ impl Connection {
         Ok((self.dialect()?.protocol() == Protocol::Redis).then(|| warning.to_owned()))
     }
 
+    /// For MySQL, which hides the sessions of other users instead of refusing to list them.
+    fn sessions_warning(&self) -> Result<Option<String>, Error> {
+        let warning = "Check that the cluster's user has the PROCESS privilege at this server. Otherwise the open \
+                       sessions of a revoked user stay open, and keep their permissions";
+        Ok((self.dialect()?.protocol() == Protocol::MySql).then(|| warning.to_owned()))
+    }
+
     /// # Errors
     /// [`Error::Invalid`]: as [`username::generate`].
     pub fn make_username(
@@ -412,6 +419,7 @@ pub fn write(
     }
     if revision == 0 {
         reply.warnings.extend(connection.restart_warning()?);
+        reply.warnings.extend(connection.sessions_warning()?);
     }
     Ok(Plan { txn, reply }.into())
 }

@@ -575,6 +575,14 @@ fn a_connection_is_taken_as_vault_shows_it() {
 }
 
 #[test]
+fn a_new_mysql_connection_names_the_privilege_that_ends_sessions() {
+    let mut harness = harness();
+    let config = r#"POST db/config/my {"plugin_name": "mysql-database-plugin", "connection_url": "tcp(h)/", "verify_connection": false}"#;
+    assert!(harness.send(config).warnings.concat().contains("PROCESS"));
+    assert!(harness.send(config).warnings.is_empty());
+}
+
+#[test]
 fn a_revocation_knows_where_its_user_was_made_or_else_where_the_role_makes_them() {
     let mut harness = harness();
     let config = r#"POST db/config/my {"plugin_name": "mysql-database-plugin", "connection_url": "tcp(h)/", "allowed_roles": "*", "verify_connection": false}"#;
