@@ -1,8 +1,9 @@
-//! `--measure`: how soon the console is usable, and how a folder of 100,000 real secrets scrolls and filters. It judges nothing.
+//! `--measure`: how soon the console is usable, and how a folder of 100,000 secrets and a grid of 8,000 values respond. It judges nothing.
 
-import type { Page } from "playwright-core";
-import { field, see, visit } from "./browser.ts";
+import type { Locator, Page } from "playwright-core";
+import { button, field, type Journey, see, visit } from "./browser.ts";
 import { put, ROOT } from "./cluster.ts";
+import { largeGrid } from "./keys.ts";
 
 const SECRETS = 100_000;
 const WRITERS = 64;
@@ -37,6 +38,36 @@ async function loading(): Promise<void> {
   }
 }
 
+async function scrolling(scroller: Locator, pixels: number): Promise<void> {
+  const frames = await scroller.evaluate(async (element, distance) => {
+    const times = [];
+    for (let step = 0; step < 300; step++) {
+      const began = performance.now();
+      element.scrollBy(0, distance);
+      await new Promise(requestAnimationFrame);
+      times.push(performance.now() - began);
+    }
+    return times;
+  }, pixels);
+  summary(`a frame while it scrolls by ${pixels} px`, frames);
+}
+
+async function filtering(filter: Locator, text: string): Promise<void> {
+  await filter.scrollIntoViewIfNeeded();
+  const keys = await filter.evaluate(async (input: HTMLInputElement, typed) => {
+    const times = [];
+    for (const key of typed) {
+      const began = performance.now();
+      input.value += key;
+      input.dispatchEvent(new Event("input"));
+      for (let frame = 0; frame < 2; frame++) await new Promise(requestAnimationFrame);
+      times.push(performance.now() - began);
+    }
+    return times;
+  }, text);
+  summary("from a key in the filter to the second frame after it", keys);
+}
+
 async function largeFolder(): Promise<void> {
   let next = 0;
   const writer = async () => {
@@ -47,33 +78,53 @@ async function largeFolder(): Promise<void> {
   await see(page, "100,000 entries");
   summary("the first names of 100,000 are shown", [await shownAfterMs(page, "key-000001")]);
   summary("all of them are there", [await shownAfterMs(page, "100,000 entries")]);
-  const frames = await page.evaluate(async () => {
-    const times = [];
-    for (let [step, last] = [0, performance.now()]; step < 300; step++) {
-      scrollBy(0, 400);
-      await new Promise(requestAnimationFrame);
-      times.push(performance.now() - last);
-      last = performance.now();
-    }
-    return times;
-  });
-  summary("a frame while it scrolls", frames);
-  const keys = await field(page, "Filter this folder").evaluate(async (input: HTMLInputElement) => {
-    const times = [];
-    for (const key of "key-054321") {
-      const began = performance.now();
-      input.value += key;
-      input.dispatchEvent(new Event("input"));
-      for (let frame = 0; frame < 2; frame++) await new Promise(requestAnimationFrame);
-      times.push(performance.now() - began);
-    }
-    return times;
-  });
+  await scrolling(page.locator("html"), 400);
+  await filtering(field(page, "Filter this folder"), "key-054321");
   await see(page, "1 of 100,000");
-  summary("from a key in the filter to the second frame after it", keys);
 }
 
-export async function measure(): Promise<void> {
-  await loading();
-  await largeFolder();
+/** From a click to the frame after the first with the text. */
+function clickMs(target: Locator, text: string): Promise<number> {
+  return target.evaluate(async (element: HTMLElement, sought) => {
+    const began = performance.now();
+    element.click();
+    while (!document.body.textContent.includes(sought)) await new Promise(requestAnimationFrame);
+    await new Promise(requestAnimationFrame);
+    return performance.now() - began;
+  }, text);
 }
+
+async function editing(page: Page): Promise<void> {
+  const times = { opened: [] as number[], reviewed: [] as number[], saved: [] as number[] };
+  for (const environment of ["dev", "test", "qa", "demo", "uat"]) {
+    times.opened.push(await clickMs(button(page, `Edit SETTING_000 in ${environment}`), "Add a field"));
+    await field(page, "Value of SETTING_000").fill(String(Date.now()));
+    times.reviewed.push(await clickMs(button(page, "Review"), "1 key differs"));
+    times.saved.push(await clickMs(button(page, "Save"), `saved in ${environment}`));
+  }
+  for (const [step, ms] of Object.entries(times)) summary(`an edit is ${step}`, ms);
+}
+
+async function grid(): Promise<void> {
+  const page = await largeGrid();
+  const screens = [
+    { width: 1360, height: 800, scroller: ".scrolls" },
+    { width: 375, height: 740, scroller: "html" },
+  ];
+  for (const { scroller, ...size } of screens) {
+    await page.setViewportSize(size);
+    const times = [];
+    for (let load = 0; load < LOADS; load++) times.push(await shownAfterMs(page, "1,000 keys"));
+    summary(`1,000 keys in 8 environments are shown, ${size.width} px wide`, times);
+    await page.locator(".keys .secret").scrollIntoViewIfNeeded();
+    await editing(page);
+    await scrolling(page.locator(scroller), 100);
+    await filtering(field(page, "Filter the keys"), "ing_543");
+  }
+}
+
+export const MEASUREMENTS: Journey[] = [
+  ["loading", loading],
+  ["a large grid", grid],
+  ["a large folder", largeFolder],
+];

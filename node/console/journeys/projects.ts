@@ -3,24 +3,13 @@
 import assert from "node:assert/strict";
 import type { Page } from "playwright-core";
 import { environmentsOfFiles } from "../app/projects/file-names.ts";
-import { button, CANARY, field, fill, follow, inspect, type Journey, press, see, submit, turnTo, visit } from "./browser.ts";
+import { button, CANARY, choose, field, fill, follow, inspect, type Journey, press, see, submit, turnTo, visit } from "./browser.ts";
 import { api, put, ROOT, statusOf, stored } from "./cluster.ts";
-import { addUser, logIn } from "./seed.ts";
+import { addUser, logIn, member } from "./seed.ts";
 
 export async function chooseFiles(page: Page, files: Record<string, string | Buffer>): Promise<void> {
   const [chooser] = await Promise.all([page.waitForEvent("filechooser"), press(page, "Import files")]);
   await chooser.setFiles(Object.entries(files).map(([name, text]) => ({ name, mimeType: "text/plain", buffer: Buffer.from(text) })));
-}
-
-async function member(project: string, name: string, role: string): Promise<string> {
-  await addUser(name, "");
-  await api("POST", `sys/projects/${project}/members/${name}`, { role });
-  return logIn(name);
-}
-
-async function choose(page: Page, row: string, item: string): Promise<void> {
-  await press(page, `More for ${row}`);
-  await press(page, item);
 }
 
 async function fileNames(): Promise<void> {

@@ -1,10 +1,13 @@
 //! The fields of a secret: as JSON and `.env` text, their differences, and the merge of two edits.
 
 import { isObject, type Json, type JsonObject, parse, plain, repeatedName, stringify, typeOf } from "./json.ts";
+import { fromFlatYaml } from "./yaml.ts";
 
 /** A map, since a field may be named `__proto__` or `constructor`. */
 export type Fields = Map<string, Json>;
 export type Change = { name: string; before: Json | undefined; after: Json | undefined };
+/** `isLiteral`: its quotes or a backslash keep a shell from expanding `${…}`. */
+export type EnvEntry = { value: string; isLiteral: boolean };
 
 const SECRET_BYTES_MAX = 1 << 20;
 /** Windows PowerShell writes UTF-16. */
@@ -17,7 +20,10 @@ const ENV_ENTRY =
 const SPACE_AT_AN_END = /^[^\S\r\n]|[^\S\r\n]$/;
 const INVISIBLE = /[\u00a0\u00ad\u200b\u200e\u200f\u2060\ufeff]/;
 /** The start of what the server takes for a reference, in a version that asks for them. */
-const REFERENCE = /(?<!\$)\$\{(#|[^{}$#:%\s/]*\/)/;
+const OPENING = /\$\{(#|[^{}$#:%\s/]*\/)/g;
+const REFERENCE = new RegExp(`(?<!\\$)${OPENING.source}`);
+/** The checksum that sops adds to a file, in each of its formats. */
+const SOPS_MAC = /(\b|sops_)mac"?\s*[:=]\s*["']?ENC\[AES256_GCM,/;
 const ESCAPES: Record<string, string> = { n: "\n", r: "\r", t: "\t", '"': '"', "\\": "\\", $: "$", "`": "`" };
 
 export function fromJson(text: string): Fields {
@@ -31,9 +37,13 @@ export function fromJson(text: string): Fields {
 export const toJson = (fields: Fields): string => stringify(Object.fromEntries(fields), 2);
 
 /** `.env` has only strings: a value keeps the type that it has in `typed`, if it can be read as one of that type. */
-export function fromEnv(given: string, typed: Fields = new Map()): Fields {
+export function fromEnv(text: string, typed: Fields = new Map()): Fields {
+  return new Map([...envEntries(text)].map(([name, { value }]) => [name, withTypeOf(typed.get(name), value)]));
+}
+
+export function envEntries(given: string): Map<string, EnvEntry> {
   const text = given.replace(/\r\n?/g, "\n");
-  const fields: Fields = new Map();
+  const fields = new Map<string, EnvEntry>();
   for (let at = 0; ; at = ENV_ENTRY.lastIndex) {
     ENV_SKIPPED.lastIndex = at;
     const start = at + (ENV_SKIPPED.exec(text)?.[0].length ?? 0);
@@ -47,7 +57,7 @@ export function fromEnv(given: string, typed: Fields = new Map()): Fields {
       double?.replace(/\\([^])/g, (all, sign: string) => ESCAPES[sign] ?? all) ??
       literal?.slice(1, -1) ??
       bare.replace(/[ \t]#[^]*/, "").trim();
-    fields.set(name, withTypeOf(typed.get(name), value));
+    fields.set(name, { value, isLiteral: literal !== undefined || (double ?? value).includes("\\${") });
   }
 }
 
@@ -103,18 +113,25 @@ export async function fromFiles(files: File[]): Promise<Fields> {
   return fields;
 }
 
-/** JSON and `.env` files give their fields. Any other text, such as a key, is one field with the file's name. */
-export async function fromFile(file: File): Promise<Fields> {
+export const isEnvFile = ({ name }: File): boolean => /(^|\.)env(\.|$)/i.test(name) && !/\.(json|ya?ml)$/i.test(name);
+
+export async function textOf(file: File): Promise<string> {
   if (file.size > SECRET_BYTES_MAX) throw new Error(`${file.name} is too large: a secret has at most 1 MiB.`);
   const bytes = new Uint8Array(await file.arrayBuffer());
-  let text;
   try {
-    text = new TextDecoder(ENCODINGS_BY_BOM[bytes.subarray(0, 2).join()] ?? "utf-8", { fatal: true }).decode(bytes);
+    return new TextDecoder(ENCODINGS_BY_BOM[bytes.subarray(0, 2).join()] ?? "utf-8", { fatal: true }).decode(bytes);
   } catch {
     throw new Error(`${file.name} is not text in UTF-8. Save it as UTF-8 or, if it is binary, encode it in Base64.`);
   }
+}
+
+/** JSON, `.env` and flat YAML files give their fields. Any other text, such as a certificate, is one field with the file's name. */
+export async function fromFile(file: File): Promise<Fields> {
+  const text = await textOf(file);
+  if (SOPS_MAC.test(text)) throw new Error(`${file.name} is encrypted with sops. Run “sops decrypt” on it, and import the result.`);
   if (/\.json$/i.test(file.name)) return fromJson(text);
-  return /(^|\.)env(\.|$)/i.test(file.name) ? fromEnv(text) : new Map([[file.name, text]]);
+  if (isEnvFile(file)) return fromEnv(text);
+  return (/\.ya?ml$/i.test(file.name) && fromFlatYaml(text)) || new Map([[file.name, text]]);
 }
 
 /** The server sorts the names in objects, so their order is no difference. */
@@ -132,6 +149,16 @@ export function changes(before: Fields, after: Fields): Change[] {
 }
 
 export const hasReference = (value: Json): boolean => REFERENCE.test(plain(value));
+
+/** What to store in a version with references, so that readers get `value`. */
+export function escapeReferences(value: Json): Json {
+  if (Array.isArray(value)) return value.map(escapeReferences);
+  if (isObject(value)) return Object.fromEntries(Object.entries(value).map(([name, member]) => [name, escapeReferences(member)]));
+  return typeof value === "string" ? value.replace(OPENING, (opening) => `$${opening}`) : value;
+}
+
+/** Whether a secret with these fields was written by `conclave kv put -encrypt`. */
+export const isClientEncrypted = (fields: Fields | Set<string>): boolean => fields.has("conclave_encrypted") && fields.has("ciphertext");
 
 /** The JSON merge patch that leads from one set of fields to the other. */
 export function mergePatch(from: Fields, to: Fields): JsonObject {
@@ -160,7 +187,8 @@ export function notesOn({ name, before, after }: Change, expands = false): strin
     notes.push("Loses its carriage returns (CRLF). Edit it as JSON to keep them.");
   }
   if (expands && hasReference(after)) notes.push("Has a reference, which is expanded for readers.");
-  else if (after.includes("${")) notes.push("Has ${…}, which is stored as it is, and not expanded.");
+  else if (after.includes("${"))
+    notes.push("Has ${…}, which is stored as it is, and not expanded. A reference to another key looks like ${#KEY}.");
   return notes;
 }
 
@@ -180,11 +208,11 @@ export function assign(fields: Fields, name: string, value: Json | undefined): v
   else fields.set(name, value);
 }
 
-/** 32 signs of 62, which need no quoting anywhere: 190 bits. */
+/** 32 letters and digits, which need no quoting anywhere: 190 bits. */
 export function randomPassword(): string {
   let password = "";
   while (password.length < 32) {
-    // Dropping the other bytes leaves each sign equally likely.
+    // Dropping the other bytes leaves each character equally likely.
     password += String.fromCharCode(...crypto.getRandomValues(new Uint8Array(128))).replace(/[^A-Za-z0-9]/g, "");
   }
   return password.slice(0, 32);

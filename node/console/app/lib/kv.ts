@@ -4,6 +4,7 @@ import type { KvSubkeys, SecretVersion, VersionMetadata, VersionedSecret } from 
 import { type Answer, call, hasStatus, list, type Query, read, unless } from "./api.ts";
 import type { With } from "./derived.ts";
 import { type Fields, mergePatch } from "./fields.ts";
+import { shellWord } from "./format.ts";
 import type { JsonObject } from "./json.ts";
 import { ifAllowed } from "./rights.ts";
 import { link } from "./router.ts";
@@ -100,6 +101,9 @@ export function changeOfForm(from: VersionMetadata | undefined, before: Fields, 
   const isBase64 = is.length % 4 === 0 && /^[A-Za-z0-9+/]*([AEIMQUYcgkosw048]=|[AQgw]==)?$/.test(is);
   return from.encoding && !isBase64 ? `a plain text ${instead}, since the value is not in Base64.` : null;
 }
+
+export const encryptedRefusal = ({ path }: Place): string =>
+  `This secret is encrypted by its client, so the console cannot edit it. Use the command line: conclave kv edit ${shellWord(path)}`;
 
 export const isConflict = (error: unknown): boolean => hasStatus(error, 400) && String(error).includes("did not match the current version");
 

@@ -1,25 +1,19 @@
-//! The ways to change the grid: typing keys, importing files, and promoting an environment.
+//! Changing the grid by typing keys, or by promoting an environment.
 
 import type { VNode } from "preact";
 import { useState } from "preact/hooks";
-import { changes, type Fields, fromFiles } from "../lib/fields.ts";
-import { messageOf } from "../lib/format.ts";
+import { changes, type Fields } from "../lib/fields.ts";
 import { readNewest } from "../lib/kv.ts";
-import { useLoad, useSettled } from "../lib/load.ts";
 import type { Project } from "../lib/projects.ts";
 import { mayLeave, useUnsaved } from "../lib/router.ts";
 import { draftOf, fieldsOf } from "../secrets/draft.ts";
 import { DraftInput } from "../secrets/editor.tsx";
-import { Await, Button, Card, Notice, PRIVATE } from "../ui/basics.tsx";
+import { Button, Card, Notice, PRIVATE } from "../ui/basics.tsx";
 import { closeDialog, Dialog, dialog, show } from "../ui/dialog.tsx";
 import { Form } from "../ui/form.tsx";
-import { environmentsOfFiles } from "./file-names.ts";
-import type { Held } from "./keys.ts";
+import { overrides, parentName, type Spot } from "./keys.ts";
 import { Named, PickEnvironments } from "./parts.tsx";
 import { type Batch, Review } from "./review.tsx";
-
-/** One key in one environment. `sources` are the other environments in which the caller can read it. */
-export type Spot = { project: Project; secret: string; name: string; held: Held; sources: string[] };
 
 /** Escape asks before it discards what was typed. */
 function showEditor(title: string, content: VNode): void {
@@ -31,11 +25,16 @@ function showEditor(title: string, content: VNode): void {
   );
 }
 
-function SecretName({ value, onChange }: { value: string; onChange: (value: string) => void }) {
+export function SecretName({ value, onChange }: { value: string; onChange: (value: string) => void }) {
   return (
     <label class="named">
       <span>In the secret</span>
-      <input {...PRIVATE} placeholder="the environment's own" value={value} onInput={(event) => onChange(event.currentTarget.value)} />
+      <input
+        {...PRIVATE}
+        placeholder="none: the environment's path"
+        value={value}
+        onInput={(event) => onChange(event.currentTarget.value)}
+      />
     </label>
   );
 }
@@ -66,15 +65,25 @@ function AddKeys({ project, first }: { project: Project; first: string }) {
 
 export const addKeys = (project: Project, secret: string): void => showEditor("Add keys", <AddKeys project={project} first={secret} />);
 
-/** Only this key, as it was written. Empty if it is missing, or the caller may not read it. */
+/** Only this key, as it was written. Empty if it is missing or inherited, or the caller may not read it. */
 async function present({ held, name }: Spot): Promise<Fields> {
-  if (!held.mayRead || !held.keys?.includes(name)) return new Map();
+  if (!held.mayRead || !held.keys?.has(name)) return new Map();
   return new Map([...(await readNewest(held.place)).fields].filter(([one]) => one === name));
 }
 
+/** The other environments to take the key from. Production's values are not offered for one that developers read. */
+function sourcesOf({ secret, name, held }: Spot): string[] {
+  return secret.held
+    .filter((one) => one !== held && one.mayRead && one.keys?.has(name) && !one.inherited.has(name))
+    .filter(({ environment }) => held.environment.production || !environment.production)
+    .map(({ environment }) => environment.name);
+}
+
 function EditKey({ spot, start }: { spot: Spot; start: Fields }) {
-  const { project, secret, name, held, sources } = spot;
-  const [environment, exists] = [held.environment.name, held.keys?.includes(name)];
+  const { project, name, held } = spot;
+  const secret = spot.secret.name;
+  const environment = held.environment.name;
+  const exists = held.keys?.has(name);
   const [first] = useState(() => draftOf(start.size > 0 ? start : new Map([[name, ""]]), "Fields"));
   const [draft, setDraft] = useState(first);
   const [batch, setBatch] = useState<Batch | null>(null);
@@ -82,7 +91,7 @@ function EditKey({ spot, start }: { spot: Spot; start: Fields }) {
   useUnsaved(draft !== first);
   const submit = async () => {
     const fields = fieldsOf(draft);
-    if (exists && !held.mayRead && [...fields.values()].includes("")) throw new Error("Type the new value: it replaces the present one.");
+    if (exists && !held.mayRead && [...fields.values()].includes("")) throw new Error("Type the new value: it replaces the current one.");
     setOvertaken(changes(start, await present(spot)).length > 0);
     setBatch({ environment, changes: [{ secret, set: Object.fromEntries(fields), remove: exists && !fields.has(name) ? [name] : [] }] });
   };
@@ -101,14 +110,22 @@ function EditKey({ spot, start }: { spot: Spot; start: Fields }) {
           <Named project={project} environment={environment} /> {secret}
         </h3>
         <div class="actions">
-          {sources.map((from) => (
+          {sourcesOf(spot).map((from) => (
             <Button key={from} onClick={() => take(from)}>
               Take from {from}
             </Button>
           ))}
+          {overrides(spot) && (
+            <Button onClick={() => setBatch({ environment, changes: [{ secret, remove: [name] }] })}>Remove the override</Button>
+          )}
         </div>
       </div>
-      {exists && !held.mayRead && <Notice>You may not read the present value. You can propose a new one.</Notice>}
+      {held.inherited.has(name) && (
+        <Notice>
+          This key is inherited from {parentName(held)}. A value here overrides it in {environment} only.
+        </Notice>
+      )}
+      {exists && !held.mayRead && <Notice>You may not read the current value. You can propose a new one.</Notice>}
       <Card>
         <DraftInput draft={draft} change={setDraft} />
       </Card>
@@ -121,67 +138,11 @@ export async function editKey(spot: Spot): Promise<void> {
   requestAnimationFrame(() => document.querySelector<HTMLElement>("dialog textarea")?.focus());
 }
 
-function ImportFiles({ project, files, first }: { project: Project; files: File[]; first: string }) {
-  const [targets, setTargets] = useState(() =>
-    environmentsOfFiles(
-      files.map(({ name }) => name),
-      project.environments,
-    ),
-  );
-  const [typed, setTyped] = useState(first);
-  const secret = useSettled(typed.trim(), 300);
-  const batchOf = async (environment: string): Promise<Batch> => {
-    const own = files.filter((_, at) => targets[at] === environment);
-    const names = own.map(({ name }) => name).join(", ");
-    const fields = await fromFiles(own).catch((error: unknown) => {
-      throw new Error(`${names}: ${messageOf(error)}`, { cause: error });
-    });
-    if (fields.size === 0) throw new Error(`There are no keys in ${names}. Choose “leave out” for it.`);
-    return { environment, changes: [{ secret, set: Object.fromEntries(fields) }] };
-  };
-  const used = project.environments.flatMap(({ name }) => (targets.includes(name) ? name : []));
-  const loaded = useLoad([targets, secret], () => Promise.all(used.map(batchOf)), { once: true });
-  return (
-    <div class="form">
-      <div class="columns">
-        {files.map((file, at) => (
-          <label key={at} class="named">
-            <span>{file.name}</span>
-            <select value={targets[at]} onChange={(event) => setTargets(targets.with(at, event.currentTarget.value))}>
-              <option value="">leave out</option>
-              {project.environments.map(({ name }) => (
-                <option key={name} value={name}>
-                  to {name}
-                </option>
-              ))}
-            </select>
-          </label>
-        ))}
-        <SecretName value={typed} onChange={setTyped} />
-      </div>
-      {targets.includes("") && (
-        <Notice tone="warn">
-          Left out, unless you choose an environment: {files.flatMap(({ name }, at) => (targets[at] ? [] : name)).join(", ")}
-        </Notice>
-      )}
-      {used.length > 0 && secret === typed.trim() && (
-        <Await of={loaded}>{(batches) => <Review project={project} batches={batches} />}</Await>
-      )}
-    </div>
-  );
-}
-
-export function importFiles(project: Project, secret: string, files: File[]): void {
-  show(`Import into ${project.name}`, <ImportFiles project={project} files={files} first={secret} />, "wide");
-}
-
 export function promote(project: Project, from: string, environment: string): void {
   show(
     `Promote ${from} to ${environment}`,
     <div class="form">
-      <p>
-        The ticked keys are copied. Tick one that {environment} has already only if it should get the value of {from}.
-      </p>
+      <p>The ticked keys are copied. Ticking a changed key overwrites its value in {environment}.</p>
       <Review project={project} batches={[{ environment, from }]} />
     </div>,
     "wide",

@@ -1,143 +1,42 @@
-//! The secrets of a project: keys by environments. A value is fetched when somebody asks for it.
+//! The secrets of a project: keys by environments.
 
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import { cutOff } from "../lib/api.ts";
+import type { ProjectEnvironment } from "../lib/api-types.ts";
 import { counted } from "../lib/format.ts";
-import { type Json, plain } from "../lib/json.ts";
-import { placeOf, readSecret, secretLink } from "../lib/kv.ts";
+import { placeOf } from "../lib/kv.ts";
 import { changed } from "../lib/live.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
 import { environmentPath, type Project } from "../lib/projects.ts";
 import { rightsOn } from "../lib/rights.ts";
-import { Value } from "../secrets/changes.tsx";
 import { ChooseFiles } from "../secrets/drop.tsx";
 import { Access, isOnRequest } from "../secrets/environment.tsx";
-import { Await, Badge, Button, Card, Check, Copyable, CopyButton, Empty, Facts, Filter, Warnings } from "../ui/basics.tsx";
+import { Await, Button, Card, Check, Copyable, Empty, Facts, Filter, Time, Warnings } from "../ui/basics.tsx";
 import { EnvironmentBadge } from "../ui/environment.tsx";
 import { Icon } from "../ui/icon.tsx";
-import { addKeys, editKey, importFiles, promote, type Spot } from "./edit.tsx";
-import { DEFAULT_SECRET, type Held, type Keys, lacks, loadKeys, type Secret } from "./keys.ts";
+import type { Details } from "./api.ts";
+import { addKeys, promote } from "./edit.tsx";
+import { importFiles } from "./import.tsx";
+import { hasHistory, showHistory } from "./key-history.tsx";
+import { type Cache, DEFAULT_SECRET, forget, type Keys, lacks, loadKeys, mayChange, noteOf, type Secret } from "./keys.ts";
+import { Rows } from "./rows.tsx";
 
 const SECRETS_STEP = 25;
-const KEYS_STEP = 200;
+/** A grid with more cells draws only the rows near the screen. */
+const EAGER_CELLS_MAX = 150;
 
-/** Every role can at least propose a change. */
-const mayChange = (project: Project) => project.role !== null && !cutOff.value;
-const toneOf = ({ environment }: Held) => (environment.production ? "production" : "");
-
-function Cell({ spot }: { spot: Spot }) {
-  const { project, secret, name, held } = spot;
-  const [value, setValue] = useState<Json | undefined>(undefined);
-  useLayoutEffect(() => setValue(undefined), [held.stamp, held.mayRead]);
-  // A reference gets a new value without a new version.
-  useLayoutEffect(() => changed.subscribe((path) => (path === null || path === held.place.path) && setValue(undefined)), []);
-  const [isShown, label] = [
-    value !== undefined,
-    `${name}${secret && secret !== DEFAULT_SECRET ? ` of ${secret}` : ""} in ${held.environment.name}`,
-  ];
-  const fetched = async (shows: boolean) => {
-    const found = (await readSecret(held.place)).fields.get(name);
-    if (found === undefined) throw new Error(`There is no ${label} any more.`);
-    if (shows) setValue(found);
-    return found;
-  };
-  if (held.keys === null) return <span class="muted">no access</span>;
-  if (held.isDeleted) return <span class="muted">deleted</span>;
-  if (lacks(held, name))
-    return (
-      <div class="gap">
-        {mayChange(project) ? (
-          <Button icon="plus" label={`missing: set ${label}`} onClick={() => editKey(spot)}>
-            missing
-          </Button>
-        ) : (
-          <Badge tone="warn">missing</Badge>
-        )}
-      </div>
-    );
-  return (
-    <div class="cell">
-      <div>
-        {held.mayRead ? (
-          <Value of={value ?? null} isShown={isShown} />
-        ) : (
-          <span class="locked">
-            <Icon name="lock" /> set
-          </span>
-        )}
-        {held.sameAs.has(name) && <small>same as {held.sameAs.get(name)}</small>}
-      </div>
-      <div class="actions">
-        {held.mayRead && (
-          <>
-            <Button
-              kind="quiet"
-              icon={isShown ? "hide" : "show"}
-              label={`${isShown ? "Hide" : "Show"} ${label}`}
-              onClick={() => (isShown ? setValue(undefined) : fetched(true))}
-            />
-            <CopyButton label={`Copy ${label}`} text={async () => plain(await fetched(isShown))} />
-          </>
-        )}
-        {mayChange(project) && <Button kind="quiet" icon="edit" label={`Edit ${label}`} onClick={() => editKey(spot)} />}
-      </div>
-    </div>
-  );
-}
-
-function Rows({ project, secret: { name: secret, held: all, keys } }: { project: Project; secret: Secret }) {
-  const [limit, setLimit] = useState(KEYS_STEP);
-  const sourcesOf = (name: string, held: Held) =>
-    // Production's values are not offered for an environment that developers read.
-    all.flatMap((one) =>
-      one !== held && one.mayRead && one.keys?.includes(name) && (held.environment.production || !one.environment.production)
-        ? one.environment.name
-        : [],
-    );
-  return (
-    <tbody>
-      <tr class="secret">
-        <th scope="rowgroup">{secret || project.name}</th>
-        {all.map((held) => (
-          <td key={held.place.path} class={toneOf(held)} data-label={held.environment.name}>
-            {(held.isDeleted || !!held.keys?.length) && (
-              <a href={secretLink(held.place.path)} title="Versions, history and more">
-                {held.place.name.slice(project.name.length + 1)}
-                {held.isDeleted && " (deleted)"}
-              </a>
-            )}
-          </td>
-        ))}
-      </tr>
-      {keys.slice(0, limit).map((name) => (
-        <tr key={name}>
-          <th scope="row">
-            <code>{name}</code>
-          </th>
-          {all.map((held) => (
-            <td key={held.place.path} class={toneOf(held)} data-label={held.environment.name}>
-              <Cell spot={{ project, secret, name, held, sources: sourcesOf(name, held) }} />
-            </td>
-          ))}
-        </tr>
-      ))}
-      {keys.length > limit && (
-        <tr>
-          <td colSpan={all.length + 1}>
-            <Button onClick={() => setLimit(limit + KEYS_STEP)}>Show more of {counted(keys.length, "key")}</Button>
-          </td>
-        </tr>
-      )}
-    </tbody>
-  );
+/** A preview is promoted to its parent, and is no step on the way to production. */
+function nextOf({ environments }: Project, at: number): ProjectEnvironment | undefined {
+  const parent = environments[at]?.preview?.parent;
+  return environments.find(({ name, preview }, other) => (parent ? name === parent : other > at && !preview));
 }
 
 function Heads({ project, keys: { secrets, names }, readable }: { project: Project; keys: Keys; readable: boolean[] }) {
+  const total = secrets.flatMap(({ keys }) => keys).length;
   const heads = project.environments.map((environment, at) => {
-    const next = project.environments[at + 1];
+    const next = nextOf(project, at);
     const column = secrets.flatMap(({ held }) => held[at] ?? []);
-    const count = column.flatMap(({ keys }) => keys ?? []).length;
-    const missing = secrets.flatMap(({ keys }) => keys).length - count;
+    const count = column.reduce((sum, { keys }) => sum + (keys?.size ?? 0), 0);
+    const missing = total - count;
     const isKnown = secrets.length === names.length && column.every(({ keys }) => keys !== null);
     const facts = [isKnown && counted(count, "key"), isKnown && missing > 0 && `${missing} missing`];
     const mayPromote = next && readable[at] && count > 0 && (next.production || !environment.production);
@@ -153,6 +52,11 @@ function Heads({ project, keys: { secrets, names }, readable }: { project: Proje
           </Button>
         )}
         {isOnRequest(environmentPath(project, environment.name)) && <Access project={project} environment={environment.name} />}
+        {environment.preview && (
+          <small>
+            Preview of {environment.preview.parent}, expires <Time at={environment.preview.expire_time} />
+          </small>
+        )}
         {environment.approve_changes && <small>Changes need approval</small>}
       </th>
     );
@@ -167,16 +71,22 @@ function Heads({ project, keys: { secrets, names }, readable }: { project: Proje
   );
 }
 
-function KeyTable({ project, keys, readable }: { project: Project; keys: Keys; readable: boolean[] }) {
+function KeyTable({ project, keys, readable }: { project: Details; keys: Keys; readable: boolean[] }) {
   const [filter, setFilter] = useState("");
   const [hasOnlyGaps, setOnlyGaps] = useState(false);
+  const [hasOnlyReused, setOnlyReused] = useState(false);
   const { names, secrets } = keys;
   const usual = names.includes("") && !names.includes(DEFAULT_SECRET) ? "" : DEFAULT_SECRET;
-  const isWanted = ({ name, held }: Secret, key: string) =>
-    `${name} ${key}`.toLowerCase().includes(filter.trim().toLowerCase()) && (!hasOnlyGaps || held.some((one) => lacks(one, key)));
+  const sought = filter.trim().toLowerCase();
+  const hasReused = secrets.some(({ held }) => held.some(({ sameAs }) => sameAs.size > 0));
+  const isWanted = (secret: Secret, name: string) =>
+    `${secret.name} ${name} ${noteOf({ secret, name }) ?? ""}`.toLowerCase().includes(sought) &&
+    (!hasOnlyGaps || secret.held.some((one) => lacks(one, name))) &&
+    (!hasOnlyReused || secret.held.some(({ sameAs }) => sameAs.has(name)));
   const shown = secrets
     .map((secret) => ({ ...secret, keys: secret.keys.filter((key) => isWanted(secret, key)) }))
-    .filter((secret) => secret.keys.length > 0 || (!filter && !hasOnlyGaps));
+    .filter((secret) => secret.keys.length > 0 || (!filter && !hasOnlyGaps && !hasOnlyReused));
+  const isEager = shown.flatMap((secret) => secret.keys).length * project.environments.length <= EAGER_CELLS_MAX;
   const actions = mayChange(project) && (
     <div class="actions">
       <ChooseFiles take={(files) => importFiles(project, usual, files)}>Import files</ChooseFiles>
@@ -184,6 +94,11 @@ function KeyTable({ project, keys, readable }: { project: Project; keys: Keys; r
         Add keys
       </Button>
     </div>
+  );
+  // A key that was removed everywhere has no row to open its history from.
+  const usualSecret = secrets.find((secret) => secret.name === usual && hasHistory(secret));
+  const history = usualSecret && sought && (
+    <Button onClick={() => showHistory({ project, secret: usualSecret, name: filter.trim() })}>Look in the history</Button>
   );
   if (names.length === 0)
     return (
@@ -200,33 +115,39 @@ function KeyTable({ project, keys, readable }: { project: Project; keys: Keys; r
       <div class="toolbar">
         <Filter label="Filter the keys" value={filter} onChange={setFilter} />
         <Check checked={hasOnlyGaps} onChange={setOnlyGaps}>
-          Only gaps
+          Only missing
         </Check>
+        {(hasReused || hasOnlyReused) && (
+          <Check checked={hasOnlyReused} onChange={setOnlyReused}>
+            Only reused in production
+          </Check>
+        )}
         {actions}
       </div>
       <div class="scrolls">
-        <table class="keys">
+        <table class={sought ? "keys filtered" : "keys"}>
           <Heads project={project} keys={keys} readable={readable} />
           {shown.map((secret) => (
-            <Rows key={secret.name} project={project} secret={secret} />
+            <Rows key={secret.name} project={project} secret={secret} isEager={isEager} />
           ))}
         </table>
       </div>
-      {shown.length === 0 && <Empty icon="search" title="No key here matches" />}
+      {shown.length === 0 && <Empty icon="search" title="No key here matches" action={history} />}
     </>
   );
 }
 
-export function Grid({ project }: { project: Project }) {
+export function Grid({ project }: { project: Details }) {
   const limit = useRef(SECRETS_STEP);
-  const cache = useRef(new Map<string, unknown>());
+  const [cache] = useState<Cache>(new Map());
+  useLayoutEffect(() => changed.subscribe((path) => forget(cache, path)), []);
   const load = async () => {
     const paths = project.environments.map(({ name }) => placeOf(`${environmentPath(project, name)}/*`).api("data"));
     const [keys, may] = await Promise.all([loadKeys(project, limit.current, cache), rightsOn(paths)]);
     return { keys, readable: paths.map((path) => may(path, "read")) };
   };
   // Polled too, since no event tells that access has begun or ended.
-  const loaded = useLoad(project.environments, load, { ...POLLED, watch: `${project.mount}${project.name}/` });
+  const loaded = useLoad([project.name, project.environments], load, { ...POLLED, watch: `${project.mount}${project.name}/` });
   const { names = [], secrets = [], warnings } = loaded.data?.keys ?? {};
   const more = () => {
     limit.current += SECRETS_STEP;
@@ -240,7 +161,7 @@ export function Grid({ project }: { project: Project }) {
         {names.length > secrets.length && (
           <div class="toolbar below">
             <span class="muted">
-              The table and its filter have {secrets.length} of {counted(names.length, "secret")}
+              Showing and filtering {secrets.length} of {counted(names.length, "secret")}
             </span>
             <Button onClick={more}>Show more</Button>
           </div>
@@ -251,7 +172,7 @@ export function Grid({ project }: { project: Project }) {
           <Facts
             of={[
               [
-                "Once in the repository, logged in at the command line",
+                "To set up a repository, after conclave login",
                 <Copyable
                   key="setup"
                   name="the setup command"

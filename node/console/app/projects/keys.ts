@@ -1,36 +1,71 @@
 //! Which keys each environment of a project has. No value is fetched for that, and a key is called missing only if an answer proves it.
 
-import type { ProjectEnvironment, SecretDifference, SecretUsage } from "../lib/api-types.ts";
-import { ask, unless } from "../lib/api.ts";
+import type { KvSubkeys, ProjectEnvironment, SecretDifference, SecretUsage } from "../lib/api-types.ts";
+import { ask, cutOff, read, unless } from "../lib/api.ts";
+import { isClientEncrypted } from "../lib/fields.ts";
 import { messageOf } from "../lib/format.ts";
-import { parentOf, type Place, placeOf, readNames } from "../lib/kv.ts";
-import { environmentPath, manages, type Project } from "../lib/projects.ts";
+import { parentOf, type Place, placeOf } from "../lib/kv.ts";
+import { streaming } from "../lib/live.ts";
+import { environmentOf, environmentPath, manages, type Project } from "../lib/projects.ts";
 import { rightsOn } from "../lib/rights.ts";
+import type { Details } from "./api.ts";
 
 /** A secret in one environment. */
 export type Held = {
   environment: ProjectEnvironment;
   place: Place;
   /** `null`: the caller may not know. */
-  keys: string[] | null;
+  keys: Set<string> | null;
   /** Changes whenever the secret does. */
   stamp: string;
-  isDeleted: boolean;
+  /** Why it shows no keys, although it exists. */
+  closed: "deleted" | "client-encrypted" | null;
   mayRead: boolean;
-  /** For the keys of production whose values a test environment has too: that environment. */
+  labels: Record<string, string>;
+  /** The secret that it inherits from. Only a reader learns this, and the rest below. */
+  parent: string | undefined;
+  inherited: Set<string>;
+  empty: Set<string>;
+  /** For each key with references: what it refers to. */
+  targets: Map<string, string[]>;
+  /** For the keys of production that may be credentials, and whose values a test environment has too: that environment. */
   sameAs: Map<string, string>;
 };
 /** `name` is empty for the secret at the environment's own path. */
 export type Secret = { name: string; keys: string[]; held: Held[] };
 /** `secrets` are the first of `names`. */
 export type Keys = { names: string[]; secrets: Secret[]; warnings: string[] };
-/** The answers of the last load, by what they depend on: the grid is polled, and seldom changes. */
-export type Cache = { current: Map<string, unknown> };
+/** A row of the grid. */
+export type Key = { project: Details; secret: Secret; name: string };
+/** A cell of the grid. */
+export type Spot = Key & { held: Held };
+/** The answers of the last load, by the stamps of their secrets: the grid is polled, and seldom changes. */
+export type Cache = Map<string, Promise<unknown>>;
 
 type Remember = <T>(key: string, load: () => Promise<T>) => Promise<T>;
 
 export const DEFAULT_SECRET = "app";
-export const lacks = ({ keys }: Held, key: string): boolean => keys !== null && !keys.includes(key);
+const CACHE_MS_WITHOUT_EVENTS = 60_000;
+
+export const lacks = ({ keys }: Held, key: string): boolean => keys !== null && !keys.has(key);
+/** Every role can at least propose a change. */
+export const mayChange = (project: Project): boolean => project.role !== null && !cutOff.value;
+export const labelOf = (secret: string, key: string): string => (secret && secret !== DEFAULT_SECRET ? `${key} of ${secret}` : key);
+export const parentName = ({ parent = "" }: Held): string => environmentOf(parent)?.environment.name ?? parent;
+export const overrides = ({ secret, name, held }: Spot): boolean =>
+  !lacks(held, name) && !held.inherited.has(name) && secret.held.some(({ place, keys }) => place.path === held.parent && keys?.has(name));
+/** By the end of the name, so that TOKEN_TTL is none. */
+export const namesCredential = (key: string): boolean =>
+  /(key|secret|token|password|passwd|passphrase|salt|dsn|credentials?|(^|_)(pass|pwd?|pin))$/i.test(key);
+/** The name of a key's note in the custom metadata. */
+export const noteLabel = (key: string): string => `note.${key}`;
+export const noteOf = ({ secret, name }: Pick<Key, "secret" | "name">): string | undefined =>
+  secret.held.map(({ labels }) => labels[noteLabel(name)]).find(Boolean);
+
+/** Notes, inherited keys and the values of references change without a new version. Without a `path`, any secret may have. */
+export function forget(cache: Cache, path: string | null): void {
+  for (const key of cache.keys()) if (!path || key.includes(JSON.stringify(path))) cache.delete(key);
+}
 
 async function heldAt(
   environment: ProjectEnvironment,
@@ -46,37 +81,79 @@ async function heldAt(
     parentOf(place.api("metadata")),
   ];
   const may = await rightsOn([data, subkeys, metadata, folder]);
-  const stamp = JSON.stringify([place.path, report?.version, report?.written_time, report?.deleted]);
-  const keysOf = async () => {
-    if (!report) return isWhole && may(folder, "list") && may(metadata, "read") ? [] : null;
-    if (report.deleted) return [];
-    return may(subkeys, "read") ? remember(stamp, () => readNames(place, report.version)).catch(unless(null, 403, 404)) : null;
+  const mayRead = may(data, "read");
+  const stamp = JSON.stringify([place.path, report?.version, report?.written_time, report?.deleted, mayRead]);
+  const load = () => read<KvSubkeys>(subkeys, { version: report?.version, depth: 1, details: true });
+  const found = report && !report.deleted && may(subkeys, "read") ? await remember(stamp, load).catch(unless(null, 403, 404)) : null;
+  const isAbsent = report ? report.deleted : isWhole && may(folder, "list") && may(metadata, "read");
+  const keys = new Set(Object.keys(found?.subkeys ?? {}));
+  const isEncrypted = isClientEncrypted(keys);
+  return {
+    environment,
+    place,
+    keys: (found || isAbsent) && !isEncrypted ? keys : null,
+    stamp,
+    closed: report?.deleted ? "deleted" : isEncrypted ? "client-encrypted" : null,
+    mayRead,
+    labels: found?.metadata.custom_metadata ?? {},
+    parent: found?.parent,
+    inherited: new Set(found?.inherited),
+    empty: new Set(found?.empty),
+    targets: new Map(Object.entries(found?.targets ?? {})),
+    sameAs: new Map(),
   };
-  return { environment, place, keys: await keysOf(), stamp, isDeleted: !!report?.deleted, mayRead: may(data, "read"), sameAs: new Map() };
 }
 
-async function markShared(project: Project, secrets: Secret[], remember: Remember): Promise<void> {
-  // Access for a time is for what its holder asks to see.
-  if (!manages(project)) return;
-  const columns = project.environments.map(({ name, production }, at) => {
-    const readable = secrets.flatMap(({ held: { [at]: one } }) => (one?.mayRead && one.keys?.length ? one : []));
-    return { name, production, readable, path: environmentPath(project, name) };
+/** Ports and flags are the same everywhere, and their marks would hide that of a reused password. */
+function reusedKeys({ unchanged = [], unchanged_long: long = [], unexpanded }: SecretDifference, live: Held): string[] {
+  const keys = [...long, ...unchanged.filter(namesCredential)];
+  return keys.filter((key) => !live.empty.has(key) && !(unexpanded && live.targets.has(key)));
+}
+
+/** Returns warnings about what was not compared. */
+async function markReused(project: Project, secrets: Secret[], remember: Remember): Promise<string[]> {
+  // A comparison reads all values, and temporary access should list only the reads that its holder asked for.
+  if (!manages(project)) return [];
+  const columns = project.environments.flatMap(({ name, production, preview }, at) => {
+    const readable = secrets.flatMap(({ held: { [at]: one } }) => (one?.mayRead && one.keys?.size ? one : []));
+    return readable.length > 0 && !preview ? { name, production, readable, path: environmentPath(project, name) } : [];
   });
-  for (const live of columns.filter(({ production, readable }) => production && readable.length > 0)) {
-    for (const test of columns.filter(({ production, readable }) => !production && readable.length > 0)) {
-      const query = { with: live.path, recursive: true, all: true };
-      const compare = () => ask<SecretDifference>(`sys/secrets/diff/${test.path}`, "differences", query);
-      const { rows } = await remember([...live.readable, ...test.readable].map(({ stamp }) => stamp).join(), compare);
-      for (const { place, sameAs } of live.readable)
-        rows.find(({ to }) => to?.path === place.path)?.unchanged?.forEach((key) => sameAs.set(key, test.name));
+  const tests = columns.filter(({ production }) => !production);
+  const comparisons = columns
+    .filter(({ production }) => production)
+    .flatMap((live) =>
+      tests.map(async (test) => {
+        const query = { with: live.path, recursive: true, all: true, expand: true };
+        const compare = () => ask<SecretDifference>(`sys/secrets/diff/${test.path}`, "differences", query);
+        const { rows } = await remember([...live.readable, ...test.readable].map(({ stamp }) => stamp).join(), compare);
+        return { live, test, rows };
+      }),
+    );
+  const unexpanded = new Set<string>();
+  for (const { live, test, rows } of await Promise.all(comparisons)) {
+    for (const held of live.readable) {
+      const row = rows.find(({ to }) => to?.path === held.place.path);
+      if (row?.unexpanded) unexpanded.add(`${live.name} and ${test.name}`);
+      for (const key of row ? reusedKeys(row, held) : []) held.sameAs.set(key, test.name);
     }
   }
+  if (unexpanded.size === 0) return [];
+  return [
+    `A reference cannot be read, so keys with references were not compared between ${[...unexpanded].join(", ")}. Show such a key to see why.`,
+  ];
 }
 
 export async function loadKeys(project: Project, limit: number, cache: Cache): Promise<Keys> {
-  const used = new Map<string, unknown>();
-  const remember: Remember = async <T>(key: string, load: () => Promise<T>) =>
-    used.set(key, cache.current.get(key) ?? (await load())).get(key) as T;
+  const unused = new Set(cache.keys());
+  const period = streaming.value ? "" : Math.floor(Date.now() / CACHE_MS_WITHOUT_EVENTS);
+  const remember: Remember = <T>(stamps: string, load: () => Promise<T>) => {
+    const key = stamps + period;
+    const answer = cache.get(key) ?? load();
+    cache.set(key, answer);
+    unused.delete(key);
+    answer.catch(() => cache.delete(key));
+    return answer as Promise<T>;
+  };
   const { rows, total, warnings } = await ask<SecretUsage>("sys/secrets/report", "secrets", { path: `${project.mount}${project.name}/` });
   const reports = new Map(rows.map((row) => [row.path, row]));
   const roots = project.environments.map(({ name }) => `${environmentPath(project, name)}/`);
@@ -92,12 +169,12 @@ export async function loadKeys(project: Project, limit: number, cache: Cache): P
       return heldAt(environment, placeOf(path), reports.get(path), rows.length === total, remember);
     };
     const held = await Promise.all(project.environments.map(inEnvironment));
-    return { name, held, keys: [...new Set(held.flatMap(({ keys }) => keys ?? []))].toSorted() };
+    return { name, held, keys: [...new Set(held.flatMap(({ keys }) => Array.from(keys ?? [])))].toSorted() };
   };
   const secrets = await Promise.all(names.slice(0, limit).map(secretOf));
-  await markShared(project, secrets, remember).catch((error: unknown) =>
-    warnings.push(`Production was not compared with the other environments: ${messageOf(error)}`),
-  );
-  cache.current = used;
-  return { names, secrets, warnings };
+  const uncompared = await markReused(project, secrets, remember).catch((error: unknown) => [
+    `Production was not compared with the other environments: ${messageOf(error)}`,
+  ]);
+  for (const key of unused) cache.delete(key);
+  return { names, secrets, warnings: [...warnings, ...uncompared] };
 }

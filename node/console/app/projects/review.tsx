@@ -2,11 +2,12 @@
 //!
 //! The write names the versions of the diff, so nothing is saved that was not shown. Each environment is one transaction.
 
-import { useState } from "preact/hooks";
+import { useRef, useState } from "preact/hooks";
 import type { ChangeResult } from "../lib/api-types.ts";
 import type { Answer } from "../lib/api.ts";
 import { type Fields, hasReference } from "../lib/fields.ts";
-import { counted } from "../lib/format.ts";
+import { counted, messageOf } from "../lib/format.ts";
+import { parse, stringify } from "../lib/json.ts";
 import { placeOf, readRaw } from "../lib/kv.ts";
 import { changed } from "../lib/live.ts";
 import { useLoad } from "../lib/load.ts";
@@ -15,7 +16,8 @@ import { ifAllowed } from "../lib/rights.ts";
 import { go } from "../lib/router.ts";
 import { type ChangedSecret, type Request, requestLink } from "../requests/api.ts";
 import { type Grounds, type Proposed, reasonInputs } from "../requests/ask.ts";
-import { ChangeEntry, report } from "../secrets/changes.tsx";
+import { Entries, KINDS } from "../requests/entries.tsx";
+import { report } from "../secrets/changes.tsx";
 import { referrerWarning } from "../secrets/references.tsx";
 import { Await, Badge, Button, Check, Failure, Notice, Warnings } from "../ui/basics.tsx";
 import { closeDialog } from "../ui/dialog.tsx";
@@ -23,16 +25,15 @@ import { Form } from "../ui/form.tsx";
 import { post, projectPath } from "./api.ts";
 import { Named } from "./parts.tsx";
 
+type Edit = Proposed & { keys?: string[]; from_version?: number | null; key?: string; to?: string };
 /** With `from` and without `changes`, all of that environment is promoted. */
-export type Batch = { environment: string; from?: string; changes?: (Proposed & { keys?: string[] })[] };
+export type Batch = { environment: string; from?: string; changes?: Edit[] };
 type Result = Omit<ChangeResult, "changes" | "request"> & { changes: ChangedSecret[]; request: Request | null };
 type Preview = Result & { batch: Batch; warnings: string[] };
 type Picking = { isPicked: (row: ChangedSecret, key: string) => boolean; flip: (row: ChangedSecret, key: string) => void };
 type Props = { project: Project; batches: Batch[]; back?: () => void };
 
-const KINDS = ["added", "changed", "removed"] as const;
-
-const keysOf = (row: ChangedSecret) => KINDS.flatMap((kind) => row[kind]);
+const keysOf = (row: ChangedSecret) => (row.action === "rename" ? row.added : KINDS.flatMap((kind) => row[kind]));
 const changeOf = (batch: Batch, row: ChangedSecret) => batch.changes?.find(({ secret }) => secret === row.secret);
 
 async function fieldsAt(path: string | null, version: number | null): Promise<Fields | undefined> {
@@ -40,43 +41,40 @@ async function fieldsAt(path: string | null, version: number | null): Promise<Fi
   return (await ifAllowed(placeOf(path).api("data"), "read", () => readRaw(placeOf(path), version)))?.fields;
 }
 
+/** The source's values as the target gets them. */
+function asPromoted(source: Fields, row: ChangedSecret): Fields {
+  const fields = new Map(source);
+  for (const { key, from, to } of row.promoted_references ?? []) {
+    const value = fields.get(key);
+    if (value === undefined) continue;
+    const mapped = stringify(value).replace(/(?<!\$)\$\{([^{}]*)\}/g, (all, target) => (target === from ? `\${${to}}` : all));
+    fields.set(key, parse(mapped));
+  }
+  return fields;
+}
+
 function SecretDiff({ batch, row, isShown, picking }: { batch: Batch; row: ChangedSecret; isShown: boolean; picking: Picking }) {
-  const replaced = row.changed.length + row.removed.length > 0 ? row.base_version : null;
-  const load = async () => (isShown ? Promise.all([fieldsAt(row.path, replaced), fieldsAt(row.from, row.from_version)]) : null);
+  const replaced = row.action !== "rename" && row.changed.length + row.removed.length > 0 ? row.base_version : null;
+  const load = async () =>
+    isShown ? Promise.all([fieldsAt(row.path, replaced), fieldsAt(row.from ?? row.path, row.from_version ?? row.version)]) : null;
   const { data: sides, error } = useLoad([row, isShown], load, { once: true });
-  const effect = row.removed.length > 0 ? "remove" : "edit";
-  const referrers = useLoad(row, async () => !!replaced && referrerWarning(placeOf(row.path), effect), { once: true });
-  const after = sides?.[1] ?? new Map(Object.entries(changeOf(batch, row)?.set ?? {}));
+  const replaces = !!replaced && row.changed.length > 0;
+  const referrers = useLoad(row, async () => replaces && referrerWarning(placeOf(row.path), "edit"), { once: true });
+  const after = sides?.[1] ? asPromoted(sides[1], row) : new Map(Object.entries(changeOf(batch, row)?.set ?? {}));
+  const pick = (key: string) => ({ checked: picking.isPicked(row, key), onChange: () => picking.flip(row, key) });
   const empty = keysOf(row).filter((name) => after.get(name) === "");
   return (
     <>
       <Failure error={error ?? referrers.error} />
-      <ul>
-        {KINDS.flatMap((kind) =>
-          row[kind].map((name) => (
-            <ChangeEntry
-              key={name}
-              kind={kind}
-              change={{ name, before: sides?.[0]?.get(name), after: after.get(name) }}
-              isShown={!!sides}
-              expands={row.references}
-              pick={batch.changes ? undefined : { checked: picking.isPicked(row, name), onChange: () => picking.flip(row, name) }}
-            />
-          )),
-        )}
-      </ul>
-      {row.from && row.references && (
-        <small>
-          References into {batch.from} become references into {batch.environment}.
-        </small>
-      )}
+      <Entries row={row} before={sides?.[0]} after={after} isShown={!!sides} pick={batch.changes ? undefined : pick} />
       {row.unguarded_targets.length > 0 && (
-        <Notice tone="warn">It will follow {row.unguarded_targets.join(", ")}, whose changes need no approval.</Notice>
+        <Notice tone="warn">The secret will refer to {row.unguarded_targets.join(", ")}, whose changes need no approval.</Notice>
       )}
-      <Warnings texts={row.warnings} />
       {empty.length > 0 && <Notice tone="warn">The new value is empty: {empty.join(", ")}</Notice>}
       {referrers.data}
-      {!row.compared && row.changed.length > 0 && <small>You may not read the present values, so a “changed” one may be the same.</small>}
+      {!row.compared && row.changed.length > 0 && (
+        <small>You may not read the current values, so every key that you set counts as changed.</small>
+      )}
     </>
   );
 }
@@ -89,10 +87,12 @@ function usePicking(): Picking {
   return { isPicked, flip: (row, key) => setChoices(new Map(choices).set(idOf(row, key), !isPicked(row, key))) };
 }
 
-function pinned({ batch, changes }: Preview, { isPicked }: Picking): object[] {
-  return changes.flatMap((row): object[] => {
+function pinned({ batch, changes }: Preview, { isPicked }: Picking): Edit[] {
+  return changes.flatMap((row): Edit[] => {
     const { secret, base_version, from_version } = row;
-    if (!batch.from) return [{ ...changeOf(batch, row), base_version }];
+    // A rename keeps any value, and the one in the environment before may have updated references here.
+    if (row.action === "rename") return [{ ...changeOf(batch, row), secret }];
+    if (!batch.from) return [{ ...changeOf(batch, row), secret, base_version }];
     const keys = keysOf(row).filter((key) => batch.changes || isPicked(row, key));
     return keys.length > 0 ? [{ secret, action: "promote", keys, base_version, from_version }] : [];
   });
@@ -106,47 +106,39 @@ function summaryOf(sent: Map<string, Answer<Result>>): string {
   return parts.join(", ");
 }
 
-export function Review({ project, batches, back }: Props) {
+const send = (project: Project, body: object) => post<Result>(projectPath(project.name, "changes"), body);
+
+async function dryRun(project: Project, batch: Batch): Promise<Preview> {
+  const { data, warnings } = await send(project, { ...batch, dry_run: true });
+  return { ...data, batch, warnings: [...(warnings ?? []), ...data.changes.flatMap((row) => row.warnings)] };
+}
+
+/** What saving does besides the diff. For a promotion that depends on the ticked keys, so the server is asked again. */
+function useEffects(project: Project, open: Preview[], picking: Picking) {
+  const whole = open.find(({ batch }) => !batch.changes);
+  const picked = whole && { ...whole.batch, changes: pinned(whole, picking) };
+  const { data, error } = useLoad(picked ?? null, async () => (picked?.changes.length ? [await dryRun(project, picked)] : []), {
+    once: true,
+  });
+  // The last answer stays until the next arrives, so that the keys do not move under the pointer.
+  const last = useRef<Preview[]>([]);
+  if (data || error) last.current = data ?? [];
+  const previews = whole ? last.current : open;
+  const all = (list: "lockouts" | "updated" | "warnings") => [...new Set(previews.flatMap((one) => one[list] ?? []))];
+  const lockouts = all("lockouts");
+  return {
+    previews,
+    isCurrent: !whole || !!data,
+    error,
+    lockouts,
+    updated: all("updated"),
+    warnings: all("warnings").filter((text) => !lockouts.includes(text)),
+  };
+}
+
+function Diffs({ project, open, picking }: { project: Project; open: Preview[]; picking: Picking }) {
   const [isShown, setShown] = useState(false);
-  const [expands, setExpands] = useState(false);
-  const [sent] = useState(new Map<string, Answer<Result>>());
-  const picking = usePicking();
-  const send = (body: object) => post<Result>(projectPath(project.name, "changes"), body);
-  const preview = async (given: Batch): Promise<Preview> => {
-    const batch = expands ? { ...given, changes: given.changes?.map((change) => ({ ...change, references: true })) } : given;
-    const { data, warnings } = await send({ ...batch, dry_run: true });
-    return { ...data, batch, warnings: warnings ?? [] };
-  };
-  const loaded = useLoad([batches, expands], () => Promise.all(batches.map(preview)), { once: true });
-  const open = loaded.data?.filter(({ batch, changes }) => changes.length > 0 && !sent.has(batch.environment)) ?? [];
-  const warnings = [...new Set(loaded.data?.flatMap((one) => one.warnings))];
-  const submit = async ({ reason, when }: Grounds) => {
-    for (const one of open.filter(({ batch }) => !sent.has(batch.environment))) {
-      const changes = pinned(one, picking);
-      if (changes.length === 0) throw new Error("Tick at least one key.");
-      const grounds = one.needs_approval && { reason, [when === "emergency" ? "emergency" : "propose"]: true };
-      try {
-        sent.set(one.batch.environment, await send({ ...one.batch, changes, ...grounds }));
-      } catch (error) {
-        loaded.reload();
-        throw error;
-      } finally {
-        changed.set(null);
-      }
-    }
-    closeDialog();
-    const request = [...sent.values()].find(({ data }) => data.request)?.data.request;
-    if (request) go(requestLink(request.id));
-    report(
-      summaryOf(sent),
-      [...sent.values()].flatMap((answer) => answer.warnings ?? []).filter((text) => !warnings.includes(text)),
-    );
-  };
-  // Once a part is sent, a second round would propose it again.
-  const beside = back && sent.size === 0 ? <Button onClick={back}>Keep editing</Button> : <Button onClick={closeDialog}>Cancel</Button>;
-  const asking = open.filter((one) => one.needs_approval).length;
-  const verb = asking === 0 ? "Save" : asking === open.length ? "Ask for approval" : "Save and ask for approval";
-  const refers = batches.some(({ changes }) => changes?.some(({ set = {} }) => Object.values(set).some(hasReference)));
+  const rows = open.flatMap(({ changes }) => changes);
   const diffs = open.flatMap(({ batch, changes, needs_approval: needsApproval }) =>
     changes.map((row) => (
       <section key={row.path} class="changes">
@@ -161,6 +153,69 @@ export function Review({ project, batches, back }: Props) {
     )),
   );
   return (
+    <>
+      {rows.some(({ action }) => action !== "rename") && (
+        <div class="spread">
+          <span class="muted">{counted(rows.flatMap(keysOf).length, "key differs", "keys differ")}</span>
+          <Check checked={isShown} onChange={setShown}>
+            Show values
+          </Check>
+        </div>
+      )}
+      {diffs}
+    </>
+  );
+}
+
+export function Review({ project, batches, back }: Props) {
+  // The lockouts that the user has accepted. Other ones need a new tick.
+  const [accepted, accept] = useState<string[]>([]);
+  const [expands, setExpands] = useState(false);
+  const [sent] = useState(new Map<string, Answer<Result>>());
+  const picking = usePicking();
+  const preview = (batch: Batch) =>
+    dryRun(project, expands ? { ...batch, changes: batch.changes?.map((change) => ({ ...change, references: true })) } : batch);
+  const load = () => Promise.all(batches.filter(({ environment }) => !sent.has(environment)).map(preview));
+  const loaded = useLoad([batches, expands], load, { once: true });
+  const open = loaded.data?.filter(({ batch, changes }) => changes.length > 0 && !sent.has(batch.environment)) ?? [];
+  const effects = useEffects(project, open, picking);
+  const { lockouts, warnings } = effects;
+  const isForced = lockouts.length > 0 && lockouts.every((text) => accepted.includes(text));
+  const submit = async ({ reason, when }: Grounds) => {
+    // Checked before the first write, so that a refusal does not leave some environments changed.
+    if (effects.isCurrent && lockouts.length > 0 && !isForced)
+      throw new Error("Nothing was saved. Resolve the lockout first, or tick “Accept the lockout”.");
+    for (const one of open.filter(({ batch }) => !sent.has(batch.environment))) {
+      const changes = pinned(one, picking);
+      if (changes.length === 0) throw new Error("Tick at least one key.");
+      const grounds = one.needs_approval && { reason, [when === "emergency" ? "emergency" : "propose"]: true };
+      const locksOut = effects.previews.some((other) => other.batch.environment === one.batch.environment && other.lockouts);
+      const force = isForced && effects.isCurrent && locksOut;
+      try {
+        sent.set(one.batch.environment, await send(project, { ...one.batch, changes, ...grounds, ...(force && { force }) }));
+      } catch (error) {
+        loaded.reload();
+        throw error;
+      } finally {
+        changed.set(null);
+      }
+    }
+    closeDialog();
+    const request = [...sent.values()].find(({ data }) => data.request)?.data.request;
+    if (request) go(requestLink(request.id));
+    report(
+      summaryOf(sent),
+      [...sent.values()].flatMap((answer) => answer.warnings ?? []).filter((text) => !warnings.includes(text) && !lockouts.includes(text)),
+    );
+  };
+  // Once a part is sent, a second round would propose it again.
+  const beside = back && sent.size === 0 ? <Button onClick={back}>Keep editing</Button> : <Button onClick={closeDialog}>Cancel</Button>;
+  const asking = open.filter((one) => one.needs_approval).length;
+  const verb = asking === 0 ? "Save" : asking === open.length ? "Ask for approval" : "Save and ask for approval";
+  const refers = batches.some(({ changes }) =>
+    changes?.some(({ set = {}, references }) => !references && Object.values(set).some(hasReference)),
+  );
+  return (
     <div class="form review">
       {sent.size > 0 && <Notice tone="good">{summaryOf(sent)}.</Notice>}
       {refers && (expands || open.length === 0 || open.some(({ changes }) => changes.some((row) => !row.references))) && (
@@ -168,22 +223,36 @@ export function Review({ project, batches, back }: Props) {
           Expand references for readers
         </Check>
       )}
+      {effects.updated.length > 0 && (
+        <Notice>
+          <strong>These references and shares get the new name too</strong>
+          <ul class="paths">
+            {effects.updated.map((text) => (
+              <li key={text}>{text}</li>
+            ))}
+          </ul>
+        </Notice>
+      )}
       <Warnings texts={warnings} />
+      <Failure error={effects.error} />
+      {lockouts.length > 0 && (
+        <Notice tone="bad">
+          <strong>This change would lock out readers</strong>
+          {lockouts.map((text) => (
+            <p key={text}>{messageOf(text)}</p>
+          ))}
+          <Check checked={isForced} onChange={(isOn) => accept(isOn ? lockouts : [])}>
+            Accept the lockout
+          </Check>
+        </Notice>
+      )}
       <Await of={loaded}>
         {() =>
           open.length === 0 ? (
             <Notice>Nothing differs, so there is nothing to save.</Notice>
           ) : (
             <Form inputs={asking > 0 ? reasonInputs(project) : {}} verb={verb} submit={submit} beside={beside}>
-              <div class="spread">
-                <span class="muted">
-                  {counted(open.flatMap(({ changes }) => changes.flatMap(keysOf)).length, "key differs", "keys differ")}
-                </span>
-                <Check checked={isShown} onChange={setShown}>
-                  Show values
-                </Check>
-              </div>
-              {diffs}
+              <Diffs project={project} open={open} picking={picking} />
             </Form>
           )
         }

@@ -5,7 +5,7 @@ import { read } from "../lib/api.ts";
 import { link } from "../lib/router.ts";
 
 export type State = "pending" | "active" | "ended" | "applied" | "refused" | "cancelled" | "expired";
-export type Action = "patch" | "put" | "promote" | "delete" | "rollback" | "destroy" | "rotate" | "confirm-rotation";
+export type Action = "patch" | "put" | "promote" | "rename" | "delete" | "rollback" | "destroy" | "rotate" | "confirm-rotation";
 /** What a proposal does to one secret, without values. */
 export type ChangedSecret = ChangeRow & { action: Action };
 /** Lists lack `approvers`, `reads` and `changes`. */

@@ -51,7 +51,7 @@ export function askForAccess(project: Project, environment: string): void {
     ["24h", "1 day"],
   ];
   prompt<string>(`Ask for access to ${project.name}/${environment}`, {
-    text: "You can then read its secrets, until the access ends by itself. The request keeps a list of what you read.",
+    text: "You can then read its secrets, until the access expires. The request keeps a list of what you read.",
     inputs: { ...reasonInputs(project, "read"), ttl: { label: "For", value: "1h", options } },
     verb: "Ask",
     submit: async ({ reason, when, ttl }) => {

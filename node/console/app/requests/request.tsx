@@ -65,9 +65,18 @@ function Standing({ of }: Of) {
         now. The access ends <Time at={of.end_time} />.
       </Notice>
     );
-  if (of.state === "expired") return <Notice>Nobody has decided in time. Ask again if it is still needed.</Notice>;
-  if (isStale(of))
-    return <Notice tone="warn">A secret has changed since this was proposed, so it cannot be approved. It must be proposed anew.</Notice>;
+  if (of.state === "expired") return <Notice>This request expired without a decision. Ask again if you still need it.</Notice>;
+  if (isStale(of)) {
+    const conflicts = of.changes?.flatMap((one) => (one.stale ? (one.conflicts ?? one.path) : [])) ?? [];
+    return (
+      <Notice tone="warn">
+        {conflicts.join(", ")} changed after this request was made, so it cannot be approved.{" "}
+        {of.is_mine
+          ? "If you still need the change, propose it again. Then cancel this request."
+          : `Ask ${of.requester} to propose the change again.`}
+      </Notice>
+    );
+  }
   if (of.state !== "pending" || of.can_approve) return null;
   return (
     <Notice tone={of.approvers?.length ? "plain" : "warn"}>
@@ -82,10 +91,12 @@ function Standing({ of }: Of) {
 function Decision({ of }: Of) {
   const [comment, setComment] = useState("");
   const action = useAction();
-  const decide = (verb: string) => () =>
+  const decide = (verb: string, force?: true) => () =>
     action.run(async () => {
       // Also after a failure: somebody else may have been faster, or only the answer was lost.
-      const answer = await call<Request>("POST", `${requestPath(of.id)}/${verb}`, { body: { comment } }).finally(() => changed.set(null));
+      const answer = await call<Request>("POST", `${requestPath(of.id)}/${verb}`, { body: { comment, force } }).finally(() =>
+        changed.set(null),
+      );
       setComment("");
       report(`The request is ${answer.data.state}`, answer.warnings ?? []);
     });
@@ -110,6 +121,11 @@ function Decision({ of }: Of) {
               {of.kind === "change" ? "Approve and write" : "Approve"}
             </Button>
           )}
+          {/this would lock out/i.test(String(action.error)) && (
+            <Button kind="danger" onClick={decide("approve", true)}>
+              Approve despite the lockout
+            </Button>
+          )}
         </div>
       )}
       {!decides && of.can_cancel && (
@@ -122,7 +138,7 @@ function Decision({ of }: Of) {
 }
 
 function Reads({ of: { reads, state } }: Of) {
-  if (!reads) return <Notice tone="warn">What was read is not known.</Notice>;
+  if (!reads) return <Notice tone="warn">The list of reads is not available. Look in the audit log.</Notice>;
   return (
     <Card title="What was read">
       <Table
@@ -154,7 +170,7 @@ function Course({ of }: Of) {
       <Facts
         of={[
           ["Where", <Where key="where" of={of} />],
-          shared.length > 0 && ["Also opens", <pre key="shared">{shared.join("\n")}</pre>],
+          shared.length > 0 && ["Includes these shares", <pre key="shared">{shared.join("\n")}</pre>],
           ["Asked", step(of.creation_time, of.requester)],
           of.state === "pending" && ["Expires if nobody decides", step(of.expire_time, null)],
           !!of.decision_time && !of.emergency && [decided, step(of.decision_time, of.decided_by)],

@@ -13,10 +13,18 @@ function edit(old: AlertWebhookResponse | null): void {
     inputs: {
       url: { label: "Address", value: old?.url, placeholder: "https://chat.example/hooks/…" },
       ca_cert: { label: "Its CA, as PEM", value: old?.ca_cert, type: "lines", optional: true, hint: "Only for a private CA." },
+      console_url: {
+        label: "Console address",
+        value: old ? old.console_url : location.origin,
+        optional: true,
+        hint: "Messages link to the request at this address. Default: the leader's address.",
+      },
     },
     verb: "Save",
-    submit: async ({ url, ca_cert }) => {
-      const made = await write<WebhookKey | undefined>(PATH, { url: url.trim(), ca_cert });
+    submit: async ({ url, ca_cert, console_url }) => {
+      // A node of an earlier release refuses the field.
+      const link = (console_url || old?.console_url) && { console_url };
+      const made = await write<WebhookKey | undefined>(PATH, { url: url.trim(), ca_cert, ...link });
       if (!made?.secret_key) return "Saved the webhook";
       return (
         <>
@@ -29,7 +37,13 @@ function edit(old: AlertWebhookResponse | null): void {
 }
 
 const discard = () =>
-  confirmThen("Remove the webhook", "Nobody is then told of requests.", "Remove", () => remove(PATH), "Removed the webhook");
+  confirmThen(
+    "Remove the webhook",
+    "Approvers will no longer be notified of requests.",
+    "Remove",
+    () => remove(PATH),
+    "Removed the webhook",
+  );
 
 export function Webhook() {
   const may = useRights(PATH);
@@ -47,7 +61,7 @@ export function Webhook() {
   const text = (found: AlertWebhookResponse | null) =>
     found
       ? `Requests and decisions are sent to ${new URL(found.url).host}.`
-      : "There is none, so approvers learn of a request only when they look.";
+      : "No webhook is set up, so approvers are not notified of requests.";
   return (
     <Card title="Webhook" actions={actions}>
       <Await of={loaded}>{(found) => <p class="padded muted">{text(found)}</p>}</Await>

@@ -41,7 +41,7 @@ export async function transferTo(verb: "move" | "copy", from: string, to: string
 export async function transfer(verb: "move" | "copy", place: Place): Promise<void> {
   const { path } = place;
   const [word, done] = verb === "move" ? ["Move", "Moved"] : ["Copy", "Copied"];
-  const inputs = { to: { label: "New path", value: path, hint: "Versions, authors and labels come along. Nothing is overwritten." } };
+  const inputs = { to: { label: "New path", value: path, hint: "Versions, authors and labels are kept. Nothing is overwritten." } };
   const warned = new Set<string>();
   const submit = async (typed: { to: string }) => {
     const to = destination(path, typed.to);
@@ -122,7 +122,7 @@ function labelsOf(text: string, old: [string, string][]): Map<string, string> {
 }
 
 /** Puts my changes of `base` on top of the labels as they are now. A patch would do that too, but needs another capability. */
-async function saveLabels(place: Place, base: Map<string, string>, mine: Map<string, string>): Promise<void> {
+export async function saveLabels(place: Place, base: Map<string, string>, mine: Map<string, string>): Promise<void> {
   const now = await read<SecretMetadata>(place.api("metadata"));
   const theirs = new Map(Object.entries(now.custom_metadata ?? {}));
   const { merged, conflicts } = merge(base, mine, theirs);
@@ -148,7 +148,7 @@ export function editLabels(place: Place, metadata: SecretMetadata): void {
         type: "lines",
         value: old.map((label) => `${label.join("=")}\n`).join(""),
         optional: true,
-        hint: "The search finds them. They are not secret.",
+        hint: "Labels are searchable, and not secret.",
       },
     },
     verb: "Save",

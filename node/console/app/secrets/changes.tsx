@@ -4,7 +4,7 @@ import { useState } from "preact/hooks";
 import { type Change, notesOn } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
 import { type Json, plain, stringify } from "../lib/json.ts";
-import { Badge, Check, Masked, tell, Warnings } from "../ui/basics.tsx";
+import { Badge, Check, type Children, Masked, tell, Warnings } from "../ui/basics.tsx";
 import { Outcome, show } from "../ui/dialog.tsx";
 
 /** Tells what was done. Warnings stay until they are closed. */
@@ -23,10 +23,10 @@ export function Value({ of, isShown }: { of: Json; isShown: boolean }) {
   return of === "" ? <em class="muted">empty</em> : <pre>{plain(of)}</pre>;
 }
 
-const TONES = { added: "good", removed: "bad", changed: "warn" } as const;
+export const TONES = { added: "good", removed: "bad", changed: "warn" } as const;
 
 /** `change` may lack a side that its `kind` has: that value is not known. */
-type EntryProps = {
+type EntryProps = Children & {
   kind: keyof typeof TONES;
   change: Change;
   isShown: boolean;
@@ -35,7 +35,7 @@ type EntryProps = {
   pick?: { checked: boolean; onChange: (isPicked: boolean) => void };
 };
 
-export function ChangeEntry({ kind, change, isShown, expands, pick }: EntryProps) {
+export function ChangeEntry({ kind, change, isShown, expands, pick, children }: EntryProps) {
   const { name, before, after } = change;
   const notes = notesOn(change, expands);
   // The number 1 and the text "1" would look the same.
@@ -55,6 +55,7 @@ export function ChangeEntry({ kind, change, isShown, expands, pick }: EntryProps
         <Badge tone={TONES[kind]}>{kind}</Badge>
       </div>
       {notes.length > 0 && <small>{notes.join(" ")}</small>}
+      {children}
       {isShown && kind !== "added" && <del>{shown(before)}</del>}
       {isShown && kind !== "removed" && <ins>{shown(after)}</ins>}
     </li>

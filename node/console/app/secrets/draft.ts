@@ -33,7 +33,7 @@ export function fieldsOf({ mode, rows, text, typed }: Draft): Fields {
     try {
       fields.set(row.name, row.isJson ? parse(row.text) : row.text);
     } catch {
-      throw new Error(`The value of ${row.name} is not valid JSON. Mend it, or make it a text.`);
+      throw new Error(`The value of ${row.name} is not valid JSON. Correct it, or change its type to Text.`);
     }
   }
   return fields;

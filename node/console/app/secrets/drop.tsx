@@ -38,7 +38,7 @@ export function ChooseFiles({ take, children }: Children & { take: (files: File[
         {children}
       </Button>
       <input ref={chooser} type="file" multiple hidden onChange={choose} />
-      {isOver && <div class="drop">Drop a .env or JSON file. You see its fields before anything is saved.</div>}
+      {isOver && <div class="drop">Drop a .env, JSON or YAML file. You see its fields before anything is saved.</div>}
     </>
   );
 }

@@ -3,9 +3,19 @@
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { SecretMetadata } from "../lib/api-types.ts";
 import { read, unless } from "../lib/api.ts";
-import { changes, type Fields, fromPasted, hasReference, randomPassword } from "../lib/fields.ts";
+import { changes, type Fields, fromPasted, hasReference, isClientEncrypted, randomPassword } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
-import { isListed, type Place, placeOf, readNames, readNewest, secretLink, type Snapshot, type Written } from "../lib/kv.ts";
+import {
+  encryptedRefusal,
+  isListed,
+  type Place,
+  placeOf,
+  readNames,
+  readNewest,
+  secretLink,
+  type Snapshot,
+  type Written,
+} from "../lib/kv.ts";
 import { useAction, useLoad } from "../lib/load.ts";
 import { ifAllowed, rightsOn } from "../lib/rights.ts";
 import { go, useUnsaved } from "../lib/router.ts";
@@ -242,7 +252,7 @@ export function Editor({ place, start, isBlind = false, proposes = false, adds, 
     <>
       {isBlind && <BlindNotice proposes={proposes} />}
       {(newest ?? 0) > (base.version ?? Infinity) && !edit && !isBlind && (
-        <Notice>Somebody has saved version {newest} meanwhile. Go on: both edits are merged when you save.</Notice>
+        <Notice>Somebody has saved version {newest} meanwhile. Keep editing: both edits are merged when you save.</Notice>
       )}
       {isNew && (
         <label class="named">
@@ -302,6 +312,9 @@ export function EditExisting({ place, asked, ...known }: Omit<Props, "start" | "
     const data = place.api("data");
     const [may, start] = await Promise.all([rightsOn([data]), ifAllowed(data, "read", () => readNewest(place))]);
     const proposes = !!proposalTarget(place, may(data, "update", "patch"));
+    const names =
+      !start && place.isVersioned ? await ifAllowed(place.api("subkeys"), "read", () => readNames(place).catch(unless([], 404))) : [];
+    if (isClientEncrypted(start?.fields ?? new Set(names))) return null;
     return { start: start ?? (await withoutValues(place, proposes)), isBlind: !start, proposes };
   };
   const origin = ({ fields, version }: Snapshot) => {
@@ -323,12 +336,16 @@ export function EditExisting({ place, asked, ...known }: Omit<Props, "start" | "
   };
   return (
     <Await of={useLoad(place.path, load, { once: true })}>
-      {(found) => (
-        <>
-          {!found.isBlind && origin(found.start)}
-          <Editor place={place} {...known} {...found} />
-        </>
-      )}
+      {(found) =>
+        found === null ? (
+          <Notice tone="warn">{encryptedRefusal(place)}</Notice>
+        ) : (
+          <>
+            {!found.isBlind && origin(found.start)}
+            <Editor place={place} {...known} {...found} />
+          </>
+        )
+      }
     </Await>
   );
 }

@@ -52,7 +52,7 @@ export function Stores() {
                 <a href={link("")}>A new project</a> makes one for you. Or choose “New store”.
               </>
             ) : (
-              "You have access to none so far. A maintainer can add you to their project."
+              "You have no access to secrets yet. A maintainer can add you to their project."
             )}
           </Empty>
         )}

@@ -88,7 +88,7 @@ export async function referrerWarning(place: Place, change: keyof typeof CONSEQU
 
 export function askForReference(add: (name: string, text: string) => void): void {
   prompt("Refer to another secret", {
-    text: "The value stays in one place, and this secret follows it. Readers of this secret must be allowed to read the other.",
+    text: "The value stays in one place, and this secret follows it. Readers of this secret need read access to the other secret, or a share of that field.",
     inputs: {
       path: { label: "Secret", placeholder: "secret/shared/smtp" },
       field: { label: "Its field", placeholder: "password" },

@@ -3,8 +3,18 @@
 import { useState } from "preact/hooks";
 import type { SecretMetadata } from "../lib/api-types.ts";
 import { unless } from "../lib/api.ts";
-import { assign, changes, type Fields, hasReference, merge } from "../lib/fields.ts";
-import { changeOfForm, isConflict, patchSecret, type Place, readNewest, type Snapshot, writeSecret, type Written } from "../lib/kv.ts";
+import { assign, changes, type Fields, hasReference, isClientEncrypted, merge } from "../lib/fields.ts";
+import {
+  changeOfForm,
+  encryptedRefusal,
+  isConflict,
+  patchSecret,
+  type Place,
+  readNewest,
+  type Snapshot,
+  writeSecret,
+  type Written,
+} from "../lib/kv.ts";
 import { useLoad } from "../lib/load.ts";
 import { rightsOn } from "../lib/rights.ts";
 import { type Grounds, propose, reasonInputs, type Target } from "../requests/ask.ts";
@@ -75,7 +85,11 @@ async function send(edit: Edit, grounds: Grounds): Promise<Written | null> {
 /** Returns what `send` does, or what another writer has made of the secret. */
 async function attempt(edit: Edit, grounds: Grounds): Promise<Written | null | { theirs: Snapshot }> {
   const { place, base, mine, isBlind, references } = edit;
-  const look = async () => (isBlind ? null : readNewest(place).catch(unless(null, 403)));
+  const look = async () => {
+    const theirs = isBlind ? null : await readNewest(place).catch(unless(null, 403));
+    if (theirs && isClientEncrypted(theirs.fields)) throw new Error(encryptedRefusal(place));
+    return theirs;
+  };
   // If the secret is as it should be, an earlier attempt has arrived, and only its answer was lost.
   const outcome = (theirs: Snapshot) =>
     theirs.fields.size > 0 && changes(theirs.fields, mine).length === 0 && (references ?? theirs.references) === theirs.references

@@ -51,7 +51,7 @@ function Actions({ entry: { id, path, object, key } }: { entry: TrashEntry }) {
       submit,
     });
   const askToPurge = () =>
-    confirmThen(`Purge ${path}`, "It is erased for good. Only backups still have it.", "Purge", async () =>
+    confirmThen(`Purge ${path}`, "This erases the item permanently. Only backups still have it.", "Purge", async () =>
       outcomeOf(`Purged ${path}`, (await call("POST", purge, { body: { id } })).warnings),
     );
   return (
@@ -104,7 +104,9 @@ export function Trash() {
                 textOf={(entry) => `${entry.path} ${described(entry)}`}
                 empty={
                   <Empty icon="trash" title="The trash is empty">
-                    {retention > 0 ? `What is deleted waits here for ${duration(retention)}.` : "It is turned off, so deletions are final."}
+                    {retention > 0
+                      ? `Deleted items are kept here for ${duration(retention)}.`
+                      : "The trash is turned off, so deletions are final."}
                   </Empty>
                 }
                 columns={[

@@ -103,6 +103,8 @@ export function Values({ place, version, state, mayRead, mayName, missing }: Pro
   };
   const valueOf = async (name: string) => {
     const value = (await fetched()).get(name);
+    if (value === undefined && isRaw)
+      throw new Error(`${name} is inherited or was removed. Turn off “Show references as they are written”.`);
     if (value === undefined) throw new Error(`The secret no longer has the field ${name}.`);
     return value;
   };

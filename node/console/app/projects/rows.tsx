@@ -1,0 +1,101 @@
+//! The rows of one secret in the grid. A large grid draws only the rows near the screen.
+
+import type { VNode } from "preact";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { secretLink } from "../lib/kv.ts";
+import type { Details } from "./api.ts";
+import { Cell } from "./cell.tsx";
+import { KeyMenu } from "./key-actions.tsx";
+import { type Held, type Key, noteOf, type Secret } from "./keys.ts";
+
+type BlockProps = { names: string[]; environments: number; isEager: boolean; row: (name: string) => VNode };
+
+const ROWS_IN_BLOCK = 5;
+/** The grid scrolls by itself on a wide screen, and with the page on a narrow one. */
+const NEAR = { rootMargin: "200px", scrollMargin: "200px" };
+
+const columnOf = ({ environment }: Held) => ({ class: environment.production ? "production" : "", "data-label": environment.name });
+
+function KeyRow(key: Key) {
+  const note = noteOf(key);
+  return (
+    <tr>
+      <th scope="row">
+        <div class="key">
+          <div>
+            <code>{key.name}</code>
+            {note && <small>{note}</small>}
+          </div>
+          <KeyMenu {...key} />
+        </div>
+      </th>
+      {key.secret.held.map((held) => (
+        <td key={held.place.path} {...columnOf(held)}>
+          <Cell {...key} held={held} />
+        </td>
+      ))}
+    </tr>
+  );
+}
+
+/** Far from the screen it has only its keys' names, which the browser's search and screen readers can go to. */
+function Block({ names, environments, isEager, row }: BlockProps) {
+  const element = useRef<HTMLTableSectionElement>(null);
+  // A block keeps the height that it was drawn with, so that the rows below it do not jump.
+  const rowHeight = useRef("");
+  const [isNear, setNear] = useState(false);
+  useLayoutEffect(() => {
+    const follow = (entries: IntersectionObserverEntry[]) => {
+      const entry = entries.at(-1);
+      if (!entry) return;
+      const block = entry.target;
+      if (block.querySelector("th")) rowHeight.current = `${entry.boundingClientRect.height / block.children.length}px`;
+      setNear(entry.isIntersecting || block.matches(":focus-within"));
+    };
+    const observer = new IntersectionObserver(follow, NEAR);
+    if (element.current) observer.observe(element.current);
+    return () => observer.disconnect();
+  }, []);
+  return (
+    <tbody ref={element}>
+      {isEager || isNear ? (
+        names.map(row)
+      ) : (
+        <tr class="far" style={{ "--environments": environments }}>
+          <td colSpan={environments + 1} style={{ lineHeight: rowHeight.current }}>
+            {names.join("\n")}
+          </td>
+        </tr>
+      )}
+    </tbody>
+  );
+}
+
+export function Rows({ project, secret, isEager }: { project: Details; secret: Secret; isEager: boolean }) {
+  const row = (name: string) => <KeyRow key={name} project={project} secret={secret} name={name} />;
+  const blocks = [];
+  for (let at = 0; at < secret.keys.length; at += ROWS_IN_BLOCK) {
+    const names = secret.keys.slice(at, at + ROWS_IN_BLOCK);
+    blocks.push(<Block key={at} names={names} environments={secret.held.length} isEager={isEager} row={row} />);
+  }
+  return (
+    <>
+      <tbody>
+        <tr class="secret">
+          <th scope="row">{secret.name || project.name}</th>
+          {secret.held.map((held) => (
+            <td key={held.place.path} {...columnOf(held)}>
+              {(held.closed || !!held.keys?.size) && (
+                <a href={secretLink(held.place.path)} title="Versions, access and activity">
+                  {held.place.name.slice(project.name.length + 1)}
+                  {held.closed && ` (${held.closed})`}
+                </a>
+              )}
+            </td>
+          ))}
+        </tr>
+      </tbody>
+      {blocks}
+    </>
+  );
+}

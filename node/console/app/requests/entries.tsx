@@ -1,0 +1,57 @@
+//! The keys that a change adds, replaces or removes in one secret: for its author's review, and for its approver.
+
+import type { Fields } from "../lib/fields.ts";
+import { ChangeEntry } from "../secrets/changes.tsx";
+import { Badge } from "../ui/basics.tsx";
+import type { ChangedSecret } from "./api.ts";
+
+/** A side is missing if it was not fetched, or cannot be read. */
+export type Sides = { before?: Fields | undefined; after?: Fields | undefined };
+type Props = Sides & { row: ChangedSecret; isShown: boolean; pick?: (key: string) => { checked: boolean; onChange: () => void } };
+
+export const KINDS = ["added", "changed", "removed"] as const;
+
+function Promoted({ from, to }: { from: string; to: string }) {
+  if (from === to)
+    return (
+      <small>
+        Still refers to <code>{to}</code>
+      </small>
+    );
+  return (
+    <small>
+      Refers to <code>{to}</code> instead of <code>{from}</code>
+    </small>
+  );
+}
+
+export function Entries({ row, before, after, isShown, pick }: Props) {
+  if (row.action === "rename")
+    return (
+      <ul>
+        <li>
+          <div>
+            <code>
+              {row.removed[0]} → {row.added[0]}
+            </code>
+            <Badge tone="warn">renamed</Badge>
+          </div>
+        </li>
+      </ul>
+    );
+  const entries = KINDS.flatMap((kind) =>
+    row[kind].map((name) => {
+      const change = { name, before: before?.get(name), after: after?.get(name) };
+      return (
+        <ChangeEntry key={name} kind={kind} change={change} isShown={isShown} expands={row.references} pick={pick?.(name)}>
+          {row.promoted_references
+            ?.filter(({ key }) => key === name)
+            .map(({ from, to }) => (
+              <Promoted key={from} from={from} to={to} />
+            ))}
+        </ChangeEntry>
+      );
+    }),
+  );
+  return entries.length > 0 ? <ul>{entries}</ul> : null;
+}
