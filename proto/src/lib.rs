@@ -10,6 +10,7 @@
 //! - [`glob`]: patterns with `*`;
 //! - [`path`]: the validation of names and paths;
 //! - [`pem`]: keys and certificates as text;
+//! - [`reference`](mod@reference): the syntax of references between secrets;
 //! - [`secret`]: values that must never be printed;
 //! - [`time_layout`]: times in the layouts of Go;
 //! - [`wire`]: header names and limits that clients and servers share.
@@ -25,6 +26,7 @@ pub mod glob;
 pub mod path;
 pub mod pem;
 pub mod policy_name;
+pub mod reference;
 pub mod secret;
 pub mod time_layout;
 pub mod txn;

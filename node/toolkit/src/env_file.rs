@@ -9,13 +9,14 @@
 //! Backticks quote as `'` does, as for `dotenv` of Node.js. `$OTHER` is not expanded: a password may contain `$`. A carriage return is written as `\\r`, which
 //! shells do not interpret. No error message repeats a line.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::Path;
 
 use serde_json::{Map, Value};
 
 use crate::failure::Failure;
+use crate::json::variable_text;
 use crate::text_file;
 
 /// It has no `Debug`, since it may hold passwords.
@@ -24,15 +25,30 @@ pub struct EnvFile {
     pub values: Map<String, Value>,
     /// Names whose value is empty on purpose: `NAME=""`, where `NAME=` has none.
     pub optional: BTreeSet<String>,
+    pub(crate) definitions: BTreeMap<String, Definition>,
+}
+
+/// Where and how a name has got its value.
+pub(crate) struct Definition {
+    pub(crate) line: usize,
+    /// The value is in single quotes or backticks, or has an escaped `${`.
+    pub(crate) is_literal: bool,
+}
+
+impl EnvFile {
     /// Names whose value has a `${OTHER}` that other programs expand.
-    unexpanded: BTreeSet<String>,
+    fn unexpanded(&self) -> impl Iterator<Item = &String> {
+        let names =
+            self.definitions.iter().filter(|(_, definition)| !definition.is_literal).map(|(name, _)| name);
+        names.filter(|name| self.values[*name].as_str().is_some_and(|text| text.contains("${")))
+    }
 }
 
 /// Reads such a file, and warns of what other programs would read differently.
 pub fn read(path: &Path) -> Result<EnvFile, Failure> {
     let fault = |reason: String| Failure::usage(format!("{}: {reason}", path.display()));
     let file = parse(&text_file::read(path).map_err(fault)?).map_err(|failure| fault(failure.to_string()))?;
-    for name in &file.unexpanded {
+    for name in file.unexpanded() {
         eprintln!(
             "Warning: {}: ${{...}} in the value of {name} is not expanded; if that is meant, put the value between ' and '",
             path.display()
@@ -89,12 +105,10 @@ pub fn parse(text: &str) -> Result<EnvFile, Failure> {
             }
         };
         let written = &begun[..begun.len() - rest.len()];
-        let has_reference = quote != Some('\'') && value.contains("${") && !written.contains("\\${");
-        let is_optional = quote.is_some() && value.is_empty();
-        for (names, is_member) in [(&mut file.optional, is_optional), (&mut file.unexpanded, has_reference)] {
-            names.remove(name);
-            names.extend(is_member.then(|| name.to_owned()));
-        }
+        let is_literal = matches!(quote, Some('\'' | '`')) || written.contains("\\${");
+        file.definitions.insert(name.to_owned(), Definition { line: number, is_literal });
+        file.optional.remove(name);
+        file.optional.extend((quote.is_some() && value.is_empty()).then(|| name.to_owned()));
         file.values.insert(name.to_owned(), Value::String(value));
     }
     Ok(file)
@@ -153,12 +167,7 @@ pub fn print(fields: &Map<String, Value>) -> Result<String, Failure> {
                  -format=json",
             ));
         }
-        let value = match value {
-            Value::String(text) => text.clone(),
-            Value::Null => String::new(),
-            other => other.to_string(),
-        };
-        let _written = writeln!(text, "{name}={}", quote_value(&value));
+        let _written = writeln!(text, "{name}={}", quote_value(&variable_text(value)));
     }
     Ok(text)
 }
@@ -226,7 +235,7 @@ mod tests {
     fn empty_quotes_and_references_are_noted() {
         let file =
             parse("A=\nB=\"\"\nC=''\nC=\nD=\"${A}\"\nE=x${A}\nF='${A}'\nG=\"\\${A}\"\nH=1 # ${A}").unwrap();
-        assert!(file.optional.iter().eq(["B"]) && file.unexpanded.iter().eq(["D", "E"]));
+        assert!(file.optional.iter().eq(["B"]) && file.unexpanded().eq(["D", "E"]));
     }
 
     #[test]

@@ -9,6 +9,15 @@ pub fn object(value: &Value) -> &Map<String, Value> {
     value.as_object().unwrap_or(&NONE)
 }
 
+/// A field as an environment variable has it.
+pub fn variable_text(value: &Value) -> String {
+    match value {
+        Value::String(text) => text.clone(),
+        Value::Null => String::new(),
+        other => other.to_string(),
+    }
+}
+
 /// As [`Response::from_json`], but a member or an item of an unexpected type counts as absent.
 ///
 /// Vault, OpenBao and their plugins differ in details, and one odd member must not cost a token or a renewal.

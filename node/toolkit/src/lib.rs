@@ -6,7 +6,9 @@
 pub mod aws_login;
 pub mod env_file;
 pub mod failure;
+pub mod interpolation;
 pub mod json;
+pub mod key_file;
 pub mod login;
 pub mod mount;
 pub mod platform_login;

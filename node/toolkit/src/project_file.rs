@@ -5,6 +5,7 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use conclave_api::teams::ServiceEnvironment;
 use conclave_proto::path::SecretPath;
 use serde::{Deserialize, Serialize};
 
@@ -59,6 +60,16 @@ pub struct Nearest {
 /// `folder` and those above it, up to the top of its git repository.
 pub fn folders(folder: &Path) -> impl Iterator<Item = &Path> {
     std::iter::successors(Some(folder), |folder| folder.parent().filter(|_| !folder.join(".git").exists()))
+}
+
+/// `CONCLAVE_ENV`, which takes precedence over the file.
+pub fn environment_variable() -> Option<String> {
+    std::env::var("CONCLAVE_ENV").ok().filter(|name| !name.is_empty())
+}
+
+/// Whether a service belongs to the project that has or had this name.
+pub fn serves(service: &ServiceEnvironment, project: &str) -> bool {
+    service.project == project || service.former_projects.iter().any(|name| name == project)
 }
 
 impl Nearest {
@@ -125,6 +136,21 @@ impl Default for Project {
 }
 
 impl Project {
+    /// What a service reads without a project file.
+    pub fn of_service(service: &ServiceEnvironment) -> Self {
+        let folder = format!("/{}/{}", service.project, service.environment);
+        let (mount, secret) = match service.path.strip_suffix(&format!("{folder}/{SECRET_DEFAULT}")) {
+            Some(mount) => (mount, SECRET_DEFAULT),
+            None => (service.path.strip_suffix(&folder).unwrap_or_default(), SECRET_ITSELF),
+        };
+        Self {
+            name: service.project.clone(),
+            mount: mount.to_owned(),
+            environment: service.environment.clone(),
+            secrets: vec![secret.to_owned()],
+        }
+    }
+
     /// Where its environments are.
     pub fn folder(&self) -> String {
         format!("{}/{}", self.mount.trim_matches('/'), self.name)

@@ -2,6 +2,7 @@
 //!
 //! On disk it is a zero byte, the metadata as one line of JSON, and the body. Earlier releases stored the body alone.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use aws_lc_rs::digest::{SHA256, digest};
@@ -22,6 +23,9 @@ use super::revocation::Revocable;
 const FORMAT: u8 = 0;
 /// Caps durations from the server, so that adding one to a time cannot overflow.
 pub const DURATION_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
+
+/// By key: literal texts and the names of other keys, in turn.
+pub type Templates = BTreeMap<String, Vec<String>>;
 
 /// What repeating the request would return.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,6 +64,9 @@ pub struct Answer {
     pub digest: Vec<u8>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revocable: Option<Revocable>,
+    /// For `conclave run`: how values are made from other keys of their secret. `None`: not known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub templates: Option<Templates>,
     /// How old the node said that it may be.
     #[serde(skip)]
     pub stale_for: Option<Duration>,
@@ -101,6 +108,7 @@ impl Answer {
             refresh_after: if is_kv { refresh.interval } else { refresh.after(response, then) },
             digest: digest(&SHA256, data.to_string().as_bytes()).as_ref().to_vec(),
             revocable: None,
+            templates: None,
             stale_for: envelope.warnings.iter().flatten().find_map(|warning| stale_for(warning)),
         }
     }

@@ -34,7 +34,7 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-pub use self::answer::{Answer, Kind, seconds, time_until};
+pub use self::answer::{Answer, Kind, Templates, seconds, time_until};
 pub use self::backoff::Backoff;
 pub use self::connectivity::Connectivity;
 use self::entry::Entry;
@@ -138,6 +138,7 @@ pub struct CacheHit {
     pub is_stale: bool,
     /// Until it expires, if it has no lease.
     pub time_left: Option<Duration>,
+    pub templates: Option<Templates>,
 }
 
 impl CacheHit {
@@ -147,6 +148,7 @@ impl CacheHit {
             age: answer.age(),
             is_stale,
             time_left: answer.expires_at.map(time_until),
+            templates: answer.templates.clone(),
         }
     }
 }

@@ -3,8 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use conclave_client::{OfflineCache, Secret};
+use conclave_client::{Client, OfflineCache, Request, Secret};
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::login::token_of;
 use conclave_toolkit::text_file;
 use serde_json::{Value, json};
 
@@ -65,6 +66,12 @@ impl Credential {
         let credential = Self { kind, mount, fields, secret_file, jwt_file };
         credential.body().map_err(Failure::usage)?;
         Ok(Some(credential))
+    }
+
+    /// A token for a command that ends at once, and so renews nothing.
+    pub async fn log_in(&self, client: &Client) -> Result<Secret<String>, Failure> {
+        let body = self.body().map_err(Failure::usage)?;
+        token_of(&client.send(Request::post(format!("{}/login", self.mount), body)).await?)
     }
 
     fn body(&self) -> Result<Value, String> {

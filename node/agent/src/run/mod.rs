@@ -1,6 +1,7 @@
 //! `conclave run`: runs a command with fields of secrets as environment variables, also while the cluster is unreachable.
 
 mod credential;
+mod overrides;
 mod session;
 mod values;
 
@@ -16,11 +17,11 @@ use conclave_api::token::TokenLookup;
 use conclave_client::{Client, Environment};
 use conclave_toolkit::env_file::{self, EnvFile};
 use conclave_toolkit::failure::Failure;
-use conclave_toolkit::json::lenient;
+use conclave_toolkit::json::{lenient, variable_text};
 use serde_json::{Map, Value};
 
 pub use self::credential::Credential;
-pub use self::session::{Identity, RunSession};
+pub use self::session::{Identity, OWN_ENVIRONMENT, RunSession};
 use self::values::Values;
 use crate::cache::{Purpose, look_up};
 use crate::child::{self, Child};
@@ -66,17 +67,18 @@ impl Run {
 }
 
 /// Returns only if the command cannot be started: otherwise this process exits as the command does.
-/// `overrides` are set whatever the secrets at `paths` have.
+/// `overrides` are set whatever the secrets at `paths` have, and references to these keys get them too. `None`: there can be none.
 pub async fn run_command(
     args: Run,
     paths: &[String],
-    overrides: &Map<String, Value>,
+    overrides: Option<&Map<String, Value>>,
     mut session: RunSession,
 ) -> Result<Infallible, Failure> {
     let template = args.env_file.as_deref().map(env_file::read).transpose()?;
-    let mut values = Values::open(&session, paths);
+    let mut values = Values::open(&session, paths, overrides);
     let (fields, is_from_the_cluster) = values.first().await?;
-    let variables = |fields: &Map<String, Value>| variables(fields, template.as_ref(), overrides);
+    let own = overrides.cloned().unwrap_or_default();
+    let variables = |fields: &Map<String, Value>| variables(fields, template.as_ref(), &own);
     let mut current = variables(&fields)?;
     let mut command = Command::new(&args.command[0]);
     command.args(&args.command[1..]);
@@ -106,7 +108,7 @@ pub async fn run_command(
             tokio::select! {
                 code = child.wait() => std::process::exit(code),
                 changed = changed_variables(&mut values, &current, variables) => break changed,
-                (next, its_values) = next_session(&session, paths) => {
+                (next, its_values) = next_session(&session, paths, overrides) => {
                     values = its_values;
                     std::mem::replace(&mut session, next).forget();
                 }
@@ -120,10 +122,14 @@ pub async fn run_command(
 }
 
 /// Waits for a new secret ID with which all secrets can be read. It gets a cache of its own, which the old ID cannot open.
-async fn next_session(session: &RunSession, paths: &[String]) -> (RunSession, Values) {
+async fn next_session(
+    session: &RunSession,
+    paths: &[String],
+    overrides: Option<&Map<String, Value>>,
+) -> (RunSession, Values) {
     loop {
         let next = session.with_credential(session.new_credential().await);
-        let values = Values::open(&next, paths);
+        let values = Values::open(&next, paths, overrides);
         let ready = async {
             if let Err(fault) = values.first().await {
                 eprintln!("The new secret ID is not in use yet: {fault}");
@@ -189,20 +195,15 @@ fn variables(
     template: Option<&EnvFile>,
     overrides: &Map<String, Value>,
 ) -> Result<Vec<(String, String)>, Failure> {
-    let text = |value: &Value| match value {
-        Value::String(text) => text.clone(),
-        Value::Null => String::new(),
-        other => other.to_string(),
-    };
     let mut variables = Vec::new();
     let mut missing = Vec::new();
     match template {
-        None => variables.extend(fields.iter().map(|(name, value)| (name.clone(), text(value)))),
+        None => variables.extend(fields.iter().map(|(name, value)| (name.clone(), variable_text(value)))),
         Some(template) => {
             for (name, default) in &template.values {
-                let default = text(default);
+                let default = variable_text(default);
                 match find(fields, name) {
-                    Some(value) => variables.push((name.clone(), text(value))),
+                    Some(value) => variables.push((name.clone(), variable_text(value))),
                     // A variable that is set already is not replaced by a default.
                     None if std::env::var_os(name).is_some() => {}
                     None if default.is_empty() && !template.optional.contains(name) => {
@@ -215,10 +216,10 @@ fn variables(
     }
     missing.retain(|name| !overrides.contains_key(*name));
     variables.retain(|(name, _)| !overrides.contains_key(name));
-    variables.extend(overrides.iter().map(|(name, value)| (name.clone(), text(value))));
+    variables.extend(overrides.iter().map(|(name, value)| (name.clone(), variable_text(value))));
     if !missing.is_empty() {
         return Err(Failure::refused(format!(
-            "no value for {}: add it to the secret (conclave kv patch), or a default to the file (NAME=\"\" for an empty one)",
+            "no value for {}: set it with 'conclave set KEY' or 'conclave kv patch PATH KEY=VALUE', or add a default to the file (NAME=\"\" for an empty one)",
             missing.join(", ")
         )));
     }

@@ -4,10 +4,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use conclave_api::teams::ServiceEnvironment;
 use conclave_client::{Client, OfflineCache, Request, Secret};
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::json::lenient;
 use futures::future::BoxFuture;
-use serde::Deserialize;
 
 use super::credential::Credential;
 use crate::cache::{
@@ -20,22 +21,14 @@ use crate::login;
 const FALLBACK_DELAY: Duration = Duration::from_millis(2_300);
 const NOTHING_KEPT: &str = "\n  There are no earlier values to start with: these come from a run with the same login and \
     secrets, within -offline-max. Check the connection: conclave status";
-const OWN_ENVIRONMENT: &str = "sys/environment";
+/// Tells a service which environment it was added to.
+pub const OWN_ENVIRONMENT: &str = "sys/environment";
 
 /// With what the secrets are read.
 pub enum Identity {
     /// Requests are sent even without a token: an agent's proxy may add one.
     Token(Option<Secret<String>>),
     Service(Box<Credential>),
-}
-
-/// The environment that a service was added to.
-#[derive(Deserialize)]
-pub struct ServiceEnvironment {
-    pub project: String,
-    pub environment: String,
-    /// Of its main secret.
-    pub path: String,
 }
 
 pub struct RunSession {
@@ -128,10 +121,11 @@ impl RunSession {
     }
 
     pub async fn service_environment(&self) -> Result<ServiceEnvironment, Failure> {
-        // It is no secret, and a service never moves: so it may be of any age.
+        // It is no secret, and former names keep working: so it may be of any age.
         let hit =
             first(&self.cache_for(Purpose::Once, Duration::MAX, String::new()), &OwnEnvironment).await?;
         serde_json::from_slice(&hit.body)
+            .map(|body| lenient(&body))
             .map_err(|_| Failure::refused("the server did not report an environment"))
     }
 }

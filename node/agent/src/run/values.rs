@@ -4,15 +4,18 @@ use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use aws_lc_rs::hmac;
+use conclave_api::kv::{SecretTemplates, VersionedSecret};
 use conclave_client::{Request, SealedFile, Secret};
+use conclave_toolkit::json::lenient;
 use conclave_toolkit::mount::{Kind, Location, Version};
 use futures::future::BoxFuture;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use tokio::sync::watch;
 
+use super::overrides;
 use super::session::{RunSession, first};
-use crate::cache::{Answer, Cache, CacheHit, Caller, Fault, Query, Refresh, format_duration};
+use crate::cache::{Answer, Cache, CacheHit, Caller, Fault, Query, Refresh, Templates, format_duration};
 
 /// One of the secrets of a command.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,6 +23,8 @@ struct SecretQuery {
     /// Identifies the cluster and all secrets of the command.
     command: String,
     path: String,
+    /// Also before there are overrides, since the user may add some during an outage.
+    needs_templates: bool,
 }
 
 impl Query for SecretQuery {
@@ -42,13 +47,31 @@ impl Query for SecretQuery {
             let (client, at) = (&caller.client, SystemTime::now());
             let location = Location::find(client, None, &self.path).await?.with_key()?;
             let path = location.path(Kind::Data);
-            let body =
+            let mut body =
                 client.send(Request::get(&path)).await.map_err(|error| Fault::at(&path, error))?.into_body();
+            let has_references = lenient::<VersionedSecret>(&body["data"]).metadata.state.references;
+            let mut templates = (!has_references).then(Templates::new);
+            // Not in the first request: a policy may forbid the parameter.
+            if has_references && self.needs_templates {
+                match client.send(Request::get(&path).query("templates", "true")).await {
+                    Err(error) if error.status() == Some(403) => {}
+                    answer => {
+                        let answer = answer.map_err(|error| Fault::at(&path, error))?;
+                        // An earlier release warns of the parameter.
+                        let is_ignored =
+                            answer.warnings().iter().any(|warning| warning.contains("templates"));
+                        templates =
+                            (!is_ignored).then(|| lenient::<SecretTemplates>(answer.data()).templates);
+                        body = answer.into_body();
+                    }
+                }
+            }
             let data = if location.version() == Version::Two { &body["data"]["data"] } else { &body["data"] };
             let data = data.as_object().cloned().unwrap_or_default();
             let fields = client.decrypt_data(location.key(), &data).await;
             let fields = fields.map_err(|error| Fault::at("the transit key of this secret", error))?;
-            Ok(Answer::new(&path, Value::Object(fields).to_string().into(), &body, at, refresh))
+            let answer = Answer::new(&path, Value::Object(fields).to_string().into(), &body, at, refresh);
+            Ok(Answer { templates, ..answer })
         })
     }
 }
@@ -56,14 +79,21 @@ impl Query for SecretQuery {
 pub struct Values {
     cache: Cache<SecretQuery>,
     queries: Vec<SecretQuery>,
+    overrides: Map<String, Value>,
     updates: watch::Receiver<()>,
 }
 
 impl Values {
-    pub fn open(session: &RunSession, paths: &[String]) -> Self {
+    pub fn open(session: &RunSession, paths: &[String], overrides: Option<&Map<String, Value>>) -> Self {
         let command = json!([session.upstream.client.addresses(), paths]).to_string();
-        let queries: Vec<_> =
-            paths.iter().map(|path| SecretQuery { command: command.clone(), path: path.clone() }).collect();
+        let queries: Vec<_> = paths
+            .iter()
+            .map(|path| SecretQuery {
+                command: command.clone(),
+                path: path.clone(),
+                needs_templates: overrides.is_some(),
+            })
+            .collect();
         let cache =
             session.cache(if let [path] = paths { path.trim_matches('/').to_owned() } else { String::new() });
         if let Some(answer) = session
@@ -73,7 +103,7 @@ impl Values {
         {
             queries.iter().for_each(|query| cache.adopt(query, answer.clone()));
         }
-        Self { updates: cache.updates(), cache, queries }
+        Self { updates: cache.updates(), cache, queries, overrides: overrides.cloned().unwrap_or_default() }
     }
 
     /// The fields of all secrets, and whether they are current. Prints a notice if they are stale.
@@ -84,7 +114,12 @@ impl Values {
         if let Some(age) = age {
             eprintln!("Using the values of {} ago", format_duration(age));
         }
-        Ok((merged(&hits), age.is_none()))
+        if !self.overrides.is_empty() && hits.iter().any(|one| one.templates.is_none()) {
+            eprintln!(
+                "Warning: the cluster has not said which values refer to your overrides. If one does, override it too"
+            );
+        }
+        Ok((self.merged(&hits), age.is_none()))
     }
 
     pub fn warn_of_expiry(&self) {
@@ -101,15 +136,13 @@ impl Values {
     pub fn current(&mut self) -> Result<Map<String, Value>, Fault> {
         self.updates.mark_unchanged();
         let hits: Result<Vec<_>, _> = self.queries.iter().map(|query| self.cache.current(query)).collect();
-        Ok(merged(&hits?))
+        Ok(self.merged(&hits?))
     }
-}
 
-/// If several secrets have the same field, the last one wins.
-fn merged(hits: &[CacheHit]) -> Map<String, Value> {
-    hits.iter()
-        .flat_map(|one| serde_json::from_slice::<Map<String, Value>>(&one.body).unwrap_or_default())
-        .collect()
+    /// If several secrets have the same field, the last one wins.
+    fn merged(&self, hits: &[CacheHit]) -> Map<String, Value> {
+        hits.iter().flat_map(|secret| overrides::apply(secret, &self.overrides)).collect()
+    }
 }
 
 /// Where earlier releases kept the values.

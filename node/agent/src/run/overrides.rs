@@ -1,0 +1,44 @@
+//! Puts personal overrides into the values that refer to them. That happens here, so that no override reaches the server.
+
+use conclave_toolkit::json::variable_text;
+use serde_json::{Map, Value};
+
+use crate::cache::{CacheHit, Templates};
+
+/// As deep as the server follows references.
+const DEPTH_MAX: usize = 8;
+
+struct Expansion<'a> {
+    fields: &'a Map<String, Value>,
+    templates: &'a Templates,
+    overrides: &'a Map<String, Value>,
+}
+
+/// The fields of a secret, as if its references had led to `overrides`.
+pub fn apply(secret: &CacheHit, overrides: &Map<String, Value>) -> Map<String, Value> {
+    let mut fields: Map<String, Value> = serde_json::from_slice(&secret.body).unwrap_or_default();
+    if let Some(templates) = secret.templates.as_ref().filter(|_| !overrides.is_empty()) {
+        let expansion = Expansion { fields: &fields, templates, overrides };
+        let expanded: Vec<_> =
+            templates.keys().map(|key| (key.clone(), expansion.text(key, 0).into())).collect();
+        fields.extend(expanded);
+    }
+    fields
+}
+
+impl Expansion<'_> {
+    fn text(&self, key: &str, depth: usize) -> String {
+        if let Some(own) = self.overrides.get(key) {
+            return variable_text(own);
+        }
+        let Some(template) = self.templates.get(key).filter(|_| depth <= DEPTH_MAX) else {
+            return self.fields.get(key).map(variable_text).unwrap_or_default();
+        };
+        let mut text = String::new();
+        for pair in template.chunks(2) {
+            text += &pair[0];
+            text.extend(pair.get(1).map(|other| self.text(other, depth + 1)));
+        }
+        text
+    }
+}

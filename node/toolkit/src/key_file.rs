@@ -1,0 +1,107 @@
+//! The files that `conclave import` reads keys from: `.env`, JSON, flat YAML and Kubernetes Secrets, told apart by their content.
+//!
+//! A parser's message about a wrong type is not passed on, since it may quote a value.
+
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::{Map, Value};
+
+use crate::env_file::{self, EnvFile};
+
+const ENCRYPTED: &str =
+    "it is encrypted by sops. In place of the file, give its decrypted text: <(sops --decrypt FILE)";
+
+/// Read as text, YAML's scalars stay as they are written: `0123`, `1.10`, `yes`.
+type Scalars = BTreeMap<String, Option<String>>;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Manifest {
+    kind: String,
+    data: Option<Scalars>,
+    string_data: Option<Scalars>,
+}
+
+pub fn parse(text: &str) -> Result<EnvFile, String> {
+    if is_structured(text) {
+        return Ok(EnvFile { values: structured(text)?, ..EnvFile::default() });
+    }
+    let file = env_file::parse(text).map_err(|failure| failure.to_string())?;
+    if file.values.contains_key("sops_mac") {
+        return Err(ENCRYPTED.to_owned());
+    }
+    Ok(file)
+}
+
+/// Whether the first line that is no comment begins as JSON or YAML does.
+fn is_structured(text: &str) -> bool {
+    let first = text.lines().map(str::trim).find(|line| !line.is_empty() && !line.starts_with('#'));
+    let name = first.and_then(|line| line.split('=').next()).unwrap_or_default();
+    name.starts_with(['{', '[', '-', '%']) || name.contains(':')
+}
+
+fn is_json(text: &str) -> bool {
+    text.trim_start().starts_with(['{', '['])
+}
+
+fn structured(text: &str) -> Result<Map<String, Value>, String> {
+    let names: BTreeMap<String, IgnoredAny> = deserialize(text)?;
+    if names.contains_key("sops") && text.contains("ENC[") {
+        return Err(ENCRYPTED.to_owned());
+    }
+    if names.contains_key("apiVersion") && names.contains_key("kind") {
+        return kubernetes_secret(deserialize(text)?);
+    }
+    if !is_json(text) {
+        return Ok(texts(deserialize(text)?));
+    }
+    let mut values: Map<String, Value> = deserialize(text)?;
+    // In a change, null would remove the key.
+    values.values_mut().filter(|value| value.is_null()).for_each(|value| *value = "".into());
+    Ok(values)
+}
+
+fn deserialize<T: DeserializeOwned>(text: &str) -> Result<T, String> {
+    if is_json(text) {
+        return serde_json::from_str(text).map_err(|error| {
+            if !error.is_data() {
+                return format!("it is not valid JSON: {error}");
+            }
+            format!(
+                "line {} is invalid: JSON must be one object, as in {{\"NAME\": \"value\"}}",
+                error.line()
+            )
+        });
+    }
+    yaml_serde::from_str(text).map_err(|error| match error.location() {
+        Some(location) => format!(
+            "line {} is not NAME: value, and YAML must be flat. To keep the whole file in one key, pipe it to: conclave set KEY",
+            location.line()
+        ),
+        None => "it must be one YAML document: import each one from a file of its own".to_owned(),
+    })
+}
+
+fn texts(scalars: Scalars) -> Map<String, Value> {
+    scalars.into_iter().map(|(name, text)| (name, text.unwrap_or_default().into())).collect()
+}
+
+fn kubernetes_secret(manifest: Manifest) -> Result<Map<String, Value>, String> {
+    if manifest.kind != "Secret" {
+        return Err("it is a Kubernetes manifest, but not one Secret. Import the output of: kubectl get secret NAME -o yaml".to_owned());
+    }
+    let mut values = Map::new();
+    for (name, encoded) in manifest.data.unwrap_or_default() {
+        let bytes = STANDARD.decode(encoded.unwrap_or_default().replace(['\r', '\n'], ""));
+        let text = bytes.ok().and_then(|bytes| String::from_utf8(bytes).ok()).ok_or_else(|| {
+            format!("data.{name} is not text in base64. To store it as it is written, move it to stringData")
+        })?;
+        values.insert(name, text.into());
+    }
+    values.extend(texts(manifest.string_data.unwrap_or_default()));
+    Ok(values)
+}
