@@ -7,7 +7,8 @@ use conclave_core::lease::warnings;
 use conclave_core::mount::UPGRADE_WARNING;
 use conclave_kernel::mount::with_slash;
 use conclave_kernel::{Context, Error, MountTable, Operation, Plan};
-use conclave_teams::project::advice;
+use conclave_kv::references::Rights;
+use conclave_teams::project::{advice, overwrite};
 use conclave_teams::request::reads::RecordingView;
 use serde_json::{Map, Value};
 
@@ -36,7 +37,12 @@ impl Decision<'_> {
         }
         let pattern = self.route.pattern;
         let found = if self.route.is_engine() {
-            self.engine_warning(ctx, caller, table, body).map(Vec::from_iter)
+            let rights = Rights { caller: self.caller(ctx, caller, table)?, table };
+            let overwritten = overwrite::warning(ctx, &rights, &self.call.path, body);
+            [overwritten, self.engine_warning(ctx, caller, table, body)]
+                .into_iter()
+                .filter_map(Result::transpose)
+                .collect()
         } else if pattern.starts_with("sys/leases/revoke") || pattern.starts_with("sys/revoke") {
             warnings::of_leases(ctx, ENGINES, &plan.txn, pattern.contains("revoke-force"))
         } else if pattern.starts_with("auth/token/revoke") {

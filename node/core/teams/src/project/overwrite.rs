@@ -1,0 +1,66 @@
+//! Warns when a whole secret is written into a project: of the keys that this drops, or that `conclave run` does not read the secret.
+
+use conclave_api::kv::WriteSecretRequest;
+use conclave_kernel::shell::quoted;
+use conclave_kernel::{Context, Error};
+use conclave_kv::key_names::KeyNames;
+use conclave_kv::references::Rights;
+use conclave_proto::path::SecretPath;
+use serde_json::{Map, Value};
+
+use super::record::Project;
+
+/// Keys that one warning names.
+const NAMED_MAX: usize = 1_000;
+
+/// For a write to any engine that has been planned, on the state before it.
+pub fn warning(
+    ctx: &Context<'_>,
+    rights: &Rights<'_>,
+    api_path: &str,
+    body: &Map<String, Value>,
+) -> Result<Option<String>, Error> {
+    let found = rights.table.resolve(api_path).filter(|(mount, _)| mount.is_versioned());
+    let found =
+        found.and_then(|(mount, rest)| Some((mount, SecretPath::parse(rest.strip_prefix("data/")?).ok()?)));
+    let Some((mount, path)) = found else { return Ok(None) };
+    let (name, below) = path.as_str().split_once('/').unwrap_or((path.as_str(), ""));
+    let (environment, secret) = below.split_once('/').unwrap_or((below, "."));
+    let project = Project::find(ctx, name)?.map(|found| found.value);
+    let Some(project) = project.filter(|project| project.mount == mount.path()) else { return Ok(None) };
+    let shown = quoted(&[mount.path(), path.as_str()].concat());
+    if project.environment(environment).is_err() {
+        // `advice::written` warns of an unknown environment.
+        return Ok(below.is_empty().then(|| {
+            format!("{shown} is in no environment. To give the application a key: conclave set -project={name} KEY=VALUE")
+        }));
+    }
+    match KeyNames::read(ctx, rights.caller, mount, path.clone())? {
+        KeyNames::NoSecret if secret != "app" => Ok(Some(format!(
+            "'conclave run' reads the secret app, and not {shown} unless the project file lists {secret:?} in its secrets. \
+             To give the application a key: conclave set -project={name} -env={environment} KEY=VALUE"
+        ))),
+        KeyNames::NoSecret | KeyNames::Hidden => Ok(None),
+        KeyNames::Stored { version, keys } => Ok(dropped(keys, body).map(|keys| {
+            format!(
+                "This replaced all keys of {shown}, and dropped {keys}. 'conclave set' keeps the other keys. \
+                 To undo it: conclave kv rollback -version={version} {shown}"
+            )
+        })),
+    }
+}
+
+/// Those of `keys` that the write lacks, in words.
+fn dropped(mut keys: Vec<String>, body: &Map<String, Value>) -> Option<String> {
+    let write = WriteSecretRequest::parse(body).ok()?;
+    // An editor or a rollback: its user has seen the keys.
+    if write.options.from_version.get().ok()?.is_some() {
+        return None;
+    }
+    let fields = write.data?;
+    keys.retain(|key| fields.get(key).is_none());
+    let mut named: Vec<_> =
+        keys.iter().take(NAMED_MAX).map(|key| if key == "*" { "all inherited keys" } else { key }).collect();
+    named.extend((keys.len() > NAMED_MAX).then_some("and more"));
+    (!named.is_empty()).then(|| named.join(", "))
+}
