@@ -15,6 +15,10 @@ use crate::command::diagnostics::debug::Debug;
 use crate::command::diagnostics::doctor::Doctor;
 use crate::command::diagnostics::monitor::Monitor;
 use crate::command::identity::Identity;
+use crate::command::key::Key;
+use crate::command::key::read::Get;
+use crate::command::key::scope::ScopeFlags;
+use crate::command::key::write::{Set, Unset};
 use crate::command::kv::Kv;
 use crate::command::leak::Leaked;
 use crate::command::lease::Lease;
@@ -31,6 +35,7 @@ use crate::command::project::Project;
 use crate::command::project::invitation::Invitation;
 use crate::command::project::run::Run;
 use crate::command::project::setup::Setup;
+use crate::command::project::team::Team;
 use crate::command::receiver::Receiver;
 use crate::command::secrets::Secrets;
 use crate::command::ssh::Ssh;
@@ -75,7 +80,21 @@ pub enum Command {
     /// Set up projects, with their environments, members and services
     #[command(subcommand)]
     Project(Project),
-    /// Read and write secrets in a key-value engine
+    /// Put people into teams, and give a team a role in projects
+    #[command(subcommand)]
+    Team(Team),
+    /// Print the value of a key
+    Get(Get),
+    /// Add or change keys, and keep the others
+    Set(Set),
+    /// Remove keys, and keep the others
+    Unset(Unset),
+    /// List the keys of an environment, without their values
+    Keys(ScopeFlags),
+    /// Show a key's history, roll it back or rename it
+    #[command(subcommand)]
+    Key(Key),
+    /// Read and write whole secrets by their paths
     #[command(subcommand)]
     Kv(Kv),
     /// List, restore and purge disabled mounts, and deleted secrets, keys and configuration
@@ -88,7 +107,7 @@ pub enum Command {
     Protect(Protect),
     /// Allow the deletion of a protected path again
     Unprotect(Unprotect),
-    /// Import a secret from a file, the secrets of a cloud, or everything from a running Vault or OpenBao
+    /// Import a .env, JSON or YAML file, or the secrets of a cloud, Vault or OpenBao
     Import(Import),
     /// Export secrets and policies to a Vault or OpenBao, or secrets to files
     #[command(subcommand)]
@@ -96,7 +115,7 @@ pub enum Command {
     /// List, enable and configure secrets engines
     #[command(subcommand)]
     Secrets(Secrets),
-    /// Set up a certificate authority, and list what ends soon
+    /// Set up a certificate authority, and list certificates that expire soon
     #[command(subcommand)]
     Pki(Pki),
     /// Bring a key of your own into the transit engine
@@ -123,13 +142,13 @@ pub enum Command {
     /// Manage access policies
     #[command(subcommand)]
     Policy(Policy),
-    /// Request and approve access, and show who may reach what
+    /// Request and approve access, and show who can read what
     #[command(subcommand)]
     Access(Access),
     /// Create, list and revoke the keys of clients that speak AWS's or Google's API
     #[command(subcommand)]
     AccessKey(AccessKey),
-    /// Change the members of groups, and end all access of a person who leaves
+    /// Change the members of groups, and offboard a person
     #[command(subcommand)]
     Identity(Identity),
     /// Accept, list and revoke invitations
@@ -146,12 +165,12 @@ pub enum Command {
     Audit(Audit),
     /// Show the seal status and the leader of a node (exit code 2: sealed, 1: no response)
     Status,
-    /// Find what would hurt on a bad day, with the remedies (exit code 2: findings, 1: no answer)
+    /// Check the cluster for risks, and suggest fixes (exit code 2: findings, 1: no answer)
     Doctor(Doctor),
     /// Send alerts, requests and findings to Slack, Teams, Discord, Google Chat or a webhook
     #[command(subcommand)]
     Receiver(Receiver),
-    /// Say whose a leaked credential is and what it has read and created, or end all that (needs sudo)
+    /// Show a leaked credential's owner and use, or revoke it (needs sudo)
     Leaked(Leaked),
     /// Print the log of a node, as it is written
     Monitor(Monitor),
@@ -178,9 +197,9 @@ pub enum Command {
     /// Log in for an application, and give it its secrets as files or variables, as Vault Agent does
     #[command(alias = "proxy")]
     Agent(Agent),
-    /// Run a command with the fields of secrets as environment variables
+    /// Run a command with your secrets as environment variables
     Run(Run),
-    /// Write a project file for this folder, with which login and run need no flags
+    /// Link this folder to a project, so that login, run, get and set need no flags
     Setup(Setup),
     /// Find your secrets and Conclave's tokens in files or in git (exit code 2: found)
     Scan(Scan),

@@ -10,7 +10,7 @@ use crate::command::login::logout;
 use crate::command::operator::{cluster, status};
 use crate::command::project::invitation;
 use crate::command::undo::{history, protect, trash};
-use crate::command::{access, access_key, identity, leak};
+use crate::command::{access, access_key, identity, key, leak};
 use crate::command::{
     audit, auth, kv, lease, logical, login, operator, policy, print, secrets, token, watch,
 };
@@ -36,7 +36,13 @@ pub async fn run(command: Command, session: &Session, local: &Local) -> Result<R
             local.require_server()?;
             dev::run(dev, session.format).await
         }
-        Command::Project(command) => project::run(command, &session.client()?).await,
+        Command::Project(command) => project::run(command, session).await,
+        Command::Team(command) => project::team::run(command, &session.client()?).await,
+        Command::Get(args) => key::read::get(args, session).await,
+        Command::Set(args) => key::write::set(args, session).await,
+        Command::Unset(args) => key::write::unset(args, session).await,
+        Command::Keys(scope) => key::read::keys(scope, session).await,
+        Command::Key(command) => key::run(command, session).await,
         Command::Kv(kv) => kv::run(kv, session).await,
         Command::History(args) => history::run(args, &session.client()?).await,
         Command::Trash(args) => trash::run(args, &session.client()?).await,

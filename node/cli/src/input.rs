@@ -75,9 +75,14 @@ fn is_credential(key: &str) -> bool {
 
 /// The contents of a file or of standard input; for a credential, without the trailing newline.
 fn trim_credential(key: &str, text: String) -> String {
+    if is_credential(key) { trim_single_line(text) } else { text }
+}
+
+/// A text of several lines, such as a certificate, stays as it is.
+fn trim_single_line(text: String) -> String {
     let line = text.strip_suffix('\n').map(|line| line.strip_suffix('\r').unwrap_or(line));
     let line = line.unwrap_or(&text);
-    if is_credential(key) && !line.contains('\n') { without_bom(line).to_owned() } else { text }
+    if line.contains('\n') { text } else { without_bom(line).to_owned() }
 }
 
 /// Without the byte order mark that editors on Windows put first.
@@ -105,6 +110,20 @@ pub fn hidden_value() -> Result<String, Failure> {
         "" => Err(Failure::usage("the value is empty: give it on standard input")),
         value => Ok(value.to_owned()),
     }
+}
+
+/// The value of a key: from standard input, or at a terminal from a prompt that hides it.
+pub fn value_of(key: &str) -> Result<String, Failure> {
+    let stdin = std::io::stdin();
+    let value =
+        if stdin.is_terminal() { prompt_for(key)? } else { trim_single_line(read(stdin, "standard input")?) };
+    // Most likely the command before the pipe has failed.
+    if value.is_empty() {
+        return Err(Failure::usage(
+            "no value was given, so nothing was changed. For an empty value, write KEY=",
+        ));
+    }
+    Ok(value)
 }
 
 /// Parses `key=value` pairs with literal values, such as mount options.

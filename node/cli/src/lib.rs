@@ -16,6 +16,7 @@ mod dispatch;
 mod editor;
 mod export;
 mod git;
+mod git_hook;
 mod help;
 mod import;
 mod input;
@@ -62,7 +63,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>, local: &Local) -> ExitCode 
         return run_server(args.into_iter().skip(2).collect(), local);
     }
     let first_word = args.get(1).cloned();
-    let parsed = help::command()
+    let parsed = help::grouped(help::command())
         .version(local.version)
         .try_get_matches_from(arguments::with_two_dashes(args))
         .and_then(|matches| Arguments::from_arg_matches(&matches));
@@ -88,7 +89,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>, local: &Local) -> ExitCode 
     let outcome = Session::new(global, dispatch::can_be_wrapped(&command)).and_then(|session| {
         if session.format == Format::Env && !dispatch::has_fields(&command) {
             return Err(Failure::usage(
-                "the format env requires the fields of a secret: conclave kv get -format=env",
+                "the format env requires the fields of a secret: conclave kv get -format=env PATH",
             ));
         }
         let report = evaluate(command, &session, local).inspect_err(|failure| {

@@ -211,6 +211,15 @@ impl Session {
         self.project_files.get_or_init(find).as_ref().map_err(Failure::usage)
     }
 
+    /// `given`, or else the project of the project file.
+    pub fn project_name(&self, given: Option<String>) -> Result<String, Failure> {
+        if let Some(name) = given {
+            return Ok(name);
+        }
+        let name = self.project_files()?.project.as_ref().map(|(_, project)| project.name.clone());
+        name.ok_or_else(|| Failure::usage("name a project, or write a project file: conclave setup PROJECT"))
+    }
+
     /// The project file and its cluster, unless a flag or a variable names an address.
     pub fn project_cluster(&self) -> Result<Option<&(PathBuf, Cluster)>, Failure> {
         if self.has_address_flag() || !Environment::read()?.addresses.is_empty() {

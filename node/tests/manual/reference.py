@@ -97,7 +97,9 @@ def parse_help(*command: str) -> Help:
     parsed = Help(" ".join(about.split()), [line.strip() for line in usage.splitlines()])
     for block in blocks:
         title, _, body = block.partition(":\n")
-        if title in ("Commands", "Arguments", "Options", *GLOBAL_SECTIONS):
+        if title == "Commands" or title.startswith("Commands for "):
+            parsed.sections.setdefault("Commands", {}).update(parse_entries(body))
+        elif title in ("Arguments", "Options", *GLOBAL_SECTIONS):
             parsed.sections[title] = parse_entries(body)
         else:
             parsed.notes = f"{parsed.notes}\n\n{block}".strip()

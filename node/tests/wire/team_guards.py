@@ -78,7 +78,7 @@ def copies(backup: str) -> None:
     subprocess.run([os.environ["CONCLAVE"], "kv", "cp", APP, "secret/declined"], env=environment(NODES[0]),
                    stdin=terminal, stdout=terminal, stderr=terminal, timeout=TIMEOUT_S, check=False)
     vault("GET", "secret/data/declined", succeeds=False)
-    run("dan", "kv diff secret/shop/staging/ secret/shop/prod/", "not all secrets could be compared")
+    run("dan", "kv diff secret/shop/staging/ secret/shop/prod/", "not all secrets could be compared", code=2)
 
 
 def timed_access() -> None:

@@ -7,6 +7,7 @@ pub mod auth;
 pub mod common;
 pub mod diagnostics;
 pub mod identity;
+pub mod key;
 pub mod kv;
 pub mod leak;
 pub mod lease;

@@ -1,5 +1,6 @@
 //! `conclave import`: imports secrets from a file, or everything from another server.
 
+mod file;
 mod storage;
 
 use std::path::PathBuf;
@@ -8,14 +9,12 @@ use clap::Args;
 use conclave_client::{Client, Environment, Request};
 use conclave_import::{Job, Refusals, Selection, Verdict, cloud};
 use conclave_toolkit::failure::{CODE_REFUSED, Failure};
-use conclave_toolkit::mount::{Kind, Location, Version};
-use conclave_toolkit::{env_file, text_file};
-use serde_json::{Map, Value};
+use conclave_toolkit::json::object;
+use conclave_toolkit::text_file;
+use serde_json::Value;
 
+use self::file::EnvironmentFlags;
 use self::storage::StorageArgs;
-use crate::command::common::change;
-use crate::command::kv::references::{has_references, marked, may_have, read_raw};
-use crate::command::kv::{object, versioned_body, written};
 use crate::dev::throwaway;
 use crate::local::Local;
 use crate::output::Report;
@@ -34,18 +33,23 @@ const NOTHING_DELETED: &str = "An import from a running server deletes nothing. 
     there since an earlier import still give access here: delete them here too.";
 
 #[derive(Args)]
-#[command(override_usage = "conclave import FILE KEY\n       conclave import vault --from URL\n       \
+#[command(override_usage = "conclave import FILE [PATH]\n       conclave import vault --from URL\n       \
                             conclave import vault --snapshot FILE | --storage DIR\n       \
                             conclave import aws [--region REGION]\n       conclave import gcp --project PROJECT\n       \
                             conclave import azure --from URL")]
 pub struct Import {
-    /// File of NAME=value lines; or the word vault, to import everything from a Vault or OpenBao; or
+    /// A .env file, JSON, flat YAML or a Kubernetes Secret; or the word vault, to import everything from a Vault or OpenBao; or
     /// aws, gcp or azure, to import the secrets of that cloud
     #[arg(value_name = "FILE")]
     source: String,
-    /// Secret to write to, such as secret/app; its other fields are kept
-    #[arg(value_name = "KEY")]
+    /// Secret to write to, such as secret/app; its other keys are kept [default: the environment of the project file]
+    #[arg(value_name = "PATH")]
     key: Option<String>,
+    /// Turn each ${OTHER} of a .env file into a reference to that key
+    #[arg(long)]
+    references: bool,
+    #[command(flatten)]
+    environment: EnvironmentFlags,
     /// Address of the other server, or of the key vault [default for aws and gcp: that of the cloud]
     #[arg(long, value_name = "URL")]
     from: Option<String>,
@@ -88,7 +92,7 @@ pub struct Import {
     /// Region of aws [default: that of AWS_REGION or the profile], or of the regional secrets of gcp
     #[arg(long, conflicts_with = "key")]
     region: Option<String>,
-    /// Project of gcp [default: that of GOOGLE_CLOUD_PROJECT]
+    /// The project that gets the file's keys, or the project of gcp [default: that of the project file, or of GOOGLE_CLOUD_PROJECT]
     #[arg(long, conflicts_with = "key")]
     project: Option<String>,
 }
@@ -143,12 +147,22 @@ pub async fn run(args: Import, session: &Session, local: &Local) -> Result<Repor
             "-snapshot, -storage, -namespace, -verify, -rehearse and -forget are valid only in: conclave import vault",
         ));
     }
-    if args.key.is_none() && cloud::NAMES.contains(&args.source.as_str()) {
+    let is_cloud = args.key.is_none() && cloud::NAMES.contains(&args.source.as_str());
+    let is_file = !is_vault && !is_cloud;
+    if args.references && !is_file {
+        return Err(Failure::usage("-references is valid only in: conclave import FILE"));
+    }
+    if args.environment != EnvironmentFlags::default() && (!is_file || args.key.is_some()) {
+        return Err(Failure::usage(
+            "-env, -secret, -propose, -reason, -emergency and -force are valid only without a path, in: conclave import FILE",
+        ));
+    }
+    if is_cloud {
         return from_cloud(args, session).await;
     }
-    if args.to.is_some() || args.region.is_some() || args.project.is_some() {
+    if args.to.is_some() || args.region.is_some() || (is_vault && args.project.is_some()) {
         return Err(Failure::usage(
-            "-to, -region and -project are valid only in: conclave import aws, gcp or azure",
+            "-to, -region and a cloud's -project are valid only for aws, gcp or azure",
         ));
     }
     if args.rehearse {
@@ -157,15 +171,13 @@ pub async fn run(args: Import, session: &Session, local: &Local) -> Result<Repor
     if is_vault {
         return from_vault(args, session, local).await;
     }
-    match (args.key, args.from) {
-        (Some(key), None) => file(&args.source, &key, &session.client()?).await,
-        (None, None) => {
-            Err(Failure::usage("the secret to write to is missing: conclave import FILE secret/app"))
-        }
-        (_, Some(_)) => {
-            Err(Failure::usage("--from is valid only in: conclave import vault --from=https://..."))
-        }
+    let names_server = args.from.is_some() || args.from_token_file.is_some() || args.from_ca_cert.is_some();
+    if names_server || args.overwrite || args.is_partial() {
+        return Err(Failure::usage(
+            "-from, -only and -overwrite are for another server or a cloud: omit them for a file",
+        ));
     }
+    file::run(args, session).await
 }
 
 async fn from_vault(args: Import, session: &Session, local: &Local) -> Result<Report, Failure> {
@@ -324,50 +336,6 @@ fn token_in(text: &str) -> Result<String, String> {
         None => Err("it is empty".to_owned()),
         Some(line) if line.starts_with('{') => Err("it is JSON without an accessToken".to_owned()),
         Some(line) => Ok(line.trim().to_owned()),
-    }
-}
-
-/// Writes the fields in the file, and creates the secret if it does not exist.
-async fn file(path: &str, key: &str, client: &Client) -> Result<Report, Failure> {
-    let fields = env_file::read(path.as_ref())?.values;
-    if fields.is_empty() {
-        return Err(Failure::usage(format!("{path} contains no NAME=value line")));
-    }
-    let location = Location::find(client, None, key).await?.with_key()?;
-    let path = location.path(Kind::Data);
-    let present = read_raw(client, Request::get(&path)).await;
-    let refers = present.as_ref().is_ok_and(|answer| has_references(answer.data()));
-    if refers && may_have(&fields) {
-        return Err(Failure::refused(format!(
-            "{path} has references, and the file has text that could become one: use 'conclave kv edit'"
-        )));
-    }
-    let (before, version) = match present {
-        Ok(answer) if location.version() == Version::One => (object(answer.data()).clone(), 0),
-        Ok(answer) => {
-            let version = answer.data()["metadata"]["version"].as_u64().unwrap_or_default();
-            (object(&answer.data()["data"]).clone(), version)
-        }
-        Err(error) => match error.refusal().filter(|refusal| refusal.status() == 404) {
-            // The response for a deleted version contains its number.
-            Some(refusal) => {
-                (Map::new(), refusal.answer().data()["metadata"]["version"].as_u64().unwrap_or_default())
-            }
-            None => return Err(Failure::at(&path, error)),
-        },
-    };
-    let mut merged = before;
-    merged.extend(fields);
-    match location.version() {
-        Version::One => {
-            client.send(Request::put(&path, Value::Object(merged))).await?;
-            Ok(Report::done(format!("Success! Data written to: {path}")))
-        }
-        Version::Two => {
-            let body = marked(versioned_body(merged, Some(version)), refers);
-            let answer = change::send(client, Request::put(&path, body)).await?;
-            Ok(written(&path, &answer))
-        }
     }
 }
 

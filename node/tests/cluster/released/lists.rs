@@ -72,7 +72,7 @@ fn commands() -> Vec<(String, String)> {
         let mut lists_commands = false;
         for line in text.lines() {
             if !line.starts_with(' ') {
-                lists_commands = line == "Commands:";
+                lists_commands = line == "Commands:" || line.starts_with("Commands for ");
             }
             let is_indented = |by: usize| line.len() - line.trim_start().len() == by;
             let first = line.split_whitespace().next().unwrap_or_default();

@@ -23,7 +23,7 @@ use crate::terminal::{self, Progress, printable, quoted};
 const AT_ONCE: usize = 16;
 
 pub const NOTHING_TO_PURGE: &str = "kv delete only hides versions, so it has no -purge. To remove a secret for \
-    good: conclave kv metadata delete -purge";
+    good: conclave kv metadata delete -purge PATH";
 
 /// Deletes the `Data` or the `Metadata` of a secret, or of all secrets in a folder.
 pub async fn run(

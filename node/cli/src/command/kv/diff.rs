@@ -6,7 +6,7 @@ use clap::Args;
 use conclave_api::kv::{ChangedFields, ComparedSecret, SecretDiffRequest, SecretDifference};
 use conclave_client::{Client, Method, Request};
 use conclave_schema::Response;
-use conclave_toolkit::failure::Failure;
+use conclave_toolkit::failure::{CODE_REFUSED, Failure};
 use conclave_toolkit::mount::{Kind, Location, Version};
 use serde_json::Value;
 
@@ -55,7 +55,8 @@ pub async fn run(args: Diff, client: &Client) -> Result<Report, Failure> {
     }
     let shown = match found.rows() {
         [] if found.warnings.iter().any(|warning| warning.contains("are left out")) => {
-            "Unknown whether the folders differ: not all secrets could be compared\n".to_owned()
+            let shown = "Unknown whether the folders differ: not all secrets could be compared\n";
+            return Ok(found.report(shown.to_owned()).with_code(CODE_REFUSED));
         }
         [] => "No differences\n".to_owned(),
         differences => differences.iter().map(render).collect::<Result<Vec<_>, _>>()?.join("\n"),

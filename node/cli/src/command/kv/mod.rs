@@ -297,7 +297,7 @@ async fn get(args: Get, for_person: bool, client: &Client) -> Result<Report, Fai
 }
 
 /// The number of the version that a read has found, even a deleted one.
-fn version_of(answer: &Answer) -> Option<u64> {
+pub fn version_of(answer: &Answer) -> Option<u64> {
     let VersionedSecret { metadata, .. } = lenient(answer.data());
     Some(metadata.version).filter(|&version| version > 0)
 }

@@ -13,6 +13,7 @@ use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
 use crate::command::audit::query;
+use crate::command::common::folders::require_secrets;
 use crate::command::common::pages::{Pages, cell, table_or, time_cell};
 use crate::input;
 use crate::output::Report;
@@ -60,6 +61,9 @@ pub async fn search(args: Search, client: &Client) -> Result<Report, Failure> {
     let request =
         SecretSearchRequest { text: args.text, words: false, folder: FolderRequest { path: args.path } };
     let found = Pages::ask(client, (Method::Get, "sys/secrets/search"), request.to_body(), "secrets").await?;
+    if found.rows().is_empty() {
+        require_secrets(client, request.folder.path.as_deref()).await?;
+    }
     let cells = |secret: &SecretMatch| {
         let mut places = Vec::from_iter(secret.in_name.then(|| "name".to_owned()));
         places.extend(secret.fields.iter().map(|name| format!("field {}", cell(name))));
@@ -84,6 +88,9 @@ pub async fn report(args: AgeReport, client: &Client) -> Result<Report, Failure>
     };
     let mut found =
         Pages::ask(client, (Method::Get, "sys/secrets/report"), request.to_body(), "secrets").await?;
+    if found.rows().is_empty() {
+        require_secrets(client, request.folder.path.as_deref()).await?;
+    }
     let written = |secret: &SecretUsage| secret.written_time.as_ref()?.parse::<jiff::Timestamp>().ok();
     if let Some(secrets) = found.data["secrets"].as_array_mut() {
         // The oldest first, and last those whose mount keeps no times.
@@ -121,6 +128,9 @@ pub async fn find_value(args: FindValue, client: &Client) -> Result<Report, Fail
         FindValueRequest { value: input::hidden_value()?.into(), folder: FolderRequest { path: args.path } };
     let mut found =
         Pages::ask(client, (Method::Post, "sys/secrets/find-value"), request.to_body(), "versions").await?;
+    if found.rows().is_empty() {
+        require_secrets(client, request.folder.path.as_deref()).await?;
+    }
     let cells = |row: &ValueMatch| {
         let fields = row.kind.as_ref().map_or_else(|| cell(&row.fields), |kind| format!("({})", cell(kind)));
         [cell(&row.path), cell(&row.version), fields, cell(&row.state)]

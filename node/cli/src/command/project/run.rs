@@ -5,18 +5,19 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
-use conclave_agent::{Credential, Identity, run_command};
-use conclave_api::teams::{ApprovalList, ProjectSummary};
+use conclave_agent::{Credential, Identity, OWN_ENVIRONMENT, run_command};
+use conclave_api::teams::{ApprovalList, ProjectSummary, ServiceEnvironment};
 use conclave_client::{Client, Request};
 use conclave_schema::Response;
+use conclave_toolkit::env_file;
 use conclave_toolkit::failure::Failure;
-use conclave_toolkit::{env_file, project_file};
+use conclave_toolkit::project_file::{self, Project};
 use serde_json::{Map, Value};
 
 use super::api::API;
-use crate::git;
 use crate::session::Session;
 use crate::terminal::{printable, quoted};
+use crate::{git, git_hook};
 
 /// Files of personal overrides, with the environment in place of the star.
 pub const OVERRIDES: &str = ".conclave.*.local";
@@ -46,24 +47,20 @@ pub async fn run(args: Run, session: &Session) -> Result<Infallible, Failure> {
     };
     let reader = args.process.open(&client, identity)?;
     if !args.path.is_empty() {
-        return run_command(args.process, &args.path, &Map::new(), reader).await;
+        return run_command(args.process, &args.path, None, reader).await;
     }
     let nearest = session.project_files()?;
-    let mut environment =
-        args.env.or_else(|| std::env::var("CONCLAVE_ENV").ok().filter(|name| !name.is_empty()));
+    let mut environment = args.env.or_else(project_file::environment_variable);
     if is_service && (environment.is_none() || nearest.project.is_none()) {
         let own = reader.service_environment().await?;
-        if let Some(asked) =
-            environment.replace(own.environment.clone()).filter(|asked| *asked != own.environment)
-        {
-            return Err(Failure::usage(printable(&format!(
-                "this service reads {}/{}, not {asked}",
-                own.project, own.environment
-            ))));
+        let asked = environment.get_or_insert_with(|| own.environment.clone());
+        if let Some(advice) = wrong_environment(&own, asked) {
+            return Err(Failure::usage(advice));
         }
-        if nearest.project.as_ref().is_none_or(|(_, project)| project.name != own.project) {
-            eprintln!("Using {}", printable(&own.path));
-            return run_command(args.process, &[own.path], &Map::new(), reader).await;
+        if nearest.project.as_ref().is_none_or(|(_, project)| !project_file::serves(&own, &project.name)) {
+            let paths = Project::of_service(&own).paths(asked).map_err(Failure::usage)?;
+            eprintln!("Using {}", printable(&paths.join(", ")));
+            return run_command(args.process, &paths, None, reader).await;
         }
     }
     let (file, project) = nearest.project.as_ref().ok_or_else(|| {
@@ -83,26 +80,45 @@ pub async fn run(args: Run, session: &Session) -> Result<Infallible, Failure> {
         notice += &format!(", and your own {}", overrides.keys().cloned().collect::<Vec<_>>().join(", "));
     }
     eprintln!("{}", printable(&notice));
+    if !is_service && let Some(warning) = git_hook::displaced() {
+        eprintln!("Warning: {warning}");
+    }
 
-    let Err(failure) = run_command(args.process, &paths, &overrides, reader).await;
+    // A service without overrides is spared the request that they need.
+    let overrides = (!is_service || !overrides.is_empty()).then_some(&overrides);
+    let Err(failure) = run_command(args.process, &paths, overrides, reader).await;
     if is_service {
         return Err(failure);
     }
-    Err(explain(failure, &client, &project.name, environment, &paths[0]).await)
+    Err(explain(failure, &client, &Project { environment: environment.clone(), ..project.clone() }).await)
 }
 
-/// Adds what the server's answer leaves open. `path`: that of the first secret.
-async fn explain(failure: Failure, client: &Client, name: &str, environment: &str, path: &str) -> Failure {
+/// `None`: the service may read the environment `asked`.
+fn wrong_environment(own: &ServiceEnvironment, asked: &str) -> Option<String> {
+    let ServiceEnvironment { project, environment, other_environments, .. } = own;
+    let is_readable = asked == environment || other_environments.iter().any(|other| other == asked);
+    (!is_readable).then(|| {
+        format!("This service reads {project}/{environment}, not {asked}: use -env={environment}, or set CONCLAVE_ENV")
+    })
+}
+
+/// Adds what the server's answer leaves open.
+pub async fn explain(failure: Failure, client: &Client, project: &Project) -> Failure {
+    let name = &project.name;
+    let environment = project.environment.as_str();
     let message = failure.to_string();
     if message.contains("invalid token") || message.contains("has no token") {
         return failure.with_hint("Log in: conclave login");
     }
     if message.starts_with("No value found") {
-        let project = ask::<ProjectSummary>(client, &format!("{API}/{name}")).await;
-        let environments = project.map(|project| project.environments).unwrap_or_default();
+        let summary = ask::<ProjectSummary>(client, &format!("{API}/{name}")).await;
+        let environments = summary.map(|summary| summary.environments).unwrap_or_default();
         let all: Vec<_> = environments.iter().map(|one| one.name.as_str()).collect();
         return failure.with_hint(&if all.is_empty() || all.contains(&environment) {
-            format!("To fill it: conclave import .env {}", quoted(path))
+            format!(
+                "To fill it: conclave import -project={name} -env={environment} -secret={} .env",
+                quoted(&project.secrets[0])
+            )
         } else {
             printable(&format!(
                 "{name} has no environment {environment}. Choose one with -env: {}",
@@ -122,6 +138,11 @@ async fn explain(failure: Failure, client: &Client, name: &str, environment: &st
             ))
             .with_hint(&format!("To see who can give it: conclave access show {}", printable(id)));
         }
+    } else if message.contains("permission denied")
+        && let Some(own) = ask(client, OWN_ENVIRONMENT).await
+        && let Some(advice) = wrong_environment(&own, environment)
+    {
+        return failure.with_hint(&advice);
     }
     failure
 }

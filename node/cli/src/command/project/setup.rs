@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::path::Path;
 
 use clap::Args;
-use conclave_api::teams::ProjectList;
+use conclave_api::teams::{ProjectList, ProjectSummary};
 use conclave_api::token::TokenLookup;
 use conclave_client::{Client, Request};
 use conclave_schema::Response;
@@ -15,6 +15,7 @@ use conclave_toolkit::project_file::{
 use conclave_toolkit::text_file;
 use serde_json::json;
 
+use super::api::{self, API};
 use super::run::OVERRIDES;
 use crate::command::trimmed;
 use crate::output::Report;
@@ -97,17 +98,50 @@ async fn project(
     };
     let obvious = names.iter().copied().find(|name| names.len() == 1 || folder.ends_with(name));
     let name = given.or(before.map(|project| project.name.as_str())).or(obvious);
-    let (name, summary) =
-        name.and_then(|name| projects.get_key_value(name)).ok_or_else(|| match names[..] {
-            [] => Failure::refused(
-                "you are in no project: ask a maintainer, or use 'conclave project create NAME'",
-            ),
-            _ => Failure::usage(format!("name one of your projects: {}", names.join(", "))),
+    let is_named = |summary: &&ProjectSummary| {
+        name.is_some_and(|name| has_name(&summary.name, &summary.former_names, name))
+    };
+    let summary = projects.values().find(is_named).ok_or_else(|| match names[..] {
+        [] => {
+            Failure::refused("you are in no project: ask a maintainer, or use 'conclave project create NAME'")
+        }
+        _ => Failure::usage(format!("name one of your projects: {}", names.join(", "))),
+    })?;
+    let before = before.filter(|project| has_name(&summary.name, &summary.former_names, &project.name));
+    let secrets = match before {
+        _ if !args.secret.is_empty() => Some(args.secret.clone()),
+        before => before.map(|project| project.secrets.clone()),
+    };
+    complete(client, summary, environment.or(before.map(|project| project.environment.as_str())), secrets)
+        .await
+}
+
+fn has_name(present: &str, former: &[String], wanted: &str) -> bool {
+    present == wanted || former.iter().any(|name| name == wanted)
+}
+
+/// What a new project file would say.
+pub async fn defaults(client: &Client, name: &str, environment: Option<&str>) -> Result<Project, Failure> {
+    let answer =
+        client.send(Request::get(format!("{API}/{name}"))).await.map_err(|error| match error.status() {
+            Some(404) => {
+                Failure::refused(format!("there is no project {name}: 'conclave project list' shows yours"))
+            }
+            _ => api::with_roles(error),
         })?;
-    let before = before.filter(|project| project.name == *name);
-    let environments = &summary.environments;
-    let found = match environment.or(before.map(|project| project.environment.as_str())) {
-        Some(wanted) => environments.iter().find(|one| one.name == wanted),
+    complete(client, &ProjectSummary::from_json(answer.data())?, environment, None).await
+}
+
+/// Chooses the environment and the secrets, where they are not given.
+async fn complete(
+    client: &Client,
+    summary: &ProjectSummary,
+    environment: Option<&str>,
+    given_secrets: Option<Vec<String>>,
+) -> Result<Project, Failure> {
+    let ProjectSummary { name, environments, .. } = summary;
+    let found = match environment {
+        Some(wanted) => environments.iter().find(|one| has_name(&one.name, &one.former_names, wanted)),
         None => environments.iter().find(|one| !one.production),
     };
     let environment = found.map(|one| one.name.clone()).ok_or_else(|| {
@@ -115,9 +149,8 @@ async fn project(
         Failure::usage(format!("name an environment of {name} with -env: {}", all.join(", ")))
     })?;
     let mount = trimmed(&summary.mount).to_owned();
-    let secrets = match before {
-        _ if !args.secret.is_empty() => args.secret.clone(),
-        Some(project) => project.secrets.clone(),
+    let secrets = match given_secrets {
+        Some(secrets) => secrets,
         None => secrets(client, &format!("{mount}/metadata/{name}"), &environment).await?,
     };
     Ok(Project { name: name.to_owned(), mount, environment, secrets })

@@ -1,10 +1,13 @@
 //! What `--help` and usage errors add to clap's own texts: examples, and pointers from the words that people try.
 
+mod groups;
+
 use std::ffi::OsStr;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Command, CommandFactory as _};
 
+pub use self::groups::grouped;
 use crate::arguments::Arguments;
 
 /// Each is shown by the command that its first words name.
@@ -21,6 +24,16 @@ project service add orders/prod api
 project service add -kubernetes=shop/orders orders/prod worker
 project service add -github=acme/orders -branch=main orders/prod deploy
 project share orders/prod secret/shared/smtp
+get DB_PASSWORD
+get -project=orders -env=staging DB_HOST
+set LOG_LEVEL=debug PORT=8080
+set DB_PASSWORD
+set -env=prod -propose -reason=timeouts TIMEOUT=9s
+unset LOG_LEVEL
+keys -env=prod
+key history -show-values PORT
+key rollback PORT
+key rename DB_PASS DB_PASSWORD
 kv get secret/shop/db
 kv get -field=password -version=1 secret/shop/db
 kv put secret/shop/db user=shop password=-
@@ -57,6 +70,8 @@ history rollback -version=1 auth/approle/role/shop
 protect secret/shop
 protect sys/policies/acl/shop
 unprotect secret/shop
+import -references .env
+import -env=staging secret.yaml
 import .env secret/shop/env
 import vault -from=https://old.example:8200 -from-token-file=old-token -dry-run
 export vault -to=https://other.example:8200 -to-token-file=other-token -dry-run
@@ -128,6 +143,7 @@ setup orders
 setup -secret=app -secret=worker -login-method=oidc orders
 scan
 scan -history -only=secret/orders
+scan -history origin/main..HEAD
 scan -install-hook
 watch secret/shop
 path-help auth/approle/role/shop
@@ -139,13 +155,16 @@ const SYNONYMS: &[(&str, &str)] = &[
     ("exec", "run"),
     ("health", "status"),
     ("logs", "monitor"),
-    ("ls", "kv list"),
+    ("ls", "keys"),
     ("nodes", "members"),
-    ("rm", "kv delete"),
-    ("set", "kv put"),
-    ("undo", "trash restore"),
+    ("put", "set"),
+    ("undo", "trash list"),
     ("whoami", "token lookup"),
 ];
+
+/// Commands that remove or replace something. People run a suggestion unread, so none of these is suggested.
+const DESTRUCTIVE: &str = "delete destroy disable leave new-secret offboard promote purge put recover release-name remove \
+    remove-peer reset restore retire revoke rollback seal unprotect unset write";
 
 /// The whole command line, with its examples.
 pub fn command() -> Command {
@@ -174,6 +193,12 @@ fn with_examples(command: Command, examples: &[&str], depth: usize) -> Command {
 
 /// If the first word is no command, names those that it may mean. Clap only knows similar spellings.
 pub fn suggest_command(error: &mut clap::Error, first_word: Option<&OsStr>) {
+    if let Some(ContextValue::Strings(mut similar)) = error.remove(ContextKind::SuggestedSubcommand) {
+        similar.retain(|name| !is_destructive(name));
+        if !similar.is_empty() {
+            error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(similar));
+        }
+    }
     let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand) else { return };
     if error.kind() != ErrorKind::InvalidSubcommand || first_word != Some(OsStr::new(word)) {
         return;
@@ -189,9 +214,14 @@ pub fn suggest_command(error: &mut clap::Error, first_word: Option<&OsStr>) {
     }
 }
 
-/// Whole command lines that end in `word`. Those nearer to `parent` hide the ones below them.
+fn is_destructive(name: &str) -> bool {
+    DESTRUCTIVE.split(' ').any(|destructive| destructive == name)
+}
+
+/// Whole command lines that end in `word`, or the help that lists it. Those nearer to `parent` hide the ones below them.
 fn commands_named(parent: &Command, word: &str) -> Vec<String> {
     let below = match parent.find_subcommand(word) {
+        Some(command) if is_destructive(command.get_name()) => vec!["--help".to_owned()],
         Some(command) => vec![command.get_name().to_owned()],
         None => parent.get_subcommands().flat_map(|command| commands_named(command, word)).collect(),
     };
@@ -223,6 +253,7 @@ mod tests {
     #[test]
     fn every_synonym_names_a_command() {
         for (_, line) in SYNONYMS {
+            assert!(!line.split(' ').any(is_destructive), "{line}");
             assert_eq!(
                 parse(&format!("{line} --help")).unwrap_err().kind(),
                 ErrorKind::DisplayHelp,

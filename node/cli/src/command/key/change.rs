@@ -1,0 +1,115 @@
+//! Writes or proposes a change of keys. The server merges it into the current versions, so concurrent changes lose nothing.
+
+use clap::Args;
+use conclave_api::teams::{ChangeRequest, EditRequest};
+use conclave_toolkit::failure::Failure;
+use conclave_toolkit::project_file::SECRET_ITSELF;
+use serde_json::Value;
+
+use super::scope::Scope;
+use crate::command::project::proposal;
+use crate::output::Report;
+use crate::{input, terminal};
+
+/// For a secret that requires check-and-set. In each round, one of its concurrent writers succeeds.
+const ATTEMPTS_MAX: usize = 20;
+
+#[derive(Args, Default, PartialEq)]
+pub struct ChangeFlags {
+    /// Ask for approval instead of writing
+    #[arg(long, requires = "reason")]
+    propose: bool,
+    /// The reason, for the approvers. With it, a change that needs approval is proposed
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
+    /// Write at once, without approval. This raises an alert
+    #[arg(long, requires = "reason", conflicts_with = "propose")]
+    emergency: bool,
+    /// Write even if that breaks a reference or locks a service out
+    #[arg(long)]
+    force: bool,
+}
+
+#[derive(Args)]
+pub struct Change {
+    #[command(flatten)]
+    pub flags: ChangeFlags,
+    /// Only show which keys would change
+    #[arg(long)]
+    pub dry_run: bool,
+}
+
+impl Change {
+    pub async fn apply(mut self, scope: &Scope, mut edits: Vec<EditRequest<'_>>) -> Result<Report, Failure> {
+        let mut uses_cas = false;
+        for _ in 1..ATTEMPTS_MAX {
+            match self.attempt(scope, &mut edits, uses_cas).await {
+                Err(failure) if is_about_versions(&failure) => uses_cas = true,
+                outcome => return outcome,
+            }
+        }
+        self.attempt(scope, &mut edits, uses_cas).await
+    }
+
+    async fn attempt(
+        &mut self,
+        scope: &Scope,
+        edits: &mut [EditRequest<'_>],
+        uses_cas: bool,
+    ) -> Result<Report, Failure> {
+        let Scope { client, project } = scope;
+        let flags = &mut self.flags;
+        edits.iter_mut().for_each(|edit| edit.base_version = None);
+        let changes: Value = edits.iter().map(EditRequest::to_body).collect();
+        let request = ChangeRequest {
+            environment: project.environment.clone(),
+            changes: Some(&changes),
+            force: flags.force,
+            dry_run: true,
+            ..ChangeRequest::default()
+        };
+        let (answer, preview) = proposal::send(client, &project.name, &request).await?;
+        let diff = proposal::diff(client, &preview.changes, None, false).await?;
+        if self.dry_run || preview.changes.is_empty() {
+            return Ok(proposal::report(&answer, &preview, &diff));
+        }
+        if preview.needs_approval && flags.reason.is_none() {
+            flags.reason = Some(ask_for_reason(scope, &diff)?);
+        }
+        if uses_cas {
+            for edit in edits.iter_mut() {
+                let secret = edit.secret.as_deref().filter(|name| *name != SECRET_ITSELF).unwrap_or_default();
+                let row = preview.changes.iter().find(|row| row.edit.secret == secret);
+                edit.base_version = row.map(|row| row.edit.base_version);
+            }
+        }
+        let changes: Value = edits.iter().map(EditRequest::to_body).collect();
+        let request = ChangeRequest {
+            changes: Some(&changes),
+            dry_run: false,
+            propose: (flags.propose || (preview.needs_approval && !flags.emergency)).into(),
+            emergency: flags.emergency,
+            reason: flags.reason.clone().unwrap_or_default().into(),
+            ..request
+        };
+        let (answer, result) = proposal::send(client, &project.name, &request).await?;
+        let diff = proposal::diff(client, &result.changes, None, false).await?;
+        Ok(proposal::report(&answer, &result, &diff))
+    }
+}
+
+fn is_about_versions(failure: &Failure) -> bool {
+    let message = failure.to_string();
+    message.contains("requires check-and-set") || message.contains("has changed meanwhile")
+}
+
+fn ask_for_reason(scope: &Scope, diff: &str) -> Result<String, Failure> {
+    let problem = format!("This change of {} needs approval", scope.shown());
+    if !terminal::asks(false) {
+        return Err(Failure::refused(format!(
+            "{problem}, so nothing was written. To propose it, repeat the command with -propose -reason=TEXT"
+        )));
+    }
+    eprint!("{diff}\n{problem}. To propose it, give a reason (none cancels): ");
+    input::line(std::io::stdin().lock()).map_err(|_| Failure::local("Cancelled: nothing was changed"))
+}

@@ -1,0 +1,184 @@
+//! The commands that change keys. Each is one transaction, also if the keys are in several secrets.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use clap::Args;
+use conclave_api::teams::EditRequest;
+use conclave_toolkit::failure::Failure;
+use serde_json::{Map, Value};
+
+use super::change::Change;
+use super::read;
+use super::scope::{Scope, ScopeFlags};
+use crate::command::kv::references;
+use crate::input;
+use crate::output::Report;
+use crate::session::Session;
+
+#[derive(Args)]
+pub struct Set {
+    /// The keys and their values. For a single KEY without a value, a hidden prompt or standard input gives the value
+    #[arg(value_name = "KEY=VALUE", required = true)]
+    pairs: Vec<String>,
+    /// Readers get the value of each ${#KEY} and ${MOUNT/PATH#KEY}; use single quotes in a shell
+    #[arg(long)]
+    references: bool,
+    #[command(flatten)]
+    scope: ScopeFlags,
+    #[command(flatten)]
+    change: Change,
+}
+
+#[derive(Args)]
+pub struct Unset {
+    /// The keys to remove
+    #[arg(value_name = "KEY", required = true)]
+    keys: Vec<String>,
+    #[command(flatten)]
+    scope: ScopeFlags,
+    #[command(flatten)]
+    change: Change,
+}
+
+#[derive(Args)]
+pub struct KeyRollback {
+    /// The key, also one that was removed
+    key: String,
+    /// A version from the key's history [default: the one before its last change]
+    #[arg(long, value_name = "NUMBER")]
+    version: Option<u64>,
+    #[command(flatten)]
+    scope: ScopeFlags,
+    #[command(flatten)]
+    change: Change,
+}
+
+#[derive(Args)]
+pub struct KeyRename {
+    /// The key's present name
+    old: String,
+    /// Its new name
+    new: String,
+    #[command(flatten)]
+    scope: ScopeFlags,
+    #[command(flatten)]
+    change: Change,
+}
+
+pub async fn set(args: Set, session: &Session) -> Result<Report, Failure> {
+    let Set { pairs, references, scope, change } = args;
+    if pairs.iter().filter_map(|pair| pair.split('=').next()).any(|key| key.contains(char::is_whitespace)) {
+        return Err(Failure::usage("the name of a key cannot have spaces: write KEY=VALUE"));
+    }
+    let (values, has_references) = match &pairs[..] {
+        // A password or a file is never searched for references unasked.
+        [key] if !key.is_empty() && !key.contains('=') => {
+            (Map::from_iter([(key.clone(), input::value_of(key)?.into())]), Some(references))
+        }
+        _ => (literal_values(&pairs)?, references.then_some(true)),
+    };
+    if references {
+        references::require_some(&values)?;
+    }
+    scope.enter(session, async |scope| set_values(scope, values, has_references, change).await).await
+}
+
+fn literal_values(pairs: &[String]) -> Result<Map<String, Value>, Failure> {
+    let pairs = input::pairs(pairs).map_err(|_| {
+        Failure::usage("write each key as KEY=VALUE, or give a single KEY and type its value at the prompt")
+    })?;
+    for (key, value) in &pairs {
+        // `kv put` would read these.
+        if value == "-" || value.strip_prefix('@').is_some_and(|file| Path::new(file).is_file()) {
+            return Err(Failure::usage(format!(
+                "the value of {key} seems to name a file or standard input. Pipe the value to: conclave set {key}"
+            )));
+        }
+    }
+    Ok(pairs.into_iter().map(|(key, value)| (key, value.into())).collect())
+}
+
+/// `references`: whether the values have some; `None`: if their secret has.
+pub async fn set_values(
+    scope: &Scope,
+    values: Map<String, Value>,
+    references: Option<bool>,
+    change: Change,
+) -> Result<Report, Failure> {
+    let layout = scope.layout().await?;
+    let mut by_secret = BTreeMap::<_, Map<_, _>>::new();
+    for (key, value) in values {
+        by_secret.entry(scope.secret_for(&layout, &key)).or_default().insert(key, value);
+    }
+    let edits = by_secret.iter().map(|(secret, set)| EditRequest {
+        set: Some(set),
+        references,
+        ..edit("patch", secret)
+    });
+    change.apply(scope, edits.collect()).await
+}
+
+pub async fn unset(args: Unset, session: &Session) -> Result<Report, Failure> {
+    let Unset { keys, scope, change } = args;
+    let remove = async |scope: &Scope| {
+        let layout = scope.layout().await?;
+        let mut by_secret = BTreeMap::new();
+        for key in keys {
+            // From all of them, or `run` would give the value that this one has hidden.
+            for secret in scope.require(&layout, &key)? {
+                by_secret.entry(secret).or_insert_with(|| edit("patch", secret)).remove.push(key.clone());
+            }
+        }
+        change.apply(scope, by_secret.into_values().collect()).await
+    };
+    scope.enter(session, remove).await
+}
+
+pub async fn rollback(args: KeyRollback, session: &Session) -> Result<Report, Failure> {
+    let KeyRollback { key, version, scope, change } = args;
+    let roll_back = async |scope: &Scope| {
+        let layout = scope.layout().await?;
+        let is_located = scope.project.secrets.len() == 1 || !layout.secrets_with(&key).is_empty();
+        let (secret, version) = if version.is_some() && is_located {
+            // Without the history, which a proposer may not be allowed to read.
+            (scope.secret_for(&layout, &key), version)
+        } else {
+            let (secret, history) = read::changes(scope, &key).await?;
+            (secret, version.or_else(|| history.differences.first()?.from.as_ref()?.version))
+        };
+        if version.is_none() {
+            return Err(Failure::refused(format!(
+                "{} keeps no earlier value of {key}: set a new one",
+                scope.shown()
+            )));
+        }
+        change.apply(scope, vec![EditRequest { version, keys: vec![key], ..edit("rollback", secret) }]).await
+    };
+    scope.enter(session, roll_back).await
+}
+
+pub async fn rename(args: KeyRename, session: &Session) -> Result<Report, Failure> {
+    let KeyRename { old, new, scope, change } = args;
+    let rename = async |scope: &Scope| {
+        let layout = scope.layout().await?;
+        let secrets = scope.require(&layout, &old)?;
+        if !layout.secrets_with(&new).is_empty() {
+            return Err(Failure::refused(format!(
+                "{} already has {new}: choose another name",
+                scope.shown()
+            )));
+        }
+        let edits = secrets.iter().map(|secret| EditRequest {
+            key: old.clone(),
+            to: new.clone(),
+            ..edit("rename", secret)
+        });
+        change.apply(scope, edits.collect()).await
+    };
+    scope.enter(session, rename).await
+}
+
+fn edit<'a>(action: &str, secret: &str) -> EditRequest<'a> {
+    EditRequest { action: action.to_owned(), secret: Some(secret.to_owned()), ..EditRequest::default() }
+}
