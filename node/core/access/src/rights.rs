@@ -5,6 +5,7 @@ use conclave_api::policy::{
     AccessorCapabilitiesRequest, CapabilitiesByPath, CapabilitiesRequest, ExplainRequest,
     TokenCapabilitiesRequest,
 };
+use conclave_kernel::backend::read_rights::TargetRead;
 use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply};
 use conclave_schema::lenient;
 use serde_json::{Map, Value};
@@ -45,8 +46,8 @@ pub struct PathProperties {
 /// Returns the scope of an access for a caller, as Vault's request or as the named action of AWS.
 pub type ScopeResolver<'a> = &'a dyn Fn(&Caller, &Access<'_>, Option<Action>) -> Result<Scope, Error>;
 
-/// Returns the API paths that the references of the secret at an API path lead to.
-pub type TargetResolver<'a> = &'a dyn Fn(&str) -> Result<Vec<String>, Error>;
+/// Returns the secrets that the references of the secret at an API path lead to.
+pub type TargetResolver<'a> = &'a dyn Fn(&str) -> Result<Vec<TargetRead>, Error>;
 
 /// Translates an action of AWS on a secret, with the members of its request.
 pub type ActionResolver<'a> = &'a dyn Fn(Action, &str, &Map<String, Value>) -> Result<Equivalent, Error>;
@@ -227,10 +228,12 @@ fn note_approval(explanation: &mut Explanation, access: &Access<'_>, mounts: &Mo
 
 /// Explains the first reference of a secret that the caller may not follow.
 fn refused_target(caller: &Caller, path: &str, paths: Paths<'_>) -> Result<Option<Explanation>, Error> {
-    for target in (paths.targets)(path)? {
+    for TargetRead { data_path: target, keys, .. } in (paths.targets)(path)? {
         let read = Access::new(Operation::Read, &target);
-        let found = caller.explain(&read, &(paths.scope)(caller, &read, None)?);
-        if !found.allowed {
+        let scope = (paths.scope)(caller, &read, None)?;
+        let found = caller.explain(&read, &scope);
+        let verdict = caller.decide(&read, &scope);
+        if !found.allowed && keys.iter().any(|key| verdict.key_share(&target, key).is_none()) {
             return Ok(Some(Explanation {
                 reason: format!("it refers to {target}, and there {}", found.reason),
                 ..found

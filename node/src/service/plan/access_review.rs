@@ -67,16 +67,16 @@ fn follow_references(
     );
     for target in targets.unwrap_or_default() {
         for read in all.iter_mut().filter(|probe| matches!(probe.verb, "read" | "read-replica")) {
-            read.targets.extend(
-                probes::of(ctx, &target.path, table, caller)?.into_iter().find(|probe| probe.verb == "read"),
-            );
+            let probes = probes::of(ctx, &target.path, table, caller)?;
+            let found = probes.into_iter().find(|probe| probe.verb == "read");
+            read.targets.extend(found.map(|probe| (probe, target.keys.clone())));
         }
         let name = if may_name(ctx, caller, table, &target.data_path) {
             target.path.as_str()
         } else {
             "a secret that you may not list"
         };
-        notes.push(format!("It refers to {name}: who may change that changes it too, and who may not read that has only read-raw"));
+        notes.push(format!("It refers to {name}: who may change that changes it too, and who may not read that has only read-raw, unless the keys are shared"));
     }
     let listed =
         match references::list(ctx, rights, typed, &Map::from_iter([("limit".to_owned(), 10.into())])) {
@@ -88,7 +88,7 @@ fn follow_references(
     if !names.is_empty() {
         let more = if listed.next.is_none() && listed.hidden == 0 { "" } else { " and more" };
         notes.push(format!(
-            "Its readers, and nobody else, can also get its values through {}{more}",
+            "Its readers can also get its values through {}{more}. Those with read-key get only the shared keys",
             names.join(", ")
         ));
     }

@@ -15,17 +15,27 @@ pub(super) struct Reader<'a> {
     pub table: &'a MountTable,
 }
 
+impl Reader<'_> {
+    fn rights_at(&self, ctx: &Context<'_>, api_path: &str) -> Result<Rights<'_>, Error> {
+        let caller = match self.table.resolve(api_path) {
+            Some((mount, _)) => self.decision.caller_at(ctx, self.caller, self.table, mount)?,
+            None => self.caller.identity.plain_caller(),
+        };
+        Ok(Rights { caller, table: self.table })
+    }
+}
+
 impl ReadRights for Reader<'_> {
     fn mounts(&self) -> &MountTable {
         self.table
     }
 
     fn may_read(&self, ctx: &Context<'_>, api_path: &str) -> Result<bool, Error> {
-        let caller = match self.table.resolve(api_path) {
-            Some((mount, _)) => self.decision.caller_at(ctx, self.caller, self.table, mount)?,
-            None => self.caller.identity.plain_caller(),
-        };
-        Rights { caller, table: self.table }.may_read(ctx, api_path)
+        self.rights_at(ctx, api_path)?.may_read(ctx, api_path)
+    }
+
+    fn may_resolve(&self, ctx: &Context<'_>, api_path: &str, key: &str) -> Result<bool, Error> {
+        self.rights_at(ctx, api_path)?.may_resolve(ctx, api_path, key)
     }
 
     fn note_read(&self, ctx: &Context<'_>, mount: &Mount, path: &str) {

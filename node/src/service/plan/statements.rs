@@ -61,11 +61,7 @@ impl Decision<'_> {
             scope: &|caller, access, action| statements::scope(ctx, table, caller, access, action),
             targets: &|path| {
                 let Some(typed) = references::typed_path(table, path) else { return Ok(Vec::new()) };
-                Ok(references::targets(ctx, table, &typed)?
-                    .into_iter()
-                    .flatten()
-                    .map(|target| target.data_path)
-                    .collect())
+                Ok(references::targets(ctx, table, &typed)?.unwrap_or_default())
             },
         };
         rights::handle(ctx, request, caller, body, paths)

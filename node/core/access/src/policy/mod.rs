@@ -42,6 +42,7 @@ mod reference;
 mod report;
 mod right;
 mod scope;
+pub mod shared_key;
 pub mod store;
 pub mod template;
 pub mod terms;

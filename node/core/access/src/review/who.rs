@@ -1,5 +1,6 @@
 //! `sys/access/who`: everybody who may do something at a path, and by which rule.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use conclave_api::review::{AccessVerdict, CitedRule, PagePosition, PathAccess, PrincipalAccess};
@@ -9,18 +10,17 @@ use conclave_kernel::{Context, Error, Reply};
 use serde_json::{Map, Value};
 
 use super::policy_set::{Memo, PolicySet};
-use super::principal::PrincipalKind;
 use super::{Review, owned};
 use crate::policy::iam::{Effect, Profile, Truth};
-use crate::policy::{Caller, Capability, Policy, Right, Scope, Source};
+use crate::policy::{Caller, Capability, Policy, Right, Scope, Source, shared_key};
 
 /// A way to do something to a path, and the word for that. Several ways may have one word.
 pub struct Probe {
     pub verb: &'static str,
     pub right: Right,
     pub scope: Scope,
-    /// The reads that its references lead to. Who lacks one gets the secret only as it is written.
-    pub targets: Vec<Probe>,
+    /// The reads that its references lead to, with the keys that they use. Who lacks one gets the secret only as it is written.
+    pub targets: Vec<(Probe, BTreeSet<String>)>,
 }
 
 pub fn answer(
@@ -30,14 +30,15 @@ pub fn answer(
     request: &Map<String, Value>,
 ) -> Result<Reply, Error> {
     let mut page = SortedPage::parse(request)?;
-    let all = || probes.iter().chain(probes.iter().flat_map(|probe| &probe.targets));
+    let all =
+        || probes.iter().chain(probes.iter().flat_map(|probe| &probe.targets).map(|(target, _)| target));
     let paths: Vec<String> = all().map(|probe| probe.right.path.to_lowercase()).collect();
     let policies = PolicySet::load(ctx, |policy| policy.document.is_some() || may_matter(policy, &paths))?;
     let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
     let has_statements = policies.has_statements()
         || all().filter_map(|probe| probe.scope.question()).any(|asked| asked.resource.policy.is_some());
     let mut verdicts = Memo::new();
-    let hidden = review.each_principal(ctx, &PrincipalKind::ALL, &mut |principal| {
+    let hidden = review.each_possible_principal(ctx, &mut |principal| {
         if principal.is_disabled() {
             return Ok(());
         }
@@ -63,9 +64,10 @@ pub fn answer(
 }
 
 /// Whether a rule may match one of the paths, whatever its templates stand for. Only a rule that matches can change a decision.
-fn may_matter(policy: &Policy, paths: &[String]) -> bool {
+pub(super) fn may_matter(policy: &Policy, paths: &[String]) -> bool {
     policy.rules.iter().any(|rule| {
         let text = rule.path.text();
+        let text = shared_key::split(text).map_or(text, |(secret, _)| secret);
         let head =
             text[..text.find(['+', '*', '{']).unwrap_or(text.len())].trim_end_matches('/').to_lowercase();
         paths.iter().any(|path| path.starts_with(&head))
@@ -103,12 +105,20 @@ fn row(
         }
         let denies = grant.is_some_and(|grant| grant.capabilities.denies());
         if verdict.is_possible() {
-            let may_follow = |target: &Probe| {
-                caller.decide(&target.right.access(), &target.scope).is_possible()
+            let may_follow = |(target, keys): &(Probe, BTreeSet<String>)| {
+                let verdict = caller.decide(&target.right.access(), &target.scope);
+                verdict.is_possible()
+                    || keys.iter().all(|key| verdict.key_share(&target.right.path, key).is_some())
                     || (stands_for_many && acl.void().iter().any(|source| would_grant(source, &target.right)))
             };
             push_new(&mut may, if targets.iter().all(may_follow) { *verb } else { "read-raw" });
             has_conditions |= !verdict.is_allowed();
+        } else if matches!(*verb, "read" | "read-replica") {
+            let named = acl.named_keys().filter(|(path, _)| *path == right.path);
+            for share in named.filter_map(|(path, key)| verdict.key_share(path, key)) {
+                push_new(&mut may, "read-key");
+                sources.extend(&share.sources);
+            }
         }
         is_denied |= denies;
         for source in grant
@@ -149,7 +159,7 @@ fn push_new<T: PartialEq>(list: &mut Vec<T>, item: T) {
 }
 
 /// Whether a rule grants the right for some values of its templates.
-fn would_grant(source: &Source, right: &Right) -> bool {
+pub(super) fn would_grant(source: &Source, right: &Right) -> bool {
     let has = |capability| source.capabilities.has(capability);
     if !has(Capability::needed(right.operation, right.creates))
         || (right.needs_sudo && !has(Capability::Sudo))

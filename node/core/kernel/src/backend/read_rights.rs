@@ -1,5 +1,7 @@
 //! What an engine needs to answer with values from other paths, and how it reports that it has.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use crate::context::Context;
@@ -17,12 +19,15 @@ pub trait ReadRights {
     /// Whether a GET without parameters would be allowed.
     fn may_read(&self, ctx: &Context<'_>, api_path: &str) -> Result<bool, Error>;
 
+    /// Whether references may resolve this one key, although the caller may not read the secret.
+    fn may_resolve(&self, ctx: &Context<'_>, api_path: &str, key: &str) -> Result<bool, Error>;
+
     /// The answer has a value of this secret.
     fn note_read(&self, _ctx: &Context<'_>, _mount: &Mount, _path: &str) {}
 }
 
 /// A secret that a request has used, and that its path does not name: the target of a reference, or a part of a project's change.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub struct TargetRead {
     /// As `kv get` takes it.
     pub path: String,
@@ -32,6 +37,9 @@ pub struct TargetRead {
     /// `create`, `update` or `delete`. `None`: it was only read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operation: Option<String>,
+    /// The keys that references have used. The audit log goes by secrets.
+    #[serde(skip)]
+    pub keys: BTreeSet<String>,
 }
 
 /// Names them to the audit log. Once for a reply.
