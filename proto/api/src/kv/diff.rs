@@ -16,6 +16,10 @@ pub struct SecretDiffRequest {
     pub recursive: bool,
     /// With `recursive`: also list equal secrets and fields, secrets that may not be read, and the one at the path itself.
     pub all: Deferred<bool>,
+    /// Compare the values that readers get, with references and inherited keys.
+    pub expand: bool,
+    /// List the versions that changed this key, the newest first.
+    pub key: Option<String>,
 }
 
 #[derive(Response)]
@@ -25,6 +29,12 @@ pub struct SecretDiff {
     pub total: u64,
     /// The value of `after` for the next page; null on the last.
     pub next: Option<String>,
+    /// The key whose history this is.
+    #[api(omit_empty)]
+    pub key: Option<String>,
+    /// The history lacks versions that are deleted, destroyed or no longer kept.
+    #[api(omit_empty)]
+    pub incomplete: bool,
 }
 
 #[derive(Default, Response)]
@@ -44,6 +54,12 @@ pub struct SecretDifference {
     pub same: Option<bool>,
     #[api(omit_empty)]
     pub unchanged: Option<Vec<String>>,
+    /// With `expand`: the unchanged texts that are long enough to be credentials.
+    #[api(omit_empty)]
+    pub unchanged_long: Vec<String>,
+    /// With `expand`: a reference could not be resolved, so the secrets were compared as they are written.
+    #[api(omit_empty)]
+    pub unexpanded: bool,
     /// For each side, whether it may not be read. Then no fields are named.
     #[api(omit_empty)]
     pub no_access: Vec<bool>,
@@ -55,6 +71,9 @@ pub struct ComparedSecret {
     /// Null in a mount without versions.
     pub version: Option<u64>,
     pub written_by: Option<String>,
+    /// In the history of a key. Time and author are unknown if the version before is gone.
+    #[api(omit_empty)]
+    pub written_time: Option<String>,
 }
 
 #[derive(Default, Response)]

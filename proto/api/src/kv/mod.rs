@@ -17,13 +17,16 @@ pub use self::history::{
 pub use self::metadata::{
     KvSettings, KvSettingsRequest, SecretMetadata, SecretMetadataRequest, VersionAuthor, VersionMetadata,
 };
-pub use self::proposal::{ProposedEdit, ProposedValues};
+pub use self::proposal::{PromotedReference, ProposedEdit, ProposedValues};
 pub use self::search::{
     FindValueRequest, FolderRequest, ReferencesRequest, Referrer, SecretMatch, SecretMatches,
     SecretReferences, SecretReport, SecretReportRequest, SecretSearchRequest, SecretUsage, ValueMatch,
     ValueMatches,
 };
-pub use self::secret::{SecretVersion, VersionState, VersionedSecret, WriteOptions, WriteSecretRequest};
+pub use self::secret::{
+    KeyOrigins, SecretTemplates, SecretVersion, VersionState, VersionedSecret, WriteOptions,
+    WriteSecretRequest,
+};
 pub use self::transfer::{BatchRequest, TransferBatch, TransferRequest, TransferResponse, TransferSurvey};
 pub use self::trash::{
     ProtectedPaths, TrashBatch, TrashConfig, TrashConfigRequest, TrashEntry, TrashList, TrashRestoreRequest,

@@ -27,8 +27,13 @@ pub struct ProposedEdit {
     pub unguarded_targets: Vec<String>,
     /// If false, `changed` also has keys that keep their values.
     pub compared: bool,
-    /// The secret has changed since, so this cannot be written.
+    /// It conflicts with a later change, and cannot be written.
     pub stale: bool,
+    /// The keys that make it stale. Empty: the secret as a whole.
+    #[api(omit_empty)]
+    pub conflicts: Vec<String>,
+    #[api(omit_empty)]
+    pub promoted_references: Vec<PromotedReference>,
     pub written_version: Option<u64>,
 }
 
@@ -36,4 +41,12 @@ pub struct ProposedEdit {
 pub struct ProposedValues {
     /// The keys to set, by the names of the secrets.
     pub values: BTreeMap<String, Object>,
+}
+
+/// The target of a reference before and after a promotion, as `PATH#KEY`.
+#[derive(Clone, Response)]
+pub struct PromotedReference {
+    pub key: String,
+    pub from: String,
+    pub to: String,
 }

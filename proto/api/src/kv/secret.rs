@@ -97,3 +97,30 @@ pub struct VersionState {
     #[api(omit_empty)]
     pub references: bool,
 }
+
+/// Beside a [`VersionedSecret`] that is read with `templates`.
+#[derive(Response)]
+pub struct SecretTemplates {
+    /// For each text that uses other keys of its secret: literal text and the names of these keys, in turn.
+    #[api(omit_empty)]
+    pub templates: BTreeMap<String, Vec<String>>,
+}
+
+/// Beside `subkeys` that are read with `details`, for callers who may read the values.
+#[derive(Default, Response)]
+pub struct KeyOrigins {
+    /// The keys that have references.
+    #[api(omit_empty)]
+    pub references: Vec<String>,
+    /// What each of these keys refers to, as `PATH#KEY` or `#KEY`.
+    #[api(omit_empty)]
+    pub targets: BTreeMap<String, Vec<String>>,
+    /// The secret that this one inherits from.
+    #[api(omit_empty)]
+    pub parent: Option<String>,
+    #[api(omit_empty)]
+    pub inherited: Vec<String>,
+    /// The keys whose value is an empty text.
+    #[api(omit_empty)]
+    pub empty: Vec<String>,
+}

@@ -54,7 +54,7 @@ pub(crate) fn require_versions(mount: &Mount) -> Result<(), Error> {
         return Ok(());
     }
     Err(Error::invalid(format!(
-        "{} keeps no versions: run 'conclave kv enable-versioning' for it first",
+        "{0} keeps no versions: run 'conclave kv enable-versioning {0}' first",
         mount.path()
     )))
 }

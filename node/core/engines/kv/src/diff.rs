@@ -6,12 +6,27 @@ use std::ops::ControlFlow;
 use conclave_access::policy::Caller;
 use conclave_api::kv::{ChangedFields, ComparedSecret, SecretDiff, SecretDiffRequest, SecretDifference};
 use conclave_kernel::sorted_page::{Rows, SortedPage};
+use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, MountTable, Reply};
 use serde_json::{Map, Value};
 
+use crate::reference_syntax;
+use crate::references::Rights;
 use crate::rights::{self, Place};
 use crate::store::{Location, Secret};
+use crate::v2::expansion::{self, BYTES_PER_STEP, Origin};
+use crate::v2::value;
 use crate::wiped::WipedValue;
+
+/// A shorter text is more likely a port or a flag than a credential.
+const LONG_BYTES_MIN: usize = 8;
+
+#[derive(Clone, Copy)]
+struct Options<'a> {
+    shows_all: bool,
+    /// The rights with which references are resolved. `None`: secrets are compared as they are written.
+    expands: Option<&'a Rights<'a>>,
+}
 
 /// One side of a comparison: a secret, and a version of it that can be read.
 type Side<'s, 'm> = Option<(&'s Secret<'m>, u64)>;
@@ -28,14 +43,28 @@ pub fn handle(
     let right = request.with.as_ref().map(|path| Location::find(table, path)).transpose()?;
     let mut page = SortedPage::parse(body)?;
     let mut warnings = Vec::new();
-    if request.recursive {
+    let mut incomplete = false;
+    let rights = Rights { caller, table };
+    let options = Options { shows_all: false, expands: request.expand.then_some(&rights) };
+    if let Some(key) = &request.key {
+        if request.recursive || request.expand || right.is_some() {
+            return Err(Error::invalid(
+                "key lists the history of one secret: leave out with, recursive and expand",
+            ));
+        }
+        incomplete = key_history(ctx, caller, &find(ctx, caller, &left)?, key, &mut page)?;
+    } else if request.recursive {
+        let options = Options { shows_all: request.all.get()?, ..options };
         let right = right.ok_or_else(|| Error::invalid("name a second folder to compare with"))?;
-        warnings.extend(folders(ctx, caller, [&left, &right], request.all.get()?, &mut page)?);
+        warnings.extend(folders(ctx, caller, [&left, &right], options, &mut page)?);
     } else {
-        secrets(ctx, caller, (&left, right.as_ref()), &request, &mut page)?;
+        secrets(ctx, caller, (&left, right.as_ref()), &request, options, &mut page)?;
     }
     let Rows { rows, total, next } = page.into_rows();
-    Ok(Reply { warnings, ..Reply::of(&SecretDiff { differences: rows, total, next }) })
+    Ok(Reply {
+        warnings,
+        ..Reply::of(&SecretDiff { differences: rows, total, next, key: request.key, incomplete })
+    })
 }
 
 /// Without a second secret, a version is compared with the one before it.
@@ -44,6 +73,7 @@ fn secrets(
     caller: &Caller,
     (left, right): (&Location<'_>, Option<&Location<'_>>),
     request: &SecretDiffRequest,
+    options: Options<'_>,
     page: &mut SortedPage<SecretDifference>,
 ) -> Result<(), Error> {
     let old = find(ctx, caller, left)?;
@@ -65,7 +95,7 @@ fn secrets(
             return Err(Error::invalid(message));
         }
     }
-    compare(ctx, caller, "", [Some((&old, old_number)), Some((&new, new_number))], false, page)
+    compare(ctx, caller, "", [Some((&old, old_number)), Some((&new, new_number))], options, page)
 }
 
 fn find<'m>(ctx: &Context<'_>, caller: &Caller, location: &Location<'m>) -> Result<Secret<'m>, Error> {
@@ -83,9 +113,10 @@ fn folders(
     ctx: &Context<'_>,
     caller: &Caller,
     locations: [&Location<'_>; 2],
-    shows_all: bool,
+    options: Options<'_>,
     page: &mut SortedPage<SecretDifference>,
 ) -> Result<Option<String>, Error> {
+    let shows_all = options.shows_all;
     let mut unreadable = 0_u64;
     let shows_own = shows_all && locations.iter().all(|location| location.path.is_some());
     for (side, location) in locations.into_iter().enumerate() {
@@ -115,7 +146,7 @@ fn folders(
             sides.swap(0, side);
             are_hidden.swap(0, side);
             if !are_hidden.contains(&true) {
-                compare(ctx, caller, name, sides, shows_all, page)?;
+                compare(ctx, caller, name, sides, options, page)?;
             } else if shows_all {
                 let [from, to] = [0, 1].map(|at| describe(caller, sides[at].filter(|_| !are_hidden[at])));
                 page.add(format!("/{name}"), || SecretDifference {
@@ -146,13 +177,17 @@ fn compare(
     caller: &Caller,
     name: &str,
     sides: [Side<'_, '_>; 2],
-    shows_all: bool,
+    options: Options<'_>,
     page: &mut SortedPage<SecretDifference>,
 ) -> Result<(), Error> {
     let read = |side: Side<'_, '_>| {
         side.map(|(secret, number)| secret.value(ctx, &secret.details()?, number)).transpose()
     };
-    let values = [read(sides[0])?, read(sides[1])?];
+    let Options { shows_all, expands } = options;
+    let written = [read(sides[0])?, read(sides[1])?];
+    let expanded = expands.map(|rights| expand(ctx, rights, sides, written.clone())).transpose()?.flatten();
+    let is_expanded = expanded.is_some();
+    let values = expanded.unwrap_or(written);
     let parse = |at: usize| {
         values[at].as_ref().map_or(Ok(WipedValue(Value::Null)), |value| WipedValue::parse(&value.json))
     };
@@ -174,10 +209,14 @@ fn compare(
     // The clouds' clients can get a text at one side and bytes at the other, from the same fields.
     let forms = values[0].as_ref().zip(values[1].as_ref()).map(|(old, new)| [old.shape(), new.shape()]);
     let forms = forms.filter(|[old, new]| has_same_fields && old != new);
-    let is_same = has_same_fields && forms.is_none() && sides[0].is_some() == sides[1].is_some();
+    let unexpanded = expands.is_some() && !is_expanded;
+    let is_same =
+        !unexpanded && has_same_fields && forms.is_none() && sides[0].is_some() == sides[1].is_some();
     if is_same && !(shows_all && sides[0].is_some()) {
         return Ok(());
     }
+    let is_long = |key: &&String| old.0[key].as_str().is_some_and(|text| text.len() >= LONG_BYTES_MIN);
+    let unchanged_long = unchanged.iter().filter(|_| is_expanded).filter(is_long).cloned().collect();
     // The first page begins after the empty key.
     page.add(format!("/{name}"), || {
         let [from, to] = sides.map(|side| describe(caller, side));
@@ -189,10 +228,79 @@ fn compare(
             name: shows_all.then(|| name.to_owned()),
             same: shows_all.then_some(is_same),
             unchanged: shows_all.then_some(unchanged),
+            unchanged_long,
+            unexpanded,
             no_access: Vec::new(),
         }
     });
     Ok(())
+}
+
+/// `None`: a reference is broken, or the caller may not resolve it.
+fn expand(
+    ctx: &Context<'_>,
+    rights: &Rights<'_>,
+    sides: [Side<'_, '_>; 2],
+    mut values: [Option<value::Value>; 2],
+) -> Result<Option<[Option<value::Value>; 2]>, Error> {
+    for ((secret, number), value) in sides.into_iter().flatten().zip(values.iter_mut().flatten()) {
+        let is_current = secret.readable_version(ctx.now_ms) == Some(number);
+        let origin = Origin { mount: secret.mount, path: &secret.path, is_current };
+        match expansion::read(ctx, Some(rights), origin, value) {
+            Err(Error::Invalid(_) | Error::Refused(_)) => return Ok(None),
+            read => drop(read?),
+        }
+    }
+    Ok(Some(values))
+}
+
+/// Adds a row for each version that changed the key. Returns whether some versions could not be read.
+fn key_history(
+    ctx: &Context<'_>,
+    caller: &Caller,
+    secret: &Secret<'_>,
+    key: &str,
+    page: &mut SortedPage<SecretDifference>,
+) -> Result<bool, Error> {
+    crate::approval::require_versions(secret.mount)?;
+    let meta = secret.meta.as_ref().ok_or(Error::NotFound)?;
+    let details = secret.details()?;
+    let mut earlier = WipedValue(Value::Null);
+    let mut earlier_number = 0;
+    let mut count = 0;
+    for version in meta.versions().filter(|version| version.is_readable(ctx.now_ms)) {
+        let value = secret.value(ctx, &details, version.number)?;
+        ctx.view.spend(value.json.len() / BYTES_PER_STEP)?;
+        let later = value.fields(true)?;
+        if earlier.0.get(key) != later.0.get(key) {
+            let mut fields = ChangedFields::default();
+            // In a secret that inherits, null hides the key.
+            let is_hidden = later.0[key].is_null() && reference_syntax::parent(&later.0).is_some();
+            let list = match (earlier.0.get(key), later.0.get(key)) {
+                _ if is_hidden => &mut fields.removed,
+                (None, _) => &mut fields.added,
+                (_, None) => &mut fields.removed,
+                _ => &mut fields.changed,
+            };
+            list.push(key.to_owned());
+            // After a gap, a version that is gone may have made the change.
+            let is_certain = version.number == earlier_number + 1;
+            page.add(format!("{:020}", u64::MAX - version.number), || SecretDifference {
+                from: describe(caller, (earlier_number > 0).then_some((secret, earlier_number))),
+                to: describe(caller, Some((secret, version.number))).map(|to| ComparedSecret {
+                    written_by: to.written_by.filter(|_| is_certain),
+                    written_time: is_certain.then(|| time_text(version.created_ms)),
+                    ..to
+                }),
+                fields: Some(fields),
+                ..SecretDifference::default()
+            });
+        }
+        earlier = later;
+        earlier_number = version.number;
+        count += 1;
+    }
+    Ok(count < meta.current_version)
 }
 
 fn describe(caller: &Caller, side: Side<'_, '_>) -> Option<ComparedSecret> {
@@ -204,5 +312,6 @@ fn describe(caller: &Caller, side: Side<'_, '_>) -> Option<ComparedSecret> {
         path: secret.shown(),
         version: meta.map(|_| number),
         written_by: author.map(|author| author.actor),
+        written_time: None,
     })
 }

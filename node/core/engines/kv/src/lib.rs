@@ -8,8 +8,11 @@ pub mod cloud;
 pub mod dialects;
 pub mod diff;
 mod expiry;
+pub mod folder;
 pub mod gcp;
 pub mod import;
+pub mod inheritance;
+pub mod key_names;
 pub mod last_read;
 #[cfg(test)]
 mod listing_tests;

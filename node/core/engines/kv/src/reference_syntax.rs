@@ -1,80 +1,76 @@
-//! Finds the references in a text: `${MOUNT/PATH#FIELD}`, and `${#FIELD}` for the same secret. One more `$` before either makes it text.
-//!
-//! `${HOME}` and `${PORT:-80}` are text anyway. What begins like a reference and is none is an error, so that no typo reaches a reader.
+//! Finds and rewrites the references in a secret's fields. [`conclave_proto::reference`] has the syntax of one text.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use conclave_kernel::Error;
 use conclave_proto::path::SecretPath;
+pub use conclave_proto::reference::{Piece, Reference, escape, next_opening, pieces};
 use serde_json::{Map, Value as Json};
 use zeroize::Zeroize as _;
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub struct Reference<'t> {
-    /// Empty: the secret that has the reference.
-    pub path: &'t str,
-    pub field: &'t str,
-}
+/// The key by which a secret inherits, and the field that its reference names: `"*": "${MOUNT/PATH#*}"`.
+pub const ALL_KEYS: &str = "*";
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Piece<'t> {
-    Text(&'t str),
-    Reference(Reference<'t>),
-    /// The rest begins like a reference, and is none.
-    Malformed,
-}
-
-impl Reference<'_> {
-    pub(crate) fn shown(&self) -> String {
-        format!("${{{}#{}}}", self.path, self.field)
+/// The secret that these fields inherit from, if their version has references.
+pub(crate) fn parent(fields: &Json) -> Option<&str> {
+    let mut pieces = pieces(fields.get(ALL_KEYS)?.as_str()?);
+    match (pieces.next()?, pieces.next()) {
+        (Piece::Reference(Reference { path, field: ALL_KEYS }), None) if !path.is_empty() => Some(path),
+        _ => None,
     }
 }
 
-/// The position of the first `${` that a `#`, or a word and a slash, follow.
-fn next_opening(text: &str) -> Option<usize> {
-    text.match_indices('$').map(|(at, _)| at).find(|at| {
-        let [b'{', rest @ ..] = &text.as_bytes()[at + 1..] else { return false };
-        let ends_word = |byte: &&u8| matches!(byte, b'/' | b'{' | b'}' | b'$' | b'#' | b':' | b'%' | ..=b' ');
-        rest.starts_with(b"#") || rest.iter().find(ends_word) == Some(&b'/')
-    })
-}
-
-pub fn pieces(mut rest: &str) -> impl Iterator<Item = Piece<'_>> {
-    std::iter::from_fn(move || {
-        let text = std::mem::take(&mut rest);
-        let Some(at) = next_opening(text) else { return (!text.is_empty()).then_some(Piece::Text(text)) };
-        if at > 0 {
-            // Of an escape, the first `$` stays and the second goes.
-            rest = &text[at + usize::from(text[..at].ends_with('$'))..];
-            return Some(Piece::Text(&text[..at]));
-        }
-        let (inner, after) = text[2..].split_once('}').unwrap_or_default();
-        let (path, field) = inner.rsplit_once('#').unwrap_or_default();
-        if field.is_empty() || inner.contains(|sign: char| sign == '{' || sign.is_control()) {
-            return Some(Piece::Malformed);
-        }
-        rest = after;
-        Some(Piece::Reference(Reference { path, field }))
-    })
-}
-
-/// Rewrites all texts so that their expansion is what they were.
-pub fn escape(value: &mut Json) {
+/// All references in a value. As deep as a request's body may be.
+pub(crate) fn references(value: &Json) -> Vec<Reference<'_>> {
     match value {
-        Json::String(text) if next_opening(text).is_some() => {
-            // Large enough not to grow, which would leave a copy behind.
-            let (mut escaped, mut rest) = (String::with_capacity(2 * text.len()), text.as_str());
-            while let Some(at) = next_opening(rest) {
-                escaped.extend([&rest[..at], "$$"]);
-                rest = &rest[at + 1..];
-            }
-            escaped.push_str(rest);
-            std::mem::replace(text, escaped).zeroize();
-        }
-        Json::Array(items) => items.iter_mut().for_each(escape),
-        Json::Object(members) => members.values_mut().for_each(escape),
-        _ => {}
+        Json::String(text) => pieces(text)
+            .filter_map(|piece| if let Piece::Reference(found) = piece { Some(found) } else { None })
+            .collect(),
+        Json::Array(items) => items.iter().flat_map(references).collect(),
+        Json::Object(members) => members.values().flat_map(references).collect(),
+        _ => Vec::new(),
     }
+}
+
+/// `PATH#FIELD`.
+pub(crate) fn target_of(reference: Reference<'_>) -> String {
+    [reference.path, reference.field].join("#")
+}
+
+/// Gives each reference the `PATH#FIELD` that `target` returns for it, if any. Returns whether it has replaced one.
+pub(crate) fn rewrite(value: &mut Json, target: &mut impl FnMut(Reference<'_>) -> Option<String>) -> bool {
+    match value {
+        Json::String(text) => rewrite_text(text, target),
+        Json::Array(items) => items.iter_mut().fold(false, |found, item| rewrite(item, target) | found),
+        Json::Object(members) => {
+            members.values_mut().fold(false, |found, item| rewrite(item, target) | found)
+        }
+        _ => false,
+    }
+}
+
+fn rewrite_text(text: &mut String, target: &mut impl FnMut(Reference<'_>) -> Option<String>) -> bool {
+    let mut parts = Vec::new();
+    let mut copied = 0;
+    let mut searched = 0;
+    while let Some(at) = next_opening(&text[searched..]).map(|at| searched + at) {
+        searched = at + "${".len();
+        if !text[..at].ends_with('$')
+            && let Some(Piece::Reference(old)) = pieces(&text[at..]).next()
+            && let Some(new) = target(old)
+        {
+            parts.extend([Cow::Borrowed(&text[copied..searched]), Cow::Owned(new)]);
+            copied = searched + target_of(old).len();
+        }
+    }
+    if parts.is_empty() {
+        return false;
+    }
+    parts.push(Cow::Borrowed(&text[copied..]));
+    let rewritten = parts.concat();
+    std::mem::replace(text, rewritten).zeroize();
+    true
 }
 
 /// The paths that a secret's fields refer to. `None`: they have neither a reference nor an escape.

@@ -17,12 +17,14 @@ use conclave_kernel::{Context, Error, Mount, MountTable, Operation};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 
+use crate::reference_syntax::{self, Reference, target_of};
 use crate::rights::{self, Place};
 use crate::statements;
 use crate::store::{Location, Secret};
-pub use crate::v2::expansion::require_targets;
-use crate::v2::expansion::{self, DEPTH_MAX, Origin};
-use crate::v2::referrers;
+use crate::v2::expansion::{self, DEPTH_MAX, Origin, Target};
+use crate::v2::{Meta, referrers};
+use crate::whole::WholeSecret;
+use crate::wiped::WipedValue;
 
 /// Referrers that get an event of their own for one change.
 const EVENTS_MAX: usize = 5_000;
@@ -48,23 +50,61 @@ impl ReadRights for Rights<'_> {
         let scope = statements::scope(ctx, self.table, self.caller, &read, None)?;
         Ok(self.caller.decide(&read, &scope).is_allowed())
     }
+
+    fn may_resolve(&self, ctx: &Context<'_>, api_path: &str, key: &str) -> Result<bool, Error> {
+        let read = Access::new(Operation::Read, api_path);
+        let scope = statements::scope(ctx, self.table, self.caller, &read, None)?;
+        Ok(self.caller.decide(&read, &scope).key_share(api_path, key).is_some())
+    }
 }
 
-/// Calls `visit` with each secret of these mounts whose readers get a value of `target`, and with the path that it names.
-fn each_referrer<'t>(
-    ctx: &Context<'_>,
-    mounts: &[&'t Mount],
-    target: (&str, bool),
-    mut visit: impl FnMut(Secret<'t>, &str) -> Result<ControlFlow<()>, Error>,
-) -> Result<(), Error> {
-    mounts.iter().try_for_each(|&mount| {
-        referrers::each(ctx, mount, target, |path, named| {
-            ctx.view.spend(4)?;
-            let found =
-                Secret::find(ctx, mount, path)?.filter(|found| found.readable_version(ctx.now_ms).is_some());
-            found.map_or(Ok(Continue(())), |found| visit(found, named))
-        })
-    })
+/// The index of referrers, across all mounts.
+pub(crate) struct Referrers<'t> {
+    table: &'t MountTable,
+    mounts: Vec<&'t Mount>,
+}
+
+impl<'t> Referrers<'t> {
+    pub(crate) fn load(ctx: &Context<'_>, table: &'t MountTable) -> Result<Self, Error> {
+        Ok(Self { table, mounts: referrers::mounts(ctx, table)? })
+    }
+
+    /// Calls `visit` with each secret whose readers get a value of `target`, and with the present path of what it names.
+    pub(crate) fn each(
+        &self,
+        ctx: &Context<'_>,
+        (target, is_recursive): (&str, bool),
+        mut visit: impl FnMut(Secret<'t>, &str) -> Result<ControlFlow<()>, Error>,
+    ) -> Result<(), Error> {
+        for &mount in &self.mounts {
+            for target in self.table.former_paths(target).iter().map(String::as_str).chain([target]) {
+                referrers::each(ctx, mount, (target, is_recursive), |path, named| {
+                    ctx.view.spend(4)?;
+                    let found = Secret::find(ctx, mount, path)?
+                        .filter(|found| found.readable_version(ctx.now_ms).is_some());
+                    found.map_or(Ok(Continue(())), |found| {
+                        visit(found, &expansion::present_path(self.table, named))
+                    })
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the secrets that lead to those in `seen`, until it has `limit`.
+    fn extend(&self, ctx: &Context<'_>, seen: &mut BTreeSet<String>, limit: usize) -> Result<(), Error> {
+        let mut open = Vec::from_iter(seen.clone());
+        while let Some(target) = open.pop() {
+            self.each(ctx, (&target, false), |referrer, _| {
+                if seen.len() == limit {
+                    return Ok(Break(()));
+                }
+                open.extend(seen.insert(referrer.shown()).then(|| referrer.shown()));
+                Ok(Continue(()))
+            })?;
+        }
+        Ok(())
+    }
 }
 
 fn may_know(caller: &Caller, place: Place<'_>) -> bool {
@@ -74,6 +114,14 @@ fn may_know(caller: &Caller, place: Place<'_>) -> bool {
 /// Whether the secret exists, and an answer may name it.
 pub fn is_known(ctx: &Context<'_>, rights: &Rights<'_>, typed: &str) -> Result<bool, Error> {
     Ok(find(ctx, rights.table, typed)?.is_some_and(|found| may_know(rights.caller, (&found).into())))
+}
+
+/// Whether an answer may name the keys of the secret too.
+pub fn are_keys_known(ctx: &Context<'_>, rights: &Rights<'_>, typed: &str) -> Result<bool, Error> {
+    let found = find(ctx, rights.table, typed)?;
+    Ok(found.is_some_and(|found| {
+        ["subkeys", "data"].iter().any(|folder| rights::may_read(rights.caller, &found, folder))
+    }))
 }
 
 /// `sys/secrets/references/PATH`.
@@ -101,23 +149,18 @@ pub fn list(
     }
     let mut page = SortedPage::parse(request)?;
     let mut hidden = 0;
-    each_referrer(
-        ctx,
-        &referrers::mounts(ctx, table)?,
-        (&location.shown(), is_recursive),
-        |referrer, target| {
-            let below = crate::path_to_change(target.strip_prefix(mount.path()).unwrap_or(target))?;
-            if may_know(caller, (&referrer).into()) && knows(below)? {
-                page.add(format!("{} {target}", referrer.shown()), || Referrer {
-                    path: referrer.shown(),
-                    target: target.to_owned(),
-                });
-            } else {
-                hidden += 1;
-            }
-            Ok(Continue(()))
-        },
-    )?;
+    Referrers::load(ctx, table)?.each(ctx, (&location.shown(), is_recursive), |referrer, target| {
+        let below = crate::path_to_change(target.strip_prefix(mount.path()).unwrap_or(target))?;
+        if may_know(caller, (&referrer).into()) && knows(below)? {
+            page.add(format!("{} {target}", referrer.shown()), || Referrer {
+                path: referrer.shown(),
+                target: target.to_owned(),
+            });
+        } else {
+            hidden += 1;
+        }
+        Ok(Continue(()))
+    })?;
     let readable =
         own.filter(|own| own.readable_version(ctx.now_ms).is_some() && rights::may_read(caller, own, "data"));
     let meta = readable.and_then(|own| own.meta);
@@ -183,13 +226,13 @@ pub fn events<'t>(
         // The referrer is not deleted, and no tool that mirrors it must think so.
         _ => format!("kv-v2/reference-{operation}"),
     };
-    let mounts = referrers::mounts(ctx, table)?;
+    let index = Referrers::load(ctx, table)?;
     let mut seen = BTreeSet::from([target.clone()]);
     let mut level = vec![target];
     let mut events = Vec::new();
     for _ in 0..DEPTH_MAX {
         for target in std::mem::take(&mut level) {
-            each_referrer(ctx, &mounts, (&target, false), |referrer, _| {
+            index.each(ctx, (&target, false), |referrer, _| {
                 if seen.insert(referrer.shown()) {
                     level.push(referrer.shown());
                     let event_type = event_type.clone();
@@ -233,12 +276,12 @@ pub fn warning(
     }
     let ctx = &Context { view: &preview, rng: &mut *ctx.rng, ..*ctx };
     let root = Rights { caller: &Acl::root().into(), table: new_table.as_ref().unwrap_or(table) };
-    let mounts = referrers::mounts(ctx, root.table)?;
+    let index = Referrers::load(ctx, root.table)?;
     let mut tried = BTreeSet::new();
     let mut named = BTreeSet::new();
     let mut count = 0;
     for (target, is_recursive) in &changed {
-        each_referrer(ctx, &mounts, (target, *is_recursive), |referrer, _| {
+        index.each(ctx, (target, *is_recursive), |referrer, _| {
             if tried.len() == TRIED_MAX {
                 return Ok(Break(()));
             }
@@ -284,21 +327,20 @@ pub fn written_referrers(
             seen.insert(typed);
         }
     }
-    if seen.is_empty() {
-        return Ok(seen);
-    }
-    let mounts = referrers::mounts(ctx, table)?;
-    let mut open = Vec::from_iter(seen.clone());
-    while let Some(target) = open.pop() {
-        each_referrer(ctx, &mounts, (&target, false), |referrer, _| {
-            if seen.len() == TRIED_MAX {
-                return Ok(Break(()));
-            }
-            open.extend(seen.insert(referrer.shown()).then(|| referrer.shown()));
-            Ok(Continue(()))
-        })?;
+    if !seen.is_empty() {
+        Referrers::load(ctx, table)?.extend(ctx, &mut seen, TRIED_MAX)?;
     }
     Ok(seen)
+}
+
+/// These secrets, and all that lead to them.
+pub fn with_referrers(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    mut secrets: BTreeSet<String>,
+) -> Result<BTreeSet<String>, Error> {
+    Referrers::load(ctx, table)?.extend(ctx, &mut secrets, usize::MAX)?;
+    Ok(secrets)
 }
 
 /// Calls `visit` with each secret at or below `typed` that has targets.
@@ -331,6 +373,7 @@ pub(crate) fn check_copy(
     ctx: &Context<'_>,
     caller: &Caller,
     secret: &Secret<'_>,
+    whole: &WholeSecret,
     to: &Mount,
 ) -> Result<(), Error> {
     let Some(meta) = secret.meta.as_ref().filter(|meta| !meta.references.is_empty()) else { return Ok(()) };
@@ -341,19 +384,27 @@ pub(crate) fn check_copy(
         )));
     }
     let rights = Rights { caller, table: &MountTable::load(ctx.view, ctx.barrier)? };
-    let named = meta.stored_versions().flat_map(|number| meta.targets(number));
-    let mut seen: BTreeSet<_> = named.map(str::to_owned).collect();
-    let mut open = Vec::from_iter(seen.clone());
-    while let Some(target) = open.pop() {
-        let (mount, path, _) = match expansion::locate(ctx, &rights, &target) {
-            // Its mount may be restored next.
-            Err(Error::Invalid(_)) => continue,
-            located => located?,
-        };
-        if let Some(meta) = Secret::find(ctx, mount, path)?.and_then(|found| found.meta) {
-            open.extend(
-                meta.targets(meta.current()).map(str::to_owned).filter(|next| seen.insert(next.clone())),
-            );
+    let with_references = whole.versions.iter().filter(|(number, _)| meta.has_references(**number));
+    let mut open: Vec<_> = with_references.map(|(_, json)| json.clone()).collect();
+    let mut checked = BTreeSet::new();
+    let mut opened = BTreeSet::new();
+    while let Some(json) = open.pop() {
+        let fields = WipedValue::parse(&json)?;
+        let is_new = |one: &Reference<'_>| !one.path.is_empty() && checked.insert(target_of(*one));
+        for reference in reference_syntax::references(&fields.0).into_iter().filter(is_new) {
+            let Target { mount, path, is_readable, .. } = match expansion::locate(ctx, &rights, reference) {
+                // Its mount may be restored next.
+                Err(Error::Invalid(_)) => continue,
+                located => located?,
+            };
+            if is_readable
+                && opened.insert(reference.path.to_owned())
+                && let Some(target) = Secret::find(ctx, mount, path)?.filter(has_targets)
+                && let Some(number) = target.meta.as_ref().map(Meta::current)
+                && target.stored_versions().contains(&number)
+            {
+                open.push(target.read(ctx, number)?);
+            }
         }
     }
     Ok(())

@@ -63,7 +63,7 @@ pub fn plan<'c>(
     plan.reply.warnings.extend(other.map(|other| {
         format!(
             "Versions {other} and {number} have these fields, in different forms for clients of AWS, Google and \
-             Azure. The new version is as {number}; for the other, use 'conclave kv rollback -version={other}'"
+             Azure. The new version is as {number}; for the other, use 'conclave kv rollback -version={other} PATH'"
         )
     }));
     Ok(Some(plan))

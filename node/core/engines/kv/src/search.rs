@@ -11,6 +11,7 @@ use conclave_api::kv::{
     FolderRequest, SecretMatch, SecretMatches, SecretReport, SecretReportRequest, SecretSearchRequest,
     SecretUsage, ValueMatch,
 };
+use conclave_kernel::backend::read_rights::ReadRights as _;
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::sorted_page::{ROWS_MAX, Rows, SortedPage};
 use conclave_kernel::time::time_text;
@@ -20,6 +21,7 @@ use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use crate::last_read::{self, HOUR_MS};
+use crate::references::{self, Rights};
 use crate::rights::Place;
 use crate::store::{Location, Secret};
 use crate::v2::{Meta, value};
@@ -210,7 +212,7 @@ impl<'a> Scope<'a> {
         Ok(Reply { warnings, ..Reply::of(&report) })
     }
 
-    /// The secrets that one of `callers` lets read.
+    /// The secrets that one of `callers` lets read. Of other secrets, the shared keys as `PATH#KEY`.
     pub fn readable_by(
         &self,
         ctx: &Context<'_>,
@@ -218,9 +220,25 @@ impl<'a> Scope<'a> {
         request: &Map<String, Value>,
     ) -> Result<Rows<String>, Error> {
         let mut page = SortedPage::parse(request)?;
+        let mut shared = BTreeMap::<_, BTreeSet<_>>::new();
+        for caller in callers {
+            let rights = Rights { caller, table: self.table };
+            for (api_path, key) in caller.acl().named_keys() {
+                if let Some(typed) = references::typed_path(self.table, api_path)
+                    && rights.may_resolve(ctx, api_path, key)?
+                {
+                    shared.entry(typed).or_default().insert(key);
+                }
+            }
+        }
         self.each(ctx, |secret| {
             if callers.iter().any(|caller| rights::could_read(caller, &secret)) {
                 page.add(secret.shown(), || secret.shown());
+            } else if let Some(keys) = shared.get(&secret.shown()) {
+                for key in keys {
+                    let row = format!("{}#{key}", secret.shown());
+                    page.add(row.clone(), || row);
+                }
             }
             Ok(())
         })?;

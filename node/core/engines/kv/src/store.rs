@@ -33,7 +33,8 @@ impl<'a> Location<'a> {
         let found = table.resolve(typed.trim_start_matches('/')).filter(|(mount, _)| mount.is_kv());
         let (mount, rest) =
             found.ok_or_else(|| Error::invalid(format!("{typed:?} is not in a key-value mount")))?;
-        Ok(Self { mount, path: crate::prefix_to_list(rest)? })
+        let moved = mount.moved_to(rest);
+        Ok(Self { mount, path: crate::prefix_to_list(moved.as_deref().unwrap_or(rest))? })
     }
 
     pub fn shown(&self) -> String {
@@ -42,6 +43,15 @@ impl<'a> Location<'a> {
 
     pub fn has_secrets(&self, ctx: &Context<'_>) -> Result<bool, Error> {
         Ok(self.each(ctx, None, |_| Ok(ControlFlow::Break(())))?.is_some())
+    }
+
+    /// Unlike [`Location::has_secrets`], this skips secrets whose current version is deleted.
+    pub fn has_readable_secrets(&self, ctx: &Context<'_>) -> Result<bool, Error> {
+        let found = self.each(ctx, None, |secret| match secret.readable_version(ctx.now_ms) {
+            Some(_) => Ok(ControlFlow::Break(())),
+            None => Ok(ControlFlow::Continue(())),
+        })?;
+        Ok(found.is_some())
     }
 
     /// Calls `visit` with the present path and each former one of the secrets at and below it that were moved.

@@ -338,7 +338,10 @@ impl<'a> Transfer<'a> {
             return self.check_overwrite(ctx, secret, existing);
         }
         rights::require_copy(self.caller, secret, (mount, &path), ctx.now_ms)?;
-        crate::references::check_copy(ctx, self.caller, secret, mount)?;
+        if secret.meta.as_ref().is_some_and(|meta| !meta.references.is_empty()) {
+            let whole = self.at_source(ctx, |ctx| secret.export(ctx))?;
+            crate::references::check_copy(ctx, self.caller, secret, &whole, mount)?;
+        }
         // A backup must not show what the secret's present policy or tags deny.
         if self.backup.is_some()
             && let Some(present) = Secret::find(ctx, secret.mount, secret.path.clone())?

@@ -166,7 +166,7 @@ impl<'a> Selection<'a> {
                 secret.note_move(&mut whole);
             }
             rights::require_copy(self.caller, &secret, (target.mount, &new_path), ctx.now_ms)?;
-            crate::references::check_copy(ctx, self.caller, &secret, target.mount)?;
+            crate::references::check_copy(ctx, self.caller, &secret, &whole, target.mount)?;
             if secret.meta.is_some() && !target.mount.is_versioned() {
                 return Err(Error::invalid(format!(
                     "{} keeps no versions: choose another target",

@@ -177,7 +177,7 @@ pub(crate) fn drop_versions(
     stored::put(ctx, txn, &key, path.as_str(), &entry, expires_at_ms)
 }
 
-fn entry_key(ctx: &Context<'_>, mount: &Mount, path: &SecretPath, id: &str) -> Vec<u8> {
+pub(crate) fn entry_key(ctx: &Context<'_>, mount: &Mount, path: &SecretPath, id: &str) -> Vec<u8> {
     ctx.barrier
         .key(Kind::TrashedSecret, std::iter::once(mount.uuid()).chain(path.segments()).chain([MARK, id]))
 }

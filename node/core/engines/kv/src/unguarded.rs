@@ -9,6 +9,7 @@ use conclave_kernel::{Context, Error, Mount, MountTable};
 
 use crate::references::{self, Rights};
 use crate::store::{Location, Secret};
+use crate::v2::expansion::present_path;
 
 pub const REMEDY: &str = "Propose the value itself, or keep the target in an environment that demands approval \
     ('conclave project update -approve-changes')";
@@ -19,7 +20,7 @@ const FINDINGS_MAX: usize = 100;
 pub fn is_unguarded(table: &MountTable, own: &str, target: &str) -> bool {
     let needs_approval =
         |typed: &str| table.resolve(typed).is_some_and(|(mount, path)| mount.needs_approval(path));
-    needs_approval(own) && !needs_approval(target)
+    needs_approval(own) && !needs_approval(&present_path(table, target))
 }
 
 /// Refuses those of the next version's `targets` that the secret at `own` does not have yet.
@@ -35,7 +36,9 @@ pub(crate) fn refuse_new(
     }
     // A deleted or broken secret has no targets that a read would find, and its repair adds none.
     if let Some(meta) = references::find(ctx, rights.table, own)?.and_then(|found| found.meta) {
-        new.retain(|target| meta.targets(meta.current()).all(|known| known != *target));
+        new.retain(|target| {
+            meta.targets(meta.current()).all(|known| present_path(rights.table, known) != **target)
+        });
     }
     let read = references::targets(ctx, rights.table, own)?.unwrap_or_default();
     let Some(target) = new.into_iter().find(|target| read.iter().all(|known| known.path != **target)) else {

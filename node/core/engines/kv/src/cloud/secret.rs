@@ -185,8 +185,8 @@ impl<'a> Secret<'a> {
         if !self.is_new {
             self.meta.updated_ms = ctx.now_ms;
         }
-        if !self.added.is_empty() {
-            self.meta.prune(self.meta.versions_to_keep(self.mount.kv_config()));
+        if let Some((_, json)) = self.added.last() {
+            self.meta.prune(slot.versions_to_keep(ctx, &self.meta, json.len())?);
             self.details = self.meta.details()?;
         }
         let is_stored = |number| self.meta.version(number).is_some_and(|version| !version.destroyed);

@@ -7,26 +7,32 @@ use conclave_access::policy::Caller;
 use conclave_kernel::backend::read_rights::TargetRead;
 use conclave_kernel::fields::unless_null;
 use conclave_kernel::json_text::JsonText;
-use conclave_kernel::{Context, Error, Operation, stored};
+use conclave_kernel::mount::is_at_or_below;
+use conclave_kernel::{Context, Error, MountTable, Operation, format, stored};
 use conclave_schema::{Deferred, Invalid, Request};
 use prost::Message as _;
 use serde::Deserialize as _;
 use serde_json::{Map, Value as Json};
 use zeroize::{Zeroize as _, Zeroizing};
 
-use super::{Action, BYTES_PER_STEP, Base, Edit, Proposal, fields_of};
+use super::{Action, BYTES_PER_STEP, Base, Edit, Proposal};
+use crate::approval;
+use crate::reference_syntax::{self, ALL_KEYS, Reference, target_of};
+use crate::references::Rights;
 use crate::rights::{self, Place};
 use crate::store::{Location, Secret};
 use crate::transfer::is_client_encrypted;
-use crate::v2::rotation;
+use crate::v2::expansion::{self, Origin};
 use crate::v2::value::Value;
+use crate::v2::{envelope, rotation, whole};
 use crate::wiped::WipedValue;
-use crate::{approval, reference_syntax};
 
 const SECRETS_MAX: usize = 100;
 /// Of all new keys and values: a proposal is one record.
 const BYTES_MAX: usize = 512 * 1024;
 const DEFAULT_SECRET: &str = "app";
+const ROTATED: &str =
+    "This secret is rotated. If the rotation writes the renamed key, give it the new name too";
 
 /// One item of `changes`, besides its action. Most fields are refused only after the rights are checked.
 #[derive(Request)]
@@ -46,10 +52,17 @@ struct Change<'a> {
     remove: Deferred<Option<BTreeSet<String>>>,
     #[api(kind = Texts, with = key_list)]
     keys: Deferred<Option<BTreeSet<String>>>,
+    key: Deferred<String>,
+    to: Deferred<String>,
 }
+
+/// For a promoted reference that leads out of its folder: the path that it names afterwards, if that is another.
+pub type Retarget<'a> = &'a dyn Fn(&Context<'_>, Reference<'_>) -> Result<Option<String>, Error>;
 
 pub struct Drafter<'a> {
     pub caller: &'a Caller,
+    pub table: &'a MountTable,
+    pub retarget: Retarget<'a>,
     /// The folder whose secrets change.
     pub target: Location<'a>,
     /// The folder from which values are promoted.
@@ -91,7 +104,7 @@ impl Drafter<'_> {
             mount: mount.path().to_owned(),
             mount_uuid: mount.uuid().to_owned(),
             edits,
-            is_emergency: false,
+            ..Proposal::default()
         })
     }
 
@@ -146,18 +159,31 @@ impl Drafter<'_> {
             base,
             names_base,
             is_compared,
+            is_partial: action == Action::Rollback && change.keys.get()?.is_some(),
             ..Edit::default()
         };
+        if (edit.is_partial || action == Action::Rename) && ctx.view.format() < format::KEYS {
+            return Err(Error::invalid("keys cannot be renamed or rolled back until all nodes are upgraded"));
+        }
         let old = match found.as_ref().filter(|_| base.is_readable && !action.is_of_rotation()) {
-            Some(found) if matches!(action, Action::Patch | Action::Promote) => {
+            Some(found)
+                if edit.is_partial || matches!(action, Action::Patch | Action::Promote | Action::Rename) =>
+            {
                 read_plain(ctx, found, base.version)?
             }
             Some(found) => read(ctx, found, base.version)?,
             None => without_keys(),
         };
+        let origin = Origin { mount, path: &path, is_current: true };
+        let effective = || self.effective(ctx, origin, &old, is_compared);
         match action {
-            Action::Patch | Action::Put => edit.set(&old, change)?,
-            Action::Promote => self.promote(ctx, &mut edit, &old, change)?,
+            Action::Patch => edit.set(&old, &effective()?, change)?,
+            Action::Put => edit.set(&old, &old, change)?,
+            Action::Rename => {
+                edit.rename(&old, &effective()?, change)?;
+                edit.warnings.extend(whole::is_rotated(ctx, mount, &path)?.then(|| ROTATED.to_owned()));
+            }
+            Action::Promote => self.promote(ctx, &mut edit, &effective()?, change)?,
             Action::Rotate | Action::ConfirmRotation => rotation::check_proposable(ctx, mount, &path)?,
             Action::Delete if !base.is_readable => {
                 return Err(Error::invalid(format!("{} does not exist, or is deleted already", edit.path)));
@@ -175,7 +201,7 @@ impl Drafter<'_> {
                 edit.version = Some(version);
                 if action == Action::Rollback {
                     edit.is_compared &= found.is_readable(version, ctx.now_ms);
-                    edit.compare(&old, &read(ctx, found, version)?, |_| true)?;
+                    edit.roll_back(&old, &read(ctx, found, version)?, change)?;
                 } else if version == base.version {
                     edit.compare(&old, &without_keys(), |_| true)?;
                 }
@@ -183,8 +209,60 @@ impl Drafter<'_> {
         }
         if edit.version.is_some() || action == Action::Delete {
             edit.fields.zeroize();
+        } else if edit.has_references {
+            edit.note_targets(self.table, &WipedValue::parse(edit.fields.as_bytes())?.0);
         }
         Ok(edit)
+    }
+
+    fn with_inherited(
+        &self,
+        ctx: &Context<'_>,
+        origin: Origin<'_>,
+        value: &Value,
+    ) -> Result<WipedValue, Error> {
+        expansion::with_inherited(ctx, &Rights { caller: self.caller, table: self.table }, origin, value)
+    }
+
+    /// The present value with its inherited keys, as far as the caller can read them. A secret whose parent is gone can be repaired.
+    fn effective(
+        &self,
+        ctx: &Context<'_>,
+        origin: Origin<'_>,
+        old: &Value,
+        is_readable: bool,
+    ) -> Result<Value, Error> {
+        match (is_readable && old.has_references).then(|| self.with_inherited(ctx, origin, old)) {
+            None | Some(Err(Error::Invalid(_) | Error::Refused(_))) => Ok(old.clone()),
+            Some(fields) => Ok(old.with_fields(JsonText::of(&fields?.0).into_bytes())),
+        }
+    }
+
+    /// Leads references into `source` to the same place in the target, and others as `retarget` says. Else production would get the
+    /// values of staging.
+    fn map_references(
+        &self,
+        ctx: &Context<'_>,
+        source: &Location<'_>,
+        fields: &mut Json,
+    ) -> Result<BTreeSet<[String; 3]>, Error> {
+        let folder = source.shown();
+        let mut rows = BTreeSet::new();
+        for (key, value) in fields.as_object_mut().into_iter().flatten() {
+            let mut targets = BTreeMap::new();
+            for old in reference_syntax::references(value).into_iter().filter(|one| !one.path.is_empty()) {
+                let path = &*expansion::present_path(self.table, old.path);
+                let new = match is_at_or_below(path, &folder) {
+                    true => Some(self.target.shown() + &path[folder.len()..]),
+                    false => (self.retarget)(ctx, Reference { path, ..old })?,
+                };
+                let new = Reference { path: new.as_deref().unwrap_or(old.path), ..old };
+                targets.insert(target_of(old), target_of(new));
+            }
+            reference_syntax::rewrite(value, &mut |old| targets.get(&target_of(old)).cloned());
+            rows.extend(targets.into_iter().map(|(from, to)| [key.clone(), from, to]));
+        }
+        Ok(rows)
     }
 
     fn promote(
@@ -205,14 +283,19 @@ impl Drafter<'_> {
             .ok_or_else(|| Error::invalid(format!("{} does not exist, or is deleted", path.as_str())))?;
         check_version(path.as_str(), change.from_version.get()?, version)?;
         let data_path = place.right(Operation::Read, "data").path;
-        edit.source =
-            Some(TargetRead { path: found.shown(), data_path, version: Some(version), operation: None });
+        edit.source = Some(TargetRead {
+            path: found.shown(),
+            data_path,
+            version: Some(version),
+            ..TargetRead::default()
+        });
 
         let new = read_plain(ctx, found, version)?;
-        let mut offered = WipedValue::parse(&new.json)?;
+        let origin = Origin { mount: source.mount, path: &path, is_current: true };
+        let mut offered = self.with_inherited(ctx, origin, &new)?;
         let present = WipedValue::parse(&old.json)?;
         if new.has_references {
-            retarget(&mut offered.0, &source.shown(), &self.target.shown());
+            edit.promoted_references = self.map_references(ctx, source, &mut offered.0)?;
         }
         let offered = entries(&offered);
         let present = entries(&present);
@@ -228,6 +311,7 @@ impl Drafter<'_> {
         let keeps_form = replaces_all && !new.has_references && !new.is_derivable();
         let set = Value::from_fields(JsonText::of(&chosen).into_bytes()).with_references(new.has_references);
         edit.compare(old, &set, |_| false)?;
+        edit.promoted_references.retain(|[key, ..]| edit.added.contains(key) || edit.changed.contains(key));
         if keeps_form && !(edit.is_compared && old.is_same(&new)) {
             edit.changed = present.keys().map(|&key| key.to_owned()).collect();
             (edit.fields, edit.has_references) = (text_of(&new.json)?, false);
@@ -239,11 +323,54 @@ impl Drafter<'_> {
 
 impl Edit {
     fn has_effect(&self) -> bool {
-        let names_keys = [&self.added, &self.changed, &self.removed].iter().any(|keys| !keys.is_empty());
-        names_keys || !self.adds_version() || self.version.is_some_and(|number| number != self.base.version)
+        let restores_version =
+            !self.is_partial && self.version.is_some_and(|number| number != self.base.version);
+        self.keys().next().is_some() || !self.adds_version() || restores_version
     }
 
-    fn set(&mut self, old: &Value, change: &Change<'_>) -> Result<(), Error> {
+    fn rename(&mut self, old: &Value, effective: &Value, change: &Change<'_>) -> Result<(), Error> {
+        let from = change.key.get()?;
+        let to = change.to.get()?;
+        let is_special = |sign: char| matches!(sign, '#' | '{' | '}') || sign.is_control();
+        if [&from, &to].iter().any(|name| name.is_empty() || *name == ALL_KEYS) || to.contains(is_special) {
+            return Err(Error::invalid("name the key and its new name, without #, { or }. Neither can be *"));
+        }
+        let present = effective.fields(false)?;
+        require_keys(&self.path, [&from], &entries(&present))?;
+        if old.fields(false)?.0.get(&from).is_none() {
+            return Err(Error::invalid(format!(
+                "{} inherits {from:?}: rename the key in its parent",
+                self.path
+            )));
+        }
+        if present.0.get(&to).is_some() {
+            return Err(Error::invalid(format!(
+                "{} has a key {to:?} already: remove it, or choose another name",
+                self.path
+            )));
+        }
+        self.removed = vec![from];
+        self.added = vec![to];
+        Ok(())
+    }
+
+    fn roll_back(&mut self, old: &Value, earlier: &Value, change: &Change<'_>) -> Result<(), Error> {
+        let Some(keys) = change.keys.get()? else { return self.compare(old, earlier, |_| true) };
+        if keys.is_empty() {
+            return Err(Error::invalid("name the keys to roll back, or leave out keys to roll back all"));
+        }
+        if envelope::is_envelope(&earlier.json) {
+            return Err(Error::invalid(
+                "that version is encrypted by its client, as a whole: roll back all of it",
+            ));
+        }
+        let both = [old.fields(false)?, earlier.fields(false)?];
+        require_keys(&self.path, &keys, &both.iter().flat_map(entries).collect())?;
+        self.compare(old, &only(earlier, &keys)?, |key| keys.contains(key))
+    }
+
+    /// `effective`: `old` with the keys that it inherits.
+    fn set(&mut self, old: &Value, effective: &Value, change: &Change<'_>) -> Result<(), Error> {
         let removed = change.remove.get()?.unwrap_or_default();
         let none = Map::new();
         let set = change.set.get()?.unwrap_or(&none);
@@ -253,22 +380,40 @@ impl Edit {
         if let Some(name) = removed.iter().find(|key| set.contains_key(*key)) {
             return Err(Error::invalid(format!("the key {name:?} is both set and removed")));
         }
-        require_keys(&self.path, &removed, &entries(&WipedValue::parse(&old.json)?))?;
+        let own = old.fields(false)?;
+        let parent = reference_syntax::parent(&own.0).filter(|_| old.has_references && self.is_compared);
+        let is_ordinary = |key: &&String| parent.is_none() || *key != ALL_KEYS;
+        require_keys(&self.path, removed.iter().filter(is_ordinary), &entries(&effective.fields(false)?))?;
+        if let Some(parent) = parent
+            && let Some(key) = removed.iter().filter(is_ordinary).find(|key| own.0.get(key).is_some())
+        {
+            self.warnings.push(format!(
+                "If {parent} has {key:?}, its value applies again. To hide that too, remove the key again"
+            ));
+        }
         let is_put = self.action == Action::Put;
         let asked = change.references.get()?;
         let has_references = asked.unwrap_or(old.has_references && !is_put);
         if asked.is_none() && !has_references {
-            self.text_warning = reference_syntax::text_warning(set);
+            self.warnings.extend(reference_syntax::text_warning(set));
         }
         let new = Value::from_fields(JsonText::of(set).into_bytes()).with_references(has_references);
-        self.compare(old, &new, |key| is_put || removed.contains(key))
+        if envelope::is_envelope(&old.json) && !envelope::is_envelope(&new.json) {
+            return Err(Error::invalid(format!(
+                "{} is encrypted by its client, and these values are not: send an encrypted value, or delete the secret first",
+                self.path
+            )));
+        }
+        self.compare(old, &new, |key| is_put || removed.contains(key))?;
+        self.removed.extend(removed.into_iter().filter(|key| own.0.get(key).is_none()));
+        Ok(())
     }
 
     /// Takes the keys of `new` that differ. `removes` is asked about each key that only `old` has.
     fn compare(&mut self, old: &Value, new: &Value, removes: impl Fn(&str) -> bool) -> Result<(), Error> {
         let has_references = old.has_references || new.has_references;
-        let old = fields_of(old, has_references)?;
-        let new = fields_of(new, has_references)?;
+        let old = old.fields(has_references)?;
+        let new = new.fields(has_references)?;
         let old = entries(&old);
         let mut new = entries(&new);
         let only_old = old.keys().filter(|key| !new.contains_key(*key));
@@ -296,14 +441,16 @@ fn action_of(change: &Map<String, Json>) -> Result<Action, Error> {
     let action = action
         .map_err(|_| {
             Error::invalid(
-                "action must be patch, put, promote, rollback, delete, destroy, rotate or confirm-rotation",
+                "action must be patch, put, promote, rename, rollback, delete, destroy, rotate or confirm-rotation",
             )
         })?
         .unwrap_or_default();
     let own: &[&str] = match action {
         Action::Patch | Action::Put => &["set", "remove", "references"],
         Action::Promote => &["keys", "from_version"],
-        Action::Rollback | Action::Destroy => &["version"],
+        Action::Rename => &["key", "to"],
+        Action::Rollback => &["version", "keys"],
+        Action::Destroy => &["version"],
         Action::Delete | Action::Rotate | Action::ConfirmRotation => &[],
     };
     let known = [&["secret", "action", "base_version"], own].concat();
@@ -356,36 +503,19 @@ fn read_plain(ctx: &Context<'_>, secret: &Secret<'_>, number: u64) -> Result<Val
     read(ctx, secret, number)
 }
 
-fn without_keys() -> Value {
+pub(super) fn only(value: &Value, keys: &BTreeSet<String>) -> Result<Value, Error> {
+    let fields = value.fields(false)?;
+    let mut chosen = entries(&fields);
+    chosen.retain(|key, _| keys.contains(*key));
+    Ok(Value::from_fields(JsonText::of(&chosen).into_bytes()).with_references(value.has_references))
+}
+
+pub(super) fn without_keys() -> Value {
     Value::from_fields(b"{}".to_vec().into())
 }
 
 fn text_of(json: &[u8]) -> Result<Zeroizing<String>, Error> {
     Ok(str::from_utf8(json).map_err(|_| stored::unknown())?.to_owned().into())
-}
-
-/// Leads references into the folder `from` to the same place in `to`. Else production would get the values of staging.
-fn retarget(value: &mut Json, from: &str, to: &str) {
-    match value {
-        Json::String(text) => {
-            let opening = format!("${{{from}");
-            let mut parts = Vec::new();
-            let mut done = 0;
-            for (at, _) in text.match_indices(&opening) {
-                let end = at + opening.len();
-                if !text[..at].ends_with('$') && text[end..].starts_with(['/', '#']) {
-                    parts.extend([&text[done..at], "${", to]);
-                    done = end;
-                }
-            }
-            parts.push(&text[done..]);
-            let moved = parts.concat();
-            std::mem::replace(text, moved).zeroize();
-        }
-        Json::Array(items) => items.iter_mut().for_each(|item| retarget(item, from, to)),
-        Json::Object(members) => members.values_mut().for_each(|member| retarget(member, from, to)),
-        _ => {}
-    }
 }
 
 fn too_large() -> Error {

@@ -4,28 +4,30 @@
 //! tells nothing about them.
 
 mod draft;
+mod edit;
+mod rename;
 #[cfg(test)]
 mod tests;
 
-use conclave_access::policy::{Caller, Right};
+use std::collections::{BTreeMap, BTreeSet};
+
+use conclave_access::policy::Caller;
 use conclave_access::review::preview::Preview;
-use conclave_api::kv::ProposedEdit;
+use conclave_api::kv::{PromotedReference, ProposedEdit};
 use conclave_kernel::backend::read_rights::{self, TargetRead};
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::plan::Requester;
-use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Reply, stored};
+use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Reply};
 use conclave_proto::log::Txn;
-use prost::Message as _;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use zeroize::Zeroizing;
 
-pub use self::draft::Drafter;
+pub use self::draft::{Drafter, Retarget};
+pub use self::rename::{Followed, RenamedKey};
 use crate::references::{self, Rights};
 use crate::rights::{self, Place};
-use crate::v2::details::VersionDetails;
 use crate::v2::expansion;
-use crate::v2::value::Value;
 use crate::v2::{self, Author, Meta, Slot, data, rotation, versions};
 use crate::wiped::WipedValue;
 use crate::{path_to_change, reference_syntax, unguarded, whole};
@@ -41,6 +43,9 @@ pub struct Proposal {
     edits: Vec<Edit>,
     #[serde(skip)]
     is_emergency: bool,
+    /// The secrets that have followed a renamed key.
+    #[serde(skip)]
+    followers: Vec<TargetRead>,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,10 +58,12 @@ enum Action {
     Rollback,
     Delete,
     Destroy,
-    /// This and the next since format 9.
+    /// This and the following since format 9.
     Rotate,
     #[serde(rename = "confirm-rotation")]
     ConfirmRotation,
+    /// Of the one key in `removed` to the one in `added`.
+    Rename,
 }
 
 impl Action {
@@ -71,6 +78,7 @@ impl Action {
             Self::Destroy => "destroy",
             Self::Rotate => "rotate",
             Self::ConfirmRotation => "confirm-rotation",
+            Self::Rename => "rename",
         }
     }
 
@@ -92,6 +100,9 @@ struct Edit {
     source: Option<TargetRead>,
     /// The one to bring back or to destroy.
     version: Option<u64>,
+    /// A rollback of only its keys. Since format 9.
+    #[serde(default)]
+    is_partial: bool,
     added: Vec<String>,
     changed: Vec<String>,
     removed: Vec<String>,
@@ -103,9 +114,15 @@ struct Edit {
     /// What readers of the new version will need, as far as its author may know that.
     #[serde(default)]
     targets: Vec<String>,
+    /// The keys that they will need of each.
+    #[serde(default)]
+    target_keys: BTreeMap<String, BTreeSet<String>>,
+    /// For each promoted reference to another secret: its key, and its target before and after.
+    #[serde(default)]
+    promoted_references: BTreeSet<[String; 3]>,
     #[serde(skip)]
-    text_warning: Option<String>,
-    /// Encoded [`VersionDetails`]: `fields` is the whole value, with this form for the clouds' clients.
+    warnings: Vec<String>,
+    /// Encoded [`v2::details::VersionDetails`]: `fields` is the whole value, with this form for the clouds' clients.
     form: Option<Vec<u8>>,
     written_version: Option<u64>,
 }
@@ -139,22 +156,36 @@ impl Proposal {
         self.edits.iter().map(|edit| edit.secret.clone()).collect()
     }
 
-    /// Whether a secret has changed since, so that this cannot be written.
+    /// Whether it conflicts with a later change, and cannot be written.
     pub fn is_stale(&self, ctx: &Context<'_>, table: &MountTable) -> Result<bool, Error> {
         // Lists load many proposals to ask this.
         ctx.view.spend(self.edits.iter().map(|edit| edit.fields.len()).sum::<usize>() / BYTES_PER_STEP)?;
         let Ok(mount) = self.mount(table) else { return Ok(true) };
-        self.edits.iter().try_fold(false, |found, edit| Ok(found || edit.is_stale(ctx, mount)?))
+        self.edits.iter().try_fold(false, |found, edit| Ok(found || edit.conflicts(ctx, mount)?.is_some()))
     }
 
-    /// For each of its rows: the secrets that readers will need. They are known from [`Self::check`] until it is decided.
-    pub fn targets(&self) -> impl Iterator<Item = &[String]> {
-        self.edits.iter().map(|edit| edit.targets.as_slice())
+    /// For each of its rows: the secrets and keys that readers will need. They are known until it is decided.
+    pub fn targets(&self) -> impl Iterator<Item = &BTreeMap<String, BTreeSet<String>>> {
+        self.edits.iter().map(|edit| &edit.target_keys)
     }
 
-    /// For its author, about values that look like references and are none.
-    pub fn text_warnings(&self) -> impl Iterator<Item = String> {
-        self.edits.iter().filter_map(|edit| edit.text_warning.clone())
+    /// For its author, where the result may not be what they expect.
+    pub fn warnings(&self) -> impl Iterator<Item = String> {
+        self.edits.iter().flat_map(|edit| edit.warnings.clone())
+    }
+
+    /// Updates its paths, if a project or an environment was renamed since it was stored.
+    pub fn follow_moves(&mut self, table: &MountTable) {
+        let Ok(mount) = self.mount(table) else { return };
+        let present = |path: &String| expansion::present_path(table, path).into_owned();
+        for edit in &mut self.edits {
+            if let Some(path) = mount.moved_to(&edit.path) {
+                edit.path = path;
+            }
+            edit.targets = edit.targets.iter().map(present).collect();
+            edit.target_keys =
+                edit.target_keys.iter().map(|(path, keys)| (present(path), keys.clone())).collect();
+        }
     }
 
     /// The diff, without values.
@@ -165,8 +196,12 @@ impl Proposal {
         is_pending: bool,
     ) -> Result<Vec<ProposedEdit>, Error> {
         let row = |edit: &Edit| {
-            let is_stale =
-                is_pending && self.mount(table).map_or(Ok(true), |mount| edit.is_stale(ctx, mount))?;
+            let conflicts = match self.mount(table) {
+                _ if !is_pending => None,
+                Ok(mount) => edit.conflicts(ctx, mount)?,
+                Err(_) => Some(Vec::new()),
+            };
+            let promoted = edit.promoted_references.iter().cloned();
             let path = format!("{}{}", self.mount, edit.path);
             let unguarded: Vec<_> = edit
                 .targets
@@ -189,19 +224,38 @@ impl Proposal {
                 references: edit.has_references,
                 unguarded_targets: unguarded,
                 compared: edit.is_compared,
-                stale: is_stale,
+                stale: conflicts.is_some(),
+                conflicts: conflicts.unwrap_or_default(),
+                promoted_references: promoted
+                    .map(|[key, from, to]| PromotedReference { key, from, to })
+                    .collect(),
                 written_version: edit.written_version,
             })
         };
         self.edits.iter().map(row).collect()
     }
 
-    /// The new values, for a caller who could read them once they are written.
-    pub fn values(&self, ctx: &Context<'_>, table: &MountTable, caller: &Caller) -> Result<Reply, Error> {
+    /// The new values, for a caller who could read them once they are written, and for their author.
+    pub fn values(
+        &self,
+        ctx: &Context<'_>,
+        table: &MountTable,
+        caller: &Caller,
+        is_author: bool,
+    ) -> Result<Reply, Error> {
         // The JSON of `ProposedValues`, in memory that is wiped.
         let mut values = WipedValue(json!({ "values": {} }));
         self.each_place(ctx, table, |edit, place| {
-            rights::require_read(caller, place)?;
+            // The author has not typed promoted values, and may have lost the right to read them.
+            let is_known = is_author
+                && match &edit.source {
+                    Some(source) => references::find(ctx, table, &source.path)?
+                        .is_some_and(|found| rights::may_read(caller, &found, "data")),
+                    None => true,
+                };
+            if !is_known || place.denies(caller, &place.right(Operation::Read, "data"), "data") {
+                rights::require_read(caller, place)?;
+            }
             if !edit.fields.is_empty() {
                 values.0["values"][&edit.secret] = WipedValue::parse(edit.fields.as_bytes())?.0.take();
             }
@@ -234,13 +288,18 @@ impl Proposal {
                     .or(Some(edit.base.version))
                     .filter(|_| !edit.action.is_of_rotation()),
                 operation: Some(operation.to_owned()),
+                ..TargetRead::default()
             }
         };
-        self.edits.iter().map(write).collect()
+        self.edits.iter().map(write).chain(self.followers.iter().cloned()).collect()
     }
 
     pub fn forget_values(&mut self) {
-        self.edits.iter_mut().for_each(|edit| (edit.fields, edit.targets) = Default::default());
+        for edit in &mut self.edits {
+            edit.fields = Zeroizing::default();
+            edit.targets.clear();
+            edit.target_keys.clear();
+        }
     }
 
     /// Nobody checks an emergency, so all that it does to the versions must be reversible: it neither destroys nor prunes any.
@@ -277,24 +336,35 @@ impl Proposal {
         })
     }
 
-    /// Refuses now what could not be written later, as far as its author may know that.
-    pub fn check(&mut self, ctx: &mut Context<'_>, rights: &Rights<'_>) -> Result<(), Error> {
-        for edit in self.edits.iter_mut().filter(|edit| edit.has_references && !edit.fields.is_empty()) {
+    /// Refuses now what could not be written later, as far as its author may know that. If they may read all its secrets, it
+    /// returns the transaction of a trial.
+    pub fn check(&mut self, ctx: &mut Context<'_>, rights: &Rights<'_>) -> Result<Option<Txn>, Error> {
+        for edit in self.edits.iter().filter(|edit| edit.has_references && !edit.fields.is_empty()) {
+            let own = format!("{}{}", self.mount, edit.path);
             let fields = WipedValue::parse(edit.fields.as_bytes())?;
-            references::require_targets(ctx, rights, &format!("{}{}", self.mount, edit.path), &fields.0)?;
-            let named = reference_syntax::targets(&fields.0)?.into_iter().flatten();
-            edit.targets = named.filter(|path| !path.is_empty()).map(str::to_owned).collect();
+            let mapped = edit.promoted_references.iter().filter(|[_, from, to]| from != to);
+            let mapped: BTreeSet<_> = mapped.map(|[.., to]| to).collect();
+            for reference in reference_syntax::references(&fields.0) {
+                // The promotion has chosen these targets. Only the person who writes it needs them.
+                let follows =
+                    reference.path.is_empty() || mapped.contains(&reference_syntax::target_of(reference));
+                if !(follows && edit.action == Action::Promote) {
+                    expansion::require_target(ctx, rights, &own, reference)?;
+                }
+            }
         }
         let mount = self.mount(rights.table)?.approved();
         if self.edits.iter().any(|edit| !edit.is_compared) {
-            return self.edits.iter_mut().try_for_each(|edit| edit.check_named_targets(ctx, rights, &mount));
+            self.edits.iter_mut().try_for_each(|edit| edit.check_named_targets(ctx, rights, &mount))?;
+            return Ok(None);
         }
         let mut trial = self.clone();
-        trial.plan(ctx, rights, &mount, &Author::default())?;
+        let txn = trial.plan(ctx, rights, &mount, &Author::default())?;
         for (edit, tried) in self.edits.iter_mut().zip(trial.edits) {
             edit.targets = tried.targets;
+            edit.target_keys = tried.target_keys;
         }
-        Ok(())
+        Ok(Some(txn))
     }
 
     /// Writes it as the caller's own change, which is refused where changes need approval.
@@ -345,9 +415,10 @@ impl Proposal {
         let mut txn = Txn::default();
         let mut written = Vec::new();
         for edit in &mut self.edits {
-            if edit.is_stale(ctx, mount)? {
+            if let Some(keys) = edit.conflicts(ctx, mount)? {
+                let key = keys.first().map(|key| format!("the key {key:?} of ")).unwrap_or_default();
                 return Err(Error::invalid(format!(
-                    "{}{} has changed since this was proposed, so nothing is written: propose the change again",
+                    "{key}{}{} has changed since this was proposed, so nothing is written: propose the change again",
                     self.mount, edit.path
                 )));
             }
@@ -361,7 +432,11 @@ impl Proposal {
                     let mut slot = Slot::load(ctx, mount, &path)?;
                     slot.keeps_all_versions = self.is_emergency;
                     slot.meta.as_ref().map_or(Ok(()), Meta::check_not_deleted)?;
-                    let value = edit.result(ctx, &slot)?;
+                    edit.base = Base::of(slot.meta.as_ref(), ctx.now_ms);
+                    let value = edit.result(ctx, rights.table, &slot, &self.mount)?;
+                    if let Some((renamed, meta)) = edit.renamed_key(&self.mount).zip(slot.meta.as_mut()) {
+                        renamed.move_note(meta);
+                    }
                     ctx.view.spend(value.json.len() / BYTES_PER_STEP)?;
                     let (plan, meta) = data::next_version(ctx, slot, &value, None, author)?;
                     edit.written_version = Some(meta.current());
@@ -382,7 +457,8 @@ impl Proposal {
         for (edit, path, mut value) in written {
             let after = Context { view: &preview, rng: &mut *ctx.rng, ..*ctx };
             let targets = expansion::check_write(&after, Some(rights), (mount, &path), &mut value)?;
-            edit.targets = targets.0.into_iter().map(|target| target.path).collect();
+            edit.targets = targets.0.iter().map(|target| target.path.clone()).collect();
+            edit.target_keys = targets.0.into_iter().map(|target| (target.path, target.keys)).collect();
             unguarded::refuse_new(ctx, rights, &[mount.path(), &edit.path].concat(), &edit.targets)?;
         }
         Ok(txn)
@@ -406,105 +482,4 @@ impl Proposal {
             visit(edit, Place { mount, path: &path, meta: v2::whole::meta(ctx, mount, &path)?.as_ref() })
         })
     }
-}
-
-impl Edit {
-    fn adds_version(&self) -> bool {
-        matches!(self.action, Action::Patch | Action::Put | Action::Promote | Action::Rollback)
-    }
-
-    /// As `project propose` takes them.
-    fn arguments(&self) -> String {
-        let version = self.version.unwrap_or_default();
-        match self.action {
-            Action::Patch | Action::Put | Action::Promote => "KEY=VALUE".to_owned(),
-            Action::Rollback => format!("-rollback={version}"),
-            Action::Delete => "-delete".to_owned(),
-            Action::Destroy => format!("-destroy={version}"),
-            Action::Rotate => "-rotate".to_owned(),
-            Action::ConfirmRotation => "-confirm-rotation".to_owned(),
-        }
-    }
-
-    /// For an author who may not read the values. Targets of targets are checked when it is written.
-    fn check_named_targets(
-        &mut self,
-        ctx: &Context<'_>,
-        rights: &Rights<'_>,
-        mount: &Mount,
-    ) -> Result<(), Error> {
-        let mut targets = self.targets.clone();
-        if let (Action::Rollback, Some(number)) = (self.action, self.version)
-            && let Some(meta) = v2::whole::meta(ctx, mount, &path_to_change(&self.path)?)?
-        {
-            targets = meta.targets(number).map(str::to_owned).collect();
-            for target in &targets {
-                self.targets.extend(references::is_known(ctx, rights, target)?.then(|| target.clone()));
-            }
-        }
-        unguarded::refuse_new(ctx, rights, &[mount.path(), &self.path].concat(), &targets)
-    }
-
-    fn is_stale(&self, ctx: &Context<'_>, mount: &Mount) -> Result<bool, Error> {
-        let meta = v2::whole::meta(ctx, mount, &path_to_change(&self.path)?)?;
-        let is_gone = |number| !meta.iter().flat_map(Meta::stored_versions).any(|stored| stored == number);
-        Ok(Base::of(meta.as_ref(), ctx.now_ms) != self.base || self.version.is_some_and(is_gone))
-    }
-
-    /// Each with its folder of the API.
-    fn rights(&self, place: Place<'_>, now_ms: u64) -> Vec<(Right, &'static str)> {
-        let right = |operation, folder| {
-            let creates = operation == Operation::Write && place.meta.is_none();
-            (Right { creates, ..place.right(operation, folder) }, folder)
-        };
-        let mut needed = match self.action {
-            Action::Delete => return vec![right(Operation::Delete, "data")],
-            Action::Destroy => return vec![right(Operation::Write, "destroy")],
-            Action::Rotate => return vec![right(Operation::Write, "rotate")],
-            Action::ConfirmRotation => return vec![right(Operation::Write, "confirm-rotation")],
-            _ => vec![right(Operation::Write, "data")],
-        };
-        // As for a client that reads, changes and writes: the new version has values that the request has not sent.
-        if self.action != Action::Put && place.meta.is_some() {
-            needed.push(right(Operation::Read, "data"));
-        }
-        if self.version.zip(place.meta).is_some_and(|(number, meta)| !meta.is_readable(number, now_ms)) {
-            needed.push(right(Operation::Write, "undelete"));
-        }
-        needed
-    }
-
-    /// The next version. The secret must be at the base.
-    fn result(&self, ctx: &Context<'_>, slot: &Slot<'_>) -> Result<Value, Error> {
-        if let Some(number) = self.version {
-            return data::read_value(ctx, slot, number);
-        }
-        let json = Zeroizing::new(self.fields.as_bytes().to_vec());
-        let set = WipedValue::parse(&json)?;
-        if let Some(form) = &self.form {
-            let details = VersionDetails::decode(form.as_slice()).map_err(|_| stored::unknown())?;
-            return Ok(Value::from_stored(json, Some(&details)));
-        }
-        if !self.base.is_readable {
-            return Ok(Value::from_fields(json).with_references(self.has_references));
-        }
-        let earlier = data::read_value(ctx, slot, self.base.version)?;
-        let kept = fields_of(&earlier, self.has_references)?;
-        let mut all = draft::entries(&kept);
-        for key in &self.removed {
-            all.remove(key.as_str());
-        }
-        all.extend(draft::entries(&set));
-        let value = earlier.with_fields(JsonText::of(&all).into_bytes());
-        Ok(value.with_references(self.has_references || earlier.has_references))
-    }
-}
-
-/// `beside_references`: they go into a version with references, in which text that looks like one must stay text.
-fn fields_of(value: &Value, beside_references: bool) -> Result<WipedValue, Error> {
-    let mut fields = WipedValue::parse(&value.json)?;
-    if beside_references && !value.has_references {
-        reference_syntax::escape(&mut fields.0);
-    }
-    Ok(fields)
 }

@@ -55,7 +55,8 @@ impl Cluster {
             Location::find(table, &format!("v2/p/{environment}"))?,
             Location::find(table, "v2/p/staging").ok(),
         );
-        let drafter = Drafter { caller, target, source, is_missing_only: false };
+        let drafter =
+            Drafter { caller, table, retarget: &|_, _| Ok(None), target, source, is_missing_only: false };
         let mut proposal = drafter.draft(&self.0.context(), Some(&changes))?;
         proposal.check(&mut self.0.context(), &Rights { caller, table })?;
         Ok(proposal)
@@ -116,7 +117,7 @@ fn a_proposal_is_the_same_whatever_values_its_author_cannot_read() {
 
 #[test]
 fn a_change_is_written_once_and_only_onto_its_base() {
-    let write = format!(r#"POST {PROD} {{"data":{{"a":9}}}}"#);
+    let write = format!(r#"POST {PROD} {{"data":{{"b":9}}}}"#);
     let delete = format!("DELETE {PROD}");
     for meanwhile in [&[write.as_str()][..], &[&delete], &["DELETE v2/metadata/p/prod/app", &write]] {
         let mut cluster = Cluster::new(json!({ "a": 1 }));

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use conclave_api::kv::WriteSecretRequest;
 use conclave_kernel::json_text::JsonText;
+use conclave_kernel::shell::quoted;
 use conclave_kernel::{Context, Error, Mount, Plan, Request, fields};
 use conclave_proto::path::SecretPath;
 use conclave_schema::Request;
@@ -14,7 +15,7 @@ use super::details::VersionDetails;
 use super::expansion::{self, Origin, Targets};
 use super::meta::{Meta, VersionJson};
 use super::value::Value;
-use super::{Author, Slot, VERSIONS_MAX, envelope};
+use super::{Author, Slot, envelope};
 use crate::{records, reference_syntax};
 
 /// Approximate size of a read's answer without the secret, in bytes: custom metadata has no fixed
@@ -42,6 +43,8 @@ impl VersionQuery {
 pub(super) struct RawQuery {
     /// Return references as they are written.
     raw: bool,
+    /// Also return how texts are built from other keys of the secret, so that a client can override those keys.
+    templates: bool,
 }
 
 #[derive(Serialize)]
@@ -69,9 +72,13 @@ pub(super) fn read(
         if readable { Some(read_version(context, &slot, version.number)?.payload) } else { None };
     let expands = meta.has_references(version.number) && !RawQuery::parse(&query)?.raw;
     let mut targets = Targets::default();
+    let mut templates = None;
     if let Some(json) = stored.take_if(|_| expands) {
         let mut value = Value::from_fields(json).with_references(true);
         let origin = Origin { mount, path, is_current: version.number == meta.current() };
+        if RawQuery::parse(&query)?.templates {
+            templates = Some(expansion::templates(context, request.read_rights, origin, &value)?);
+        }
         targets = expansion::read(context, request.read_rights, origin, &mut value)?;
         stored = Some(value.json);
     }
@@ -87,6 +94,10 @@ pub(super) fn read(
     } else {
         let targets = targets.0.iter().map(|target| (target.data_path.as_str(), target.version.unwrap_or(0)));
         text.push_json(&WithTargets { version, targets: targets.collect() });
+    }
+    if let Some(templates) = &templates {
+        text.push(b",\"templates\":");
+        text.push_json(&templates.0);
     }
     text.push(b"}");
     let mut reply = text.reply(if readable { 200 } else { 404 });
@@ -178,8 +189,9 @@ pub(crate) fn write_from(
     if let Some(meta) = meta.filter(|meta| asked.is_none() && meta.has_references(meta.current())) {
         warnings.push(format!(
             "Version {0} has references, and the new one has none: it no longer follows their targets. To undo that, \
-             use 'conclave kv rollback -version={0}'. 'conclave kv edit' and 'kv patch' keep references",
-            meta.current()
+             use 'conclave kv rollback -version={0} {1}'. 'conclave kv edit' and 'kv patch' keep references",
+            meta.current(),
+            quoted(&[slot.mount.path(), slot.path.as_str()].concat())
         ));
     }
     let (mut plan, _) = next_version(context, slot, &value, None, &Author::of(request.requester))?;
@@ -227,8 +239,7 @@ pub(crate) fn next_version(
     if value.has_references {
         meta.note_references(&value.json)?;
     }
-    let dropped =
-        meta.prune(if slot.keeps_all_versions { VERSIONS_MAX } else { meta.versions_to_keep(config) });
+    let dropped = meta.prune(slot.versions_to_keep(context, &meta, value.json.len())?);
     meta.set_author(number, author);
 
     let mut txn = slot.txn(context)?;

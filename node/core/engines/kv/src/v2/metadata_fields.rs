@@ -13,7 +13,7 @@ use super::meta::Meta;
 /// Most names in a secret's custom metadata.
 pub const CUSTOM_METADATA_KEYS_MAX: usize = 64;
 /// Longest name in custom metadata, in bytes.
-const CUSTOM_METADATA_KEY_BYTES_MAX: usize = 128;
+pub(crate) const CUSTOM_METADATA_KEY_BYTES_MAX: usize = 128;
 /// Longest value in custom metadata, in bytes.
 const CUSTOM_METADATA_VALUE_BYTES_MAX: usize = 512;
 

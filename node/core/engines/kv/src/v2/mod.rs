@@ -29,6 +29,7 @@ pub(crate) mod removal;
 pub(crate) mod replaced;
 pub(crate) mod replicas;
 pub(crate) mod resource_policy;
+mod retention;
 pub(crate) mod rotation;
 pub(crate) mod rule_warnings;
 mod subkeys;
@@ -45,6 +46,7 @@ use conclave_proto::path::SecretPath;
 pub(crate) use self::authors::Author;
 pub(crate) use self::endpoints::{ENDPOINTS, VERSIONED_FOLDERS, misdirected};
 pub(crate) use self::meta::Meta;
+pub(crate) use self::metadata_fields::CUSTOM_METADATA_KEY_BYTES_MAX;
 pub use self::metadata_fields::CUSTOM_METADATA_KEYS_MAX;
 use crate::records::{self, Address};
 use crate::v1::Secret;
@@ -184,6 +186,7 @@ impl<'a> Slot<'a> {
     }
 
     fn put_own_meta(&self, context: &mut Context<'_>, txn: &mut Txn, meta: &Meta) -> Result<(), Error> {
+        self.mount.check_not_moved(self.path.as_str())?;
         self.check_approval(context, txn, meta)?;
         referrers::reindex(context, txn, self, Some(meta))?;
         resource_policy::note(context, txn, self.mount, meta)?;

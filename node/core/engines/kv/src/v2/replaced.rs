@@ -1,6 +1,7 @@
 //! What outlasts an import that replaces a secret, whatever its source. Each function returns lines for the import's report.
 
 use conclave_kernel::plan::Requester;
+use conclave_kernel::shell::quoted;
 use conclave_kernel::trash::Deletion;
 use conclave_kernel::{Context, Error, Mount};
 use conclave_proto::log::Txn;
@@ -78,9 +79,8 @@ pub(crate) fn trash(
     let fate = match mount.trash_retention_s {
         0 => "for good, since the trash is turned off".to_owned(),
         _ => format!(
-            "and are in the trash: conclave trash restore -to=NEW_PATH {}{}",
-            mount.path(),
-            path.as_str()
+            "and are in the trash: conclave trash restore -to=NEW_PATH {}",
+            quoted(&[mount.path(), path.as_str()].concat())
         ),
     };
     Ok(line(mount, path, &format!("the {what} that were here are replaced, {fate}")))

@@ -1,15 +1,17 @@
 //! `subkeys/`: the names in a secret without their values.
 
-use conclave_api::kv::SecretVersion;
+use conclave_api::kv::{KeyOrigins, SecretVersion};
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::{Context, Error, Mount, Plan, Request, fields};
 use conclave_proto::path::SecretPath;
-use conclave_schema::{Object, Request, Response};
+use conclave_schema::{Encode as _, Object, Request, Response};
 use serde_json::{Map, Value};
 
 use super::data::VersionQuery;
+use super::expansion::{self, Origin};
 use super::meta::VersionJson;
-use super::{Slot, data};
+use super::{Slot, data, value};
+use crate::reference_syntax;
 use crate::wiped::WipedValue;
 
 #[derive(Request)]
@@ -18,6 +20,8 @@ pub(super) struct SubkeysQuery {
     /// How many levels of nested objects to show. Default: all.
     #[api(with = fields::query_integer)]
     depth: Option<i64>,
+    /// Also say which keys are references, inherited or empty. That needs the right to read the values.
+    details: bool,
 }
 
 /// [`read`] writes it by hand, to share the writer of `metadata` with `data/`.
@@ -26,6 +30,8 @@ pub(super) struct Subkeys {
     metadata: SecretVersion,
     /// The secret with null for each value; null if the version is deleted or destroyed.
     subkeys: Option<Object>,
+    #[api(flatten)]
+    origins: KeyOrigins,
 }
 
 pub(super) fn read(
@@ -35,8 +41,9 @@ pub(super) fn read(
     request: &Request<'_>,
 ) -> Result<Plan, Error> {
     let query = request.query.fields();
+    let asked = SubkeysQuery::parse(&query)?;
     // 0 means all; less than 0 gives the top only, as Vault does.
-    let depth = match SubkeysQuery::parse(&query)?.depth.unwrap_or(0) {
+    let depth = match asked.depth.unwrap_or(0) {
         0 => usize::MAX,
         depth => usize::try_from(depth).unwrap_or(1),
     };
@@ -44,21 +51,59 @@ pub(super) fn read(
     let meta = slot.meta.as_ref().ok_or(Error::NotFound)?;
     let version = data::requested_version(meta, VersionQuery::parse(&query)?.number())?;
     let readable = version.is_readable(context.now_ms);
-    let names = if readable {
-        let stored = data::read_version(context, &slot, version.number)?;
-        names_of(&WipedValue::parse(&stored.payload)?.0, depth)
-    } else {
-        Value::Null
-    };
+    let mut names = Value::Null;
+    let mut origins = KeyOrigins::default();
+    let mut warnings = fields::query_warnings(request.query, &[VersionQuery::FIELDS, SubkeysQuery::FIELDS]);
+    if readable {
+        let stored = data::read_value(context, &slot, version.number)?;
+        let own = WipedValue::parse(&stored.json)?;
+        let mut merged = None;
+        if let Some(rights) = request.read_rights.filter(|_| asked.details || stored.has_references)
+            && rights.may_read(context, &format!("{}data/{}", mount.path(), path.as_str()))?
+        {
+            let origin = Origin { mount, path, is_current: version.number == meta.current() };
+            match expansion::with_inherited(context, rights, origin, &stored) {
+                Err(Error::Invalid(why) | Error::Refused(why)) => {
+                    warnings.push(format!("Inherited keys are left out: {why}"));
+                }
+                found => merged = Some(found?),
+            }
+            if asked.details {
+                origins = origins_of(&stored, &own.0, &merged.as_ref().unwrap_or(&own).0);
+            }
+        }
+        names = names_of(&merged.unwrap_or(own).0, depth);
+    }
     let mut text = JsonText::with_capacity(256);
     text.push(b"{\"metadata\":");
     text.push_json(&VersionJson { meta, version });
     text.push(b",\"subkeys\":");
     text.push_json(&names);
+    for (name, member) in origins.to_json().as_object().into_iter().flatten() {
+        text.push(format!(",\"{name}\":").as_bytes());
+        text.push_json(member);
+    }
     text.push(b"}");
     let mut reply = text.reply(if readable { 200 } else { 404 });
-    reply.warnings = fields::query_warnings(request.query, &[VersionQuery::FIELDS, SubkeysQuery::FIELDS]);
+    reply.warnings = warnings;
     Ok(reply.into())
+}
+
+/// `own`: the fields of `stored`. `all` has the inherited ones too.
+fn origins_of(stored: &value::Value, own: &Value, all: &Value) -> KeyOrigins {
+    let parent = reference_syntax::parent(own).filter(|_| stored.has_references);
+    let mut origins = KeyOrigins { parent: parent.map(str::to_owned), ..KeyOrigins::default() };
+    for (key, value) in all.as_object().into_iter().flatten() {
+        let references = reference_syntax::references(value);
+        if stored.has_references && !references.is_empty() {
+            let targets = references.into_iter().map(reference_syntax::target_of);
+            origins.targets.insert(key.clone(), targets.collect());
+            origins.references.push(key.clone());
+        }
+        origins.inherited.extend(own.get(key).is_none().then(|| key.clone()));
+        origins.empty.extend((value == "").then(|| key.clone()));
+    }
+    origins
 }
 
 /// The value with everything but its objects' names taken away. As deep as the parser allowed.

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use super::details::{Form, VersionDetails};
+use crate::reference_syntax;
 use crate::wiped::WipedValue;
 
 /// The JSON parser takes an object with such a name for something else.
@@ -130,6 +131,15 @@ impl Value {
 
     pub(crate) fn with_references(self, has_references: bool) -> Self {
         Self { has_references, ..self }
+    }
+
+    /// `beside_references`: they go into a version with references, in which text that looks like one must stay text.
+    pub(crate) fn fields(&self, beside_references: bool) -> Result<WipedValue, Error> {
+        let mut fields = WipedValue::parse(&self.json)?;
+        if beside_references && !self.has_references {
+            reference_syntax::escape(&mut fields.0);
+        }
+        Ok(fields)
     }
 
     /// What must be stored beside its JSON text.

@@ -1,0 +1,192 @@
+//! The change of one secret: the rights that it needs, what it conflicts with, and the version that it makes.
+
+use conclave_access::policy::Right;
+use conclave_kernel::json_text::JsonText;
+use conclave_kernel::shell::quoted;
+use conclave_kernel::{Context, Error, Mount, MountTable, Operation, stored};
+use prost::Message as _;
+use serde_json::Value as Json;
+use zeroize::Zeroizing;
+
+use super::{Action, BYTES_PER_STEP, Base, Edit, draft};
+use crate::references::{self, Rights};
+use crate::rights::Place;
+use crate::v2::details::VersionDetails;
+use crate::v2::value::Value;
+use crate::v2::{Meta, Slot, data, envelope, expansion};
+use crate::{path_to_change, reference_syntax, unguarded};
+
+impl Edit {
+    pub(super) fn adds_version(&self) -> bool {
+        matches!(
+            self.action,
+            Action::Patch | Action::Put | Action::Promote | Action::Rollback | Action::Rename
+        )
+    }
+
+    /// As `project propose` takes them.
+    pub(super) fn arguments(&self) -> String {
+        let version = self.version.unwrap_or_default();
+        match self.action {
+            Action::Patch | Action::Put | Action::Promote => "KEY=VALUE".to_owned(),
+            Action::Rename => {
+                format!("-rename={}", quoted(&[self.removed.concat(), self.added.concat()].join("=")))
+            }
+            Action::Rollback if self.is_partial => {
+                let keys: Vec<_> = self.keys().map(String::as_str).collect();
+                format!("-rollback={version} -keys={}", quoted(&keys.join(",")))
+            }
+            Action::Rollback => format!("-rollback={version}"),
+            Action::Delete => "-delete".to_owned(),
+            Action::Destroy => format!("-destroy={version}"),
+            Action::Rotate => "-rotate".to_owned(),
+            Action::ConfirmRotation => "-confirm-rotation".to_owned(),
+        }
+    }
+
+    /// For an author who may not read the values. Targets of targets are checked when it is written.
+    pub(super) fn check_named_targets(
+        &mut self,
+        ctx: &Context<'_>,
+        rights: &Rights<'_>,
+        mount: &Mount,
+    ) -> Result<(), Error> {
+        let own = [mount.path(), &self.path].concat();
+        let (Action::Rollback, Some(number)) = (self.action, self.version) else {
+            return unguarded::refuse_new(ctx, rights, &own, &self.targets);
+        };
+        let path = path_to_change(&self.path)?;
+        let restored = self.restored(ctx, &Slot::load(ctx, mount, &path)?, number)?;
+        self.note_targets(rights.table, &restored.fields(true)?.0);
+        let targets = std::mem::take(&mut self.targets);
+        for target in &targets {
+            if !references::are_keys_known(ctx, rights, target)? {
+                self.target_keys.remove(target);
+            }
+            self.targets.extend(references::is_known(ctx, rights, target)?.then(|| target.clone()));
+        }
+        unguarded::refuse_new(ctx, rights, &own, &targets)
+    }
+
+    /// Notes what these fields name themselves.
+    pub(super) fn note_targets(&mut self, table: &MountTable, fields: &Json) {
+        for reference in reference_syntax::references(fields).iter().filter(|one| !one.path.is_empty()) {
+            let path = expansion::present_path(table, reference.path).into_owned();
+            self.target_keys.entry(path).or_default().insert(reference.field.to_owned());
+        }
+        self.targets = self.target_keys.keys().cloned().collect();
+    }
+
+    pub(super) fn keys(&self) -> impl Iterator<Item = &String> {
+        self.added.iter().chain(&self.changed).chain(&self.removed)
+    }
+
+    /// The keys that have changed since the base. `None`: it can be written. Empty: it conflicts as a whole.
+    pub(super) fn conflicts(&self, ctx: &Context<'_>, mount: &Mount) -> Result<Option<Vec<String>>, Error> {
+        let path = path_to_change(&self.path)?;
+        let slot = Slot::load(ctx, mount, &path)?;
+        let meta = slot.meta.as_ref();
+        let is_gone =
+            |number| !meta.into_iter().flat_map(Meta::stored_versions).any(|stored| stored == number);
+        let whole = Ok(Some(Vec::new()));
+        let now = Base::of(meta, ctx.now_ms);
+        if self.version.is_some_and(is_gone) {
+            return whole;
+        }
+        if now == self.base {
+            return Ok(None);
+        }
+        let goes_by_key = self.is_partial
+            || (matches!(self.action, Action::Patch | Action::Promote | Action::Rename)
+                && self.form.is_none());
+        let base = meta.and_then(|meta| meta.version(self.base.version));
+        let has_base = base.is_some_and(|base| !base.destroyed && base.created_ms == self.base.written_ms);
+        if !goes_by_key || !now.is_readable || (self.base.version > 0 && !has_base) {
+            return whole;
+        }
+        let current = data::read_value(ctx, &slot, now.version)?;
+        let earlier = self.base_value(ctx, &slot)?;
+        ctx.view.spend((current.json.len() + earlier.json.len()) / BYTES_PER_STEP)?;
+        let before = earlier.fields(true)?;
+        let after = current.fields(true)?;
+        if envelope::is_envelope(&current.json)
+            || reference_syntax::parent(&before.0) != reference_syntax::parent(&after.0)
+        {
+            return whole;
+        }
+        let keys: Vec<_> = self.keys().filter(|key| before.0.get(key) != after.0.get(key)).cloned().collect();
+        Ok((!keys.is_empty()).then_some(keys))
+    }
+
+    fn base_value(&self, ctx: &Context<'_>, slot: &Slot<'_>) -> Result<Value, Error> {
+        match self.base.is_readable {
+            true => data::read_value(ctx, slot, self.base.version),
+            false => Ok(draft::without_keys()),
+        }
+    }
+
+    /// What a rollback takes from an earlier version.
+    fn restored(&self, ctx: &Context<'_>, slot: &Slot<'_>, number: u64) -> Result<Value, Error> {
+        let value = data::read_value(ctx, slot, number)?;
+        if self.is_partial { draft::only(&value, &self.keys().cloned().collect()) } else { Ok(value) }
+    }
+
+    /// Each with its folder of the API.
+    pub(super) fn rights(&self, place: Place<'_>, now_ms: u64) -> Vec<(Right, &'static str)> {
+        let right = |operation, folder| {
+            let creates = operation == Operation::Write && place.meta.is_none();
+            (Right { creates, ..place.right(operation, folder) }, folder)
+        };
+        let mut needed = match self.action {
+            Action::Delete => return vec![right(Operation::Delete, "data")],
+            Action::Destroy => return vec![right(Operation::Write, "destroy")],
+            Action::Rotate => return vec![right(Operation::Write, "rotate")],
+            Action::ConfirmRotation => return vec![right(Operation::Write, "confirm-rotation")],
+            _ => vec![right(Operation::Write, "data")],
+        };
+        // As for a client that reads, changes and writes: the new version has values that the request has not sent.
+        if self.action != Action::Put && place.meta.is_some() {
+            needed.push(right(Operation::Read, "data"));
+        }
+        if self.version.zip(place.meta).is_some_and(|(number, meta)| !meta.is_readable(number, now_ms)) {
+            needed.push(right(Operation::Write, "undelete"));
+        }
+        needed
+    }
+
+    /// The next version. The secret must be at the base.
+    pub(super) fn result(
+        &self,
+        ctx: &Context<'_>,
+        table: &MountTable,
+        slot: &Slot<'_>,
+        mount: &str,
+    ) -> Result<Value, Error> {
+        let json = Zeroizing::new(self.fields.as_bytes().to_vec());
+        if let Some(form) = &self.form {
+            let details = VersionDetails::decode(form.as_slice()).map_err(|_| stored::unknown())?;
+            return Ok(Value::from_stored(json, Some(&details)));
+        }
+        let set = match self.version {
+            Some(number) if !self.is_partial => return data::read_value(ctx, slot, number),
+            Some(number) => self.restored(ctx, slot, number)?,
+            None => Value::from_fields(json).with_references(self.has_references),
+        };
+        let earlier = self.base_value(ctx, slot)?;
+        if let Some(renamed) = self.renamed_key(mount) {
+            return Ok(renamed.apply(table, &earlier, true)?.unwrap_or(earlier));
+        }
+        let has_references = set.has_references || earlier.has_references;
+        let kept = earlier.fields(has_references)?;
+        let set = set.fields(has_references)?;
+        let mut all = draft::entries(&kept);
+        for key in &self.removed {
+            // A key that the secret does not have itself is inherited, and null hides it.
+            if all.remove(key.as_str()).is_none() {
+                all.insert(key, &Json::Null);
+            }
+        }
+        all.extend(draft::entries(&set));
+        Ok(earlier.with_fields(JsonText::of(&all).into_bytes()).with_references(has_references))
+    }
+}

@@ -1,0 +1,59 @@
+//! How many versions a write keeps. All keys of a project's environment share one history, so its secrets keep more.
+
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::{Context, Error, stored};
+use serde::Deserialize;
+
+use super::{Meta, Slot, VERSIONS_MAX};
+use crate::whole;
+
+const PROJECT_VERSIONS: u32 = 100;
+/// Large secrets keep fewer versions, so that they can still be moved in one transaction.
+const PROJECT_BYTES: usize = whole::BYTES_MAX / 4;
+
+/// The one field that this engine reads of a project's record.
+#[derive(Deserialize)]
+struct Project {
+    mount: String,
+}
+
+/// The same of its entry in the index of renamed projects.
+#[derive(Deserialize)]
+struct Renamed {
+    fixed_name: String,
+}
+
+impl Slot<'_> {
+    /// `meta` has the new version already, whose size is `bytes`.
+    pub(crate) fn versions_to_keep(
+        &self,
+        ctx: &Context<'_>,
+        meta: &Meta,
+        bytes: usize,
+    ) -> Result<u32, Error> {
+        if self.keeps_all_versions {
+            return Ok(VERSIONS_MAX);
+        }
+        let config = self.mount.kv_config();
+        let usual = meta.versions_to_keep(config);
+        if meta.max_versions > 0 || config.max_versions > 0 || meta.current_version <= u64::from(usual) {
+            return Ok(usual);
+        }
+        let fitting = u32::try_from(PROJECT_BYTES / bytes.max(1)).unwrap_or(u32::MAX);
+        match self.is_in_project(ctx) {
+            // A damaged project must neither stop the write nor cost versions.
+            Ok(true) | Err(Error::Corrupt(_)) => Ok(fitting.min(PROJECT_VERSIONS).max(usual)),
+            other => other.map(|_| usual),
+        }
+    }
+
+    fn is_in_project(&self, ctx: &Context<'_>) -> Result<bool, Error> {
+        let Some((name, _)) = self.path.as_str().split_once('/') else { return Ok(false) };
+        let key = ctx.barrier.key(Kind::ProjectIndex, ["name", name]);
+        let renamed = stored::load::<Renamed>(ctx.view, ctx.barrier, &key, 0)?;
+        let key =
+            ctx.barrier.key(Kind::Project, [renamed.as_ref().map_or(name, |found| &found.value.fixed_name)]);
+        let project = stored::load::<Project>(ctx.view, ctx.barrier, &key, 0)?;
+        Ok(project.is_some_and(|found| found.value.mount == self.mount.path()))
+    }
+}
