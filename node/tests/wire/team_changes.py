@@ -156,9 +156,9 @@ def slips(developer: str, folder: str) -> None:
 def approvals(maintainer: str, developer: str) -> None:
     vault("POST", API, {"approve_changes": []}, maintainer, succeeds=False)
     first = conclave("project", "propose", PROD, "PASSWORD=canary-new", "-remove=FLAG", "-reason=leaked", "-field=id", BAO_TOKEN=developer).strip()
-    path, second = f"{API}/requests/{first}", propose(developer, {"secret": "other", "set": {"K": "v"}}, {"set": {"HOST": "late"}})
+    path, second = f"{API}/requests/{first}", propose(developer, {"secret": "other", "set": {"K": "v"}}, {"set": {"PASSWORD": "late"}})
     check("canary" not in str(vault("GET", path, token=maintainer)), "a request shows values unasked")
-    says(vault("GET", f"{path}/values", token=developer, succeeds=False), "needs read")
+    equal(vault("GET", f"{path}/values", token=developer)["data"]["values"], {"app": {"PASSWORD": "canary-new"}}, "what its author sees")
     says(conclave("access", "show", first, "-show-values", BAO_TOKEN=maintainer), '- PASSWORD: "canary-old"\n+ PASSWORD: "canary-new"')
     edited = {"changes": [{"set": {"PASSWORD": "edited"}}]}
     vault("POST", path, edited, succeeds=False)

@@ -6,6 +6,7 @@ With the word `failover` it kills the leader of three nodes instead. With `speed
 import json
 import os
 import re
+import shlex
 import signal
 import statistics
 import subprocess
@@ -141,7 +142,7 @@ def agents_follow_and_obey_the_target() -> None:
 
 
 def a_project_is_warned_and_audited() -> None:
-    api, app, share = "sys/projects/mail", "secret/mail/prod/app", "conclave project share mail/prod secret/relay"
+    api, app, share = "sys/projects/mail", "secret/mail/prod/app", "conclave project share mail/prod 'secret/relay#k'"
     vault("POST", api, {"mode": "create"})
     vault("POST", "sys/auth/mail", {"type": "userpass"})
     tokens = {}
@@ -155,14 +156,14 @@ def a_project_is_warned_and_audited() -> None:
     value = "K=${secret/relay#k}"
     for command in ("kv put secret/mail/staging/app", "kv patch secret/mail/staging/app", "project propose -dry-run mail/dev"):
         says("write it with -references", *command.split(), value)
-    says("project share mail/staging secret/relay", "kv", "put", "-references", "secret/mail/staging/app", value)
+    says("project share mail/staging 'secret/relay#k'", "kv", "put", "-references", "secret/mail/staging/app", value)
     says(share, "project", "promote", "mail/staging", "prod", "-dry-run")
     says(share, "project", "promote", "mail/staging", "prod")
-    conclave(*share.split()[1:])
+    conclave(*shlex.split(share)[1:])
     check(share not in str(vault("GET", "sys/doctor")), "doctor names a target that is shared")
-    says(f"{share}2", "kv", "put", "-references", "secret/relay", "k=${secret/relay2#k}")
+    says(share.replace("relay", "relay2"), "kv", "put", "-references", "secret/relay", "k=${secret/relay2#k}")
     put("relay", k="v")
-    says("still refer to secret/relay", *share.split()[1:], "-remove")
+    says("still refer to secret/relay", *shlex.split(share)[1:], "-remove")
     says(share, "doctor")
 
     vault("POST", api, {"approve_changes": ["dev", "prod"]})
@@ -172,7 +173,7 @@ def a_project_is_warned_and_audited() -> None:
         equal("need approval" in reason, operation == "update", reason)
     proposal = ("project", "propose", "mail/prod", "-reason=test", "-field=id")
     asked = conclave(*proposal, "K=${secret/mail/dev/db#k}", BAO_TOKEN=tokens["lea"]).strip()
-    says("project share mail/prod secret/mail/dev/db", "access", "show", asked)
+    says("secret/mail/dev/db, which it refers to. That value is not for production", "access", "show", asked)
     vault("POST", f"{api}/requests/{asked}/approve", {}, tokens["max"])
     conclave(*proposal, "K=plain", "-emergency", BAO_TOKEN=tokens["lea"])
     conclave(*proposal, "-delete", "-emergency")

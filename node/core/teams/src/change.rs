@@ -8,14 +8,16 @@ use conclave_kernel::backend::read_rights;
 use conclave_kernel::plan::Requester;
 use conclave_kernel::{Context, Error, Plan, Reply};
 use conclave_kv::Location;
-use conclave_kv::proposal::Drafter;
+use conclave_kv::proposal::{Drafter, Proposal};
+use conclave_kv::reference_syntax::Reference;
 use conclave_kv::references::Rights;
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 
 use crate::actor::Actor;
 use crate::project::audience::Audiences;
-use crate::project::{Project, unshared};
+use crate::project::lockout::Effects;
+use crate::project::{Project, promotion, unshared};
 use crate::request::{self, Asked, Grounds};
 
 pub fn handle(
@@ -30,59 +32,63 @@ pub fn handle(
     let project = Project::require(ctx, &mut txn, project)?;
     let rights = &Rights { caller, table };
     let asked = ChangeRequest::parse(body)?;
-    let folder = |name: &str| {
-        project.environment(name)?;
-        Location::find(table, &format!("{}{}", project.mount, project.folder(name)))
-    };
-    let environment = asked.environment;
-    let from = Some(asked.from).filter(|from| !from.is_empty());
-    if from.as_ref() == Some(&environment) {
-        return Err(Error::invalid("an environment cannot be promoted to itself: name another"));
-    }
-    let target = folder(&environment)?;
-    let source = from.as_deref().map(folder).transpose()?;
-    let drafter = Drafter { caller, target, source, is_missing_only: asked.missing_only };
-    let mut proposal = drafter.draft(ctx, asked.changes)?;
-    if asked.emergency {
-        proposal.declare_emergency()?;
-    }
+    let environment = &project.environment(&asked.environment)?.name;
+    let place = (&project, environment.as_str());
+    let mut proposal = draft(ctx, rights, &project, &asked)?;
     let needs_approval = match proposal.require_rights(ctx, table, caller) {
         Err(Error::Refused(_)) => true,
-        held => held.map(|()| project.approves_changes(table, &environment))?,
+        held => held.map(|()| project.approves_changes(table, environment))?,
     };
 
     let mut opened = None;
+    let mut effects = Effects::default();
     let (outcome, warnings) = if asked.dry_run {
         match proposal.check(ctx, rights) {
             // The diff is still needed, to choose the keys that can be written.
             Err(Error::Invalid(reason) | Error::Refused(reason)) => {
                 ("preview", vec![format!("This would be refused: {reason}")])
             }
-            checked => checked.map(|()| ("preview", Vec::new()))?,
+            checked => {
+                if let Some(mut trial) = checked? {
+                    effects = Effects::plan(ctx, actor, rights, place, &mut proposal, &mut trial)?;
+                }
+                ("preview", Vec::new())
+            }
         }
     } else if proposal.is_empty() {
         ("unchanged", Vec::new())
     } else if asked.propose.get()? || asked.emergency {
-        proposal.check(ctx, rights)?;
+        proposal.check(ctx, rights).map_err(|error| with_remedies(ctx, rights, place, &proposal, error))?;
         let grounds = Grounds { reason: asked.reason.get()?, is_emergency: asked.emergency };
         let made =
-            request::open(ctx, actor, &project, &environment, Asked::Change(&mut proposal, caller), grounds)?;
+            request::open(ctx, actor, &project, environment, Asked::Change(&mut proposal, caller), grounds)?;
         txn.append(made.txn);
         opened = Some(made.shown);
         (if asked.emergency { "written" } else { "proposed" }, made.warnings)
     } else {
-        txn.append(proposal.write(ctx, rights, requester)?);
+        let written = proposal.write(ctx, rights, requester);
+        txn.append(written.map_err(|error| with_remedies(ctx, rights, place, &proposal, error))?);
         ("written", Vec::new())
     };
+    if outcome == "written" {
+        effects = Effects::plan(ctx, actor, rights, place, &mut proposal, &mut txn)?.check(asked.force)?;
+    }
     let changes = match opened.as_ref().and_then(|request| request.changes.as_ref()) {
         Some(rows) => rows.clone(),
-        None => unshared::diff(ctx, table, (&project, &environment), &proposal, false)?,
+        None => unshared::diff(ctx, table, place, &proposal, false)?,
     };
-    let result = ChangeResult { outcome: outcome.to_owned(), needs_approval, changes, request: opened };
+    let result = ChangeResult {
+        outcome: outcome.to_owned(),
+        needs_approval,
+        changes,
+        updated: effects.updated,
+        lockouts: effects.lockouts,
+        request: opened,
+    };
     let mut reply = Reply { warnings, ..Reply::of(&result) };
-    reply.warnings.extend(proposal.text_warnings());
+    reply.warnings.extend(proposal.warnings().chain(effects.warnings));
     // The rows of a pending request have these themselves, for its approvers.
-    if from.is_some() && outcome != "proposed" {
+    if !asked.from.is_empty() && outcome != "proposed" {
         let audiences = Audiences::load(ctx)?;
         let wider = result.changes.iter().flat_map(|row| audiences.promotion_warnings(&row.edit));
         reply.warnings.extend(wider.collect::<BTreeSet<_>>());
@@ -94,6 +100,45 @@ pub fn handle(
     Ok(Plan { txn, reply })
 }
 
+fn draft(
+    ctx: &Context<'_>,
+    &Rights { caller, table }: &Rights<'_>,
+    project: &Project,
+    asked: &ChangeRequest<'_>,
+) -> Result<Proposal, Error> {
+    let folder = |name: &str| Location::find(table, &format!("{}{}", project.mount, project.folder(name)));
+    let to = project.environment(&asked.environment)?;
+    let from = (!asked.from.is_empty()).then(|| project.environment(&asked.from)).transpose()?;
+    if from == Some(to) {
+        return Err(Error::invalid("an environment cannot be promoted to itself: name another"));
+    }
+    let retarget = &|ctx: &Context<'_>, reference: Reference<'_>| {
+        from.map_or(Ok(None), |from| promotion::retarget(ctx, table, project, [from, to], reference))
+    };
+    let target = folder(&to.name)?;
+    let source = from.map(|from| folder(&from.name)).transpose()?;
+    let drafter = Drafter { caller, table, retarget, target, source, is_missing_only: asked.missing_only };
+    let mut proposal = drafter.draft(ctx, asked.changes)?;
+    if asked.emergency {
+        proposal.declare_emergency()?;
+    }
+    Ok(proposal)
+}
+
+/// A member who may not use a reference usually lacks the same share as the services do.
+fn with_remedies(
+    ctx: &Context<'_>,
+    rights: &Rights<'_>,
+    place: (&Project, &str),
+    proposal: &Proposal,
+    error: Error,
+) -> Error {
+    let Error::Refused(reason) = error else { return error };
+    let rows = unshared::diff(ctx, rights.table, place, proposal, false).unwrap_or_default();
+    let lines: Vec<_> = [reason].into_iter().chain(rows.into_iter().flat_map(|row| row.warnings)).collect();
+    Error::refused(lines.join("\n"))
+}
+
 /// The new values of a pending request.
 pub fn values(
     ctx: &Context<'_>,
@@ -103,5 +148,6 @@ pub fn values(
     id: &str,
 ) -> Result<Reply, Error> {
     let project = Project::require(ctx, &mut Txn::default(), project)?;
-    request::pending_proposal(ctx, actor, &project, id)?.values(ctx, actor.mounts, caller)
+    let (proposal, is_author) = request::pending_proposal(ctx, actor, &project, id)?;
+    proposal.values(ctx, actor.mounts, caller, is_author)
 }

@@ -57,7 +57,10 @@ fn plan(
     let project = Project::require(ctx, &mut txn, name)?;
     // The mount says whether changes need approval.
     txn.append(actor.mounts.token_mount().guarded_txn(ctx));
-    let change = ShareChange::new(actor, &project, environment, &asked.path, asked.remove)?;
+    let environment = project.environment(environment)?.name.as_str();
+    let mut change = ShareChange::new(actor, &project, environment, &asked.path, asked.remove)?;
+    // After a leak, a share must end whatever depends on it.
+    change.is_forced = asked.remove && (asked.grounds.force || asked.grounds.emergency.get()?);
     let Plan { txn: written, mut reply } = change.plan(ctx, actor, (name, environment), actor.policies())?;
     if owner.is_some() {
         reply = Reply { warnings: reply.warnings, ..Reply::no_content() };

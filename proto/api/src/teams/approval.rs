@@ -28,6 +28,8 @@ pub struct AccessRequest {
 pub struct DecisionRequest {
     /// A note that the request keeps.
     pub comment: String,
+    /// Approve even if the change locks out a service, or breaks a reference.
+    pub force: bool,
 }
 
 #[derive(Request)]
@@ -91,7 +93,7 @@ pub struct RequestedShare {
 pub struct ApprovalRow {
     #[api(flatten)]
     pub request: Approval,
-    /// A secret has changed since this was proposed.
+    /// It conflicts with a later change.
     pub stale: bool,
     pub is_mine: bool,
     pub can_approve: bool,
@@ -110,6 +112,9 @@ pub struct ApprovalDetails {
     pub approvers: Option<Vec<String>>,
     #[api(omit_empty)]
     pub changes: Option<Vec<ChangeRow>>,
+    /// The shared secrets and keys that pending or active access includes.
+    #[api(omit_empty)]
+    pub shared: Vec<String>,
     /// What was read with the access, the oldest first.
     #[api(omit_empty)]
     pub reads: Option<Vec<RecordedRead>>,

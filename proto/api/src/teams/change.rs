@@ -12,8 +12,8 @@ pub struct ChangeRequest<'a> {
     #[api(required)]
     pub environment: String,
     /// For each secret: `secret`, `base_version`, and an `action`. `patch` and `put` take `set`, `remove` and
-    /// `references`; `promote` takes `keys` and `from_version`; `rollback` and `destroy` take `version`; `delete`, `rotate` and
-    /// `confirm-rotation` take nothing.
+    /// `references`; `promote` takes `keys` and `from_version`; `rollback` takes `version` and `keys`; `rename` takes `key` and `to`;
+    /// `destroy` takes `version`; `delete`, `rotate` and `confirm-rotation` take nothing.
     #[api(kind = Objects)]
     pub changes: Option<&'a Value>,
     /// The environment to promote. Without `changes`, all of it is promoted.
@@ -29,6 +29,8 @@ pub struct ChangeRequest<'a> {
     pub emergency: bool,
     /// Required with `propose` and `emergency`.
     pub reason: Deferred<String>,
+    /// Write even if that locks out a service, or breaks a reference.
+    pub force: bool,
 }
 
 /// An item of `changes`, as clients write it. The KV engine reads each field only for the actions that take it.
@@ -40,10 +42,12 @@ pub struct EditRequest<'a> {
     pub base_version: Option<u64>,
     pub set: Option<&'a Object>,
     pub remove: Vec<String>,
-    pub references: bool,
+    pub references: Option<bool>,
     pub keys: Vec<String>,
     pub from_version: Option<u64>,
     pub version: Option<u64>,
+    pub key: String,
+    pub to: String,
 }
 
 #[derive(Response)]
@@ -52,6 +56,12 @@ pub struct ChangeResult {
     pub outcome: String,
     pub needs_approval: bool,
     pub changes: Vec<ChangeRow>,
+    /// The other secrets and the shares that follow a renamed key.
+    #[api(omit_empty)]
+    pub updated: Vec<String>,
+    /// Who can no longer read after this change. A write needs `force` for that.
+    #[api(omit_empty)]
+    pub lockouts: Vec<String>,
     /// Null unless the change was proposed, or written in an emergency.
     pub request: Option<ApprovalDetails>,
 }

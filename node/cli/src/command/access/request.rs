@@ -49,6 +49,9 @@ pub enum Requests {
         /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
+        /// Approve even if the change locks out a service
+        #[arg(long)]
+        force: bool,
     },
     /// Refuse a request
     #[command(aliases = ["deny", "reject"])]
@@ -86,13 +89,14 @@ pub struct Decision {
 }
 
 pub async fn run(command: Requests, client: &Client) -> Result<Report, Failure> {
+    let force = matches!(command, Requests::Approve { force: true, .. });
     let (verb, Decision { id, comment }) = match command {
         Requests::Request(asked) => return ask(asked, client).await,
         Requests::List { project, state } => return list(client, project, state).await,
         Requests::Show { id, show_values } => {
             return report(client, &client.send(Request::get(path_of(&id)?)).await?, show_values).await;
         }
-        Requests::Approve { decision, yes } => {
+        Requests::Approve { decision, yes, .. } => {
             if terminal::asks(yes) {
                 let answer = client.send(Request::get(path_of(&decision.id)?).unwrapped()).await?;
                 let details = ApprovalDetails::from_json(answer.data())?;
@@ -107,7 +111,7 @@ pub async fn run(command: Requests, client: &Client) -> Result<Report, Failure> 
         Requests::Refuse(decision) => ("refuse", decision),
         Requests::Cancel(decision) => ("cancel", decision),
     };
-    let body = DecisionRequest { comment: comment.unwrap_or_default() }.to_body();
+    let body = DecisionRequest { comment: comment.unwrap_or_default(), force }.to_body();
     let request = Request::post(format!("{}/{verb}", path_of(&id)?), body);
     let who = match verb {
         "cancel" => "Only the requester or a maintainer of the project can cancel a request",
@@ -266,6 +270,7 @@ fn summary_table(details: &ApprovalDetails) -> String {
         ("id", Some(cell(&request.id))),
         ("state", Some(state_of(&details.row))),
         ("asks to", Some(subject(request))),
+        ("includes shared", (!details.shared.is_empty()).then(|| cell(&details.shared))),
         ("requester", text(&request.requester)),
         ("reason", text(&request.reason)),
         ("creation_time", time(&request.creation_time)),

@@ -46,6 +46,12 @@ pub struct Propose {
     /// Write an earlier or deleted version as the newest
     #[arg(long, value_name = "VERSION", group = "whole")]
     rollback: Option<u64>,
+    /// Roll back only these keys, separated by commas
+    #[arg(long, value_delimiter = ',', requires = "rollback")]
+    keys: Vec<String>,
+    /// Rename a key
+    #[arg(long, value_name = "OLD=NEW", group = "whole")]
+    rename: Option<String>,
     /// Permanently remove a version
     #[arg(long, value_name = "VERSION", group = "whole")]
     destroy: Option<u64>,
@@ -96,17 +102,21 @@ struct Options {
     /// Only show the diff
     #[arg(long)]
     dry_run: bool,
+    /// Write even if that locks out a service. For a proposal, its approver decides that
+    #[arg(long)]
+    force: bool,
 }
 
 pub async fn propose(args: Propose, client: &Client) -> Result<Report, Failure> {
     let (project, environment, secret) = split(without_mount(client, &args.target).await?)?;
-    let Options { reason, emergency, dry_run } = args.options;
+    let Options { reason, emergency, dry_run, force } = args.options;
     if reason.is_none() && !dry_run {
         return Err(Failure::usage("tell the approvers why: add -reason=TEXT"));
     }
     let action = match (args.rollback, args.destroy) {
         (Some(_), _) => "rollback",
         (_, Some(_)) => "destroy",
+        _ if args.rename.is_some() => "rename",
         _ if args.delete => "delete",
         _ if args.rotate => "rotate",
         _ if args.confirm_rotation => "confirm-rotation",
@@ -118,13 +128,18 @@ pub async fn propose(args: Propose, client: &Client) -> Result<Report, Failure> 
         "put" | "patch" => Some(input::data(&args.data)?),
         _ => None,
     };
+    let names = args.rename.as_deref().map_or(Some(("", "")), |names| names.split_once('='));
+    let (key, to) = names.ok_or_else(|| Failure::usage("give both names of the key: -rename=OLD=NEW"))?;
     let edit = EditRequest {
         action: action.to_owned(),
         secret: secret.map(str::to_owned),
         version: args.rollback.or(args.destroy),
         set: set.as_ref(),
         remove: args.remove,
-        references: args.references,
+        references: args.references.then_some(true),
+        keys: args.keys,
+        key: key.to_owned(),
+        to: to.to_owned(),
         ..EditRequest::default()
     };
     let edits = Value::Array(vec![edit.to_body()]);
@@ -134,6 +149,7 @@ pub async fn propose(args: Propose, client: &Client) -> Result<Report, Failure> 
         propose: true.into(),
         reason: reason.unwrap_or_default().into(),
         emergency,
+        force,
         dry_run,
         ..ChangeRequest::default()
     };
@@ -164,7 +180,7 @@ pub async fn promote(args: Promote, client: &Client) -> Result<Report, Failure> 
     };
     let (answer, preview) = send(client, project, &change).await?;
     let mut shown = diff(client, &preview.changes, None, args.show_values).await?;
-    let Options { reason, emergency, dry_run } = args.options;
+    let Options { reason, emergency, dry_run, force } = args.options;
     if dry_run || preview.changes.is_empty() {
         return Ok(report(&answer, &preview, &shown));
     }
@@ -172,7 +188,10 @@ pub async fn promote(args: Promote, client: &Client) -> Result<Report, Failure> 
     if is_proposed && reason.is_none() {
         return Err(Failure::usage("this change needs approval: add -reason=TEXT to ask for it"));
     }
-    if terminal::asks(args.yes) {
+    // The server refuses a lockout, and says why.
+    let is_refused = !preview.lockouts.is_empty() && !force && !is_proposed;
+    let asks = terminal::asks(args.yes) && !is_refused;
+    if asks {
         let warnings: Vec<_> =
             answer.warnings().iter().map(|warning| format!("Warning: {warning}\n")).collect();
         let act = if is_proposed { "Propose this for" } else { "Write this to" };
@@ -191,11 +210,28 @@ pub async fn promote(args: Promote, client: &Client) -> Result<Report, Failure> 
         dry_run: false,
         propose: is_proposed.into(),
         emergency,
+        force,
         reason: reason.unwrap_or_default().into(),
         ..change
     };
     let (answer, result) = send(client, project, &change).await?;
-    Ok(report(&answer, &result, &shown))
+    let mut report = report(&answer, &result, &shown);
+    if !asks && args.keys.is_empty() && result.outcome == "written" {
+        result.changes.iter().filter_map(overwrite_warning).for_each(|warning| report.warn(&warning));
+    }
+    Ok(report)
+}
+
+fn overwrite_warning(ChangeRow { edit, .. }: &ChangeRow) -> Option<String> {
+    let keys: Vec<_> = edit.changed.iter().map(|key| printable(key)).collect();
+    (!keys.is_empty()).then(|| {
+        format!(
+            "This overwrote {} in {}. Version {} has the earlier values. With -missing, a promotion only adds keys",
+            keys.join(", "),
+            cell(&edit.path),
+            edit.base_version
+        )
+    })
 }
 
 /// Takes a path as `kv` has it too, if it begins with the mount of the project that it names.
@@ -223,7 +259,7 @@ fn split(target: &str) -> Result<(&str, &str, Option<&str>), Failure> {
     Ok((project, environment, parts.next()))
 }
 
-async fn send(
+pub async fn send(
     client: &Client,
     project: &str,
     change: &ChangeRequest<'_>,
@@ -234,7 +270,7 @@ async fn send(
     Ok((answer, result))
 }
 
-fn report(answer: &Answer, change: &ChangeResult, diff: &str) -> Report {
+pub fn report(answer: &Answer, change: &ChangeResult, diff: &str) -> Report {
     let secrets = counted(change.changes.len() as u64, "secret");
     let request_id = change.request.as_ref().map(|details| &details.row.request.id);
     let id = cell(&request_id);
@@ -252,7 +288,15 @@ fn report(answer: &Answer, change: &ChangeResult, diff: &str) -> Report {
     };
     let mut fields = object(answer.data()).clone();
     fields.insert("id".to_owned(), request_id.to_json());
-    Report::answer(answer, format!("{diff}\n{result}\n").trim_start()).with_fields(fields)
+    let updated: Vec<_> =
+        change.updated.iter().map(|what| format!("The rename includes {}\n", cell(what))).collect();
+    let shown = format!("{diff}{}\n{result}\n", updated.concat());
+    let mut report = Report::answer(answer, shown.trim_start()).with_fields(fields);
+    // After a write, the server warns of the same.
+    for lockout in change.lockouts.iter().filter(|_| change.outcome == "preview") {
+        report.warn(&format!("This needs -force. {lockout}"));
+    }
+    report
 }
 
 /// The changes of a request, or else of a preview, as text.
@@ -272,16 +316,19 @@ pub async fn diff(
         let edit = &row.edit;
         let mut old = Value::Null;
         let mut new = Value::Null;
+        let is_unread = !edit.compared && request.is_none_or(|request| request.state == "pending");
         if show_values && edit.action != "destroy" {
-            // A developer may promote to an environment that they cannot read.
+            // A developer may propose a change of an environment that they cannot read.
             if edit.compared || request.is_some() {
-                old = read(client, &edit.path, Some(edit.base_version)).await?;
+                old = read(client, &edit.path, Some(edit.base_version), is_unread).await?;
             }
             new = match (proposed.get(&edit.secret), &edit.from) {
                 (Some(values), _) => values.clone().into(),
-                _ if edit.written_version.is_some() => read(client, &edit.path, edit.written_version).await?,
-                (None, Some(source)) => read(client, source, edit.from_version).await?,
-                (None, None) => read(client, &edit.path, edit.version).await?,
+                _ if edit.written_version.is_some() => {
+                    read(client, &edit.path, edit.written_version, false).await?
+                }
+                (None, Some(source)) => read(client, source, edit.from_version, false).await?,
+                (None, None) => read(client, &edit.path, edit.version, false).await?,
             };
         }
         parts.push(heading(row) + &diff::field_lines(&edit.to_json(), &old, &new));
@@ -289,13 +336,19 @@ pub async fn diff(
     Ok(parts.join("\n"))
 }
 
-/// The keys of a version as they were written; null if it is gone.
-async fn read(client: &Client, path: &str, version: Option<u64>) -> Result<Value, Failure> {
+/// The keys of a version as they were written; null if it is gone, or if it `is_optional` and may not be read.
+async fn read(
+    client: &Client,
+    path: &str,
+    version: Option<u64>,
+    is_optional: bool,
+) -> Result<Value, Failure> {
     let Some(version @ 1..) = version else { return Ok(Value::Null) };
     let path = Location::find(client, None, path).await?.path(Kind::Data);
     match client.send(Request::get(&path).query("version", version.to_string()).query("raw", "true")).await {
         Ok(answer) => Ok(VersionedSecret::from_json(answer.data())?.data.into()),
         Err(error) if error.status() == Some(404) => Ok(Value::Null),
+        Err(error) if error.status() == Some(403) && is_optional => Ok(Value::Null),
         Err(error) => Err(Failure::at(&path, error)),
     }
 }
@@ -310,6 +363,7 @@ fn heading(row: &ChangeRow) -> String {
         "rotate" => format!("rotate version {base}"),
         "confirm-rotation" => "end the value that the last rotation has replaced".to_owned(),
         "rollback" => format!("from version {base} back to {version}"),
+        "rename" => format!("rename a key of version {base}"),
         _ if base == 0 => "new".to_owned(),
         _ => format!("version {base}"),
     }];
@@ -325,10 +379,16 @@ fn heading(row: &ChangeRow) -> String {
         (edit.stale, "CHANGED SINCE: this cannot be approved"),
     ];
     notes.extend(flags.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note.to_owned()));
+    notes.extend((!edit.conflicts.is_empty()).then(|| format!("conflicts: {}", cell(&edit.conflicts))));
+    let promoted = edit
+        .promoted_references
+        .iter()
+        .map(|one| format!("  {} refers to {}\n", cell(&one.key), cell(&one.to)));
     let unguarded = edit.unguarded_targets.iter();
     let warnings: Vec<_> = unguarded
         .map(|path| format!("! It will follow {}, whose changes need no approval\n", cell(path)))
         .chain(row.warnings.iter().map(|warning| format!("! {}\n", cell(warning))))
+        .chain(promoted)
         .collect();
     format!("{} ({})\n{}", cell(&edit.path), notes.join(", "), warnings.concat())
 }

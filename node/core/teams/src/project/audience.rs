@@ -36,12 +36,7 @@ pub fn request_warnings(
 
 impl Audiences {
     pub fn load(ctx: &Context<'_>) -> Result<Self, Error> {
-        let mut projects = Vec::new();
-        Project::each(ctx, |project| {
-            projects.push(project);
-            Ok(())
-        })?;
-        Ok(Self(projects))
+        Project::all(ctx).map(Self)
     }
 
     /// For a row of a proposal.
@@ -92,7 +87,7 @@ impl Audiences {
         self.environments().filter(|(project, one, _)| is_wider(project, one)).find_map(
             |(project, one, _)| {
                 let gets_target = one.shared.iter().any(|shared| {
-                    let path = shared.shown();
+                    let (path, _) = shared.split();
                     is_at_or_below(target, path.trim_end_matches('/')) || is_at_or_below(&path, target)
                 });
                 (gets_target && !one.shared.iter().any(|shared| shared.covers(source)))

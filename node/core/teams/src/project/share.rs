@@ -1,27 +1,62 @@
-//! Lets all who read an environment read a secret elsewhere too, as references to it demand.
+//! Lets all who read an environment read a secret elsewhere too, or resolve one of its keys, as references demand.
 
 use std::collections::BTreeSet;
 
+use conclave_access::policy::{Right, shared_key};
 use conclave_api::teams::{OutgoingShare, SharedPaths};
 use conclave_kernel::mount::is_at_or_below;
-use conclave_kernel::{Context, Error, MountTable, Plan, Reply};
+use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, format};
 use conclave_kv::Location;
+use conclave_kv::proposal::RenamedKey;
 use conclave_kv::unguarded::is_unguarded;
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
 use super::record::{Environment, Project, Role, Shared};
-use super::{generated, policies, unshared};
+use super::{generated, lockout, policies, unshared};
 use crate::actor::Actor;
+use crate::draft::append_planned;
 
 /// Of one environment.
 const SHARED_MAX: usize = 32;
+const SHARED_KEYS_MAX: usize = 64;
+
+impl Shared {
+    /// The secret or folder as people type it, and the key if only that is shared.
+    pub fn split(&self) -> (String, Option<&str>) {
+        let (path, key) = split_key(&self.path);
+        ([&self.mount, path].concat(), key)
+    }
+
+    /// The path of the rule that grants it.
+    pub fn pattern(&self) -> String {
+        let mount = &self.mount;
+        match split_key(&self.path) {
+            (path, Some(key)) => shared_key::rule_path(&format!("{mount}data/{path}"), key),
+            // With `data` in the place of `+`, this would outrank the rules by which the secret's owners write it.
+            (path, None) => format!("{mount}+/{path}{}", if path.ends_with('/') { "*" } else { "" }),
+        }
+    }
+}
+
+fn split_key(typed: &str) -> (&str, Option<&str>) {
+    typed.split_once('#').map_or((typed, None), |(path, key)| (path, Some(key)))
+}
+
+/// A share as people type it, with the present names of renamed projects and environments.
+pub(crate) fn present(table: &MountTable, typed: &str) -> String {
+    let (path, _) = split_key(typed);
+    table.moved_to(path).map_or_else(|| typed.to_owned(), |moved| moved + &typed[path.len()..])
+}
 
 /// The beginning or the end of a share with one environment. A request stores it until it is approved.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct ShareChange {
     pub shared: Shared,
     pub removes: bool,
+    /// It ends even if that locks out a service.
+    #[serde(default)]
+    pub is_forced: bool,
     is_by_administrator: bool,
 }
 
@@ -33,18 +68,25 @@ impl ShareChange {
         typed: &str,
         removes: bool,
     ) -> Result<Self, Error> {
+        let typed = present(actor.mounts, typed.trim_start_matches('/'));
+        let (path, key) = split_key(&typed);
+        policies::check_literal(path)?;
+        key.map_or(Ok(()), policies::check_literal)?;
         let present = &project.environment(environment)?.shared;
-        let typed = typed.trim_start_matches('/');
-        policies::check_literal(typed)?;
         let shared = if removes {
             let found = present.iter().find(|one| one.shown() == typed).cloned();
             found.ok_or_else(|| {
                 Error::invalid(format!("{typed} is not shared with {}", project.folder(environment)))
             })?
         } else {
-            shared_at(&Location::find(actor.mounts, typed)?, typed.ends_with('/'))?
+            shared_at(&Location::find(actor.mounts, path)?, path.ends_with('/'), key)?
         };
-        Ok(Self { shared, removes, is_by_administrator: actor.require_administrator("share").is_ok() })
+        Ok(Self {
+            shared,
+            removes,
+            is_forced: false,
+            is_by_administrator: actor.require_administrator("share").is_ok(),
+        })
     }
 
     /// `author_policies`: those that the person who has asked for it has now. Its approver need not maintain the source.
@@ -60,13 +102,11 @@ impl ShareChange {
         let typed = self.shared.shown();
         if self.removes {
             changed.shared.remove(&self.shared);
-            draft.warnings.extend(unshared::removal_warning(
-                ctx,
-                actor.mounts,
-                (&project, &changed),
-                &self.shared,
-            )?);
         } else {
+            let (secret, key) = self.shared.split();
+            if key.is_some() && ctx.view.format() < format::KEYS {
+                return Err(Error::invalid("a single key cannot be shared until all nodes are upgraded"));
+            }
             let source = draft
                 .step(ctx, &project.path(), |ctx, _, txn| self.check_source(ctx, txn, author_policies))?;
             if source.is_some_and(|source| source.production) && !changed.production {
@@ -76,25 +116,50 @@ impl ShareChange {
                     project.name
                 ));
             }
-            if !Location::find(actor.mounts, &typed)?.has_secrets(ctx)? {
-                draft.warnings.push(format!("There is no secret at {typed} yet"));
+            if !Location::find(actor.mounts, &secret)?.has_secrets(ctx)? {
+                draft.warnings.push(format!("There is no secret at {secret} yet"));
             }
             draft.warnings.extend(unguarded_warning(actor.mounts, &project, environment, &self.shared));
             changed.shared.insert(self.shared.clone());
-            if changed.shared.len() > SHARED_MAX {
+            if key.is_some()
+                && let Some(whole) = changed.shared.iter().find(|one| one.covers(&secret))
+            {
+                draft.warnings.push(format!(
+                    "All of {} is still shared. To end that: conclave project share -remove {} {0}",
+                    whole.shown(),
+                    project.folder(environment)
+                ));
+            }
+            let keys = changed.shared.iter().filter(|one| one.split().1.is_some()).count();
+            if keys > SHARED_KEYS_MAX || changed.shared.len() - keys > SHARED_MAX {
                 return Err(Error::invalid(format!(
-                    "at most {SHARED_MAX} paths can be shared with an environment: share a folder"
+                    "at most {SHARED_MAX} paths and {SHARED_KEYS_MAX} keys can be shared with an environment: share a folder"
                 )));
             }
         }
         let reply = Reply::of(&SharedPaths { shared: changed.shared.iter().map(Shared::shown).collect() });
-        project
-            .environments
-            .iter_mut()
-            .filter(|one| one.name == environment)
-            .for_each(|one| one.clone_from(&changed));
+        project.environment_mut(environment)?.clone_from(&changed);
         generated::put(ctx, &mut draft, &project)?;
+        if self.removes {
+            let lacking =
+                |ctx: &mut Context<'_>| unshared::of_environment(ctx, actor.mounts, (&project, &changed));
+            if !draft.read(ctx, lacking)?.is_subset(&lacking(ctx)?) {
+                draft.warnings.push(self.admit_lockout(&project, &changed)?);
+            }
+        }
         Ok(draft.finish(reply))
+    }
+
+    /// Returns the warning for the end of a share that is in use. It names no secret: the caller may belong to another project.
+    fn admit_lockout(&self, project: &Project, environment: &Environment) -> Result<String, Error> {
+        let folder = project.folder(&environment.name);
+        let path = self.shared.shown();
+        let problem = format!("Secrets of {folder} still refer to {path}");
+        if lockout::has_services(project, environment) && !self.is_forced {
+            return Err(lockout::refusal(&[format!("{problem}: change those references first")]));
+        }
+        let command = unshared::command(&folder, &path);
+        Ok(format!("{problem}, so its services and members lose these too. To undo that: {command}"))
     }
 
     /// To read a secret is not enough to pass it on. Returns the environment that has it.
@@ -104,15 +169,19 @@ impl ShareChange {
         txn: &mut Txn,
         policies: impl Iterator<Item = &'p str>,
     ) -> Result<Option<Environment>, Error> {
-        let mut segments = self.shared.path.split('/');
+        let mut segments = split_key(&self.shared.path).0.split('/');
         let name = segments.next().unwrap_or_default();
         let environment = segments.next().unwrap_or_default();
         let found = Project::find(ctx, name)?;
-        txn.require(Project::key(ctx.barrier, name), found.as_ref().map_or(0, |found| found.revision));
+        let fixed_name = found.as_ref().map_or(name, |found| found.value.fixed_name());
+        txn.require(Project::key(ctx.barrier, fixed_name), found.as_ref().map_or(0, |found| found.revision));
         let owner = found.map(|found| found.value).filter(|owner| owner.mount == self.shared.mount);
         let source = owner.as_ref().and_then(|owner| owner.environment(environment).ok()).cloned();
         if source.is_none() || owner.and_then(|owner| owner.role_of(policies)) != Some(Role::Maintainer) {
             self.require_administrator("a secret without being a maintainer of its project")?;
+        }
+        if source.as_ref().is_some_and(|source| source.preview.is_some()) {
+            return Err(Error::invalid("a preview expires, so it cannot share: share from its parent"));
         }
         Ok(source)
     }
@@ -127,6 +196,47 @@ impl ShareChange {
     }
 }
 
+/// Gives the shares of a key its new name, where the caller could do so by hand without approval. Returns each receiving
+/// `PROJECT/ENV`, and whether its share has followed.
+pub(super) fn follow_rename(
+    ctx: &mut Context<'_>,
+    actor: &Actor<'_>,
+    key: &RenamedKey,
+    txn: &mut Txn,
+) -> Result<Vec<(String, bool)>, Error> {
+    let [old, new] = [&key.from, &key.to].map(|name| format!("{}#{name}", key.secret));
+    let mut receivers = Vec::new();
+    for project in Project::all(ctx)? {
+        for Environment { name, shared, .. } in &project.environments {
+            if shared.iter().all(|one| one.shown() != old) {
+                continue;
+            }
+            let right = Right::new(Operation::Write, format!("{}/shared/{name}", project.path()));
+            let replace = |ctx: &mut Context<'_>| {
+                let mut both = Txn::default();
+                for (typed, removes) in [(&old, true), (&new, false)] {
+                    // The rename as a whole is checked for lockouts.
+                    let change = ShareChange {
+                        is_forced: true,
+                        ..ShareChange::new(actor, &project, name, typed, removes)?
+                    };
+                    append_planned(ctx, &mut both, |ctx| {
+                        Ok(change.plan(ctx, actor, (&project.name, name), actor.policies())?.txn)
+                    })?;
+                }
+                Ok(both)
+            };
+            let is_allowed = actor.acl().holds(&right) && !project.approves_changes(actor.mounts, name);
+            let is_moved = match is_allowed.then(|| append_planned(ctx, txn, replace)) {
+                None | Some(Err(Error::Refused(_) | Error::Invalid(_))) => false,
+                Some(planned) => planned.map(|()| true)?,
+            };
+            receivers.push((project.folder(name), is_moved));
+        }
+    }
+    Ok(receivers)
+}
+
 pub(crate) fn unguarded_warning(
     table: &MountTable,
     project: &Project,
@@ -135,7 +245,8 @@ pub(crate) fn unguarded_warning(
 ) -> Option<String> {
     let folder = project.folder(environment);
     let path = shared.shown();
-    is_unguarded(table, &format!("{}{folder}", project.mount), path.trim_end_matches('/')).then(|| {
+    let (secret, _) = shared.split();
+    is_unguarded(table, &format!("{}{folder}", project.mount), secret.trim_end_matches('/')).then(|| {
         format!("Changes of {path} need no approval, so one person can change what {folder} reads there")
     })
 }
@@ -168,7 +279,7 @@ pub(super) fn earlier_warning(
         let folder = format!("{}{}", after.mount, after.folder(&one.name));
         let overlaps = |path: &str| is_at_or_below(path, &folder) || is_at_or_below(&folder, path);
         let OutgoingShare { path, environment } =
-            all.iter().find(|one| overlaps(one.path.trim_end_matches('/')))?;
+            all.iter().find(|one| overlaps(split_key(&one.path).0.trim_end_matches('/')))?;
         Some(format!(
             "{path} is still shared with {environment}: 'conclave project show {}' lists all that is shared",
             after.name
@@ -176,12 +287,15 @@ pub(super) fn earlier_warning(
     }))
 }
 
-fn shared_at(location: &Location<'_>, is_folder: bool) -> Result<Shared, Error> {
+fn shared_at(location: &Location<'_>, is_folder: bool, key: Option<&str>) -> Result<Shared, Error> {
     let path = location.path.as_ref().filter(|_| location.mount.is_versioned());
     let path =
         path.ok_or_else(|| Error::invalid("name a secret or a folder in a mount that keeps versions"))?;
-    Ok(Shared {
-        mount: location.mount.path().to_owned(),
-        path: [path.as_str(), if is_folder { "/" } else { "" }].concat(),
-    })
+    let end = match key {
+        None if is_folder => "/".to_owned(),
+        None => String::new(),
+        Some(key) if !is_folder && !key.is_empty() => format!("#{key}"),
+        Some(_) => return Err(Error::invalid("name a secret and one of its keys, as MOUNT/PATH#KEY")),
+    };
+    Ok(Shared { mount: location.mount.path().to_owned(), path: [path.as_str(), &end].concat() })
 }

@@ -4,69 +4,153 @@
 
 use std::collections::BTreeSet;
 
-use conclave_access::policy::Caller;
+use conclave_access::policy::{Acl, Caller, Right, Subject};
 use conclave_access::review::preview::Preview;
 use conclave_api::teams::ChangeRow;
 use conclave_core::undo::on_view;
+use conclave_kernel::backend::read_rights::TargetRead;
 use conclave_kernel::finding::Finding;
 use conclave_kernel::mount::is_at_or_below;
 use conclave_kernel::shell::quoted;
-use conclave_kernel::{Context, Error, MountTable};
+use conclave_kernel::{Context, Error, MountTable, Operation};
 use conclave_kv::proposal::Proposal;
+use conclave_kv::reference_syntax::ALL_KEYS;
 use conclave_kv::references::{self, Rights};
 use conclave_kv::unguarded::{self, is_unguarded};
 use conclave_proto::log::Txn;
 
 use super::audience::Audiences;
-use super::record::{Environment, Project, Shared};
+use super::record::{Environment, Project};
+use super::{policies, precedence};
 
 /// References that one answer names.
-const NAMED_MAX: usize = 5;
+pub(super) const NAMED_MAX: usize = 5;
+/// Records that take as long to read as a policy takes to compile.
+const POLICY_STEPS: usize = 20;
 
 type Place<'a> = (&'a Project, &'a Environment);
 
+/// The environment that has a secret.
+pub(super) struct Home {
+    pub project: Project,
+    pub environment: Environment,
+}
+
+impl Home {
+    pub fn find(ctx: &Context<'_>, table: &MountTable, secret: &str) -> Result<Option<Self>, Error> {
+        let Some((name, _)) = table.resolve(secret).and_then(|(_, path)| path.split_once('/')) else {
+            return Ok(None);
+        };
+        let Some(project) = Project::find(ctx, name)?.map(|found| found.value) else { return Ok(None) };
+        let found =
+            project.environments.iter().find(|one| is_at_or_below(secret, &typed_folder((&project, one))));
+        Ok(found.cloned().map(|environment| Self { project, environment }))
+    }
+}
+
+/// The rights of an environment's services.
+pub(super) struct Readers<'a> {
+    acl: Acl,
+    table: &'a MountTable,
+    place: Place<'a>,
+}
+
+impl<'a> Readers<'a> {
+    pub fn load(
+        ctx: &Context<'_>,
+        table: &'a MountTable,
+        project: &'a Project,
+        environment: &'a Environment,
+    ) -> Result<Self, Error> {
+        ctx.view.spend(POLICY_STEPS)?;
+        let acl =
+            precedence::compile(ctx, &[&project.reader_policy(&environment.name)], &Subject::default())?;
+        Ok(Self { acl, table, place: (project, environment) })
+    }
+
+    pub fn may_use(&self, target: &str, key: &str) -> bool {
+        self.table.resolve(target).is_some_and(|(mount, path)| {
+            let read = Right::new(Operation::Read, format!("{}data/{path}", mount.path()));
+            self.acl.holds(&read) || self.acl.key_share(&read.path, key).is_some()
+        })
+    }
+
+    fn lacking_keys(&self, secret: &str, target: &str, keys: &BTreeSet<String>) -> Vec<Unshared> {
+        let (project, environment) = self.place;
+        let unshared = |key: &String| Unshared {
+            secret: secret.to_owned(),
+            target: target.to_owned(),
+            key: key.clone(),
+            folder: project.folder(&environment.name),
+            is_production: environment.production,
+        };
+        keys.iter().filter(|key| !self.may_use(target, key)).map(unshared).collect()
+    }
+
+    pub fn lacking(&self, secret: &str, targets: &[TargetRead]) -> BTreeSet<Unshared> {
+        targets.iter().flat_map(|target| self.lacking_keys(secret, &target.path, &target.keys)).collect()
+    }
+}
+
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Unshared {
+pub(super) struct Unshared {
     secret: String,
     target: String,
+    key: String,
     /// `PROJECT/ENV`.
     folder: String,
+    is_production: bool,
+}
+
+enum Remedy {
+    Command(String),
+    Advice(&'static str),
 }
 
 impl Unshared {
-    /// `None`: the environment's readers may read the target.
-    fn of(place: Place<'_>, secret: &str, target: &str) -> Option<Self> {
-        let (project, environment) = place;
-        let is_readable = is_at_or_below(target, &typed_folder(place))
-            || environment.shared.iter().any(|one| one.covers(target));
-        let folder = project.folder(&environment.name);
-        (!is_readable).then(|| Self { secret: secret.to_owned(), target: target.to_owned(), folder })
-    }
-
     /// Those of a stored secret, also through other secrets.
     fn all(
         ctx: &Context<'_>,
         table: &MountTable,
-        place: Place<'_>,
+        (project, environment): Place<'_>,
         secret: &str,
-    ) -> Result<Vec<Self>, Error> {
+    ) -> Result<BTreeSet<Self>, Error> {
         let targets = references::targets(ctx, table, secret)?.unwrap_or_default();
-        Ok(targets.iter().filter_map(|target| Self::of(place, secret, &target.path)).collect())
+        Ok(Readers::load(ctx, table, project, environment)?.lacking(secret, &targets))
     }
 
-    /// `None`: to share the target would open a way round the approval of changes.
-    fn share_command(&self, table: &MountTable) -> Option<String> {
-        (!is_unguarded(table, &self.secret, &self.target)).then(|| command(&self.folder, &self.target))
+    /// Whether an answer may name it.
+    pub fn is_known(&self, ctx: &Context<'_>, rights: &Rights<'_>) -> Result<bool, Error> {
+        Ok(references::is_known(ctx, rights, &self.secret)?
+            && references::is_known(ctx, rights, &self.target)?
+            && references::are_keys_known(ctx, rights, &self.target)?)
     }
 
-    fn warning(&self, table: &MountTable) -> String {
-        let Self { secret, target, folder } = self;
-        let remedy = self
-            .share_command(table)
-            .map_or_else(|| unguarded::REMEDY.to_owned(), |command| format!("To let them: {command}"));
-        format!(
+    /// The narrowest share, unless that opens a way round the approval of changes, or gives production a value of staging.
+    fn remedy(&self, ctx: &Context<'_>, table: &MountTable) -> Result<Remedy, Error> {
+        let source = Home::find(ctx, table, &self.target)?;
+        Ok(if is_unguarded(table, &self.secret, &self.target) {
+            Remedy::Advice(unguarded::REMEDY)
+        } else if source.is_some_and(|source| self.is_production && !source.environment.production) {
+            Remedy::Advice("That value is not for production: refer to a production secret, or set a value")
+        } else if self.key == ALL_KEYS {
+            Remedy::Command(command(&self.folder, &self.target))
+        } else if policies::check_literal(&self.key).is_ok() {
+            Remedy::Command(command(&self.folder, &format!("{}#{}", self.target, self.key)))
+        } else {
+            Remedy::Advice("To share that key, first give it a name of letters, digits and /-_.@=:")
+        })
+    }
+
+    pub fn warning(&self, ctx: &Context<'_>, table: &MountTable) -> Result<String, Error> {
+        let Self { secret, target, folder, .. } = self;
+        let remedy = match self.remedy(ctx, table)? {
+            Remedy::Command(command) => format!("To let them: {command}"),
+            Remedy::Advice(advice) => advice.to_owned(),
+        };
+        Ok(format!(
             "Services and members of {folder} cannot read {secret} unless they may read {target}, which it refers to. {remedy}"
-        )
+        ))
     }
 }
 
@@ -87,10 +171,7 @@ impl Tally {
     ) -> Result<(), Error> {
         for one in Unshared::all(ctx, rights.table, place, secret)? {
             self.count += 1;
-            if self.named.len() < NAMED_MAX
-                && references::is_known(ctx, rights, secret)?
-                && references::is_known(ctx, rights, &one.target)?
-            {
+            if self.named.len() < NAMED_MAX && one.is_known(ctx, rights)? {
                 self.named.insert(one);
             }
         }
@@ -102,7 +183,7 @@ fn typed_folder((project, environment): Place<'_>) -> String {
     format!("{}{}", project.mount, project.folder(&environment.name))
 }
 
-fn command(folder: &str, target: &str) -> String {
+pub(super) fn command(folder: &str, target: &str) -> String {
     format!("conclave project share {folder} {}", quoted(target))
 }
 
@@ -112,21 +193,15 @@ pub fn warnings(ctx: &mut Context<'_>, rights: &Rights<'_>, txn: &Txn) -> Result
     let mut tally = Tally::default();
     let ctx = &on_view(ctx, &preview);
     for secret in references::written_referrers(ctx, rights.table, txn)? {
-        if let Some((name, _)) = rights.table.resolve(&secret).and_then(|(_, path)| path.split_once('/'))
-            && let Some(project) = Project::find(ctx, name)?.map(|found| found.value)
-            && let Some(environment) = project
-                .environments
-                .iter()
-                .find(|one| is_at_or_below(&secret, &typed_folder((&project, one))))
-        {
-            tally.add(ctx, rights, (&project, environment), &secret)?;
+        if let Some(Home { project, environment }) = Home::find(ctx, rights.table, &secret)? {
+            tally.add(ctx, rights, (&project, &environment), &secret)?;
         }
     }
     let unnamed = tally.count - tally.named.len();
     let rest = (unnamed > 0).then(|| {
         format!("References that are not named here lock out a project's services until 'conclave project share' gives them the target: {unnamed}. 'conclave doctor' finds them")
     });
-    Ok(tally.named.iter().map(|one| one.warning(rights.table)).chain(rest).collect())
+    tally.named.iter().map(|one| one.warning(ctx, rights.table)).chain(rest.map(Ok)).collect()
 }
 
 /// The rows of a proposal for an environment, each with its `warnings`.
@@ -138,47 +213,54 @@ pub(crate) fn diff(
     is_pending: bool,
 ) -> Result<Vec<ChangeRow>, Error> {
     let edits = proposal.rows(ctx, table, is_pending)?;
-    let environment = project.environment(environment).ok();
+    let environment = project
+        .environment(environment)
+        .ok()
+        .filter(|_| proposal.targets().any(|targets| !targets.is_empty()));
+    let readers = environment.map(|one| Readers::load(ctx, table, project, one)).transpose()?;
     let audiences =
         (is_pending && !proposal.sources().is_empty()).then(|| Audiences::load(ctx)).transpose()?;
     let mut rows = Vec::new();
     for (edit, targets) in edits.into_iter().zip(proposal.targets()) {
         ctx.view.spend(targets.len())?;
         let secret = &edit.path;
-        let found = targets.iter().filter_map(|target| Unshared::of((project, environment?), secret, target));
+        let found = readers.iter().flat_map(|readers| {
+            targets.iter().flat_map(|(target, keys)| readers.lacking_keys(secret, target, keys))
+        });
         let wider =
             audiences.as_ref().map(|audiences| audiences.promotion_warnings(&edit)).unwrap_or_default();
-        let warnings = found.take(NAMED_MAX).map(|one| one.warning(table)).chain(wider).collect();
+        let warnings = found
+            .take(NAMED_MAX)
+            .map(|one| one.warning(ctx, table))
+            .chain(wider.into_iter().map(Ok))
+            .collect::<Result<_, _>>()?;
         rows.push(ChangeRow { edit, warnings });
     }
     Ok(rows)
 }
 
-/// `place` no longer has `removed`. It names no secret: the caller may belong to another project.
-pub(super) fn removal_warning(
+/// Those of an environment and its previews.
+pub(super) fn of_environment(
     ctx: &Context<'_>,
     table: &MountTable,
-    place: Place<'_>,
-    removed: &Shared,
-) -> Result<Option<String>, Error> {
-    let mut is_needed = false;
-    let searched = references::each_with_targets(ctx, table, &typed_folder(place), |secret| {
-        is_needed = is_needed
-            || Unshared::all(ctx, table, place, secret)?.iter().any(|one| removed.covers(&one.target));
-        Ok(())
-    });
-    // A damaged secret must not keep a right alive.
-    if !matches!(searched, Err(Error::Corrupt(_))) {
-        searched?;
+    (project, environment): Place<'_>,
+) -> Result<BTreeSet<Unshared>, Error> {
+    let mut all = BTreeSet::new();
+    let previews = project
+        .environments
+        .iter()
+        .filter(|one| project.parent(one).is_some_and(|parent| parent.name == environment.name));
+    for one in previews.chain([environment]) {
+        let searched = references::each_with_targets(ctx, table, &typed_folder((project, one)), |secret| {
+            all.extend(Unshared::all(ctx, table, (project, one), secret)?);
+            Ok(())
+        });
+        // A damaged secret must not keep a right alive.
+        if !matches!(searched, Err(Error::Corrupt(_))) {
+            searched?;
+        }
     }
-    let folder = place.0.folder(&place.1.name);
-    let path = removed.shown();
-    Ok(is_needed.then(|| {
-        format!(
-            "Secrets of {folder} still refer to {path}, so its services and members lose these too. To undo that: {}",
-            command(&folder, &path)
-        )
-    }))
+    Ok(all)
 }
 
 /// For `doctor`.
@@ -197,7 +279,13 @@ pub fn finding(ctx: &Context<'_>, caller: &Caller, table: &MountTable) -> Result
     let mut problems =
         vec![format!("References lock out the services and members of an environment: {count}")];
     problems.extend(named.iter().map(|one| format!("{} refers to {}", one.secret, one.target)));
-    let commands: BTreeSet<_> = named.iter().filter_map(|one| one.share_command(table)).collect();
+    problems.dedup();
+    let mut commands = BTreeSet::new();
+    for one in &named {
+        if let Remedy::Command(command) = one.remedy(ctx, table)? {
+            commands.insert(command);
+        }
+    }
     let remedy =
         "Change the reference, or share its target with the environment if that bypasses no approval";
     let finding = Finding::new("unshared-reference", problems.join("; "), remedy);

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use conclave_access::identity::{Entity, ResolvedEntity, former};
 use conclave_access::token::Method;
 use conclave_faults::{Bug, planted};
-use conclave_kernel::{Context, Error};
+use conclave_kernel::shell::quoted;
+use conclave_kernel::{Context, Error, MountTable};
 use conclave_proto::log::Txn;
 
 use super::record::Request;
@@ -63,7 +64,7 @@ pub(super) fn check(
                 request.requester, project.name
             ))
         })?;
-    compare(ctx, txn, project, approver, &requester, request.is_change())?;
+    compare(ctx, txn, project, approver, &requester, needs_two_people(actor.mounts, project, request))?;
     Ok(requester)
 }
 
@@ -85,12 +86,13 @@ pub(super) fn candidates(
     request: &Request,
 ) -> Result<Vec<String>, Error> {
     let (requester, mut names) = (request.person(ctx)?, Vec::new());
+    let is_mutual = needs_two_people(&MountTable::load(ctx.view, ctx.barrier)?, project, request);
     for found in member::all(ctx, project)? {
         if found.role != Role::Maintainer || found.person.entity.disabled {
             continue;
         }
         let verdict = requester.as_ref().map_or(Ok(()), |requester| {
-            compare(ctx, &mut Txn::default(), project, &found.person, requester, request.is_change())
+            compare(ctx, &mut Txn::default(), project, &found.person, requester, is_mutual)
         });
         match verdict {
             Ok(()) => names.push(display_name(&found.person.entity).to_owned()),
@@ -103,8 +105,12 @@ pub(super) fn candidates(
     Ok(names)
 }
 
-/// `is_mutual`: the other's sponsors count too. For access they do not: a maintainer who approves an account of their own making
-/// gains nothing, since they can read already.
+/// Else a maintainer who approves an account of their own making gains nothing: they can read and write alone.
+fn needs_two_people(mounts: &MountTable, project: &Project, request: &Request) -> bool {
+    request.is_change() && project.approves_changes(mounts, &request.environment)
+}
+
+/// `is_mutual`: the other's sponsors count too.
 fn compare(
     ctx: &Context<'_>,
     txn: &mut Txn,
@@ -127,17 +133,22 @@ fn compare(
     let theirs = if is_mutual { sponsors(ctx, txn, project, other)? } else { Vec::new() };
     let has = |sponsors: &[Entity], person: &Entity| sponsors.iter().any(|one| is_same_person(one, person));
     let (tie, unconfirmed) = if has(&yours, they) {
-        (format!("you got your account or role through {name}"), "you")
+        (format!("you got your account or role through {name}"), display_name(you))
     } else if has(&theirs, you) {
         (format!("{name} got their account or role through you"), name)
     } else if let Some(common) = yours.iter().find(|sponsor| has(&theirs, sponsor)) {
-        (format!("you and {name} both got an account or role through {}", display_name(common)), "you")
+        (
+            format!("you and {name} both got an account or role through {}", display_name(common)),
+            display_name(you),
+        )
     } else {
         return Ok(());
     };
     Err(Error::refused(format!(
-        "permission denied: {tie}, so you could be one person. Ask another maintainer, or have an administrator confirm \
-         {unconfirmed} with 'conclave project member confirm'"
+        "permission denied: {tie}, so you could be one person. Ask another maintainer, or have an administrator run: \
+         conclave project member confirm {} {}",
+        project.name,
+        quoted(unconfirmed)
     )))
 }
 

@@ -18,5 +18,6 @@ mod steps;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use self::record::open_ids;
 pub use self::report::{list, pending_proposal, show};
 pub use self::steps::{Asked, Grounds, Opened, Verdict, ask_for_access, decide, open};

@@ -5,14 +5,14 @@ use conclave_api::teams::{Approval, RequestedShare};
 use conclave_kernel::credential::Maker;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::time::{DAY_MS, time_text};
-use conclave_kernel::{Context, Error, stored};
+use conclave_kernel::{Context, Error, MountTable, stored};
 use conclave_kv::proposal::Proposal;
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
 use crate::actor::Actor;
 use crate::project::Project;
-use crate::project::share::ShareChange;
+use crate::project::share::{self, ShareChange};
 
 /// How long a request waits for a decision.
 const PENDING_MS: u64 = 7 * DAY_MS;
@@ -111,8 +111,22 @@ impl Request {
         project: &Project,
         mut visit: impl FnMut(Self) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let prefix = ctx.barrier.key(Kind::Request, [project.id.as_str()]);
-        stored::each_below(ctx.view, ctx.barrier, &prefix, ctx.now_ms, |_, request| visit(request))
+        each_stored(ctx, project, |request| visit(request.with_present_names(ctx, project)?))
+    }
+
+    /// Projects and environments may have been renamed since it was stored.
+    pub fn with_present_names(mut self, ctx: &Context<'_>, project: &Project) -> Result<Self, Error> {
+        self.project.clone_from(&project.name);
+        if let Ok(environment) = project.environment(&self.environment) {
+            self.environment.clone_from(&environment.name);
+        }
+        if self.is_pending(ctx.now_ms)
+            && let Subject::Share(ShareChange { shared, .. }) = &mut self.subject
+        {
+            let mut present = share::present(&MountTable::load(ctx.view, ctx.barrier)?, &shared.shown());
+            shared.path = present.split_off(shared.mount.len());
+        }
+        Ok(self)
     }
 
     pub fn put(&self, ctx: &mut Context<'_>, txn: &mut Txn, project: &Project) -> Result<(), Error> {
@@ -123,7 +137,11 @@ impl Request {
     /// `None`: it is about access or a share, or has expired.
     pub fn proposal(&self, ctx: &Context<'_>) -> Result<Option<Proposal>, Error> {
         let key = ctx.barrier.key(Kind::Proposal, [self.id.as_str()]);
-        Ok(stored::load(ctx.view, ctx.barrier, &key, ctx.now_ms)?.map(|found| found.value))
+        let Some(mut found) = stored::load::<Proposal>(ctx.view, ctx.barrier, &key, ctx.now_ms)? else {
+            return Ok(None);
+        };
+        found.value.follow_moves(&MountTable::load(ctx.view, ctx.barrier)?);
+        Ok(Some(found.value))
     }
 
     pub fn put_proposal(
@@ -234,4 +252,23 @@ impl Request {
             end_comment: ended.map(|step| step.comment.clone()).unwrap_or_default(),
         }
     }
+}
+
+fn each_stored(
+    ctx: &Context<'_>,
+    project: &Project,
+    mut visit: impl FnMut(Request) -> Result<(), Error>,
+) -> Result<(), Error> {
+    let prefix = ctx.barrier.key(Kind::Request, [project.id.as_str()]);
+    stored::each_below(ctx.view, ctx.barrier, &prefix, ctx.now_ms, |_, request| visit(request))
+}
+
+/// The requests that are pending or active, each with the name of its environment as it is stored.
+pub(crate) fn open_ids(ctx: &Context<'_>, project: &Project) -> Result<Vec<(String, String)>, Error> {
+    let mut open = Vec::new();
+    each_stored(ctx, project, |request| {
+        open.extend(request.can_be_cancelled(ctx.now_ms).then_some((request.id, request.environment)));
+        Ok(())
+    })?;
+    Ok(open)
 }

@@ -14,7 +14,7 @@ use super::approver::{self, manages};
 use super::reads;
 use super::record::{Request, State, Subject};
 use crate::actor::Actor;
-use crate::project::{Project, share, unshared};
+use crate::project::{Project, Shared, share, unshared};
 
 const LISTED_MAX: usize = 1_000;
 
@@ -32,7 +32,7 @@ pub(super) fn require(
         Error::invalid("there is no such request, or it is not for you to see: 'conclave access requests' lists yours")
     })?;
     txn.require(key, found.revision);
-    Ok(found.value)
+    found.value.with_present_names(ctx, project)
 }
 
 /// The refusal of what needs a request that is still open.
@@ -41,18 +41,20 @@ pub(super) fn closed(request: &Request, state: State) -> Error {
     Error::invalid(format!("this request is no longer pending: it is {}{by}", state.name()))
 }
 
+/// Also returns whether the caller is its author.
 pub fn pending_proposal(
     ctx: &Context<'_>,
     actor: &Actor<'_>,
     project: &Project,
     id: &str,
-) -> Result<Proposal, Error> {
+) -> Result<(Proposal, bool), Error> {
     let request = require(ctx, &mut Txn::default(), actor, project, id)?;
     if !request.is_pending(ctx.now_ms) {
         return Err(closed(&request, request.state(ctx)?));
     }
     request
         .proposal(ctx)?
+        .map(|proposal| (proposal, request.is_of(actor)))
         .ok_or_else(|| Error::invalid("this request has no values: it is about access or a share"))
 }
 
@@ -158,10 +160,13 @@ pub(super) fn details(
     }
     let place = (project, request.environment.as_str());
     let diff = |proposal| unshared::diff(ctx, actor.mounts, place, proposal, is_pending);
+    let gives_access = !request.is_change() && matches!(state, State::Pending | State::Active);
+    let readable = project.environment(&request.environment).ok().filter(|_| gives_access);
     Ok(ApprovalDetails {
         row,
         approvers: is_pending.then(|| approver::candidates(ctx, project, request)).transpose()?,
         changes: proposal.map(diff).transpose()?,
+        shared: readable.into_iter().flat_map(|one| project.shares(one)).map(Shared::shown).collect(),
         reads: (!request.is_change()).then(|| reads::list(ctx, &request.id)).transpose()?,
     })
 }

@@ -8,6 +8,7 @@ use conclave_core::alert::{self, Client};
 use conclave_kernel::backend::read_rights;
 use conclave_kernel::{Context, Error, Plan, Reply, base62};
 use conclave_kv::proposal::Proposal;
+use conclave_kv::references::Rights;
 use conclave_proto::log::Txn;
 use conclave_schema::input::bounded;
 use serde_json::{Map, Value};
@@ -15,6 +16,7 @@ use serde_json::{Map, Value};
 use super::record::{Request, State, Step, Subject};
 use super::{approver, notice, report};
 use crate::actor::Actor;
+use crate::project::lockout::Effects;
 use crate::project::share::ShareChange;
 use crate::project::{Project, Role, member, precedence};
 
@@ -232,7 +234,9 @@ pub fn decide(
     let project = Project::require(ctx, &mut txn, project)?;
     let mut request = report::require(ctx, &mut txn, actor, &project, id)?;
     let mut proposal = request.proposal(ctx)?;
-    let comment = line(DecisionRequest::parse(body)?.comment, "comment")?;
+    let DecisionRequest { comment, force } = DecisionRequest::parse(body)?;
+    let comment = line(comment, "comment")?;
+    let mut warnings = Vec::new();
     let step = Some(Step { by: name_of(actor), at_ms: ctx.now_ms, comment });
     match (verdict, request.is_pending(ctx.now_ms)) {
         (Verdict::Approve(rights), true) => {
@@ -242,6 +246,8 @@ pub fn decide(
             request.decided = step;
             match (&mut proposal, &request.subject) {
                 (_, Subject::Share(change)) => {
+                    let mut change = change.clone();
+                    change.is_forced |= force;
                     let policies = requester.policies.iter().map(String::as_str);
                     txn.append(change.plan(ctx, actor, (&project.name, &request.environment), policies)?.txn);
                     crate::grant::track(ctx, &mut txn, || request.maker.clone())?;
@@ -250,6 +256,14 @@ pub fn decide(
                 (Some(proposal), _) => {
                     proposal.require_rights(ctx, actor.mounts, rights)?;
                     txn.append(apply(ctx, actor, rights, &mut request, proposal)?);
+                    let rights = &Rights { caller: rights, table: actor.mounts };
+                    let place = (&project, request.environment.as_str());
+                    let effects =
+                        Effects::plan(ctx, actor, rights, place, proposal, &mut txn)?.check(force)?;
+                    warnings.extend(
+                        effects.updated.iter().map(|what| format!("The key is renamed in {what} too")),
+                    );
+                    warnings.extend(effects.warnings);
                 }
                 (None, _) => grant(ctx, &mut txn, &project, &mut request, &requester)?,
             }
@@ -266,7 +280,7 @@ pub fn decide(
         proposal.forget_values();
     }
     let shown = save(ctx, &mut txn, actor, &project, &request, proposal.as_ref())?;
-    let mut reply = Reply::of(&shown);
+    let mut reply = Reply { warnings, ..Reply::of(&shown) };
     if let (Verdict::Approve(_), Some(proposal)) = (verdict, &proposal) {
         read_rights::report(&mut reply, &proposal.writes());
     }

@@ -202,6 +202,13 @@ fn accounts_that_one_person_has_let_in_count_as_that_person_until_they_are_confi
         team.give_role(by, "shop", name, "maintainer").unwrap();
     }
     let [of_lea, of_one] = [&lea, &one].map(|token| propose(&mut team, token).unwrap());
+    assert!(plan_approval(&mut team, &lea, &of_one).is_ok());
+    team.act(&lea, |ctx, actor| {
+        let mount = actor.mounts.find("secret/").unwrap();
+        let txn = conclave_kv::approval::plan_set(ctx, actor.mounts, mount, "shop/prod", true)?;
+        Ok(Plan { txn, reply: Reply::no_content() })
+    })
+    .unwrap();
     assert_refused(approve(&mut team, &lea, &of_lea), "yourself");
     assert_refused(approve(&mut team, &three, &of_lea), "role through lea");
     assert_refused(approve(&mut team, &lea, &of_one), "through you");

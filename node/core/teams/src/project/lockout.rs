@@ -1,0 +1,150 @@
+//! What a change of keys does to their readers: referrers and shares follow a rename, and nobody is locked out unless it is forced.
+
+use std::collections::BTreeSet;
+
+use conclave_access::review::preview::Preview;
+use conclave_core::undo::on_view;
+use conclave_kernel::{Context, Error};
+use conclave_kv::proposal::Proposal;
+use conclave_kv::references::{self, Rights};
+use conclave_proto::log::Txn;
+
+use super::record::{Environment, Project};
+use super::share;
+use super::unshared::{Home, NAMED_MAX, Readers};
+use crate::actor::Actor;
+
+#[derive(Default)]
+pub struct Effects {
+    /// The secrets and shares that follow a renamed key.
+    pub updated: Vec<String>,
+    pub warnings: Vec<String>,
+    pub lockouts: Vec<String>,
+}
+
+impl Effects {
+    /// `txn` has the writes of the proposal, and gets those that follow from them.
+    pub fn plan(
+        ctx: &mut Context<'_>,
+        actor: &Actor<'_>,
+        rights: &Rights<'_>,
+        (owner, environment): (&Project, &str),
+        proposal: &mut Proposal,
+        txn: &mut Txn,
+    ) -> Result<Self, Error> {
+        let folder = format!("{}{}", owner.mount, owner.folder(environment));
+        let followed = proposal.follow_renames(ctx, rights, actor.caller.requester(""), &folder, txn)?;
+        let mut effects = Self { updated: Vec::from_iter(followed.updated), ..Self::default() };
+        if let Some(names) = names(ctx, rights, owner, &followed.skipped)? {
+            effects
+                .warnings
+                .push(format!("The old name stays in {names}: change it there, or ask a maintainer to"));
+        }
+        for key in &followed.keys {
+            for (receiver, is_moved) in share::follow_rename(ctx, actor, key, txn)? {
+                match is_moved {
+                    true => effects.updated.push(format!("the share with {receiver}")),
+                    false => effects.warnings.push(format!(
+                        "The share with {receiver} keeps the old name: ask a maintainer of both projects to replace it"
+                    )),
+                }
+            }
+        }
+        let written = proposal.writes().into_iter().map(|write| write.path).collect();
+        effects.lockouts = find(ctx, rights, owner, written, txn)?;
+        Ok(effects)
+    }
+
+    pub fn check(self, is_forced: bool) -> Result<Self, Error> {
+        if self.lockouts.is_empty() || is_forced {
+            return Ok(self);
+        }
+        Err(refusal(&[self.warnings, self.lockouts].concat()))
+    }
+}
+
+/// Clients know it by its first words. The reasons come last, since each may end in a command.
+pub(super) fn refusal(reasons: &[String]) -> Error {
+    Error::invalid(format!(
+        "this would lock out services, so nothing is changed. To do it anyway, add -force.\n{}",
+        reasons.join("\n")
+    ))
+}
+
+/// Why secrets that services could read before `txn` cannot be read after it.
+fn find(
+    ctx: &mut Context<'_>,
+    rights: &Rights<'_>,
+    owner: &Project,
+    written: BTreeSet<String>,
+    txn: &Txn,
+) -> Result<Vec<String>, Error> {
+    let table = rights.table;
+    let preview = Preview::new(ctx.view, &txn.writes, None);
+    let mut reasons = BTreeSet::new();
+    let mut broken = BTreeSet::new();
+    let mut unshared = BTreeSet::new();
+    for secret in references::with_referrers(ctx, table, written)? {
+        let before = match references::targets(ctx, table, &secret) {
+            // A secret that is unreadable already must not hold up the change of another.
+            Ok(None) | Err(Error::Corrupt(_)) => continue,
+            targets => targets?.unwrap_or_default(),
+        };
+        let Some(targets) = references::targets(&on_view(ctx, &preview), table, &secret)? else {
+            broken.insert(secret);
+            continue;
+        };
+        let Some(Home { project, environment }) = Home::find(ctx, table, &secret)? else { continue };
+        if targets.is_empty() || !has_services(&project, &environment) {
+            continue;
+        }
+        let known = Readers::load(ctx, table, &project, &environment)?.lacking(&secret, &before);
+        let after = &on_view(ctx, &preview);
+        let lacking = Readers::load(after, table, &project, &environment)?.lacking(&secret, &targets);
+        for one in lacking.difference(&known) {
+            if reasons.len() < NAMED_MAX && one.is_known(after, rights)? {
+                reasons.insert(one.warning(after, table)?);
+            } else {
+                unshared.insert(secret.clone());
+            }
+        }
+    }
+    let broken = names(ctx, rights, owner, &broken)?
+        .map(|names| format!("This breaks references in {names}: change those references first"));
+    let unshared = names(ctx, rights, owner, &unshared)?.map(|names| {
+        format!("Keys that are not shared with their environment would be needed to read {names}")
+    });
+    Ok(broken.into_iter().chain(unshared).chain(reasons).collect())
+}
+
+/// The services of a parent read its previews too.
+pub(super) fn has_services(project: &Project, environment: &Environment) -> bool {
+    let mut readers = project.parent(environment).into_iter().chain([environment]);
+    readers.any(|one| project.services.iter().any(|service| service.environment == one.name))
+}
+
+/// What the caller may not know is only counted. The members of `owner` do know the environments that it shares with.
+fn names(
+    ctx: &Context<'_>,
+    rights: &Rights<'_>,
+    owner: &Project,
+    secrets: &BTreeSet<String>,
+) -> Result<Option<String>, Error> {
+    let folder = format!("{}{}/", owner.mount, owner.name);
+    let mut names = Vec::new();
+    for secret in secrets {
+        if names.len() == NAMED_MAX {
+            break;
+        }
+        if references::is_known(ctx, rights, secret)? {
+            names.push(secret.clone());
+        } else if let Some(Home { project, environment }) = Home::find(ctx, rights.table, secret)?
+            && environment.shared.iter().any(|one| one.shown().starts_with(&folder))
+        {
+            names.push(format!("a secret of {}", project.folder(&environment.name)));
+        }
+    }
+    let unnamed = secrets.len() - names.len();
+    names.extend((unnamed > 0).then(|| format!("secrets that are not named here ({unnamed})")));
+    Ok((!names.is_empty()).then(|| names.join(", ")))
+}

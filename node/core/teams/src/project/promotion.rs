@@ -1,0 +1,42 @@
+//! Finds the environment of another project that a promoted reference must lead into.
+
+use conclave_kernel::{Context, Error, MountTable};
+use conclave_kv::reference_syntax::Reference;
+
+use super::record::{Environment, Project};
+use super::unshared::{Home, Readers};
+
+/// As [`conclave_kv::proposal::Retarget`], for a promotion between two environments of `project`.
+pub fn retarget(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    project: &Project,
+    environments: [&Environment; 2],
+    reference: Reference<'_>,
+) -> Result<Option<String>, Error> {
+    let [from, to] = environments.map(|one| project.parent(one).unwrap_or(one));
+    let Some(Home { project: owner, environment: old }) = Home::find(ctx, table, reference.path)? else {
+        return Ok(None);
+    };
+    let is_namesake = old.name == from.name;
+    let changes_sides = old.production == from.production && old.production != to.production;
+    let Some(new) =
+        counterpart(&owner, to).filter(|new| new.name != old.name && (is_namesake || changes_sides))
+    else {
+        return Ok(None);
+    };
+    let below = &reference.path[owner.mount.len() + owner.folder(&old.name).len()..];
+    let path = [&owner.mount, &owner.folder(&new.name), below].concat();
+    // Environments can use one value on purpose, but production never keeps the one of the promoted stage.
+    let readers = Readers::load(ctx, table, project, to)?;
+    let is_common =
+        readers.may_use(reference.path, reference.field) && !readers.may_use(&path, reference.field);
+    Ok((!is_common || (is_namesake && to.production)).then_some(path))
+}
+
+/// The environment of the same name. For production, else the only one in production.
+fn counterpart<'p>(owner: &'p Project, to: &Environment) -> Option<&'p Environment> {
+    let namesake = owner.environment(&to.name).ok().filter(|one| one.preview.is_none());
+    let mut production = owner.environments.iter().filter(|one| one.production && to.production);
+    namesake.or_else(|| production.next().filter(|_| production.next().is_none()))
+}
