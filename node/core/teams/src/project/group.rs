@@ -4,14 +4,14 @@
 use conclave_access::identity::{self, Entity, Group, IdentityRequest, ResolvedEntity};
 use conclave_access::token::Method;
 use conclave_api::identity::GroupSettings;
-use conclave_api::teams::ProjectGroup;
+use conclave_api::teams::{ProjectGroup, ProjectTeam};
 use conclave_kernel::mount::AUTH_PREFIX;
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply};
 use conclave_logins::METHODS;
 use serde_json::{Map, Value, json};
 
 use super::record::{Project, Role};
-use super::{generated, member, precedence, sponsor};
+use super::{generated, member, precedence, sponsor, team};
 use crate::actor::Actor;
 use crate::draft::Draft;
 
@@ -34,7 +34,15 @@ pub(super) fn show_all(
     mounts: &MountTable,
     project: &Project,
 ) -> Result<Vec<ProjectGroup>, Error> {
-    Ok(all(ctx, project)?.iter().map(|(group, role)| show(mounts, group, *role)).collect())
+    let groups = all(ctx, project)?.into_iter().filter(|(group, _)| team::name_of(group).is_none());
+    Ok(groups.map(|(group, role)| show(mounts, &group, role)).collect())
+}
+
+pub(super) fn show_teams(ctx: &Context<'_>, project: &Project) -> Result<Vec<ProjectTeam>, Error> {
+    let show = |(group, role): &(Group, Role)| {
+        Some(ProjectTeam { name: team::name_of(group)?.to_owned(), role: role.name().to_owned() })
+    };
+    Ok(all(ctx, project)?.iter().filter_map(show).collect())
 }
 
 /// From the lowest role to the highest.
@@ -69,7 +77,7 @@ pub fn write(
     };
     let raised = (wanted > before).then(|| project.role_name(role));
     let anybody = any_member(ctx, mount, &group.id, name.trim())?;
-    draft.warnings.extend(precedence::check_role(ctx, actor, anybody, raised.as_deref())?);
+    draft.warnings.extend(precedence::check_role(ctx, actor, anybody, raised.as_deref().as_slice())?);
     if wanted > before {
         let sponsors = sponsor::given_by(ctx, actor, &project)?;
         draft.step(ctx, &project.path(), |ctx, _, txn| {
@@ -135,7 +143,7 @@ fn find_or_create(
 }
 
 /// Returns the role that it had.
-fn set(
+pub(super) fn set(
     ctx: &mut Context<'_>,
     draft: &mut Draft<'_>,
     project: &Project,
@@ -150,7 +158,9 @@ fn set(
         match (is_in, wanted == Some(role)) {
             (true, false) => own.member_group_ids.retain(|other| other != id),
             (false, true) if own.member_group_ids.len() < GROUPS_MAX => own.member_group_ids.push(id.clone()),
-            (false, true) => return Err(Error::invalid(format!("a role has at most {GROUPS_MAX} groups"))),
+            (false, true) => {
+                return Err(Error::invalid(format!("a role has at most {GROUPS_MAX} groups and teams")));
+            }
             _ => continue,
         }
         draft.set_subgroups(ctx, &own.id, own.member_group_ids)?;

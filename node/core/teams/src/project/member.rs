@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use conclave_access::identity::{self, Group, ResolvedEntity, former, timed};
+use conclave_access::identity::{self, Entity, Group, ResolvedEntity, former, timed};
 pub use conclave_access::person::display_name;
 use conclave_access::person::{self, Match};
 use conclave_access::token::Method;
 use conclave_api::teams::{ProjectMember, ProjectMemberRequest};
+use conclave_kernel::shell::quoted;
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
@@ -14,7 +15,7 @@ use serde_json::{Map, Value};
 use super::held::Grant;
 use super::record::{Project, Role};
 use super::sponsor::{self, Sponsors};
-use super::{generated, ledger, precedence, share};
+use super::{generated, ledger, precedence, share, team};
 use crate::actor::Actor;
 use crate::draft::Draft;
 
@@ -73,6 +74,11 @@ pub fn all(ctx: &Context<'_>, project: &Project) -> Result<Vec<Member>, Error> {
     Ok(members)
 }
 
+/// The highest that they have, in whichever way.
+pub(super) fn role_of(project: &Project, person: &ResolvedEntity) -> Option<Role> {
+    project.role_of(person.policies.iter().map(String::as_str))
+}
+
 fn by_id(ctx: &Context<'_>, project: &Project, id: &str) -> Result<Option<Member>, Error> {
     let found = roster(ctx, project)?.by_id.remove(id).zip(ResolvedEntity::load(ctx.view, ctx.barrier, id)?);
     Ok(found.map(|((role, via), person)| Member { person, role, via }))
@@ -86,9 +92,12 @@ fn by_name(ctx: &Context<'_>, mounts: &MountTable, project: &Project, name: &str
     found.ok_or_else(|| Error::invalid(format!("{name:?} is no member of {}", project.name)))
 }
 
-/// The login mount at which a group is known, with its slash, and its name there. An internal group has no mount.
+/// The login mount at which a group is known, with its slash, and its name there. A team has `team/` for a mount, and another
+/// internal group has none.
 pub(crate) fn origin<'a>(mounts: &'a MountTable, group: &'a Group) -> [&'a str; 2] {
-    let Some(alias) = &group.alias else { return ["", &group.name] };
+    let Some(alias) = &group.alias else {
+        return team::name_of(group).map_or(["", &group.name], |team| ["team/", team]);
+    };
     [
         mounts.iter().find(|mount| mount.accessor() == alias.mount_accessor).map_or("", Mount::own_path),
         &alias.name,
@@ -109,7 +118,9 @@ impl Member {
             Some(group) => Grant::Group { group_id: group.id.clone() },
             None => Grant::Member { entity_id: self.person.entity.id.clone() },
         };
-        let Some(maker) = ledger::maker(ctx, &project.name, &grant, self.role)? else { return Ok(None) };
+        let Some(maker) = ledger::maker(ctx, project.fixed_name(), &grant, self.role)? else {
+            return Ok(None);
+        };
         Ok(name_of(ctx, &maker.entity_id)?.or(Some(maker.name)).filter(|name| !name.is_empty()))
     }
 
@@ -181,13 +192,51 @@ pub fn set(
 }
 
 /// How a former maintainer may still read the project's secrets.
-fn left_open(ctx: &Context<'_>, project: &Project) -> Result<Option<String>, Error> {
+pub(super) fn left_open(ctx: &Context<'_>, project: &Project) -> Result<Option<String>, Error> {
     let services = project.services.len();
     let shared = share::outgoing(ctx, project)?.len();
     Ok((services + shared > 0).then(|| {
         format!(
             "What a maintainer has set up keeps working (services: {services}, shared secrets: {shared}). Review both, and give \
              a new secret to each service whose secret they have seen"
+        )
+    }))
+}
+
+/// The entity of somebody who is to join a project or a team.
+pub(super) fn newcomer(ctx: &mut Context<'_>, draft: &mut Draft<'_>, name: &str) -> Result<Entity, Error> {
+    let entity =
+        draft.step(ctx, "identity", |ctx, mounts, txn| person::find_or_create(ctx, txn, mounts, name))?;
+    if entity.disabled {
+        return Err(Error::invalid(format!(
+            "{name:?} is disabled or has left, and cannot log in: ask an administrator"
+        )));
+    }
+    Ok(entity)
+}
+
+pub(super) fn check_program(actor: &Actor<'_>, entity: &Entity) -> Result<(), Error> {
+    let is_for_programs = |mount: &&Mount| {
+        matches!(
+            Method::of(mount),
+            Some(Method::AppRole | Method::Kubernetes | Method::Aws | Method::Gcp | Method::Azure)
+        )
+    };
+    if actor.mounts.iter().filter(is_for_programs).any(|mount| entity.alias_at(mount.accessor()).is_some()) {
+        actor.require_administrator("make a member of a program: add a service instead")?;
+    }
+    Ok(())
+}
+
+pub(super) fn invitation_warning(
+    ctx: &Context<'_>,
+    actor: &Actor<'_>,
+    entity: &Entity,
+) -> Result<Option<String>, Error> {
+    let name = display_name(entity);
+    Ok(sponsor::is_invited_by_other(ctx, actor, &entity.id)?.then(|| {
+        format!(
+            "Another maintainer has invited {name:?} and chosen that name: check that it is whom you mean"
         )
     }))
 }
@@ -201,27 +250,11 @@ pub fn write(
 ) -> Result<Plan, Error> {
     let role = Role::parse(&ProjectMemberRequest::parse(body)?.role)?;
     let (mut draft, project) = generated::begin(ctx, actor, project)?;
-    let entity =
-        draft.step(ctx, "identity", |ctx, mounts, txn| person::find_or_create(ctx, txn, mounts, name))?;
-    if entity.disabled {
-        return Err(Error::invalid(format!(
-            "{name:?} is disabled or has left, and cannot log in: ask an administrator"
-        )));
-    }
-    let is_for_programs = |mount: &&Mount| {
-        matches!(
-            Method::of(mount),
-            Some(Method::AppRole | Method::Kubernetes | Method::Aws | Method::Gcp | Method::Azure)
-        )
-    };
-    if actor.mounts.iter().filter(is_for_programs).any(|mount| entity.alias_at(mount.accessor()).is_some()) {
-        actor.require_administrator("make a member of a program: add a service instead")?;
-    }
+    let entity = newcomer(ctx, &mut draft, name)?;
+    check_program(actor, &entity)?;
     let before = by_id(ctx, &project, &entity.id)?.map(|member| member.role);
-    if sponsor::is_invited_by_other(ctx, actor, &entity.id)? && before.is_none() {
-        draft.warnings.push(format!(
-            "Another maintainer has invited {name:?} and chosen that name: check that it is whom you mean"
-        ));
+    if before.is_none() {
+        draft.warnings.extend(invitation_warning(ctx, actor, &entity)?);
     }
     let sponsors = sponsor::given_by(ctx, actor, &project)?;
     set(ctx, &mut draft, &project, &entity.id, Some(role), &sponsors)?;
@@ -229,7 +262,7 @@ pub fn write(
     draft.warnings.extend(by_group(actor.mounts, &member));
     let shown = draft.read(ctx, |ctx| member.show(ctx, actor.mounts, &project))?;
     let raised = (Some(role) > before).then(|| project.role_name(role));
-    draft.warnings.extend(precedence::check_role(ctx, actor, member.person, raised.as_deref())?);
+    draft.warnings.extend(precedence::check_role(ctx, actor, member.person, raised.as_deref().as_slice())?);
     Ok(draft.finish(Reply::of(&shown)))
 }
 
@@ -244,12 +277,20 @@ pub fn delete(ctx: &mut Context<'_>, actor: &Actor<'_>, project: &str, name: &st
 }
 
 fn by_group(mounts: &MountTable, member: &Member) -> Option<String> {
-    Some(format!(
-        "{:?} stays a {} through the group {:?}: take them out of it at its source, or take its role away",
-        display_name(&member.person.entity),
-        member.role.name(),
-        origin(mounts, member.via.as_ref()?).concat()
-    ))
+    let group = member.via.as_ref()?;
+    let name = display_name(&member.person.entity);
+    let way = match team::name_of(group) {
+        Some(team) => format!(
+            "the team {team}. Take the team's role away, or have an administrator run: conclave team remove {} {}",
+            quoted(team),
+            quoted(name)
+        ),
+        None => format!(
+            "the group {:?}: take them out of it at its source, or take its role away",
+            origin(mounts, group).concat()
+        ),
+    };
+    Some(format!("{name:?} stays a {} through {way}", member.role.name()))
 }
 
 /// Says that a member is another person than their sponsors. `check` decides whether the caller can know that.

@@ -12,7 +12,7 @@ use conclave_logins::METHODS;
 use super::record::Project;
 use crate::actor::Actor;
 
-fn compile(ctx: &Context<'_>, policies: &[&str], subject: &Subject) -> Result<Acl, Error> {
+pub(super) fn compile(ctx: &Context<'_>, policies: &[&str], subject: &Subject) -> Result<Acl, Error> {
     let mut named = Vec::new();
     for name in policies {
         named.extend(store::named(ctx.view, ctx.barrier, name)?);
@@ -20,15 +20,15 @@ fn compile(ctx: &Context<'_>, policies: &[&str], subject: &Subject) -> Result<Ac
     Acl::compile(&named, subject, ctx.now_ms)
 }
 
-/// Checks a role for `who`, at each of their known logins. `raised`: its policy, if it is higher than the role that they had.
+/// Checks roles for `who`, at each of their known logins. `raised`: the policies of those that are higher than before.
 /// Returns the warning for an administrator.
 pub(super) fn check_role(
     ctx: &Context<'_>,
     actor: &Actor<'_>,
     who: ResolvedEntity,
-    raised: Option<&str>,
+    raised: &[&str],
 ) -> Result<Option<String>, Error> {
-    let (who, role) = (Arc::new(who), compile(ctx, raised.as_slice(), &Subject::default())?);
+    let (who, role) = (Arc::new(who), compile(ctx, raised, &Subject::default())?);
     let review = Review { acl: actor.acl(), mounts: actor.mounts, methods: METHODS };
     let logins = review.logins_of(ctx, &who, &mut Vec::new())?;
     let of_logins = logins.iter().map(|login| Vec::from_iter(login.policies()));

@@ -10,13 +10,15 @@ use conclave_kernel::{Context, Error, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
+use super::member;
 use super::record::Project;
+use super::team::{Team, roles_among};
 use crate::actor::Actor;
 
 /// IDs of entities. Some may have been merged into others since: compare them with all of `Entity::ids`.
 pub type Sponsors = BTreeSet<String>;
 
-/// Under the ID of an entity, or of a group that is mapped to a role.
+/// Under the ID of an entity, or of a team or group that has a role.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Record {
     account: Sponsors,
@@ -53,14 +55,31 @@ pub fn of(
     person: &ResolvedEntity,
 ) -> Result<Sponsors, Error> {
     let (mut all, mut cleared) = (Sponsors::new(), Sponsors::new());
-    for id in person.entity.ids().chain(&person.direct_group_ids) {
+    for id in person.entity.ids().chain(&person.direct_group_ids).chain(&person.inherited_group_ids) {
         let mut record = load(ctx, txn, id)?;
         all.extend(record.account);
-        all.extend(record.roles.remove(&project.id).unwrap_or_default());
+        if let Some(sponsors) = record.roles.remove(&project.id)
+            && !is_outranked_team(ctx, project, person, id)?
+        {
+            all.extend(sponsors);
+        }
         cleared.extend(record.cleared.remove(&project.id).unwrap_or_default());
     }
     cleared.extend(person.entity.ids().cloned());
     Ok(&all - &cleared)
+}
+
+/// A person owes nothing to a team with a lower role than their own. Else a role for everybody would tie all maintainers to its giver.
+fn is_outranked_team(
+    ctx: &Context<'_>,
+    project: &Project,
+    person: &ResolvedEntity,
+    id: &str,
+) -> Result<bool, Error> {
+    let Some(team) = Team::by_id(ctx, id)? else { return Ok(false) };
+    let roles = roles_among(ctx, &team.group.parent_group_ids)?.into_iter();
+    let given = roles.filter(|(other, _)| other.id == project.id).map(|(_, role)| role).max();
+    Ok(given < member::role_of(project, person))
 }
 
 /// The sponsors of whomever the caller lets in: the caller and their own, or none for an administrator.

@@ -1,0 +1,134 @@
+//! A team: an internal group of people, which goes into the groups of roles.
+//!
+//! Only administrators choose its members, since it may have roles in many projects. Each membership is a grant in the ledger, under the
+//! team's *scope* in the place of a project's name.
+
+pub mod api;
+pub mod role;
+
+use conclave_access::identity::{self, Group, GroupKind, ResolvedEntity, timed};
+use conclave_access::person::display_name;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::{Context, Error, stored};
+
+use super::held::{Grant, Grants};
+use super::record::{Project, Role, checked_name};
+use crate::draft::Draft;
+
+const GROUP_PREFIX: &str = "project-team.";
+/// No project has a dot in its name.
+const SCOPE_PREFIX: &str = "team.";
+/// That the ledger follows. A team's group can also be filled below `identity/`.
+const GRANTS_MAX: usize = 100_000;
+
+pub struct Team {
+    pub group: Group,
+}
+
+/// `None`: the group is no team.
+pub(super) fn name_of(group: &Group) -> Option<&str> {
+    group.name.strip_prefix(GROUP_PREFIX).filter(|_| group.kind == GroupKind::Internal)
+}
+
+fn group_name(team: &str) -> Result<String, Error> {
+    Ok([GROUP_PREFIX, checked_name("team", team)?].concat())
+}
+
+impl Team {
+    pub fn of(group: Group) -> Option<Self> {
+        name_of(&group).is_some().then_some(Self { group })
+    }
+
+    pub(super) fn by_id(ctx: &Context<'_>, id: &str) -> Result<Option<Self>, Error> {
+        Ok(identity::group_by_id(ctx.view, ctx.barrier, id)?.and_then(|found| Self::of(found.value)))
+    }
+
+    fn named(ctx: &Context<'_>, name: &str) -> Result<Self, Error> {
+        let found = identity::group_by_name(ctx, &group_name(name)?)?.and_then(|found| Self::of(found.value));
+        found.ok_or_else(|| {
+            Error::invalid(format!("there is no team {name}: 'conclave team list' shows the teams"))
+        })
+    }
+
+    /// In the order of their names.
+    pub fn all(ctx: &Context<'_>) -> Result<Vec<Self>, Error> {
+        let mut all = Vec::new();
+        stored::each(ctx.view, ctx.barrier, Kind::Group, 0, |group| {
+            all.extend(Self::of(group));
+            Ok(())
+        })?;
+        all.sort_by(|one, other| one.name().cmp(other.name()));
+        Ok(all)
+    }
+
+    pub fn name(&self) -> &str {
+        name_of(&self.group).unwrap_or_default()
+    }
+
+    pub fn scope(&self) -> String {
+        [SCOPE_PREFIX, &self.group.id].concat()
+    }
+
+    /// `None`: it is a project's name, or the team is gone.
+    pub fn of_scope(ctx: &Context<'_>, scope: &str) -> Result<Option<Self>, Error> {
+        scope.strip_prefix(SCOPE_PREFIX).map_or(Ok(None), |id| Self::by_id(ctx, id))
+    }
+
+    /// A team has no ranks, so all count as viewers.
+    pub(crate) fn grants(&self, ctx: &Context<'_>) -> Result<Grants, Error> {
+        let ids = identity::member_ids(ctx, &self.group.id, GRANTS_MAX)?;
+        Ok(ids.into_iter().map(|entity_id| (Grant::Member { entity_id }, Role::Viewer)).collect())
+    }
+
+    pub(crate) fn describe(&self, ctx: &Context<'_>, grant: &Grant) -> Result<String, Error> {
+        let Grant::Member { entity_id } = grant else { return Err(stored::unknown()) };
+        let entity = identity::entity(ctx, entity_id)?;
+        let name = entity.as_ref().map_or(entity_id.as_str(), |found| display_name(&found.value));
+        Ok(format!("{name:?} in the team {}", self.name()))
+    }
+
+    pub fn remove(&self, ctx: &mut Context<'_>, draft: &mut Draft<'_>, entity_id: &str) -> Result<(), Error> {
+        let Some(before) = resolve(ctx, draft, entity_id)? else { return Ok(()) };
+        draft.set_member(ctx, &self.group.id, entity_id, false)?;
+        end_lost_access(ctx, draft, &before)
+    }
+}
+
+/// The person after the steps so far.
+fn resolve(ctx: &mut Context<'_>, draft: &Draft<'_>, id: &str) -> Result<Option<ResolvedEntity>, Error> {
+    draft.read(ctx, |ctx| ResolvedEntity::load(ctx.view, ctx.barrier, id))
+}
+
+/// Temporary access to a project that the person has left must not resume if they join again.
+fn end_lost_access(
+    ctx: &mut Context<'_>,
+    draft: &mut Draft<'_>,
+    before: &ResolvedEntity,
+) -> Result<(), Error> {
+    for access in &before.timed {
+        let after = resolve(ctx, draft, &before.entity.id)?;
+        if after.is_none_or(|after| after.timed.iter().all(|kept| kept.id != access.id)) {
+            draft.step(ctx, "identity", |ctx, _, txn| {
+                txn.delete(timed::key(ctx.barrier, &access.id));
+                Ok(())
+            })?;
+        }
+    }
+    Ok(())
+}
+
+/// The roles whose groups are among these, in the order of their projects' names.
+pub(super) fn roles_among(ctx: &Context<'_>, group_ids: &[String]) -> Result<Vec<(Project, Role)>, Error> {
+    let mut roles = Vec::new();
+    for id in group_ids {
+        if let Some(group) = identity::group_by_id(ctx.view, ctx.barrier, id)?
+            && let Some(fixed_name) = group.value.name.split('.').nth(1)
+            && let Some(project) = Project::find_fixed(ctx, fixed_name)?
+            && let Some(role) = project.value.role_of([group.value.name.as_str()])
+        {
+            roles.push((project.value, role));
+        }
+    }
+    roles.sort_by(|(one, _), (other, _)| one.name.cmp(&other.name));
+    Ok(roles)
+}

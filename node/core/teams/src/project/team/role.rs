@@ -1,0 +1,96 @@
+//! A team's role in a project. Each of its people passes the checks for a member who is added by name.
+
+use std::collections::BTreeSet;
+
+use conclave_access::identity::{self, ResolvedEntity};
+use conclave_access::person::display_name;
+use conclave_api::teams::{ProjectMemberRequest, ProjectTeam};
+use conclave_kernel::{Context, Error, Plan, Reply};
+use serde_json::{Map, Value};
+
+use super::{Team, end_lost_access};
+use crate::actor::Actor;
+use crate::project::member::{self, MEMBERS_MAX};
+use crate::project::{Role, generated, group, precedence, sponsor};
+
+pub fn write(
+    ctx: &mut Context<'_>,
+    actor: &Actor<'_>,
+    project: &str,
+    name: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    let role = Role::parse(&ProjectMemberRequest::parse(body)?.role)?;
+    let (mut draft, project) = generated::begin(ctx, actor, project)?;
+    let team = Team::named(ctx, name)?;
+    let before = group::set(ctx, &mut draft, &project, &team.group.id, Some(role))?;
+    if Some(role) > before {
+        let people = people(ctx, &team)?;
+        if people.len() > MEMBERS_MAX {
+            return Err(Error::invalid(format!("{name} has more than {MEMBERS_MAX} people: split the team")));
+        }
+        let mut sponsored = vec![team.group.id];
+        for person in people {
+            if Some(role) > member::role_of(&project, &person) {
+                sponsored.push(person.entity.id.clone());
+            }
+            draft.warnings.extend(check(ctx, actor, person, &[&project.role_name(role)])?);
+        }
+        let sponsors = sponsor::given_by(ctx, actor, &project)?;
+        draft.step(ctx, &project.path(), |ctx, _, txn| {
+            sponsored.iter().try_for_each(|id| sponsor::put_role(ctx, txn, &project, id, &sponsors))
+        })?;
+    } else if before == Some(Role::Maintainer) && role != Role::Maintainer {
+        draft.warnings.extend(member::left_open(ctx, &project)?);
+    }
+    Ok(draft.finish(Reply::of(&ProjectTeam { name: name.to_owned(), role: role.name().to_owned() })))
+}
+
+pub fn delete(ctx: &mut Context<'_>, actor: &Actor<'_>, project: &str, name: &str) -> Result<Plan, Error> {
+    let (mut draft, project) = generated::begin(ctx, actor, project)?;
+    let team = Team::named(ctx, name)?;
+    let before = group::set(ctx, &mut draft, &project, &team.group.id, None)?.ok_or_else(|| {
+        Error::invalid(format!(
+            "the team {name} has no role in {}: 'conclave team list' shows its roles",
+            project.name
+        ))
+    })?;
+    for person in people(ctx, &team)? {
+        end_lost_access(ctx, &mut draft, &person)?;
+    }
+    if before == Role::Maintainer {
+        draft.warnings.extend(member::left_open(ctx, &project)?);
+    }
+    Ok(draft.finish(Reply::no_content()))
+}
+
+/// Checks that the caller may give a person these roles, by their policies. The refusal or warning names the person.
+pub(super) fn check(
+    ctx: &Context<'_>,
+    actor: &Actor<'_>,
+    person: ResolvedEntity,
+    roles: &[&str],
+) -> Result<Option<String>, Error> {
+    let name = display_name(&person.entity).to_owned();
+    let checked = member::check_program(actor, &person.entity)
+        .and_then(|()| precedence::check_role(ctx, actor, person, roles));
+    match checked {
+        Ok(warning) => Ok(warning.map(|warning| format!("{name:?}: {warning}"))),
+        Err(Error::Refused(reason)) => Err(Error::refused(format!("{reason} ({name:?} is in the team)"))),
+        Err(error) => Err(error),
+    }
+}
+
+/// With those of the groups within the team. It stops once there are more than [`MEMBERS_MAX`].
+fn people(ctx: &Context<'_>, team: &Team) -> Result<Vec<ResolvedEntity>, Error> {
+    let mut ids = BTreeSet::new();
+    let mut seen = BTreeSet::new();
+    let mut open = vec![team.group.clone()];
+    while let Some(group) = open.pop().filter(|_| ids.len() <= MEMBERS_MAX) {
+        ids.extend(identity::member_ids(ctx, &group.id, MEMBERS_MAX)?);
+        for id in group.member_group_ids.iter().filter(|id| seen.insert((*id).clone())) {
+            open.extend(identity::group_by_id(ctx.view, ctx.barrier, id)?.map(|found| found.value));
+        }
+    }
+    ids.iter().filter_map(|id| ResolvedEntity::load(ctx.view, ctx.barrier, id).transpose()).collect()
+}

@@ -1,0 +1,71 @@
+//! Teams, and the projects that a person is in.
+
+use conclave_schema::list::KeysWithInfo;
+use conclave_schema::{Request, Response};
+
+#[derive(Request)]
+#[api(client)]
+pub struct TeamRequest {
+    /// Default: create or update.
+    #[api(choice = "create update")]
+    pub mode: String,
+    /// People to add, each by login name, `MOUNT/NAME` or entity ID.
+    pub add: Vec<String>,
+    /// People to remove.
+    pub remove: Vec<String>,
+}
+
+#[derive(Response)]
+pub struct TeamList {
+    #[api(flatten)]
+    pub teams: KeysWithInfo<TeamDetails>,
+    /// Whether the caller may create teams and change their members.
+    pub can_manage: bool,
+}
+
+#[derive(Response)]
+pub struct TeamDetails {
+    pub name: String,
+    pub members: Vec<TeamMember>,
+    /// Only those that the caller may read.
+    pub projects: Vec<TeamRole>,
+}
+
+#[derive(Response)]
+pub struct TeamMember {
+    pub name: String,
+    pub entity_id: String,
+    pub disabled: bool,
+}
+
+#[derive(Response)]
+pub struct TeamRole {
+    pub project: String,
+    pub role: String,
+}
+
+#[derive(Response)]
+pub struct ProjectTeam {
+    pub name: String,
+    pub role: String,
+}
+
+#[derive(Response)]
+pub struct Memberships {
+    pub name: String,
+    /// Empty: they have never logged in, and were never added anywhere.
+    pub entity_id: String,
+    pub teams: Vec<String>,
+    /// One for each way in which they have a role. In a project, the highest counts.
+    pub projects: Vec<Membership>,
+}
+
+#[derive(Response)]
+pub struct Membership {
+    pub project: String,
+    pub role: String,
+    /// The team that gives the role. If this and `group` are null, they were added by name.
+    pub team: Option<String>,
+    /// Another group that gives the role, such as `oidc/support`.
+    pub group: Option<String>,
+}
