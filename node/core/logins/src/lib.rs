@@ -34,6 +34,7 @@ use serde_json::{Map, Value};
 
 pub use self::approle::clear::next_batch as clear_approles;
 pub use self::approle::import::import_secret_id;
+pub use self::approle::service_secret;
 pub use self::aws::import_role as import_aws_role;
 pub use self::cert::{CrlImport, import_crl};
 pub use self::jwt::{github_actions, is_pending, service_role, trust_issuer};

@@ -12,10 +12,12 @@ const ADDRESS_BYTES_MAX: usize = 1_024;
 #[api(client)]
 pub struct AddServiceRequest {
     /// How it logs in. Default: `approle`.
-    #[api(choice = "approle kubernetes github")]
+    #[api(choice = "approle kubernetes github gitlab")]
     pub method: String,
-    /// The path of the login method. Default: `approle`, `kubernetes` or `github-actions`.
+    /// The path of the login method. Default: `approle`, `kubernetes`, `github-actions` or `gitlab-ci`.
     pub mount: String,
+    /// It may also create and change the secrets of its environment.
+    pub write: bool,
     /// For `kubernetes`: the namespace of its service account.
     #[api(bytes_max = BOUND_BYTES_MAX)]
     pub namespace: Option<String>,
@@ -31,18 +33,27 @@ pub struct AddServiceRequest {
     /// For `github`: its owner's number. Default: that of the first login.
     #[api(bytes_max = BOUND_BYTES_MAX)]
     pub repository_owner_id: Option<String>,
-    /// For `github`: `workflow_run` or `issue_comment`, or both with a comma.
+    /// For `github`: `workflow_run` or `issue_comment`, or both with a comma. For `gitlab`: `merge_request_event`, `parent_pipeline`.
     #[api(bytes_max = BOUND_BYTES_MAX)]
     pub allow_events: Option<String>,
-    /// For `github`: only workflows of this branch. Production needs this or one of the next two.
+    /// For `github` and `gitlab`: only jobs of this branch. Production needs this, a tag, or the platform's environment.
     #[api(bytes_max = BOUND_BYTES_MAX)]
     pub branch: Option<String>,
-    /// For `github`: only workflows of this tag, in which `*` stands for any text.
+    /// For `github` and `gitlab`: only jobs of this tag, in which `*` stands for any text.
     #[api(bytes_max = BOUND_BYTES_MAX)]
     pub tag: Option<String>,
     /// For `github`: only jobs in this environment of the repository.
     #[api(bytes_max = BOUND_BYTES_MAX)]
     pub github_environment: Option<String>,
+    /// For `gitlab`: the project's number.
+    #[api(bytes_max = BOUND_BYTES_MAX)]
+    pub gitlab_project_id: Option<String>,
+    /// For `gitlab`: the URL of a self-managed GitLab. Default: `https://gitlab.com`.
+    #[api(bytes_max = BOUND_BYTES_MAX)]
+    pub gitlab_url: Option<String>,
+    /// For `gitlab`: only jobs in this environment of the project.
+    #[api(bytes_max = BOUND_BYTES_MAX)]
+    pub gitlab_environment: Option<String>,
     #[api(flatten)]
     pub cluster: ClusterAddress,
 }
@@ -69,8 +80,10 @@ pub struct ClusterAddress {
 pub struct ProjectService {
     pub name: String,
     pub environment: String,
-    /// `approle`, `kubernetes` or `github`.
+    /// `approle`, `kubernetes`, `github` or `gitlab`.
     pub method: String,
+    /// It may also create and change secrets.
+    pub write: bool,
     /// Null: its auth mount is gone.
     pub login_path: Option<String>,
     /// Its role at the auth mount.
@@ -91,6 +104,9 @@ pub struct ServiceSetup {
     /// Only in the answer that makes it.
     #[api(omit_empty)]
     pub secret_id: Option<Zeroizing<String>>,
+    /// With `secret_id`: its ID in the list of credentials.
+    #[api(omit_empty)]
+    pub credential_id: Option<String>,
     pub instructions: Vec<ServiceInstruction>,
 }
 
@@ -108,4 +124,41 @@ pub struct ServiceEnvironment {
     pub environment: String,
     /// Its main secret, with the mount.
     pub path: String,
+    /// Earlier names of the project that still lead to it.
+    #[api(omit_empty)]
+    pub former_projects: Vec<String>,
+    /// Earlier names of the environment, and its previews.
+    #[api(omit_empty)]
+    pub other_environments: Vec<String>,
+}
+
+#[derive(Response)]
+pub struct ServiceCredentials {
+    /// The oldest first.
+    pub credentials: Vec<ServiceCredential>,
+}
+
+#[derive(Response)]
+pub struct ServiceCredential {
+    /// The accessor of its secret ID.
+    pub id: String,
+    pub creation_time: String,
+    /// Null: not recorded.
+    pub created_by: Option<String>,
+    /// `in-use`, `idle`, `unused`, `unknown` or `retiring`.
+    pub state: String,
+    /// Its last login, or the last renewal of a valid token. Null: never if it is `unused`, and else not known.
+    pub last_used_time: Option<String>,
+    /// Valid tokens from its logins.
+    pub token_count: usize,
+    /// When the last of them expires, unless it is renewed.
+    pub tokens_expire_time: Option<String>,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct RetireRequest {
+    /// Also if the credential is in use, or is the last one.
+    #[api(default = false)]
+    pub force: bool,
 }

@@ -2,19 +2,17 @@
 
 use clap::{Args, Subcommand};
 use conclave_api::teams::{
-    AddServiceRequest, ClusterAddress, ServiceInstruction, ServiceSecretRequest, ServiceSetup,
+    AddServiceRequest, ClusterAddress, RetireRequest, ServiceInstruction, ServiceSecretRequest, ServiceSetup,
 };
 use conclave_client::{Answer, Client, Request};
 use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 
 use super::api::{self, Environment, report, send};
+use super::credential;
 use crate::command::common::pages::{cell, with_query};
 use crate::output::Report;
 use crate::terminal::{self, printable_lines};
-
-/// The server's time ran out between two steps.
-const UNFINISHED: u16 = 202;
 
 #[derive(Subcommand)]
 pub enum Service {
@@ -27,7 +25,10 @@ pub enum Service {
         #[command(flatten)]
         lines: Lines,
     },
-    /// Give a service a new secret, and end its earlier ones with their tokens
+    /// Rotate a service's credential without a gap: add one, list them, retire the old one
+    #[command(subcommand)]
+    Credential(Credential),
+    /// After a leak: give a service a new secret, and revoke its earlier ones with their tokens at once
     NewSecret {
         #[command(flatten)]
         named: Named,
@@ -45,6 +46,25 @@ pub enum Service {
         /// Do not ask for confirmation at a terminal
         #[arg(long, short)]
         yes: bool,
+    },
+}
+
+#[derive(Subcommand)]
+pub enum Credential {
+    /// Add a credential; the others stay valid
+    Add(Named),
+    /// List the credentials, with their last use
+    List(Named),
+    /// Revoke one credential, with its tokens
+    Retire {
+        #[command(flatten)]
+        named: Named,
+        /// The credential's ID, from the list
+        #[arg(value_parser = api::name)]
+        id: String,
+        /// Also if it is in use, or is the last one
+        #[arg(long)]
+        force: bool,
     },
 }
 
@@ -74,11 +94,14 @@ pub struct Add {
     named: Named,
     #[command(flatten)]
     lines: Lines,
+    /// It may also create and change the secrets of its environment
+    #[arg(long)]
+    write: bool,
     /// It runs in Kubernetes, with this service account [default account: the service's name]
-    #[arg(long, value_name = "NAMESPACE[/ACCOUNT]", conflicts_with = "github")]
+    #[arg(long, value_name = "NAMESPACE[/ACCOUNT]", conflicts_with = "ci")]
     kubernetes: Option<String>,
     /// It runs in GitHub Actions, in this repository
-    #[arg(long, value_name = "OWNER/NAME")]
+    #[arg(long, value_name = "OWNER/NAME", group = "ci")]
     github: Option<String>,
     /// The number of the repository at GitHub [default: that of the first login]
     #[arg(long, value_name = "ID", requires = "github")]
@@ -86,19 +109,28 @@ pub struct Add {
     /// The number of its owner [default: that of the first login]
     #[arg(long, value_name = "ID", requires = "github")]
     repository_owner_id: Option<u64>,
-    /// Only workflows of this branch; production needs this, -tag or -github-environment
-    #[arg(long, value_name = "NAME", requires = "github")]
+    /// It runs in GitLab CI, in the project with this number
+    #[arg(long, value_name = "PROJECT_ID", group = "ci")]
+    gitlab: Option<String>,
+    /// The URL of a self-managed GitLab [default: that of gitlab.com]
+    #[arg(long, value_name = "URL", requires = "gitlab")]
+    gitlab_url: Option<String>,
+    /// Only jobs in this environment of the GitLab project
+    #[arg(long, value_name = "NAME", requires = "gitlab")]
+    gitlab_environment: Option<String>,
+    /// Only jobs of this branch; production needs this, -tag, -github-environment or -gitlab-environment
+    #[arg(long, value_name = "NAME", requires = "ci")]
     branch: Option<String>,
-    /// Only workflows of this tag; * stands for any text
-    #[arg(long, value_name = "PATTERN", requires = "github")]
+    /// Only jobs of this tag; * stands for any text
+    #[arg(long, value_name = "PATTERN", requires = "ci")]
     tag: Option<String>,
-    /// Admit workflow_run or issue_comment, although a pull request from a fork can cause them
-    #[arg(long, value_name = "EVENTS", requires = "github")]
+    /// Admit events that a fork can cause: GitHub's workflow_run or issue_comment, GitLab's merge_request_event or parent_pipeline
+    #[arg(long, value_name = "EVENTS", requires = "ci")]
     allow_events: Option<String>,
     /// Only jobs in this environment of the repository
     #[arg(long, value_name = "NAME", requires = "github")]
     github_environment: Option<String>,
-    /// The path of the login method [default: approle, kubernetes or github-actions]
+    /// The path of the login method [default: approle, kubernetes, github-actions or gitlab-ci]
     #[arg(long, value_name = "PATH")]
     mount: Option<String>,
 }
@@ -106,6 +138,24 @@ pub struct Add {
 impl Named {
     fn path(&self) -> String {
         format!("{}/{}", self.environment.path("services"), self.service)
+    }
+
+    fn new_secret(&self, keep_old: bool, cluster: ClusterAddress) -> Request {
+        let body = ServiceSecretRequest { keep_old, cluster }.to_body();
+        Request::post(format!("{}/secret", self.path()), body).long_running()
+    }
+
+    /// What to say after a new secret.
+    fn rotation_hint(&self, keeps_old: bool) -> String {
+        let Self { environment, service } = self;
+        match keeps_old {
+            true => format!(
+                "Deploy it, and retire the old one when it is idle: conclave project service credential list {environment} {service}"
+            ),
+            false => format!(
+                "To rotate without a gap, use: conclave project service credential add {environment} {service}"
+            ),
+        }
     }
 
     fn shown(&self) -> String {
@@ -117,7 +167,10 @@ impl Add {
     fn request(&self, cluster: ClusterAddress) -> AddServiceRequest {
         let (namespace, account) =
             self.kubernetes.as_deref().map(|typed| typed.split_once('/').unwrap_or((typed, ""))).unzip();
-        let method = namespace.and(Some("kubernetes")).or(self.github.as_ref().and(Some("github")));
+        let method = namespace
+            .and(Some("kubernetes"))
+            .or(self.github.as_ref().and(Some("github")))
+            .or(self.gitlab.as_ref().and(Some("gitlab")));
         AddServiceRequest {
             method: method.unwrap_or_default().to_owned(),
             mount: self.mount.clone().unwrap_or_default(),
@@ -130,6 +183,10 @@ impl Add {
             branch: self.branch.clone(),
             tag: self.tag.clone(),
             github_environment: self.github_environment.clone(),
+            gitlab_project_id: self.gitlab.clone(),
+            gitlab_url: self.gitlab_url.clone(),
+            gitlab_environment: self.gitlab_environment.clone(),
+            write: self.write,
             cluster,
         }
     }
@@ -149,6 +206,8 @@ pub async fn run(command: Service, client: &Client) -> Result<Report, Failure> {
         .service_address
         .unwrap_or_else(|| Vec::from_iter(urls.map(|url| url.trim_end_matches('/'))).join(","));
     let cluster = ClusterAddress { address: address.clone() };
+    let must_write = matches!(&command, Service::Add(args) if args.write);
+    let mut hint = String::new();
     let (request, lead) = match command {
         Service::Add(args) => (
             Request::post(args.named.path(), args.request(cluster).to_body()),
@@ -157,28 +216,37 @@ pub async fn run(command: Service, client: &Client) -> Result<Report, Failure> {
         Service::Show { named, .. } => {
             (with_query(Request::get(named.path()), &cluster.to_body()), format!("For {}", named.shown()))
         }
+        Service::Credential(Credential::Add(named)) => {
+            hint = named.rotation_hint(true);
+            (named.new_secret(true, cluster), format!("Success! Added a credential to {}", named.shown()))
+        }
+        Service::Credential(Credential::List(named)) => return credential::list(&named.path(), client).await,
+        Service::Credential(Credential::Retire { named, id, force }) => {
+            let path = format!("{}/credentials/{id}/retire", named.path());
+            let request = Request::post(path, RetireRequest { force }.to_body()).long_running();
+            (request, format!("Success! Retired the credential of {}", named.shown()))
+        }
         Service::NewSecret { named, keep_old, yes } => {
-            terminal::confirm(
-                &format!("Lock out {} until it has the new secret?", named.shown()),
-                yes || keep_old,
-            )?;
-            let body = ServiceSecretRequest { keep_old, cluster }.to_body();
-            let request = Request::post(format!("{}/secret", named.path()), body).long_running();
-            (request, format!("Success! Made a new secret for {}", named.shown()))
+            hint = named.rotation_hint(keep_old);
+            let question = format!("{hint}\nLock out {} until it has the new secret?", named.shown());
+            terminal::confirm(&question, yes || keep_old)?;
+            (named.new_secret(keep_old, cluster), format!("Success! Made a new secret for {}", named.shown()))
         }
         Service::Remove { named, yes } => {
             terminal::confirm(&format!("Remove {}, and end its tokens?", named.shown()), yes)?;
             (Request::delete(named.path()).long_running(), format!("Success! Removed {}", named.shown()))
         }
     };
-    let answer = send(client, request).await?;
-    if answer.status() == UNFINISHED {
-        return Err(Failure::refused(answer.warnings().join("\n")));
-    }
+    let answer = api::finished(send(client, request).await?)?;
     let setup = ServiceSetup::from_json(answer.data())?;
+    if must_write && !setup.service.write {
+        return Err(Failure::refused(
+            "the service was added, but can only read: remove it, upgrade the cluster, and add it again",
+        ));
+    }
     let report = match lines.tool {
         Some(tool) => manifest(&answer, &setup, &tool)?,
-        None => with_instructions(&answer, &setup, lead),
+        None => with_instructions(&answer, &setup, lead, &hint),
     };
     if setup.service.method == "kubernetes"
         && ["//127.", "//localhost", "//[::1]"].iter().any(|host| address.contains(host))
@@ -199,9 +267,13 @@ fn manifest(answer: &Answer, setup: &ServiceSetup, tool: &str) -> Result<Report,
     Ok(report(answer, printable_lines(text) + "\n"))
 }
 
-fn with_instructions(answer: &Answer, setup: &ServiceSetup, lead: String) -> Report {
+fn with_instructions(answer: &Answer, setup: &ServiceSetup, lead: String, hint: &str) -> Report {
     let block = |one: &ServiceInstruction| format!("# {}\n{}", cell(&one.title), printable_lines(&one.text));
     let blocks = Vec::from_iter(std::iter::once(lead).chain(setup.instructions.iter().map(block)));
     let report = report(answer, blocks.join("\n\n") + "\n");
-    if setup.secret_id.is_some() { report.with_hint("The secret is not shown again.") } else { report }
+    if setup.secret_id.is_some() {
+        report.with_hint(format!("The secret is not shown again. {hint}").trim_end())
+    } else {
+        report
+    }
 }

@@ -29,7 +29,8 @@ pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
 
 fn clear(ctx: &mut Context<'_>, txn: &mut Txn, job_key: &[u8], job: Job) -> Result<bool, Error> {
     let ids = [job.mount_uuid.as_str(), &job.role_uid];
-    let below = [Kind::SecretId, Kind::SecretIdAccessor].map(|kind| ctx.barrier.key(kind, ids));
+    let below =
+        [Kind::SecretId, Kind::SecretIdAccessor, Kind::SecretIdLogin].map(|kind| ctx.barrier.key(kind, ids));
     if scan::delete_below(ctx.view, txn, below, BATCH)? {
         txn.delete(job_key.to_vec());
     }

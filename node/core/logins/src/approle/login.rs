@@ -12,7 +12,7 @@ use conclave_kernel::{Context, Error, Mount, Request, stored};
 use serde_json::{Map, Value};
 
 use super::role::{self, ById};
-use super::secret_id;
+use super::{secret_id, service_secret};
 use crate::named;
 use crate::setting::{required, trimmed};
 
@@ -35,7 +35,8 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     let secret_id = if role.bind_secret_id {
         let given = required(Some(trimmed(&given.secret_id.get()?)), "secret_id")?;
         let found = secret_id::find(ctx, mount, role, &given)?.ok_or_else(invalid)?;
-        if ctx.is_overdue(found.stored.revision, found.stored.expires_at_ms) {
+        if found.stored.value.is_retiring || ctx.is_overdue(found.stored.revision, found.stored.expires_at_ms)
+        {
             return Err(invalid());
         }
         Some(found)
@@ -81,6 +82,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         let used = &secret_id.stored.value;
         plan.token.entry.maker = used.maker.through(&used.accessor);
         secret_id::plan_uses(ctx, &mut plan.txn, mount, role, secret_id, 1)?;
+        service_secret::note_login(ctx, &mut plan.txn, mount, (&name, role), used, ctx.now_ms)?;
     }
     Ok(plan)
 }

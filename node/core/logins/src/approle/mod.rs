@@ -8,6 +8,7 @@ mod role;
 mod role_field;
 mod secret_id;
 mod secret_id_api;
+pub mod service_secret;
 #[cfg(test)]
 mod tests;
 

@@ -25,6 +25,7 @@ pub const RECORD_TYPES: &[RecordType] = &[
     RecordType::new(Kind::AppRoleId, "role IDs", Class::Derived(Merge::Backup)),
     RecordType::new(Kind::SecretId, "secret IDs", Class::Credential(None, Merge::Intersection)),
     RecordType::new(Kind::SecretIdAccessor, "accessors of secret IDs", Class::Derived(Merge::Intersection)),
+    RecordType::new(Kind::SecretIdLogin, "last logins of secret IDs", Class::Derived(Merge::Intersection)),
     RecordType::new(Kind::AppRoleClearing, "jobs to delete secret IDs", Class::Derived(Merge::Union)),
 ];
 

@@ -8,7 +8,7 @@ use conclave_kernel::context::new_uuid;
 use conclave_kernel::credential::Maker;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Barrier, Context, Error, Mount, Stored, stored};
+use conclave_kernel::{Barrier, Context, Error, Mount, Stored, format, stored};
 use conclave_keys::hash::HashAlgorithm::Sha2_256;
 use conclave_proto::log::Txn;
 use conclave_schema::Response;
@@ -44,6 +44,9 @@ pub struct SecretId {
     pub token_bound_cidrs: Vec<IpNet>,
     #[serde(default, skip_serializing_if = "Maker::is_unknown")]
     pub maker: Maker,
+    /// It logs in no more, and is deleted once its tokens are revoked.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_retiring: bool,
 }
 
 impl fmt::Debug for SecretId {
@@ -125,6 +128,11 @@ fn accessor_key(barrier: &Barrier, mount: &Mount, role: &Role, accessor: &str) -
     barrier.key(Kind::SecretIdAccessor, [mount.uuid(), &role.uid, accessor])
 }
 
+/// Of the time of its last login. A secret ID with limited uses has none.
+pub fn login_key(barrier: &Barrier, mount: &Mount, role: &Role, accessor: &str) -> Vec<u8> {
+    barrier.key(Kind::SecretIdLogin, [mount.uuid(), &role.uid, accessor])
+}
+
 impl SecretId {
     pub fn new(ctx: &mut Context<'_>, uses: u64, ttl_s: u64) -> Self {
         Self {
@@ -138,6 +146,7 @@ impl SecretId {
             cidr_list: Vec::new(),
             token_bound_cidrs: Vec::new(),
             maker: Maker::default(),
+            is_retiring: false,
         }
     }
 
@@ -222,7 +231,7 @@ pub fn put_new(
     stored::put(ctx, txn, &key, &path, &ByAccessor { hash: hash.to_owned() }, secret_id.ends_ms())
 }
 
-fn put(
+pub fn put(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     mount: &Mount,
@@ -266,7 +275,11 @@ pub fn delete(ctx: &Context<'_>, txn: &mut Txn, mount: &Mount, role: &Role, foun
 /// Deletes a secret ID even if it is used meanwhile.
 pub fn revoke(ctx: &Context<'_>, txn: &mut Txn, mount: &Mount, role: &Role, found: &SecretIdEntry) {
     txn.delete(key(ctx.barrier, mount, role, &found.hash));
-    txn.delete(accessor_key(ctx.barrier, mount, role, &found.stored.value.accessor));
+    let SecretId { accessor, uses_left, .. } = &found.stored.value;
+    txn.delete(accessor_key(ctx.barrier, mount, role, accessor));
+    if *uses_left == 0 && ctx.view.format() >= format::GRANTS {
+        txn.delete(login_key(ctx.barrier, mount, role, accessor));
+    }
 }
 
 fn texts(nets: &[IpNet]) -> Vec<String> {

@@ -17,6 +17,7 @@ use zeroize::Zeroizing;
 
 use super::role::{self, Role, cidr_blocks};
 use super::secret_id::{self, SecretId, SecretIdEntry};
+use super::service_secret;
 use crate::named;
 use crate::setting::required;
 
@@ -235,6 +236,7 @@ fn make(
     txn.require(named::key::<role::Role>(ctx, mount.uuid(), name), *revision);
     let hash = secret_id::hash(ctx.barrier, role, secret_id);
     secret_id::put_new(ctx, &mut txn, mount, role, &hash, &entry)?;
+    service_secret::note_login(ctx, &mut txn, mount, (name, role), &entry, 0)?;
     let made = NewSecretId {
         secret_id: Zeroizing::new(secret_id.to_owned()),
         secret_id_accessor: entry.accessor,

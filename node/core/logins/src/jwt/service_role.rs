@@ -1,4 +1,4 @@
-//! The role of a service in GitHub Actions: how projects mark and read it, and how its IDs outlast a restore or rollback.
+//! The role of a service in CI: how projects mark and read it, and how GitHub's IDs outlast a restore or rollback.
 
 use conclave_kernel::object::{Earlier, PutBack};
 use conclave_kernel::restore::{Difference, Outcome};
@@ -6,6 +6,7 @@ use conclave_kernel::{Context, Error, Mount, Plan};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 
+use super::config::{self, Signer};
 use super::github_actions::{BoundClaims, GithubActions, has_ids};
 use super::role::{self, Role};
 use crate::named;
@@ -30,6 +31,15 @@ pub fn read(
 ) -> Result<Option<(BoundClaims, Option<GithubActions>)>, Error> {
     let found = named::load::<Role>(ctx, mount.uuid(), name)?;
     Ok(found.map(|found| (found.value.bound_claims.unwrap_or_default(), found.value.github_actions)))
+}
+
+/// The issuer whose tokens the mount accepts, if its settings name one.
+pub fn issuer(ctx: &Context<'_>, mount: &Mount) -> Result<Option<String>, Error> {
+    Ok(config::load(ctx, mount)?.and_then(|found| match &found.value.signer {
+        _ if !found.value.bound_issuer.is_empty() => Some(found.value.bound_issuer.clone()),
+        Signer::Discovered { url, .. } => Some(url.clone()),
+        _ => None,
+    }))
 }
 
 pub(super) fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {

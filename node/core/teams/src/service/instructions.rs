@@ -73,7 +73,7 @@ pub struct Instructions<'a> {
 
 impl Instructions<'_> {
     pub fn all(&self) -> Vec<ServiceInstruction> {
-        let blocks = match self.service.method {
+        let mut blocks = match self.service.method {
             ServiceMethod::AppRole => vec![
                 ("run", "Once, where the service runs", self.secret_file()),
                 ("run", "Start the service", self.start()),
@@ -81,8 +81,16 @@ impl Instructions<'_> {
             ServiceMethod::Kubernetes => {
                 MANIFESTS.map(|(tool, title, text)| (tool, title, self.manifest(text))).into()
             }
-            ServiceMethod::GitHub => vec![("github", "In the workflow's job", self.job())],
+            ServiceMethod::GitHub => vec![("github", "In the workflow's job", self.github_job())],
+            ServiceMethod::GitLab => vec![(
+                "gitlab",
+                "In the job of .gitlab-ci.yml, with conclave in its image",
+                self.gitlab_job(),
+            )],
         };
+        if self.service.writes {
+            blocks.push(("write", "To change a key, in the service's shell", self.write()));
+        }
         blocks
             .into_iter()
             .map(|(tool, title, text)| ServiceInstruction {
@@ -132,11 +140,62 @@ impl Instructions<'_> {
         .fold(template.trim_end().to_owned(), |text, (placeholder, value)| text.replace(placeholder, value))
     }
 
+    fn write(&self) -> String {
+        let role = self.project.service_role(self.service);
+        let proof = match self.service.method {
+            ServiceMethod::AppRole => Some(format!("role_id={} secret_id=@secret-id", quoted(self.role_id))),
+            ServiceMethod::Kubernetes | ServiceMethod::GitLab => {
+                Some(format!("role={role} jwt=@\"$CONCLAVE_JWT_FILE\""))
+            }
+            // The action exports its token.
+            ServiceMethod::GitHub => None,
+        };
+        let path = quoted(&format!("auth/{}/login", self.login_mount));
+        let login =
+            proof.map(|proof| format!("CONCLAVE_TOKEN=$(conclave write -field=token {path} {proof}) \\\n  "));
+        format!(
+            "export CONCLAVE_ADDR={}\n{}conclave set -project={} -env={} KEY=VALUE",
+            quoted(self.address),
+            login.unwrap_or_default(),
+            self.project.name,
+            self.service.environment
+        )
+    }
+
     // In YAML, a text in JSON's quotes stays a text.
-    fn job(&self) -> String {
-        let environment = self.service.bound.get("github_environment");
-        let environment =
-            environment.map(|name| format!("environment: {}\n", json!(name))).unwrap_or_default();
+    fn environment_line(&self, field: &str) -> String {
+        self.service
+            .bound
+            .get(field)
+            .map(|name| format!("environment: {}\n", json!(name)))
+            .unwrap_or_default()
+    }
+
+    /// Other projects' jobs may use the same runner, so neither the ID token nor a cache stays there.
+    fn gitlab_job(&self) -> String {
+        let environment = self.environment_line("gitlab_environment");
+        let address = quoted(self.address);
+        let path = quoted(self.login_mount);
+        let role = self.project.service_role(self.service);
+        format!(
+            r#"{environment}id_tokens:
+  CONCLAVE_ID_TOKEN:
+    aud: {role}
+script:
+  - |
+    export CONCLAVE_ADDR={address} CONCLAVE_LOGIN_PATH={path}
+    # For a cluster with its own certificate authority: export CONCLAVE_CACERT=FILE
+    export CONCLAVE_ROLE={role} CONCLAVE_JWT_FILE="$(mktemp)"
+    trap 'rm -f "$CONCLAVE_JWT_FILE"' EXIT
+    printf %s "$CONCLAVE_ID_TOKEN" > "$CONCLAVE_JWT_FILE"
+    unset CONCLAVE_ID_TOKEN
+  - conclave run -offline-max=0 -- YOUR_COMMAND"#
+        )
+    }
+
+    fn github_job(&self) -> String {
+        let environment = self.environment_line("github_environment");
+        let export = if self.service.writes { "\n      exportToken: true" } else { "" };
         let url = json!(self.address.split(',').next());
         let path = json!(self.login_mount);
         let role = self.project.service_role(self.service);
@@ -154,7 +213,7 @@ steps:
       method: jwt
       path: {path}
       role: {role}
-      jwtGithubAudience: {role}
+      jwtGithubAudience: {role}{export}
       # The action drops hyphens from the names of keys, and turns dots into __
       secrets: {secrets}"
         )

@@ -1,7 +1,5 @@
 //! Where a service logs in, and the role that admits it.
 
-use std::collections::BTreeMap;
-
 use conclave_access::policy::Right;
 use conclave_api::teams::AddServiceRequest;
 use conclave_kernel::crypto::Kind;
@@ -9,25 +7,29 @@ use conclave_kernel::mount::AUTH_PREFIX;
 use conclave_kernel::{Context, Error, Mount, Operation};
 use serde_json::{Value, json};
 
-use super::github;
+use super::ci::Bound;
+use super::{github, gitlab};
 use crate::actor::Actor;
 use crate::draft::Draft;
 use crate::project::{Environment, Project, Service, ServiceMethod, check_literal};
 
-const GITHUB_ISSUER: &str = "https://token.actions.githubusercontent.com";
-
-/// The fields that say who may log in, each with its method and the signs that it may have besides letters and digits.
-fn bound_fields(request: &AddServiceRequest) -> [(&str, &Option<String>, ServiceMethod, &str); 9] {
+/// The fields that say who may log in, each with its methods and the signs that it may have besides letters and digits.
+fn bound_fields(request: &AddServiceRequest) -> [(&str, &Option<String>, &[ServiceMethod], &str); 12] {
+    use ServiceMethod::{GitHub, GitLab, Kubernetes};
     [
-        ("namespace", &request.namespace, ServiceMethod::Kubernetes, "-"),
-        ("service_account", &request.service_account, ServiceMethod::Kubernetes, "-."),
-        ("repository", &request.repository, ServiceMethod::GitHub, "-._/"),
-        ("branch", &request.branch, ServiceMethod::GitHub, "-._/"),
-        ("tag", &request.tag, ServiceMethod::GitHub, "-._/*+@"),
-        ("repository_id", &request.repository_id, ServiceMethod::GitHub, ""),
-        ("repository_owner_id", &request.repository_owner_id, ServiceMethod::GitHub, ""),
-        ("allow_events", &request.allow_events, ServiceMethod::GitHub, "_, "),
-        ("github_environment", &request.github_environment, ServiceMethod::GitHub, "-._/ "),
+        ("namespace", &request.namespace, &[Kubernetes], "-"),
+        ("service_account", &request.service_account, &[Kubernetes], "-."),
+        ("repository", &request.repository, &[GitHub], "-._/"),
+        ("branch", &request.branch, &[GitHub, GitLab], "-._/"),
+        ("tag", &request.tag, &[GitHub, GitLab], "-._/*+@"),
+        ("repository_id", &request.repository_id, &[GitHub], ""),
+        ("repository_owner_id", &request.repository_owner_id, &[GitHub], ""),
+        ("allow_events", &request.allow_events, &[GitHub, GitLab], "_, "),
+        ("github_environment", &request.github_environment, &[GitHub], "-._/ "),
+        // A path is refused later, with better advice.
+        ("gitlab_project_id", &request.gitlab_project_id, &[GitLab], "-._/"),
+        ("gitlab_url", &request.gitlab_url, &[GitLab], "-._/:[]"),
+        ("gitlab_environment", &request.gitlab_environment, &[GitLab], "-._/ "),
     ]
 }
 
@@ -36,7 +38,8 @@ pub fn method(name: &str) -> Result<ServiceMethod, Error> {
         "" | "approle" => Ok(ServiceMethod::AppRole),
         "kubernetes" => Ok(ServiceMethod::Kubernetes),
         "github" | "github-actions" => Ok(ServiceMethod::GitHub),
-        _ => Err(Error::invalid("the method must be approle, kubernetes or github")),
+        "gitlab" | "gitlab-ci" => Ok(ServiceMethod::GitLab),
+        _ => Err(Error::invalid("the method must be approle, kubernetes, github or gitlab")),
     }
 }
 
@@ -45,14 +48,15 @@ pub fn bound(
     environment: &Environment,
     name: &str,
     request: &AddServiceRequest,
-) -> Result<BTreeMap<String, String>, Error> {
-    let mut bound = BTreeMap::new();
-    for (field, given, owner, signs) in bound_fields(request) {
+) -> Result<Bound, Error> {
+    let mut bound = Bound::new();
+    for (field, given, owners, signs) in bound_fields(request) {
         let text = given.as_deref().unwrap_or_default().trim().to_owned();
         if text.is_empty() {
             continue;
-        } else if owner != method {
-            return Err(Error::invalid(format!("{field} is only for the method {:?}", owner.name())));
+        } else if !owners.contains(&method) {
+            let names = Vec::from_iter(owners.iter().map(|owner| format!("{:?}", owner.name())));
+            return Err(Error::invalid(format!("{field} is only for the method {}", names.join(" or "))));
         } else if !text.chars().all(|sign| sign.is_ascii_alphanumeric() || signs.contains(sign)) {
             return Err(Error::invalid(format!(
                 "{field} must be one name, of letters, digits and {signs:?}"
@@ -68,6 +72,7 @@ pub fn bound(
             bound.entry("service_account".to_owned()).or_insert_with(|| name.replace('_', "-"));
         }
         ServiceMethod::GitHub => github::check(&bound, environment)?,
+        ServiceMethod::GitLab => gitlab::check(&bound, environment)?,
         ServiceMethod::AppRole => {}
     }
     Ok(bound)
@@ -80,6 +85,7 @@ pub fn mount(
     draft: &mut Draft<'_>,
     project: &Project,
     method: ServiceMethod,
+    bound: &Bound,
     given: &str,
 ) -> Result<Mount, Error> {
     let (usual, kind) = method.default_mount();
@@ -107,16 +113,23 @@ pub fn mount(
         )));
     }
     let config = format!("{path}config");
-    let lacks_issuer = method == ServiceMethod::GitHub && !has(Kind::JwtConfig)?;
-    if lacks_issuer {
-        actor.require_administrator(
-            "add the first service of GitHub Actions, which makes the cluster trust GitHub",
-        )?;
+    let new_issuer = match method {
+        _ if has(Kind::JwtConfig)? => None,
+        ServiceMethod::GitHub => Some(("GitHub", github::ISSUER)),
+        ServiceMethod::GitLab => Some(("GitLab", gitlab::issuer(bound))),
+        ServiceMethod::AppRole | ServiceMethod::Kubernetes => None,
+    };
+    if let Some((platform, _)) = new_issuer {
+        actor.require_administrator(&format!(
+            "add the first service at {platform}, which makes the cluster trust {platform}"
+        ))?;
         actor.acl().require(&Right::new(Operation::Write, &config))?;
     }
     let mount = draft.ensure_mount(ctx, actor, &path, kind)?;
-    if lacks_issuer {
-        draft.plan(ctx, &config, |ctx, _| conclave_logins::trust_issuer(ctx, &mount, GITHUB_ISSUER))?;
+    if let Some((_, url)) = new_issuer {
+        draft.plan(ctx, &config, |ctx, _| conclave_logins::trust_issuer(ctx, &mount, url))?;
+    } else if method == ServiceMethod::GitLab {
+        gitlab::check_issuer(ctx, &mount, bound)?;
     }
     if mount.token_type() == "batch" {
         return Err(Error::invalid(format!(
@@ -128,7 +141,7 @@ pub fn mount(
 
 /// The role's name is also the audience of the platform's tokens. So no token that was issued for another purpose logs in by it, and
 /// gets the rights of its entity.
-pub fn role(project: &Project, service: &Service) -> Value {
+pub fn role(project: &Project, environment: &Environment, service: &Service) -> Value {
     let audience = project.service_role(service);
     let bound = |field: &str| service.bound.get(field).cloned();
     let mut role = match service.method {
@@ -139,8 +152,11 @@ pub fn role(project: &Project, service: &Service) -> Value {
             "audience": audience,
         }),
         ServiceMethod::GitHub => github::role(&service.bound, &audience),
+        ServiceMethod::GitLab => gitlab::role(&service.bound, &audience, environment.production),
     };
-    role["token_policies"] = json!([project.reader_policy(&service.environment)]);
+    let mut policies = vec![project.reader_policy(&environment.name)];
+    policies.extend(service.writes.then(|| project.writer_policy(&environment.name)));
+    role["token_policies"] = policies.into();
     role["token_type"] = "service".into();
     role["token_ttl"] = "1h".into();
     role

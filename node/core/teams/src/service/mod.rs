@@ -1,6 +1,10 @@
-//! A project's services. Each is a role at a login mount, with the policy that reads one environment.
+//! A project's services. Each is a role at a login mount, with the policy that reads one environment, and perhaps the one that writes it.
 
+mod admission;
+mod ci;
+mod credential;
 mod github;
+mod gitlab;
 mod instructions;
 mod login;
 #[cfg(test)]
@@ -8,20 +12,20 @@ mod tests;
 
 use std::ops::ControlFlow;
 
-use conclave_access::token::{self, live};
+use conclave_access::token::{self, TokenEntry, live};
 use conclave_api::auth::NewSecretId;
 use conclave_api::teams::{
     AddServiceRequest, ClusterAddress, ServiceEnvironment, ServiceSecretRequest, ServiceSetup,
 };
 use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::{Context, Error, Mount, Plan, Reply};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, format};
 use conclave_logins::service_role;
 use conclave_schema::Response;
 use conclave_schema::list::Keys;
 use serde_json::{Map, Value, json};
 
-use self::github::Admission;
-pub use self::github::finding;
+use self::admission::Admission;
+pub use self::admission::finding;
 use self::instructions::Instructions;
 use crate::actor::Actor;
 use crate::draft::{Draft, decode};
@@ -65,15 +69,29 @@ impl ServiceRequest<'_> {
         }
         let request = AddServiceRequest::parse(self.fields)?;
         let method = login::method(&request.method)?;
+        if (request.write || method == ServiceMethod::GitLab) && ctx.view.format() < format::GRANTS {
+            return Err(Error::invalid(
+                "services cannot write, or run in GitLab CI, until all nodes are upgraded",
+            ));
+        }
         let bound = login::bound(method, environment, name, &request)?;
-        let mount = login::mount(ctx, &self.actor, &mut draft, &project, method, &request.mount)?;
-        draft.warnings.extend(github::branch_warning(&bound, environment));
+        let mount = login::mount(ctx, &self.actor, &mut draft, &project, method, &bound, &request.mount)?;
+        if method == ServiceMethod::GitHub {
+            draft.warnings.extend(github::branch_warning(&bound, environment));
+        }
+        if request.write && project.approves_changes(self.actor.mounts, &environment.name) {
+            draft.warnings.push(format!(
+                "The service's writes are refused while changes in {} need approval: only people can propose changes",
+                project.folder(&environment.name)
+            ));
+        }
         let service = Service {
             environment: environment.name.clone(),
             name: name.to_owned(),
             method,
             mount_accessor: mount.accessor().to_owned(),
             bound,
+            writes: request.write,
             created_by: self.actor.caller.requester("").name(),
             created_ms: ctx.now_ms,
         };
@@ -83,7 +101,7 @@ impl ServiceRequest<'_> {
                 "{path} exists, and is not the project's: choose another name"
             )));
         }
-        match (method, login::role(&project, &service)) {
+        match (method, login::role(&project, environment, &service)) {
             (ServiceMethod::GitHub, Value::Object(role)) => draft.plan(ctx, &path, |ctx, _| {
                 let checks = github::checks(ctx, &service.bound);
                 service_role::create(ctx, &mount, &project.service_role(&service), &role, checks)
@@ -107,10 +125,7 @@ impl ServiceRequest<'_> {
     pub fn renew_secret(&self, ctx: &mut Context<'_>) -> Result<Plan, Error> {
         let (mut draft, project) = project::begin(ctx, &self.actor, self.project)?;
         let service = self.find(&project)?;
-        let mount = self.working_mount(ctx, &project)?;
-        if service.method != ServiceMethod::AppRole {
-            return Err(Error::invalid("this service has no secret: its platform proves who it is"));
-        }
+        let mount = self.approle_mount(ctx, &project)?;
         let request = ServiceSecretRequest::parse(self.fields)?;
         // A wrong address must fail before the earlier secrets end.
         instructions::address(&request.cluster)?;
@@ -121,15 +136,14 @@ impl ServiceRequest<'_> {
         };
         if !request.keep_old {
             for accessor in earlier.iter().take(SECRET_IDS_MAX) {
-                let body = json!({ "secret_id_accessor": accessor });
-                draft.login_method(ctx, Write, &format!("{path}/secret-id-accessor/destroy"), &body)?;
+                destroy_secret(ctx, &mut draft, &path, accessor)?;
             }
             if !earlier.is_empty() || end_tokens(ctx, &mut draft, mount, &project.service_role(service))? {
                 return Ok(unfinished(draft));
             }
         } else if earlier.len() >= SECRET_IDS_MAX {
             return Err(Error::invalid(format!(
-                "a service has at most {SECRET_IDS_MAX} secrets: replace them all"
+                "a service has at most {SECRET_IDS_MAX} secrets: retire one, or replace them all"
             )));
         }
         self.answer(ctx, draft, mount, &project, &request.cluster, true)
@@ -163,9 +177,10 @@ impl ServiceRequest<'_> {
     }
 
     fn find<'p>(&self, project: &'p Project) -> Result<&'p Service, Error> {
-        let folder = project.folder(&project.environment(self.environment)?.name);
+        let environment = &project.environment(self.environment)?.name;
+        let folder = project.folder(environment);
         let found =
-            project.services.iter().find(|one| one.environment == self.environment && one.name == self.name);
+            project.services.iter().find(|one| one.environment == *environment && one.name == self.name);
         found.ok_or_else(|| {
             Error::invalid(format!(
                 "{folder} has no such service: 'conclave project show {}' lists them",
@@ -179,6 +194,13 @@ impl ServiceRequest<'_> {
         match service.mount(self.actor.mounts) {
             Some(mount) if service.method.has_role(ctx, mount, &project.service_role(service))? => Ok(mount),
             _ => Err(Error::invalid("this service cannot log in any more: remove it, and add it again")),
+        }
+    }
+
+    fn approle_mount(&self, ctx: &Context<'_>, project: &Project) -> Result<&Mount, Error> {
+        match self.find(project)?.method {
+            ServiceMethod::AppRole => self.working_mount(ctx, project),
+            _ => Err(Error::invalid("this service has no secret: its platform proves who it is")),
         }
     }
 
@@ -196,13 +218,16 @@ impl ServiceRequest<'_> {
         let mut shown = service.show(Some(mount), project);
         let mut role_id = None;
         let mut secret_id = None;
+        let mut credential_id = None;
         if service.method == ServiceMethod::AppRole {
             let mut ask = |operation, below| {
                 draft.login_method(ctx, operation, &format!("{path}/{below}"), &Value::Null)
             };
             role_id = Some(decode::<RoleId>(&ask(Read, "role-id")?)?.role_id);
             if with_secret {
-                secret_id = Some(decode::<NewSecretId>(&ask(Write, "secret-id")?)?.secret_id);
+                let made = decode::<NewSecretId>(&ask(Write, "secret-id")?)?;
+                secret_id = Some(made.secret_id);
+                credential_id = Some(made.secret_id_accessor);
             }
         }
         if let Some(admission) = draft.read(ctx, |ctx| Admission::of(ctx, mount, project, service))? {
@@ -214,12 +239,18 @@ impl ServiceRequest<'_> {
             service,
             login_mount: mount.own_path().trim_end_matches('/'),
             address: &instructions::address(cluster)?,
-            secret: &instructions::main_secret(ctx, self.actor.mounts, project, self.environment)?,
+            secret: &instructions::main_secret(ctx, self.actor.mounts, project, &service.environment)?,
             role_id: role_id.as_deref().unwrap_or_default(),
             secret_id: secret_id.as_deref().map(String::as_str),
         };
         let instructions = instructions.all();
-        Ok(draft.finish(Reply::of(&ServiceSetup { service: shown, role_id, secret_id, instructions })))
+        Ok(draft.finish(Reply::of(&ServiceSetup {
+            service: shown,
+            role_id,
+            secret_id,
+            credential_id,
+            instructions,
+        })))
     }
 }
 
@@ -227,22 +258,41 @@ impl ServiceRequest<'_> {
 pub fn own_environment(ctx: &Context<'_>, actor: &Actor<'_>) -> Result<Reply, Error> {
     let login = actor.caller.entry.login.as_ref().ok_or(Error::NotFound)?;
     let name = login.subject.split('.').nth(1).ok_or(Error::NotFound)?;
-    let project = Project::find(ctx, name)?.ok_or(Error::NotFound)?.value;
+    let project = Project::find_fixed(ctx, name)?.ok_or(Error::NotFound)?.value;
     let is_caller = |service: &&Service| {
         project.service_role(service) == login.subject
             && service.mount(actor.mounts).is_some_and(|mount| mount.uuid() == login.mount_uuid)
     };
     let Service { environment, .. } = project.services.iter().find(is_caller).ok_or(Error::NotFound)?;
     let path = project.mount.clone() + &instructions::main_secret(ctx, actor.mounts, &project, environment)?;
+    let own = project.environment(environment)?;
+    let previews = project.environments.iter().filter(|one| project.parent(one) == Some(own));
+    let other_names = own.aliases.former_names.iter().chain(previews.map(|one| &one.name));
     Ok(Reply::of(&ServiceEnvironment {
         project: project.name.clone(),
         environment: environment.clone(),
         path,
+        former_projects: project.aliases.former_names.clone(),
+        other_environments: other_names.cloned().collect(),
     }))
 }
 
 fn role_path(mount: &Mount, project: &Project, service: &Service) -> String {
     format!("{}role/{}", mount.path(), project.service_role(service))
+}
+
+fn destroy_secret(
+    ctx: &mut Context<'_>,
+    draft: &mut Draft<'_>,
+    role_path: &str,
+    accessor: &str,
+) -> Result<(), Error> {
+    let body = json!({ "secret_id_accessor": accessor });
+    draft.login_method(ctx, Write, &format!("{role_path}/secret-id-accessor/destroy"), &body).map(drop)
+}
+
+fn is_login_of(token: &TokenEntry, mount: &Mount, role: &str) -> bool {
+    token.login.as_ref().is_some_and(|login| login.mount_uuid == mount.uuid() && login.subject == role)
 }
 
 /// Returns whether the role had any.
@@ -252,14 +302,17 @@ pub(crate) fn end_tokens(
     mount: &Mount,
     role: &str,
 ) -> Result<bool, Error> {
+    end_tokens_if(ctx, draft, |token| is_login_of(token, mount, role))
+}
+
+fn end_tokens_if(
+    ctx: &mut Context<'_>,
+    draft: &mut Draft<'_>,
+    is_meant: impl Fn(&TokenEntry) -> bool,
+) -> Result<bool, Error> {
     let mut found = Vec::new();
     live::each(ctx, None, |token| {
-        if token
-            .entry
-            .login
-            .as_ref()
-            .is_some_and(|login| login.mount_uuid == mount.uuid() && login.subject == role)
-        {
+        if is_meant(&token.entry) {
             found.push(token);
         }
         Ok(if found.len() < TOKENS_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })

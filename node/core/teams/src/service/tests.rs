@@ -70,3 +70,21 @@ fn a_maintainer_gets_no_foreign_role_and_admits_no_crowd() {
     let config = team.world.read("github-actions/config").unwrap();
     assert_eq!(config["bound_issuer"], "https://token.actions.githubusercontent.com");
 }
+
+#[test]
+fn no_login_slips_between_the_steps_that_retire_a_credential() {
+    let mut team = Team::new();
+    team.project("orders");
+    let root = team.root.clone();
+    let api = add(&mut team, &root, "api", &json!({})).unwrap();
+    let body = json!({ "force": true, "id": api["credential_id"] });
+    let retire: Handler = |request, ctx| request.retire(ctx, request.fields["id"].as_str().unwrap());
+    let mut tokens = Vec::new();
+    let mut has_more_steps = true;
+    while has_more_steps {
+        let plan = step(&mut team, &root, "api", &body, retire).unwrap();
+        tokens.extend(team.world.write("approle/login", api.clone()).ok());
+        has_more_steps = team.world.commit(|_| Ok(plan)).unwrap().has_more_steps;
+    }
+    assert!(tokens.len() == 1 && !team.world.holds(tokens[0].token()));
+}

@@ -1,0 +1,86 @@
+//! The secret IDs of a project's service: when each last logged in, and how one is retired.
+//!
+//! The time has a record of its own, so that logins do not conflict, and the secret ID keeps its revision.
+
+use conclave_kernel::{Context, Error, Mount, format, stored};
+use conclave_proto::log::Txn;
+
+use super::role::{self, Role};
+use super::secret_id::{self, SecretId};
+
+/// Logins within this time after a recorded one cost no write.
+const PRECISION_MS: u64 = 60_000;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum LastLogin {
+    Unknown,
+    Never,
+    AtMs(u64),
+}
+
+pub struct ServiceSecret {
+    pub accessor: String,
+    pub created_ms: u64,
+    /// Empty: not recorded.
+    pub creator: String,
+    pub last_login: LastLogin,
+    pub is_retiring: bool,
+}
+
+/// `login_ms` is 0 for a new secret ID. Other roles than those of projects cost neither a read nor a write.
+pub(super) fn note_login(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    mount: &Mount,
+    (name, role): (&str, &Role),
+    secret: &SecretId,
+    login_ms: u64,
+) -> Result<(), Error> {
+    if !name.starts_with("project.") || secret.uses_left != 0 || ctx.view.format() < format::GRANTS {
+        return Ok(());
+    }
+    let key = secret_id::login_key(ctx.barrier, mount, role, &secret.accessor);
+    match last_login(ctx, &key)? {
+        LastLogin::AtMs(last_ms) if login_ms.abs_diff(last_ms) < PRECISION_MS => Ok(()),
+        _ => stored::put(ctx, txn, &key, &role.uid, &login_ms, secret.ends_ms()),
+    }
+}
+
+fn last_login(ctx: &Context<'_>, key: &[u8]) -> Result<LastLogin, Error> {
+    Ok(match stored::load(ctx.view, ctx.barrier, key, ctx.now_ms)?.map(|found| found.value) {
+        None => LastLogin::Unknown,
+        Some(0) => LastLogin::Never,
+        Some(at_ms) => LastLogin::AtMs(at_ms),
+    })
+}
+
+/// The oldest first. `txn` comes to require that all of them stay.
+pub fn all(ctx: &Context<'_>, txn: &mut Txn, mount: &Mount, role: &str) -> Result<Vec<ServiceSecret>, Error> {
+    let role = role::expect(ctx, mount, role)?.value;
+    let mut all = Vec::new();
+    for accessor in secret_id::accessors(ctx, mount, &role)? {
+        let Some(found) = secret_id::by_accessor(ctx, mount, &role, &accessor)? else { continue };
+        txn.require(secret_id::key(ctx.barrier, mount, &role, &found.hash), found.stored.revision);
+        let SecretId { created_ms, maker, is_retiring, .. } = found.stored.value;
+        let last_login = last_login(ctx, &secret_id::login_key(ctx.barrier, mount, &role, &accessor))?;
+        all.push(ServiceSecret { accessor, created_ms, creator: maker.name, last_login, is_retiring });
+    }
+    all.sort_by_key(|one| one.created_ms);
+    Ok(all)
+}
+
+/// Refuses its logins from now on.
+pub fn begin_retiring(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    mount: &Mount,
+    role: &str,
+    accessor: &str,
+) -> Result<(), Error> {
+    let role = role::expect(ctx, mount, role)?.value;
+    let found = secret_id::by_accessor(ctx, mount, &role, accessor)?.ok_or(Error::NotFound)?;
+    txn.append(mount.guarded_txn(ctx));
+    txn.require(secret_id::key(ctx.barrier, mount, &role, &found.hash), found.stored.revision);
+    let retiring = SecretId { is_retiring: true, updated_ms: ctx.now_ms, ..found.stored.value };
+    secret_id::put(ctx, txn, mount, &role, &found.hash, &retiring)
+}

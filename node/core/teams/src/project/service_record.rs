@@ -1,0 +1,86 @@
+//! A service, as the record of its project lists it.
+
+use std::collections::BTreeMap;
+
+use conclave_api::teams::ProjectService;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::time::time_text;
+use conclave_kernel::{Context, Error, Mount, MountTable};
+use serde::{Deserialize, Serialize};
+
+use super::record::Project;
+
+/// A program that reads one environment. It is a role at a login mount.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Service {
+    pub environment: String,
+    pub name: String,
+    pub method: ServiceMethod,
+    pub mount_accessor: String,
+    /// Who may log in as it, by the fields of the request that added it.
+    pub bound: BTreeMap<String, String>,
+    /// It may also create and change the secrets.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub writes: bool,
+    pub created_by: String,
+    pub created_ms: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ServiceMethod {
+    AppRole,
+    Kubernetes,
+    GitHub,
+    GitLab,
+}
+
+impl Service {
+    pub fn mount<'m>(&self, mounts: &'m MountTable) -> Option<&'m Mount> {
+        mounts.iter().find(|mount| mount.accessor() == self.mount_accessor)
+    }
+
+    pub fn show(&self, mount: Option<&Mount>, project: &Project) -> ProjectService {
+        ProjectService {
+            name: self.name.clone(),
+            environment: self.environment.clone(),
+            method: self.method.name().to_owned(),
+            write: self.writes,
+            login_path: mount.map(|mount| format!("{}login", mount.path())),
+            role: project.service_role(self),
+            bound: self.bound.clone(),
+            created_by: self.created_by.clone(),
+            creation_time: time_text(self.created_ms),
+        }
+    }
+}
+
+impl ServiceMethod {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::AppRole => "approle",
+            Self::Kubernetes => "kubernetes",
+            Self::GitHub => "github",
+            Self::GitLab => "gitlab",
+        }
+    }
+
+    /// Its path and its type.
+    pub fn default_mount(self) -> (&'static str, &'static str) {
+        match self {
+            Self::AppRole => ("auth/approle/", "approle"),
+            Self::Kubernetes => ("auth/kubernetes/", "kubernetes"),
+            Self::GitHub => ("auth/github-actions/", "jwt"),
+            Self::GitLab => ("auth/gitlab-ci/", "jwt"),
+        }
+    }
+
+    pub fn has_role(self, ctx: &Context<'_>, mount: &Mount, role: &str) -> Result<bool, Error> {
+        let kind = match self {
+            Self::AppRole => Kind::AppRole,
+            Self::Kubernetes => Kind::KubernetesRole,
+            Self::GitHub | Self::GitLab => Kind::JwtRole,
+        };
+        Ok(ctx.view.stamp(&ctx.barrier.key(kind, [mount.uuid(), role]))?.is_some())
+    }
+}
