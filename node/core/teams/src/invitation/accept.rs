@@ -92,7 +92,7 @@ fn open(ctx: &mut Context<'_>, types: RecordTypes, body: &Map<String, Value>) ->
             "this invitation is not known: the link is incomplete, old, or was revoked. Ask for a new one",
         )
     })?;
-    let invitation = found.value;
+    let invitation = standing::with_present_names(ctx, found.value)?;
     let mut draft = Draft::new(types, Requester { display_name: "invitation", ..Requester::default() });
     let mount = draft.step(ctx, "sys/invitations", |ctx, mounts, txn| {
         txn.require(Invitation::key(ctx.barrier, &invitation.id), found.revision);

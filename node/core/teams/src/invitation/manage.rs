@@ -137,18 +137,36 @@ fn requested(
     let mut sponsors = BTreeSet::new();
     for project in &named {
         // First, so that the refusal does not tell which projects exist.
-        if !actor.acl().holds(&standing::right_to_add(checked_name("project", project)?, name)) {
+        let present = present_name(ctx, checked_name("project", project)?)?;
+        if !actor.acl().holds(&standing::right_to_add(&present, name)) {
             return Err(Error::refused(format!(
                 "permission denied: only a maintainer of {project} can invite to it"
             )));
         }
         let project = draft.step(ctx, "sys/projects", |ctx, _, txn| Project::require(ctx, txn, project))?;
         sponsors.extend(sponsor::given_by(ctx, actor, &project)?);
+        draft.warnings.extend(approval_warning(actor, &project));
         projects.insert(project.name, project.id);
     }
     let mount = draft.ensure_mount(ctx, actor, "auth/userpass/", "userpass")?;
     let blank = blank(ctx, actor, &mount, name, request.ttl.get()?.unwrap_or(TTL_S_DEFAULT))?;
     Ok((Invitation { projects, role: role.to_owned(), sponsors, ..blank }, mount))
+}
+
+fn present_name(ctx: &Context<'_>, typed: &str) -> Result<String, Error> {
+    Ok(Project::find(ctx, typed)?.map_or_else(|| typed.to_owned(), |found| found.value.name))
+}
+
+fn approval_warning(actor: &Actor<'_>, project: &Project) -> Option<String> {
+    let demands_approval =
+        project.environments.iter().any(|one| project.approves_changes(actor.mounts, &one.name));
+    (demands_approval && !actor.is_administrator()).then(|| {
+        format!(
+            "Where {0} demands approval, you cannot approve the changes of people whom you invite, since you could use their \
+             links yourself. After they have joined, an administrator can lift that: conclave project member confirm {0} PERSON",
+            project.name
+        )
+    })
 }
 
 /// Without an ID, and without what it gives.
@@ -212,7 +230,9 @@ pub(super) fn pending_within_limits(
     Invitation::each(ctx, |old| {
         all += 1;
         own += usize::from(!old.sponsors.is_disjoint(&new.sponsors));
-        pending.extend(Some(old).filter(|old| old.is_pending(ctx.now_ms) && names.contains(&old.name)));
+        if old.is_pending(ctx.now_ms) && names.contains(&old.name) {
+            pending.push(standing::with_present_names(ctx, old)?);
+        }
         Ok(())
     })?;
     if all > STORED_MAX || own > STORED_BY_SPONSOR_MAX {
@@ -246,9 +266,11 @@ fn replace(
 }
 
 pub fn list(ctx: &Context<'_>, actor: &Actor<'_>, query: &Map<String, Value>) -> Result<Reply, Error> {
-    let project = InvitationFilter::parse(query)?.project;
+    let project =
+        InvitationFilter::parse(query)?.project.map(|typed| present_name(ctx, &typed)).transpose()?;
     let mut rows = BTreeMap::new();
     Invitation::each(ctx, |one| {
+        let one = standing::with_present_names(ctx, one)?;
         let is_meant = project.as_ref().is_none_or(|project| one.projects.contains_key(project));
         if is_meant && standing::is_managed_by(actor.acl(), &one) {
             let row = standing::show(&one, standing::state(ctx, &mut Txn::default(), actor.mounts, &one)?);
@@ -266,8 +288,11 @@ pub fn revoke(ctx: &Context<'_>, actor: &Actor<'_>, id: &str) -> Result<Plan, Er
     if !txn.is_empty() && Invitation::load(ctx, id)?.is_none() {
         return Ok(Plan { txn, reply: Reply::no_content() });
     }
-    let found = Invitation::load(ctx, id)?.filter(|found| standing::is_managed_by(actor.acl(), &found.value));
-    let invitation = found.ok_or(Error::NotFound)?.value;
+    let found = Invitation::load(ctx, id)?.ok_or(Error::NotFound)?;
+    let invitation = standing::with_present_names(ctx, found.value)?;
+    if !standing::is_managed_by(actor.acl(), &invitation) {
+        return Err(Error::NotFound);
+    }
     if invitation.accepted_ms.is_some() {
         let name = invitation.name;
         if invitation.reset.is_some() {

@@ -37,6 +37,16 @@ impl State {
     }
 }
 
+/// Its projects may have been renamed since it was stored.
+pub fn with_present_names(ctx: &Context<'_>, mut invitation: Invitation) -> Result<Invitation, Error> {
+    for (name, id) in std::mem::take(&mut invitation.projects) {
+        let candidates = [Project::find(ctx, &name)?, Project::find_fixed(ctx, &name)?];
+        let same = candidates.into_iter().flatten().find(|found| found.value.id == id);
+        invitation.projects.insert(same.map_or(name, |found| found.value.name), id);
+    }
+    Ok(invitation)
+}
+
 /// `txn` comes to require the rights of the maker.
 pub fn state(
     ctx: &Context<'_>,
