@@ -105,7 +105,7 @@ fn begin(service: &Arc<Service>, cluster: Arc<Cluster>) -> JoinSet<()> {
     tasks.spawn(clock::run(Arc::clone(&cluster)));
     tasks.spawn(activity::run(Arc::clone(&node), Arc::clone(&cluster)));
     tasks.spawn(alerts::run(Arc::clone(&node), Arc::clone(&cluster)));
-    tasks.spawn(outbox::run(Arc::clone(&cluster)));
+    tasks.spawn(outbox::run(Arc::clone(&cluster), node.config.ui.then(|| node.config.api_addr.clone())));
     tasks.spawn(findings::run(Arc::clone(service), Arc::clone(&cluster)));
     tasks.spawn(autopilot::run(Arc::clone(&cluster)));
     tasks.spawn(unseal::run(Arc::clone(&node), Arc::clone(&cluster)));

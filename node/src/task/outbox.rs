@@ -28,7 +28,8 @@ const UNQUEUED_PAUSES_S: [u64; 4] = [2, 4, 6, 0];
 /// The name of this work in logs and metrics.
 pub(super) const WHAT: &str = "sending alerts";
 
-pub async fn run(cluster: Arc<Cluster>) {
+/// `console`: this node's address, if it serves the console.
+pub async fn run(cluster: Arc<Cluster>, console: Option<String>) {
     let (client, mut settings) = (Arc::new(ExternalClient::default()), Settings::default());
     let (mut senders, mut by_name) = (JoinSet::new(), BTreeMap::<String, AbortHandle>::new());
     let mut pace = Pace::new(&cluster, PAUSE, IDLE_PERIOD);
@@ -39,17 +40,24 @@ pub async fn run(cluster: Arc<Cluster>) {
         let Some(unsealed) = unsealed_leader(&cluster) else { continue };
         refresh(&cluster, &unsealed, &mut settings);
         for (name, _) in settings.receivers() {
-            let start = || senders.spawn(drain(Arc::clone(&cluster), Arc::clone(&client), name.to_owned()));
+            let start = || {
+                senders.spawn(drain(
+                    Arc::clone(&cluster),
+                    Arc::clone(&client),
+                    name.to_owned(),
+                    console.clone(),
+                ))
+            };
             by_name.entry(name.to_owned()).or_insert_with(start);
         }
     }
 }
 
 /// Returns when the queue is empty, the receiver is gone, or this node no longer leads.
-async fn drain(cluster: Arc<Cluster>, client: Arc<ExternalClient>, name: String) {
+async fn drain(cluster: Arc<Cluster>, client: Arc<ExternalClient>, name: String, console: Option<String>) {
     let mut pause = Duration::ZERO;
     loop {
-        pause = match send_next(&cluster, &client, &name).await {
+        pause = match send_next(&cluster, &client, &name, console.as_deref()).await {
             Ok(true) => Duration::ZERO,
             Ok(false) => return,
             Err(Failed) => (pause * 2).clamp(PAUSE * 2, PAUSE_MAX),
@@ -59,7 +67,12 @@ async fn drain(cluster: Arc<Cluster>, client: Arc<ExternalClient>, name: String)
 }
 
 /// Returns whether there was a message.
-async fn send_next(cluster: &Cluster, client: &ExternalClient, name: &str) -> Result<bool, Failed> {
+async fn send_next(
+    cluster: &Cluster,
+    client: &ExternalClient,
+    name: &str,
+    console: Option<&str>,
+) -> Result<bool, Failed> {
     let what = if name == REQUESTS_WEBHOOK { "announcing requests" } else { WHAT };
     let next = unsealed_leader(cluster).map_or(Ok(None), |unsealed| {
         cluster.plan(&unsealed, |ctx| {
@@ -67,7 +80,10 @@ async fn send_next(cluster: &Cluster, client: &ExternalClient, name: &str) -> Re
             let Some(receiver) = Settings::load(ctx.view, ctx.barrier)?.receiver(name) else {
                 return Ok(None);
             };
-            Ok::<_, Error>(Some((waiting.key, waiting.message.request(ctx, &receiver)?)))
+            Ok::<_, Error>(Some((
+                waiting.key,
+                waiting.message.with_link(&receiver, console).request(ctx, &receiver)?,
+            )))
         })
     });
     let Ok(Some((key, request))) = next else { return commit(cluster, next.map(|_| None), what).await };

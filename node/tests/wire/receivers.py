@@ -20,9 +20,9 @@ from jsonschema import Draft202012Validator
 from wire import NODES, TOKEN, check, conclave, equal, eventually, free_port, request
 
 
-def having(**fields: Any) -> dict[str, Any]:
+def having(*optional: str, **fields: Any) -> dict[str, Any]:
     properties = {name: rule if isinstance(rule, dict) else {"const": rule} for name, rule in fields.items()}
-    return {"type": "object", "properties": properties, "required": list(fields), "additionalProperties": False}
+    return {"type": "object", "properties": properties, "required": list(fields.keys() - optional), "additionalProperties": False}
 
 
 def some(item: dict[str, Any]) -> dict[str, Any]:
@@ -34,15 +34,18 @@ def text(length_max: int) -> dict[str, Any]:
 
 
 LINE = having(type="RichTextBlock", inlines=some(having(type="TextRun", text=text(20_000), fontType={"enum": ["default", "monospace"]})))
-CARD = having(contentType="application/vnd.microsoft.card.adaptive", content=having(type="AdaptiveCard", version="1.2", body=some(LINE)))
+BUTTON = having(type="Action.OpenUrl", title=text(64), url=text(2048))
+CARD = having(contentType="application/vnd.microsoft.card.adaptive",
+              content=having("actions", type="AdaptiveCard", version="1.2", body=some(LINE), actions=some(BUTTON)))
 SCHEMAS = {
     "slack": having(text=text(4000), blocks=some(having(type="section", text=having(type="mrkdwn", text=text(3000), verbatim=True))),
                     unfurl_links=False, unfurl_media=False),
     "teams": having(type="message", attachments=some(CARD)),
     "discord": having(content=text(2000), allowed_mentions=having(parse=[])),
     "google-chat": having(text=text(4096)),
-    "json": having(type=text(64), timestamp=text(64), text=text(4096), data={"type": "object"}),
+    "json": having("link", type=text(64), timestamp=text(64), text=text(4096), link=text(2048), data={"type": "object"}),
 }
+CONSOLE = "https://conclave.example"
 CANARY = "canary-of-a-secret"
 # Findings about health are sent when two examinations, 30 seconds apart, have made them.
 PATIENCE_S = 120
@@ -116,15 +119,21 @@ def an_emergency_outlives_the_leader() -> None:
     dan = call("auth/userpass/login/dan", {"password": CANARY})["auth"]["client_token"]
     IS_DOWN.set()
     reason = "`@everyone <!channel> <users/all> [here](https://evil.example)"
-    call("sys/projects/till/requests", {"environment": "prod", "reason": reason, "emergency": True}, dan)
+    made = call("sys/projects/till/requests", {"environment": "prod", "reason": reason, "emergency": True}, dan)
     eventually(lambda: any(alert["rule"] == "emergency" for alert in call("sys/alerts")["data"]["alerts"]), "no alert is raised")
     leader = next(node for node in NODES if node["api_addr"] == call("sys/leader")["leader_address"])
     NODES.remove(leader)
     os.kill(leader["pid"], signal.SIGKILL)
     IS_DOWN.clear()
     all_get("EMERGENCY", "declared an emergency")
+    page = f"/ui/requests/{made['data']['id']}"
+    link = json.loads(messages("json", "EMERGENCY")[0])["link"]
+    check(link in [node["api_addr"] + page for node in [*NODES, leader]], f"the link without console_url: {link}")
     for chat in SCHEMAS.keys() - {"json"}:
         [sent] = messages(chat, "EMERGENCY")
+        link = f"<{CONSOLE}{page}|Open in the console>" if chat == "slack" else CONSOLE + page
+        check(link in sent, f"{chat} gets no link: {sent}")
+        sent = sent.replace(link, "")
         check("'@everyone" in sent and "<" not in sent and "://" not in sent, f"{chat} gets markup: {sent}")
 
 
@@ -140,6 +149,9 @@ def main() -> None:
         with tempfile.NamedTemporaryFile("w", encoding="utf-16") as file:
             print(f"{url}/{chat}/{CANARY}", end="\r\n", file=file, flush=True)
             conclave("receiver", "add", chat, f"url=@{file.name}", f"format={chat}")
+        if chat != "json":
+            call(f"sys/alerts/receivers/{chat}", {"console_url": f"{CONSOLE}/ui/"})
+    check("must be a URL" in conclave("receiver", "add", "slack", "console_url=conclave.example:8200", code=2), "no scheme")
     failures_are_findings(url)
     all_get("This is a test", "secret/tls#past")
     an_emergency_outlives_the_leader()

@@ -22,8 +22,8 @@ pub enum Receiver {
         /// A name of your choice, such as ops
         #[arg(value_parser = name)]
         name: String,
-        /// url=URL or url=@FILE; optionally topics=alerts,requests,findings, ca_cert=@FILE, and format=slack, teams, discord,
-        /// google-chat or json
+        /// url=URL or url=@FILE; optionally topics=alerts,requests,findings, ca_cert=@FILE, console_url=URL for links, and
+        /// format=slack, teams, discord, google-chat or json
         #[arg(required = true, value_name = "KEY=VALUE")]
         fields: Vec<String>,
     },

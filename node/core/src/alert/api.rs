@@ -102,6 +102,8 @@ pub struct AlertSilence {
 pub struct WebhookResponse {
     url: String,
     ca_cert: String,
+    #[api(omit_empty)]
+    console_url: Option<String>,
 }
 
 /// Plans a request about the rule or silence `named`. `api_path`: the path at which a secret is read, for the path that people type.
@@ -185,8 +187,8 @@ pub fn handle_webhook(
         }
         AlertRequest::WebhookDelete => return outbox::api::delete(ctx, name),
         _ => {
-            let Webhook { url, authorities, .. } = webhook.take().ok_or(Error::NotFound)?;
-            return Ok(Reply::of(&WebhookResponse { url, ca_cert: authorities }).into());
+            let Webhook { url, authorities, console_url, .. } = webhook.take().ok_or(Error::NotFound)?;
+            return Ok(Reply::of(&WebhookResponse { url, ca_cert: authorities, console_url }).into());
         }
     };
     Ok(Plan { txn: settings.plan_save(ctx)?, reply })

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use conclave_api::system::WebhookKey;
 use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::format::OUTBOX;
 use conclave_kernel::{Barrier, Context, Error, Reply, View, stored, webhook};
 use conclave_proto::log::Txn;
 use conclave_schema::Request;
@@ -14,6 +15,9 @@ use zeroize::Zeroizing;
 use super::Client;
 use super::outbox::{ALERTS_WEBHOOK, Format, REQUESTS_WEBHOOK, Receiver, Topic};
 use super::rule::{Rule, Tuning};
+
+/// A link must leave room for the text in a chat's message.
+const CONSOLE_URL_BYTES_MAX: usize = 300;
 
 /// All settings, in one record: every node looks at it every second.
 #[derive(Default, Serialize, Deserialize)]
@@ -47,6 +51,8 @@ pub struct WebhookRequest {
     ca_cert: Option<String>,
     /// The key that signs the requests. Default: the server makes one and returns it.
     secret_key: Option<Zeroizing<String>>,
+    /// The address at which people open the console, for links in messages. Default: the leader's `api_addr`.
+    console_url: Option<String>,
 }
 
 /// Where messages are posted to.
@@ -56,6 +62,9 @@ pub struct Webhook {
     /// The authorities that may have signed its certificate, as PEM; empty: those of the node's system.
     pub authorities: String,
     pub secret_key: Zeroizing<String>,
+    /// The scheme, host and port of links to the console.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub console_url: Option<String>,
 }
 
 impl Webhook {
@@ -66,7 +75,7 @@ impl Webhook {
         body: &Map<String, Value>,
         further_fields: &[&str],
     ) -> Result<(Self, Reply), Error> {
-        let known = [&["url", "ca_cert", "secret_key"], further_fields].concat();
+        let known = [&["url", "ca_cert", "secret_key", "console_url"], further_fields].concat();
         if let Some(unknown) = body.keys().find(|name| !known.contains(&name.as_str())) {
             return Err(Error::invalid(format!(
                 "the webhook has no field {unknown:?}: it has {}",
@@ -85,6 +94,16 @@ impl Webhook {
         let authorities = authorities
             .or_else(|| before.as_ref().map(|before| before.authorities.clone()))
             .unwrap_or_default();
+        let console_url = match request.console_url.as_deref().map(str::trim) {
+            None => before.as_ref().and_then(|before| before.console_url.clone()),
+            Some("") => None,
+            Some(_) if ctx.view.format() < OUTBOX => {
+                return Err(Error::invalid(
+                    "an earlier release does not know console_url: upgrade all nodes first",
+                ));
+            }
+            Some(address) => Some(console_origin(address)?),
+        };
         let (secret_key, made) = match (request.secret_key, before) {
             (Some(key), _) if !key.is_empty() => {
                 webhook::key_bytes(&key)?;
@@ -98,7 +117,7 @@ impl Webhook {
         } else {
             Reply::no_content()
         };
-        Ok((Self { url, authorities, secret_key }, reply))
+        Ok((Self { url, authorities, secret_key, console_url }, reply))
     }
 
     pub(super) fn host(&self) -> String {
@@ -108,6 +127,16 @@ impl Webhook {
     pub fn receiver(&self) -> webhook::Receiver<'_> {
         webhook::Receiver { url: &self.url, authorities: &self.authorities, secret_key: &self.secret_key }
     }
+}
+
+/// The console is always at `/ui/`, so the address of any of its pages will do.
+fn console_origin(address: &str) -> Result<String, Error> {
+    url::Url::parse(address)
+        .ok()
+        .filter(|url| matches!(url.scheme(), "http" | "https"))
+        .map(|url| url.origin().ascii_serialization())
+        .filter(|origin| origin.len() <= CONSOLE_URL_BYTES_MAX)
+        .ok_or_else(|| Error::invalid("console_url must be a URL such as https://conclave.example:8200"))
 }
 
 /// Raises no alert for requests that it covers, until it ends. Empty members cover everything.

@@ -41,6 +41,8 @@ pub struct ReceiverStatus {
     /// That of its URL, which may be a secret.
     pub host: String,
     pub ca_cert: String,
+    #[api(omit_empty)]
+    pub console_url: Option<String>,
     pub format: String,
     pub topics: Vec<String>,
     /// The number of messages in its queue.

@@ -50,6 +50,7 @@ fn describe(ctx: &Context<'_>, name: &str, receiver: &Receiver) -> Result<Receiv
     Ok(ReceiverStatus {
         host: receiver.webhook.host(),
         ca_cert: receiver.webhook.authorities.clone(),
+        console_url: receiver.webhook.console_url.clone(),
         format: variant_name(&receiver.format),
         topics: receiver.topics.iter().map(variant_name).collect(),
         waiting: Queue(name).count(ctx)?,

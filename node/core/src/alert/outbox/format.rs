@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 const QUOTED_MAX: usize = 300;
 /// Of a whole text, in bytes. Discord takes the fewest characters: 2,000.
 const TEXT_BYTES_MAX: usize = 1_990;
+const LINK_TITLE: &str = "Open in the console";
 const HOSTS: [(&str, Format); 7] = [
     ("hooks.slack.com", Format::Slack),
     ("discord.com", Format::Discord),
@@ -39,21 +40,37 @@ impl Format {
 
     pub(super) fn render(self, body: &Value) -> Value {
         let text = body["text"].as_str().unwrap_or_default();
+        let link = body["link"].as_str();
+        let link_suffix = match (link, self) {
+            (None, _) => String::new(),
+            (Some(link), Self::Slack) => format!(" <{link}|{LINK_TITLE}>"),
+            (Some(link), _) => format!(" {link}"),
+        };
+        let linked =
+            |text: &str| shortened(text, TEXT_BYTES_MAX.saturating_sub(link_suffix.len())) + &link_suffix;
         match self {
-            Self::Json => body.clone(),
+            Self::Json => {
+                // A chat behind `sys/requests/webhook` shows only the text.
+                let mut body = body.clone();
+                body["text"] = format!("{text}{link_suffix}").into();
+                body
+            }
             Self::Slack => {
-                let text = shortened(&text.replace('&', "&amp;"));
+                let text = linked(&text.replace('&', "&amp;"));
                 // Only `verbatim` keeps Slack from making links of host names, and mentions of names.
                 let section = json!({ "type": "section", "text": { "type": "mrkdwn", "text": text, "verbatim": true } });
                 json!({ "text": text, "blocks": [section], "unfurl_links": false, "unfurl_media": false })
             }
             Self::Teams => {
-                let lines = Value::from_iter(shortened(text).lines().map(rich_text));
-                let card = json!({ "type": "AdaptiveCard", "version": "1.2", "body": lines });
+                let lines = Value::from_iter(shortened(text, TEXT_BYTES_MAX).lines().map(rich_text));
+                let mut card = json!({ "type": "AdaptiveCard", "version": "1.2", "body": lines });
+                if let Some(link) = link {
+                    card["actions"] = json!([{ "type": "Action.OpenUrl", "title": LINK_TITLE, "url": link }]);
+                }
                 json!({ "type": "message", "attachments": [{ "contentType": "application/vnd.microsoft.card.adaptive", "content": card }] })
             }
-            Self::Discord => json!({ "content": shortened(text), "allowed_mentions": { "parse": [] } }),
-            Self::GoogleChat => json!({ "text": shortened(text) }),
+            Self::Discord => json!({ "content": linked(text), "allowed_mentions": { "parse": [] } }),
+            Self::GoogleChat => json!({ "text": linked(text) }),
         }
     }
 }
@@ -69,8 +86,8 @@ fn rich_text(line: &str) -> Value {
 }
 
 /// A code span that is cut is closed again.
-fn shortened(text: &str) -> String {
-    let kept = &text[..text.floor_char_boundary(TEXT_BYTES_MAX)];
+fn shortened(text: &str, bytes_max: usize) -> String {
+    let kept = &text[..text.floor_char_boundary(bytes_max)];
     if kept.len() == text.len() {
         return text.to_owned();
     }

@@ -71,6 +71,18 @@ impl Message {
         }
     }
 
+    /// Links a message about a request to its page in the console. The address comes from an operator and never from
+    /// the requester, who could otherwise lead approvers to a false login.
+    #[must_use]
+    pub fn with_link(mut self, receiver: &Receiver, own_console: Option<&str>) -> Self {
+        let console = receiver.webhook.console_url.as_deref().or(own_console);
+        let request_id = self.body["data"]["id"].as_str().filter(|_| self.body["type"] == "conclave/request");
+        if let Some((console, id)) = console.zip(request_id) {
+            self.body["link"] = format!("{}/ui/requests/{id}", console.trim_end_matches('/')).into();
+        }
+        self
+    }
+
     /// The signed request that sends it.
     pub fn request(&self, ctx: &Context<'_>, receiver: &Receiver) -> Result<ExternalRequest, Error> {
         let body = receiver.format.render(&self.body).to_string().into_bytes();
