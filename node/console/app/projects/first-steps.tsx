@@ -24,9 +24,10 @@ type Step = { title: string; text: string; afterwards?: string; verb: string; is
 const HIDDEN = "first steps hidden";
 
 function enableAudit(): void {
-  const options = { file_path: "audit.log", rotate_bytes: "100000000", rotate_max_files: "10" };
+  // Not *.log, which the Debian package has logrotate rotate as well.
+  const options = { file_path: "audit.jsonl", rotate_bytes: "100000000", rotate_max_files: "10" };
   prompt("Turn on the audit log", {
-    text: "Each node records every request in the file audit.log of its audit folder, without values, and keeps about 1 GB. A node that cannot write the file stops answering.",
+    text: "Each node records every request in the file audit.jsonl of its audit folder, without values, and keeps about 1 GB. A node that cannot write the file stops answering.",
     verb: "Turn on",
     submit: async () => done("The audit log is on", await post("sys/audit/file", { type: "file", options })),
   });
@@ -48,14 +49,14 @@ function stepsOf(projects: Project[], { devices, schedules, invited }: Awaited<R
     {
       title: "Work under your own name",
       text: "The root token has no second factor, and cannot approve requests.",
-      afterwards: "If the root token is still valid, end it: conclave token revoke TOKEN",
+      afterwards: "If the root token is still valid, revoke it: conclave token revoke TOKEN",
       verb: "Create my account",
       isDone: me().self.entity_id !== "",
       run: makeOwnAccount,
     },
     {
       title: "Keep an audit log",
-      text: "It tells who has read or changed a secret.",
+      text: "The log shows who has read or changed a secret.",
       verb: "Turn it on",
       isDone: devices && Object.keys(devices).length > 0,
       run: enableAudit,
@@ -76,14 +77,14 @@ function stepsOf(projects: Project[], { devices, schedules, invited }: Awaited<R
     },
     {
       title: "Invite your team",
-      text: "Developers work in dev and staging, and ask for production.",
+      text: "Developers work in dev and staging, and request access to production.",
       verb: "Invite",
       isDone: projects.some((one) => one.member_count > 0) || isInviting,
       run: first && (() => invite()),
     },
     {
       title: "Connect a service",
-      text: "A machine, Kubernetes or GitHub Actions, with the lines to paste.",
+      text: "A machine, Kubernetes, GitHub Actions or GitLab CI. You get the commands to paste.",
       verb: "Add a service",
       isDone: projects.some((one) => one.service_count > 0),
       run: first && (() => addService(first)),
