@@ -18,12 +18,14 @@ document.documentElement.dataset.theme = localStorage.getItem("theme") ?? "";
 
 function start(): void {
   const { path, query } = route.value;
+  const isLoggingIn = isCallback(path) && sessionStorage.getItem("oidc") !== null;
   // The login that is about to be completed replaces the tab's last one.
-  if (isCallback(path) && sessionStorage.getItem("oidc")) sessionStorage.removeItem("token");
+  if (isLoggingIn) sessionStorage.removeItem("token");
   else if (/^vault(\/|$)/.test(path)) go(fromVault(location.pathname, query), true);
 
   followLinks();
-  resumeSession();
+  // Accepting an invitation logs this tab out, which must not revoke the token of the sender's tabs.
+  resumeSession(!isLoggingIn && path !== "invite");
   stayLive();
   document.body.replaceChildren();
   render(<App />, document.body);

@@ -61,17 +61,22 @@ async function password(): Promise<void> {
   await see(page, "Version 2");
   await page.reload();
   await see(page, "Version 2");
-  await field(await visit("/ui/"), "Username").waitFor();
-  await page.bringToFront();
+  const second = await visit(page.url());
+  await see(second, "Version 2");
+  await second.reload();
+  await see(second, "Version 2");
+  assert.equal(await second.evaluate(() => sessionStorage.length), 0);
   const token = await page.evaluate(() => sessionStorage.getItem("token") ?? "");
   assert.equal(await statusOf("auth/token/lookup-self", token), 200);
-  await press(page, "Log out");
+  await press(second, "Log out");
+  await page.bringToFront();
+  await field(page, "Username").waitFor();
   await eventually(async () => assert.equal(await statusOf("auth/token/lookup-self", token), 403));
   assert(!(await page.content()).includes("Version 2"));
 }
 
 /** An OpenID provider, and a GitHub, that knows one person, and asks nothing. */
-async function startProvider(): Promise<string> {
+export async function startProvider(): Promise<string> {
   const port = await freePort();
   const issuer = `http://127.0.0.1:${port}`;
   const { publicKey, privateKey } = generateKeyPairSync("rsa", { modulusLength: 2048 });
@@ -215,7 +220,7 @@ async function serving(): Promise<void> {
 export const ENTRY: Journey[] = [
   ["the page has a strict policy, and its script is cached by content", serving],
   ["a new cluster is initialised, unsealed and given a store", newCluster],
-  ["a password and a code lead to the link that was asked for, in this tab only", password],
+  ["a password and a code lead to the link that was asked for, and new tabs share the login and the logout", password],
   ["OIDC logs in within the tab", oidc],
   ["LDAP, GitHub and the device flow have their forms", otherLogins],
   ["a token that ends in an edit loses nothing", endedToken],

@@ -7,6 +7,7 @@ import { POLLED, useLoad } from "../lib/load.ts";
 import { rightsOn } from "../lib/rights.ts";
 import { go, link } from "../lib/router.ts";
 import { me } from "../lib/session.ts";
+import { announceChildToken } from "../lib/tabs.ts";
 import { Await, Badge, Button, Card, Copyable, Empty, Menu, Time, Warnings } from "../ui/basics.tsx";
 import { confirmThen, prompt } from "../ui/dialog.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
@@ -15,14 +16,14 @@ import { Policies } from "./principals.tsx";
 
 async function create(): Promise<void> {
   const [{ input, picked }, may] = await Promise.all([policyPicker(), rightsOn(["auth/token/create-orphan"])]);
-  const options: [string, string][] = [["create", "The token ends too"]];
+  const options: [string, string][] = [["create", "The token is revoked"]];
   if (may("auth/token/create-orphan", "update")) options.push(["create-orphan", "The token stays valid"]);
   prompt("New token", {
     inputs: {
-      name: { label: "Name", hint: "The audit log shows it." },
+      name: { label: "Name", hint: "The name appears in the audit log." },
       policies: { ...input, optional: false },
       ttl: { label: "Valid for", value: "24h" },
-      route: { label: "When your session ends", options, hint: "For a service, prefer a role, with which it can log in again." },
+      route: { label: "When your session ends", options, hint: "For a service, prefer a role, so that the service can log in again." },
     },
     verb: "Create",
     submit: async ({ name, policies, ttl, route }) => {
@@ -31,10 +32,10 @@ async function create(): Promise<void> {
       const { auth, warnings } = await call("POST", `auth/token/${route}`, {
         body: { display_name: name, policies: picked(policies), ttl },
       });
-      if (route === "create") sessionStorage.setItem("children", "yes");
+      if (route === "create") announceChildToken();
       return (
         <>
-          <p>It is shown only now.{route === "create" && " It ends with your session's token."}</p>
+          <p>The token is shown only now.{route === "create" && " It is revoked when your session's token expires or is revoked."}</p>
           <Copyable secret name="token" text={auth.client_token} />
           <Warnings texts={warnings} />
         </>
@@ -46,7 +47,7 @@ async function create(): Promise<void> {
 export function confirmRevocation(accessor: string, holder: string): void {
   confirmThen(
     "Revoke this token",
-    `The token of ${holder} ends, with its child tokens and leases.`,
+    `The token of ${holder} is revoked, with its child tokens and leases.`,
     "Revoke",
     () => write("auth/token/revoke-accessor", { accessor }),
     "Revoked the token",

@@ -2,7 +2,7 @@
 
 import type { SealStatus } from "./api-types.ts";
 import { confirmedAt, cutOff, hasStatus, send, token, trouble } from "./api.ts";
-import { refreshSession, session } from "./session.ts";
+import { isResuming, refreshSession, session } from "./session.ts";
 import { Store } from "./store.ts";
 
 /** `status` is the last one that the node gave. */
@@ -102,6 +102,8 @@ async function tick(): Promise<void> {
 export function stayLive(): void {
   trouble.subscribe((kind) => kind === "node" && void checkHealth());
   token.subscribe(() => stream?.abort());
+  // Another tab's token may arrive between two ticks.
+  token.subscribe(() => isResuming() && health.value.status && void keepSession());
   session.subscribe(keepStream);
   document.addEventListener("visibilitychange", keepStream);
   void tick();

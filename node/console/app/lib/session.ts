@@ -1,10 +1,11 @@
-//! Who is logged in, and what they may do. The token is in `sessionStorage`: it outlasts a reload, and stays in its tab.
+//! Who is logged in, and what they may do.
 
 import type { ProjectList, ProjectSummary, PublicMount, ReadSysInternalUiMountsResponse, ResultantAcl, TokenLookup } from "./api-types.ts";
 import { call, hasStatus, read, token, trouble, unless, write } from "./api.ts";
 import type { Data, With } from "./derived.ts";
 import { type Rights, rightsOn } from "./rights.ts";
 import { Store } from "./store.ts";
+import { announceLogout, currentLogin, forgetLogin, joinTabs, keepLogin } from "./tabs.ts";
 
 export type Mount = PublicMount & { path: string };
 export type Self = With<Partial<TokenLookup>, "display_name" | "entity_id" | "policies" | "ttl">;
@@ -40,8 +41,8 @@ export function me(): Session {
   return session.value;
 }
 
-/** The tab has a token from before a reload, and its session is not loaded yet. */
-export const isResuming = (): boolean => token.value !== "" && token.value === sessionStorage.getItem("token");
+/** The tab has a token from before a reload or from another tab, and its session is not loaded yet. */
+export const isResuming = (): boolean => token.value !== "" && token.value === currentLogin()?.token;
 
 export async function visibleMounts(sent = token.value): Promise<Pick<Session, "engines" | "logins">> {
   const { data } = await call<Mounts>("GET", "sys/internal/ui/mounts", { token: sent, query: sent ? {} : { userpass: true } });
@@ -91,30 +92,35 @@ export async function logIn(value: string, isOwn: boolean): Promise<void> {
     token.set("");
     throw error;
   });
-  sessionStorage.setItem("token", value);
-  sessionStorage.setItem("own", isOwn ? "yes" : "");
+  keepLogin(value, isOwn);
 }
 
-/** Logging out revokes the session's token, and with it those that were made from it in this tab. */
-export const mayLogOut = (): boolean =>
-  !sessionStorage.getItem("own") ||
-  !sessionStorage.getItem("children") ||
-  confirm("Tokens that you have made end with your session. Log out?");
+export function mayLogOut(): boolean {
+  const { isOwn, hasChildren } = currentLogin() ?? {};
+  return !isOwn || !hasChildren || confirm("Logging out also revokes the tokens that you created in this session. Log out?");
+}
 
-export async function logOut(): Promise<void> {
-  const revoked = sessionStorage.getItem("own") ? write("auth/token/revoke-self") : null;
+function clearSession(): void {
+  forgetLogin();
   sessionStorage.clear();
   token.set("");
   session.set(null);
   expired.set(false);
+}
+
+export async function logOut(): Promise<void> {
+  const revoked = currentLogin()?.isOwn ? write("auth/token/revoke-self") : null;
+  announceLogout();
+  clearSession();
   await revoked;
 }
 
-export function resumeSession(): void {
-  token.set(sessionStorage.getItem("token") ?? "");
+/** `mayAskTabs`: without a login of its own, this tab uses that of another. */
+export function resumeSession(mayAskTabs: boolean): void {
+  joinTabs(mayAskTabs, (value) => token.set(value), clearSession);
   trouble.subscribe((kind) => {
     if (kind !== "token") return;
-    sessionStorage.removeItem("token");
+    forgetLogin();
     token.set("");
     expired.set(session.value !== null);
   });
