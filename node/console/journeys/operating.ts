@@ -168,7 +168,7 @@ async function certificates(): Promise<void> {
   const page = await visit("/ui/credentials/certificates", ROOT);
   await see(page, /does not renew itself/);
   await press(page, "Get a certificate from pki/");
-  await submit(page, "Issue", { Name: "shop.example.com", "Other names": "www.example.com" });
+  await submit(page, "Issue", { Name: "shop.example.com", "Alternative names": "www.example.com" });
   await press(page, "Copy as PEM");
   const { serialNumber, subjectAltName } = await eventually(async () => new X509Certificate(await clipboard(page)));
   assert.equal(subjectAltName, "DNS:shop.example.com, DNS:www.example.com");
@@ -239,7 +239,7 @@ async function database(): Promise<void> {
 async function overview(): Promise<void> {
   const page = await visit("/ui/cluster", ROOT);
   await see(page, "3 of 3 nodes serving");
-  await see(page, /^[\d.]+ a second$/);
+  await see(page, /^[\d.]+ per second$/);
   await inspect(page, "nodes");
   await press(page, "Add a node");
   await submit(page, "Create a join token");
@@ -278,7 +278,7 @@ async function explorer(): Promise<void> {
   await press(page, "Add token_policies");
   await fill(page, { name: "by-form", "Value of secret_id_num_uses": "3", "Value of token_policies": '["default"]' });
   await press(page, "Send");
-  await see(page, /The answer has the status 20[04]/);
+  await see(page, /The response has the status 20[04]/);
   await inspect(page, "api-fields");
   await press(page, "GET");
   await press(page, "Send");
@@ -293,7 +293,7 @@ async function explorer(): Promise<void> {
   await fill(page, { path: name, "Name of field 1": "data", "Value of data": JSON.stringify(data) });
   await press(page, "Text: change the type of data");
   await press(page, "Send");
-  await see(page, "The answer has the status 200");
+  await see(page, "The response has the status 200");
   await inspect(page, "api");
   assert.deepEqual(await stored(name), data);
   const env = { PATH: process.env.PATH, HOME: folder, VAULT_ADDR: cluster.node.api_addr, VAULT_TOKEN: ROOT, PROGRAM: options.program };
@@ -320,7 +320,9 @@ async function withoutMajority(): Promise<void> {
     for (const { id } of others) await see(page, new RegExp(`waits for.* ${id}`));
     assert.equal(await page.getByText(/^Edit$/).count(), 0);
     await inspect(page, "old-secret");
-    const second = await visit("/ui/");
+    // A page for an invitation does not take the first tab's login.
+    const second = await visit("/ui/invite");
+    await follow(second, "Go to the login");
     await see(second, "only a token can log in");
     await fill(second, { Token: ROOT });
     await press(second, "Log in");

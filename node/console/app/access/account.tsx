@@ -89,7 +89,7 @@ export function Account() {
       ) : (
         <Card>
           <Empty icon="key" title="No password to change here">
-            This session is not from a password that you may change in Conclave. If you log in through your company, change it there.
+            You did not log in with a password that you may change in Conclave. With single sign-on, change it at your identity provider.
           </Empty>
         </Card>
       )}

@@ -109,7 +109,7 @@ export function People() {
             textOf={(row) => row.name}
             empty={
               <Empty icon="people" title="Nobody yet">
-                Users with a password stand here, and all who have logged in by LDAP, OIDC or GitHub.
+                This list shows users with a password, and everybody who has logged in by LDAP, OIDC or GitHub.
               </Empty>
             }
             columns={[

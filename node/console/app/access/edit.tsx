@@ -25,13 +25,13 @@ export async function policyPicker(present: string[] = []): Promise<{ input: Inp
     if (missing) throw new Error(`There is no policy named ${missing}.`);
     return items(text);
   };
-  const hint = "Names, with commas between them.";
+  const hint = "Policy names, separated by commas.";
   return { input: { label: "Policies", optional: true, value: present.join(", "), hint, suggestions }, picked };
 }
 
 function checkedName(typed: string): string {
   if (/^\w([\w.-]*\w)?$/.test(typed.trim())) return typed.trim();
-  const ofAddress = typed.includes("@") ? " Of an e-mail address, take the part before the @." : "";
+  const ofAddress = typed.includes("@") ? " For an e-mail address, use the part before the @." : "";
   throw new Error(`A name has letters (a–z), digits and _, with . or - between them.${ofAddress}`);
 }
 
@@ -67,7 +67,7 @@ async function credentialsOf(role: string, warnings?: Notes) {
   const { secret_id } = await write<NewSecretId>(`${role}/secret-id`);
   return (
     <>
-      <p>The service logs in with these, also after you have logged out. The secret ID is shown only now.</p>
+      <p>The service logs in with these IDs. They stay valid after you log out. The secret ID is shown only now.</p>
       <Facts
         of={[
           !!roleId && ["Role ID", <Copyable key="role" name="role ID" text={roleId} />],
@@ -82,13 +82,13 @@ async function credentialsOf(role: string, warnings?: Notes) {
 export async function newRole(mounts: string[]): Promise<void> {
   const { input, picked } = await policyPicker();
   prompt("New role", {
-    text: "An AppRole with policies of your choice. A service that reads one environment is added in its project.",
+    text: "An AppRole with policies of your choice. For a service that reads one environment, use “Add a service” in its project.",
     inputs: { name: { label: "Name" }, policies: input, at: { label: "Login method", options: optionsOf(mounts) } },
     verb: "Create",
     submit: async ({ name, policies, at }) => {
       const warnings = await create(`${at}role`, checkedName(name), { token_policies: picked(policies) });
       return credentialsOf(`${at}role/${name.trim()}`, warnings).catch((error: Error) =>
-        outcome(`Created ${name}`, [...warnings, `It has no secret ID yet: ${error.message}`]),
+        outcome(`Created ${name}`, [...warnings, `The role has no secret ID yet: ${error.message}`]),
       );
     },
   });
@@ -100,7 +100,7 @@ async function entitiesOf(names: string): Promise<string[]> {
 
 export async function newGroup(): Promise<void> {
   const { input, picked } = await policyPicker();
-  const members = { label: "Members", optional: true, hint: "Usernames, with commas between them." };
+  const members = { label: "Members", optional: true, hint: "Usernames, separated by commas." };
   prompt("New group", {
     inputs: { name: { label: "Name" }, policies: input, members },
     verb: "Create",
@@ -133,7 +133,7 @@ function Members({ path }: { path: string }) {
           {type === "internal" ? (
             <Form isRow clears focuses inputs={{ names: { label: "Usernames", placeholder: "ann, ldap/bo" } }} verb="Add" submit={add} />
           ) : (
-            <p>Its login method sets the members, at each of their logins.</p>
+            <p>This is an external group: its login method updates the members when they log in.</p>
           )}
           <Table
             rows={member_entity_ids ?? []}
@@ -156,11 +156,13 @@ async function editPolicies(path: string, name: string, field: string): Promise<
   const { input, picked } = await policyPicker(present);
   prompt(`Policies of ${name}`, {
     text:
-      field === "policies" ? "A change counts at once." : "A change counts from the next login. Tokens keep the policies that they have.",
+      field === "policies"
+        ? "A change takes effect immediately."
+        : "A change takes effect at the next login. Existing tokens keep their policies.",
     inputs: { policies: input },
     verb: "Save",
     submit: async ({ policies }) => {
-      if (String(await current()) !== String(present)) throw new Error("Somebody has changed them meanwhile. Open this dialog again.");
+      if (String(await current()) !== String(present)) throw new Error("Somebody else has changed the policies. Open this dialog again.");
       return outcome("Saved the policies", (await call("POST", path, { body: { [field]: picked(policies) } })).warnings);
     },
   });
@@ -182,7 +184,7 @@ export function Edit({ path, name }: { path: string; name: string }) {
   const mayEdit = may(path, "read") && may(path, "update");
   const field = path.startsWith("identity/") ? "policies" : (type === "userpass" || type === "approle") && "token_policies";
   const newSecret = () =>
-    prompt(`New secret ID for ${name}`, { text: "Earlier ones stay valid.", verb: "Create", submit: () => credentialsOf(path) });
+    prompt(`New secret ID for ${name}`, { text: "Existing secret IDs stay valid.", verb: "Create", submit: () => credentialsOf(path) });
   return (
     <Menu
       label={`Change ${name}`}

@@ -27,7 +27,7 @@ function Explanation({ verdict }: { verdict: Explanation }) {
               !!path && ["Path in the API", <code key="path">{path}</code>],
               decided && ["Decided by", <Rules key="decided" rules={decided.rules} />],
               !!outranked?.length && [
-                "Would allow it, but are less specific",
+                "Less specific rules that would allow it",
                 <Rules key="outranked" rules={outranked.flatMap((grant) => grant.rules)} />,
               ],
               !!ignored?.length && ["Ignored: a template has no value", <Rules key="ignored" rules={ignored} />],
@@ -64,7 +64,7 @@ function Question({ query, ask }: { query: URLSearchParams; ask: (values: Record
           verdict ? (
             <Explanation verdict={verdict} />
           ) : (
-            <p class="muted">See which saved rule allows or denies a request. The request is not made.</p>
+            <p class="muted">See which saved rule allows or denies a request. The request is not sent.</p>
           )
         }
       </Await>

@@ -44,7 +44,7 @@ async function reachOf({ path }: Place): Promise<Reach> {
   const reached = found
     ? `${found.total > found.rows.length ? "at least " : ""}${counted(count, "secret")} that you may see`
     : "an unknown number of secrets";
-  const listed = way.length > 0 ? ` To find them, their holders may also list the names in ${way.join(" and ")}.` : "";
+  const listed = way.length > 0 ? ` To browse to them, the policy also allows listing the names in ${way.join(" and ")}.` : "";
   return { text: `The rules for ${path} reach ${reached}.${listed}`, isUseful: count > 0 };
 }
 
@@ -67,7 +67,7 @@ export function askForRules(add: (rules: string, reach: Reach) => void): void {
     verb: "Add the rules",
     submit: async ({ path, level }) => {
       const typed = path.trim().replace(/\/\*$/, "/");
-      if (typed.includes("*")) throw new Error("Write + for any one name. All below a folder is granted without a *.");
+      if (typed.includes("*")) throw new Error("Write + for any one name. Everything in a folder is granted without a *.");
       const place = placeOf(stores().some((store) => store.path === `${typed}/`) ? `${typed}/` : typed);
       add(rulesFor(place, level === "write"), await reachOf(place));
     },

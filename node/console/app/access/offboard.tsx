@@ -43,7 +43,7 @@ async function survey(name: string, mount: string | undefined) {
     warnings: [
       ...(warnings ?? []),
       ...(plan.to_rotate ? [] : [noList]),
-      ...(knowsMakers ? [] : ["Some credentials or grants have no recorded maker, so this person may have made more."]),
+      ...(knowsMakers ? [] : ["Some credentials or grants have no recorded creator, so this person may have created more."]),
     ],
   };
 }
@@ -89,7 +89,7 @@ async function offboard(name: string, mount: string | undefined): Promise<void> 
     return (
       <>
         <Notice tone="good">
-          {name} is offboarded. {toRotate && "Keep this list: it cannot be made again."}
+          {name} is offboarded. {toRotate && "Keep this list: it cannot be generated again."}
         </Notice>
         <Warnings texts={answer.warnings} />
         <Created name={plan.entity_id ?? name} tally={answer.data.created} />
@@ -99,7 +99,7 @@ async function offboard(name: string, mount: string | undefined): Promise<void> 
   };
   const form = (
     <DialogForm isDanger verb="Offboard" submit={submit}>
-      <p>This ends at once, and cannot be undone:</p>
+      <p>The following is removed or revoked immediately. This cannot be undone:</p>
       <Facts
         of={[
           plan.users.length > 0 && ["Logins", plan.users.map((user) => `${user.name} at ${user.mount}`).join(", ")],

@@ -63,7 +63,8 @@ function Effects({ trial }: { trial: PolicyDryRun }) {
   const rows = folded(trial.principals);
   const none = (
     <Empty icon="people" title={trial.holders === 0 ? "Nobody has this policy" : "Nobody gains or loses"}>
-      {trial.holders > 0 && `It is held by ${counted(trial.holders, "user, role, group or token", "users, roles, groups and tokens")}.`}
+      {trial.holders > 0 &&
+        `The policy is attached to ${counted(trial.holders, "user, role, group or token", "users, roles, groups and tokens")}.`}
     </Empty>
   );
   const effect = ({ path, gains, loses, except, conditions_change: isConditional }: PrincipalChanges["changes"][number]) => (
@@ -125,7 +126,7 @@ function Editor({ name, first }: { name: string; first: Stored }) {
   const discard = () =>
     confirmThen(
       `Delete the policy ${name}`,
-      "All who have it lose its rights at once. If the cluster has a trash, it can be restored from there.",
+      "Everybody with this policy loses its permissions immediately. If the trash is enabled, the policy can be restored from there.",
       "Delete",
       () => remove(path).then(() => go(link("access/policies"))),
       `Deleted ${name}`,
@@ -163,7 +164,7 @@ function Editor({ name, first }: { name: string; first: Stored }) {
       )}
       {theirs !== null && (
         <Notice tone="warn">
-          Somebody else has saved this text meanwhile, so yours is not saved. Take over what should stay, and save again.
+          Somebody else has saved this text meanwhile, so yours is not saved. Merge their changes into yours, and save again.
           <Copyable name="their text" text={theirs} />
         </Notice>
       )}
@@ -174,7 +175,7 @@ function Editor({ name, first }: { name: string; first: Stored }) {
       <div class={trial.error ? "stack pinned" : "stack"}>
         <Failure error={trial.error} />
         <Warnings texts={trial.data?.warnings} />
-        {trial.data && findings.length === 0 && <Notice tone="good">The check finds no mistake.</Notice>}
+        {trial.data && findings.length === 0 && <Notice tone="good">No problems found.</Notice>}
       </div>
       <div class="split even">
         {trial.data && <Effects trial={trial.data.data} />}

@@ -82,7 +82,7 @@ function May({ row }: { row: PrincipalAccess }) {
   return (
     <>
       <Badges names={row.may} tone="accent" />
-      {row.may_if_template_fits.length > 0 && <small>{row.may_if_template_fits.join(", ")}, if the template fits</small>}
+      {row.may_if_template_fits.length > 0 && <small>{row.may_if_template_fits.join(", ")}, if the template matches</small>}
       {row.conditions && <small>with conditions</small>}
     </>
   );
@@ -107,6 +107,7 @@ export function Who({ path }: { path: string }) {
               ]}
             />
           </Card>
+          <small>Batch tokens are not stored, so they are not listed.</small>
         </>
       )}
     </Await>

@@ -50,7 +50,7 @@ export function Alerts() {
             textOf={(alert) => [alert.rule, alert.display_name, ...alert.paths].join(" ")}
             empty={
               <Empty icon="check" title="No alerts">
-                Only nodes with an audit device raise them.
+                Only nodes with an audit device raise alerts.
               </Empty>
             }
             columns={[

@@ -20,7 +20,7 @@ const PERIODS: [string, string][] = [
   ["1", "1 hour"],
   ["24", "1 day"],
   ["168", "7 days"],
-  ["0", "all that is kept"],
+  ["0", "the whole log"],
 ];
 
 function search({ path, by, hours, kind }: Question) {
@@ -50,7 +50,7 @@ function Requests({ question }: { question: Question }) {
               rows={requests.toSorted((one, other) => Date.parse(other.time) - Date.parse(one.time))}
               empty={
                 <Empty icon="search" title="No request matches">
-                  Only what an audit device of the type file has recorded is found.
+                  Only the logs of file audit devices are searched.
                 </Empty>
               }
               columns={[
@@ -118,7 +118,7 @@ export function Audit({ query }: { query: URLSearchParams }) {
     path: { label: "Path", value: path, optional: true, placeholder: "secret/shop/" },
     by: { label: "Person or role", value: by, optional: true, placeholder: "anybody" },
     kind: { label: "Requests", value: kind, options: optionsOf([...KINDS]) },
-    hours: { label: "Back for", value: hours, options: PERIODS },
+    hours: { label: "Time range", value: hours, options: PERIODS },
   };
   return (
     <>
@@ -128,7 +128,7 @@ export function Audit({ query }: { query: URLSearchParams }) {
       ) : (
         <Card>
           <Empty icon="search" title="Who did what, and when?">
-            Each node searches its audit files. A path that ends in a slash stands for all below it.
+            Each node searches its audit files. A path that ends in a slash matches everything in that folder.
           </Empty>
         </Card>
       )}

@@ -53,10 +53,10 @@ function Actions({ name }: { name: string }) {
   const [start, config] = [`${AUTO}/start/${name}`, `${AUTO}/config/${name}`];
   const may = useRights(start, config);
   const discard = () =>
-    confirmThen(`Delete the schedule ${name}`, "The backups that it has made stay.", "Delete", () => remove(config), `Deleted ${name}`);
+    confirmThen(`Delete the schedule ${name}`, "Existing backups are kept.", "Delete", () => remove(config), `Deleted ${name}`);
   return (
     <>
-      {may(start, "sudo") && <Button onClick={() => write(start).then(() => succeed("The backup has begun"))}>Back up now</Button>}
+      {may(start, "sudo") && <Button onClick={() => write(start).then(() => succeed("The backup has started"))}>Back up now</Button>}
       <Menu label={`More for ${name}`} items={[may(config, "delete") && { name: "Delete…", isDanger: true, run: discard }]} />
     </>
   );

@@ -29,7 +29,7 @@ export function Doctor() {
     >
       <Await of={loaded}>
         {({ findings }) =>
-          findings.length > 0 ? <ul class="findings">{findings.map(finding)}</ul> : <Empty icon="check" title="Nothing that would hurt" />
+          findings.length > 0 ? <ul class="findings">{findings.map(finding)}</ul> : <Empty icon="check" title="No problems found" />
         }
       </Await>
     </Card>

@@ -49,19 +49,19 @@ function lagOf({ lag_entries: entries, lag_ms: ms }: Member): string {
 
 function ZoneLoss({ zones }: { zones: Zone[] }) {
   const needed = zones.filter((zone) => !zone.survives_loss).map((zone) => zone.name);
-  return needed.length > 0 ? <Badge tone="warn">stops without {needed.join(" or ")}</Badge> : <>any one may be lost</>;
+  return needed.length > 0 ? <Badge tone="warn">stops without {needed.join(" or ")}</Badge> : <>any one zone may fail</>;
 }
 
 function addNode(): void {
   prompt("Add a node", {
-    text: "A join token admits one node. The others unseal it. Unless it is a non-voter, it votes once it has caught up.",
+    text: "A join token admits one node. The other nodes unseal the new node. It becomes a voter once it has caught up, unless you add it as a non-voter.",
     verb: "Create a join token",
     submit: async () => {
       const made = await write<NewJoinToken>("sys/cluster/join-token");
       return (
         <>
           <p>
-            Start <code>conclave server</code> on the new machine, and run this there. The token ends <Time at={made.expire_time} />.
+            Start <code>conclave server</code> on the new machine, and run this there. The token expires <Time at={made.expire_time} />.
           </p>
           <Copyable name="command" text={`conclave join --addr ${shellWord(made.api_addr ?? location.origin)} --token ${made.token}`} />
         </>
@@ -81,7 +81,7 @@ function Remaining({ id, initial }: { id: string; initial: Node[] }) {
   const spare = working - Math.floor(voters.length / 2) - 1;
   const outcome =
     spare < 0
-      ? "That is no majority, so the removal will be refused."
+      ? "That is not a quorum, so the removal will be refused."
       : spare === 0
         ? "One more failure would stop the cluster."
         : `The cluster would survive the loss of ${counted(spare, "node")}.`;
@@ -97,7 +97,7 @@ function Actions({ node: { id, role }, nodes }: { node: Node; nodes: Node[] }) {
   const stepDown = () =>
     confirmThen(
       `Have ${id} step down`,
-      "Another node takes the lead. Requests wait for a moment.",
+      "Another node becomes the leader. Requests wait for a moment.",
       "Step down",
       () => write("sys/step-down"),
       `${id} has stepped down`,
@@ -110,7 +110,7 @@ function Actions({ node: { id, role }, nodes }: { node: Node; nodes: Node[] }) {
         isDanger
         submit={() => write("sys/storage/raft/remove-peer", { server_id: id }).then(() => `Removed ${id}`)}
       >
-        <p>It leaves the cluster, and needs a new join token to come back.</p>
+        <p>The node leaves the cluster, and needs a new join token to come back.</p>
         <Remaining id={id} initial={nodes} />
       </DialogForm>,
     );
@@ -148,7 +148,7 @@ export function Nodes() {
       <Await of={loaded}>
         {({ nodes, zones, tolerance }) => (
           <>
-            {!!loaded.error && <Notice tone="warn">This is the last picture that could be fetched.</Notice>}
+            {!!loaded.error && <Notice tone="warn">This is the last known state of the cluster.</Notice>}
             <Warnings texts={nodes.flatMap(({ id, warnings = [] }) => warnings.map(({ message }) => `The node ${id} has a ${message}.`))} />
             <Card
               title={`${nodes.filter((node) => node.tone === "good").length} of ${counted(nodes.length, "node")} serving`}

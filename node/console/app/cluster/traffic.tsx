@@ -68,15 +68,15 @@ export function Traffic() {
         const { free = 0, size = 0 } = samples.at(-1) ?? {};
         return (
           <div class="figures">
-            <Series name="Requests" unit="a second" values={rate("requests")} />
-            <Series name="99% answered within" unit="ms" values={series(slowest)} />
-            <Series name="Server errors" unit="a second" values={rate("failures")} />
+            <Series name="Requests" unit="per second" values={rate("requests")} />
+            <Series name="Latency (p99)" unit="ms" values={series(slowest)} />
+            <Series name="Server errors" unit="per second" values={rate("failures")} />
             <div class="card figure">
-              <span class="muted">Free on the disk</span>
+              <span class="muted">Free disk space</span>
               <strong>
                 {bytes(free)} <span class="muted">of {bytes(size)}</span>
               </strong>
-              <progress aria-label="Used part of the disk" class={free < size / 10 ? "bad" : ""} max={size} value={size - free} />
+              <progress aria-label="Disk usage" class={free < size / 10 ? "bad" : ""} max={size} value={size - free} />
             </div>
           </div>
         );

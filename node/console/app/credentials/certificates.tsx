@@ -25,8 +25,8 @@ function issue(mount: string, roles: string[]): void {
     inputs: {
       role: { label: "Role", options: optionsOf(roles) },
       name: { label: "Name", placeholder: "shop.example.com" },
-      others: { label: "Other names", optional: true, hint: "With commas between them." },
-      ttl: { label: "Lifetime", optional: true, placeholder: "72h", hint: "Without one, that of the role." },
+      others: { label: "Alternative names", optional: true, hint: "Separated by commas." },
+      ttl: { label: "Lifetime", optional: true, placeholder: "72h", hint: "Default: the role's TTL." },
     },
     verb: "Issue",
     submit: async ({ role, name, others, ttl }) => {
@@ -37,7 +37,7 @@ function issue(mount: string, roles: string[]): void {
           <Notice>The private key is not stored: copy it now.</Notice>
           <Facts
             of={[
-              ["Ends", <Time key="end" at={new Date(issued.expiration * 1000).toISOString()} />],
+              ["Expires", <Time key="end" at={new Date(issued.expiration * 1000).toISOString()} />],
               ["Private key", <Copyable key="key" name="private key" secret text={issued.private_key} />],
               [
                 "Certificate and chain",
@@ -76,7 +76,8 @@ function Outlook({ issuers, roles }: PkiExpiring) {
         ))}
       {roles.map((role) => (
         <Notice key={role.name} tone="warn">
-          Certificates of the role <strong>{role.name}</strong> would outlast their issuer. It stops issuing <Time at={role.fails_from} />.
+          Certificates of the role <strong>{role.name}</strong> would outlast their issuer. The issuer stops issuing{" "}
+          <Time at={role.fails_from} />.
         </Notice>
       ))}
     </>
@@ -88,7 +89,7 @@ function Timeline({ mount, span, expiring }: { mount: string; span: Span; expiri
   const revoke = ({ common_name: name, serial_number }: PkiExpiringCertificate) =>
     confirmThen(
       `Revoke ${name}`,
-      "Clients that check revocations refuse it from now on. This cannot be undone.",
+      "Clients that check revocations reject the certificate from now on. This cannot be undone.",
       "Revoke",
       () => write(`${mount}revoke`, { serial_number }),
       `Revoked ${name}`,
@@ -97,14 +98,14 @@ function Timeline({ mount, span, expiring }: { mount: string; span: Span; expiri
   return (
     <>
       <Outlook {...expiring} />
-      {expiring.total > ROWS_MAX && <Notice>These are the first to end, of {counted(expiring.total, "certificate")}.</Notice>}
+      {expiring.total > ROWS_MAX && <Notice>These are the first to expire, of {counted(expiring.total, "certificate")}.</Notice>}
       <Table
         rows={expiring.certificates.map((row) => ({ ...row, common_name: nameOf(row) }))}
         keyOf={(row) => row.serial_number}
         textOf={(row) => [row.common_name, row.serial_number, row.role, ...row.alt_names].join(" ")}
         empty={
-          <Empty icon="check" title={`Nothing ends within ${span}`}>
-            A certificate that has a later one with the same names is left out.
+          <Empty icon="check" title={`Nothing expires within ${span}`}>
+            Certificates that were renewed with the same names are not listed.
           </Empty>
         }
         columns={[
@@ -118,7 +119,7 @@ function Timeline({ mount, span, expiring }: { mount: string; span: Span; expiri
             ),
           ],
           ["Role", (row) => (row.is_ca ? <Badge tone="accent">authority</Badge> : row.role && <Badge>{row.role}</Badge>)],
-          ["Ends", (row) => <Remaining until={row.not_after} span={span} />],
+          ["Expires", (row) => <Remaining until={row.not_after} span={span} />],
           may(`${mount}revoke`, "update") && [
             ACTIONS,
             (row) =>
@@ -170,15 +171,15 @@ export function Certificates() {
     return (
       <Card>
         <Empty icon="key" title="There is no certificate authority" action={<Copyable name="command" text="conclave pki init --help" />}>
-          With one, services get TLS certificates that the agent renews.
+          With a CA, services get TLS certificates that the agent renews.
         </Empty>
       </Card>
     );
   return (
     <>
       <div class="actions">
-        <span class="muted">Ending within</span>
-        <Choice label="Ending within" options={Object.keys(SPANS) as Span[]} value={span} onChange={setSpan} />
+        <span class="muted">Expiring within</span>
+        <Choice label="Expiring within" options={Object.keys(SPANS) as Span[]} value={span} onChange={setSpan} />
       </div>
       {mounts.map(({ path }) => (
         <Authority key={path} mount={path} span={span} />

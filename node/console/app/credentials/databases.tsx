@@ -31,8 +31,8 @@ async function fetchUser(path: string, name: string): Promise<void> {
       />
       {lease && (
         <Notice>
-          This user is yours alone, and its password is shown only now. It is dropped in {duration(seconds)}, or when your token ends, as by
-          logging out.
+          This user is yours alone, and its password is shown only now. It is dropped in {duration(seconds)}, or when your token expires or
+          is revoked, as by logging out.
         </Notice>
       )}
     </Outcome>
@@ -77,7 +77,13 @@ function Actions({ role: { mount, name, isStatic } }: { role: Role }) {
     );
   };
   const rotate = () =>
-    confirmThen(`Rotate ${name}`, "The user gets a new password now.", "Rotate", () => write(at("rotate-role")), "The rotation has begun");
+    confirmThen(
+      `Rotate ${name}`,
+      "The user gets a new password now.",
+      "Rotate",
+      () => write(at("rotate-role")),
+      "The rotation has started",
+    );
   const verb = isStatic ? "Get the password" : "Get a user";
   return (
     <>
@@ -124,7 +130,7 @@ function Roles({ mount: engine }: { mount: Mount }) {
             textOf={(role) => role.name}
             empty={
               <Empty icon="database" title="No roles that you may list">
-                An operator connects a database, and says in a role what its users may do.
+                An operator connects a database, and defines the permissions of its users in a role.
               </Empty>
             }
             columns={[
@@ -152,7 +158,7 @@ export function Databases() {
   return (
     <Card>
       <Empty icon="database" title="No database is connected" action={<Copyable name="command" text="conclave secrets enable database" />}>
-        With one, each person and service gets a user of their own, which ends by itself.
+        With dynamic credentials, each person and service gets their own database user, which expires.
       </Empty>
     </Card>
   );

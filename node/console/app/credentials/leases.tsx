@@ -56,7 +56,7 @@ export function Leases({ query }: { query: URLSearchParams }) {
   const revokeAll = () =>
     confirmThen(
       `Revoke all below ${prefix}`,
-      "All their credentials stop working.",
+      "The credentials of all these leases stop working.",
       "Revoke all",
       () => write(all),
       "The leases are being revoked",
@@ -78,7 +78,7 @@ export function Leases({ query }: { query: URLSearchParams }) {
             textOf={(name) => name}
             empty={
               <Empty icon="clock" title="No leases">
-                Each login and each database user has one, until it ends.
+                Each login and each database user has a lease, until it expires or is revoked.
               </Empty>
             }
             columns={[
@@ -102,7 +102,7 @@ function linkOf({ work, path }: FailingWork): string {
 export function Failing() {
   const loaded = useLoad("failing", () => read<FailingResponse>("sys/failing"), POLLED);
   return (
-    <Card title="Work that keeps failing in other systems">
+    <Card title="Failing rotations and revocations">
       <Await of={loaded}>
         {({ failing }) => (
           <Table
@@ -110,7 +110,7 @@ export function Failing() {
             textOf={(row) => row.path}
             empty={
               <Empty icon="check" title="Nothing is failing">
-                Rotations and revocations stand here while a database or a webhook refuses them.
+                Rotations and revocations are listed here while a database or a webhook refuses them.
               </Empty>
             }
             columns={[

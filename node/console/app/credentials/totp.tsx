@@ -38,7 +38,7 @@ function Actions({ mount, name }: { mount: string; name: string }) {
   const discard = () =>
     confirmThen(
       `Delete ${name}`,
-      "Its codes can no longer be made. If the cluster has a trash, it can be restored from there.",
+      "Its codes can no longer be generated. If the trash is enabled, the account can be restored from there.",
       "Delete",
       () => remove(key),
       `Deleted ${name}`,
@@ -112,7 +112,7 @@ export function Totp() {
   return (
     <Card>
       <Empty icon="clock" title="TOTP is not enabled" action={enable}>
-        It makes the one-time codes of accounts that a team shares, as an authenticator app does.
+        The TOTP engine generates the one-time codes of accounts that a team shares, as an authenticator app does.
       </Empty>
     </Card>
   );

@@ -18,7 +18,7 @@ type Use = { inputs: Record<string, Input>; body: (text: string, signature: stri
 
 const TYPES = ["aes256-gcm96", "chacha20-poly1305", "ed25519", "ecdsa-p256", "rsa-3072"];
 const TEXT = { label: "Text", type: "lines" } as const;
-const CONTEXT = { label: "Context", hint: "A derived key needs it. Type it as text, not in Base64." };
+const CONTEXT = { label: "Context", hint: "Required for a derived key. Type it as text, not in Base64." };
 
 const toBase64 = (text: string) => btoa(Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join(""));
 
@@ -29,7 +29,7 @@ function Plaintext({ base64 }: { base64: string }) {
   } catch {
     return (
       <>
-        <p>It is no text, so here it is in Base64.</p>
+        <p>The result is binary, so it is shown in Base64.</p>
         <Copyable secret name="plaintext" text={base64} />
       </>
     );
@@ -71,7 +71,7 @@ function Actions({ mount, name, found }: { mount: string; name: string; found: T
   const rotate = () =>
     confirmThen(
       `Rotate ${name}`,
-      "New data gets a new version of the key. What the old ones have encrypted stays readable.",
+      "New data is encrypted with a new version of the key. Existing ciphertext can still be decrypted.",
       "Rotate",
       () => write(rotation),
       `Rotated ${name}`,
@@ -164,7 +164,7 @@ export function Transit() {
   return (
     <Card>
       <Empty icon="lock" title="Transit is not enabled" action={enable}>
-        It encrypts and signs with keys that never leave the cluster.
+        The transit engine encrypts and signs with keys that never leave the cluster.
       </Empty>
     </Card>
   );

@@ -141,7 +141,7 @@ export function Login() {
             : "What you have typed is kept only if you log in as the same user, or with a token that has the same name and policies."}
         </Notice>
       )}
-      {isCutOff && <Notice>Until the cluster serves again, only a token can log in.</Notice>}
+      {isCutOff && <Notice>Until the cluster has a quorum again, only a token can log in.</Notice>}
       <Failure error={callback.error} />
       {needed ? (
         <SecondFactor needed={needed} accept={accept} cancel={() => setNeeded(null)} />

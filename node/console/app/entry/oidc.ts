@@ -19,7 +19,7 @@ export async function beginOidc(mount: string, role: string): Promise<Device | n
   const body = { role, redirect_uri: redirect, client_nonce: pending.nonce };
   const { data } = await call<OidcAuthUrl>("POST", `auth/${mount}/oidc/auth_url`, { body, token: "" });
   if (!/^https?:\/\//.test(data.auth_url)) {
-    throw new Error(`The login cannot begin. Check the role's name, and that its allowed_redirect_uris have ${redirect}`);
+    throw new Error(`The login cannot start. Check the role's name, and that its allowed_redirect_uris have ${redirect}`);
   }
   if (data.state) return { ...data, mount, nonce: pending.nonce };
   if (new URL(data.auth_url).searchParams.get("response_mode") === "form_post") {
@@ -36,7 +36,7 @@ export async function completeOidc(): Promise<Auth> {
   const pending: Pending | null = JSON.parse(sessionStorage.getItem("oidc") ?? "null");
   sessionStorage.removeItem("oidc");
   go(pending?.back ?? "/ui/", true);
-  if (!pending) throw new Error("This login was not begun in this tab. Log in again.");
+  if (!pending) throw new Error("This login was not started in this tab. Log in again.");
   if (query.has("error")) throw new Error(`The provider has refused the login: ${query.get("error_description") ?? query.get("error")}`);
   const returned = { state: query.get("state"), code: query.get("code"), client_nonce: pending.nonce };
   return (await call("GET", `auth/${pending.mount}/oidc/callback`, { query: returned, token: "" })).auth;

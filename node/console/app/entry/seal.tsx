@@ -24,7 +24,7 @@ export function Initialise({ status }: { status: SealStatus }) {
   };
   const inputs = {
     shares: { label: "Key shares", type: "number", value: "5", hint: "One for each person who keeps a part of the key." },
-    threshold: { label: "Shares needed", type: "number", value: "3", hint: "How many of these people must come together." },
+    threshold: { label: "Shares needed", type: "number", value: "3", hint: "The threshold: how many shares it takes to unseal." },
   } as const;
   return (
     <Frame title="Set up a new cluster">
@@ -43,7 +43,7 @@ export function NewKeys({ keys }: { keys: InitResult }) {
   const save = () => download("conclave-keys.json", new Blob([JSON.stringify(keys, null, 2)], { type: "application/json" }));
   return (
     <Frame title="Store these keys">
-      <Notice tone="warn">They are shown only now. Without enough shares, nobody can open the cluster's data or its backups.</Notice>
+      <Notice tone="warn">The keys are shown only now. Without enough shares, nobody can decrypt the cluster's data or its backups.</Notice>
       <Facts of={named.map(([name, text]) => [name, <Copyable key={name} secret name={name.toLowerCase()} text={text} />])} />
       <Check checked={isStored} onChange={setStored}>
         I have stored the shares and the token
@@ -76,8 +76,8 @@ export function Unseal({ status }: { status: SealStatus }) {
       >
         <p>
           {status.recovery_seal
-            ? "This node is sealed. It opens by itself when it reaches its seal or an unsealed node."
-            : `This node is sealed. It opens with ${counted(status.t, "key share")} of ${status.n}, which may come from different people, and then unseals the others.`}
+            ? "This node is sealed. It unseals automatically when it reaches its KMS or an unsealed node."
+            : `This node is sealed. It needs ${counted(status.t, "key share")} of ${status.n}, which may come from different people, and then unseals the other nodes.`}
         </p>
         <progress aria-label="Key shares given" max={status.t} value={status.progress} />
         <output>

@@ -28,7 +28,7 @@ function Wrapped({ token }: { token: string }) {
         found?.creation_path === "sys/wrapping/wrap" ? (
           <Form verb="Open it" submit={open}>
             <p>
-              It can be opened once. The link ends{" "}
+              The secret can be opened once. The link expires{" "}
               <Time at={new Date(Date.parse(found.creation_time) + found.creation_ttl * 1000).toISOString()} />.
             </p>
           </Form>

@@ -25,7 +25,7 @@ const DRASTIC =
 async function perform(request: Request): Promise<Result> {
   const { method, path, fields } = request;
   const headers: Record<string, string> = method === "PATCH" ? { "Content-Type": "application/merge-patch+json" } : {};
-  if (path.startsWith("sys/events/subscribe")) throw new Error("This endpoint streams without an end. Use conclave watch.");
+  if (path.startsWith("sys/events/subscribe")) throw new Error("This endpoint returns a continuous stream. Use conclave watch.");
   const response = await send(method === "LIST" ? "GET" : method, path, {
     headers,
     query: queryOf(request),
@@ -69,7 +69,7 @@ function RequestForm({ endpoint }: { endpoint: Endpoint }) {
       const lacking = names.find((name) => !parts[name] && !(method === "LIST" && name === "path"));
       if (lacking) throw new Error(`Fill in the ${lacking}.`);
       if (method === "DELETE")
-        confirmThen(`Delete ${asked.path}`, "This may not be undoable.", "Delete", () => perform(asked).then(setResult));
+        confirmThen(`Delete ${asked.path}`, "You may not be able to undo this.", "Delete", () => perform(asked).then(setResult));
       else if (hasBody(method) && DRASTIC.test(endpoint.path))
         confirmThen(`Send ${asked.path}`, `${endpoint.methods.get(method)} This takes effect at once.`, "Send", () =>
           perform(asked).then(setResult),
@@ -130,7 +130,7 @@ function RequestForm({ endpoint }: { endpoint: Endpoint }) {
       </div>
       {result && (
         <Notice tone="good">
-          The answer has the status {result.status}
+          The response has the status {result.status}
           {result.text ? "." : ", and nothing to show."}
         </Notice>
       )}
@@ -164,7 +164,7 @@ function Endpoints({ endpoints, chosen }: { endpoints: Endpoint[]; chosen: strin
       </nav>
       <div class="toolbar below">
         <Check checked={showsAll} onChange={setShowsAll}>
-          Also those that you cannot use
+          Include endpoints that you may not use
         </Check>
       </div>
     </Card>
@@ -186,7 +186,7 @@ export function Explorer({ query }: { query: URLSearchParams }) {
               ) : (
                 <Card>
                   <Empty icon="terminal" title="Choose an endpoint">
-                    All that the API does can be sent from here, or copied as a command.
+                    Any API request can be sent from here, or copied as a command.
                   </Empty>
                 </Card>
               )}

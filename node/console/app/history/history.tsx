@@ -124,7 +124,7 @@ export function History({ path, query }: { path: string; query: URLSearchParams 
   const none = (
     <Card>
       <Empty icon="clock" title="No history">
-        Nothing was written at this path, or it was deleted for good.
+        Nothing was written at this path, or it was permanently deleted.
       </Empty>
     </Card>
   );

@@ -65,7 +65,7 @@ export async function send(method: string, path: string, options: Options = {}):
   // The browser would resolve them, and so send the request to another path.
   if (/(^|\/)\.\.?(\/|$)/.test(path)) throw new ApiError(400, path, "A path cannot have “.” or “..” as a part.");
   const sent = options.token ?? token.value;
-  if (/[^ -~]/.test(sent)) throw new ApiError(400, path, "This is not a token: it has signs that no token has.");
+  if (/[^ -~]/.test(sent)) throw new ApiError(400, path, "This is not a token: it has invalid characters.");
   const [isRead, isStale] = [method === "GET" || path === "sys/capabilities-self", cutOff.value];
   if (isStale && !isRead) throw new ApiError(503, path, READ_ONLY);
   const headers = {
@@ -97,7 +97,7 @@ export async function send(method: string, path: string, options: Options = {}):
 
 async function refusal(response: Response, path: string): Promise<ApiError> {
   const body: Failure | null = await response.json().catch(() => null);
-  const fallback = response.status === 404 ? `There is nothing at ${path}.` : `The answer has the status ${response.status}.`;
+  const fallback = response.status === 404 ? `There is nothing at ${path}.` : `The response has the status ${response.status}.`;
   return new ApiError(response.status, path, body?.errors?.join(": ") || fallback);
 }
 

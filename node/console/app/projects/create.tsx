@@ -28,7 +28,7 @@ async function writeEach(names: string[], body: Record<string, unknown>) {
     try {
       answers.push(await post<Details>(projectPath(name), body));
     } catch (error) {
-      const made = at > 0 && !body.dry_run ? ` (Already made: ${names.slice(0, at).join(", ")}.)` : "";
+      const made = at > 0 && !body.dry_run ? ` (Already created: ${names.slice(0, at).join(", ")}.)` : "";
       throw new Error(`${name}: ${messageOf(error)}${made}`, { cause: error });
     }
   }
@@ -80,7 +80,7 @@ function Folders({ mount, names }: { mount: string; names: string[] }) {
   if (names.length === 0) return <Empty icon="folder" title={`${mount} has no folder that is not a project yet`} />;
   return (
     <DialogForm verb="Adopt" submit={() => make("Adopted", chosen, body)}>
-      <p>A folder becomes a project, and the folders in it become environments. No secret moves, and all who have access keep it.</p>
+      <p>A folder becomes a project, and the folders in it become environments. No secret moves, and existing access stays.</p>
       <PickSome label={`Folders in ${mount}`} names={names} chosen={chosen} choose={choose} />
       <Await of={preview}>
         {(answers) => (

@@ -37,7 +37,7 @@ export function Outage() {
           <b>Read-only, and possibly out of date{at !== null && `: the state of ${new Date(at).toLocaleString()}`}.</b>{" "}
           {reason?.code === "no_majority" ? (
             <>
-              Start the missing nodes, or repair the network to them. Only if they are lost for good, see{" "}
+              Start the missing nodes, or repair the network to them. Only if they are permanently lost, see{" "}
               <code>conclave operator recover --help</code>.{" "}
             </>
           ) : (
@@ -45,7 +45,7 @@ export function Outage() {
           )}
         </>
       )}
-      What you have typed is kept, and this page goes on when the node does.
+      What you have typed is kept, and this page reconnects when the node is back.
     </Banner>
   );
 }

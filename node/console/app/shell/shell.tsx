@@ -157,7 +157,7 @@ export function Shell() {
             </a>
             <small>
               <i class={isUp ? "dot good" : "dot bad"} />
-              {isUp ? `at ${node}` : isCutOff ? "read-only" : "no service"}
+              {isUp ? `at ${node}` : isCutOff ? "read-only" : "unavailable"}
             </small>
           </div>
           <Button kind="quiet" icon="theme" label="Switch between light and dark" onClick={switchTheme} />

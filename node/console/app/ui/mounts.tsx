@@ -11,7 +11,7 @@ export function Enable({ type, path, name, table = "mounts" }: Props) {
   if (!me().may(`sys/${table}/*`, table === "auth" ? "sudo" : "update")) return null;
   const open = () =>
     prompt(name, {
-      inputs: { path: { label: "Path", value: path, hint: "All its paths begin with this, in policies too." } },
+      inputs: { path: { label: "Path", value: path, hint: "The prefix of all its API paths, also in policies." } },
       verb: "Enable",
       submit: async (values) => {
         await write(`sys/${table}/${values.path.trim().replace(/\/$/, "")}`, { type });
