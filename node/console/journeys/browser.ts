@@ -106,6 +106,12 @@ export async function submit(page: Page, verb: string, values: Record<string, st
   await press(page.getByRole("dialog"), verb);
 }
 
+/** Picks an item from the menu of a row. */
+export async function choose(page: Page, row: string, item: string): Promise<void> {
+  await press(page, `More for ${row}`);
+  await press(page, item);
+}
+
 export async function save(page: Page): Promise<void> {
   await press(page, "Review and save");
   await submit(page, "Save");

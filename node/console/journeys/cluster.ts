@@ -49,8 +49,8 @@ export async function originOf(address: string): Promise<string> {
   return options.proxy ? (await startProxy(address, await freePort())).origin : address;
 }
 
-export function launch(program: string, words: string[]): void {
-  const child = spawn(program, words, { cwd: folder, stdio: "ignore" });
+export function launch(program: string, words: string[], env = process.env): void {
+  const child = spawn(program, words, { cwd: folder, env, stdio: "ignore" });
   endings.push(() => child.kill("SIGKILL"));
 }
 

@@ -6,8 +6,9 @@ import { startCluster } from "./cluster.ts";
 import { EDGES } from "./edges.ts";
 import { ENTRY } from "./entry.ts";
 import { HISTORY } from "./history.ts";
+import { KEYS } from "./keys.ts";
 import { LEAD } from "./lead.ts";
-import { measure } from "./measure.ts";
+import { MEASUREMENTS } from "./measure.ts";
 import { OPERATING } from "./operating.ts";
 import { options } from "./options.ts";
 import { PEOPLE } from "./people.ts";
@@ -15,13 +16,14 @@ import { PROJECTS } from "./projects.ts";
 import { REFERENCES } from "./references.ts";
 import { REQUESTS } from "./requests.ts";
 import { RIGHTS } from "./rights.ts";
+import { SECOND_WEEK } from "./second-week.ts";
 import { SECRETS } from "./secrets.ts";
 import { seed } from "./seed.ts";
 import { TEXTS } from "./texts.ts";
 import { VALUES } from "./values.ts";
 
 const all: Journey[] = options.measure
-  ? [["measurements", measure]]
+  ? MEASUREMENTS
   : [
       ...TEXTS,
       ...ENTRY,
@@ -35,10 +37,12 @@ const all: Journey[] = options.measure
       ...REFERENCES,
       ...REQUESTS,
       ...PROJECTS,
+      ...KEYS,
+      ...SECOND_WEEK,
       ...LEAD,
       ...OPERATING,
     ];
-const leftOut = options.daily ? [...EDGES, ...VALUES, ...RIGHTS, ...LEAD, ...OPERATING] : [];
+const leftOut = options.daily ? [...EDGES, ...VALUES, ...RIGHTS, ...SECOND_WEEK, ...LEAD, ...OPERATING] : [];
 const journeys = all.filter((one) => !leftOut.includes(one) && new RegExp(options.only).test(one[0]));
 if (journeys.length === 0) throw new Error(`No journey has ${options.only} in its name.`);
 

@@ -15,6 +15,13 @@ export async function addUser(name: string, policies: string): Promise<void> {
   await api("POST", `auth/userpass/users/${name}`, { password: PASSWORD, token_policies: policies });
 }
 
+/** Returns the token of a new user with this role. */
+export async function member(project: string, name: string, role: string): Promise<string> {
+  await addUser(name, "");
+  await api("POST", `sys/projects/${project}/members/${name}`, { role });
+  return logIn(name);
+}
+
 export async function seed(): Promise<void> {
   await api("POST", "sys/audit/file", { type: "file", options: { file_path: "audit.log" } });
   for (const type of ["userpass", "approle"]) await api("POST", `sys/auth/${type}`, { type });

@@ -9,6 +9,7 @@ import { secretLink } from "../lib/kv.ts";
 import { useLoad } from "../lib/load.ts";
 import { link } from "../lib/router.ts";
 import { me } from "../lib/session.ts";
+import { PersonMemberships } from "../teams/person.tsx";
 import { Await, Badge, Badges, Button, Card, Check, Empty, Facts, Warnings } from "../ui/basics.tsx";
 import { Page } from "../ui/page.tsx";
 import { Table } from "../ui/table.tsx";
@@ -18,6 +19,8 @@ import { Policies, Rules } from "./principals.tsx";
 import { reset } from "./reset.tsx";
 
 type Answer = With<ReachReport, "secrets" | "total">;
+
+const isPerson = ({ kind }: PrincipalReach) => !["role", "token role", "group"].includes(kind);
 
 function Paths({ holder }: { holder: PrincipalReach }) {
   const [showsDefault, setShowsDefault] = useState(false);
@@ -35,11 +38,6 @@ function Paths({ holder }: { holder: PrincipalReach }) {
       title={title}
       actions={
         <>
-          {holder.policies.includes("default") && (
-            <Check checked={showsDefault} onChange={setShowsDefault}>
-              Rules of the default policy
-            </Check>
-          )}
           {hasPassword && me().isAdministrator && <Button onClick={() => reset(holder.mount ?? "", holder.name)}>Reset login</Button>}
           {!holder.kind.startsWith("token") && <Edit path={`${folder}/${holder.name}`} name={holder.name} />}
         </>
@@ -52,23 +50,33 @@ function Paths({ holder }: { holder: PrincipalReach }) {
           holder.templates.length > 0 && ["Depends on who logs in", <Rules key="templates" rules={holder.templates} />],
         ]}
       />
-      <Table
-        rows={rows}
-        textOf={(row) => row.path ?? ""}
-        columns={[
-          ["Path", (row) => <code>{row.path}</code>],
-          [
-            "May",
-            (row) => (
-              <>
-                <Badges names={row.capabilities} tone={row.capabilities.includes("deny") ? "bad" : "accent"} />
-                {row.conditions && <small>with conditions</small>}
-              </>
-            ),
-          ],
-          ["By rule", (row) => <Rules rules={row.rules} />],
-        ]}
-      />
+      <details class="folded" open={!isPerson(holder)}>
+        <summary>Policy rules for {counted(rows.length, "path")}</summary>
+        {holder.policies.includes("default") && (
+          <div class="toolbar">
+            <Check checked={showsDefault} onChange={setShowsDefault}>
+              Rules of the default policy
+            </Check>
+          </div>
+        )}
+        <Table
+          rows={rows}
+          textOf={(row) => row.path ?? ""}
+          columns={[
+            ["Path", (row) => <code>{row.path}</code>],
+            [
+              "May",
+              (row) => (
+                <>
+                  <Badges names={row.capabilities} tone={row.capabilities.includes("deny") ? "bad" : "accent"} />
+                  {row.conditions && <small>with conditions</small>}
+                </>
+              ),
+            ],
+            ["By rule", (row) => <Rules rules={row.rules} />],
+          ]}
+        />
+      </details>
     </Card>
   );
 }
@@ -76,7 +84,7 @@ function Paths({ holder }: { holder: PrincipalReach }) {
 export function Reach({ name }: { name: string }) {
   const loaded = useLoad(name, () => call<Answer>("GET", `sys/access/of/${name}`, { query: { secrets: true, limit: 5000 } }));
   const holders = loaded.data?.data.principals ?? [];
-  const person = holders.find((holder) => !["role", "token role", "group"].includes(holder.kind));
+  const person = holders.find(isPerson);
   const filter = person
     ? { [person.kind === "entity" ? "entity" : "user"]: name }
     : holders.some((holder) => holder.kind !== "group") && { role: name };
@@ -93,8 +101,9 @@ export function Reach({ name }: { name: string }) {
         {({ data: { secrets, total }, warnings }) => (
           <>
             <Warnings texts={warnings} />
-            {holders.map((holder) => (
-              <Paths key={`${holder.kind} ${holder.mount}`} holder={holder} />
+            {person && <PersonMemberships name={name} />}
+            {holders.map((holder, at) => (
+              <Paths key={at} holder={holder} />
             ))}
             <Card
               title={`May read ${counted(total, "secret")}${total > secrets.length ? `, of which these are the first ${secrets.length}` : ""}`}

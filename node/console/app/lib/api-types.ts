@@ -30,6 +30,7 @@ export type AclPolicy = {
 
 export type AlertWebhookResponse = {
   ca_cert: string;
+  console_url?: string;
   url: string;
 };
 
@@ -92,6 +93,7 @@ export type ApprovalDetails = {
   requester_id: string;
   secrets: string[];
   share?: RequestedShare;
+  shared?: string[];
   stale: boolean;
   state: string;
   ttl: number | null;
@@ -270,9 +272,11 @@ export type BackupScheduleStatus = {
 
 export type ChangeResult = {
   changes: ChangeRow[];
+  lockouts?: string[];
   needs_approval: boolean;
   outcome: string;
   request: ApprovalDetails | null;
+  updated?: string[];
 };
 
 export type ChangeRow = {
@@ -281,10 +285,12 @@ export type ChangeRow = {
   base_version: number;
   changed: string[];
   compared: boolean;
+  conflicts?: string[];
   data_path: string;
   from: string | null;
   from_version: number | null;
   path: string;
+  promoted_references?: PromotedReference[];
   references: boolean;
   removed: string[];
   secret: string;
@@ -335,6 +341,7 @@ export type ComparedSecret = {
   path: string;
   version: number | null;
   written_by: string | null;
+  written_time?: string;
 };
 
 export type CredentialMaker = {
@@ -704,8 +711,13 @@ export type KvRotationStatus = {
 };
 
 export type KvSubkeys = {
+  empty?: string[];
+  inherited?: string[];
   metadata: SecretVersion;
+  parent?: string;
+  references?: string[];
   subkeys: Record<string, Json> | null;
+  targets?: Record<string, string[]>;
 };
 
 export type LackingNode = {
@@ -771,6 +783,20 @@ export type MatchingToken = {
   issue_time: string;
   policies: string[];
   suspended: boolean;
+};
+
+export type Membership = {
+  group: string | null;
+  project: string;
+  role: string;
+  team: string | null;
+};
+
+export type Memberships = {
+  entity_id: string;
+  name: string;
+  projects: Membership[];
+  teams: string[];
 };
 
 export type MfaChoice = {
@@ -1035,6 +1061,7 @@ export type ProjectDetails = {
   drift: string[];
   emergency: string | null;
   environments: ProjectEnvironment[];
+  former_names: string[];
   groups: ProjectGroup[];
   member_count: number;
   members: ListedMember[];
@@ -1044,11 +1071,14 @@ export type ProjectDetails = {
   service_count: number;
   services: ProjectService[];
   shared_with: OutgoingShare[];
+  teams: ProjectTeam[];
 };
 
 export type ProjectEnvironment = {
   approve_changes: boolean;
+  former_names: string[];
   name: string;
+  preview: ProjectPreview | null;
   production: boolean;
   shared: string[];
 };
@@ -1074,6 +1104,12 @@ export type ProjectMember = {
   via: string | null;
 };
 
+export type ProjectPreview = {
+  created_by: string;
+  expire_time: string;
+  parent: string;
+};
+
 export type ProjectService = {
   bound: Record<string, string>;
   created_by: string;
@@ -1083,6 +1119,7 @@ export type ProjectService = {
   method: string;
   name: string;
   role: string;
+  write: boolean;
 };
 
 export type ProjectSummary = {
@@ -1090,11 +1127,23 @@ export type ProjectSummary = {
   description: string;
   emergency: string | null;
   environments: ProjectEnvironment[];
+  former_names: string[];
   member_count: number;
   mount: string;
   name: string;
   role: string | null;
   service_count: number;
+};
+
+export type ProjectTeam = {
+  name: string;
+  role: string;
+};
+
+export type PromotedReference = {
+  from: string;
+  key: string;
+  to: string;
 };
 
 export type ProposedShare = {
@@ -1257,6 +1306,8 @@ export type SecretDifference = {
   same?: boolean;
   to: ComparedSecret | null;
   unchanged?: string[];
+  unchanged_long?: string[];
+  unexpanded?: boolean;
 };
 
 export type SecretMatch = {
@@ -1313,6 +1364,20 @@ export type SecretVersion = {
   version: number;
 };
 
+export type ServiceCredential = {
+  created_by: string | null;
+  creation_time: string;
+  id: string;
+  last_used_time: string | null;
+  state: string;
+  token_count: number;
+  tokens_expire_time: string | null;
+};
+
+export type ServiceCredentials = {
+  credentials: ServiceCredential[];
+};
+
 export type ServiceInstruction = {
   text: string;
   title: string;
@@ -1323,6 +1388,7 @@ export type ServiceSetup = {
   bound: Record<string, string>;
   created_by: string;
   creation_time: string;
+  credential_id?: string;
   environment: string;
   instructions: ServiceInstruction[];
   login_path: string | null;
@@ -1331,6 +1397,7 @@ export type ServiceSetup = {
   role: string;
   role_id?: string;
   secret_id?: string;
+  write: boolean;
 };
 
 export type SharedPaths = {
@@ -1341,6 +1408,29 @@ export type SharedSecret = {
   advice: string | null;
   path: string;
   type: string;
+};
+
+export type TeamDetails = {
+  members: TeamMember[];
+  name: string;
+  projects: TeamRole[];
+};
+
+export type TeamList = {
+  can_manage: boolean;
+  key_info: Record<string, TeamDetails>;
+  keys: string[];
+};
+
+export type TeamMember = {
+  disabled: boolean;
+  entity_id: string;
+  name: string;
+};
+
+export type TeamRole = {
+  project: string;
+  role: string;
 };
 
 export type TokenLookup = {

@@ -2,12 +2,13 @@
 
 import type { ProjectDetails, ProjectService } from "../lib/api-types.ts";
 import { type Answer, call, read } from "../lib/api.ts";
+import type { MayLack } from "../lib/derived.ts";
 import { findPlace } from "../lib/kv.ts";
 import type { Project } from "../lib/projects.ts";
 import { me, refreshSession } from "../lib/session.ts";
 
-export type Service = ProjectService & { method: "approle" | "kubernetes" | "github" };
-export type Details = Project & Omit<ProjectDetails, "services"> & { services: Service[] };
+export type Service = ProjectService & { method: "approle" | "kubernetes" | "github" | "gitlab" };
+export type Details = Project & MayLack<Omit<ProjectDetails, "services">, "teams"> & { services: Service[] };
 
 export const ROLES: [string, string][] = [
   ["viewer", "Viewer: reads all but production"],
@@ -16,17 +17,26 @@ export const ROLES: [string, string][] = [
 ];
 
 /** A typed name with a slash would lead to another endpoint. */
-export function projectPath(...names: string[]): string {
-  const wrong = names.find((name) => name === "" || name.includes("/"));
-  if (wrong !== undefined) throw new Error(`“${wrong}” cannot be a name. Use lower-case letters and digits, with - or _ between them.`);
-  return ["sys/projects", ...names].join("/");
+export function checkName(name: string): string {
+  if (name === "" || name.includes("/"))
+    throw new Error(`“${name}” cannot be a name. Use lower-case letters and digits, with - or _ between them.`);
+  return name;
 }
+
+export const projectPath = (...names: string[]): string => ["sys/projects", ...names.map(checkName)].join("/");
 
 export async function loadProject(name: string): Promise<Details> {
   const project = await read<Details>(projectPath(name));
-  // The caller has joined it, or has got another role, since the session was loaded.
-  if (!findPlace(project.mount) || !me().projects.some((one) => one.name === name && one.role === project.role)) await refreshSession();
+  // The caller has joined it or got another role since the session was loaded, or it was renamed.
+  if (!findPlace(project.mount) || !me().projects.some((one) => one.name === project.name && one.role === project.role))
+    await refreshSession();
   return project;
 }
 
 export const post = <T>(path: string, body: object = {}): Promise<Answer<T>> => call<T>("POST", path, { body });
+
+/** For requests that revoke in batches, and answer 202 while more remains. */
+export function finished<T>(answer: Answer<T>): Answer<T> {
+  if (answer.status === 202) throw new Error("Not all tokens have been revoked yet. Press the button again.");
+  return answer;
+}

@@ -4,7 +4,7 @@ import { useState } from "preact/hooks";
 import { cutOff } from "../lib/api.ts";
 import { counted } from "../lib/format.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
-import { manages, type Project, projectLink } from "../lib/projects.ts";
+import { manages, permanentEnvironments, type Project, projectLink } from "../lib/projects.ts";
 import { me, refreshSession, visibleProjects } from "../lib/session.ts";
 import { Await, Button, Card, Empty, Filter } from "../ui/basics.tsx";
 import { EnvironmentBadge } from "../ui/environment.tsx";
@@ -16,7 +16,9 @@ import { Invitations, invite } from "./invitations.tsx";
 const UNFILTERED_MAX = 12;
 
 function Tile({ project }: { project: Project }) {
-  const { name, description, environments, role } = project;
+  const { name, description, role } = project;
+  const environments = permanentEnvironments(project);
+  const previewCount = project.environments.length - environments.length;
   return (
     <li class="card">
       <div class="spread">
@@ -33,6 +35,7 @@ function Tile({ project }: { project: Project }) {
       </span>
       <small>
         {counted(project.member_count, "member")} · {counted(project.service_count, "service")}
+        {previewCount > 0 && ` · ${counted(previewCount, "preview")}`}
       </small>
     </li>
   );

@@ -5,7 +5,6 @@ import type { InvitationSummary, ReadSysInvitationsResponse, WriteSysInvitations
 import { type Answer, read, remove } from "../lib/api.ts";
 import type { Data } from "../lib/derived.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
-import { manages } from "../lib/projects.ts";
 import { ifAllowed } from "../lib/rights.ts";
 import { go } from "../lib/router.ts";
 import { me } from "../lib/session.ts";
@@ -14,6 +13,7 @@ import { closeDialog, confirmThen, DialogForm, prompt, show } from "../ui/dialog
 import { ACTIONS, Table } from "../ui/table.tsx";
 import { post, ROLES } from "./api.ts";
 import { namesIn, PickSome } from "./parts.tsx";
+import { managedProjects } from "./roles.tsx";
 
 type Made = Data<WriteSysInvitationsResponse>;
 
@@ -44,7 +44,6 @@ function Links({ answer: { data, warnings } }: { answer: Answer<Made> }) {
 
 function Invite({ first }: { first: string[] }) {
   const [projects, choose] = useState(first);
-  const managed = me().projects.flatMap((project) => (manages(project) ? project.name : []));
   const roles: typeof ROLES = me().isAdministrator ? [...ROLES, ["administrator", "Administrator: all projects, and the cluster"]] : ROLES;
   const inputs = {
     names: {
@@ -61,7 +60,7 @@ function Invite({ first }: { first: string[] }) {
   };
   return (
     <DialogForm inputs={inputs} verb="Invite" submit={submit}>
-      <PickSome label="Projects" names={managed} chosen={projects} choose={choose} />
+      <PickSome label="Projects" names={managedProjects()} chosen={projects} choose={choose} />
     </DialogForm>
   );
 }

@@ -1,58 +1,41 @@
-//! The people of a project, and the groups of OIDC and LDAP that have a role in it.
+//! The people of a project, and the teams and the groups of OIDC and LDAP that have a role in it.
 
-import type { ProjectGroup, ProjectMember } from "../lib/api-types.ts";
-import { remove } from "../lib/api.ts";
+import { ReachLink } from "../access/principals.tsx";
+import type { ProjectGroup, ProjectMember, ProjectTeam } from "../lib/api-types.ts";
 import { useRights } from "../lib/load.ts";
 import { me } from "../lib/session.ts";
+import { teamInput, teamLink } from "../teams/api.ts";
 import { Badge, Button, Card, Empty, Menu } from "../ui/basics.tsx";
 import { confirmThen, prompt } from "../ui/dialog.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
-import { type Details, post, projectPath, ROLES } from "./api.ts";
+import { type Details, post, projectPath } from "./api.ts";
 import { Invitations } from "./invitations.tsx";
 import { done } from "./parts.tsx";
-
-const roleInput = (value = "developer") => ({ label: "Role", options: ROLES, value });
-const roleOf = ({ role }: { role: string }) => <Badge tone={role === "maintainer" ? "accent" : "plain"}>{role}</Badge>;
-
-async function setRole(project: string, name: string, role: string) {
-  const answer = await post<ProjectMember>(`${projectPath(project, "members")}/${name}`, { role });
-  return done(`${answer.data.name} is a ${answer.data.role}`, answer);
-}
+import { roleBadge, roleInput, roleItems, setRole, teamGrantee } from "./roles.tsx";
 
 function addMember(project: string): void {
   prompt("Add a member", {
-    text: "For somebody who has an account already. Invite all others.",
+    text: "For somebody who has an account already. For a new person, use “Invite people”.",
     inputs: { name: { label: "User name", hint: "Such as ann, or ldap/ann for another way to log in." }, role: roleInput() },
     verb: "Add",
-    submit: ({ name, role }) => setRole(project, name.trim(), role),
+    submit: ({ name, role }) => setRole(project, { kind: "members", id: name.trim(), name: name.trim() }, role),
   });
 }
 
 function MemberMenu({ project, member }: { project: string; member: ProjectMember }) {
   const { name, entity_id: id, sponsors, via } = member;
-  const change = () =>
-    prompt(`The role of ${name}`, {
-      inputs: { role: roleInput(member.role) },
-      verb: "Save",
-      submit: ({ role }) => setRole(project, id, role),
-    });
   const confirm = () =>
     prompt(`Confirm ${name}`, {
-      text: `${name} was brought in by ${sponsors.join(", ")}, and cannot approve their requests. Confirm only if you know that this is another person.`,
+      text: `${name} was added by ${sponsors.join(", ")}, and cannot approve their requests. Confirm only if you know that this is another person.`,
       verb: "Confirm",
       submit: async () => done(`Confirmed ${name}`, await post(projectPath(project, "confirm", id))),
     });
-  const discard = () =>
-    confirmThen(`Remove ${name}`, `They lose their role in ${project} at once, and keep their account.`, "Remove", async () =>
-      done(`Removed ${name}`, await remove(projectPath(project, "members", id))),
-    );
   return (
     <Menu
       label={`More for ${name}`}
       items={[
-        !via && { name: "Change role…", run: change },
         sponsors.length > 0 && id !== me().self.entity_id && { name: "Confirm…", run: confirm },
-        !via && { name: "Remove…", isDanger: true, run: discard },
+        ...(via ? [] : roleItems(project, { kind: "members", id, name }, member.role)),
       ]}
     />
   );
@@ -61,7 +44,7 @@ function MemberMenu({ project, member }: { project: string; member: ProjectMembe
 function mapGroup(project: string): void {
   const known = me().logins.find(({ type }) => type === "oidc" || type === "ldap");
   prompt("Give a group a role", {
-    text: "Its people get the role when they log in. A group that has a role already gets the new one.",
+    text: "The group's members get the role when they log in. A group that has a role already gets the new one.",
     inputs: {
       name: { label: "Group", hint: "Its name at your identity provider or in your directory." },
       mount: { label: "Login method's path", value: known?.path.slice(0, -1) ?? "oidc" },
@@ -76,19 +59,50 @@ function mapGroup(project: string): void {
 }
 
 function unmapGroup(project: string, { name, mount }: ProjectGroup): void {
-  confirmThen(`Remove the group ${name}`, `Its people lose the role that it gives them in ${project}.`, "Remove", async () =>
+  confirmThen(`Remove the group ${name}`, `The group's members lose its role in ${project}.`, "Remove", async () =>
     done(`Removed ${name}`, await post(projectPath(project, "groups"), { name, mount, role: "none" })),
   );
 }
 
-export function Members({ project: { name: project, members, groups } }: { project: Details }) {
+function ProjectTeams({ project, teams, mayManage }: { project: string; teams: ProjectTeam[]; mayManage: boolean }) {
+  const add = async () =>
+    prompt("Give a team a role", {
+      text: "Everybody in the team gets the role, also people who join it later.",
+      inputs: { team: await teamInput(teams.map(({ name }) => name)), role: roleInput() },
+      verb: "Add",
+      submit: ({ team, role }) => setRole(project, teamGrantee(team), role),
+    });
+  const actions = mayManage && (
+    <Button icon="plus" onClick={add}>
+      Add a team
+    </Button>
+  );
+  return (
+    <Card title="Teams" actions={actions}>
+      <Table
+        rows={teams}
+        empty={<p class="padded muted">No team has a role in this project.</p>}
+        columns={[
+          ["Team", ({ name }) => (mayManage ? <a href={teamLink(name)}>{name}</a> : name)],
+          ["Role", roleBadge],
+          mayManage && [
+            ACTIONS,
+            ({ name, role }) => <Menu label={`More for the team ${name}`} items={roleItems(project, teamGrantee(name), role)} />,
+          ],
+        ]}
+      />
+    </Card>
+  );
+}
+
+export function Members({ project: { name: project, members, groups, teams } }: { project: Details }) {
   const path = projectPath(project, "members", "*");
   const mayManage = useRights(path)(path, "update");
   const person = ({ name, entity_id: id, disabled, via, sponsors }: ProjectMember) => (
     <>
-      {name} {id === me().self.entity_id && <Badge>you</Badge>} {disabled && <Badge tone="bad">disabled</Badge>}
-      {via && <small>through the group {via}</small>}
-      {sponsors.length > 0 && <small>brought in by {sponsors.join(", ")}, and not confirmed</small>}
+      <ReachLink name={name} /> {id === me().self.entity_id && <Badge>you</Badge>} {disabled && <Badge tone="bad">disabled</Badge>}
+      {via && <small>through the {via.startsWith("team/") ? via.replace("/", " ") : `group ${via}`}</small>}
+      {sponsors.length > 0 && <small>added by {sponsors.join(", ")}, and not confirmed</small>}
     </>
   );
   return (
@@ -113,11 +127,12 @@ export function Members({ project: { name: project, members, groups } }: { proje
           }
           columns={[
             ["Name", person],
-            ["Role", roleOf],
+            ["Role", roleBadge],
             mayManage && [ACTIONS, (member) => <MemberMenu project={project} member={member} />],
           ]}
         />
       </Card>
+      {teams && (mayManage || teams.length > 0) && <ProjectTeams project={project} teams={teams} mayManage={mayManage} />}
       {mayManage && <Invitations project={project} />}
       {(mayManage || groups.length > 0) && (
         <Card
@@ -138,7 +153,7 @@ export function Members({ project: { name: project, members, groups } }: { proje
             columns={[
               ["Group", ({ name }) => name],
               ["Logs in at", ({ mount }) => mount],
-              ["Role", roleOf],
+              ["Role", roleBadge],
               mayManage && [
                 ACTIONS,
                 (group) => (

@@ -2,10 +2,14 @@
 
 import type { VNode } from "preact";
 import { outcomeOf } from "../history/part.tsx";
+import type { ProposedShare, SharedPaths } from "../lib/api-types.ts";
 import type { Answer } from "../lib/api.ts";
 import type { Project } from "../lib/projects.ts";
+import { refreshSession } from "../lib/session.ts";
+import type { Grounds } from "../requests/ask.ts";
 import { Check } from "../ui/basics.tsx";
 import { EnvironmentBadge } from "../ui/environment.tsx";
+import { post, projectPath } from "./api.ts";
 
 type PickProps = { label: string; names: string[]; chosen: string[]; choose: (names: string[]) => void; show?: (name: string) => VNode };
 
@@ -44,4 +48,18 @@ export function PickSome({ label, names, chosen, choose, show }: PickProps) {
 export function PickEnvironments({ project, ...props }: { project: Project } & Pick<PickProps, "chosen" | "choose">) {
   const names = project.environments.map(({ name }) => name);
   return <PickSome {...props} label="Environments" names={names} show={(name) => <Named project={project} environment={name} />} />;
+}
+
+export async function updateProject(project: string, body: object) {
+  const answer = await post(projectPath(project), { mode: "update", ...body });
+  await refreshSession();
+  return done("Saved", answer);
+}
+
+export async function changeShare(route: string, body: object, { reason, when }: Grounds) {
+  const answer = await post<Partial<SharedPaths & ProposedShare> | undefined>(route, {
+    ...body,
+    ...(reason && { reason, emergency: when === "emergency" }),
+  });
+  return done(answer.data?.id ? `Proposed as ${answer.data.id}` : "Saved", answer);
 }

@@ -2,35 +2,46 @@
 
 import { cutOff } from "../lib/api.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
-import { manages, projectLink } from "../lib/projects.ts";
+import { formerNames, manages, projectLink } from "../lib/projects.ts";
 import { rightsOn } from "../lib/rights.ts";
 import { link } from "../lib/router.ts";
-import { me } from "../lib/session.ts";
+import { me, refreshSession } from "../lib/session.ts";
 import { Requests } from "../requests/inbox.tsx";
 import { Await, Badge, Button } from "../ui/basics.tsx";
-import { Page } from "../ui/page.tsx";
+import { Page, Redirect } from "../ui/page.tsx";
 import { NotFound } from "../ui/section.tsx";
 import { loadProject, projectPath } from "./api.ts";
 import { Grid } from "./grid.tsx";
 import { invite } from "./invitations.tsx";
 import { Members } from "./members.tsx";
+import { Previews } from "./previews.tsx";
 import { addService, Services } from "./services.tsx";
 import { Drift, Settings } from "./settings.tsx";
 
 const TABS = [
   { name: "Secrets", slug: "", View: Grid },
+  { name: "Previews", slug: "previews", View: Previews },
   { name: "Members", slug: "members", View: Members },
   { name: "Services", slug: "services", View: Services },
   { name: "Requests", slug: "requests", View: Requests },
   { name: "Settings", slug: "settings", View: Settings },
 ];
 
-export function ProjectPage({ name, below }: { name: string; below: string }) {
+async function loadIfAllowed(name: string) {
   const path = projectPath(name);
-  const loaded = useLoad(name, async () => ((await rightsOn([path]))(path, "read") ? loadProject(name) : null), POLLED);
+  if ((await rightsOn([path]))(path, "read")) return loadProject(name);
+  // A colleague may have renamed it.
+  if (me().projects.some((one) => one.name === name)) await refreshSession();
+  return null;
+}
+
+export function ProjectPage({ name, below }: { name: string; below: string }) {
+  const loaded = useLoad(name, () => loadIfAllowed(name), POLLED);
   const known = loaded.data ?? me().projects.find((one) => one.name === name);
   const tabs = TABS.filter(({ View }) => View !== Settings || !known || manages(known));
   const tab = tabs.find(({ slug }) => slug === below);
+  const renamed = me().projects.find((one) => formerNames(one).includes(name));
+  if (renamed) return <Redirect to={projectLink(renamed.name, below)} />;
   if (!tab || loaded.data === null) return <NotFound />;
   const actions = known && manages(known) && !cutOff.value && (
     <>

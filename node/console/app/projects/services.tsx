@@ -1,66 +1,28 @@
-//! The services of a project. The lines to paste come from the server, as those of the command line do.
+//! The services of a project: listing, adding and removing them.
 
 import { useState } from "preact/hooks";
-import type { ServiceSetup } from "../lib/api-types.ts";
 import { type Answer, call, remove } from "../lib/api.ts";
 import { messageOf } from "../lib/format.ts";
 import { useRights } from "../lib/load.ts";
-import type { Project } from "../lib/projects.ts";
-import { download } from "../lib/transfer.ts";
-import { Button, Card, Check, Choice, CopyButton, Empty, Failure, Facts, Menu, Notice, Time, Warnings } from "../ui/basics.tsx";
-import { confirmThen, DialogForm, Outcome, prompt, show } from "../ui/dialog.tsx";
+import { permanentEnvironments, type Project } from "../lib/projects.ts";
+import { Badge, Button, Card, Check, Choice, Empty, Failure, Menu, Time } from "../ui/basics.tsx";
+import { confirmThen, DialogForm, Outcome, show } from "../ui/dialog.tsx";
 import type { Input } from "../ui/form.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
-import { type Details, post, projectPath, type Service } from "./api.ts";
-import { done, Named, PickEnvironments, warningsOf } from "./parts.tsx";
+import { type Details, finished, post, projectPath, type Service } from "./api.ts";
+import { replaceCredentials, showCredentials } from "./credentials.tsx";
+import { Lines, type Setup } from "./lines.tsx";
+import { done, Named, PickEnvironments } from "./parts.tsx";
 
-type Setup = Service & ServiceSetup;
 type Method = Service["method"];
 
-const METHODS: Record<Method, string> = { approle: "AppRole", kubernetes: "Kubernetes", github: "GitHub Actions" };
+const METHODS: Record<Method, string> = { approle: "AppRole", kubernetes: "Kubernetes", github: "GitHub Actions", gitlab: "GitLab CI" };
 const ABOUT: Record<Method, string> = {
-  approle: "For any machine or container. It logs in with an ID and a secret.",
-  kubernetes: "Its pods log in with their service account, so there is no secret to keep.",
-  github: "Its jobs log in with GitHub's own token, so there is no secret to keep.",
+  approle: "For any machine or container. The service logs in with a role ID and a secret ID.",
+  kubernetes: "Pods log in with their service account, so there is no secret to keep.",
+  github: "Jobs log in with GitHub's own token, so there is no secret to keep.",
+  gitlab: "Jobs log in with GitLab's ID token, so there is no secret to keep. For production, name a protected branch, tag or environment.",
 };
-
-function Lines({ project, answers }: { project: string; answers: Answer<Setup>[] }) {
-  const all = answers.map(({ data }) => data);
-  const [environment, setEnvironment] = useState(all[0]?.environment ?? "");
-  const [isShown, setShown] = useState(false);
-  const { name, secret_id: secret, instructions = [] } = all.find((one) => one.environment === environment) ?? {};
-  const save = () => {
-    const parts = all.flatMap((one) => one.instructions.map(({ title, text }) => `# ${project}/${one.environment}: ${title}\n${text}\n`));
-    download(`${project}-${name}.txt`, new Blob([parts.join("\n")], { type: "text/plain" }));
-  };
-  const block = (title: string, text: string) => (
-    <div class="copyable" key={environment}>
-      <pre>{secret && !isShown ? text.replaceAll(secret, "<hidden>") : text}</pre>
-      <CopyButton text={text} label={`Copy: ${title}`} />
-    </div>
-  );
-  return (
-    <>
-      {secret && (
-        <Notice tone="warn">
-          The secret in these lines is shown only now
-          {all.length > 1 && ". The download has those of all these environments: give it to no developer"}. Keep it out of git.
-        </Notice>
-      )}
-      <Warnings texts={warningsOf(answers)} />
-      <div class="spread">
-        <Choice label="Environment" options={all.map((one) => one.environment)} value={environment} onChange={setEnvironment} />
-        {secret && (
-          <Check checked={isShown} onChange={setShown}>
-            Show the secret
-          </Check>
-        )}
-        <Button onClick={save}>{all.length > 1 ? "Download all" : "Download"}</Button>
-      </div>
-      <Facts of={instructions.map(({ title, text }) => [title, block(title, text)])} />
-    </>
-  );
-}
 
 /** By the server's fields. Those named `FIELD ENVIRONMENT` are asked for each, so that no pod or job of dev can log in as production. */
 function inputsOf(project: Project, method: Method, environments: string[]): Record<string, Input> {
@@ -72,12 +34,20 @@ function inputsOf(project: Project, method: Method, environments: string[]): Rec
   }
   if (method === "github") {
     inputs.repository = { label: "Repository", placeholder: "owner/name" };
-    inputs.repository_id = { label: "Repository's ID", optional: true, placeholder: "that of the first login" };
-    inputs.repository_owner_id = { label: "Owner's ID", optional: true, placeholder: "that of the first login" };
+    inputs.repository_id = { label: "Repository's ID", optional: true, placeholder: "taken from the first login" };
+    inputs.repository_owner_id = { label: "Owner's ID", optional: true, placeholder: "taken from the first login" };
+  }
+  if (method === "gitlab") {
+    inputs.gitlab_project_id = { label: "GitLab project ID", type: "number", placeholder: "the value of CI_PROJECT_ID" };
+    inputs.gitlab_url = { label: "GitLab address", optional: true, placeholder: "https://gitlab.com" };
+    inputs.mount = { label: "Login method's path", optional: true, placeholder: "gitlab-ci" };
+  }
+  if (method === "github" || method === "gitlab") {
+    const platform = method === "github" ? "GitHub" : "GitLab";
     for (const one of environments) {
       const value = project.environments.some(({ name, production }) => name === one && production) ? "main" : "";
       inputs[`branch ${one}`] = { label: `Branch for ${one}`, value, optional: true, placeholder: "any; or refs/tags/NAME" };
-      inputs[`github_environment ${one}`] = { label: `GitHub environment for ${one}`, optional: true, placeholder: "any" };
+      inputs[`${method}_environment ${one}`] = { label: `${platform} environment for ${one}`, optional: true, placeholder: "any" };
     }
   }
   return inputs;
@@ -85,7 +55,8 @@ function inputsOf(project: Project, method: Method, environments: string[]): Rec
 
 function AddService({ project }: { project: Project }) {
   const [method, setMethod] = useState<Method>("approle");
-  const [environments, choose] = useState(project.environments.map(({ name }) => name));
+  const [environments, choose] = useState(permanentEnvironments(project).map(({ name }) => name));
+  const [mayWrite, setMayWrite] = useState(false);
   const submit = async ({ name = "", ...values }: Record<string, string>) => {
     if (environments.length === 0) throw new Error("Choose at least one environment.");
     const [answers, failures]: [Answer<Setup>[], string[]] = [[], []];
@@ -95,7 +66,7 @@ function AddService({ project }: { project: Project }) {
         const [field, only = environment] = input.split(" ");
         return only === environment && value.trim() ? [[field, value.trim()]] : [];
       });
-      const body = { method, address: location.origin, ...Object.fromEntries(fields) };
+      const body = { method, address: location.origin, ...(mayWrite && { write: true }), ...Object.fromEntries(fields) };
       try {
         answers.unshift(await post<Setup>(projectPath(project.name, "services", environment, name.trim()), body));
       } catch (error) {
@@ -121,8 +92,11 @@ function AddService({ project }: { project: Project }) {
           value={METHODS[method]}
           onChange={(text) => setMethod(methods.find((one) => METHODS[one] === text) ?? method)}
         />
-        <p class="muted">{ABOUT[method]} Each environment gets a login of its own, which can only read.</p>
+        <p class="muted">{ABOUT[method]} Each environment gets its own login.</p>
         <PickEnvironments project={project} chosen={environments} choose={choose} />
+        <Check checked={mayWrite} onChange={setMayWrite}>
+          May also create and change secrets in these environments
+        </Check>
       </DialogForm>
     </div>
   );
@@ -130,15 +104,12 @@ function AddService({ project }: { project: Project }) {
 
 export const addService = (project: Project): void => show(`Add a service to ${project.name}`, <AddService project={project} />, "wide");
 
-function finished<T>(answer: Answer<T>): Answer<T> {
-  if (answer.status === 202) throw new Error("Not all of the service's logins have ended yet. Press the button again.");
-  return answer;
-}
-
-function ServiceMenu({ project, service: { name, environment, method } }: { project: string; service: Service }) {
-  const [path, title, address] = [projectPath(project, "services", environment, name), `${name} in ${environment}`, location.origin];
+function ServiceActions({ project, service: { name, environment, method } }: { project: string; service: Service }) {
+  const path = projectPath(project, "services", environment, name);
+  const title = `${name} in ${environment}`;
+  const target = { project, path, title };
   const showLines = async () => {
-    const answer = await call<Setup>("GET", path, { query: { address } });
+    const answer = await call<Setup>("GET", path, { query: { address: location.origin } });
     show(
       title,
       <Outcome>
@@ -147,33 +118,29 @@ function ServiceMenu({ project, service: { name, environment, method } }: { proj
       "wide",
     );
   };
-  const options: [string, string][] = [
-    ["end", "End them now"],
-    ["keep", "Keep them working"],
-  ];
-  const renew = () =>
-    prompt(`A new secret for ${title}`, {
-      inputs: {
-        old: { label: "Its earlier secrets", options, hint: "If they end, the service loses its access until it has the new one." },
-      },
-      verb: "Make a new secret",
-      submit: async ({ old }) => (
-        <Lines project={project} answers={[finished(await post<Setup>(`${path}/secret`, { address, keep_old: old === "keep" }))]} />
-      ),
-    });
   const discard = () =>
-    confirmThen(`Remove ${title}`, "It loses its access at once, also where it is running.", "Remove", async () =>
-      done(`Removed ${title}`, finished(await remove(path))),
+    confirmThen(
+      `Remove ${title}`,
+      "The service's tokens are revoked, so running instances lose their access immediately.",
+      "Remove",
+      async () => done(`Removed ${title}`, finished(await remove(path))),
     );
   return (
-    <Menu
-      label={`More for ${title}`}
-      items={[
-        { name: "Lines to paste", run: showLines },
-        method === "approle" && { name: "New secret…", run: renew },
-        { name: "Remove…", isDanger: true, run: discard },
-      ]}
-    />
+    <>
+      {method === "approle" && (
+        <Button label={`Credentials of ${title}`} onClick={() => showCredentials(target)}>
+          Credentials
+        </Button>
+      )}
+      <Menu
+        label={`More for ${title}`}
+        items={[
+          { name: "Lines to paste", run: showLines },
+          method === "approle" && { name: "Replace all credentials…", isDanger: true, run: () => replaceCredentials(target) },
+          { name: "Remove…", isDanger: true, run: discard },
+        ]}
+      />
+    </>
   );
 }
 
@@ -189,12 +156,13 @@ export function Services({ project }: { project: Details }) {
         textOf={({ name, environment }) => `${name} ${environment}`}
         empty={
           <Empty icon="terminal" title="No services yet">
-            A service is a program that reads one environment: on a machine, in Kubernetes or in GitHub Actions.
+            A service is a program that reads one environment: on a machine, in Kubernetes, in GitHub Actions or in GitLab CI.
           </Empty>
         }
         columns={[
           ["Name", ({ name }) => name],
-          ["Reads", ({ environment }) => <Named project={project} environment={environment} />],
+          ["Environment", ({ environment }) => <Named project={project} environment={environment} />],
+          ["Access", ({ write }) => (write ? <Badge tone="warn">read/write</Badge> : "read")],
           [
             "Logs in by",
             ({ method, bound }) => (
@@ -202,7 +170,7 @@ export function Services({ project }: { project: Details }) {
                 {METHODS[method]}
                 <small>
                   {Object.entries(bound)
-                    .map(([name, value]) => `${name.replaceAll("_", " ")} ${value}`)
+                    .map(([name, value]) => `${name.replace("gitlab_", "").replaceAll("_", " ")} ${value}`)
                     .join(", ")}
                 </small>
               </>
@@ -217,7 +185,7 @@ export function Services({ project }: { project: Details }) {
               </>
             ),
           ],
-          mayManage && [ACTIONS, (service) => <ServiceMenu project={project.name} service={service} />],
+          mayManage && [ACTIONS, (service) => <ServiceActions project={project.name} service={service} />],
         ]}
       />
     </Card>

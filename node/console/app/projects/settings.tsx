@@ -1,21 +1,26 @@
-//! The environments of a project, what they demand and what is shared with them, and the project's end.
+//! The environments of a project, what they demand and what is shared with them, and renaming or deleting the project.
 
-import type { OutgoingShare, ProjectEnvironment, ProposedShare, SharedPaths } from "../lib/api-types.ts";
+import type { OutgoingShare, ProjectEnvironment } from "../lib/api-types.ts";
 import { remove } from "../lib/api.ts";
-import type { Project } from "../lib/projects.ts";
+import { formerNames, permanentEnvironments, type Project } from "../lib/projects.ts";
 import { go, link } from "../lib/router.ts";
 import { me, refreshSession } from "../lib/session.ts";
 import { type Grounds, reasonInputs } from "../requests/ask.ts";
 import { Badge, Button, Card, Facts, Menu, Notice } from "../ui/basics.tsx";
 import { confirmThen, prompt } from "../ui/dialog.tsx";
 import { EnvironmentBadge } from "../ui/environment.tsx";
+import { promptWithForce } from "../ui/force.tsx";
 import { optionsOf } from "../ui/form.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
-import { type Details, loadProject, post, projectPath } from "./api.ts";
-import { done } from "./parts.tsx";
+import { type Details, loadProject, projectPath } from "./api.ts";
+import { addEnvironment, reorder } from "./order.tsx";
+import { changeShare, done, updateProject } from "./parts.tsx";
+import { releaseName, rename } from "./rename.ts";
 
 type List = "environments" | "production" | "approve_changes";
 
+const SHARED = "Key, secret or folder";
+const UNSHARE = { verb: "Stop sharing", isDanger: true, override: "Force: stop sharing although services lose their access" };
 const EMERGENCY = {
   nobody: "Nobody",
   maintainers: "Maintainers",
@@ -23,25 +28,13 @@ const EMERGENCY = {
   developers: "Maintainers and developers",
 };
 
-async function update(project: string, body: object) {
-  const answer = await post(projectPath(project), { mode: "update", ...body });
-  await refreshSession();
-  return done("Saved", answer);
-}
-
 /** The server takes whole lists. They are made from its newest state, since the screen may lack a colleague's change. */
 async function setListed(project: string, list: List, environment: string, isListed: boolean) {
-  const names = new Set((await loadProject(project)).environments.flatMap((one) => (list === "environments" || one[list] ? one.name : [])));
+  const names = new Set(
+    permanentEnvironments(await loadProject(project)).flatMap((one) => (list === "environments" || one[list] ? one.name : [])),
+  );
   names[isListed ? "add" : "delete"](environment);
-  return update(project, { [list]: [...names] });
-}
-
-async function changeShare(route: string, body: object, { reason, when }: Grounds) {
-  const answer = await post<Partial<SharedPaths & ProposedShare> | undefined>(route, {
-    ...body,
-    ...(reason && { reason, emergency: when === "emergency" }),
-  });
-  return done(answer.data?.id ? `Proposed as ${answer.data.id}` : "Saved", answer);
+  return updateProject(project, { [list]: [...names] });
 }
 
 function EnvironmentMenu({ of, environment }: { of: Project; environment: ProjectEnvironment }) {
@@ -55,28 +48,42 @@ function EnvironmentMenu({ of, environment }: { of: Project; environment: Projec
       run: () => prompt(`${project}/${name}`, { text, verb, isDanger: !isListed, submit: () => setListed(project, list, name, isListed) }),
     };
   const grounds = needsApproval ? reasonInputs(of) : {};
-  const setShared = (typed: Grounds & { path: string }, isRemoved: boolean) =>
-    changeShare(projectPath(project, "shared", name), { path: typed.path.trim(), remove: isRemoved }, typed);
+  const setShared = (typed: Grounds & { path: string }, options: object) =>
+    changeShare(projectPath(project, "shared", name), { path: typed.path.trim(), ...options }, typed);
   const share = () =>
     prompt(`Share with ${project}/${name}`, {
-      text: `All members and services that read ${name} can then read this too, so that its secrets can refer to it. You must manage the source.`,
-      inputs: { path: { label: "Secret or folder", placeholder: "secret/shared/smtp", hint: "A folder ends in a slash." }, ...grounds },
+      text: `Secrets in ${name} can then refer to what you share, and all members and services that read ${name} get its value. You must be a maintainer of the source's project, or an administrator.`,
+      inputs: {
+        path: {
+          label: SHARED,
+          placeholder: "secret/payments/prod/app#STRIPE_KEY",
+          hint: "PATH#KEY shares one key. A path alone shares all keys of the secret. A folder ends in a slash.",
+        },
+        ...grounds,
+      },
       verb: "Share",
-      submit: (typed) => setShared(typed, false),
+      submit: (typed) => setShared(typed, {}),
     });
   const unshare = () =>
-    prompt(`Stop sharing with ${project}/${name}`, {
-      text: "Its members and services can then no longer read the secrets that refer to this.",
-      inputs: { path: { label: "Secret or folder", options: optionsOf(shared) }, ...grounds },
-      verb: "Stop sharing",
-      isDanger: true,
-      submit: (typed) => setShared(typed, true),
+    promptWithForce(`Stop sharing with ${project}/${name}`, {
+      ...UNSHARE,
+      text: `The members and services of ${name} can then no longer read any secret that refers to it.`,
+      inputs: { path: { label: SHARED, options: optionsOf(shared) }, ...grounds },
+      submit: (typed, forced) => setShared(typed, { remove: true, ...forced }),
     });
+  const former = formerNames(environment);
   const items = [
-    { name: "Share a secret with it…", run: share },
+    { name: "Rename…", run: () => rename(project, name) },
+    former.length > 0 && { name: "Release a former name…", run: () => releaseName(project, "environment", former) },
+    { name: "Share a key with it…", run: share },
     shared.length > 0 && { name: "Stop sharing…", run: unshare },
     needsApproval
-      ? item("Stop requiring approval", "approve_changes", false, "All who may write here can then do so alone.")
+      ? item(
+          "Stop requiring approval",
+          "approve_changes",
+          false,
+          "Everybody with write access can then save changes without a second person.",
+        )
       : item(
           "Require approval",
           "approve_changes",
@@ -101,14 +108,6 @@ function EnvironmentMenu({ of, environment }: { of: Project; environment: Projec
   return <Menu label={`More for ${name}`} items={items} />;
 }
 
-function addEnvironment(project: string): void {
-  prompt("Add an environment", {
-    inputs: { name: { label: "Name", placeholder: "qa" } },
-    verb: "Add",
-    submit: ({ name }) => setListed(project, "environments", name.trim(), true),
-  });
-}
-
 function edit({ name, description, emergency }: Project): void {
   prompt(`Edit ${name}`, {
     inputs: {
@@ -122,7 +121,7 @@ function edit({ name, description, emergency }: Project): void {
     },
     verb: "Save",
     submit: (values) =>
-      update(name, { description: values.description, ...(values.emergency !== emergency && { emergency: values.emergency }) }),
+      updateProject(name, { description: values.description, ...(values.emergency !== emergency && { emergency: values.emergency }) }),
   });
 }
 
@@ -144,28 +143,52 @@ function discard({ name, mount }: Project): void {
 
 export function Drift({ project: { name, drift } }: { project: Details }) {
   const repair = () =>
-    confirmThen(`Repair ${name}`, "Its roles get their standard rights again. Changes made by hand are replaced.", "Repair", () =>
-      update(name, { repair: true }),
+    confirmThen(
+      `Repair ${name}`,
+      "The project's roles get their standard permissions again. Changes made by hand are replaced.",
+      "Repair",
+      () => updateProject(name, { repair: true }),
     );
   if (drift.length === 0) return null;
   return (
     <Notice tone="warn">
-      The rights in this project were changed by hand: {drift.join("; ")}.{" "}
+      The permissions in this project were changed by hand: {drift.join("; ")}.{" "}
       {me().isAdministrator ? <Button onClick={repair}>Repair</Button> : "An administrator can repair that."}
     </Notice>
   );
 }
 
+function SharedPath({ path }: { path: string }) {
+  return (
+    <div>
+      <code>{path}</code> {!path.includes("#") && <Badge>all keys</Badge>}
+    </div>
+  );
+}
+
+function EnvironmentName({ environment }: { environment: ProjectEnvironment }) {
+  const former = formerNames(environment);
+  return (
+    <>
+      <EnvironmentBadge of={environment} />
+      {former.length > 0 && <small>formerly {former.join(", ")}</small>}
+    </>
+  );
+}
+
 function Shares({ project }: { project: Details }) {
   const shares = project.shared_with;
-  const reason = { label: "Reason", optional: true, hint: "Only if changes need approval there. Otherwise the share ends at once." };
+  const reason = {
+    label: "Reason",
+    optional: true,
+    hint: "Needed if changes to that environment need approval. Otherwise the share is removed immediately.",
+  };
   const stop = (share: OutgoingShare) =>
-    prompt<string>(`Stop sharing with ${share.environment}`, {
+    promptWithForce<string>(`Stop sharing with ${share.environment}`, {
+      ...UNSHARE,
       text: `Its members and services can then read neither ${share.path} nor the secrets that refer to it.`,
       inputs: { ...reasonInputs(project), reason },
-      verb: "Stop sharing",
-      isDanger: true,
-      submit: (typed) => changeShare(projectPath(project.name, "unshare"), share, typed),
+      submit: (typed, forced) => changeShare(projectPath(project.name, "unshare"), { ...share, ...forced }, typed),
     });
   if (shares.length === 0) return null;
   return (
@@ -173,7 +196,7 @@ function Shares({ project }: { project: Details }) {
       <Table
         rows={shares}
         columns={[
-          ["Secret or folder", ({ path }) => <code>{path}</code>],
+          [SHARED, ({ path }) => <SharedPath path={path} />],
           ["Read by", ({ environment }) => environment],
           [ACTIONS, (share) => <Button onClick={() => stop(share)}>Stop sharing</Button>],
         ]}
@@ -183,15 +206,19 @@ function Shares({ project }: { project: Details }) {
 }
 
 export function Settings({ project }: { project: Details }) {
+  const former = formerNames(project);
+  const environments = permanentEnvironments(project);
+  const items = [
+    { name: "Rename the project…", run: () => rename(project.name) },
+    former.length > 0 && { name: "Release a former name…", run: () => releaseName(project.name, "project", former) },
+    { name: "Delete the project…", isDanger: true, run: () => discard(project) },
+  ];
   const actions = (
     <>
       <Button icon="edit" onClick={() => edit(project)}>
         Edit
       </Button>
-      <Menu
-        label="More actions"
-        items={[me().isAdministrator && { name: "Delete the project…", isDanger: true, run: () => discard(project) }]}
-      />
+      <Menu label="More actions" items={me().isAdministrator ? items : []} />
     </>
   );
   return (
@@ -199,19 +226,22 @@ export function Settings({ project }: { project: Details }) {
       <Card
         title="Environments"
         actions={
-          <Button icon="plus" onClick={() => addEnvironment(project.name)}>
-            Add an environment
-          </Button>
+          <>
+            {environments.length > 1 && <Button onClick={() => reorder(project)}>Reorder</Button>}
+            <Button icon="plus" onClick={() => addEnvironment(project)}>
+              Add an environment
+            </Button>
+          </>
         }
       >
         <Table
-          rows={project.environments}
+          rows={environments}
           keyOf={({ name }) => name}
           columns={[
-            ["Name", (one) => <EnvironmentBadge of={one} />],
-            ["Values for", (one) => (one.production ? "maintainers; others on request" : "all members")],
+            ["Name", (one) => <EnvironmentName environment={one} />],
+            ["Readable by", (one) => (one.production ? "maintainers; others on request" : "all members")],
             ["Changes", (one) => (one.approve_changes ? <Badge tone="accent">need approval</Badge> : "are saved at once")],
-            ["Also reads", ({ shared }) => (shared.length > 0 ? <pre>{shared.join("\n")}</pre> : "–")],
+            ["Also reads", ({ shared }) => (shared.length > 0 ? shared.map((path) => <SharedPath key={path} path={path} />) : "–")],
             [ACTIONS, (one) => <EnvironmentMenu of={project} environment={one} />],
           ]}
         />
@@ -221,6 +251,7 @@ export function Settings({ project }: { project: Details }) {
         <Facts
           of={[
             ["Description", project.description || "–"],
+            former.length > 0 && ["Former names that still work", former.join(", ")],
             ["Its secrets are in", <code key="folder">{`${project.mount}${project.name}/`}</code>],
             ["May skip approval in an emergency", project.emergency && EMERGENCY[project.emergency]],
           ]}

@@ -4,6 +4,7 @@ import { ACCESS } from "../access/section.tsx";
 import { CLUSTER } from "../cluster/section.tsx";
 import { CREDENTIALS } from "../credentials/section.tsx";
 import { secretLink, stores } from "../lib/kv.ts";
+import { manages } from "../lib/projects.ts";
 import { link } from "../lib/router.ts";
 import { me } from "../lib/session.ts";
 import type { IconName } from "../ui/icon.tsx";
@@ -24,6 +25,7 @@ export function parts(): Part[] {
   return [
     ...page("Projects", "grid", usesProjects()),
     ...page("Requests", "inbox", me().projects.length > 0),
+    ...page("Teams", "team", me().isAdministrator || me().projects.some(manages)),
     ...page("Secrets", "key", true),
     ...page("Compare", "compare", stores().length > 0 && may("sys/secrets/diff/*", "read")),
     ...page("Trash", "trash", may("sys/trash", "read")),

@@ -1,6 +1,5 @@
 //! From an address to its view.
 
-import { useLayoutEffect } from "preact/hooks";
 import { Account } from "../access/account.tsx";
 import { Policy } from "../access/policy.tsx";
 import { Reach } from "../access/reach.tsx";
@@ -10,7 +9,7 @@ import { CREDENTIALS } from "../credentials/section.tsx";
 import { Explorer } from "../explorer/explorer.tsx";
 import { FindHistory, History } from "../history/history.tsx";
 import { findPlace, secretLink } from "../lib/kv.ts";
-import { go, link, type Route } from "../lib/router.ts";
+import { link, type Route } from "../lib/router.ts";
 import { Home } from "../projects/home.tsx";
 import { ProjectPage } from "../projects/project.tsx";
 import { Inbox } from "../requests/inbox.tsx";
@@ -19,13 +18,10 @@ import { Compare } from "../secrets/compare.tsx";
 import { Folder, NewSecret, Stores } from "../secrets/folder.tsx";
 import { Secret } from "../secrets/secret.tsx";
 import { Trash } from "../secrets/trash.tsx";
+import { TeamPage, Teams } from "../teams/teams.tsx";
+import { Redirect } from "../ui/page.tsx";
 import { NotFound, SectionPage } from "../ui/section.tsx";
 import { secretsHome, usesProjects } from "./places.ts";
-
-function Redirect({ to }: { to: string }) {
-  useLayoutEffect(() => go(to, true), [to]);
-  return null;
-}
 
 export function View({ route: { path, query } }: { route: Route }) {
   const [, first = "", below = ""] = /^([^/]*)\/?([^]*)/.exec(path) ?? [];
@@ -36,6 +32,7 @@ export function View({ route: { path, query } }: { route: Route }) {
     return project ? <ProjectPage name={project} below={tab.join("/")} /> : <Home />;
   }
   if (first === "requests") return below ? <RequestPage id={below} /> : <Inbox />;
+  if (first === "teams") return below ? <TeamPage name={below} /> : <Teams />;
   if (first === "account") return <Account />;
   if (first === "secrets" && below === "") return <Stores />;
   if (first === "secrets" && place) return below.endsWith("/") ? <Folder place={place} /> : <Secret place={place} query={query} />;

@@ -24,6 +24,8 @@ export type FormProps<Name extends string> = Children & {
   inputs?: Record<Name, Input>;
   verb: string;
   isDanger?: boolean;
+  /** Between a failure and the buttons. */
+  below?: ComponentChildren;
   submit: (values: Record<Name, string>) => unknown;
 };
 type Layout = { isRow?: boolean; focuses?: boolean; clears?: boolean; beside?: ComponentChildren };
@@ -89,7 +91,7 @@ function Control({ name, input }: { name: string; input: Input }) {
 
 /** A failure is shown in the form, which keeps what was typed. */
 export function Form<Name extends string>(props: FormProps<Name> & Layout) {
-  const { inputs, verb, isDanger, submit, isRow, focuses, clears, beside, children } = props;
+  const { inputs, verb, isDanger, submit, isRow, focuses, clears, beside, below, children } = props;
   const action = useAction();
   const form = useRef<HTMLFormElement>(null);
   useLayoutEffect(() => {
@@ -110,6 +112,7 @@ export function Form<Name extends string>(props: FormProps<Name> & Layout) {
         <Control key={name} name={name} input={input} />
       ))}
       <Failure error={action.error} />
+      {below}
       <div class="actions">
         {beside}
         <Button submits kind={isDanger ? "danger" : "primary"} busy={action.busy}>

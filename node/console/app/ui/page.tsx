@@ -1,7 +1,8 @@
 //! The frame of a view: its title, the way to it, its actions and its tabs.
 
 import type { ComponentChildren } from "preact";
-import { useEffect, useRef } from "preact/hooks";
+import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
+import { go } from "../lib/router.ts";
 import { useStore } from "../lib/store.ts";
 import type { Children } from "./basics.tsx";
 import { covered } from "./dialog.tsx";
@@ -63,4 +64,9 @@ export function Page({ title, above = [], beside, actions, tabs = [], tab, child
       {children}
     </>
   );
+}
+
+export function Redirect({ to }: { to: string }) {
+  useLayoutEffect(() => go(to, true), [to]);
+  return null;
 }
