@@ -114,7 +114,7 @@ async function grid(): Promise<void> {
   for (const { scroller, ...size } of screens) {
     await page.setViewportSize(size);
     const times = [];
-    for (let load = 0; load < LOADS; load++) times.push(await shownAfterMs(page, "1,000 keys"));
+    for (let load = 0; load < LOADS; load++) times.push(await shownAfterMs(page, "•••"));
     summary(`1,000 keys in 8 environments are shown, ${size.width} px wide`, times);
     await page.locator(".keys .secret").scrollIntoViewIfNeeded();
     await editing(page);

@@ -1,6 +1,6 @@
 //! One key in one environment of the grid. Its value is fetched only when somebody asks for it.
 
-import { useLayoutEffect, useState } from "preact/hooks";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { type Json, plain } from "../lib/json.ts";
 import { readSecret } from "../lib/kv.ts";
 import { changed } from "../lib/live.ts";
@@ -50,6 +50,11 @@ export function Cell(spot: Spot) {
   // A reference gets a new value without a new version.
   useLayoutEffect(() => changed.subscribe((path) => (path === null || path === held.place.path) && setValue(undefined)), []);
   const isShown = value !== undefined;
+  const element = useRef<HTMLDivElement>(null);
+  // A long value makes its row taller, perhaps beyond the edge of the grid.
+  useLayoutEffect(() => {
+    if (isShown) element.current?.scrollIntoView({ block: "nearest" });
+  }, [isShown]);
   const isEmpty = held.empty.has(name);
   const label = `${labelOf(secret.name, name)} in ${held.environment.name}`;
   const fetched = async (shows: boolean) => {
@@ -73,7 +78,7 @@ export function Cell(spot: Spot) {
     );
   return (
     <div>
-      <div class="cell">
+      <div class="cell" ref={element}>
         <Content {...spot} value={isEmpty ? "" : value} />
         <div class="actions">
           {held.mayRead && !isEmpty && (
