@@ -106,6 +106,27 @@ impl Event {
         Ok(Some(Self { event_type, data_path, has_resource_policies: false, metadata: None, text }))
     }
 
+    /// The same for the watchers of a former path. Both paths are below the mount. `number` gives it an ID of its own.
+    pub fn at_former_path(&self, present: &str, former: &str, number: usize) -> Option<Self> {
+        let renamed = |path: &str| Some([path.strip_suffix(present)?, former].concat());
+        let mut json: Value = serde_json::from_slice(&self.text).ok()?;
+        for pointer in ["/data/event/metadata/path", "/data/event/metadata/data_path"] {
+            let path = json.pointer_mut(pointer)?;
+            *path = renamed(path.as_str()?)?.into();
+        }
+        for pointer in ["/id", "/data/event/id"] {
+            let id = json.pointer_mut(pointer)?;
+            *id = format!("{}-former-{number}", id.as_str()?).into();
+        }
+        Some(Self {
+            event_type: self.event_type.clone(),
+            data_path: renamed(&self.data_path)?,
+            has_resource_policies: self.has_resource_policies,
+            metadata: self.metadata.clone(),
+            text: json.to_string().into(),
+        })
+    }
+
     /// `cause` is for an event about a secret that no request has changed.
     pub fn new(
         mount: &Mount,

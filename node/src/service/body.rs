@@ -102,6 +102,14 @@ impl Body {
         Ok(Self::new(bytes, reservation))
     }
 
+    /// The same bytes, for a copy of the request that ends before this one.
+    pub fn share(&self) -> Self {
+        Self::new(
+            self.bytes.clone(),
+            self.reservation.budget.as_ref().map(Reservation::of).unwrap_or_default(),
+        )
+    }
+
     pub fn bytes(&self) -> &Bytes {
         &self.bytes
     }

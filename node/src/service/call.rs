@@ -60,7 +60,7 @@ pub struct Call {
 }
 
 /// The headers with a meaning here.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct CallHeaders {
     pub token: Option<Secret<String>>,
     pub consistency: Consistency,
@@ -124,6 +124,25 @@ impl Call {
             results: Mutex::default(),
             trace: None,
         })
+    }
+
+    /// The same request at another path, for one decision. It keeps the URI, and so its idempotency key.
+    pub fn at(&self, path: String) -> Self {
+        Self {
+            path,
+            uri: self.uri.clone(),
+            query: self.query.clone(),
+            headers: self.headers.clone(),
+            body: self.body.share(),
+            unread: Mutex::default(),
+            certificates: self.certificates.clone(),
+            request_id: self.request_id.clone(),
+            attempt: self.attempt.clone(),
+            relayed: self.is_relayed().into(),
+            results: self.results.lock().clone().into(),
+            trace: None,
+            ..*self
+        }
     }
 
     /// Makes a new call a cloud's operation. Between nodes that is the first parameter of the URI, byte for byte as in earlier

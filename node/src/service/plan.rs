@@ -5,6 +5,7 @@ pub(super) mod access_review;
 mod advice;
 mod gate;
 mod logins;
+mod moved;
 mod objects;
 mod probes;
 mod references;
@@ -39,7 +40,7 @@ pub(super) use self::probes::of as probes_of;
 pub(super) use self::system::Permitted;
 pub use self::watching::{may_see, notification, watched_path};
 use super::access::{Target, permit};
-use super::audited::{AuditCaller, AuditContext};
+use super::audited::{AuditCaller, AuditContext, Trace};
 use super::call::Call;
 use super::decided::{Decided, envelope};
 use super::idempotency::Name;
@@ -113,6 +114,7 @@ pub async fn decide(
                     unsealed,
                     route,
                     call,
+                    trace: call.trace.as_ref(),
                     loaded_mounts: &loaded_mounts,
                     caller: OnceCell::new(),
                     has_passed_gate: Cell::new(false),
@@ -317,6 +319,8 @@ pub(super) struct Decision<'a> {
     pub unsealed: &'a Unsealed,
     pub route: &'static Route,
     pub call: &'a Call,
+    /// Of the request as it was sent, if `call` has followed a rename.
+    trace: Option<&'a Trace>,
     loaded_mounts: &'a LoadedMounts,
     /// Made when it is first needed.
     caller: OnceCell<Caller>,
@@ -357,7 +361,7 @@ impl Decision<'_> {
         };
         let table = table.map_or_else(|| load_mounts(ctx.view), Ok)?;
         let decided = self
-            .allowed_and_recorded(ctx, &identified, &table)
+            .at_present_path(ctx, &identified, &table)
             .map_err(|failure| advice::advised(ctx, &system::actor(&identified, &table), failure));
         let mut decided = match decided {
             // A token with limited uses loses one even if the request is refused, so the refusal must be
@@ -481,7 +485,7 @@ impl Decision<'_> {
         }
         if !self.route.is_below_mount()
             || self.call.operation != Operation::Write
-            || (caller.identity.is_root() && self.call.trace.is_none())
+            || (caller.identity.is_root() && self.trace.is_none())
         {
             return Ok(false);
         }

@@ -38,7 +38,7 @@ pub struct BackgroundJob {
 }
 
 impl BackgroundJob {
-    pub fn all() -> [Self; 8] {
+    pub fn all() -> [Self; 9] {
         [
             Self::new("keeping the mounts", next_of_mounts),
             Self::new("clearing tokens", token::clear::next_batch),
@@ -48,6 +48,7 @@ impl BackgroundJob {
             Self::new("clearing MFA secrets", mfa::clear::next_batch),
             Self::new("revoking leases", lease::revoke::next_batch),
             Self::new("rotating keys of identity tokens", identity::oidc::next_batch),
+            Self::new("removing previews", conclave_teams::preview::next_batch),
         ]
     }
 

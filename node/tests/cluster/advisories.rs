@@ -126,9 +126,9 @@ async fn no_route_does_anything_for_a_client_without_the_right_to_it() {
         let by_itself = path.starts_with("sys/wrapping/");
         // A path's possible operations are no secret to a client with a token.
         let is_help = path.starts_with("sys/internal/path-help/");
-        // Any token may list its own projects and requests.
-        let is_personal =
-            ["sys/environment", "sys/projects", "sys/requests"].contains(&path.trim_end_matches('/'));
+        // Any token may list its own projects, requests and teams.
+        let is_personal = ["sys/environment", "sys/projects", "sys/requests", "sys/teams"]
+            .contains(&path.trim_end_matches('/'));
         for token in ["", "s.wrong", "b.wrong", &service, &batch, &elsewhere] {
             let headers = [("X-Vault-Token", token)];
             let answer = cluster.try_call(0, method, &path, json!({}), &headers).await.unwrap();

@@ -1,7 +1,7 @@
 """Who may read what, by the manual's rules. It does no IO, and must not be derived from the server's code.
 
 A step is a method that changes the model as if the server had accepted it, and returns whether the server must, may or must not.
-An actor is a credential, such as `ann#2` for Ann's second login.
+An actor is a credential, such as `ann#2` for Ann's second login. Projects and environments go by their first names.
 """
 
 from copy import deepcopy
@@ -18,7 +18,13 @@ IMPORTED = ("orders/prod/app", "pay")
 STAFF = ("ann", "bob", "cyd", "dan")
 # Gil is in the identity provider's group. Joe and Uma come from the old server, with its policy.
 GROUP, IN_GROUP, MOVED = "ops", "gil", ("joe", "uma")
-PEOPLE = (*STAFF, IN_GROUP, *MOVED)
+# Tia has roles only while she is in the team.
+TEAM, IN_TEAM = "crew", "tia"
+PEOPLE = (*STAFF, IN_GROUP, *MOVED, IN_TEAM)
+# The secret of each project's preview, and the one that it inherits from.
+PREVIEWS = {f"{project}/pr/app": f"{project}/dev/app" for project in PROJECTS}
+# Ends the path of a shared key. Ends a new name. Begins the name of a service that may write.
+KEY, RENAMED, WRITER = "#value", "-renamed", "bot"
 ROLES = ("none", "viewer", "developer", "maintainer")
 NONE, VIEWER, DEVELOPER, MAINTAINER, NOBODY = range(5)
 # The roles that an emergency takes: to read, and to change.
@@ -52,7 +58,7 @@ def environment_of(secret: str) -> str:
 
 
 class Key(NamedTuple):
-    """A `role` in a project, or a `service` or `share` of an environment."""
+    """A `role` in a project, a `service` or `share` of an environment, or a place in the `team`."""
 
     kind: str
     place: str
@@ -82,6 +88,8 @@ class Request:
     base: Version | None = None
     share: tuple[Key, int] | None = None
     approver: str = ""
+    # A restore may have taken back the names that it was made with.
+    may_be_lost: bool = False
 
 
 @dataclass
@@ -104,6 +112,11 @@ class State:
     credentials: set[str] = field(default_factory=set)
     revoked: set[str] = field(default_factory=set)
     offboarded: set[str] = field(default_factory=set)
+    renamed: set[str] = field(default_factory=set)
+    # The projects that have a preview.
+    previews: set[str] = field(default_factory=set)
+    # The step that has made each rotated service's secret.
+    rotated: dict[str, int] = field(default_factory=dict)
 
 
 class Model:
@@ -112,6 +125,8 @@ class Model:
         self.backups: dict[int, State] = {}
         self.requests: dict[str, Request] = {}
         self.sponsored: set[tuple[str, str]] = set()
+        self.ever_renamed: set[str] = set()
+        self.last_rotated: dict[str, int] = {}
         self.source = {name: self.now.versions[name] for name in IMPORTED}
 
     def copy(self) -> "Model":
@@ -129,12 +144,25 @@ class Model:
         if actor == ROOT:
             return MAINTAINER
         name = GROUP if holder_of(actor) == IN_GROUP else holder_of(actor)
+        if name == IN_TEAM and self.granted("team"):
+            name = TEAM
         return self.now.grants.get(Key("role", project_of(place), name), Grant()).level if self.exists(place) else NONE
 
     def logs_in(self, holder: str) -> bool:
         if holder in PEOPLE:
             return holder not in self.now.offboarded
         return any(key.name == holder for key in self.granted("service"))
+
+    def has_proof(self, holder: str) -> bool:
+        """A service has only its newest secret, which an older backup lacks."""
+        return self.now.rotated.get(holder) == self.last_rotated.get(holder)
+
+    def writes(self, actor: str, place: str) -> bool:
+        is_writer = actor.startswith(WRITER) and Key("service", place, holder_of(actor)) in self.granted("service")
+        return is_writer or self.role(actor, place) >= (MAINTAINER if place in self.now.production else DEVELOPER)
+
+    def is_renamed(self, project: str) -> bool:
+        return project in map(project_of, self.now.renamed)
 
     def valid(self) -> list[str]:
         return sorted(one for one in self.now.credentials - self.now.revoked if self.logs_in(holder_of(one)))
@@ -150,15 +178,19 @@ class Model:
         places |= {environment_of(one.secret) for name, one in self.requests.items()
                    if name in now.timed and holder_of(one.maker) == holder and self.role(holder, one.secret)}
         secrets = {f"{place}/app" for place in places} | {key.name for key in self.granted("share") if key.place in places}
+        secrets |= {f"{project}/pr/app" for project in now.previews if f"{project}/dev" in places}
         if POLICY not in now.trashed and (holder in MOVED or (holder in now.lists[AUDITORS] and AUDITORS not in now.trashed)):
             secrets |= set(now.lists[POLICY])
-        return secrets - {"pay"} if holder == now.denied else secrets
+        return secrets - {"pay", "pay" + KEY} if holder == now.denied else secrets
 
-    def reads(self, actor: str, secret: str) -> str | None:
+    def reads(self, actor: str, secret: str, by_reference: bool = False) -> str | None:
+        rights = self.rights(holder_of(actor))
+        if secret in PREVIEWS:
+            return self.reads(actor, PREVIEWS[secret]) if secret in rights else None
         version = self.now.versions[secret]
-        if secret not in self.rights(holder_of(actor)) or version.id in self.now.destroyed:
+        if not (secret in rights or (by_reference and secret + KEY in rights)) or version.id in self.now.destroyed:
             return None
-        rest = self.reads(actor, version.target) if version.target else ""
+        rest = self.reads(actor, version.target, by_reference=True) if version.target else ""
         return None if rest is None else version.text + rest
 
     def is_guarded(self, secret: str) -> bool:
@@ -201,6 +233,32 @@ class Model:
     def remove_service(self, actor: str, place: str, name: str) -> Verdict:
         self._decide(actor, Key("service", place, name), NONE)
         return verdict(self.role(actor, place) == MAINTAINER)
+
+    def rotate(self, actor: str, place: str, name: str, number: int) -> Verdict:
+        self.now.revoked |= {one for one in self.now.credentials if holder_of(one) == name}
+        self.now.rotated[name] = self.last_rotated[name] = number
+        return verdict(self.role(actor, place) == MAINTAINER)
+
+    def set_team(self, actor: str, is_in: bool) -> Verdict:
+        self._decide(actor, Key("team", TEAM, IN_TEAM), int(is_in))
+        return verdict(actor == ROOT)
+
+    def rename(self, actor: str, place: str) -> Verdict:
+        """To the other of its two names. Nobody's rights change."""
+        self.now.renamed ^= {place}
+        self.ever_renamed.add(project_of(place))
+        return verdict(actor == ROOT or (place in ENVIRONMENTS and self.role(actor, place) == MAINTAINER))
+
+    def add_preview(self, actor: str, parent: str) -> Verdict:
+        self.now.previews.add(project_of(parent))
+        return verdict(self.writes(actor, parent) and parent not in self.now.production)
+
+    def remove_preview(self, actor: str, project: str, _by_expiry: bool) -> Verdict:
+        self.now.previews.remove(project)
+        return verdict(self.writes(actor, f"{project}/dev"))
+
+    def drop_previews_of_production(self) -> None:
+        self.now.previews = {project for project in self.now.previews if f"{project}/dev" not in self.now.production}
 
     def _change_share(self, actor: str, how: str, name: str, key: Key, level: int, project: str) -> Verdict:
         if how == "propose":
@@ -247,7 +305,7 @@ class Model:
     # Values and requests
 
     def _can_refer(self, actor: str, target: str) -> bool:
-        return not target or self.reads(actor, target) is not None
+        return not target or self.reads(actor, target, by_reference=True) is not None
 
     def _exposes(self, secret: str, target: str) -> bool:
         return bool(target) and self.is_guarded(secret) and not self.is_guarded(target)
@@ -262,8 +320,7 @@ class Model:
         if how == "emergency":
             allowed &= actor != ROOT and self.role(actor, secret) >= EMERGENCY[self.now.emergency[project_of(secret)]][1]
             return verdict(allowed, exposes or not self._can_refer(actor, old.target))
-        needed = MAINTAINER if environment_of(secret) in self.now.production else DEVELOPER
-        return verdict(allowed and self.role(actor, secret) >= needed and not self.is_guarded(secret))
+        return verdict(allowed and self.writes(actor, environment_of(secret)) and not self.is_guarded(secret))
 
     def write(self, actor: str, how: str, secret: str, text: str, target: str) -> Verdict:
         return self._change(actor, how, secret, Version(text, text, target, actor))
@@ -285,7 +342,7 @@ class Model:
             return Verdict.REFUSE
         secret, people = request.secret, {holder_of(actor), holder_of(request.maker)}
         allowed = holder_of(actor) in STAFF and len(people) == 2 and self.role(actor, secret) == MAINTAINER and self.role(request.maker, secret) > NONE
-        is_open = any((project_of(secret), person) in self.sponsored for person in people)
+        is_open = request.may_be_lost or any((project_of(secret), person) in self.sponsored for person in people)
         request.approver = actor
         self.now.timed.add(name)
         if request.change:
@@ -360,6 +417,8 @@ class Model:
             new.guarded |= old.guarded
             new.emergency = {name: max(who, old.emergency[name], key=EMERGENCY.__getitem__) for name, who in new.emergency.items()}
             self.backups[REPLACED] = old
+        for request in self.requests.values():
+            request.may_be_lost |= project_of(request.secret) in self.ever_renamed
         self.now = new
         return Verdict.ACCEPT
 
@@ -382,7 +441,7 @@ class Model:
 
     def revert_role(self, _how: str, number: int, project: str, role: str) -> Verdict:
         level = ROLES.index(role)
-        for name in sorted({*STAFF, GROUP} - self.now.offboarded):
+        for name in sorted({*STAFF, GROUP, TEAM} - self.now.offboarded):
             key = Key("role", project, name)
             if self.backups[number].grants.get(key, Grant()).level == level:
                 self._decide(ROOT, key, level)

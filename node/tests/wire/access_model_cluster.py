@@ -12,13 +12,17 @@ from access_model import (
     GROUP,
     IMPORTED,
     IN_GROUP,
+    IN_TEAM,
     POLICY,
     PROJECTS,
+    RENAMED,
     REPLACED,
     ROLES,
     ROOT,
     SECRETS,
     STAFF,
+    TEAM,
+    WRITER,
     project_of,
 )
 from access_model_reads import Credential, Reader, flat_name
@@ -62,6 +66,7 @@ class Cluster:
         self.entities: dict[str, str] = {}
         self.requests: dict[str, str] = {}
         self.backups: dict[int, tuple[bytes, dict[str, int]]] = {}
+        self.renamed: set[str] = set()
         self.old = OldServer("openbao")
         self._move_in()
         self._add_logins()
@@ -72,6 +77,7 @@ class Cluster:
                 self.write(ROOT, "direct", flat_name(secret), "", secret)
         for project in PROJECTS:
             self.post(f"sys/projects/{project}", mode="adopt")
+        self.post(f"sys/teams/{TEAM}")
         self.post(AUDITORS, policies=["payers"])
         text = self.get("sys/policies/acl/default")["policy"] + rules(*(flat_name(one) for one in SECRETS if "/" in one))
         text += 'path "sys/access-keys" { capabilities = ["update", "sudo"] }\npath "sys/events/subscribe/*" { capabilities = ["read"] }'
@@ -103,10 +109,11 @@ class Cluster:
         self.post("auth/jwt/config", jwt_validation_pubkeys=[public_key()])
         self.post("auth/jwt/role/all", groups_claim="groups", **JWT_ROLE)
         self.logins[IN_GROUP] = "auth/jwt/login", {"role": "all", "jwt": jwt(sub=IN_GROUP, aud="staff", groups=[GROUP])}
+        self.logins[IN_TEAM] = "auth/jwt/login", {"role": "all", "jwt": jwt(sub=IN_TEAM, aud="staff", groups=[])}
         mounts = self.get("sys/auth")
         group = self.post("identity/group", name=GROUP, type="external")["data"]["id"]
         self.post("identity/group-alias", name=GROUP, canonical_id=group, mount_accessor=mounts["jwt/"]["accessor"])
-        for name in *STAFF, IN_GROUP:
+        for name in *STAFF, IN_GROUP, IN_TEAM:
             self.entities[name] = self.post("identity/entity", name=name)["data"]["id"]
             accessor = mounts["userpass/" if name in STAFF else "jwt/"]["accessor"]
             self.post("identity/entity-alias", name=name, canonical_id=self.entities[name], mount_accessor=accessor)
@@ -149,6 +156,11 @@ class Cluster:
         self.credentials[name] = Credential(token, (key["access_key_id"], key["secret_access_key"]))
         return name
 
+    def present(self, path: str) -> str:
+        """With the present names. Most steps use the first ones, which must keep working."""
+        parts = path.split("/")
+        return "/".join(part + RENAMED * ("/".join(parts[:count]) in self.renamed) for count, part in enumerate(parts, 1))
+
     def own_text(self, secret: str) -> str | None:
         try:
             return self.get(f"secret/data/{secret}?raw=true")["data"]["value"].partition("$")[0]
@@ -160,7 +172,7 @@ class Cluster:
     def set_role(self, actor: str, project: str, name: str, role: str) -> object:
         if name == GROUP:
             return self.post(f"sys/projects/{project}/groups", actor, mount="jwt", name=name, role=role)
-        path = f"sys/projects/{project}/members/{name}"
+        path = f"sys/projects/{project}/{'teams' if name == TEAM else 'members'}/{name}"
         return self.send("DELETE", path, actor) if role == "none" else self.post(path, actor, role=role)
 
     def add_service(self, actor: str, place: str, name: str) -> None:
@@ -170,12 +182,39 @@ class Cluster:
             account = {"kubernetes.io": {"namespace": "shop", "serviceaccount": {"name": name, "uid": name}}}
             proof = {"role": made["role"], "jwt": jwt(iss="pods", sub=f"system:serviceaccount:shop:{name}", aud=made["role"], **account)}
         else:
-            made = self.post(path, actor)["data"]
+            made = self.post(path, actor, write=name.startswith(WRITER))["data"]
             proof = {"role_id": made["role_id"], "secret_id": made["secret_id"]}
         self.logins[name] = made["login_path"], proof
 
     def remove_service(self, actor: str, place: str, name: str) -> object:
         return self.send("DELETE", f"{below(place, 'services')}/{name}", actor)
+
+    def rotate(self, actor: str, place: str, name: str, _number: int) -> None:
+        """Root adds the secret, so that it does not end with a leaver."""
+        path = f"{below(place, 'services')}/{name}"
+        earlier = self.send("GET", f"{path}/credentials", actor)["data"]["credentials"]
+        made = self.post(f"{path}/secret", keep_old=True)["data"]
+        for one in earlier:
+            self.post(f"{path}/credentials/{one['id']}/retire", actor, force=True)
+        equal(self.log_in(name), None, "a login with the retired secret")
+        self.logins[name][1]["secret_id"] = made["secret_id"]
+
+    def set_team(self, actor: str, is_in: bool) -> object:
+        return self.post(f"sys/teams/{TEAM}", actor, **{"add" if is_in else "remove": [IN_TEAM]})
+
+    def rename(self, actor: str, place: str) -> object:
+        project, _, name = place.partition("/")
+        to = (name or project) + RENAMED * (place not in self.renamed)
+        return self.post(f"sys/projects/{project}/rename", actor, to=to, **({"environment": name} if name else {}))
+
+    def add_preview(self, actor: str, parent: str) -> object:
+        project, name = parent.split("/")
+        return self.post("sys/previews", actor, project=project, name="pr", **{"from": name})
+
+    def remove_preview(self, actor: str, project: str, by_expiry: bool) -> object:
+        if by_expiry:
+            return self.post("sys/previews", actor, project=project, name="pr", ttl=1)
+        return self.post("sys/previews/remove", actor, project=project, name="pr")
 
     def _change_share(self, actor: str, how: str, name: str, place: str, route: str, **fields: object) -> None:
         made = self.post(route, actor, **fields, **({} if how == "direct" else {"reason": "a test", "emergency": how == "emergency"}))
@@ -187,18 +226,19 @@ class Cluster:
         self._change_share(actor, how, name, place, below(place, "shared"), path=f"secret/{secret}")
 
     def unshare(self, actor: str, how: str, name: str, place: str, secret: str, project: str) -> None:
+        path = f"secret/{self.present(secret)}"
         if project == project_of(place):
-            self._change_share(actor, how, name, place, below(place, "shared"), path=f"secret/{secret}", remove=True)
+            self._change_share(actor, how, name, place, below(place, "shared"), path=path, remove=True, force=True)
         else:
-            self._change_share(actor, how, name, place, f"sys/projects/{project}/unshare", path=f"secret/{secret}", environment=place)
+            self._change_share(actor, how, name, place, f"sys/projects/{project}/unshare", path=path, environment=self.present(place), force=True)
 
     def set_safeguard(self, actor: str, place: str, setting: str, on: bool) -> object:
-        project, name = place.split("/")
+        project, name = self.present(place).split("/")
         names = [one["name"] for one in self.get(f"sys/projects/{project}")["environments"] if (on if one["name"] == name else one[setting])]
         return self.post(f"sys/projects/{project}", actor, **{setting: names})
 
     def set_emergency(self, actor: str, project: str, who: str) -> object:
-        return self.post(f"sys/projects/{project}", actor, emergency=who)
+        return self.post(f"sys/projects/{self.present(project)}", actor, emergency=who)
 
     def set_list(self, path: str, names: tuple[str, ...]) -> object:
         if path == POLICY:
@@ -213,7 +253,7 @@ class Cluster:
 
     def _change(self, actor: str, how: str, secret: str, **change: object) -> str:
         project, place, name = secret.split("/")
-        made = self.post(f"sys/projects/{project}/changes", actor, environment=place, changes=[{"secret": name, **change}], reason="a test", **{how: True})
+        made = self.post(f"sys/projects/{project}/changes", actor, environment=place, changes=[{"secret": name, **change}], reason="a test", force=True, **{how: True})
         return f"sys/projects/{project}/requests/{made['data']['request']['id']}"
 
     def write(self, actor: str, how: str, secret: str, text: str, target: str) -> None:
@@ -226,7 +266,7 @@ class Cluster:
     def destroy(self, actor: str, how: str, secret: str) -> object:
         version = self.get(f"secret/metadata/{secret}")["current_version"]
         if how == "direct":
-            return self.post(f"secret/destroy/{secret}", actor, versions=[version])
+            return self.post(f"secret/destroy/{self.present(secret)}", actor, versions=[version])
         return self._change(actor, how, secret, action="destroy", version=version)
 
     def ask(self, actor: str, place: str, name: str, emergency: bool, ttl_s: int = 86_400) -> None:
@@ -235,7 +275,7 @@ class Cluster:
         self.requests[name] = f"{path}/{made['data']['id']}"
 
     def approve(self, actor: str, name: str) -> object:
-        return self.post(f"{self.requests[name]}/approve", actor)
+        return self.post(f"{self.requests[name]}/approve", actor, force=True)
 
     def cancel(self, name: str) -> object:
         return self.post(f"{self.requests[name]}/cancel")

@@ -9,7 +9,9 @@ from random import Random
 
 from access_model import (
     IMPORTED,
+    PREVIEWS,
     PROJECTS,
+    RENAMED,
     SECRETS,
     Model,
     Verdict,
@@ -19,10 +21,12 @@ from access_model import (
 from access_model_cluster import Cluster, Refused
 from access_model_reads import WAYS, Reader
 from access_model_steps import OPENING, Step, choose
-from basics import check, equal
+from basics import check, equal, eventually
 from wire import TOKEN
 
 WAYS_BACK = ("restore", "revert_", "undelete", "import_")
+# These reach a project's secret through a reference.
+FLAT_WAYS = ("google", "azure")
 
 
 class Trial:
@@ -41,6 +45,7 @@ class Trial:
         self.steps.append(f"{step}  # {len(self.steps) + 1}")
         before, after = self.model, self.model.copy()
         expected = getattr(after, kind)(*arguments)
+        after.drop_previews_of_production()
         if kind in ("offboard", "leak"):
             self.check_created(arguments[0])
         try:
@@ -51,11 +56,13 @@ class Trial:
         else:
             check(expected != Verdict.REFUSE, "the model forbids this step")
             self.model = after
+            self.cluster.renamed = after.now.renamed
             self.check_report(step, before, said)
         if kind == "import_again":
             self.follow_import(*arguments[1:])
         # Ended credentials pile up. They are tried as they end, and after each step that could revive them.
         earlier = [one for one in self.cluster.credentials if "#" in one] if kind.startswith(WAYS_BACK) else before.valid()
+        eventually(lambda: self.previews() == self.model.now.previews, "the previews differ")
         self.check_logins(earlier)
         self.check_reads(earlier)
         self.check_safeguards()
@@ -63,8 +70,12 @@ class Trial:
             findings = [str(one) for one in self.cluster.get("sys/doctor")["findings"] if "unguarded-reference" in str(one)]
             self.must_name("doctor", findings, secret)
 
+    def previews(self) -> set[str]:
+        projects = self.cluster.get("sys/projects")["key_info"].values()
+        return {project["name"].removesuffix(RENAMED) for project in projects if any(one["preview"] for one in project["environments"])}
+
     def must_name(self, what: str, said: list[str], *names: str) -> None:
-        if not any(all(re.search(rf"\b{name}\b", line) for name in names) for line in said):
+        if not any(all(re.search(rf"\b{name}\b", line.replace(RENAMED, "")) for name in names) for line in said):
             self.omissions.append(f"step {len(self.steps)}: {what} omits {' '.join(names)}: {said}")
 
     def check_created(self, maker: str) -> None:
@@ -96,20 +107,24 @@ class Trial:
         for holder in sorted(self.cluster.logins.keys() - map(holder_of, self.model.valid())):
             if self.model.logs_in(holder) or holder in map(holder_of, earlier):
                 credential = self.cluster.log_in(holder)
-                equal(bool(credential), self.model.logs_in(holder), f"whether {holder} logs in")
+                equal(bool(credential), self.model.logs_in(holder) and self.model.has_proof(holder), f"whether {holder} logs in")
                 if credential:
                     self.model.now.credentials.add(credential)
 
     def check_reads(self, earlier: list[str]) -> None:
         valid, wrong = self.model.valid(), []
         for name in sorted({*valid, *earlier}):
-            for index, secret in enumerate(SECRETS):
-                expected = self.model.reads(name, secret) if name in valid else None
-                ways = [WAYS[(index + len(self.steps)) % len(WAYS)]] if self.one_way else WAYS
-                found = {way: self.reader.read(way, self.cluster.credentials[name], secret) for way in ways}
-                self.reads[expected is not None] += len(found)
-                if set(found.values()) != {expected}:
-                    wrong.append(f"{name} reads {secret}: expected {expected!r}, found {found}")
+            previews = [secret for secret in PREVIEWS if project_of(secret) in self.model.now.previews]
+            for turn, secret in enumerate([*SECRETS, *previews], len(self.steps)):
+                ways = [way for way in WAYS if secret in SECRETS or way not in FLAT_WAYS]
+                for way in [ways[turn % len(ways)]] if self.one_way else ways:
+                    by_reference = way in FLAT_WAYS and "/" in secret
+                    path = self.cluster.present(secret) if turn % 2 and not by_reference else secret
+                    expected = self.model.reads(name, secret, by_reference) if name in valid else None
+                    found = self.reader.read(way, self.cluster.credentials[name], path)
+                    self.reads[expected is not None] += 1
+                    if found != expected:
+                        wrong.append(f"{name} reads {path} by {way}: expected {expected!r}, found {found!r}")
         check(not wrong, "\n".join(wrong))
 
     def check_safeguards(self) -> None:
@@ -117,15 +132,16 @@ class Trial:
         for project in filter(self.model.exists, PROJECTS):
             shown = self.cluster.get(f"sys/projects/{project}")
             equal(shown["emergency"], now.emergency[project], f"emergencies in {project}")
+            equal(shown["name"], self.cluster.present(project), "the project's name")
             for one in shown["environments"]:
-                place = f"{project}/{one['name']}"
+                place = f"{project}/{one['name'].removesuffix(RENAMED)}"
                 equal((one["production"], one["approve_changes"]), (place in now.production, place in now.guarded), f"production and approval of {place}")
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seed", type=int, default=42)
-    parser.add_argument("--steps", type=int, default=70)
+    parser.add_argument("--steps", type=int, default=77)
     parser.add_argument("--without", nargs="+", default=[], help="leave out the steps that have one of these words")
     parser.add_argument("--one-way", action="store_true", help="make each read at one API, in turn, which is quicker")
     parser.add_argument("--replay", type=Path, help="a file with steps, as a failure prints them")

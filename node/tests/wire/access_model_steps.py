@@ -11,6 +11,8 @@ from access_model import (
     ENVIRONMENTS,
     GROUP,
     IMPORTED,
+    IN_TEAM,
+    KEY,
     MAINTAINER,
     NONE,
     PEOPLE,
@@ -21,6 +23,8 @@ from access_model import (
     ROOT,
     SECRETS,
     STAFF,
+    TEAM,
+    WRITER,
     Grant,
     Key,
     Model,
@@ -36,10 +40,21 @@ WEIGHTS = {
     "set_role": 14, "add_service": 4, "remove_service": 3, "share": 6, "unshare": 4, "set_safeguard": 4, "set_emergency": 3, "set_list": 3, "deny": 2,
     "write": 12, "destroy": 2, "ask": 4, "approve": 9, "cancel": 1, "outlast": 1, "offboard": 2, "leak": 3, "back_up": 5, "restore": 5,
     "revert_list": 2, "revert_project": 3, "revert_role": 2, "revert_service": 2, "revert_mount": 2, "delete": 2, "undelete": 8,
-    "write_at_source": 2, "import_again": 4,
+    "write_at_source": 2, "import_again": 4, "rename": 6, "add_preview": 4, "remove_preview": 3, "set_team": 3, "rotate": 4,
 }
 OPENING = [("set_role", ROOT, project, name, role) for project in PROJECTS
            for name, role in (("ann", "maintainer"), ("bob", "maintainer"), ("cyd", "developer"))]
+# So that a short run has each of these too.
+OPENING += [
+    ("set_team", ROOT, True),
+    ("set_role", "ann#1", "side", TEAM, "developer"),
+    ("share", "ann#1", "direct", "", "orders/prod", "side/prod/app" + KEY),
+    ("add_service", "bob#1", "side/dev", WRITER),
+    ("add_preview", f"{WRITER}#1", "side/dev"),
+    ("rotate", "bob#1", "side/dev", WRITER, 0),
+    ("rename", ROOT, "side"),
+]
+SHAREABLE = (*SECRETS, *(secret + KEY for secret in SECRETS))
 SERVICES_MAX = 3
 FORBIDDEN_SHARE = 0.2
 BOTH = (False, True)
@@ -54,20 +69,38 @@ def ways_to_share(model: Model, actor: str, place: str) -> tuple[str, ...]:
     return ("direct", "propose", "emergency") if can_propose else ("direct",)
 
 
+def is_other_grant(model: Model, share: Key) -> bool:
+    """Sharing again under a new name does not lift the withdrawal under the old one. The model has one name for both."""
+    return share in model.now.decided and project_of(share.name) in model.ever_renamed
+
+
+def upkeep(model: Model, number: int) -> Iterator[Step]:
+    now = model.now
+    for actor in ROOT, *model.valid():
+        yield from product(["rename"], [actor], filter(model.exists, (*PROJECTS, *ENVIRONMENTS)))
+        yield from (("add_preview", actor, place) for place in filter(model.exists, ENVIRONMENTS)
+                    if project_of(place) not in now.previews and now.versions[f"{place}/app"].id not in now.destroyed)
+        yield from product(["remove_preview"], [actor], sorted(now.previews), BOTH)
+        yield from (("rotate", actor, key.place, key.name, number) for key in model.granted("service")
+                    if not key.name.startswith("pod") and model.has_proof(key.name))
+        if model.logs_in(IN_TEAM):
+            yield "set_team", actor, not model.granted("team")
+
+
 def grants(model: Model, number: int) -> Iterator[Step]:
     now, everybody = model.now, [ROOT, *actors(model)]
     staff = tuple(filter(model.logs_in, STAFF))
     for actor, project in product(everybody, filter(model.exists, PROJECTS)):
-        for name, role in product((*staff, GROUP), ROLES):
+        for name, role in product((*staff, GROUP, TEAM), ROLES):
             if role != ROLES[model.role(name, project)]:
                 yield "set_role", actor, project, name, role
         yield from (("set_emergency", actor, project, who) for who in EMERGENCY if who != now.emergency[project])
     services, shares = model.granted("service"), model.granted("share")
     for actor, place in product(everybody, filter(model.exists, ENVIRONMENTS)):
         if len(services) < SERVICES_MAX:
-            yield from (("add_service", actor, place, f"{kind}{number}") for kind in ("app", "pod"))
-        yield from (("share", actor, how, f"r{number}", place, one) for one, how in product(SECRETS, ways_to_share(model, actor, place))
-                    if environment_of(one) != place and ("share", place, one) not in shares)
+            yield from (("add_service", actor, place, f"{kind}{number}") for kind in ("app", "pod", WRITER))
+        yield from (("share", actor, how, f"r{number}", place, one) for one, how in product(SHAREABLE, ways_to_share(model, actor, place))
+                    if environment_of(one) != place and ("share", place, one) not in shares and not is_other_grant(model, Key("share", place, one)))
         if place.endswith("dev"):
             yield "set_safeguard", actor, place, "production", place not in now.production
         else:
@@ -108,14 +141,16 @@ def changes(model: Model, number: int, requests: list[str]) -> Iterator[Step]:
 def gives_two_roles(model: Model, backup: int, project: str, level: int) -> bool:
     """The model has one role for a member."""
     saved = model.backups[backup].grants
-    return any(saved.get(Key("role", project, name), Grant()).level == level and model.role(name, project) not in (NONE, level) for name in (*STAFF, GROUP))
+    return any(saved.get(Key("role", project, name), Grant()).level == level and model.role(name, project) not in (NONE, level) for name in (*STAFF, GROUP, TEAM))
 
 
 def ways_back(model: Model, number: int) -> Iterator[Step]:
     trashed = model.now.trashed
     if not trashed:
         yield "back_up", number
-        yield from product(["delete"], (POLICY, AUDITORS, *(f"sys/projects/{project}" for project in PROJECTS)))
+        # A deletion ends former names, which references have, and leaves the secrets of previews behind.
+        plain = [project for project in PROJECTS if not model.is_renamed(project) and project not in model.now.previews]
+        yield from product(["delete"], (POLICY, AUDITORS, *(f"sys/projects/{project}" for project in plain)))
     yield from product(["undelete"], sorted(trashed))
     if REPLACED in model.backups and not model.backups[REPLACED].trashed:
         yield "restore", REPLACED, False
@@ -132,13 +167,13 @@ def ways_back(model: Model, number: int) -> Iterator[Step]:
                 yield from (("revert_role", how, backup, project, role) for level, role in enumerate(ROLES)
                             if level and not gives_two_roles(model, backup, project, level))
     yield from product(["write_at_source"], IMPORTED, [f"old-{number}"])
-    if POLICY not in trashed:
+    if POLICY not in trashed and not model.is_renamed("orders"):
         yield from product(["import_again"], ("server", "snapshot"), BOTH, ("", "", "auth/old-users"))
 
 
 def choose(random: Random, model: Model, number: int, requests: list[str], without: list[str]) -> Step:
     """Most possible steps are forbidden, so it prefers the others."""
-    possible = [*grants(model, number), *changes(model, number, requests), *ways_back(model, number)]
+    possible = [*grants(model, number), *upkeep(model, number), *changes(model, number, requests), *ways_back(model, number)]
     possible = list(filter(set(without).isdisjoint, possible))
     kinds = sorted({step[0] for step in possible})
     while True:

@@ -17,3 +17,7 @@ pub const OUTBOX: u32 = 9;
 pub const RANDOM_ROTATION: u32 = 9;
 /// Brought people who are held back, several aliases at one mount, `jwks_pairs`, and public OIDC clients.
 pub const IMPORTED_LOGINS: u32 = 9;
+/// Brought former names of projects and environments, and previews.
+pub const PROJECT_INDEX: u32 = 9;
+/// Brought shares of single keys, inheritance, and renaming and rolling back a key.
+pub const KEYS: u32 = 9;

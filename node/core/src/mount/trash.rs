@@ -247,6 +247,7 @@ pub fn empty_like(record: &MountRecord, path: String, now_ms: u64) -> MountRecor
         accessor,
         protected,
         approval_folders,
+        moved_folders: Default::default(),
         created_ms: now_ms,
         upgrading: false,
         upgraded_ms: 0,

@@ -18,7 +18,7 @@ impl Decision<'_> {
         table: &Arc<MountTable>,
         target: &Target,
     ) {
-        if self.call.trace.is_none() {
+        if self.trace.is_none() {
             return;
         }
         let caller = caller.map(|(caller, allowed)| AuditCaller::of(caller, self.call, allowed, target));
@@ -45,7 +45,7 @@ impl Decision<'_> {
     }
 
     fn note(&self, seen: AuditContext) {
-        if let Some(trace) = &self.call.trace {
+        if let Some(trace) = self.trace {
             trace.saw(seen);
         }
     }

@@ -8,7 +8,7 @@ use conclave_kv::{references, statements};
 use conclave_runtime::blocking::run_blocking;
 use conclave_storage::Change;
 
-use super::{LoadedMounts, identify_token, mounts, with_fresh_keys};
+use super::{LoadedMounts, identify_token, mounts, moved, with_fresh_keys};
 use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
 use crate::cluster::long_read::{STEPS_MAX, StepLimitedView};
@@ -39,6 +39,10 @@ pub fn notification(cluster: &Cluster, change: &Change) -> Result<Option<Notific
         let Some(event) = Event::of(&unsealed.barrier, ENGINES, table, &sealed, (&*name, &*id))? else {
             return Ok(None);
         };
+        // A renamed secret is not deleted, and no tool that mirrors it must think so.
+        if moved::present_path(table, &event.data_path).is_some() {
+            return Ok(None);
+        }
         let follow = |view: &dyn View| {
             let found = cluster.plan_on(view, change.time_ms, &unsealed.barrier, |ctx| {
                 references::events(ctx, table, &event.event_type, &event.data_path)
@@ -54,6 +58,8 @@ pub fn notification(cluster: &Cluster, change: &Change) -> Result<Option<Notific
                 )
             });
             let mut events: Vec<_> = events.collect();
+            let former = events.iter().chain([&event]).flat_map(|event| moved::former_events(table, event));
+            events.extend(Vec::from_iter(former));
             events.sort_unstable_by(|one, other| one.data_path.cmp(&other.data_path));
             Ok::<_, Failure>(Some(events))
         };
@@ -78,14 +84,16 @@ pub fn may_see(cluster: &Cluster, subscriber: &Subscriber, event: Option<&Event>
             permit_read(&caller.identity, &subscriber.path, &Scope::default())?;
             let acl = caller.identity.acl();
             let Some(event) = event else { return Ok(true) };
-            if acl.is_root() || !(acl.has_statements() || event.has_resource_policies) {
-                return Ok(acl.may_subscribe(&event.data_path, &event.event_type));
-            }
             let table = mounts(view, unsealed, &LoadedMounts::default())?;
+            let moved = moved::present_path(&table, &event.data_path);
+            let path = moved.as_ref().unwrap_or(&event.data_path);
+            if acl.is_root() || !(acl.has_statements() || event.has_resource_policies) {
+                return Ok(acl.may_subscribe(path, &event.event_type));
+            }
             Ok(cluster.plan_on(view, now_ms, &unsealed.barrier, |ctx| {
                 let caller = caller_of(ctx, &caller, &table, subscriber.origin)?;
                 let metadata = event.metadata.as_deref().map(Vec::as_slice);
-                statements::may_subscribe(ctx, &table, &caller, &event.data_path, &event.event_type, metadata)
+                statements::may_subscribe(ctx, &table, &caller, path, &event.event_type, metadata)
             })?)
         })
     })

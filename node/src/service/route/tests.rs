@@ -103,8 +103,11 @@ fn only_these_routes_need_no_policy() {
         "sys/internal/path-help/{path} Read",
         "sys/internal/ui/mounts Read",
         "sys/internal/ui/mounts/{path} Read",
+        "sys/previews Write",
+        "sys/previews/remove Write",
         "sys/projects Read List",
         "sys/requests Read",
+        "sys/teams Read List",
     ];
     assert_eq!(
         selected(|route| matches!(route.handler, Handler::AnyToken(_) | Handler::Personal(_))),

@@ -5,6 +5,7 @@ mod change;
 mod invitation;
 mod project;
 mod service;
+mod team;
 
 pub use self::approval::{
     AccessRequest, Approval, ApprovalDetails, ApprovalFilter, ApprovalList, ApprovalRow, DecisionRequest,
@@ -16,11 +17,15 @@ pub use self::invitation::{
     InviteRequest, OpenInvitation, ResetLink, ResetRequest,
 };
 pub use self::project::{
-    ListedMember, OutgoingShare, ProjectDetails, ProjectEnvironment, ProjectGroup, ProjectList,
-    ProjectMember, ProjectMemberRequest, ProjectRequest, ProjectSummary, ProposedShare, ShareGrounds,
-    ShareRequest, SharedPaths, UnshareRequest,
+    ListedMember, OutgoingShare, PreviewName, PreviewRequest, ProjectDetails, ProjectEnvironment,
+    ProjectGroup, ProjectList, ProjectMember, ProjectMemberRequest, ProjectPreview, ProjectRequest,
+    ProjectSummary, ProposedShare, ReleaseNameRequest, RenameRequest, ShareGrounds, ShareRequest,
+    SharedPaths, UnshareRequest,
 };
 pub use self::service::{
-    AddServiceRequest, ClusterAddress, ProjectService, ServiceEnvironment, ServiceInstruction,
-    ServiceSecretRequest, ServiceSetup,
+    AddServiceRequest, ClusterAddress, ProjectService, RetireRequest, ServiceCredential, ServiceCredentials,
+    ServiceEnvironment, ServiceInstruction, ServiceSecretRequest, ServiceSetup,
+};
+pub use self::team::{
+    Membership, Memberships, ProjectTeam, TeamDetails, TeamList, TeamMember, TeamRequest, TeamRole,
 };

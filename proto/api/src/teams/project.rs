@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use conclave_schema::list::KeysWithInfo;
 use conclave_schema::{Deferred, Request, Response};
 
-use super::ProjectService;
+use super::{ProjectService, ProjectTeam};
 
 const DESCRIPTION_BYTES_MAX: usize = 500;
 const GROUP_NAME_BYTES_MAX: usize = 400;
@@ -21,8 +21,10 @@ pub struct ProjectRequest {
     pub description: Option<String>,
     /// The KV v2 mount that has its folder. Default: `secret`.
     pub mount: String,
-    /// All of them. Default: `dev`, `staging` and `prod`, or those of an adopted folder.
+    /// All of them but previews, in the order of promotion. Default: `dev`, `staging` and `prod`, or those of an adopted folder.
     pub environments: Deferred<Option<Vec<String>>>,
+    /// Further environments. Those that are not production go before the first that is.
+    pub add_environments: Deferred<Option<Vec<String>>>,
     /// The environments whose values only maintainers read. Default: by their names.
     pub production: Deferred<Option<Vec<String>>>,
     /// The environments in which changes need approval. Default: none.
@@ -38,6 +40,62 @@ pub struct ProjectRequest {
     pub dry_run: bool,
 }
 
+#[derive(Request)]
+#[api(client)]
+pub struct RenameRequest {
+    /// The new name.
+    #[api(required)]
+    pub to: String,
+    /// The environment to rename. Default: the project itself.
+    pub environment: Option<String>,
+    /// Rename even if that changes somebody's access. For administrators.
+    #[api(default = false)]
+    pub force: bool,
+    /// Show the result, and change nothing.
+    #[api(default = false)]
+    pub dry_run: bool,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct ReleaseNameRequest {
+    /// The former name.
+    #[api(required)]
+    pub name: String,
+    /// The name was an environment's, and not the project's.
+    #[api(default = false)]
+    pub environment: bool,
+    /// Release the name even if that breaks references. For administrators.
+    #[api(default = false)]
+    pub force: bool,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct PreviewName {
+    /// The project's name.
+    #[api(required)]
+    pub project: String,
+    /// The preview's name, such as `pr-12`.
+    #[api(required)]
+    pub name: String,
+}
+
+#[derive(Request)]
+#[api(client)]
+pub struct PreviewRequest {
+    #[api(flatten)]
+    pub preview: PreviewName,
+    /// The environment to inherit from. Default: the first that is not production, and that the caller may write.
+    pub from: Option<String>,
+    /// How long it lasts from now, up to 90 days. Default: 7 days.
+    #[api(duration)]
+    pub ttl: Deferred<Option<u64>>,
+    /// Fail if the preview does not exist.
+    #[api(default = false)]
+    pub extend_only: bool,
+}
+
 #[derive(Response)]
 pub struct ProjectList {
     #[api(flatten)]
@@ -48,9 +106,11 @@ pub struct ProjectList {
 #[derive(Response)]
 pub struct ProjectSummary {
     pub name: String,
+    /// They still lead to the project.
+    pub former_names: Vec<String>,
     pub description: String,
     pub mount: String,
-    /// In the order of promotion.
+    /// In the order of promotion, and then the previews.
     pub environments: Vec<ProjectEnvironment>,
     /// Who may skip an approval.
     pub emergency: Option<String>,
@@ -64,10 +124,22 @@ pub struct ProjectSummary {
 #[derive(Response)]
 pub struct ProjectEnvironment {
     pub name: String,
+    /// They still lead to the environment.
+    pub former_names: Vec<String>,
     pub production: bool,
     pub approve_changes: bool,
     /// Secrets and folders elsewhere that its readers read too.
     pub shared: Vec<String>,
+    /// Null: it is no preview.
+    pub preview: Option<ProjectPreview>,
+}
+
+#[derive(Response)]
+pub struct ProjectPreview {
+    /// The environment that it inherits from.
+    pub parent: String,
+    pub expire_time: String,
+    pub created_by: String,
 }
 
 #[derive(Response)]
@@ -76,6 +148,7 @@ pub struct ProjectDetails {
     pub summary: ProjectSummary,
     pub members: Vec<ListedMember>,
     pub groups: Vec<ProjectGroup>,
+    pub teams: Vec<ProjectTeam>,
     pub services: Vec<ProjectService>,
     pub shared_with: BTreeSet<OutgoingShare>,
     /// What was changed outside the project, in words.
@@ -127,7 +200,7 @@ pub struct ProjectGroup {
 #[derive(Request)]
 #[api(client)]
 pub struct ShareRequest {
-    /// A secret with its mount, or a folder with a slash at its end.
+    /// A secret with its mount, one of its keys as `PATH#KEY`, or a folder with a slash at its end.
     #[api(required)]
     pub path: String,
     /// Stop sharing it.
@@ -146,7 +219,6 @@ pub struct UnshareRequest {
     pub grounds: ShareGrounds,
 }
 
-/// Read only where changes need approval.
 #[derive(Request)]
 #[api(client)]
 pub struct ShareGrounds {
@@ -154,6 +226,8 @@ pub struct ShareGrounds {
     pub reason: Deferred<String>,
     /// With `reason`: skip the approval, and raise an alert.
     pub emergency: Deferred<bool>,
+    /// Remove the share even if that locks out a service.
+    pub force: bool,
 }
 
 /// A secret of a project that the readers of an environment get.

@@ -12,6 +12,7 @@ use crate::output::Report;
 use crate::terminal::printable;
 
 pub const API: &str = "sys/projects";
+const UNFINISHED: u16 = 202;
 
 /// One segment of a path, so that a request reaches the route that it is meant for. The server has the rules for names.
 pub fn name(typed: &str) -> Result<String, String> {
@@ -54,6 +55,14 @@ impl fmt::Display for Environment {
 
 pub async fn send(client: &Client, request: Request) -> Result<Answer, Failure> {
     client.send(request).await.map_err(with_roles)
+}
+
+/// Fails if the server's time ran out before the last step of a request.
+pub fn finished(answer: Answer) -> Result<Answer, Failure> {
+    match answer.status() {
+        UNFINISHED => Err(Failure::refused(answer.warnings().join("\n"))),
+        _ => Ok(answer),
+    }
 }
 
 /// The server's refusal speaks of policies, which members need not know.

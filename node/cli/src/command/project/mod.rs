@@ -1,11 +1,15 @@
 //! `conclave project`: projects, their members, and what is shared with them.
 
 pub mod api;
+mod credential;
 pub mod invitation;
+mod preview;
 pub mod proposal;
+mod rename;
 pub mod run;
 mod service;
 pub mod setup;
+pub mod team;
 
 use clap::{Args, Subcommand};
 use conclave_api::teams::{
@@ -21,8 +25,9 @@ use serde_json::{Value, json};
 use self::api::{API, Environment, report, send};
 use crate::command::common::change;
 use crate::command::common::deletion::Deletion;
-use crate::command::common::pages::cell;
+use crate::command::common::pages::{cell, time_cell};
 use crate::output::{Report, table};
+use crate::session::Session;
 use crate::terminal::{self, printable};
 
 const ROLES: [&str; 3] = ["viewer", "developer", "maintainer"];
@@ -37,7 +42,11 @@ pub enum Project {
     /// List your projects
     List,
     /// Show a project's environments, members and services
-    Show(Named),
+    Show {
+        /// The project's name [default: that of the project file]
+        #[arg(value_parser = api::name)]
+        project: Option<String>,
+    },
     /// Change a project's environments or settings
     Update {
         #[command(flatten)]
@@ -49,6 +58,13 @@ pub enum Project {
         #[arg(long, short)]
         yes: bool,
     },
+    /// Rename a project or an environment; its secrets move, and the old name keeps working
+    Rename(rename::Rename),
+    /// Stop accepting the old name of a renamed project or environment
+    ReleaseName(rename::Release),
+    /// Create and remove environments that inherit from another, and expire
+    #[command(subcommand)]
+    Preview(preview::Preview),
     /// Delete a project, which ends its members' access; its secrets stay
     Delete {
         #[command(flatten)]
@@ -67,7 +83,7 @@ pub enum Project {
     /// Add and remove the programs that read an environment
     #[command(subcommand)]
     Service(service::Service),
-    /// Let all who read an environment read another secret too, so that they can refer to it
+    /// Let all who read an environment use a key or a secret from elsewhere, so that they can refer to it
     Share(Share),
     /// Copy values from one environment to another, after a diff
     Promote(proposal::Promote),
@@ -92,6 +108,9 @@ pub struct Settings {
     /// All its environments, with commas, in the order of promotion
     #[arg(long, value_name = "NAMES")]
     environments: Option<String>,
+    /// Further environments; those that are not production go before production
+    #[arg(long, value_name = "NAMES")]
+    add_environments: Option<String>,
     /// All environments whose values only maintainers read [default: by their names]
     #[arg(long, value_name = "NAMES")]
     production: Option<String>,
@@ -127,6 +146,8 @@ pub enum Member {
     },
     /// List the members, with their roles
     List(Named),
+    /// Show a person's projects, roles and teams
+    Show(team::Person),
     /// Confirm that a member is another person than those who let them in, so that they can approve each other
     Confirm(Person),
     /// Remove a member, at all nodes at once
@@ -169,11 +190,15 @@ pub struct Share {
     /// Whose readers get the secret, such as orders/prod
     #[arg(value_name = "PROJECT/ENV")]
     environment: Environment,
-    /// The secret, or a folder with a slash at its end
+    /// One key of a secret, the whole secret, or a folder with a slash at its end
+    #[arg(value_name = "PATH[#KEY]")]
     path: String,
     /// Stop sharing it
     #[arg(long)]
     remove: bool,
+    /// Remove the share even if that locks out a service
+    #[arg(long, requires = "remove")]
+    force: bool,
     /// Do so as a maintainer of this project, which has the secret
     #[arg(long, value_name = "PROJECT", requires = "remove", value_parser = api::name)]
     owner: Option<String>,
@@ -185,7 +210,8 @@ pub struct Share {
     emergency: bool,
 }
 
-pub async fn run(command: Project, client: &Client) -> Result<Report, Failure> {
+pub async fn run(command: Project, session: &Session) -> Result<Report, Failure> {
+    let client = &session.client()?;
     match command {
         Project::Create(settings) => write(&settings, ["create", "Created"], false, false, client).await,
         Project::Adopt(settings) => write(&settings, ["adopt", "Adopted"], false, false, client).await,
@@ -193,7 +219,12 @@ pub async fn run(command: Project, client: &Client) -> Result<Report, Failure> {
             write(&settings, ["update", "Updated"], repair, !yes, client).await
         }
         Project::List => list(client).await,
-        Project::Show(named) => overview(&named.read(client).await?),
+        Project::Show { project } => {
+            overview(&Named { project: session.project_name(project)? }.read(client).await?)
+        }
+        Project::Rename(args) => rename::rename(args, client).await,
+        Project::ReleaseName(args) => rename::release(args, client).await,
+        Project::Preview(command) => preview::run(command, client).await,
         Project::Delete { named: Named { project }, deletion } => {
             deletion
                 .confirm(&format!("Delete the project {project}, and end its members' access"), client)
@@ -230,6 +261,7 @@ async fn write(
         description: args.description.clone(),
         mount: args.mount.as_deref().or(mount).unwrap_or_default().to_owned(),
         environments: Deferred::from_flag(args.environments.clone()),
+        add_environments: Deferred::from_flag(args.add_environments.clone()),
         production: Deferred::from_flag(args.production.clone()),
         approve_changes: Deferred::from_flag(args.approve_changes.clone()),
         emergency: args.emergency.clone(),
@@ -316,23 +348,41 @@ fn overview(answer: &Answer) -> Result<Report, Failure> {
     let ProjectSummary { name, mount, environments, .. } = &project.summary;
     let flag = |is_set: bool| if is_set { "yes" } else { "no" }.to_owned();
     let headings = ["Environment", "Folder", "Production", "Approve changes", "Also reads"];
-    let environments = section(headings, environments, |one| {
+    let lasting = section(headings, environments.iter().filter(|one| one.preview.is_none()), |one| {
         let folder = format!("{}{}/{}/", cell(mount), cell(name), cell(&one.name));
         [cell(&one.name), folder, flag(one.production), flag(one.approve_changes), cell(&one.shared)]
     });
+    let previews = environments.iter().filter_map(|one| Some((one, one.preview.as_ref()?)));
+    let headings = ["Preview", "Inherits from", "Expires", "Created by", "Also reads"];
+    let previews = section(headings, previews, |(one, preview)| {
+        [
+            cell(&one.name),
+            cell(&preview.parent),
+            time_cell(&preview.expire_time),
+            cell(&preview.created_by),
+            cell(&one.shared),
+        ]
+    });
+    let former_names =
+        section(["Former name", "Leads to"], rename::former_names(&project.summary), |row| row);
+    let teams = section(["Team", "Role"], &project.teams, |one| [&one.name, &one.role].map(cell));
     let groups = section(["Group", "Login", "Role"], &project.groups, |one| {
         [&one.name, &one.mount, &one.role].map(cell)
     });
     let headings = ["Service", "Environment", "Method", "Added by", "Runs in"];
     let services = section(headings, &project.services, |one| {
         let bound = Vec::from_iter(one.bound.values());
-        [cell(&one.name), cell(&one.environment), cell(&one.method), cell(&one.created_by), cell(&bound)]
+        let environment = cell(&one.environment) + if one.write { " (writes)" } else { "" };
+        [cell(&one.name), environment, cell(&one.method), cell(&one.created_by), cell(&bound)]
     });
     let shared = section(["Shared secret", "Read by"], &project.shared_with, |one| {
         [&one.path, &one.environment].map(cell)
     });
-    let sections =
-        Vec::from_iter([environments, members(&project), groups, services, shared].into_iter().flatten());
+    let sections = Vec::from_iter(
+        [lasting, previews, members(&project), teams, groups, services, shared, former_names]
+            .into_iter()
+            .flatten(),
+    );
     let mut report = report(answer, sections.join("\n"));
     for problem in &project.drift {
         report.warn(format!("{}: 'conclave doctor' names the remedy", cell(problem)));
@@ -370,6 +420,7 @@ async fn member(command: Member, client: &Client) -> Result<Report, Failure> {
             answer.warnings().into_iter().for_each(|warning| report.warn(warning));
             return Ok(report);
         }
+        Member::Show(person) => return team::memberships(person, client).await,
         Member::Add { person, role } => {
             let body = ProjectMemberRequest { role: role.role.clone() }.to_body();
             (person, Request::post(path(person, "members"), body), "is")
@@ -406,8 +457,8 @@ impl ExternalGroup {
 }
 
 async fn share(args: Share, client: &Client) -> Result<Report, Failure> {
-    let Share { environment, path, remove, owner, reason, emergency } = args;
-    let grounds = ShareGrounds { reason: Deferred::from_flag(reason), emergency: emergency.into() };
+    let Share { environment, path, remove, force, owner, reason, emergency } = args;
+    let grounds = ShareGrounds { reason: Deferred::from_flag(reason), emergency: emergency.into(), force };
     let request = if let Some(owner) = &owner {
         let share = OutgoingShare { path: path.clone(), environment: environment.to_string() };
         Request::post(format!("{API}/{owner}/unshare"), UnshareRequest { share, grounds }.to_body())

@@ -60,7 +60,10 @@ pub(super) const BUILT_IN: &[Row] = &[
     ("sys/import", "/tokens", &[]),
     ("sys/invitations", "", &[]),
     ("sys/leaked", "", &["auth/token/lookup-accessor", "auth/token/revoke-accessor"]),
+    ("sys/memberships", BELOW, &["identity/entity/id/+"]),
     ("sys/policies/dry-run", BELOW, &[]),
+    ("sys/previews", "", &["sys/policies/acl/+"]),
+    ("sys/previews", "/remove", &["sys/policies/acl/+"]),
     ("sys/projects", BELOW, &["sys/policies/acl/+", "identity/group/id/+"]),
     ("sys/protected", BELOW, &[]),
     ("sys/quotas/lease-count", BELOW, &[]),
@@ -84,6 +87,7 @@ pub(super) const BUILT_IN: &[Row] = &[
     ("sys/storage/raft/snapshot-dry-run", "", SNAPSHOT),
     ("sys/storage/raft/snapshot-part", BELOW, SNAPSHOT),
     ("sys/storage/raft/snapshot-undo", "", SNAPSHOT),
+    ("sys/teams", BELOW, &["identity/group/id/+"]),
     ("sys/trash", "/restore/{path}", &[]),
 ];
 

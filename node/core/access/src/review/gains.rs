@@ -142,7 +142,7 @@ fn policy_texts(ctx: &Context<'_>) -> Result<BTreeMap<String, Option<String>>, E
 }
 
 /// Stands for all tokens that have a policy.
-fn holder_of(policy: &str) -> Principal {
+pub(super) fn holder_of(policy: &str) -> Principal {
     Principal::new(PrincipalKind::Token, policy.to_owned(), vec![policy.to_owned()])
 }
 
@@ -150,7 +150,7 @@ fn subject(principal: &Principal) -> Option<&Subject> {
     principal.identity.as_ref().map(|identity| &identity.subject)
 }
 
-fn describe(principal: &Principal) -> String {
+pub(super) fn describe(principal: &Principal) -> String {
     let Principal { kind, name, mount, identity, .. } = principal;
     match (kind, identity) {
         (PrincipalKind::Token, _) => format!("all who have the policy {name:?}"),

@@ -6,6 +6,7 @@
 pub mod dry_run;
 pub mod gains;
 pub mod lock_out;
+pub mod moved;
 pub mod offboard;
 pub mod overlap;
 mod policy_set;

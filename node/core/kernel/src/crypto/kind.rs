@@ -127,6 +127,8 @@ kinds! {
     SecretIdAccessor = 0x45,
     /// A job to clear away the secret ids of a deleted role.
     AppRoleClearing = 0x46,
+    /// When a secret ID of a project's service last logged in.
+    SecretIdLogin = 0x47,
     /// A root token that is being made by key shares.
     RootGeneration = 0x50,
     /// Key shares that are being replaced.
@@ -248,7 +250,7 @@ kinds! {
     AlertUsual = 0x9a,
     /// For one receiver: a message that waits, its last failure, or the findings that it was sent.
     Outbox = 0x9b,
-    /// A project, under its name.
+    /// A project, under the name that it was created with.
     Project = 0xc0,
     /// To whom an entity or a group owes its account and its roles in projects.
     Sponsors = 0xc1,
@@ -266,6 +268,8 @@ kinds! {
     QueuedAlert = 0xc7,
     /// Who has made a grant of a project, or that it was withdrawn.
     Grant = 0xc8,
+    /// The other names of projects, and when their previews expire.
+    ProjectIndex = 0xc9,
 }
 
 impl Kind {
@@ -346,6 +350,7 @@ mod tests {
         (Kind::SecretId, 0x44),
         (Kind::SecretIdAccessor, 0x45),
         (Kind::AppRoleClearing, 0x46),
+        (Kind::SecretIdLogin, 0x47),
         (Kind::RootGeneration, 0x50),
         (Kind::Rekey, 0x51),
         (Kind::Cubbyhole, 0x52),
@@ -415,6 +420,7 @@ mod tests {
         (Kind::RequestNotice, 0xc6),
         (Kind::QueuedAlert, 0xc7),
         (Kind::Grant, 0xc8),
+        (Kind::ProjectIndex, 0xc9),
     ];
 
     #[test]

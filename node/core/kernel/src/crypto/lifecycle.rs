@@ -52,7 +52,7 @@ impl Kind {
             Self::KvV1 | Self::KvMeta | Self::KvData | Self::KvReference | Self::KvLastRead | Self::TrashedSecret
             | Self::TrashedVersion | Self::ParkedDue | Self::ObjectVersion | Self::TrashedObject
             | Self::EngineRecord | Self::EngineMoment | Self::UserpassUser | Self::UserpassFailures
-            | Self::AppRole | Self::AppRoleId | Self::SecretId | Self::SecretIdAccessor
+            | Self::AppRole | Self::AppRoleId | Self::SecretId | Self::SecretIdAccessor | Self::SecretIdLogin
             | Self::AppRoleClearing | Self::AwsClient | Self::AwsIdentity | Self::AwsRole
             | Self::JwtConfig | Self::JwtRole | Self::OidcState | Self::KubernetesConfig
             | Self::KubernetesRole | Self::GcpConfig | Self::GcpRole | Self::AzureConfig
@@ -75,7 +75,7 @@ impl Kind {
             | Self::LeaseOfRole | Self::LoginMfa | Self::TotpSecret | Self::TotpAttempts
             | Self::PendingMfaLogin | Self::TotpClearing | Self::IdentityTokens
             | Self::ImportJournal | Self::ImportedAccessor | Self::ImportedToken
-            | Self::Project | Self::Sponsors | Self::Grant | Self::Invitation
+            | Self::Project | Self::ProjectIndex | Self::Sponsors | Self::Grant | Self::Invitation
             | Self::Request | Self::Proposal | Self::TimedAccess | Self::RequestNotice | Self::QueuedAlert
             | Self::AuthorizationCode | Self::AlertSettings | Self::Alert | Self::AlertUsual | Self::Outbox => Owner::Cluster,
         }
@@ -98,7 +98,7 @@ impl Kind {
             Self::SecretId => Backup::Restored("secret IDs"),
             Self::Entity | Self::Group => Backup::Restored("entities and groups"),
             Self::PolicyEpoch | Self::Cors | Self::CloudApis | Self::AccessKey | Self::Quotas
-            | Self::LeaseQuotas | Self::AppRoleId | Self::AppRoleClearing | Self::SecretIdAccessor
+            | Self::LeaseQuotas | Self::AppRoleId | Self::AppRoleClearing | Self::SecretIdAccessor | Self::SecretIdLogin
             | Self::JwtConfig | Self::KubernetesConfig | Self::GcpConfig | Self::AzureConfig
             | Self::CertConfig | Self::CertCrl | Self::AwsClient | Self::AwsIdentity
             | Self::LoginMfa | Self::IdentityTokens | Self::TotpSecret | Self::TotpClearing
@@ -110,7 +110,7 @@ impl Kind {
             | Self::RolledBack | Self::Revocation | Self::FormerEntity | Self::PrincipalName
             | Self::CertificateStatus | Self::PurgedRecord | Self::TokenShared | Self::TokenChild
             | Self::LdapConfig | Self::GithubConfig | Self::ImportJournal | Self::ImportedAccessor | Self::ImportedToken
-            | Self::Project | Self::Sponsors | Self::Grant | Self::Invitation
+            | Self::Project | Self::ProjectIndex | Self::Sponsors | Self::Grant | Self::Invitation
             // A change that is repeated was made only if the state has it.
             | Self::Dedup => Backup::Restored("others"),
             Self::SealConfig | Self::Keyring | Self::SealCount | Self::RotateConfig | Self::RekeyBackup => Backup::Keys,

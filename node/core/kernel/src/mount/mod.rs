@@ -7,6 +7,7 @@
 
 mod approval;
 pub mod auth;
+mod moved;
 mod protection;
 pub mod record;
 pub mod system;

@@ -131,6 +131,9 @@ pub struct MountRecord {
     /// The folders whose secrets change only with approval, in order. Since format 8.
     #[prost(string, repeated, tag = "29")]
     pub approval_folders: Vec<String>,
+    /// The present path of each renamed folder, by its former paths. Since format 9.
+    #[prost(btree_map = "string, string", tag = "30")]
+    pub moved_folders: BTreeMap<String, String>,
 }
 
 /// When wrong passwords lock a user out. 0: the system's default.

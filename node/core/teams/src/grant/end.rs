@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use crate::draft::Draft;
 use crate::project::held::{Grant, ServiceLogin};
+use crate::project::team::Team;
 use crate::project::{self, Project, Role};
 
 /// Those of the objects that grants consist of.
@@ -44,7 +45,11 @@ pub fn lower(
     grant: &Grant,
     left: Option<Role>,
 ) -> Result<(), Error> {
-    let mut project = draft.step(ctx, "sys/projects", |ctx, _, txn| Project::require(ctx, txn, project))?;
+    if let (Some(team), Grant::Member { entity_id }) = (Team::of_scope(ctx, project)?, grant) {
+        return team.remove(ctx, draft, entity_id);
+    }
+    let mut project =
+        draft.step(ctx, "sys/projects", |ctx, _, txn| Project::require_fixed(ctx, txn, project))?;
     match grant {
         Grant::Member { entity_id } => return lower_member(ctx, draft, &project, entity_id, left),
         Grant::Group { group_id } => return lower_group(ctx, draft, &project, group_id, left),
@@ -55,8 +60,9 @@ pub fn lower(
                 services.filter(|service| ServiceLogin::of(&project, service) != *login).collect();
         }
         Grant::Share { environment, shared } => {
-            for one in project.environments.iter_mut().filter(|one| one.name == *environment) {
-                one.shared.remove(shared);
+            for one in project.environments.iter_mut().filter(|one| one.fixed_name() == environment) {
+                one.shared =
+                    one.shared.iter().filter(|own| one.as_granted(own) != *shared).cloned().collect();
             }
         }
     }

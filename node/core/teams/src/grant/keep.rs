@@ -9,7 +9,7 @@ use conclave_core::gate::writes_any;
 use conclave_core::undo::on_view;
 use conclave_kernel::backend::{Kept, Replay};
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::{Context, Error, stored};
+use conclave_kernel::{Context, Error, MountTable, stored};
 use conclave_kv::approval;
 use conclave_proto::log::Txn;
 
@@ -18,7 +18,8 @@ use crate::draft::Draft;
 use crate::project::held::{self, Grant, Grants, ServiceLogin};
 use crate::project::ledger::{self, Entry};
 use crate::project::policies::{self, has_rule};
-use crate::project::{self, Project, Role, emergency_rank};
+use crate::project::team::Team;
+use crate::project::{self, Project, Role, emergency_rank, moved};
 
 pub fn rule(ctx: &mut Context<'_>, txn: &mut Txn, replay: &Replay<'_>) -> Result<Vec<Kept>, Error> {
     // A whole restore has no transaction of its own, and decides nothing: its ledger is merged.
@@ -40,9 +41,10 @@ pub fn rule(ctx: &mut Context<'_>, txn: &mut Txn, replay: &Replay<'_>) -> Result
                 kept.extend(keep_withdrawals(ctx, draft, replay, project, entries)?);
             }
             if brings_policies && !replay.is_exact {
-                for project in draft.read(ctx, |ctx| all_projects(ctx))? {
-                    let entries = by_project.remove(&project.name).unwrap_or_default();
-                    kept.extend(narrow_policies(ctx, draft, replay, &project, &entries)?);
+                let mounts = MountTable::load(ctx.view, ctx.barrier)?;
+                for project in draft.read(ctx, |ctx| Project::all(ctx))? {
+                    let entries = by_project.remove(project.fixed_name()).unwrap_or_default();
+                    kept.extend(narrow_policies(ctx, draft, replay, &mounts, &project, &entries)?);
                 }
             }
             Ok(())
@@ -79,7 +81,9 @@ fn keep_withdrawals(
             (None, Grant::Service(login)) if allowed.is_none() => {
                 let Some(path) = returning_role(ctx, replay, &planned, login)? else { continue };
                 let is_asked = replay.is_exact || path.eq_ignore_ascii_case(replay.named);
-                if (is_asked && list_again(ctx, draft, entry)?) || !end::delete_role(ctx, draft, login)? {
+                if (is_asked && list_again(ctx, draft, entry, login)?)
+                    || !end::delete_role(ctx, draft, login)?
+                {
                     continue;
                 }
                 (Role::Viewer, Some(path))
@@ -113,12 +117,18 @@ fn returning_role(
 }
 
 /// Makes the role of a removed service a service again. `false`: its environment is gone.
-fn list_again(ctx: &mut Context<'_>, draft: &mut Draft<'_>, entry: &Entry) -> Result<bool, Error> {
-    let project = draft.read(ctx, |ctx| Project::find(ctx, &entry.project))?.map(|found| found.value);
-    let found = project
-        .zip(entry.service.clone())
-        .filter(|(project, service)| project.environment(&service.environment).is_ok());
-    let Some((mut project, service)) = found else { return Ok(false) };
+fn list_again(
+    ctx: &mut Context<'_>,
+    draft: &mut Draft<'_>,
+    entry: &Entry,
+    login: &ServiceLogin,
+) -> Result<bool, Error> {
+    let project = draft.read(ctx, |ctx| Project::find_fixed(ctx, &entry.project))?.map(|found| found.value);
+    let Some((mut project, mut service)) = project.zip(entry.service.clone()) else { return Ok(false) };
+    let environment =
+        login.role.split('.').nth(2).and_then(|fixed_name| project.fixed_environment(fixed_name));
+    let Some(environment) = environment else { return Ok(false) };
+    service.environment.clone_from(&environment.name);
     // Several removed services may have had this name.
     project
         .services
@@ -130,7 +140,10 @@ fn list_again(ctx: &mut Context<'_>, draft: &mut Draft<'_>, entry: &Entry) -> Re
 
 fn names_group_of(ctx: &Context<'_>, replay: &Replay<'_>, project: &str, role: Role) -> Result<bool, Error> {
     let Some(named) = replay.named.strip_prefix("identity/group/") else { return Ok(false) };
-    let name = Project::require(ctx, &mut Txn::default(), project)?.role_name(role);
+    let name = match Team::of_scope(ctx, project)? {
+        Some(team) => team.group.name,
+        None => Project::require_fixed(ctx, &mut Txn::default(), project)?.role_name(role),
+    };
     let id = identity::group_by_name(ctx, &name)?.map(|group| group.value.id).unwrap_or_default();
     Ok(named.eq_ignore_ascii_case(&format!("name/{name}")) || named == format!("id/{id}"))
 }
@@ -141,15 +154,17 @@ fn keep_safeguards(
     replay: &Replay<'_>,
 ) -> Result<Vec<Kept>, Error> {
     let mut messages = Vec::new();
-    for mut project in all_projects(ctx)? {
-        let Some(present) = unless_damaged(Project::find(&on_view(ctx, replay.present), &project.name))?
+    for mut project in Project::all(ctx)? {
+        let Some(present) =
+            unless_damaged(Project::find_fixed(&on_view(ctx, replay.present), project.fixed_name()))?
         else {
             continue;
         };
+        messages.extend(follow_names(ctx, draft, &project, &present.value)?);
         let loosened = tighten(&mut project, &present.value).join(", and ");
         if loosened.is_empty() {
             continue;
-        } else if replay.named == project.path() {
+        } else if is_named(replay, &project) {
             messages.push(format!(
                 "Access is gained in {}, which had stricter settings: {loosened}",
                 project.name
@@ -162,6 +177,32 @@ fn keep_safeguards(
     Ok(messages.into_iter().map(|message| Kept { message, withheld: None }).collect())
 }
 
+/// Whether the request asks for this very project. A backup may know it only by an earlier name.
+fn is_named(replay: &Replay<'_>, project: &Project) -> bool {
+    let named = replay.named.strip_prefix("sys/projects/");
+    project.names().chain([project.fixed_name()]).any(|name| Some(name) == named)
+}
+
+/// A whole restore takes a rename back, with its secrets. The safeguards that it keeps still have the later paths.
+fn follow_names(
+    ctx: &mut Context<'_>,
+    draft: &mut Draft<'_>,
+    restored: &Project,
+    present: &Project,
+) -> Result<Vec<String>, Error> {
+    let messages = Vec::from_iter(restored.environments.iter().filter_map(|one| {
+        let earlier = restored.folder(&one.name);
+        let later = present.folder(&present.fixed_environment(one.fixed_name())?.name);
+        (earlier != later).then(|| format!("{later} is named {earlier} again, as in the backup"))
+    }));
+    if !messages.is_empty() {
+        draft.step(ctx, &restored.path(), |ctx, mounts, txn| {
+            moved::plan_safeguards(ctx, txn, mounts, present, restored)
+        })?;
+    }
+    Ok(messages)
+}
+
 /// Turns on the approvals that the backup has for a project that is named or was missing.
 fn restore_approvals(
     ctx: &mut Context<'_>,
@@ -170,9 +211,9 @@ fn restore_approvals(
 ) -> Result<Vec<Kept>, Error> {
     let Some(backup_mounts) = replay.backup_mounts else { return Ok(Vec::new()) };
     let mut kept = Vec::new();
-    for project in all_projects(ctx)? {
-        if replay.named != project.path()
-            && replay.present.stamp(&Project::key(ctx.barrier, &project.name))?.is_some()
+    for project in Project::all(ctx)? {
+        if !is_named(replay, &project)
+            && replay.present.stamp(&Project::key(ctx.barrier, project.fixed_name()))?.is_some()
         {
             continue;
         }
@@ -207,11 +248,12 @@ fn narrow_policies(
     ctx: &mut Context<'_>,
     draft: &mut Draft<'_>,
     replay: &Replay<'_>,
+    mounts: &MountTable,
     project: &Project,
     entries: &[Entry],
 ) -> Result<Vec<Kept>, Error> {
     let mut kept = Vec::new();
-    let widest = policies::of(&widest_form(project, entries));
+    let widest = policies::of(&widest_form(mounts, project, entries));
     for (name, generated) in policies::of(project) {
         let planned = draft.read(ctx, |ctx| store::text(ctx.view, ctx.barrier, ctx.now_ms, &name))?;
         let Some(planned) = planned.filter(|planned| *planned != generated) else { continue };
@@ -236,7 +278,7 @@ fn narrow_policies(
 }
 
 /// The project without production, and with all shares that it has ever had.
-fn widest_form(project: &Project, entries: &[Entry]) -> Project {
+fn widest_form(mounts: &MountTable, project: &Project, entries: &[Entry]) -> Project {
     let mut widest = project.clone();
     for one in &mut widest.environments {
         one.production = false;
@@ -245,16 +287,8 @@ fn widest_form(project: &Project, entries: &[Entry]) -> Project {
             _ => None,
         }));
     }
+    moved::follow_shares(mounts, &mut widest);
     widest
-}
-
-fn all_projects(ctx: &Context<'_>) -> Result<Vec<Project>, Error> {
-    let mut projects = Vec::new();
-    Project::each(ctx, |project| {
-        projects.push(project);
-        Ok(())
-    })?;
-    Ok(projects)
 }
 
 /// Takes over the stricter settings of `present`, and names them.
@@ -269,7 +303,7 @@ fn tighten(project: &mut Project, present: &Project) -> Vec<String> {
         ));
     }
     for one in project.environments.iter_mut().filter(|one| !one.production) {
-        one.production = present.environment(&one.name).is_ok_and(|now| now.production);
+        one.production = present.fixed_environment(one.fixed_name()).is_some_and(|now| now.production);
         stricter.extend(one.production.then(|| format!("{} is production", one.name)));
     }
     stricter

@@ -14,7 +14,8 @@ use conclave_kernel::backend::{Class, RecordType};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::restore::Merge;
 
-pub(crate) use self::revoke::{GROUP, MEMBER, SERVICE, SHARE};
+pub(crate) use self::end::with_draft;
+pub(crate) use self::revoke::{GROUP, MEMBER, SERVICE, SHARE, end_logins};
 use crate::project::ledger;
 pub use crate::project::ledger::track;
 

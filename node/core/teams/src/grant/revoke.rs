@@ -9,6 +9,7 @@ use serde_json::json;
 use super::{end, ledger};
 use crate::draft::Draft;
 use crate::project::held::{self, Grant, ServiceLogin};
+use crate::project::team::Team;
 use crate::project::{Project, Role};
 use crate::service;
 
@@ -37,25 +38,24 @@ const fn of_kind(name: &'static str, each: Each) -> CredentialType {
 }
 
 fn each(ctx: &Context<'_>, is_meant: fn(&Grant) -> bool, visit: Visit<'_>) -> Result<(), Error> {
-    Project::each(ctx, |project| {
-        for (grant, role) in held::of(ctx, &project.name)?.into_iter().filter(|(grant, _)| is_meant(grant)) {
-            let raises =
-                ledger::load(ctx, &project.name, &grant)?.map(|entry| entry.raises).unwrap_or_default();
+    let projects = Project::all(ctx)?.into_iter().map(|project| project.fixed_name().to_owned());
+    for scope in projects.chain(Team::all(ctx)?.iter().map(Team::scope)) {
+        for (grant, role) in held::of(ctx, &scope)?.into_iter().filter(|(grant, _)| is_meant(grant)) {
+            let raises = ledger::load(ctx, &scope, &grant)?.map(|entry| entry.raises).unwrap_or_default();
             // Who has raised a role last has decided on all of it.
             let last = raises.into_iter().rfind(|raise| raise.from < Some(role));
-            let handle =
-                json!((&project.name, &grant, last.as_ref().and_then(|raise| raise.from))).to_string();
+            let handle = json!((&scope, &grant, last.as_ref().and_then(|raise| raise.from))).to_string();
             visit(Credential {
-                id: format!("{}/{:.12}", project.name, ctx.barrier.token_hash(handle.as_bytes())),
-                description: grant.describe(ctx, &project.name, role)?,
+                id: format!("{scope}/{:.12}", ctx.barrier.token_hash(handle.as_bytes())),
+                description: grant.describe(ctx, &scope, role)?,
                 issued_ms: last.as_ref().map_or(0, |raise| raise.at_ms),
                 maker: last.map(|raise| raise.maker).unwrap_or_default(),
                 handle,
                 ..Credential::default()
             })?;
         }
-        Ok(())
-    })
+    }
+    Ok(())
 }
 
 /// Grants have no holder, so the callers repeat this until they find none.
@@ -76,7 +76,7 @@ fn end(ctx: &mut Context<'_>, txn: &mut Txn, _: &Mount, found: &[Credential]) ->
 }
 
 /// The role goes first and its tokens in later transactions, so that no login slips through. Returns whether there was either.
-fn end_logins(ctx: &mut Context<'_>, draft: &mut Draft<'_>, login: &ServiceLogin) -> Result<bool, Error> {
+pub fn end_logins(ctx: &mut Context<'_>, draft: &mut Draft<'_>, login: &ServiceLogin) -> Result<bool, Error> {
     let mounts = MountTable::load(ctx.view, ctx.barrier)?;
     let Some(mount) = mounts.iter().find(|mount| mount.accessor() == login.mount_accessor) else {
         return Ok(false);

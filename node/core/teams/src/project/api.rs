@@ -4,18 +4,21 @@ use std::collections::BTreeMap;
 
 use conclave_access::policy::Right;
 use conclave_api::teams::{
-    ListedMember, ProjectDetails, ProjectEnvironment, ProjectList, ProjectRequest, ProjectSummary,
+    ListedMember, OutgoingShare, ProjectDetails, ProjectEnvironment, ProjectList, ProjectPreview,
+    ProjectRequest, ProjectSummary,
 };
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::mount::{is_at_or_below, with_slash};
+use conclave_kernel::shell::quoted;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply};
 use conclave_kv::{approval, unguarded};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 
-use super::record::{Environment, Project, Role, ServiceMethod, Shared, checked_name};
-use super::{drift, generated, group, member, policies, settings, share};
+use super::record::{Aliases, Environment, Project, Role, Shared, checked_name};
+use super::service_record::ServiceMethod;
+use super::{drift, generated, group, index, member, moved, policies, settings, share};
 use crate::actor::Actor;
 use crate::draft::Draft;
 
@@ -35,16 +38,39 @@ pub fn list(ctx: &Context<'_>, actor: &Actor<'_>) -> Result<Reply, Error> {
     Ok(Reply::of(&ProjectList { projects: all.into_iter().collect(), can_create: actor.is_administrator() }))
 }
 
-fn summary(ctx: &Context<'_>, actor: &Actor<'_>, project: &Project) -> Result<ProjectSummary, Error> {
-    let environment = |one: &Environment| ProjectEnvironment {
+pub(crate) fn show_environment(
+    mounts: &MountTable,
+    project: &Project,
+    one: &Environment,
+) -> ProjectEnvironment {
+    let preview = one.preview.as_ref().map(|preview| ProjectPreview {
+        parent: project
+            .fixed_environment(&preview.parent)
+            .map_or(&preview.parent, |parent| &parent.name)
+            .clone(),
+        expire_time: time_text(preview.expires_ms),
+        created_by: preview.created_by.clone(),
+    });
+    ProjectEnvironment {
         name: one.name.clone(),
+        former_names: one.aliases.former_names.clone(),
         production: one.production,
-        approve_changes: project.approves_changes(actor.mounts, &one.name),
+        approve_changes: project.approves_changes(mounts, &one.name),
         shared: one.shared.iter().map(Shared::shown).collect(),
-    };
+        preview,
+    }
+}
+
+pub(crate) fn summary(
+    ctx: &Context<'_>,
+    actor: &Actor<'_>,
+    project: &Project,
+) -> Result<ProjectSummary, Error> {
+    let environment = |one| show_environment(actor.mounts, project, one);
     let role = project.role_of(actor.policies()).map(Role::name);
     Ok(ProjectSummary {
         name: project.name.clone(),
+        former_names: project.aliases.former_names.clone(),
         description: project.description.clone(),
         mount: project.mount.clone(),
         environments: project.environments.iter().map(environment).collect(),
@@ -70,6 +96,7 @@ pub fn read(ctx: &Context<'_>, actor: &Actor<'_>, name: &str) -> Result<Reply, E
         summary: summary(ctx, actor, &project)?,
         members,
         groups: group::show_all(ctx, mounts, &project)?,
+        teams: group::show_teams(ctx, &project)?,
         services: project.services.iter().map(|one| one.show(one.mount(mounts), &project)).collect(),
         shared_with: share::outgoing(ctx, &project)?,
         drift: drift::of(ctx, mounts, &project)?.into_iter().map(|(problem, _)| problem).collect(),
@@ -85,7 +112,8 @@ pub fn write(
     name: &str,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    let before = Project::find(ctx, checked_name("project", name)?)?.map(|found| found.value);
+    check_present_name(ctx, name)?;
+    let before = Project::find(ctx, name)?.map(|found| found.value);
     let request = ProjectRequest::parse(body)?;
     let mut project = match (request.mode.as_str(), &before) {
         ("update", _) | ("", Some(_)) => Project::require(ctx, &mut Txn::default(), name)?,
@@ -120,12 +148,16 @@ pub fn write(
         }
     }
     names.map_or(Ok(()), |names| settings::set_environments(ctx, &mount, &mut project, &names))?;
+    for name in request.add_environments.get()?.unwrap_or_default() {
+        settings::add_environment(ctx, &mount, &mut project, &name)?;
+    }
     settings::apply(&mut project, &request)?;
     before.as_ref().map_or(Ok(()), |before| settings::check_change(ctx, actor, &mount, before, &project))?;
     if grants_anew {
         let mut rights =
             generated::paths(&project).into_iter().map(|path| Right::new(Operation::Write, path));
         rights.try_for_each(|right| actor.acl().require(&right))?;
+        draft.warnings.extend(moved::release_used_names(ctx, actor.mounts, &mut project)?);
     }
     draft.step(ctx, &project.path(), |ctx, mounts, txn| {
         generated::plan_write(ctx, mounts, txn, &project, repairs)
@@ -137,6 +169,7 @@ pub fn write(
         draft.warnings.extend(warnings);
     }
     draft.warnings.extend(share::earlier_warning(ctx, before.as_ref(), &project)?);
+    draft.warnings.extend(orphan_warnings(&project));
     let reply = draft.read(ctx, |ctx| {
         let mounts = MountTable::load(ctx.view, ctx.barrier)?;
         read(ctx, &Actor { mounts: &mounts, ..*actor }, name)
@@ -145,10 +178,25 @@ pub fn write(
     Ok(if request.dry_run { plan.reply.into() } else { plan })
 }
 
+/// A request that creates or deletes a project by a former name must not reach the renamed one.
+fn check_present_name(ctx: &Context<'_>, name: &str) -> Result<(), Error> {
+    match index::owner(ctx, checked_name("project", name)?)? {
+        Some(owner) if owner.name != name => Err(index::name_taken(name, &owner)),
+        _ => Ok(()),
+    }
+}
+
+fn orphan_warnings(project: &Project) -> impl Iterator<Item = String> {
+    let orphans =
+        project.environments.iter().filter(|one| one.preview.is_some() && project.parent(one).is_none());
+    orphans.map(|one| format!("The preview {} is removed, since its parent is production or gone", one.name))
+}
+
 fn fresh(ctx: &mut Context<'_>, name: &str) -> Project {
     Project {
         id: new_uuid(ctx),
         name: name.to_owned(),
+        aliases: Aliases::default(),
         description: String::new(),
         mount: MOUNT_DEFAULT.to_owned(),
         environments: Vec::new(),
@@ -268,8 +316,20 @@ fn unguarded_warnings(ctx: &Context<'_>, project: &Project) -> Result<Vec<String
 /// Its secrets stay. With its policies and groups it is one deletion in the trash.
 pub fn delete(ctx: &mut Context<'_>, actor: &Actor<'_>, name: &str) -> Result<Plan, Error> {
     actor.require_administrator("delete a project")?;
+    check_present_name(ctx, name)?;
     let mut txn = Txn::default();
     let project = Project::require(ctx, &mut txn, name)?;
     generated::plan_delete(ctx, actor.mounts, &mut txn, &project)?;
-    Ok(Plan { txn, reply: Reply::no_content() })
+    let shares = share::outgoing(ctx, &project)?.into_iter();
+    let remaining = shares.filter(|one| !is_at_or_below(&one.environment, name));
+    let mut warnings = Vec::from_iter(remaining.map(|OutgoingShare { path, environment }| {
+        let path = quoted(&path);
+        format!("{environment} still reads {path}. To end that: conclave project share -remove {environment} {path}")
+    }));
+    let former_folders = moved::folders(&project).into_iter();
+    warnings.extend(
+        former_folders
+            .map(|(former, present)| format!("{0}{former} no longer leads to {0}{present}", project.mount)),
+    );
+    Ok(Plan { txn, reply: Reply { warnings, ..Reply::no_content() } })
 }

@@ -1,5 +1,7 @@
 //! Writes a project together with the policies and groups that follow from it.
 
+use std::collections::BTreeSet;
+
 use conclave_access::identity::{self, AuthMounts, IdentityRequest};
 use conclave_access::mfa;
 use conclave_access::policy::store;
@@ -10,6 +12,7 @@ use serde_json::{Map, json};
 
 use super::policies::{self, has_rule};
 use super::record::{Project, Role};
+use super::{index, moved};
 use crate::actor::Actor;
 use crate::draft::{Draft, append_planned};
 
@@ -31,17 +34,36 @@ pub fn put(ctx: &mut Context<'_>, draft: &mut Draft<'_>, project: &Project) -> R
 /// As [`put`], for a change that only takes rights away. That must succeed also where a policy was edited.
 pub fn put_narrower(ctx: &mut Context<'_>, draft: &mut Draft<'_>, project: &Project) -> Result<(), Error> {
     draft.step(ctx, &project.path(), |ctx, _, txn| {
-        let earlier = policies::of(&Project::require(ctx, txn, &project.name)?);
-        let key = Project::key(ctx.barrier, &project.name);
-        stored::put(ctx, txn, &key, &project.name, project, 0)?;
+        let before = Project::require_fixed(ctx, txn, project.fixed_name())?;
+        put_record(ctx, txn, Some(&before), project)?;
+        let mut earlier = policies::of(&before);
         for (name, new) in policies::of(project) {
-            let Some(old) = earlier.get(&name).filter(|old| **old != new) else { continue };
+            let Some(old) = earlier.remove(&name).filter(|old| *old != new) else { continue };
             let Some(present) = store::text(ctx.view, ctx.barrier, ctx.now_ms, &name)? else { continue };
-            let text = with_edits(old, &new, &present).unwrap_or(new);
+            let text = with_edits(&old, &new, &present).unwrap_or(new);
             append_planned(ctx, txn, |ctx| Ok(store::plan_write(ctx, &name, &text, &Terms::default())?.1))?;
         }
-        Ok(())
+        delete_policies(ctx, txn, earlier.keys())
     })
+}
+
+fn put_record(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    before: Option<&Project>,
+    project: &Project,
+) -> Result<(), Error> {
+    let key = Project::key(ctx.barrier, project.fixed_name());
+    stored::put(ctx, txn, &key, project.fixed_name(), project, 0)?;
+    index::plan(ctx, txn, before, Some(project))
+}
+
+fn delete_policies<'n>(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    mut names: impl Iterator<Item = &'n String>,
+) -> Result<(), Error> {
+    names.try_for_each(|name| append_planned(ctx, txn, |ctx| store::plan_delete(ctx, name)))
 }
 
 /// `edited` without the rules that `old` has and `new` lacks. `None`: nothing was edited, or one of those very rules.
@@ -69,14 +91,16 @@ pub fn plan_write(
     project: &Project,
     repairs: bool,
 ) -> Result<(), Error> {
-    let (key, before) = (Project::key(ctx.barrier, &project.name), Project::find(ctx, &project.name)?);
-    txn.require(key.clone(), before.as_ref().map_or(0, |before| before.revision));
-    let before = before.map(|before| before.value);
+    for name in BTreeSet::from_iter(project.names().chain([project.fixed_name()])) {
+        index::require_free(ctx, txn, name, &project.id)?;
+    }
+    let before = Project::find_fixed(ctx, project.fixed_name())?.map(|before| before.value);
     if let Some(before) = &before {
         check_removals(mounts, before, Some(project))?;
     }
     if before.as_ref() != Some(project) {
-        stored::put(ctx, txn, &key, &project.name, project, 0)?;
+        put_record(ctx, txn, before.as_ref(), project)?;
+        moved::plan_folders(ctx, txn, before.as_ref(), Some(project))?;
     }
     let mut earlier = before.as_ref().map(policies::of).unwrap_or_default();
     for (name, text) in policies::of(project) {
@@ -94,7 +118,7 @@ pub fn plan_write(
         }
         append_planned(ctx, txn, |ctx| Ok(store::plan_write(ctx, &name, &text, &Terms::default())?.1))?;
     }
-    earlier.keys().try_for_each(|name| append_planned(ctx, txn, |ctx| store::plan_delete(ctx, name)))?;
+    delete_policies(ctx, txn, earlier.keys())?;
     for name in
         Role::ALL.map(|role| project.role_name(role)).into_iter().filter(|_| repairs || before.is_none())
     {
@@ -117,13 +141,13 @@ pub fn plan_delete(
     project: &Project,
 ) -> Result<(), Error> {
     check_removals(mounts, project, None)?;
-    txn.delete(Project::key(ctx.barrier, &project.name));
+    txn.delete(Project::key(ctx.barrier, project.fixed_name()));
+    index::plan(ctx, txn, Some(project), None)?;
+    moved::plan_folders(ctx, txn, Some(project), None)?;
     for role in Role::ALL {
         plan_group(ctx, mounts, txn, IdentityRequest::GroupDeleteByName, &project.role_name(role), &[])?;
     }
-    policies::of(project)
-        .keys()
-        .try_for_each(|name| append_planned(ctx, txn, |ctx| store::plan_delete(ctx, name)))
+    delete_policies(ctx, txn, policies::of(project).keys())
 }
 
 fn plan_group(

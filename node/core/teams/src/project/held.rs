@@ -1,4 +1,6 @@
 //! The grants that a project has now, read from the ordinary objects that give the rights.
+//!
+//! Here and in the ledger, projects and environments go by their fixed names. A team's scope can stand in the place of a project.
 
 use std::collections::BTreeMap;
 
@@ -6,6 +8,7 @@ use conclave_access::identity;
 use conclave_kernel::{Context, Error, MountTable};
 use serde::{Deserialize, Serialize};
 
+use crate::project::team::Team;
 use crate::project::{Project, Role, Service, ServiceMethod, Shared, member};
 
 /// Of a role's group, which may have been filled outside the project.
@@ -29,12 +32,17 @@ pub struct ServiceLogin {
     pub created_ms: u64,
 }
 
-/// Services and shares only read, and count as viewers.
+/// Services and shares count as viewers.
 pub type Grants = BTreeMap<Grant, Role>;
 
 pub fn of(ctx: &Context<'_>, project: &str) -> Result<Grants, Error> {
+    if let Some(team) = Team::of_scope(ctx, project)? {
+        return team.grants(ctx);
+    }
     let mut grants = Grants::new();
-    let Some(project) = Project::find(ctx, project)?.map(|found| found.value) else { return Ok(grants) };
+    let Some(project) = Project::find_fixed(ctx, project)?.map(|found| found.value) else {
+        return Ok(grants);
+    };
     for role in Role::ALL {
         let Some(group) = identity::group_by_name(ctx, &project.role_name(role))? else { continue };
         let members = identity::member_ids(ctx, &group.value.id, MEMBERS_MAX)?.into_iter();
@@ -47,8 +55,8 @@ pub fn of(ctx: &Context<'_>, project: &str) -> Result<Grants, Error> {
         grants.insert(Grant::Service(ServiceLogin::of(&project, service)), Role::Viewer);
     }
     for one in project.environments {
-        for shared in one.shared {
-            grants.insert(Grant::Share { environment: one.name.clone(), shared }, Role::Viewer);
+        for shared in one.shared.iter().map(|shared| one.as_granted(shared)) {
+            grants.insert(Grant::Share { environment: one.fixed_name().to_owned(), shared }, Role::Viewer);
         }
     }
     Ok(grants)
@@ -57,7 +65,7 @@ pub fn of(ctx: &Context<'_>, project: &str) -> Result<Grants, Error> {
 /// The service that a grant stands for.
 pub fn service(ctx: &Context<'_>, project: &str, grant: &Grant) -> Result<Option<Service>, Error> {
     let Grant::Service(login) = grant else { return Ok(None) };
-    let Some(project) = Project::find(ctx, project)?.map(|found| found.value) else { return Ok(None) };
+    let Some(project) = Project::find_fixed(ctx, project)?.map(|found| found.value) else { return Ok(None) };
     Ok(project.services.iter().find(|service| ServiceLogin::of(&project, service) == *login).cloned())
 }
 
@@ -88,7 +96,15 @@ impl ServiceLogin {
 impl Grant {
     /// For people.
     pub fn describe(&self, ctx: &Context<'_>, project: &str, role: Role) -> Result<String, Error> {
+        if let Some(team) = Team::of_scope(ctx, project)? {
+            return team.describe(ctx, self);
+        }
         let role = role.name();
+        let found = Project::find_fixed(ctx, project)?.map(|found| found.value);
+        let project = found.as_ref().map_or(project, |found| &found.name);
+        let find = |fixed_name: &str| found.as_ref()?.fixed_environment(fixed_name);
+        let folder =
+            |fixed_name: &str| format!("{project}/{}", find(fixed_name).map_or(fixed_name, |one| &one.name));
         Ok(match self {
             Self::Member { entity_id } => {
                 let entity = identity::entity(ctx, entity_id)?;
@@ -106,20 +122,27 @@ impl Grant {
             Self::Service(login) => {
                 let mut parts = login.role.rsplit('.');
                 format!(
-                    "the service {} of {project}/{}",
+                    "the service {} of {}",
                     parts.next().unwrap_or_default(),
-                    parts.next().unwrap_or_default()
+                    folder(parts.next().unwrap_or_default())
                 )
             }
             Self::Share { environment, shared } => {
-                format!("{} shared with {project}/{environment}", shared.shown())
+                let present = find(environment)
+                    .and_then(|one| one.shared.iter().find(|own| one.as_granted(own) == *shared));
+                format!("{} shared with {}", present.unwrap_or(shared).shown(), folder(environment))
             }
         })
     }
 
     /// Whether all exists that it joins. If not, it has ended with a deletion, which may be undone, and nobody has withdrawn it.
     pub fn is_possible(&self, ctx: &Context<'_>, project: &str, role: Role) -> Result<bool, Error> {
-        let Some(project) = Project::find(ctx, project)?.map(|found| found.value) else { return Ok(false) };
+        if let (Some(_), Self::Member { entity_id }) = (Team::of_scope(ctx, project)?, self) {
+            return identity::is_entity(ctx, entity_id);
+        }
+        let Some(project) = Project::find_fixed(ctx, project)?.map(|found| found.value) else {
+            return Ok(false);
+        };
         let has_role = identity::group_by_name(ctx, &project.role_name(role))?.is_some();
         Ok(match self {
             Self::Member { entity_id } => has_role && identity::entity(ctx, entity_id)?.is_some(),
@@ -127,7 +150,7 @@ impl Grant {
                 has_role && identity::group_by_id(ctx.view, ctx.barrier, group_id)?.is_some()
             }
             Self::Service(_) => true,
-            Self::Share { environment, .. } => project.environment(environment).is_ok(),
+            Self::Share { environment, .. } => project.fixed_environment(environment).is_some(),
         })
     }
 }

@@ -14,6 +14,7 @@ use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
 use super::held::{self, Grant};
+use super::team::Team;
 use crate::project::{Role, Service};
 
 #[derive(Serialize, Deserialize)]
@@ -160,6 +161,7 @@ fn changed_projects(ctx: &Context<'_>, txn: &Txn) -> Result<BTreeSet<String>, Er
             projects.extend(
                 group.name.strip_prefix("project.").and_then(|rest| Some(rest.split_once('.')?.0.to_owned())),
             );
+            projects.extend(Team::of(group).map(|team| team.scope()));
         }
     }
     Ok(projects)

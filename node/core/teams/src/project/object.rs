@@ -1,4 +1,5 @@
-//! A project's settings have a history and a place in the trash. Its services have neither: one that was removed stays so.
+//! A project's settings have a history and a place in the trash. Its services and previews have neither: one that was removed stays so.
+//! A rollback keeps the present names, since the secrets are where those say.
 
 use conclave_kernel::backend::{Class, RecordType};
 use conclave_kernel::crypto::Kind;
@@ -7,18 +8,24 @@ use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error};
 
 use super::record::Project;
-use super::{generated, settings};
+use super::{generated, index, moved, settings};
 
 pub const RECORD_TYPES: &[RecordType] = &[
     RecordType::new(Kind::Project, "projects", Class::Configuration(&PROJECT, Merge::Backup)),
     RecordType::new(Kind::Sponsors, "sponsors of members", Class::Derived(Merge::Union)),
+    RecordType::new(Kind::ProjectIndex, "names and previews of projects", Class::Derived(Merge::Backup)),
 ];
 
 const PROJECT: ObjectType = ObjectType {
     patterns: &["sys/projects/{project}"],
     read: |_, source| {
-        let project = Project { services: Vec::new(), ..source.parse()? };
-        let object = Object::new("project", project.path(), &project, settings::show(&project));
+        let mut project = Project { services: Vec::new(), ..source.parse()? };
+        project.environments.retain(|one| one.preview.is_none());
+        let path = format!("sys/projects/{}", project.fixed_name());
+        let mut object = Object::new("project", path, &project, settings::show(&project));
+        if object.path != project.path() {
+            object = object.also_at(project.path());
+        }
         // So it comes back from a backup with its members.
         Ok(vec![Object { requires: generated::group_paths(&project).into(), ..object }])
     },
@@ -28,11 +35,40 @@ const PROJECT: ObjectType = ObjectType {
 fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
     let mut project: Project = earlier.parse()?;
     if let Some(present) = earlier.present::<Project>(ctx)? {
-        (project.id, project.created_ms, project.services) =
-            (present.id, present.created_ms, present.services);
+        project = with_present_names(project, present)?;
     }
+    for name in project.aliases.former_names.clone() {
+        if index::owner(ctx, &name)?.is_some_and(|owner| owner.id != project.id) {
+            project.aliases.former_names.retain(|former| *former != name);
+        }
+    }
+    let warnings = moved::release_used_names(ctx, earlier.mounts, &mut project)?;
+    moved::follow_shares(earlier.mounts, &mut project);
     // A maintainer may write the project, and must not get back what an administrator has taken from it.
-    let mut plan = PutBack { also_writes: generated::paths(&project), ..PutBack::default() };
+    let mut plan = PutBack { also_writes: generated::paths(&project), warnings, ..PutBack::default() };
     generated::plan_write(ctx, earlier.mounts, &mut plan.txn, &project, true)?;
     Ok(plan)
+}
+
+/// The earlier settings, with the identity, names, previews and services that the project has now.
+fn with_present_names(mut earlier: Project, present: Project) -> Result<Project, Error> {
+    for one in &mut earlier.environments {
+        if let Some(now) = present.fixed_environment(one.fixed_name()).filter(|now| now.preview.is_none()) {
+            one.name.clone_from(&now.name);
+            one.aliases.clone_from(&now.aliases);
+        } else if let Some(other) =
+            present.environment(&one.name).ok().or(present.fixed_environment(one.fixed_name()))
+        {
+            return Err(Error::invalid(format!(
+                "the environment {} cannot come back, since {} has taken its name: choose a later version",
+                one.name,
+                present.folder(&other.name)
+            )));
+        } else {
+            one.aliases.former_names.clear();
+        }
+    }
+    let Project { id, name, aliases, environments, services, created_ms, .. } = present;
+    earlier.environments.extend(environments.into_iter().filter(|one| one.preview.is_some()));
+    Ok(Project { id, name, aliases, services, created_ms, ..earlier })
 }

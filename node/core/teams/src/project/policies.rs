@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 
 use conclave_kernel::Error;
 
-use super::record::{Environment, Project, Role, Shared};
+use super::record::{Environment, Project, Role};
 
 /// Longest path of a mount or a shared secret, in bytes.
 const PATH_BYTES_MAX: usize = 200;
@@ -18,7 +18,12 @@ pub fn of(project: &Project) -> BTreeMap<String, String> {
     let roles = Role::ALL.map(|role| (project.role_name(role), of_role(project, role)));
     let readers =
         project.environments.iter().map(|one| (project.reader_policy(&one.name), of_reader(project, one)));
-    roles.into_iter().chain(readers).collect()
+    let has_writer = |one: &&Environment| {
+        project.services.iter().any(|service| service.writes && service.environment == one.name)
+    };
+    let written = project.environments.iter().filter(has_writer);
+    let writers = written.map(|one| (project.writer_policy(&one.name), of_writer(project, one)));
+    roles.into_iter().chain(readers).chain(writers).collect()
 }
 
 /// Each generated rule is one line.
@@ -79,10 +84,30 @@ fn of_role(project: &Project, role: Role) -> String {
 
 fn of_reader(project: &Project, environment: &Environment) -> String {
     let mut rules = Rules::new(project);
-    rules.allow_names(environment);
-    rules.allow_values(environment);
-    rules.allow_secrets(environment, "consumers", "update");
+    for one in with_previews(project, environment).chain(project.parent(environment)) {
+        rules.allow_names(one);
+        rules.allow_values(one);
+        rules.allow_secrets(one, "consumers", "update");
+    }
     rules.text()
+}
+
+fn of_writer(project: &Project, environment: &Environment) -> String {
+    let mut rules = Rules::new(project);
+    for one in with_previews(project, environment) {
+        rules.allow_secrets(one, "data", "create update patch");
+    }
+    rules.allow(format!("{}/changes", project.path()), "update");
+    rules.text()
+}
+
+/// The services of an environment serve its previews too, so that a preview needs no credential of its own.
+fn with_previews<'a>(
+    project: &'a Project,
+    environment: &'a Environment,
+) -> impl Iterator<Item = &'a Environment> {
+    let previews = project.environments.iter().filter(move |one| project.parent(one) == Some(environment));
+    previews.chain([environment])
 }
 
 /// Lists of folders and of capabilities have spaces between their words.
@@ -130,9 +155,8 @@ impl<'a> Rules<'a> {
 
     fn allow_values(&mut self, environment: &Environment) {
         self.allow_secrets(environment, "data", "read");
-        for Shared { mount, path } in &environment.shared {
-            // With `data` in the place of `+`, this would outrank the rules by which the secret's owners write it.
-            self.allow(format!("{mount}+/{path}{}", if path.ends_with('/') { "*" } else { "" }), "read");
+        for shared in &environment.shared {
+            self.allow(shared.pattern(), "read");
         }
     }
 

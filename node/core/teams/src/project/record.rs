@@ -1,15 +1,17 @@
 //! The record of a project, and the names of all that is generated from it.
 //!
 //! Generated names join their parts with dots, which no part can have. So those of two projects never collide.
+//! A rename does not change them, since tokens, workflows and manifests have them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use conclave_api::teams::ProjectService;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::time::time_text;
 use conclave_kernel::{Barrier, Context, Error, Mount, MountTable, Stored, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
+
+use super::index;
+use super::service_record::Service;
 
 /// Longest name of a project, environment or service, in bytes.
 const NAME_BYTES_MAX: usize = 48;
@@ -45,10 +47,12 @@ pub struct Project {
     /// Tells it from an earlier project of the same name.
     pub id: String,
     pub name: String,
+    #[serde(flatten)]
+    pub aliases: Aliases,
     pub description: String,
     /// The path of a KV v2 mount, with its slash.
     pub mount: String,
-    /// In the order in which values are promoted.
+    /// In the order in which values are promoted, and then the previews.
     pub environments: Vec<Environment>,
     /// The lowest role that may skip an approval in an emergency; `None`: no member may.
     pub emergency_role: Option<Role>,
@@ -59,12 +63,39 @@ pub struct Project {
     pub created_ms: u64,
 }
 
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Environment {
     pub name: String,
+    #[serde(flatten)]
+    pub aliases: Aliases,
     pub production: bool,
     /// Secrets elsewhere that all its readers may read too.
     pub shared: BTreeSet<Shared>,
+    /// For each share whose secret has moved with a rename: the path by which the ledger knows it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub granted_paths: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub preview: Option<Preview>,
+}
+
+/// The other names of a project or an environment. Since format 9.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Aliases {
+    /// Its part in generated names, if that is not its name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fixed_name: Option<String>,
+    /// They lead to it until they are released.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_names: Vec<String>,
+}
+
+/// Of an environment that inherits from another, and expires. Since format 9.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Preview {
+    /// Its fixed name.
+    pub parent: String,
+    pub expires_ms: u64,
+    pub created_by: String,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -73,27 +104,6 @@ pub struct Shared {
     pub mount: String,
     /// Below the mount. That of a folder ends in a slash.
     pub path: String,
-}
-
-/// A program that reads one environment. It is a role at a login mount.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Service {
-    pub environment: String,
-    pub name: String,
-    pub method: ServiceMethod,
-    pub mount_accessor: String,
-    /// Who may log in as it, by the fields of the request that added it.
-    pub bound: BTreeMap<String, String>,
-    pub created_by: String,
-    pub created_ms: u64,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum ServiceMethod {
-    AppRole,
-    Kubernetes,
-    GitHub,
 }
 
 impl Shared {
@@ -107,60 +117,40 @@ impl Shared {
     }
 }
 
-impl Service {
-    pub fn mount<'m>(&self, mounts: &'m MountTable) -> Option<&'m Mount> {
-        mounts.iter().find(|mount| mount.accessor() == self.mount_accessor)
+impl Environment {
+    pub fn fixed_name(&self) -> &str {
+        self.aliases.fixed_name.as_deref().unwrap_or(&self.name)
     }
 
-    pub fn show(&self, mount: Option<&Mount>, project: &Project) -> ProjectService {
-        ProjectService {
-            name: self.name.clone(),
-            environment: self.environment.clone(),
-            method: self.method.name().to_owned(),
-            login_path: mount.map(|mount| format!("{}login", mount.path())),
-            role: project.service_role(self),
-            bound: self.bound.clone(),
-            created_by: self.created_by.clone(),
-            creation_time: time_text(self.created_ms),
-        }
-    }
-}
-
-impl ServiceMethod {
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::AppRole => "approle",
-            Self::Kubernetes => "kubernetes",
-            Self::GitHub => "github",
-        }
-    }
-
-    /// Its path and its type.
-    pub fn default_mount(self) -> (&'static str, &'static str) {
-        match self {
-            Self::AppRole => ("auth/approle/", "approle"),
-            Self::Kubernetes => ("auth/kubernetes/", "kubernetes"),
-            Self::GitHub => ("auth/github-actions/", "jwt"),
-        }
-    }
-
-    pub fn has_role(self, ctx: &Context<'_>, mount: &Mount, role: &str) -> Result<bool, Error> {
-        let kind = match self {
-            Self::AppRole => Kind::AppRole,
-            Self::Kubernetes => Kind::KubernetesRole,
-            Self::GitHub => Kind::JwtRole,
-        };
-        Ok(ctx.view.stamp(&ctx.barrier.key(kind, [mount.uuid(), role]))?.is_some())
+    fn has_name(&self, name: &str) -> bool {
+        self.name == name || self.aliases.former_names.iter().any(|former| former == name)
     }
 }
 
 impl Project {
-    pub fn key(barrier: &Barrier, name: &str) -> Vec<u8> {
-        barrier.key(Kind::Project, [name])
+    pub fn key(barrier: &Barrier, fixed_name: &str) -> Vec<u8> {
+        barrier.key(Kind::Project, [fixed_name])
     }
 
+    /// The name that it was created with.
+    pub fn fixed_name(&self) -> &str {
+        self.aliases.fixed_name.as_deref().unwrap_or(&self.name)
+    }
+
+    /// Its name, and the former ones.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(&self.name).chain(&self.aliases.former_names).map(String::as_str)
+    }
+
+    /// By its name, or by a former one.
     pub fn find(ctx: &Context<'_>, name: &str) -> Result<Option<Stored<Self>>, Error> {
-        stored::load(ctx.view, ctx.barrier, &Self::key(ctx.barrier, name), 0)
+        let fixed_name = index::fixed_name(ctx, name)?;
+        let found = Self::find_fixed(ctx, fixed_name.as_deref().unwrap_or(name))?;
+        Ok(found.filter(|found| found.value.names().any(|own| own == name)))
+    }
+
+    pub fn find_fixed(ctx: &Context<'_>, fixed_name: &str) -> Result<Option<Stored<Self>>, Error> {
+        stored::load(ctx.view, ctx.barrier, &Self::key(ctx.barrier, fixed_name), 0)
     }
 
     /// Loads it, and makes `txn` require that it stays as it is.
@@ -168,7 +158,13 @@ impl Project {
         let found = Self::find(ctx, checked_name("project", name)?)?.ok_or_else(|| {
             Error::invalid(format!("there is no project {name}: 'conclave project list' shows yours"))
         })?;
-        txn.require(Self::key(ctx.barrier, name), found.revision);
+        txn.require(Self::key(ctx.barrier, found.value.fixed_name()), found.revision);
+        Ok(found.value)
+    }
+
+    pub fn require_fixed(ctx: &Context<'_>, txn: &mut Txn, fixed_name: &str) -> Result<Self, Error> {
+        let found = Self::find_fixed(ctx, fixed_name)?.ok_or(Error::NotFound)?;
+        txn.require(Self::key(ctx.barrier, fixed_name), found.revision);
         Ok(found.value)
     }
 
@@ -177,16 +173,72 @@ impl Project {
         stored::each(ctx.view, ctx.barrier, Kind::Project, 0, visit)
     }
 
+    pub fn all(ctx: &Context<'_>) -> Result<Vec<Self>, Error> {
+        let mut projects = Vec::new();
+        Self::each(ctx, |project| {
+            projects.push(project);
+            Ok(())
+        })?;
+        Ok(projects)
+    }
+
+    /// By its name, or by a former one.
     pub fn environment(&self, name: &str) -> Result<&Environment, Error> {
-        self.environments.iter().find(|found| found.name == name).ok_or_else(|| {
+        self.environments.iter().find(|found| found.has_name(name)).ok_or_else(|| {
             let names: Vec<_> = self.environments.iter().map(|found| found.name.as_str()).collect();
             Error::invalid(format!("{} has no such environment: it has {}", self.name, names.join(", ")))
         })
     }
 
+    pub fn environment_mut(&mut self, name: &str) -> Result<&mut Environment, Error> {
+        self.environment(name)?;
+        self.environments.iter_mut().find(|found| found.has_name(name)).ok_or(Error::NotFound)
+    }
+
+    pub fn fixed_environment(&self, fixed_name: &str) -> Option<&Environment> {
+        self.environments.iter().find(|found| found.fixed_name() == fixed_name)
+    }
+
+    /// One that is not added yet. A renamed environment may still have this name in its policies and roles.
+    pub fn new_environment(&self, name: &str) -> Environment {
+        let mut environment = Environment { name: name.to_owned(), ..Environment::default() };
+        let mut number = 1;
+        while self.fixed_environment(environment.fixed_name()).is_some() {
+            number += 1;
+            // No name ends in an underscore.
+            environment.aliases.fixed_name = Some(format!("{name}_{number}_"));
+        }
+        environment
+    }
+
+    /// The environment that a preview inherits from. Production passes nothing on.
+    pub fn parent(&self, environment: &Environment) -> Option<&Environment> {
+        self.fixed_environment(&environment.preview.as_ref()?.parent).filter(|parent| !parent.production)
+    }
+
+    /// When a preview is removed: at once if it has lost its parent.
+    pub fn expiry_ms(&self, environment: &Environment) -> Option<u64> {
+        let preview = environment.preview.as_ref()?;
+        Some(self.parent(environment).map_or(0, |_| preview.expires_ms))
+    }
+
+    /// Those of the environment, and those that it inherits.
+    pub fn shares<'a>(&'a self, environment: &'a Environment) -> impl Iterator<Item = &'a Shared> {
+        self.parent(environment).into_iter().chain([environment]).flat_map(|one| &one.shared)
+    }
+
     /// The folder of an environment below the mount, without a slash at its end.
     pub fn folder(&self, environment: &str) -> String {
         format!("{}/{environment}", self.name)
+    }
+
+    pub fn require_mount<'m>(&self, mounts: &'m MountTable) -> Result<&'m Mount, Error> {
+        mounts.find(&self.mount).filter(|mount| mount.is_versioned()).ok_or_else(|| {
+            Error::invalid(format!(
+                "{} was moved or disabled. An administrator can name the project's mount: conclave project update {} -mount=MOUNT",
+                self.mount, self.name
+            ))
+        })
     }
 
     /// The mount keeps this setting, since every write must ask for it.
@@ -201,23 +253,33 @@ impl Project {
 
     /// The name of a role's policy, and of its group.
     pub fn role_name(&self, role: Role) -> String {
-        format!("project.{}.{}", self.name, role.name())
+        format!("project.{}.{}", self.fixed_name(), role.name())
     }
 
     /// The name of the policy that reads and watches one environment.
     pub fn reader_policy(&self, environment: &str) -> String {
-        format!("project.{}.{environment}.read", self.name)
+        self.generated_name(environment, "read")
+    }
+
+    /// The name of the policy of an environment's services that may write.
+    pub fn writer_policy(&self, environment: &str) -> String {
+        self.generated_name(environment, "write")
     }
 
     /// The name of a service's role at its login mount.
     pub fn service_role(&self, service: &Service) -> String {
-        format!("project.{}.{}.{}", self.name, service.environment, service.name)
+        self.generated_name(&service.environment, &service.name)
+    }
+
+    fn generated_name(&self, environment: &str, last_part: &str) -> String {
+        let environment = self.environment(environment).map_or(environment, Environment::fixed_name);
+        format!("project.{}.{environment}.{last_part}", self.fixed_name())
     }
 
     /// The highest role among these policies.
     pub fn role_of<'p>(&self, policies: impl IntoIterator<Item = &'p str>) -> Option<Role> {
         let role_of = |policy: &str| {
-            let role = policy.strip_prefix("project.")?.strip_prefix(&self.name)?.strip_prefix('.')?;
+            let role = policy.strip_prefix("project.")?.strip_prefix(self.fixed_name())?.strip_prefix('.')?;
             Role::ALL.into_iter().find(|known| known.name() == role)
         };
         policies.into_iter().filter_map(role_of).max()

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use conclave_api::teams::ProjectRequest;
 use conclave_kernel::backend::endpoint;
-use conclave_kernel::crypto::Kind;
-use conclave_kernel::scan::any_below;
+use conclave_kernel::mount::is_at_or_below;
 use conclave_kernel::{Context, Error, Mount, Operation, PlanOutcome, Query, Request, stored};
+use conclave_kv::folder::Folder;
 use conclave_schema::list::Keys;
 use serde_json::{Map, Value, json};
 
@@ -14,6 +14,8 @@ use super::record::{Environment, Project, Role, Shared, checked_name};
 use crate::actor::Actor;
 use crate::draft::decode;
 
+/// The author, in history and trash, of the removal of a preview.
+pub const PREVIEW_REMOVAL: &str = "removal of a preview";
 const ENVIRONMENTS_MAX: usize = 16;
 pub const ENVIRONMENTS_DEFAULT: [&str; 3] = ["dev", "staging", "prod"];
 /// Words in the names of environments, the first list in the order of promotion.
@@ -51,26 +53,80 @@ pub fn emergency_rank(project: &Project) -> Option<usize> {
     EMERGENCY.iter().position(|(_, who)| *who == (project.emergency_role, project.has_emergency_reads))
 }
 
-/// Sets the environments. One that is new counts as production by its name; if it has secrets already, also in doubt.
+/// Sets the environments, but for previews.
 pub fn set_environments(
     ctx: &Context<'_>,
     mount: &Mount,
     project: &mut Project,
     names: &[String],
 ) -> Result<(), Error> {
-    if names.is_empty() || names.len() > ENVIRONMENTS_MAX || BTreeSet::from_iter(names).len() < names.len() {
+    let mut all = Vec::new();
+    for name in names {
+        match project.environment(name) {
+            // Clients of release 0.4 send back all that they have read.
+            Ok(known) if known.preview.is_some() => {}
+            Ok(_) => all.push(lasting_environment(project, name)?.clone()),
+            Err(_) => all.push(new_environment(ctx, mount, project, name)?),
+        }
+    }
+    if all.is_empty() || all.len() > ENVIRONMENTS_MAX || BTreeSet::from_iter(names).len() < names.len() {
         return Err(Error::invalid(format!("name 1 to {ENVIRONMENTS_MAX} environments, each once")));
     }
-    let environment = |name: &String| -> Result<Environment, Error> {
-        if let Ok(known) = project.environment(checked_name("environment", name)?) {
-            return Ok(known.clone());
-        }
-        let production = position(&FOR_PRODUCTION, name).is_some()
-            || (position(&FOR_TESTS, name).is_none() && is_in_use(ctx, mount, &project.folder(name))?);
-        Ok(Environment { name: name.clone(), production, shared: BTreeSet::new() })
-    };
-    project.environments = names.iter().map(environment).collect::<Result<_, _>>()?;
+    all.extend(project.environments.drain(..).filter(|one| one.preview.is_some()));
+    project.environments = all;
     Ok(())
+}
+
+/// Adds one at its likely place in the order of promotion, unless it exists.
+pub fn add_environment(
+    ctx: &Context<'_>,
+    mount: &Mount,
+    project: &mut Project,
+    name: &str,
+) -> Result<(), Error> {
+    if project.environment(name).is_ok() {
+        return lasting_environment(project, name).map(drop);
+    }
+    let new = new_environment(ctx, mount, project, name)?;
+    let mut names = Vec::from_iter(project.environments.iter().map(|one| one.name.clone()));
+    let first_production = project.environments.iter().position(|one| one.production);
+    names.insert(first_production.filter(|_| !new.production).unwrap_or(names.len()), new.name);
+    set_environments(ctx, mount, project, &names)
+}
+
+/// It counts as production by its name; if it has secrets already, also in doubt.
+fn new_environment(
+    ctx: &Context<'_>,
+    mount: &Mount,
+    project: &Project,
+    name: &str,
+) -> Result<Environment, Error> {
+    let folder = project.folder(checked_name("environment", name)?);
+    let production =
+        is_production_name(name) || (position(&FOR_TESTS, name).is_none() && is_in_use(ctx, mount, &folder)?);
+    Ok(Environment { production, ..project.new_environment(name) })
+}
+
+/// Refuses a preview, and a former name: a list of settings could mean a new environment by it.
+pub fn lasting_environment<'p>(project: &'p Project, name: &str) -> Result<&'p Environment, Error> {
+    let found = project.environment(name)?;
+    let folder = project.folder(name);
+    if found.preview.is_some() {
+        return Err(Error::invalid(format!(
+            "{folder} is a preview. Name another environment, or remove the preview: conclave project preview remove {folder}"
+        )));
+    }
+    if found.name != name {
+        return Err(Error::invalid(format!(
+            "{folder} was renamed to {0}. Use {0}, or free the name: conclave project release-name {folder}",
+            found.name
+        )));
+    }
+    Ok(found)
+}
+
+pub fn is_production_name(name: &str) -> bool {
+    position(&FOR_PRODUCTION, name).is_some()
 }
 
 fn position(words: &[&str], name: &str) -> Option<usize> {
@@ -98,7 +154,7 @@ pub fn apply(project: &mut Project, request: &ProjectRequest) -> Result<(), Erro
 }
 
 pub fn require_environments(project: &Project, names: &[String]) -> Result<(), Error> {
-    names.iter().try_for_each(|name| project.environment(name).map(drop))
+    names.iter().try_for_each(|name| lasting_environment(project, name).map(drop))
 }
 
 /// A maintainer may tighten the settings, and add what is empty.
@@ -134,15 +190,30 @@ pub fn check_change(
     Ok(())
 }
 
-/// Whether there are secrets at or below a path, also in the trash.
+/// Whether there are secrets at or below a path, also in the trash. What a preview has left there does not count.
 pub fn is_in_use(ctx: &Context<'_>, mount: &Mount, folder: &str) -> Result<bool, Error> {
-    for kind in [Kind::KvMeta, Kind::KvV1, Kind::TrashedSecret] {
-        let prefix = ctx.barrier.key(kind, std::iter::once(mount.uuid()).chain(folder.split('/')));
-        if any_below(ctx.view, &prefix)? {
-            return Ok(true);
-        }
+    Folder::new(mount, folder)?.is_in_use(ctx, PREVIEW_REMOVAL)
+}
+
+/// Refuses a new folder that would bring secrets, or readers by an earlier share.
+pub fn check_unclaimed(ctx: &Context<'_>, mount: &Mount, folder: &str) -> Result<(), Error> {
+    let path = [mount.path(), folder].concat();
+    if is_in_use(ctx, mount, folder)? {
+        return Err(Error::invalid(format!(
+            "{path} has secrets already, perhaps in the trash: choose another name"
+        )));
     }
-    Ok(false)
+    Project::each(ctx, |project| {
+        let is_inside =
+            |shared: &Shared| is_at_or_below(shared.shown().split('#').next().unwrap_or_default(), &path);
+        let Some(reader) = project.environments.iter().find(|one| one.shared.iter().any(is_inside)) else {
+            return Ok(());
+        };
+        Err(Error::invalid(format!(
+            "{path} is still shared with {}: remove that share, or choose another name",
+            project.folder(&reader.name)
+        )))
+    })
 }
 
 /// The folders and secrets right in a project's folder, in the likely order of promotion.

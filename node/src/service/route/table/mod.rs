@@ -27,6 +27,7 @@ mod receivers;
 mod requests;
 mod review;
 mod secrets;
+mod teams;
 
 use conclave_kernel::backend::schema::{Field, text};
 
@@ -58,6 +59,7 @@ pub fn routes() -> impl Iterator<Item = &'static Route> {
         lease::ROUTES,
         secrets::ROUTES,
         projects::ROUTES,
+        teams::ROUTES,
         invitations::ROUTES,
         receivers::ROUTES,
         requests::ROUTES,

@@ -1,24 +1,26 @@
 //! Projects, with their members and services.
 
 use conclave_api::teams::{
-    AddServiceRequest, ClusterAddress, ProjectDetails, ProjectGroup, ProjectList, ProjectMember,
-    ProjectMemberRequest, ProjectRequest, ProposedShare, ServiceEnvironment, ServiceSecretRequest,
-    ServiceSetup, ShareRequest, SharedPaths, UnshareRequest,
+    AddServiceRequest, ClusterAddress, PreviewName, PreviewRequest, ProjectDetails, ProjectEnvironment,
+    ProjectGroup, ProjectList, ProjectMember, ProjectMemberRequest, ProjectRequest, ProjectSummary,
+    ProposedShare, ReleaseNameRequest, RenameRequest, ServiceEnvironment, ServiceSecretRequest, ServiceSetup,
+    ShareRequest, SharedPaths, UnshareRequest,
 };
 use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::format::TEAMS;
+use conclave_kernel::format::{PROJECT_INDEX, TEAMS};
 use conclave_kernel::trash::DELETION;
 use conclave_kernel::{Context, Error, Plan};
 use conclave_schema::Either;
 use conclave_teams::project::{api, group, member};
 use conclave_teams::request::approver;
 use conclave_teams::service::{ServiceRequest, own_environment};
-use conclave_teams::sharing;
+use conclave_teams::{preview, rename, sharing};
 
 use super::super::Label::Sys;
 use super::super::row::Format::{Any, Since};
 use super::super::row::{Route, route};
 use crate::service::plan::Permitted;
+use crate::service::plan::review::refuse_unknown_fields;
 
 const PROJECT_PATH: &str = "sys/projects/{project}";
 const MEMBER_PATH: &str = "sys/projects/{project}/members/{path}";
@@ -49,6 +51,43 @@ pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Delete], PROJECT_PATH, "Delete a project. Its secrets stay.")
         .plan(Since(TEAMS), |ctx, request| api::delete(ctx, &request.actor(), request.captured))
         .parameters(&[DELETION]),
+    route(
+        Sys,
+        &[Write],
+        "sys/projects/{project}/rename",
+        "Rename a project or an environment. The former name keeps working.",
+    )
+    .plan(Since(PROJECT_INDEX), |ctx, request| {
+        // A mistyped `environment` must not rename the project.
+        refuse_unknown_fields(request)?;
+        rename::rename(ctx, &request.actor(), request.captured, request.fields)
+    })
+    .fields(&[RenameRequest::FIELDS])
+    .returns::<ProjectSummary>()
+    .scanning(),
+    route(
+        Sys,
+        &[Write],
+        "sys/projects/{project}/release-name",
+        "Stop accepting a former name of a project or an environment.",
+    )
+    .plan(Since(PROJECT_INDEX), |ctx, request| {
+        rename::release_name(ctx, &request.actor(), request.captured, request.fields)
+    })
+    .fields(&[ReleaseNameRequest::FIELDS])
+    .returns::<ProjectSummary>(),
+    route(
+        Sys,
+        &[Write],
+        "sys/previews",
+        "Create or extend an environment that inherits from another, and expires.",
+    )
+    .personal(Since(PROJECT_INDEX), preview::write)
+    .fields(&[PreviewRequest::FIELDS])
+    .returns::<ProjectEnvironment>(),
+    route(Sys, &[Write], "sys/previews/remove", "Remove a preview, with its services and secrets.")
+        .personal(Since(PROJECT_INDEX), preview::remove)
+        .fields(&[PreviewName::FIELDS]),
     route(Sys, &[Write], MEMBER_PATH, "Add a member, or change their role.")
         .plan(Since(TEAMS), |ctx, request| {
             member::write(ctx, &request.actor(), request.param("project"), request.captured, request.fields)
@@ -120,7 +159,7 @@ pub(super) const ROUTES: &[Route] = &[
     .scanning(),
 ];
 
-fn service<'a>(request: &'a Permitted<'_>) -> ServiceRequest<'a> {
+pub(super) fn service<'a>(request: &'a Permitted<'_>) -> ServiceRequest<'a> {
     let [project, environment, name] = ["project", "environment", "name"].map(|part| request.param(part));
     ServiceRequest { actor: request.actor(), project, environment, name, fields: request.fields }
 }

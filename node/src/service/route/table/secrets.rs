@@ -17,6 +17,7 @@ use conclave_kv::references::{self, Rights};
 use conclave_kv::search::Scope;
 use conclave_kv::{diff, transfer};
 use conclave_teams::project::audience;
+use conclave_teams::rename;
 
 use super::super::Label::Sys;
 use super::super::row::Format::Since;
@@ -108,7 +109,10 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/trash/purge/{path}",
         "Delete a mount, a secret, an object or a folder from the trash, for good.",
     )
-    .plan(Since(SINCE_FORMAT), trash::purge)
+    .plan(Since(SINCE_FORMAT), |ctx, request| {
+        check_not_moved(request)?;
+        trash::purge(ctx, request)
+    })
     .fields(&[TrashSelection::FIELDS])
     .returns::<TrashBatch>()
     .scanning(),
@@ -141,7 +145,16 @@ fn transfer(ctx: &mut Context<'_>, request: &Permitted<'_>, moves: bool) -> Resu
     let caller = (request.rights(ctx)?, request.author());
     let mut plan = transfer::handle(ctx, caller, request.mounts, request.captured, request.fields, moves)?;
     plan.reply.warnings.extend(audience::request_warnings(ctx, request.captured, request.fields)?);
+    if moves {
+        check_not_moved(request)?;
+        plan.reply.warnings.extend(rename::move_warning(ctx, &request.actor(), request.captured)?);
+    }
     Ok(plan)
+}
+
+/// Somebody who tidies up the old folder of a renamed project must not empty the new one.
+fn check_not_moved(request: &Permitted<'_>) -> Result<(), Error> {
+    request.mounts.resolve(request.captured).map_or(Ok(()), |(mount, path)| mount.check_not_moved(path))
 }
 
 /// Reads are noted in memory first, and a report must not call a secret unread for that.

@@ -1,0 +1,62 @@
+//! Folders that were renamed: a path in a former folder stands for the same path in the present one. They are a part of the mount
+//! table, so no request reads another record for them, and a write that was planned before a rename is planned again.
+//!
+//! Only the last segment of a folder changes. Its entry has the present names of the folders above it.
+
+use super::{Mount, MountTable, is_at_or_below};
+use crate::error::Error;
+
+impl Mount {
+    /// Both paths are below the mount. `None`: it is in no former folder.
+    pub fn moved_to(&self, path: &str) -> Option<String> {
+        if self.record.moved_folders.is_empty() {
+            return None;
+        }
+        let mut present = String::with_capacity(path.len());
+        for segment in path.split('/') {
+            present.push_str(segment);
+            if let Some(folder) = self.record.moved_folders.get(&present) {
+                present.clone_from(folder);
+            }
+            present.push('/');
+        }
+        present.pop();
+        (present != path).then_some(present)
+    }
+
+    /// All paths for which [`Mount::moved_to`] returns this one.
+    pub fn former_paths(&self, path: &str) -> Vec<String> {
+        let folders = self.record.moved_folders.iter();
+        let mut moves = Vec::from_iter(folders.filter(|(_, present)| is_at_or_below(path, present)));
+        moves.sort_by_key(|(_, present)| std::cmp::Reverse(present.len()));
+        let mut paths = Vec::<String>::new();
+        for (former, present) in moves {
+            let known = paths.iter().map(String::as_str).chain([path]);
+            let inside = known.filter(|path| is_at_or_below(path, present));
+            let more = Vec::from_iter(inside.map(|path| [former, &path[present.len()..]].concat()));
+            paths.extend(more);
+        }
+        paths
+    }
+
+    /// Refuses a path in a former folder.
+    pub fn check_not_moved(&self, path: &str) -> Result<(), Error> {
+        let Some(present) = self.moved_to(path) else { return Ok(()) };
+        let mount = self.path();
+        Err(Error::invalid(format!("{mount}{path} was renamed to {mount}{present}: use that path")))
+    }
+}
+
+impl MountTable {
+    /// As [`Mount::moved_to`], for a path as `kv get` takes it.
+    pub fn moved_to(&self, typed: &str) -> Option<String> {
+        let (mount, path) = self.resolve(typed)?;
+        Some([mount.path(), &mount.moved_to(path)?].concat())
+    }
+
+    /// As [`Mount::former_paths`], for a path as `kv get` takes it.
+    pub fn former_paths(&self, typed: &str) -> Vec<String> {
+        let Some((mount, path)) = self.resolve(typed) else { return Vec::new() };
+        mount.former_paths(path).iter().map(|former| [mount.path(), former].concat()).collect()
+    }
+}

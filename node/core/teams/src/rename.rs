@@ -1,0 +1,261 @@
+//! Renames a project or an environment, and releases a former name.
+//!
+//! One transaction moves the secrets, and rewrites the record, its policies and the shares of other projects. The former name then
+//! stands for the new one in requests and references, and rights are those at the new path.
+
+use std::collections::BTreeSet;
+
+use conclave_access::policy::{Acl, Right};
+use conclave_access::review::Review;
+use conclave_access::review::moved::{self as access, MovedRequest};
+use conclave_access::review::preview::Preview;
+use conclave_api::teams::{ReleaseNameRequest, RenameRequest};
+use conclave_core::undo::on_view;
+use conclave_kernel::Operation::{Delete, List, Patch, Read, Write};
+use conclave_kernel::mount::is_at_or_below;
+use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply};
+use conclave_kv::folder::Folder;
+use conclave_kv::statements::Lookup;
+use conclave_logins::METHODS;
+use conclave_proto::log::Txn;
+use serde_json::{Map, Value};
+
+use crate::actor::Actor;
+use crate::draft::Draft;
+use crate::project::{self, Aliases, Project, api, checked_name, index, moved, settings};
+use crate::request;
+
+/// Of a project, and of each environment.
+const FORMER_NAMES_MAX: usize = 4;
+/// Those of KV v2 at which rights are compared.
+const ENDPOINTS: [&str; 8] =
+    ["data", "metadata", "subkeys", "delete", "undelete", "destroy", "import", "rotation"];
+
+/// No transaction can require a range of keys. So the server plans this again after each commit, which moves the secrets and shares
+/// that were created meanwhile.
+pub fn rename(
+    ctx: &mut Context<'_>,
+    actor: &Actor<'_>,
+    name: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    let asked = RenameRequest::parse(body)?;
+    let (mut draft, before) = project::begin(ctx, actor, name)?;
+    let mount = before.require_mount(actor.mounts)?;
+    let mut project = before.clone();
+    let [old, new] = match &asked.environment {
+        Some(environment) => rename_environment(&mut project, environment, &asked.to)?,
+        None => {
+            actor.require_administrator("rename a project")?;
+            index::require_free(ctx, &mut Txn::default(), checked_name("project", &asked.to)?, &project.id)?;
+            set_name(&mut project.name, &mut project.aliases, &asked.to)?;
+            [before.name.clone(), project.name.clone()]
+        }
+    };
+    if old != new {
+        settings::check_unclaimed(ctx, mount, &new)?;
+        project::put(ctx, &mut draft, &project)?;
+        draft.step(ctx, &project.path(), |ctx, mounts, txn| {
+            moved::plan_safeguards(ctx, txn, mounts, &before, &project)
+        })?;
+    }
+    let mounts = draft.read(ctx, |ctx| MountTable::load(ctx.view, ctx.barrier))?;
+    move_contents(ctx, &mut draft, &mounts, &project, &new)?;
+    let shown = api::summary(ctx, &Actor { mounts: &mounts, ..*actor }, &project)?;
+    let mut plan = draft.finish(Reply::of(&shown));
+    if old != new {
+        let differences = compare_access(ctx, actor, &plan.txn, mount, [&old, &new])?;
+        plan.reply.warnings.extend(admit(actor, &asked, &differences)?);
+    }
+    if asked.dry_run {
+        return Ok(plan.reply.into());
+    }
+    plan.reply.has_more_steps = !plan.txn.is_empty();
+    Ok(plan)
+}
+
+/// Returns its old folder and its new one.
+fn rename_environment(project: &mut Project, name: &str, to: &str) -> Result<[String; 2], Error> {
+    let old = settings::lasting_environment(project, &project.environment(name)?.name)?.name.clone();
+    if project.environment(checked_name("environment", to)?).is_ok_and(|other| other.name != old) {
+        settings::lasting_environment(project, to)?;
+        return Err(Error::invalid(format!("{} exists: choose another name", project.folder(to))));
+    }
+    let environment = project.environment_mut(&old)?;
+    if !environment.production && settings::is_production_name(to) && !settings::is_production_name(&old) {
+        return Err(Error::invalid(format!(
+            "{to} would look like production, though all members read its values: first add {old} to -production with \
+             'conclave project update'"
+        )));
+    }
+    set_name(&mut environment.name, &mut environment.aliases, to)?;
+    for service in project.services.iter_mut().filter(|service| service.environment == old) {
+        to.clone_into(&mut service.environment);
+    }
+    Ok([project.folder(&old), project.folder(to)])
+}
+
+fn set_name(name: &mut String, aliases: &mut Aliases, to: &str) -> Result<(), Error> {
+    let old = std::mem::replace(name, to.to_owned());
+    aliases.fixed_name.get_or_insert_with(|| old.clone());
+    aliases.former_names.push(old);
+    aliases.former_names.retain(|former| former != to);
+    if aliases.former_names.len() <= FORMER_NAMES_MAX {
+        return Ok(());
+    }
+    Err(Error::invalid(format!(
+        "at most {FORMER_NAMES_MAX} former names are kept. Release one first: conclave project release-name NAME"
+    )))
+}
+
+/// Moves the secrets and shares that are at former paths of `folder`. `mounts` has those paths already.
+fn move_contents(
+    ctx: &mut Context<'_>,
+    draft: &mut Draft<'_>,
+    mounts: &MountTable,
+    project: &Project,
+    folder: &str,
+) -> Result<(), Error> {
+    for mut other in draft.read(ctx, |ctx| Project::all(ctx))? {
+        if moved::follow_shares(mounts, &mut other) {
+            project::put(ctx, draft, &other)?;
+        }
+    }
+    let mount = project.require_mount(mounts)?;
+    for former in mount.former_paths(folder) {
+        draft.step(ctx, &project.path(), |ctx, _, txn| Folder::new(mount, &former)?.plan_move(ctx, txn))?;
+    }
+    Ok(())
+}
+
+/// Who is judged otherwise at the new folder after `txn` than at the old one now.
+fn compare_access(
+    ctx: &mut Context<'_>,
+    actor: &Actor<'_>,
+    txn: &Txn,
+    mount: &Mount,
+    folders: [&str; 2],
+) -> Result<Vec<String>, Error> {
+    let after = Preview::new(ctx.view, &txn.writes, None);
+    let mut prefixes = Vec::from(ENDPOINTS.map(|endpoint| format!("{}{endpoint}/", mount.path())));
+    prefixes.extend((!folders[0].contains('/')).then(|| "sys/projects/".to_owned()));
+    let mut requests = Vec::<MovedRequest>::new();
+    for prefix in &prefixes {
+        let paths = folders.map(|folder| format!("{prefix}{folder}"));
+        let mut suffixes = BTreeSet::from(["/*".to_owned()]);
+        suffixes.extend(access::named_suffixes(ctx, &paths)?);
+        // Statements and templates can name single secrets too.
+        if prefix.ends_with("/data/") {
+            suffixes
+                .extend(Folder::new(mount, folders[0])?.suffixes(ctx)?.into_iter().map(|(suffix, _)| suffix));
+        }
+        for suffix in suffixes {
+            for (operation, creates) in
+                [(Read, false), (List, false), (Write, true), (Write, false), (Patch, false), (Delete, false)]
+            {
+                let scoped = |ctx: &Context<'_>, path: &str| {
+                    let right = Right { creates, ..Right::new(operation, format!("{path}{suffix}")) };
+                    let lookup = Lookup::new(ctx, actor.mounts, None, operation, &right.path)?;
+                    let scope = lookup.into_scope(ctx, &right.access(), None)?;
+                    Ok::<_, Error>((right, scope))
+                };
+                requests.push([scoped(ctx, &paths[0])?, scoped(&on_view(ctx, &after), &paths[1])?]);
+            }
+        }
+    }
+    let review = Review { acl: &Acl::root(), mounts: actor.mounts, methods: METHODS };
+    access::differences(ctx, &after, review, &requests)
+}
+
+/// Refuses a rename that changes access, unless it is forced. Returns the warnings for that.
+fn admit(actor: &Actor<'_>, asked: &RenameRequest, differences: &[String]) -> Result<Vec<String>, Error> {
+    if differences.is_empty() {
+        return Ok(Vec::new());
+    }
+    actor.require_administrator(
+        "rename this, since other policies treat the old and the new path differently",
+    )?;
+    if asked.force {
+        return Ok(differences.iter().map(|difference| format!("For {difference}")).collect());
+    }
+    Err(Error::invalid(format!(
+        "this rename would change access. For {}. Give these policies the same rules for both paths, choose another name, or add -force",
+        differences.join(". For ")
+    )))
+}
+
+pub fn release_name(
+    ctx: &mut Context<'_>,
+    actor: &Actor<'_>,
+    name: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    let asked = ReleaseNameRequest::parse(body)?;
+    let (mut draft, mut project) = project::begin(ctx, actor, name)?;
+    let mount = project.require_mount(actor.mounts)?;
+    let former = &asked.name;
+    let folders = if asked.environment {
+        Vec::from_iter(project.names().map(|name| format!("{name}/{former}")))
+    } else {
+        actor.require_administrator("release a former name of a project")?;
+        vec![former.clone()]
+    };
+    let open = request::open_ids(ctx, &project)?;
+    let aliases =
+        if asked.environment { &mut project.environment_mut(former)?.aliases } else { &mut project.aliases };
+    if !aliases.former_names.contains(former) {
+        return Err(Error::invalid(format!(
+            "that is no former name: 'conclave project show {name}' lists them"
+        )));
+    }
+    aliases.former_names.retain(|own| own != former);
+    let has_name = |(id, environment): &&(String, String)| match asked.environment {
+        true => environment == former,
+        false => id.rsplit_once('-').is_some_and(|(project, _)| project == former),
+    };
+    if let Some((id, _)) = open.iter().find(has_name) {
+        return Err(Error::invalid(format!(
+            "the request {id} still uses the name {former}. Wait for its end, or cancel it: conclave access cancel {id}"
+        )));
+    }
+    if asked.force {
+        actor.require_administrator("release a name with -force")?;
+    } else {
+        folders.iter().try_for_each(|folder| check_no_referrer(ctx, actor, &project, mount, folder))?;
+    }
+    project::put(ctx, &mut draft, &project)?;
+    Ok(draft.finish(Reply::of(&api::summary(ctx, actor, &project)?)))
+}
+
+fn check_no_referrer(
+    ctx: &Context<'_>,
+    actor: &Actor<'_>,
+    project: &Project,
+    mount: &Mount,
+    folder: &str,
+) -> Result<(), Error> {
+    let Some(referrer) = Folder::new(mount, folder)?.find_referrer(ctx, actor.mounts)? else { return Ok(()) };
+    let top = mount.path();
+    let is_known = actor.is_administrator() || is_at_or_below(&referrer, &format!("{top}{}", project.name));
+    Err(Error::invalid(format!(
+        "{} still refers to {top}{folder}: change the reference to the new path first. An administrator can add -force",
+        if is_known { &referrer } else { "a secret outside the project" }
+    )))
+}
+
+/// For a move of secrets that takes the folder of a project or an environment along. `source` is as `kv mv` takes it.
+pub fn move_warning(ctx: &Context<'_>, actor: &Actor<'_>, source: &str) -> Result<Option<String>, Error> {
+    let Some((mount, path)) = actor.mounts.resolve(source.trim_matches('/')) else { return Ok(None) };
+    let (name, environment) = path.split_once('/').unzip();
+    let project = Project::find(ctx, name.unwrap_or(path))?.map(|found| found.value);
+    let is_folder = project.is_some_and(|project| {
+        project.mount == mount.path() && environment.is_none_or(|name| project.environment(name).is_ok())
+    });
+    Ok(is_folder.then(|| {
+        format!(
+            "The members and services of {path} do not follow its secrets. To take them along, leave the secrets in {}{path} \
+             or move them back, and run: conclave project rename {path} NEW",
+            mount.path()
+        )
+    }))
+}
