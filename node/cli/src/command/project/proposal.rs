@@ -294,7 +294,7 @@ pub fn report(answer: &Answer, change: &ChangeResult, diff: &str) -> Report {
     let mut report = Report::answer(answer, shown.trim_start()).with_fields(fields);
     // After a write, the server warns of the same.
     for lockout in change.lockouts.iter().filter(|_| change.outcome == "preview") {
-        report.warn(&format!("This needs -force. {lockout}"));
+        report.warn(format!("This needs -force. {lockout}"));
     }
     report
 }
