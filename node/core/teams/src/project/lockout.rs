@@ -145,6 +145,7 @@ fn names(
         }
     }
     let unnamed = secrets.len() - names.len();
+    names.dedup();
     names.extend((unnamed > 0).then(|| format!("secrets that are not named here ({unnamed})")));
     Ok((!names.is_empty()).then(|| names.join(", ")))
 }
