@@ -23,6 +23,10 @@ pub fn output(folder: &Path, args: &[impl AsRef<OsStr>]) -> Result<Vec<u8>, Fail
     Ok(output.stdout)
 }
 
+pub fn lines(folder: &Path, args: &[impl AsRef<OsStr>]) -> Result<Vec<String>, Failure> {
+    Ok(String::from_utf8_lossy(&output(folder, args)?).lines().map(str::to_owned).collect())
+}
+
 pub fn failed(reason: impl std::fmt::Display) -> Failure {
     Failure::local(format!("git failed: {reason}"))
 }

@@ -11,6 +11,7 @@
 mod decoding;
 mod formats;
 mod index;
+mod key_names;
 mod matcher;
 mod needles;
 mod ordinary;

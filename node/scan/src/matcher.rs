@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use crate::decoding::{Unescaped, base64_offsets, base64_readings};
 use crate::index::Index;
+use crate::key_names::KeyNames;
 use crate::{formats, needles};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -14,6 +15,8 @@ pub enum What {
     Value(usize),
     /// Its name, such as "batch token".
     Credential(&'static str),
+    /// The number that [`Matcher::add_name`] was given.
+    KeyName(usize),
 }
 
 /// If several apply, the first is reported.
@@ -29,6 +32,7 @@ pub enum Encoding {
 #[derive(Default)]
 pub struct Matcher {
     index: Index,
+    pub(crate) key_names: KeyNames,
 }
 
 impl Matcher {
@@ -37,6 +41,11 @@ impl Matcher {
         let needles = needles::of(name, value);
         needles.iter().for_each(|needle| self.index.add(needle, number));
         !needles.is_empty()
+    }
+
+    /// Adds a key whose value is unknown. It is found in a `.env` file that is named after its environment.
+    pub fn add_name(&mut self, number: usize, environment: &str, name: &str) {
+        self.key_names.add(number, environment, name);
     }
 
     pub fn is_match(&self, text: &[u8]) -> bool {

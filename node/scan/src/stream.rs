@@ -21,6 +21,16 @@ const WINDOWS_WAITING_MAX: usize = 32;
 pub const FINDS_MAX: usize = 10_000;
 /// A line with one of these is meant to have what it has.
 const MARKS: [&[u8]; 2] = [b"conclave:allow", b"gitleaks:allow"];
+/// How files begin whose content cannot be searched: a pointer of Git LFS, zip, gzip, xz, zstd, bzip2 and 7z.
+const PACKED: [&[u8]; 7] = [
+    b"version https://git-lfs",
+    b"PK\x03\x04",
+    b"\x1f\x8b\x08",
+    b"\xfd7zXZ",
+    b"\x28\xb5\x2f\xfd",
+    b"BZh91AY",
+    b"7z\xbc\xaf",
+];
 
 pub struct Source {
     pub name: String,
@@ -41,6 +51,8 @@ pub struct Results {
     pub is_truncated: bool,
     pub sources: u64,
     pub bytes: u64,
+    /// The names of archives, and of pointers of Git LFS.
+    pub packed: BTreeSet<String>,
 }
 
 struct Window {
@@ -65,6 +77,7 @@ pub struct Feed {
     windows: SyncSender<Window>,
     sources: u64,
     bytes: u64,
+    packed: BTreeSet<String>,
 }
 
 /// Searches all that `produce` adds to the feed.
@@ -72,21 +85,21 @@ pub fn search(matcher: &Matcher, produce: &mut dyn FnMut(&mut Feed)) -> Results 
     let (windows, waiting) = sync_channel::<Window>(WINDOWS_WAITING_MAX);
     let found = Mutex::new(Found::default());
     let threads = std::thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX);
-    let (sources, bytes) = std::thread::scope(|scope| {
+    let (sources, bytes, packed) = std::thread::scope(|scope| {
         for waiting in std::iter::repeat_n(Arc::new(Mutex::new(waiting)), threads) {
             let (found, next) = (&found, move || waiting.lock().ok()?.recv().ok());
             scope.spawn(move || std::iter::from_fn(next).for_each(|window| window.search(matcher, found)));
         }
-        let mut feed = Feed { windows, sources: 0, bytes: 0 };
+        let mut feed = Feed { windows, sources: 0, bytes: 0, packed: BTreeSet::new() };
         produce(&mut feed);
-        (feed.sources, feed.bytes)
+        (feed.sources, feed.bytes, feed.packed)
     });
     let Found { places, is_truncated, .. } = found.into_inner().unwrap_or_else(PoisonError::into_inner);
     let finds =
         places.into_values().flat_map(|(order, lines)| lines.into_values().map(move |find| (order, find)));
     let mut finds: Vec<_> = finds.collect();
     finds.sort_by_key(|(order, find)| (*order, find.line));
-    Results { finds: finds.into_iter().map(|(_, find)| find).collect(), is_truncated, sources, bytes }
+    Results { finds: finds.into_iter().map(|(_, find)| find).collect(), is_truncated, sources, bytes, packed }
 }
 
 impl Feed {
@@ -99,6 +112,9 @@ impl Feed {
             let kept = text.len();
             let count = Read::take(&mut *content, BLOCK_BYTES as u64).read_to_end(&mut text)?;
             self.bytes += count as u64;
+            if kept == 0 && PACKED.iter().any(|start| text.starts_with(start)) {
+                self.packed.insert(source.name.clone());
+            }
             if let Some(unit) = *utf16.get_or_insert_with(|| byte_order(&text)) {
                 let units: Vec<u16> = text.split_off(kept).as_chunks().0.iter().copied().map(unit).collect();
                 text.extend_from_slice(String::from_utf16_lossy(&units).as_bytes());
@@ -137,6 +153,9 @@ impl Window {
         matcher.search(&self.text, &mut |at, what, encoding| match hits.len() {
             ..BLOCK_BYTES => _ = hits.insert((at, what, encoding)),
             _ => is_truncated = true,
+        });
+        matcher.key_names.search(&self.source.name, &self.text, |at, number| {
+            hits.insert((at, What::KeyName(number), Encoding::Plain));
         });
         let mut found = found.lock().unwrap_or_else(PoisonError::into_inner);
         found.is_truncated |= is_truncated;

@@ -136,7 +136,7 @@ def in_git(lead: Person, dana: Person) -> None:
     finds = dana.finds("-history")
     equal([(find["file"][:8], find["line"]) for find in finds], [("a b", 3), ("(message", 1), ("merged", 1)], "finds in the history")
     equal(finds[0]["commit"], first, "the commit")
-    dana.sh("echo true >> .git/hooks/pre-commit; conclave scan -install-hook", "left as it is", code=1)
+    dana.sh("echo true >> .git/hooks/pre-commit; conclave scan -install-hook; grep -x true .git/hooks/pre-commit", "Tested both hooks")
     dana.sh(f"grep -rF {DEV} ~/.config ~/.cache", code=1)
 
     with socket.create_server(("127.0.0.1", 0)) as silent:

@@ -4,6 +4,7 @@
 //! value nor a hash of one is printed or stored.
 
 mod hook;
+mod objects;
 mod secrets;
 mod sources;
 
@@ -14,29 +15,38 @@ use conclave_scan::{Encoding, FINDS_MAX, Find, Results, What};
 use conclave_toolkit::failure::{CODE_LOCAL, CODE_REFUSED, Failure};
 use serde_json::{Value, json};
 
+use self::objects::Objects;
 use self::secrets::Known;
 use self::sources::Gaps;
 use crate::command::common::pages::counted;
+use crate::git_hook;
 use crate::output::Report;
 use crate::session::Session;
 use crate::terminal::{Progress, printable};
 
 const REMEDY: &str = "Take them out. If others could have seen one, replace it: 'conclave leaked' ends a credential.\n\
     A line that is meant so gets the comment conclave:allow.";
+const PUSH_REMEDY: &str =
+    "A further commit does not remove them from the history: use 'git commit --amend' or 'git rebase -i'.";
+const HIDDEN_BY_PRE_COMMIT: &str = "pre-commit would hide this warning if the scan passed, so it fails. \
+    For a hook that only warns, remove this entry of its configuration, and run: conclave scan -install-hook";
 /// A message names so many of a list.
 const NAMED_MAX: usize = 5;
 
 #[derive(Args)]
 pub struct Scan {
-    /// Files and folders [default: the current folder; with -staged and -history, its whole repository]
+    /// Files and folders; with -history also revisions, such as main or origin/main..HEAD [default: the current folder; with -staged and -history, its whole repository]
     #[arg(value_name = "PATH")]
     paths: Vec<PathBuf>,
     /// Scan the files that are staged in git, as they would be committed
     #[arg(long, group = "mode")]
     staged: bool,
-    /// Scan the files and messages of all commits, in all branches
+    /// Scan the files and messages of commits and tags [default: all, with the stashes]
     #[arg(long, group = "mode")]
     history: bool,
+    /// In git's pre-push hook: scan what is pushed to this remote, by the references on standard input
+    #[arg(long, group = "mode", value_name = "REMOTE", conflicts_with = "paths")]
+    pre_push: Option<String>,
     /// Also scan the files that git ignores
     #[arg(long, group = "mode")]
     ignored: bool,
@@ -49,7 +59,7 @@ pub struct Scan {
     /// If the cluster cannot be asked: fail, or warn and look for credentials alone [default: fail; in the hook: warn]
     #[arg(long, value_name = "ACTION")]
     offline: Option<Offline>,
-    /// Install a git hook that scans before each commit
+    /// Install and test git hooks that scan before each commit and push, also with husky, lefthook or pre-commit
     #[arg(long, group = "mode", conflicts_with = "paths")]
     install_hook: bool,
     /// Print the rules by which another scanner finds Conclave's credentials
@@ -69,6 +79,11 @@ enum Scanner {
     Kingfisher,
 }
 
+enum Sources {
+    Files(Vec<PathBuf>),
+    Git(Objects),
+}
+
 pub async fn run(args: Scan, session: &Session) -> Result<Report, Failure> {
     match args.print_rules {
         Some(Scanner::Gitleaks) => {
@@ -79,10 +94,10 @@ pub async fn run(args: Scan, session: &Session) -> Result<Report, Failure> {
         }
         None => {}
     }
-    let mut known = Known::default();
-    let mut gaps = Gaps::default();
+    git_hook::answer_probe()?;
     if args.install_hook {
         if !args.only.is_empty() {
+            let mut known = Known::default();
             let read = known.read(session, &args.only).await;
             read.map_err(|failure| {
                 failure.with_hint("-only could not be checked, so no hook was installed")
@@ -92,7 +107,40 @@ pub async fn run(args: Scan, session: &Session) -> Result<Report, Failure> {
         return hook::install(&args.only, args.offline == Some(Offline::Fail));
     }
     // Before any secret is read: the command line may be wrong.
-    let source = sources::open(args.paths, args.staged, args.history, args.ignored)?;
+    let mut gaps = Gaps::default();
+    let paths = args.paths.clone();
+    let source = match &args.pre_push {
+        Some(_) if is_run_by_pre_commit() => {
+            return Err(Failure::usage(
+                "pre-commit does not pass on what is pushed. Remove this entry, and run: conclave scan -install-hook",
+            ));
+        }
+        Some(remote) => {
+            let references = std::io::read_to_string(std::io::stdin())
+                .map_err(|error| Failure::local(format!("cannot read standard input: {error}")))?;
+            let Some(objects) = Objects::pushed(remote, &references)? else {
+                return Ok(Report::done("Nothing to scan: this push sends no commit."));
+            };
+            Sources::Git(objects)
+        }
+        None if args.staged => Sources::Git(Objects::staged(paths)?),
+        None if args.history => Sources::Git(Objects::history(paths, &mut gaps)?),
+        None => Sources::Files(sources::tops(paths)?),
+    };
+    let mut report = scan(&args, &source, gaps, session).await?;
+    if let Some(warning) = git_hook::displaced() {
+        report.warn(warning);
+    }
+    Ok(report)
+}
+
+/// As an entry of that tool's configuration, whose output it shows only after a failure.
+fn is_run_by_pre_commit() -> bool {
+    std::env::var_os("PRE_COMMIT").is_some_and(|value| value == "1")
+}
+
+async fn scan(args: &Scan, source: &Sources, mut gaps: Gaps, session: &Session) -> Result<Report, Failure> {
+    let mut known = Known::default();
     let tops = if args.projects { hook::projects() } else { Ok(args.only.clone()) };
     let tops = tops.unwrap_or_else(|failure| {
         gaps.warnings.push(format!("all your secrets are read, since the projects are unknown: {failure}"));
@@ -102,36 +150,69 @@ pub async fn run(args: Scan, session: &Session) -> Result<Report, Failure> {
     if unasked.is_none() {
         known.require(&args.only)?;
         // No error: a project may be new, or that of a colleague.
-        if known.secrets.is_empty() && !tops.is_empty() {
-            gaps.warnings.push(format!("there is no secret that you may read in {}", some_of(&tops)));
+        if known.secrets.is_empty() {
+            let place = if tops.is_empty() { "this cluster".to_owned() } else { some_of(&tops) };
+            gaps.warnings.push(format!("there is no secret that you may read in {place}"));
         }
     }
     let progress = Progress::start("Scanning");
     let mut outcome = Ok(());
-    let results = conclave_scan::search(&known.matcher, &mut |feed| outcome = source.read(feed, &mut gaps));
+    let results = conclave_scan::search(&known.matcher, &mut |feed| match source {
+        Sources::Files(paths) => {
+            paths.iter().for_each(|top| sources::walk(top, args.ignored, feed, &mut gaps))
+        }
+        Sources::Git(objects) => outcome = objects.read(feed, &mut gaps),
+    });
     drop(progress);
     outcome?;
 
-    let is_complete = unasked.is_none()
-        && gaps.unreadable.is_empty()
-        && gaps.warnings.is_empty()
-        && known.warnings.is_empty();
-    let mut report = report(&results, &known, &tops, gaps.ignored, is_complete && !results.is_truncated);
-    known.warnings.iter().chain(&gaps.warnings).for_each(|warning| report.warn(warning));
-    if !gaps.unreadable.is_empty() {
-        report.warn(format!("not scanned: {}", some_of(&gaps.unreadable)));
-    }
+    let mut warnings = omissions(&results, &known, &gaps);
     if let Some(failure) = &unasked {
         let lacking =
             if known.secrets.is_empty() { "your secrets were" } else { "some of your secrets were" };
-        report.warn(format!("the cluster could not be asked, so {lacking} NOT looked for.\n{failure}"));
+        warnings.push(format!("the cluster could not be asked, so {lacking} NOT looked for.\n{failure}"));
     }
-    Ok(match unasked.filter(|_| args.offline != Some(Offline::Warn)) {
-        _ if !results.finds.is_empty() => report.with_code(CODE_REFUSED).with_hint(REMEDY),
-        Some(failure) => report.with_code(failure.code()),
-        None if !gaps.unreadable.is_empty() => report.with_code(CODE_LOCAL),
-        None => report,
+    let mut report =
+        report(&results, &known, &tops, gaps.ignored, warnings.is_empty() && !results.is_truncated);
+    warnings.into_iter().for_each(|warning| report.warn(warning));
+    if !results.finds.is_empty() {
+        let report = report.with_code(CODE_REFUSED).with_hint(REMEDY);
+        return Ok(if args.pre_push.is_some() { report.with_hint(PUSH_REMEDY) } else { report });
+    }
+    Ok(match unasked {
+        Some(failure) if args.offline != Some(Offline::Warn) => report.with_code(failure.code()),
+        _ if !gaps.unreadable.is_empty() => report.with_code(CODE_LOCAL),
+        Some(failure) if is_run_by_pre_commit() => {
+            report.with_code(failure.code()).with_hint(HIDDEN_BY_PRE_COMMIT)
+        }
+        _ => report,
     })
+}
+
+/// A warning for each kind of secret or file that was left out.
+fn omissions(results: &Results, known: &Known, gaps: &Gaps) -> Vec<String> {
+    let mut warnings = [&known.warnings[..], &gaps.warnings].concat();
+    for (files, remedy) in [
+        (Vec::from_iter(&gaps.unreadable), ""),
+        (
+            Vec::from_iter(&gaps.repositories),
+            ". Scan each submodule or repository by itself: conclave scan -history PATH",
+        ),
+        (
+            Vec::from_iter(&results.packed),
+            ". Archives and files in Git LFS are not opened: scan their unpacked content",
+        ),
+    ] {
+        let names: Vec<_> = files.into_iter().map(|name| shown_name(name, known).to_owned()).collect();
+        if !names.is_empty() {
+            warnings.push(format!("not scanned: {}{remedy}", some_of(&names)));
+        }
+    }
+    warnings
+}
+
+fn shown_name<'a>(name: &'a str, known: &Known) -> &'a str {
+    if known.matcher.is_match(name.as_bytes()) { "(a file with a secret in its name)" } else { name }
 }
 
 fn report(results: &Results, known: &Known, tops: &[String], ignored: u64, is_complete: bool) -> Report {
@@ -153,9 +234,19 @@ fn report(results: &Results, known: &Known, tops: &[String], ignored: u64, is_co
     if ignored > 0 {
         shown += &format!(".\nSkipped {} that git ignores: see -ignored", counted(ignored, "path"));
     }
+    if known.denied > 0 {
+        shown += &format!(
+            ".\nDid not look for the values of {} that you may not read",
+            counted(known.denied, "secret")
+        );
+    }
+    if !is_complete {
+        shown += ".\nThe scan is incomplete: see the warnings";
+    }
     let json = json!({
         "finds": finds, "complete": is_complete, "files": results.sources, "bytes": results.bytes, "ignored": ignored,
         "secrets": known.secrets.len(), "values": known.fields.len(), "ordinary_values": known.ordinary,
+        "denied_secrets": known.denied,
     });
     let mut report = Report::new(shown + ".\n", &json);
     if results.is_truncated {
@@ -166,9 +257,7 @@ fn report(results: &Results, known: &Known, tops: &[String], ignored: u64, is_co
 
 /// As a line that editors can jump to, and as JSON.
 fn describe(find: &Find, known: &Known) -> (String, Value) {
-    let name = &find.source.name;
-    let file =
-        if known.matcher.is_match(name.as_bytes()) { "(a file with a secret in its name)" } else { name };
+    let file = shown_name(&find.source.name, known);
     let encoding = match find.encoding {
         Encoding::Plain => None,
         Encoding::Json => Some("JSON"),
@@ -184,6 +273,13 @@ fn describe(find: &Find, known: &Known) -> (String, Value) {
             let (path, field) = &known.fields[number];
             (json["secret"], json["field"]) = (json!(path), json!(field));
             line += &format!("{field} of {path}");
+        }
+        What::KeyName(number) => {
+            let (path, field) = &known.key_names[number];
+            json["secret"] = json!(path);
+            json["field"] = json!(field);
+            json["by_name"] = true.into();
+            line += &format!("probably {field} of {path}, judging by its name");
         }
         What::Credential(name) => {
             json["credential"] = name.into();

@@ -13,13 +13,13 @@ use conclave_proto::path::SecretPath;
 use conclave_scan::Matcher;
 use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
-use conclave_toolkit::json::lenient;
-use conclave_toolkit::mount::Version;
+use conclave_toolkit::json::{lenient, object};
+use conclave_toolkit::mount::{Location, Version};
 use futures::StreamExt as _;
 use serde_json::{Map, Value};
 
 use super::some_of;
-use crate::command::common::folders::kv_version;
+use crate::command::common::folders::{kv_version, secrets_below};
 use crate::command::common::pages::{Pages, items};
 use crate::session::Session;
 use crate::terminal::quoted;
@@ -41,6 +41,10 @@ pub struct Known {
     pub fields: Vec<(String, String)>,
     /// The paths of all that were read.
     pub secrets: Vec<String>,
+    /// The secrets that the caller may list, but not read.
+    pub denied: u64,
+    /// As `fields`, for the keys of those.
+    pub key_names: Vec<(String, String)>,
     pub ordinary: u64,
     pub warnings: Vec<String>,
 }
@@ -65,7 +69,7 @@ impl Known {
         })??;
         let paths = self.paths(&client, &mounts, only).await?;
         let places = paths.iter().filter_map(|path| mounts.place(path)).collect();
-        let (readable, _) = by_right(&client, places, "data", "read").await?;
+        let (readable, mut denied) = by_right(&client, places, "data", "read").await?;
         if readable.len() > SECRETS_MAX {
             return Err(Failure::usage(format!(
                 "you may read more than {SECRETS_MAX} secrets: choose some with -only"
@@ -86,6 +90,33 @@ impl Known {
         if !refused.is_empty() {
             self.warnings
                 .push(format!("not looked for, since they could not be read: {}", some_of(&refused)));
+        }
+        // These were only tried, and need not exist.
+        denied.retain(|place| only.iter().all(|top| top.trim_matches('/') != place.shown()));
+        self.read_key_names(client, denied).await
+    }
+
+    /// A developer may not read production's values, but the names of its keys give a `.env.production` away.
+    async fn read_key_names(&mut self, client: &Client, mut denied: Vec<Place<'_>>) -> Result<(), Failure> {
+        self.denied = denied.len() as u64;
+        denied.retain(|place| place.is_versioned);
+        let (places, _) = by_right(client, denied, "subkeys", "read").await?;
+        let reads = places
+            .iter()
+            .take(SECRETS_MAX)
+            .map(|place| async move { (place, client.send(Request::get(place.api_path("subkeys"))).await) });
+        let mut reads = futures::stream::iter(reads).buffered(READS_AT_ONCE);
+        while let Some((place, answer)) = reads.next().await {
+            let answer = match answer {
+                Err(error) if error.status() == Some(404) || concerns_one_secret(&error) => continue,
+                answer => answer?,
+            };
+            // A project's secrets are at PROJECT/ENVIRONMENT, or below.
+            let Some(environment) = place.key.split('/').nth(1) else { continue };
+            for name in object(&answer.data()["subkeys"]).keys() {
+                self.matcher.add_name(self.key_names.len(), environment, name);
+                self.key_names.push((place.shown(), name.clone()));
+            }
         }
         Ok(())
     }
@@ -127,7 +158,10 @@ impl Known {
             let request = FolderRequest { path: Some((*folder).to_owned()) };
             let listed = Pages::ask(client, question, request.to_body(), "secrets").await?;
             let secrets = SecretReport::from_json(&listed.data)?.secrets;
-            paths.extend(secrets.is_empty().then(|| (*folder).to_owned()));
+            if secrets.is_empty() {
+                paths.insert((*folder).to_owned());
+                paths.extend(list_folder(client, mounts, folder).await?);
+            }
             paths.extend(secrets.into_iter().filter(|secret| !secret.deleted).map(|secret| secret.path));
         }
         let rules = client.send(Request::get("sys/internal/ui/resultant-acl")).await?;
@@ -136,6 +170,21 @@ impl Known {
             |place: &Place<'_>| only.is_empty() || only.iter().any(|top| is_below(&place.shown(), top));
         paths.extend(mounts.readable(acl.exact_paths.as_ref()).filter(is_wanted).map(|place| place.shown()));
         paths.retain(|path| !path.ends_with('/'));
+        if only.is_empty() && !acl.root {
+            // A mount is visible by some rule. The cluster leaves those with `+` out of both answers.
+            let rules = acl.exact_paths.iter().chain(&acl.glob_paths).flatten();
+            let rules = rules.filter(|(_, rule)| rule.capabilities != ["deny"]).map(|(path, _)| path);
+            let has_rule = |mount: &str| {
+                rules.clone().any(|rule| rule.starts_with(mount) || mount.starts_with(rule.as_str()))
+            };
+            let unknown = mounts
+                .0
+                .keys()
+                .filter(|mount| !has_rule(mount) && !paths.iter().any(|path| is_below(path, mount)));
+            self.warnings.extend(unknown.map(|mount| {
+                format!("your secrets in {mount} could not be listed: name their folders with -only")
+            }));
+        }
         let globs = mounts.readable(acl.glob_paths.as_ref()).filter(is_wanted).collect();
         let (_, unlisted) = by_right(client, globs, "metadata", "list").await?;
         if !unlisted.is_empty() {
@@ -147,6 +196,17 @@ impl Known {
         }
         Ok(paths)
     }
+}
+
+/// The report lacks a folder that the caller may list only by a rule such as `secret/+/shop/*`.
+async fn list_folder(client: &Client, mounts: &Mounts, folder: &str) -> Result<Vec<String>, Failure> {
+    let path = format!("{folder}/");
+    let (listable, _) = by_right(client, Vec::from_iter(mounts.place(&path)), "metadata", "list").await?;
+    if listable.is_empty() {
+        return Ok(Vec::new());
+    }
+    let top = Location::find(client, None, folder).await?;
+    Ok(secrets_below(&top, SECRETS_MAX, client).await?.iter().map(Location::shown).collect())
 }
 
 fn is_below(path: &str, top: &str) -> bool {

@@ -1,0 +1,139 @@
+//! Makes git run `conclave scan` before each commit and push, beside any other hooks, and notices when git no longer does.
+//!
+//! Each hook gets the same few lines of shell ([`script`]). Only their place depends on the tool that manages the hooks ([`site`]).
+
+mod lefthook;
+mod proof;
+mod script;
+mod site;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use conclave_toolkit::failure::Failure;
+use conclave_toolkit::project_file;
+
+pub use self::proof::answer_probe;
+use self::site::Site;
+use crate::git;
+use crate::terminal::printable;
+
+/// In git's configuration of the clone: the command that installed the hooks.
+const INSTALLED_BY: &str = "conclave.hook";
+/// There too: the program's path. Graphical clients of git have a short PATH, and a hook's file may be committed.
+const PROGRAM: &str = "conclave.program";
+const INSTALL: &str = "conclave scan -install-hook";
+
+#[derive(Clone, Copy, PartialEq)]
+enum Hook {
+    Commit,
+    /// Git runs no `pre-commit` hook for messages, rebases and cherry-picks.
+    Push,
+}
+
+impl Hook {
+    const ALL: [Self; 2] = [Self::Commit, Self::Push];
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Commit => "pre-commit",
+            Self::Push => "pre-push",
+        }
+    }
+}
+
+/// The folders of the current repository, as absolute paths.
+struct Repository {
+    top: PathBuf,
+    git_dir: PathBuf,
+    /// Shared by all worktrees.
+    common_dir: PathBuf,
+    hooks: PathBuf,
+}
+
+impl Repository {
+    fn current() -> Result<Self, Failure> {
+        let top = top()?;
+        let question =
+            ["rev-parse", "--show-toplevel", "--git-dir", "--git-common-dir", "--git-path", "hooks"];
+        let folders: Vec<_> = git::lines(&top, &question)?.iter().map(|path| top.join(path)).collect();
+        let [top, git_dir, common_dir, hooks] =
+            folders.try_into().map_err(|_| git::failed("it does not name the repository's folders"))?;
+        Ok(Self { top, git_dir, common_dir, hooks })
+    }
+
+    fn shown(&self, path: &Path) -> String {
+        printable(&path.strip_prefix(&self.top).unwrap_or(path).to_string_lossy())
+    }
+}
+
+/// The top folder of the working tree. Git is not asked: in the hook of a linked worktree, it takes any folder for the top.
+pub fn top() -> Result<PathBuf, Failure> {
+    let here =
+        std::env::current_dir().map_err(|error| Failure::local(format!("the current folder: {error}")))?;
+    Ok(project_file::folders(&here).last().unwrap_or(&here).to_owned())
+}
+
+pub struct Installed {
+    pub file: String,
+    pub command: String,
+    /// What else has changed, and what is left to do.
+    pub notes: Vec<String>,
+}
+
+/// Installs and tests `pre-commit`, and then `pre-push`. `scope`: the flags that select secrets.
+/// `is_strict`: nothing passes while the cluster cannot be asked.
+pub fn install(scope: &str, is_strict: bool) -> Result<[Installed; 2], Failure> {
+    let repository = Repository::current()?;
+    let folder = git::lines(Path::new("."), &["rev-parse", "--show-prefix"])?.concat();
+    let program = std::env::current_exe()
+        .map_err(|error| Failure::local(format!("cannot find this program's path: {error}")))?;
+    let repeat = format!("{INSTALL} {scope}{}", if is_strict { " -offline=fail" } else { "" });
+    for (name, value) in [(PROGRAM, &*program.to_string_lossy()), (INSTALLED_BY, &repeat)] {
+        git::output(&repository.top, &["config", "--local", name, value])?;
+    }
+    let install = |hook: Hook| -> Result<Installed, Failure> {
+        let site = Site::find(&repository, hook);
+        let hides_warnings = site.hides_warnings();
+        let offline = if is_strict || hides_warnings { "fail" } else { "warn" };
+        let mode = if hook == Hook::Commit { "-staged" } else { r#"-pre-push="${1-}""# };
+        let arguments = format!("scan {mode} -offline={offline} {scope}");
+        let mut notes = site.install(&script::scan(hook, &folder, &arguments))?;
+        if hides_warnings && !is_strict {
+            notes.push(format!(
+                "lefthook's output setting can hide warnings, so {} fails if the cluster cannot be asked.",
+                hook.name()
+            ));
+        }
+        proof::run(&site)?;
+        Ok(Installed { file: repository.shown(&site.file), command: format!("conclave {arguments}"), notes })
+    };
+    Ok([install(Hook::Commit)?, install(Hook::Push)?])
+}
+
+/// A warning if the hooks were installed in this clone, and git no longer runs them. No hook is run to find that out.
+pub fn displaced() -> Option<String> {
+    let repository = Repository::current().ok()?;
+    let noted = git::lines(&repository.top, &["config", "--local", INSTALLED_BY]);
+    let (hooks, repeat, dismiss) = match noted {
+        Ok(command) => (&Hook::ALL[..], command.concat(), format!("run: git config --unset {INSTALLED_BY}")),
+        Err(_) => {
+            // lefthook renames the hook that it replaces.
+            let files =
+                ["hooks/pre-commit", "hooks/pre-commit.old"].map(|name| repository.common_dir.join(name));
+            let file = files.iter().find(|file| script::is_standalone(&text_of(file)))?;
+            (&[Hook::Commit][..], INSTALL.to_owned(), format!("delete {}", repository.shown(file)))
+        }
+    };
+    let lost = hooks.iter().find(|hook| !Site::find(&repository, **hook).is_active())?;
+    Some(format!(
+        "git's {} hook does not scan for secrets any more. To repair it, run: {}\nIf that is intended, {dismiss}",
+        lost.name(),
+        printable(&repeat)
+    ))
+}
+
+/// Empty if the file is missing, or is no text.
+fn text_of(file: &Path) -> String {
+    fs::read_to_string(file).unwrap_or_default()
+}

@@ -1,0 +1,92 @@
+//! The lines of shell that run the scan, and their place in a hook's text.
+
+use super::{Hook, PROGRAM};
+use crate::terminal::quoted;
+
+pub const SHEBANG: &str = "#!/bin/sh\n";
+const BEGIN: &str = "# BEGIN conclave: written by 'conclave scan -install-hook'. Keep these lines first.\n";
+const END: &str = "# END conclave\n";
+/// Earlier releases install a whole file: this, and three lines.
+const STANDALONE: &str =
+    "#!/bin/sh\n# Written by 'conclave scan -install-hook'. To remove it, delete this file.\n";
+
+/// `folder`: in a monorepo, the project file may be there alone.
+pub fn scan(hook: Hook, folder: &str, arguments: &str) -> String {
+    let program = format!(r#"conclave=$(git config {PROGRAM}) && [ -x "$conclave" ] || conclave=conclave"#);
+    let mut command = format!(r#""$conclave" {arguments}"#);
+    if !folder.is_empty() {
+        command = format!("(cd {} 2>/dev/null || :; {command})", quoted(&format!("./{folder}")));
+    }
+    match hook {
+        Hook::Commit => format!("{program}\n{command} || exit\n"),
+        // The rest of the hook needs git's list of references on its standard input too.
+        Hook::Push => format!(
+            r#"{program}
+conclave_refs=$(cat)
+printf '%s\n' "$conclave_refs" | {command} || exit
+[ -z "$conclave_refs" ] || exec <<REFS
+$conclave_refs
+REFS
+"#
+        ),
+    }
+}
+
+/// Runs the file of this name in the git directory, in those repositories that have one.
+pub fn include(name: &str) -> String {
+    format!(
+        r#"conclave_hook="$(git rev-parse --git-common-dir)/{name}"
+[ ! -f "$conclave_hook" ] || . "$conclave_hook"
+"#
+    )
+}
+
+/// `text` with `lines` before its first command, where no `exec` or `exit` can skip them. They replace an earlier installation.
+pub fn insert(text: &str, lines: &str) -> String {
+    let text = without_scan(text);
+    let is_preamble = |line: &&str| {
+        // husky 8 starts the hook a second time from this file.
+        line.starts_with("#!") || (line.starts_with(". ") && line.contains("/husky.sh"))
+    };
+    let (preamble, rest) =
+        text.split_at(text.split_inclusive('\n').take_while(is_preamble).map(str::len).sum());
+    let preamble: String = preamble.lines().flat_map(|line| [line, "\n"]).collect();
+    format!("{preamble}{BEGIN}{lines}{END}{rest}")
+}
+
+fn without_scan(text: &str) -> String {
+    if let Some(rest) = text.strip_prefix(STANDALONE) {
+        let mut own = ["PATH=\"$PATH\":", "cd ", "exec conclave scan "].into_iter().peekable();
+        let added =
+            rest.split_inclusive('\n').filter(|line| own.next_if(|start| line.starts_with(*start)).is_none());
+        return [SHEBANG].into_iter().chain(added).collect();
+    }
+    let around = text.split_once(BEGIN).and_then(|(before, rest)| Some([before, rest.split_once(END)?.1]));
+    around.map_or_else(|| text.to_owned(), |parts| parts.concat())
+}
+
+pub fn is_standalone(text: &str) -> bool {
+    text.starts_with(STANDALONE)
+}
+
+/// Whether the text has the scan, and does not plainly end before it.
+pub fn reaches_scan(text: &str) -> bool {
+    let ends =
+        |line: &str| matches!(line.split(' ').next(), Some("exit" | "exec")) && !line.contains(['<', '>']);
+    is_standalone(text) || text.split_once(BEGIN).is_some_and(|(before, _)| !before.lines().any(ends))
+}
+
+/// Git gives a text without a shebang to `sh`.
+pub fn is_shell(text: &str) -> bool {
+    let Some(interpreter) = text.lines().next().and_then(|line| line.strip_prefix("#!")) else { return true };
+    interpreter.split([' ', '/']).any(|word| matches!(word, "sh" | "bash" | "dash" | "ksh" | "zsh"))
+}
+
+/// Whether the hook seems to choose its work by its own file name, so that renaming it would turn it off.
+pub fn reads_own_name(text: &str) -> bool {
+    let own_paths = ["$0", "${0}", "argv[0]", "process.argv[1]", "__file", "$program_name", "bash_source"];
+    text.to_lowercase().lines().any(|line| {
+        let takes_name = line.contains("basename") || line.contains(").name");
+        line.contains("${0#") || (takes_name && own_paths.iter().any(|path| line.contains(path)))
+    })
+}
