@@ -314,7 +314,7 @@ async fn the_tokens_of_one_service_are_listed_counted_and_revoked() {
         cluster.call(node, "POST", "auth/token/revoke-matching", body).await.expect(400);
     }
     operator.run_as_root(node, "token revoke -role=orders -self").await.expect(1);
-    let none = as_root("token revoke -role=paymnet").await;
+    let none = operator.run_as_root(node, "token revoke -role=paymnet").await.expect(2);
     assert!(!none.text.contains("Success") && none.complaint.contains("No token matches"), "{}", none.text);
     for (path, warning) in [
         ("auth/approle/role/payment", format!("{} tokens are still valid", payment.len())),

@@ -13,6 +13,7 @@ use conclave_api::system::SearchedNode;
 use conclave_runtime::clock::wall_clock_ns;
 use serde::{Deserialize, Serialize};
 
+use super::pauses::Pauses;
 use super::query::{nanoseconds, time_text};
 use crate::lines::{self, Lines, Stamp};
 
@@ -76,6 +77,7 @@ impl Folder {
         }
         // For each log: its number, and the first record of the file that follows the one at hand.
         let mut logs = BTreeMap::<_, (usize, Option<Stamp>)>::new();
+        let mut pauses = Pauses::default();
         for file in self.files(&mut coverage) {
             let unused = logs.len();
             let (log, next) = logs.entry(file.first.log.clone()).or_insert((unused, None));
@@ -84,8 +86,21 @@ impl Folder {
             let first_ns = nanoseconds(file.first.time);
             let modified_ns =
                 file.status.mtime().saturating_add(MODIFIED_SLACK_S).saturating_mul(1_000_000_000);
-            if since_ns.is_none_or(|since_ns| since_ns <= modified_ns) {
-                match self.read(&file, must_stop, &mut |line| visit(*log, line)) {
+            let device = &file.first.log.1;
+            let is_unfiltered = !self.filtered.contains(device);
+            if is_unfiltered {
+                pauses.begin_file(first_ns);
+            }
+            // The last file before `since_ns` may end with its device being disabled.
+            let may_begin_pause = is_unfiltered && file.held.is_none() && coverage.from_ns != since_ns;
+            if may_begin_pause || since_ns.is_none_or(|since_ns| since_ns <= modified_ns) {
+                let mut visit = |line: &[u8]| {
+                    if is_unfiltered {
+                        pauses.add(device, line);
+                    }
+                    visit(*log, line);
+                };
+                match self.read(&file, must_stop, &mut visit) {
                     Ok(last) => coverage.add(&file, last, next),
                     Err(error) if error.kind() == io::ErrorKind::TimedOut => {
                         coverage
@@ -99,10 +114,11 @@ impl Folder {
                     Err(error) => coverage.gap(format!("{name} cannot be read: {error}")),
                 }
             }
-            if !self.filtered.contains(&file.first.log.1) {
+            if is_unfiltered {
                 coverage.from_ns = Some(first_ns.max(since_ns.unwrap_or(first_ns)));
             }
         }
+        pauses.messages(since_ns).into_iter().for_each(|message| coverage.gap(message));
         coverage
     }
 

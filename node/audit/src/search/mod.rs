@@ -10,6 +10,7 @@ mod hashes;
 mod identities;
 mod offline;
 mod paths;
+mod pauses;
 mod provenance;
 mod query;
 mod record;

@@ -18,7 +18,7 @@ const STANDARD_INPUT: &str = "-";
 /// Answers a `request` as `sys/audit-query` does, but with an [`AuditFileSearch`].
 ///
 /// # Errors
-/// An error message: the request is invalid, or a file cannot be read.
+/// An error message: the request is invalid, a file cannot be read, or all are empty.
 pub fn run(files: &[String], request: &Value) -> Result<Value, String> {
     let mut query =
         Query::of(request.as_object().unwrap_or(&Map::new())).map_err(|error| error.to_string())?;
@@ -33,7 +33,14 @@ pub fn run(files: &[String], request: &Value) -> Result<Value, String> {
         identities.widen(&mut query);
     }
     let mut findings = Findings::new(&query, LogSalts::default());
-    each_line(files, |line| findings.add(0, line))?;
+    let mut is_empty = true;
+    each_line(files, |line| {
+        is_empty = false;
+        findings.add(0, line);
+    })?;
+    if is_empty {
+        return Err("nothing was searched: these files are empty. Name the rotated files too".to_owned());
+    }
     let found = findings.end();
     let invalid_lines = found.invalid_lines;
     let found = AuditRows { by_known: is_known, ..found.into_rows(&query, |_| None) };

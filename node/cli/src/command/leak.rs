@@ -167,7 +167,11 @@ fn requests(activity: &LeakActivity) -> String {
         return "What it has read is not known: no audit log could be searched.\n".to_owned();
     };
     let mut parts = Vec::new();
-    if reads.is_empty() {
+    if reads.is_empty() && !activity.lacking.is_empty() {
+        parts.push(
+            "What it has read is not known: the audit logs show no read, but are incomplete.\n".to_owned(),
+        );
+    } else if reads.is_empty() {
         parts.push("The audit logs show no secret that it has read.\n".to_owned());
     }
     let tables = [

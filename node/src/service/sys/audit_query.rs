@@ -25,6 +25,7 @@ use conclave_access::review::principal::PrincipalKind;
 use conclave_api::system::{AUDIT_ROWS_MAX, AuditQueryResponse, LackingNode, SearchedNode};
 use conclave_core::leak::Leak;
 use conclave_core::undo::Realm;
+use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, MountTable, Reply};
 use conclave_kv::Location;
 use conclave_runtime::blocking::run_blocking;
@@ -51,6 +52,8 @@ pub(super) const LIMIT_MAX: usize = AUDIT_ROWS_MAX as usize;
 const OTHER_PATHS_MAX: usize = 50_000;
 /// Each costs a search of all objects of its type.
 const RESOLVED_MAX: usize = 16;
+/// A node saves an anchor about once a minute, so its last records may be this much newer.
+const ANCHOR_LAG_MS: u64 = 90_000;
 
 /// What the state adds to a query.
 #[derive(Default)]
@@ -137,7 +140,10 @@ impl Search {
             plan::look_up_token(cluster, call.token()?, call.client.map(|client| client.ip()))
                 .is_ok_and(|caller| audit_provenance::may_list_accessors(caller.identity.acl()));
         let shown = scan(cluster, call, |ctx| {
+            let members = answers.iter().map(|(name, _)| name.as_str()).collect();
+            let removed = removed_nodes(ctx, &members, query.since_ns)?;
             let (found, nodes, mut lacking) = merge(answers, query.limit);
+            lacking.extend(removed);
             for (name, reason) in unfollowed {
                 // A node that is named already has told its reason.
                 if lacking.iter().all(|(other, _)| *other != name) {
@@ -157,6 +163,27 @@ impl Search {
         });
         shown.await
     }
+}
+
+/// The nodes that are no members, but whose audit logs have anchors since `since_ns`.
+fn removed_nodes(
+    ctx: &Context<'_>,
+    members: &BTreeSet<&str>,
+    since_ns: Option<i64>,
+) -> Result<Lacking, Error> {
+    let since_ms = since_ns.and_then(|since_ns| u64::try_from(since_ns / 1_000_000).ok()).unwrap_or(0);
+    let (anchors, _) = conclave_core::audit::anchors(ctx)?;
+    // The newest anchor of a node comes last.
+    let mut ends_ms: BTreeMap<_, _> =
+        anchors.into_iter().map(|anchor| (anchor.head.node, anchor.noted_ms + ANCHOR_LAG_MS)).collect();
+    ends_ms.retain(|name, end_ms| !members.contains(name.as_str()) && *end_ms > since_ms);
+    let reason = |end_ms| {
+        format!(
+            "the node was removed, and may have records until {}. Search its files: conclave audit query PATH FILE",
+            time_text(end_ms)
+        )
+    };
+    Ok(ends_ms.into_iter().map(|(name, end_ms)| (name, reason(end_ms))).collect())
 }
 
 /// Adds what the state knows and the logs do not.

@@ -21,6 +21,9 @@ use crate::command::common::pages::{Pages, cell, counted, table_or, time_cell};
 use crate::input;
 use crate::output::{Report, table};
 
+const BATCH_TOKENS: &str = "Batch tokens are not stored, so they are not listed. Each keeps its policies until it expires, \
+    even if its user or role has changed.";
+
 #[derive(Subcommand)]
 pub enum Access {
     /// List the users, roles, groups, entities and tokens that may read or change a path, and by which rules
@@ -47,7 +50,7 @@ pub async fn run(access: Access, client: &Client) -> Result<Report, Failure> {
             let path = format!("sys/access/who/{}", trimmed(&path));
             let answer = Pages::ask(client, (Method::Get, &path), json!({}), "principals").await?;
             let shown = who_table(&PathAccess::from_json(&answer.data)?);
-            Ok(answer.report(shown))
+            Ok(answer.report(shown).with_hint(BATCH_TOKENS))
         }
         Access::Of { name, secrets } => {
             let path = format!("sys/access/of/{}", trimmed(&public_name(client, name).await?));

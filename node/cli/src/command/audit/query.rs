@@ -7,7 +7,7 @@ use conclave_api::system::{
 };
 use conclave_client::{Client, Request};
 use conclave_schema::{Encode, Response as _};
-use conclave_toolkit::failure::Failure;
+use conclave_toolkit::failure::{CODE_REFUSED, Failure};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Map, Value, json};
 
@@ -21,6 +21,8 @@ use crate::terminal::{Progress, printable};
 const FILE_MEMBERS: [&str; 9] =
     ["time", "who", "entity_id", "operation", "path", "from", "result", "request_id", "accessor_hash"];
 const TRUNCATED: &str = "older requests are not shown: raise -limit, or narrow the search with -since";
+const INCONCLUSIVE: &str =
+    "Unknown whether there are such requests: the search found none, but is incomplete.\n";
 /// Neither repeats the name, which may be a token.
 const UNKNOWN: &str = "the name after -by is unknown: it matches no user, role, entity or credential, in the cluster or in the logs that were searched";
 const UNKNOWN_IN_FILES: &str = "the name after -by is unknown in these files. They have tokens and accessors only as hashes: give the one from sys/audit-hash";
@@ -76,7 +78,7 @@ pub async fn run(query: Query, session: &Session, local: &Local) -> Result<Repor
     let request = request.to_body();
     let _progress = Progress::start("Searching the audit logs");
     if query.files.is_empty() {
-        return of_cluster(&ask(&session.client()?, &request).await?);
+        return of_cluster(&ask(&session.client()?, &request).await?, since);
     }
     let search = local.require_server()?.audit_search;
     let data = tokio::task::spawn_blocking(move || search(&query.files, &request)).await;
@@ -129,7 +131,7 @@ pub fn node_coverage(
     (nodes.iter().map(covered).collect(), lacking.iter().map(lacks).chain(truncated).collect())
 }
 
-fn of_cluster(data: &Value) -> Result<Report, Failure> {
+fn of_cluster(data: &Value, since: Option<Timestamp>) -> Result<Report, Failure> {
     let answer = AuditQueryResponse::from_json(data)?;
     let found = &answer.found;
     let (covered, mut warnings) = answer_coverage(&answer);
@@ -152,9 +154,11 @@ fn of_cluster(data: &Value) -> Result<Report, Failure> {
     };
     let rows: Vec<_> = found.requests().iter().map(row).collect();
     let is_unknown = found.by_known == Some(false);
+    let is_incomplete = is_unknown || !answer.lacking.is_empty();
     let shown = match summary(found) {
         Some(summary) => summary,
         None if rows.is_empty() && is_unknown => "That name is unknown.\n".to_owned(),
+        None if rows.is_empty() && is_incomplete => INCONCLUSIVE.to_owned(),
         None if rows.is_empty() => "No such requests were found.\n".to_owned(),
         None => table::columns(
             ["Time (UTC)", "Node", "Who", "Operation", "Path", "Version", "From", "Result", "Accessor"],
@@ -167,8 +171,19 @@ fn of_cluster(data: &Value) -> Result<Report, Failure> {
         warnings.push(TRUNCATED.to_owned());
     }
     warnings.extend(is_unknown.then(|| UNKNOWN.to_owned()));
+    let begin = answer.nodes.iter().filter_map(|node| node.from.as_ref()?.parse::<Timestamp>().ok()).min();
+    if let Some(begin) = begin.filter(|begin| since.is_some_and(|since| since < *begin)) {
+        warnings.push(format!(
+            "the logs begin at {begin:.0}, which is after -since: earlier requests are unknown"
+        ));
+    }
     warnings.into_iter().for_each(|warning| report.warn(warning));
-    Ok(report)
+    Ok(report.with_code(exit_code(found, is_incomplete)))
+}
+
+/// A script would take an empty result for "nobody".
+fn exit_code(found: &AuditRows, is_incomplete: bool) -> u8 {
+    if is_incomplete && found.requests().is_empty() && found.summary().is_empty() { CODE_REFUSED } else { 0 }
 }
 
 fn of_files(data: &Value, has_name: bool) -> Result<Report, Failure> {
@@ -185,8 +200,10 @@ fn of_files(data: &Value, has_name: bool) -> Result<Report, Failure> {
         ]
     };
     let members = |row: Value| Map::from_iter(FILE_MEMBERS.map(|name| (name.to_owned(), row[name].clone())));
+    let is_incomplete = invalid_lines > 0 || found.by_known == Some(false) || (has_name && !followed);
     let mut report = match summary(&found) {
         Some(summary) => Report::new(summary, &found.summary.to_json()),
+        None if requests.is_empty() && is_incomplete => Report::new(INCONCLUSIVE, &json!([])),
         None if requests.is_empty() => Report::new("These files contain no such requests.\n", &json!([])),
         None => {
             let rows: Vec<_> = requests.iter().map(row).collect();
@@ -207,7 +224,7 @@ fn of_files(data: &Value, has_name: bool) -> Result<Report, Failure> {
         report
             .warn("requests of child tokens are left out, since a pipe cannot be read twice: name the files");
     }
-    Ok(report)
+    Ok(report.with_code(exit_code(&found, is_incomplete)))
 }
 
 /// The table of a summary that has rows.
@@ -292,7 +309,7 @@ mod tests {
             "nodes": [{ "name": "n1", "from": "2026-12-01T00:00:00Z", "to": "2026-12-24T09:00:00Z" }],
             "lacking": [{ "name": "n2", "reason": "the node does not respond" }], "truncated": true,
         });
-        let report = of_cluster(&data).unwrap();
+        let report = of_cluster(&data, None).unwrap();
         let shown = report.render(Format::Table, None).unwrap();
         let row = shown.lines().nth(2).unwrap().split_whitespace().collect::<Vec<_>>().join(" ");
         assert_eq!(
@@ -305,7 +322,7 @@ mod tests {
             ["the answer is incomplete for n2: the node does not respond", TRUNCATED]
         );
         (data["nodes"], data["requests"]) = (json!([]), json!([]));
-        assert!(of_cluster(&data).is_err_and(|failure| failure.to_string().contains("n2")));
+        assert!(of_cluster(&data, None).is_err_and(|failure| failure.to_string().contains("n2")));
     }
 
     #[test]

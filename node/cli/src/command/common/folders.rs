@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use conclave_api::kv::{FolderRequest, SecretSearchRequest};
 use conclave_api::system::MountInfo;
 use conclave_client::{Client, Error, Request};
+use conclave_toolkit::failure::Failure;
 use conclave_toolkit::mount::{Kind, Location, Version};
 
-use super::pages::counted;
+use super::pages::{counted, with_query};
 use crate::terminal::Progress;
 
 /// Secrets of a folder that are counted for a message.
@@ -16,6 +18,26 @@ const COUNTED_MAX: usize = 1_000;
 pub fn kv_version(mount: &MountInfo) -> Option<Version> {
     let version = if mount.version() == Some("2") { Version::Two } else { Version::One };
     matches!(mount.r#type.as_str(), "kv" | "generic").then_some(version)
+}
+
+/// For a search in `path` that has found nothing: fails if there was nothing to search, as in a mistyped folder.
+pub async fn require_secrets(client: &Client, path: Option<&str>) -> Result<(), Failure> {
+    let Some(path) = path else { return Ok(()) };
+    let Ok(location) = Location::find(client, None, path).await else { return Ok(()) };
+    // Each secret in a folder has the folder in its name. The search has refused a mistyped mount already.
+    let text = location.key().trim_matches('/').to_owned();
+    if text.is_empty() {
+        return Ok(());
+    }
+    let search =
+        SecretSearchRequest { text, words: false, folder: FolderRequest { path: Some(path.to_owned()) } };
+    let request = with_query(Request::get("sys/secrets/search"), &search.to_body()).query("limit", "1");
+    match client.send(request.long_running()).await {
+        Ok(answer) if answer.data()["total"] == 0 => Err(Failure::refused(format!(
+            "{path} has no secret that you may list. Check the path, and write it without data/"
+        ))),
+        _ => Ok(()),
+    }
 }
 
 /// Such as "2 secrets". `None`: the caller may not list the folder.

@@ -32,6 +32,7 @@ impl Pages {
         let mut rows = Vec::new();
         // Some members are only on the first page.
         let mut data = Map::new();
+        let mut warnings: Vec<String> = Vec::new();
         fields["limit"] = PAGE_ROWS.into();
         loop {
             let given = object(&fields).iter().filter(|(_, field)| !field.is_null());
@@ -40,7 +41,11 @@ impl Pages {
                 _ => Request::post(path, given.map(|(name, field)| (name.clone(), field.clone())).collect()),
             };
             let answer = client.send(request.long_running()).await?;
-            let warnings = answer.warnings().into_iter().map(str::to_owned).collect();
+            for warning in answer.warnings() {
+                if warnings.iter().all(|known| known != warning) {
+                    warnings.push(warning.to_owned());
+                }
+            }
             data.extend(object(answer.data()).clone());
             if let Some(Value::Array(more)) = data.remove(rows_name) {
                 rows.extend(more);

@@ -6,7 +6,7 @@ use conclave_api::review::{
 };
 use conclave_client::{Client, Method, Request};
 use conclave_schema::Response;
-use conclave_toolkit::failure::Failure;
+use conclave_toolkit::failure::{CODE_REFUSED, Failure};
 use serde_json::json;
 
 use crate::command::access::expiry_cell;
@@ -46,6 +46,20 @@ impl Selection {
 
     pub fn is_empty(&self) -> bool {
         [&self.user, &self.role, &self.entity, &self.mount].into_iter().all(Option::is_none)
+    }
+
+    /// Tells a mistyped name from one whose tokens are gone already. False if the caller may not ask.
+    async fn has_unknown_name(&self, client: &Client) -> bool {
+        for name in [&self.user, &self.role, &self.entity].into_iter().flatten() {
+            let Err(error) = client.send(Request::get(format!("sys/access/of/{name}"))).await else {
+                continue;
+            };
+            let message = error.refusal().map(|refusal| refusal.errors().concat()).unwrap_or_default();
+            if message.contains("unknown name") && !message.contains("that you may list") {
+                return true;
+            }
+        }
+        false
     }
 }
 
@@ -111,6 +125,11 @@ pub async fn revoke(selection: &Selection, guard: Guard, client: &Client) -> Res
         let mut report =
             Report::new("Nothing was revoked: 0 tokens\n", &json!({ "changed": false, "revoked": 0 }));
         report.warn(NO_MATCH);
+        if selection.has_unknown_name(client).await {
+            return Ok(report
+                .with_code(CODE_REFUSED)
+                .with_hint("There is no user, role or entity of that name."));
+        }
         return Ok(report);
     }
     Ok(Report::new(

@@ -12,7 +12,6 @@ use serde_json::{Map, Value};
 
 use super::overlap::PathSet;
 use super::policy_set::{Memo, PolicySet};
-use super::principal::PrincipalKind;
 use super::{Review, owned, reading_policy};
 use crate::policy::api::{Form, text_in};
 use crate::policy::iam::{Cited, Statement, Truth};
@@ -52,7 +51,7 @@ pub fn answer(
     after.insert(Named { name: policy_name.as_str().into(), policy: Arc::new(policy), expires_ms: None });
     let mut results = Memo::new();
     let mut holders = 0_u64;
-    warnings.extend(review.each_principal(ctx, &PrincipalKind::ALL, &mut |principal| {
+    warnings.extend(review.each_possible_principal(ctx, &mut |principal| {
         if principal.is_disabled() || !principal.policies().contains(policy_name.as_str()) {
             return Ok(());
         }

@@ -14,9 +14,9 @@ use crate::identity::{self, Alias, Entity, Group, ResolvedEntity, TOKEN_MOUNT_PA
 use crate::login::policies_of;
 use crate::method::LoginSubject;
 use crate::policy::iam::{Origin, Profile};
-use crate::policy::name;
+use crate::policy::{name, store};
 use crate::token::live::{self, LiveToken};
-use crate::token::role::Role;
+use crate::token::role::{Role, is_listed};
 use crate::token::{Method, accessor_in, profile};
 
 /// Stands for the ID and the name of an entity that the first login will create.
@@ -66,12 +66,23 @@ pub struct Principal {
     pub trusted_until_ms: Option<u64>,
     /// Of a token: the token itself, and its holder in words.
     pub token: Option<(LiveToken, String)>,
+    /// Of a token role: `own_policies` is one of several choices.
+    pub is_choice: bool,
 }
 
 impl Principal {
     pub(super) fn new(kind: PrincipalKind, name: String, own_policies: Vec<String>) -> Self {
         let mount = String::new();
-        Self { kind, name, mount, own_policies, identity: None, trusted_until_ms: None, token: None }
+        Self {
+            kind,
+            name,
+            mount,
+            own_policies,
+            identity: None,
+            trusted_until_ms: None,
+            token: None,
+            is_choice: false,
+        }
     }
 
     pub(super) fn of_entity(resolved: ResolvedEntity) -> Self {
@@ -138,7 +149,8 @@ impl Principal {
 
     /// Unique, and sorts by kind.
     pub(super) fn key(&self) -> String {
-        format!("{}/{}{}", self.kind as u8, self.mount, self.name)
+        let choice = if self.is_choice { format!(" {}", self.own_policies.concat()) } else { String::new() };
+        format!("{}/{}{}{choice}", self.kind as u8, self.mount, self.name)
     }
 
     pub fn shown(&self) -> PrincipalName {
@@ -205,6 +217,31 @@ impl Review<'_> {
         let warning =
             format!("The answer lacks what you may not list, of these kinds: {}", hidden.join(", "));
         Ok((!hidden.is_empty()).then_some(warning))
+    }
+
+    /// As [`Self::each_principal`] for all kinds, and a token role once more for each policy that only its globs allow. These come one by
+    /// one, since the creator of a token can leave out a policy that denies.
+    pub(super) fn each_possible_principal(
+        &self,
+        ctx: &Context<'_>,
+        visit: Visit<'_>,
+    ) -> Result<Option<String>, Error> {
+        if self.may_list("auth/token/roles/") {
+            let policies = store::names(ctx.view, ctx.barrier, ctx.now_ms)?;
+            stored::each(ctx.view, ctx.barrier, Kind::TokenRole, 0, |role: Role| {
+                let by_glob =
+                    policies.iter().filter(|policy| is_listed(policy, &[], &role.allowed_policies_glob));
+                for policy in by_glob
+                    .filter(|policy| !role.disallows(policy) && !role.allowed_policies.contains(policy))
+                {
+                    let own =
+                        Principal::new(PrincipalKind::TokenRole, role.name.clone(), vec![policy.clone()]);
+                    visit(Principal { mount: TOKEN_MOUNT_PATH.to_owned(), is_choice: true, ..own })?;
+                }
+                Ok(())
+            })?;
+        }
+        self.each_principal(ctx, &PrincipalKind::ALL, visit)
     }
 
     /// The users and roles that an entity logs in with, each with the entity's own rights: what it may do even when it has no token.

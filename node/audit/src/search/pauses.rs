@@ -1,0 +1,69 @@
+//! Finds the times in which no file device recorded requests, by the records of the requests that disabled one.
+//!
+//! Only the node that answered such a request has its record, so one node reports a pause of all.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::query::time_text;
+use super::record::{Record, quick_path};
+
+/// Takes the files of unfiltered devices, the newest first.
+#[derive(Default)]
+pub(super) struct Pauses {
+    /// By the ID of the request that disabled the device.
+    found: BTreeMap<String, Pause>,
+    /// Those requests that another device recorded too. That device went on.
+    covered: BTreeSet<String>,
+    /// The pause whose end may follow in the file at hand.
+    open: Option<String>,
+    /// The time of each file's first record.
+    beginnings_ns: BTreeSet<i64>,
+}
+
+struct Pause {
+    from_ns: i64,
+    to_ns: Option<i64>,
+}
+
+impl Pauses {
+    pub(super) fn begin_file(&mut self, first_ns: i64) {
+        self.open = None;
+        self.beginnings_ns.insert(first_ns);
+    }
+
+    pub(super) fn add(&mut self, device: &str, line: &[u8]) {
+        // Responses to earlier requests may still follow.
+        if self.open.is_some()
+            && let Some(record) = Record::parse(line).filter(|record| !record.is_response())
+            && let Some(pause) = self.open.take().and_then(|id| self.found.get_mut(&id))
+        {
+            pause.to_ns = Some(record.time_ns);
+        }
+        let Some(disabled) = quick_path(line).and_then(|path| path.strip_prefix("sys/audit/")) else {
+            return;
+        };
+        let record = Record::parse(line)
+            .filter(|record| record.request.operation == "delete" && record.has_succeeded());
+        let Some(record) = record else { return };
+        let id = record.request.id.into_owned();
+        if disabled.trim_end_matches('/') == device {
+            self.found.insert(id.clone(), Pause { from_ns: record.time_ns, to_ns: None });
+            self.open = Some(id);
+        } else {
+            self.covered.insert(id);
+        }
+    }
+
+    /// A message for each pause that reaches beyond `since_ns`, the oldest first.
+    pub(super) fn messages(&self, since_ns: Option<i64>) -> BTreeSet<String> {
+        let pauses = self.found.iter().filter(|(id, _)| !self.covered.contains(*id));
+        let message = |Pause { from_ns, to_ns }: &Pause| {
+            let next_file_ns = self.beginnings_ns.range(from_ns.saturating_add(1)..).next().copied();
+            let to_ns = next_file_ns.into_iter().chain(*to_ns).min();
+            let to = to_ns.map_or_else(|| "now".to_owned(), time_text);
+            let is_asked = to_ns.is_none() || since_ns < to_ns;
+            is_asked.then(|| format!("the file device was disabled from {} to {to}", time_text(*from_ns)))
+        };
+        pauses.filter_map(|(_, pause)| message(pause)).collect()
+    }
+}

@@ -1,0 +1,78 @@
+"""A command that has checked nothing, or only a part, does not say "none" or "intact". It needs three nodes, and removes one."""
+
+import json
+import tempfile
+from datetime import UTC, datetime
+from pathlib import Path
+
+from basics import equal, eventually
+from team_dev import PROGRAM, ROOT, Person, api
+from wire import NODES, request
+
+QUERY = "conclave audit query secret/unread"
+ENABLE = "conclave audit enable file file_path=audit.log"
+
+
+def mistyped_names(root: Person) -> None:
+    api("secret/data/shop/db", data={"password": "a"})
+    for search in ("search nothing ", "report -older-than=9d ", "find-value -path="):
+        root.sh(f"echo b | conclave kv {search}secret/shop")
+        root.sh(f"echo b | conclave kv {search}secret/shpo", "has no secret", code=2)
+    api("auth/token/roles/idle")
+    root.sh("conclave token revoke -role=idle", "Nothing was revoked")
+    root.sh("conclave token revoke -role=idel", "no user, role or entity", code=2)
+
+
+def globs_of_token_roles(root: Person) -> None:
+    for name, capability in (("ci-read", "read"), ("ci-deny", "deny"), ("ci-barred", "delete")):
+        api(f"sys/policies/acl/{name}", policy=f'path "secret/data/shop/*" {{ capabilities = ["{capability}"] }}')
+    api("auth/token/roles/ci", allowed_policies_glob="ci-*", disallowed_policies="ci-barred")
+    rows = json.loads(root.sh("conclave access who -format=json secret/shop/db", "Batch tokens"))["principals"]
+    equal([verb for row in rows if row["name"] == "ci" for verb in row["may"]], ["read"], "what the role's tokens may do")
+
+
+def audit_files(root: Person) -> None:
+    root.sh(f"{ENABLE}; {QUERY} -since=7d", "No such requests", "earlier requests are unknown")
+    root.sh(f"{QUERY} -by=nobody", "is unknown", code=2)
+    root.sh("touch empty; conclave audit verify empty", "Nothing was verified", code=2)
+    root.sh(f"conclave audit verify -anchors=empty {NODES[0]['data_dir']}/audit/audit.log", "no anchor", code=2)
+    root.sh(f"{QUERY} empty", "are empty", code=1)
+    root.sh(f"echo text > other; {QUERY} other", "incomplete", code=2)
+
+
+def times_without_a_device(root: Person) -> str:
+    """Returns a time after which no record is missing."""
+    root.sh(f"conclave audit enable -path=second file file_path=second.log; conclave audit disable second; {QUERY}", "No such requests")
+    for enable in (ENABLE, "conclave audit enable -path=third file file_path=third.log"):
+        root.sh("conclave audit disable file")
+        during = datetime.now(UTC).isoformat()
+        root.sh(f"{enable}; {QUERY} -since={during}", "was disabled from", code=2)
+    after = datetime.now(UTC).isoformat()
+    root.sh(f"{QUERY} -since={after}", "No such requests")
+    return after
+
+
+def a_removed_node(root: Person, since: str) -> None:
+    node = NODES[2]
+
+    def has_anchor() -> bool:
+        return any(anchor["node"] == node["id"] for anchor in request(node["api_addr"], "GET", "/v1/sys/audit-anchors").json["data"]["anchors"])
+
+    eventually(has_anchor, "the node saves an anchor")
+    root.sh(f"conclave operator raft remove-peer {node['id']}; {QUERY} -since={since}", f"{node['id']}: the node was removed", code=2)
+    root.sh(f"{QUERY} -since=2200-01-01", "No such requests")
+
+
+def main() -> None:
+    with tempfile.TemporaryDirectory() as name:
+        Path(name, "conclave").symlink_to(PROGRAM)
+        Path(name, "root/code").mkdir(parents=True)
+        root = Person(Path(name, "root"), ROOT | {"CONCLAVE_ADDR": NODES[0]["api_addr"]})
+        mistyped_names(root)
+        globs_of_token_roles(root)
+        audit_files(root)
+        a_removed_node(root, times_without_a_device(root))
+
+
+if __name__ == "__main__":
+    main()
