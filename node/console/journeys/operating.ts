@@ -228,7 +228,7 @@ async function database(): Promise<void> {
   await inspect(page, "database-user");
   await submit(page, "Done");
   for (const name of ["Leases", "database/", "creds/", "reader/"]) await follow(page, name);
-  await see(page, "ends in 3 days");
+  await see(page, "expires in 3 days");
   await inspect(page, "leases");
   await press(page, /^Actions for database/);
   await press(page, "Revoke…");

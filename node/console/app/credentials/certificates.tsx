@@ -71,7 +71,7 @@ function Outlook({ issuers, roles }: PkiExpiring) {
         .filter((issuer) => !issuer.replaced_at)
         .map((issuer) => (
           <Notice key={issuer.issuer_id} tone="warn">
-            The issuer <strong>{issuer.common_name}</strong> ends <Time at={issuer.not_after} />, and does not renew itself.
+            The issuer <strong>{issuer.common_name}</strong> expires <Time at={issuer.not_after} />, and does not renew itself.
           </Notice>
         ))}
       {roles.map((role) => (

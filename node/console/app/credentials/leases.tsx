@@ -16,7 +16,7 @@ function Term({ id }: { id: string }) {
   const { data } = useLoad(id, () => write<LeaseInfo>("sys/leases/lookup", { lease_id: id }));
   return data ? (
     <>
-      ends <Time at={data.expire_time} otherwise="never" />
+      expires <Time at={data.expire_time} otherwise="never" />
       <small>
         issued <Time at={data.issue_time} />
       </small>
