@@ -12,6 +12,7 @@ use std::net::Ipv6Addr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+pub use conclave_api::system::AuditStream as Stream;
 use conclave_tls::Roots;
 use serde::Deserialize;
 
@@ -126,23 +127,6 @@ impl Target {
             }
             Self::Socket { endpoint } => endpoint.record_bytes_max(),
             Self::File { .. } | Self::Stream(_) | Self::Http { .. } => usize::MAX,
-        }
-    }
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stream {
-    Stdout,
-    Stderr,
-}
-
-impl Stream {
-    /// The stream that a path stands for. The path is never opened: a container's pipe belongs to root.
-    pub fn named(path: &str) -> Option<Self> {
-        match path {
-            "/dev/stdout" | "/dev/fd/1" | "/proc/self/fd/1" | "/proc/1/fd/1" => Some(Self::Stdout),
-            "/dev/stderr" | "/dev/fd/2" | "/proc/self/fd/2" | "/proc/1/fd/2" => Some(Self::Stderr),
-            _ => None,
         }
     }
 }

@@ -61,9 +61,16 @@ impl Examiner<'_> {
     /// Those about objects that the caller may not list are counted under their codes: a scheduled job must still fail.
     fn of_engines(&self, ctx: &Context<'_>) -> Result<Vec<Finding>, Error> {
         let (mut shown, mut hidden) = (Vec::new(), BTreeMap::<String, usize>::new());
-        for mount in self.review.mounts.iter() {
-            let Ok(engine) = self.types.engines.of(mount) else { continue };
-            for finding in engine.findings(ctx, self.review.mounts, mount)? {
+        for mount in self.review.mounts.iter().filter(|mount| !mount.is_auth()) {
+            let findings = match self.types.engines.of(mount) {
+                Ok(engine) => engine.findings(ctx, self.review.mounts, mount)?,
+                Err(_) => {
+                    let problem =
+                        format!("{} was not examined: this node does not know its type", mount.path());
+                    vec![Finding::new("incomplete", problem, "Upgrade this node, or ask another one")]
+                }
+            };
+            for finding in findings {
                 let is_shown = match finding.objects.as_slice() {
                     [] => self.may_name(ctx, mount.path()),
                     objects => objects.iter().all(|path| self.may_name(ctx, path)),

@@ -142,7 +142,7 @@ impl Examiner<'_> {
     }
 
     /// The path under which the trash has an object, as far as the caller may know. The newest stands in for a lost default.
-    fn in_trash(&self, ctx: &Context<'_>, path: &str) -> Result<Option<String>, Error> {
+    pub fn in_trash(&self, ctx: &Context<'_>, path: &str) -> Result<Option<String>, Error> {
         let (realm, _) = Realm::of(self.types, self.review.mounts, path);
         let undo = Undo { realm, caller: self.caller, author: Requester::default(), place_of: self.place_of };
         let folder = path.strip_suffix("issuer/default").map(|mount| format!("{mount}issuer/"));

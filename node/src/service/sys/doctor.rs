@@ -119,7 +119,8 @@ pub fn of_contents(
     let may_name_secret = conclave_kv::search::may_name;
     let examiner = Examiner { types: RECORD_TYPES, review, caller, place_of, may_name_secret };
     let mut findings = examine_contents(ctx, &examiner)?;
-    findings.extend(conclave_teams::project::drift::finding(ctx, review.acl, mounts)?);
+    findings.extend(conclave_teams::project::drift::finding(ctx, &examiner)?);
+    findings.extend(conclave_teams::project::empty::finding(ctx, review.acl, caller, mounts)?);
     findings.extend(conclave_teams::service::finding(ctx, review.acl, mounts)?);
     findings.extend(conclave_teams::invitation::finding(ctx, review.acl, mounts)?);
     findings.extend(conclave_teams::project::unshared::finding(ctx, caller, mounts)?);
@@ -272,7 +273,7 @@ fn of_remote_audit(node: &Node) -> Option<Finding> {
     let [(name, "socket" | "http" | "syslog", _)] = required.as_slice() else { return None };
     let problem =
         format!("{name} is the only required audit device: without its collector, every request is refused");
-    let options = BTreeMap::from([("file_path".to_owned(), "fallback.log".to_owned())]);
+    let options = BTreeMap::from([("file_path".to_owned(), "fallback.jsonl".to_owned())]);
     let command = format!("conclave audit enable -path=fallback file {}", with_rotation(options));
     Some(Finding::new("audit-collector", problem, "Add a file beside it").with_command(command))
 }
@@ -317,7 +318,7 @@ fn of_heavy_caller(heavy: &HeavyCaller) -> Finding {
 fn of_audit(node: &Node, cluster: &Cluster) -> Result<Vec<Finding>, Failure> {
     if node.audit().devices().is_none() {
         let problem = "There is no audit device: nobody can tell who has read or changed a secret";
-        let options = BTreeMap::from([("file_path".to_owned(), "audit.log".to_owned())]);
+        let options = BTreeMap::from([("file_path".to_owned(), "audit.jsonl".to_owned())]);
         let command = format!("conclave audit enable file {}", with_rotation(options));
         return Ok(vec![Finding::new("audit", problem, "Enable one").with_command(command)]);
     }
@@ -335,7 +336,7 @@ fn of_audit(node: &Node, cluster: &Cluster) -> Result<Vec<Finding>, Failure> {
     }
     for device in plan::audit_devices(cluster, None)?.unwrap_or_default().devices {
         let path = device.options.get("file_path").or(device.options.get("path"));
-        let is_stream = path.is_some_and(|path| path == "stdout" || Stream::named(path).is_some());
+        let is_stream = path.is_some_and(|path| Stream::of_file_path(path).is_some());
         if device.r#type == "file" && !is_stream && !is_set(&device.options, "rotate_max_files") {
             let remedy = "Enable it again with rotation, which deletes the oldest records. It misses the requests between the two commands";
             let name = quoted(&device.name);

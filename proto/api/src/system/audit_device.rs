@@ -20,6 +20,29 @@ pub struct AuditDeviceRequest<'a> {
     pub local: bool,
 }
 
+/// What a file device can write to in place of a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AuditStream {
+    Stdout,
+    Stderr,
+}
+
+impl AuditStream {
+    /// The stream that a path stands for. The path is never opened: a container's pipe belongs to root.
+    pub fn named(path: &str) -> Option<Self> {
+        match path {
+            "/dev/stdout" | "/dev/fd/1" | "/proc/self/fd/1" | "/proc/1/fd/1" => Some(Self::Stdout),
+            "/dev/stderr" | "/dev/fd/2" | "/proc/self/fd/2" | "/proc/1/fd/2" => Some(Self::Stderr),
+            _ => None,
+        }
+    }
+
+    /// The same for the option `file_path`, which also takes Vault's word `stdout`.
+    pub fn of_file_path(path: &str) -> Option<Self> {
+        if path == "stdout" { Some(Self::Stdout) } else { Self::named(path) }
+    }
+}
+
 /// By path.
 pub type AuditDevices = BTreeMap<String, AuditDevice>;
 

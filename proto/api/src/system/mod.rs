@@ -11,7 +11,7 @@ mod mount_change;
 
 pub use self::access_key::{AccessKeyInfo, AccessKeyRequest, AccessKeyToken, NewAccessKey};
 pub use self::alert::{AlertDetails, Alerts, ListedAlert, ReceiverStatus, WebhookKey};
-pub use self::audit_device::{AuditDevice, AuditDeviceRequest, AuditDevices};
+pub use self::audit_device::{AuditDevice, AuditDeviceRequest, AuditDevices, AuditStream};
 pub use self::audit_query::{
     AUDIT_ROWS_MAX, AuditAccess, AuditFileSearch, AuditProvenance, AuditQueryRequest, AuditQueryResponse,
     AuditRequestRow, AuditRows, AuditSighting, AuditSummaryRow, LackingNode, SearchedNode,

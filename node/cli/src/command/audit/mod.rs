@@ -6,7 +6,7 @@ pub mod query;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use conclave_api::system::{AuditDeviceRequest, AuditDevices};
+use conclave_api::system::{AuditDeviceRequest, AuditDevices, AuditStream};
 use conclave_client::{Client, Request};
 use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
@@ -20,7 +20,7 @@ use crate::local::{AuditVerify, Local};
 use crate::output::{Report, table};
 use crate::session::Session;
 
-/// The check was made, and found that the audit log was changed.
+/// The audit log was changed, or could not be verified.
 const CODE_CHANGED: u8 = 2;
 /// The options that limit the files of a device, as `doctor` suggests them.
 const ROTATION: &str = "rotate_bytes=1073741824 rotate_max_files=10";
@@ -46,7 +46,7 @@ pub enum Audit {
     Query(Query),
     /// List the recent alerts about unusual requests
     Alerts,
-    /// Verify that an audit log is unchanged since it was written (exit code 2: it was changed)
+    /// Verify that an audit log is unchanged since it was written (exit code 2: it was changed, or could not be verified)
     Verify(Verify),
 }
 
@@ -64,7 +64,7 @@ pub struct Enable {
     /// Type of the device: file, syslog, socket or http
     #[arg(value_name = "TYPE")]
     device: String,
-    /// Options, such as file_path=audit.log (a file name in the nodes' audit directory, or stdout), rotate_bytes=100000000,
+    /// Options, such as file_path=audit.jsonl (a file name in the nodes' audit directory, or stdout), rotate_bytes=100000000,
     /// tag=vault, address=host:port or required=false; KEY=@FILE and KEY=- read the value from a file or standard input,
     /// as in headers=@headers.json
     #[arg(value_name = "KEY=VALUE")]
@@ -120,7 +120,7 @@ async fn enable(args: Enable, client: &Client) -> Result<Report, Failure> {
     {
         report.warn(format!(
             "This is the only required audit device: without its collector, every request is refused. Add a file \
-             beside it: conclave audit enable -path=fallback file file_path=fallback.log {ROTATION}"
+             beside it: conclave audit enable -path=fallback file file_path=fallback.jsonl {ROTATION}"
         ));
     }
     Ok(report)
@@ -129,7 +129,7 @@ async fn enable(args: Enable, client: &Client) -> Result<Report, Failure> {
 /// Whether a file device writes to a disk, not to a stream, and deletes nothing there.
 fn grows_without_limit(options: &Map<String, Value>) -> bool {
     let file = options.get("file_path").or(options.get("path")).and_then(Value::as_str).unwrap_or_default();
-    let is_stream = file == "stdout" || file.starts_with("/dev/") || file.starts_with("/proc/");
+    let is_stream = AuditStream::of_file_path(file).is_some();
     let has_limit = options
         .get("rotate_max_files")
         .is_some_and(|count| count.as_str() != Some("0") && count.as_u64() != Some(0));
@@ -201,9 +201,20 @@ fn in_detail(devices: &AuditDevices) -> String {
 
 async fn check(args: Verify, verify: AuditVerify) -> Result<Report, Failure> {
     let Verify { files, from, anchors } = args;
+    let has_anchors = anchors.is_some();
     let done = tokio::task::spawn_blocking(move || verify(&files, from, anchors.as_deref())).await;
     let report = done.map_err(|error| Failure::local(format!("the verification stopped early: {error}")))?;
     let report = report.map_err(Failure::local)?;
+    let unchecked = match (report["lines"] == 0, has_anchors && report["anchors_met"] == 0) {
+        (true, _) => Some("Nothing was verified: these files are empty. Name the rotated files too.\n"),
+        (_, true) => Some(
+            "Not verified: no anchor belongs to these lines, so they may have been rewritten. Use anchors of this node and device.\n",
+        ),
+        _ => None,
+    };
+    if let Some(message) = unchecked.filter(|_| report["whole"] == true) {
+        return Ok(Report::new(message, &report).with_code(CODE_CHANGED));
+    }
     let code = if report["whole"] == true { 0 } else { CODE_CHANGED };
     Ok(Report::new(render(&report), &report).with_code(code))
 }

@@ -1,41 +1,72 @@
 //! Where the ordinary objects no longer are what a project has generated.
 
 use conclave_access::identity;
-use conclave_access::policy::{Acl, Right, store};
+use conclave_access::policy::{Right, store};
+use conclave_access::review::Review;
+use conclave_core::doctor::Examiner;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::finding::Finding;
 use conclave_kernel::shell::quoted;
 use conclave_kernel::stored;
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation};
 
-use super::policies;
 use super::record::{Project, Role};
+use super::{ServiceMethod, policies};
 
 /// Differences that one finding names.
 const NAMED_MAX: usize = 5;
 
-/// Each difference, with the command that ends it.
+pub(super) struct Remedy {
+    command: String,
+    /// The path of an object that is gone. Only the trash brings it back with its members or its ID, so that is preferred.
+    missing: Option<String>,
+    /// The command for what the trash does not bring back.
+    after_restore: Option<String>,
+}
+
+impl From<String> for Remedy {
+    fn from(command: String) -> Self {
+        Self { command, missing: None, after_restore: None }
+    }
+}
+
+fn restore_command(path: &str) -> String {
+    format!("conclave trash restore {}", quoted(path))
+}
+
+/// Each difference, with the way to end it.
 pub(super) fn of(
     ctx: &Context<'_>,
     mounts: &MountTable,
     project: &Project,
-) -> Result<Vec<(String, String)>, Error> {
-    let (update, mut all) = (format!("conclave project update {}", project.name), Vec::new());
+) -> Result<Vec<(String, Remedy)>, Error> {
+    let update = format!("conclave project update {}", project.name);
+    let mut all = Vec::new();
     let is_there = |path: &str| mounts.find(path).is_some_and(Mount::is_versioned);
     if !is_there(&project.mount) {
         let problem = format!("the mount {} of {} was moved or disabled", project.mount, project.name);
-        all.push((problem, format!("{update} -mount=MOUNT")));
+        let is_trashed = mounts.trashed.iter().any(|trashed| trashed.record.path == project.mount);
+        let command = match is_trashed && mounts.find(&project.mount).is_none() {
+            true => restore_command(&project.mount),
+            false => format!("{update} -mount=MOUNT"),
+        };
+        all.push((problem, command.into()));
     }
     for (name, text) in policies::of(project) {
         if store::text(ctx.view, ctx.barrier, ctx.now_ms, &name)? != Some(text) {
-            all.push((format!("the policy {name} was changed or deleted"), format!("{update} -repair")));
+            all.push((
+                format!("the policy {name} was changed or deleted"),
+                format!("{update} -repair").into(),
+            ));
         }
     }
     for name in Role::ALL.map(|role| project.role_name(role)) {
-        if identity::group_by_name(ctx, &name)?.is_none_or(|group| !group.value.policies.contains(&name)) {
+        let group = identity::group_by_name(ctx, &name)?;
+        let missing = group.is_none().then(|| format!("identity/group/name/{name}"));
+        if group.is_none_or(|group| !group.value.policies.contains(&name)) {
             all.push((
                 format!("the group {name} is gone or has lost its policy"),
-                format!("{update} -repair"),
+                Remedy { command: format!("{update} -repair"), missing, after_restore: None },
             ));
         }
     }
@@ -44,13 +75,22 @@ pub(super) fn of(
         if !service.mount(mounts).map_or(Ok(false), |mount| service.method.has_role(ctx, mount, &role))? {
             let (folder, name) = (project.folder(&service.environment), &service.name);
             let problem = format!("the service {name} of {folder} cannot log in, since its role is gone");
-            all.push((problem, format!("conclave project service remove {folder} {name}")));
+            let trashed =
+                mounts.trashed.iter().find(|trashed| trashed.record.accessor == service.mount_accessor);
+            let command = match trashed {
+                Some(trashed) => restore_command(&trashed.record.path),
+                None => format!("conclave project service remove {folder} {name}"),
+            };
+            let missing = service.mount(mounts).map(|mount| format!("{}role/{role}", mount.path()));
+            let after_restore = (service.method == ServiceMethod::AppRole)
+                .then(|| format!("conclave project service credential add {folder} {name}"));
+            all.push((problem, Remedy { command, missing, after_restore }));
         }
     }
     all.extend(stray_roles(ctx, mounts, project)?.into_iter().map(|path| {
         (
             format!("{path} is no service of {}, and can still log in", project.name),
-            format!("conclave delete {}", quoted(&path)),
+            format!("conclave delete {}", quoted(&path)).into(),
         )
     }));
     Ok(all)
@@ -58,7 +98,7 @@ pub(super) fn of(
 
 /// The paths of roles that are named as services are, and that the project does not list.
 fn stray_roles(ctx: &Context<'_>, mounts: &MountTable, project: &Project) -> Result<Vec<String>, Error> {
-    let prefix = format!("project.{}.", project.name);
+    let prefix = format!("project.{}.", project.fixed_name());
     let mut paths = Vec::new();
     for mount in mounts.iter().filter(|mount| mount.is_auth()) {
         for kind in [Kind::AppRole, Kind::KubernetesRole, Kind::JwtRole] {
@@ -80,7 +120,8 @@ fn stray_roles(ctx: &Context<'_>, mounts: &MountTable, project: &Project) -> Res
 }
 
 /// For `doctor`. What is in projects that the caller may not read is only counted.
-pub fn finding(ctx: &Context<'_>, acl: &Acl, mounts: &MountTable) -> Result<Option<Finding>, Error> {
+pub fn finding(ctx: &Context<'_>, examiner: &Examiner<'_>) -> Result<Option<Finding>, Error> {
+    let Review { acl, mounts, .. } = examiner.review;
     let (mut count, mut named) = (0, Vec::new());
     Project::each(ctx, |project| {
         let found = of(ctx, mounts, &project)?;
@@ -91,9 +132,20 @@ pub fn finding(ctx: &Context<'_>, acl: &Acl, mounts: &MountTable) -> Result<Opti
         }
         Ok(())
     })?;
-    let (mut problems, mut commands): (Vec<_>, Vec<_>) = named.into_iter().unzip();
-    problems.insert(0, format!("Parts of projects were changed from outside: {count}"));
-    commands.dedup();
+    let mut problems = vec![format!("Parts of projects were changed from outside: {count}")];
+    let mut commands = Vec::new();
+    for (problem, Remedy { command, missing, after_restore }) in named {
+        problems.push(problem);
+        match missing.map(|path| examiner.in_trash(ctx, &path)).transpose()?.flatten() {
+            // Before any repair, which would put an empty group in its place.
+            Some(path) => {
+                commands.insert(0, restore_command(&path));
+                commands.extend(after_restore);
+            }
+            None if commands.contains(&command) => {}
+            None => commands.push(command),
+        }
+    }
     let remedy =
         "Restore them from the trash, or generate them again. Put rules of your own into another policy";
     Ok((count > 0)

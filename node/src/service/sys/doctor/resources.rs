@@ -7,7 +7,7 @@ use conclave_core::doctor::Finding;
 
 use crate::cluster::Cluster;
 use crate::connections::{OPEN_FILES_ADVISED, open_files_max};
-use crate::disk::{MIB, Space};
+use crate::disk::{Disk, MIB, Space};
 use crate::node::Node;
 use crate::warnings::what_grows;
 
@@ -22,13 +22,28 @@ pub fn examine(node: &Node, cluster: &Cluster) -> Vec<Finding> {
         let aside = if aside.is_empty() { aside } else { format!(". Old data is kept in {aside}") };
         format!("{}. {}{aside}", what_grows(cluster), audit())
     };
-    // The audit folder is measured only if it exists.
+    // The audit folder exists only once there is a device.
+    let audit_folder =
+        Some(node.audit().folder().in_use()).filter(|folder| !matches!(folder.try_exists(), Ok(false)));
     let findings = [
+        unmeasured("data_dir", &node.disk, &node.config.data_dir),
+        audit_folder.and_then(|folder| unmeasured("audit_dir", &node.audit_disk, &folder)),
         of_disk("data_dir", node.disk.bytes(), node.disk.time_until_full(), data),
         of_disk("audit_dir", node.audit_disk.bytes(), node.audit_disk.time_until_full(), audit),
         of_open_files(node),
     ];
     findings.into_iter().flatten().collect()
+}
+
+/// Measures the disk again, since its last good measurement may be old.
+fn unmeasured(setting: &str, disk: &Disk, folder: &Path) -> Option<Finding> {
+    let reason = match disk.measure(folder) {
+        Ok(Some(_)) => return None,
+        Ok(None) => "its file system reports no size".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    let problem = format!("The free space of {setting} was not examined: {reason}");
+    Some(Finding::new("incomplete", problem, "Check that folder and its disk on the node's machine"))
 }
 
 fn of_disk(
@@ -75,6 +90,13 @@ fn of_open_files(node: &Node) -> Option<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_disk_that_can_no_longer_be_measured_is_a_finding() {
+        let disk = Disk::default();
+        assert!(unmeasured("data_dir", &disk, &std::env::temp_dir()).is_none());
+        assert_eq!(unmeasured("data_dir", &disk, Path::new("/nonexistent")).unwrap().code, "incomplete");
+    }
 
     #[test]
     fn a_disk_is_a_finding_with_less_than_a_tenth_or_a_week_left() {
