@@ -70,7 +70,7 @@ pub async fn check(importer: &mut Importer) -> Result<Vec<Gone>, Failure> {
         return Ok(gone);
     }
     Err(Failure::refused(format!(
-        "nothing was imported, because paths are in use here:\n  {}\nconclave secrets move and conclave auth move change a mount's path. \
+        "nothing was imported, because paths are in use here:\n  {}\n'conclave secrets move' and 'conclave auth move' change a mount's path. \
          Unless the source is a namespace, -overwrite imports into a mount of the same type, and replaces its settings and its items of the same names. -only=PATH \
          imports other paths.",
         lines.join("\n  ")
@@ -131,8 +131,8 @@ pub async fn remove(importer: &mut Importer, gone: Vec<Gone>) -> Result<(), Fail
                 continue;
             }
             importer.note(format!(
-                "{path}: it is gone there, and goes with all that was written to it here. While it is in the trash, conclave trash \
-                 restore {path} brings it back"
+                "{path}: it is gone there, and goes with all that was written to it here. While it is in the trash, 'conclave trash \
+                 restore {path}' brings it back"
             ));
             importer.count_removed(&path);
             importer.disabled.insert(path);

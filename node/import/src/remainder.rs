@@ -50,7 +50,7 @@ const ALL: &[NotImported] = &[
     NotImported::read(
         "sys/audit",
         |data| object(data).keys().cloned().collect(),
-        "audit devices name files and addresses of the other server: enable them here with conclave audit enable",
+        "audit devices name files and addresses of the other server: enable them here with 'conclave audit enable'",
     ),
     NotImported::read(
         "sys/config/auditing/request-headers",

@@ -41,6 +41,9 @@ pub struct Write {
 pub struct Delete {
     /// A path of the API, such as sys/mounts
     path: String,
+    /// Query parameters, as key=value
+    #[arg(value_name = "PARAMETER")]
+    parameters: Vec<String>,
     /// Skip the trash: the deletion cannot be undone
     #[arg(long)]
     purge: bool,
@@ -114,7 +117,11 @@ async fn send(
 
 pub async fn delete(args: Delete, client: &Client) -> Result<Report, Failure> {
     let path = trimmed(&args.path);
-    let answer = args.guard.send(client, crate::command::common::deletion::request(path, args.purge)).await?;
+    let mut request = crate::command::common::deletion::request(path, args.purge);
+    for (name, value) in input::pairs(&args.parameters)? {
+        request = request.query(name, value);
+    }
+    let answer = args.guard.send(client, request).await?;
     if !change::changed_nothing(&answer) {
         return Ok(change::done(&answer, &format!("Success! Data deleted (if it existed) at: {path}")));
     }

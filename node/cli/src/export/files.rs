@@ -53,7 +53,7 @@ impl Files {
         if !self.is_dry_run {
             write(&file, &format!("{fields:#}\n")).map_err(|error| match error.kind() {
                 ErrorKind::AlreadyExists | ErrorKind::InvalidFilename | ErrorKind::NotADirectory => Failure::refused(
-                    "on this file system its name is too long, or the same as another: save it with conclave kv get",
+                    "on this file system its name is too long, or the same as another: save it with 'conclave kv get'",
                 ),
                 _ => Failure::local(format!("cannot write {}: {error}", file.display())),
             })?;

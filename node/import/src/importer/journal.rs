@@ -285,7 +285,7 @@ impl Journal {
         };
         open().ok_or_else(|| {
             Failure::refused(
-                "the journal of earlier imports has been altered: conclave import vault -forget deletes it",
+                "the journal of earlier imports has been altered: 'conclave import vault -forget' deletes it",
             )
         })
     }

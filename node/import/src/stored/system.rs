@@ -190,8 +190,7 @@ fn classify(folder: &Folder, key: &str) -> Class {
 
 const OWN: &str = "the other server's own keys, seal, members and version";
 const STATISTICS: &str = "statistics of the other server";
-pub const AUDIT_DEVICES: &str =
-    "audit devices name files and addresses of the other server: enable them here with conclave audit enable";
+pub const AUDIT_DEVICES: &str = "audit devices name files and addresses of the other server: enable them here with 'conclave audit enable'";
 pub const LOCKOUTS: &str =
     "users who are locked out there can try again here: change their passwords if these were being guessed";
 pub const NO_UI: &str = "the console has no such settings: set headers and messages at a proxy";

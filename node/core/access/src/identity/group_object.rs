@@ -6,6 +6,7 @@ use conclave_api::identity::GroupRequest;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack, Source};
 use conclave_kernel::reference::Reference;
+use conclave_kernel::shell::quoted;
 use conclave_kernel::{Context, Error, MountTable};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -141,7 +142,8 @@ fn keep_second_factors(
     if count > 0 && group.is_without_rights() {
         members.extend(later);
         plan.warnings.push(format!(
-            "Later members ({count}) stay, so that they still need their second factor. To take one out: conclave identity group remove"
+            "Later members ({count}) stay, so that they still need their second factor. To take one out: conclave identity group remove {} NAME",
+            quoted(&group.name)
         ));
     } else if count > 0 {
         plan.warnings.push(format!(
