@@ -52,6 +52,63 @@ fn one_person_cannot_change_what_a_guarded_environment_reads() {
 }
 
 #[test]
+fn teams_give_their_people_roles() {
+    Basic.run_on_one_node(&["team_teams.py"]);
+}
+
+#[test]
+fn services_rotate_credentials_write_and_log_in_from_gitlab() {
+    Basic.run_on_one_node(&["team_services.py"]);
+}
+
+#[test]
+fn projects_and_environments_are_renamed_while_services_read() {
+    Basic.run(&["team_renames.py"]);
+}
+
+#[test]
+fn previews_inherit_and_expire() {
+    Basic.run(&["team_previews.py"]);
+}
+
+#[test]
+fn scans_of_history_name_what_they_skip() {
+    Basic.run_on_one_node(&["scan_history.py"]);
+}
+
+#[test]
+fn an_installed_hook_is_proven_to_run() {
+    Basic.run_on_one_node(&["scan_hooks.py"]);
+}
+
+/// It removes a node.
+#[test]
+fn a_check_that_checked_nothing_fails() {
+    Basic.run_with_faults(&["verdicts.py"]);
+}
+
+/// It pauses the node.
+#[test]
+fn a_team_works_by_keys_at_the_command_line() {
+    Basic.run_on_one_node(&["team_key_commands.py"]);
+}
+
+#[test]
+fn shares_promotions_conflicts_and_history_go_by_key() {
+    Basic.run_on_one_node(&["team_keys.py"]);
+}
+
+#[test]
+fn every_suggested_command_parses() {
+    Basic.run_alone("advice_parses.py");
+}
+
+#[test]
+fn advice_solves_its_problem_and_grants_no_more_than_needed() {
+    Basic.run_on_one_node(&["advice_works.py"]);
+}
+
+#[test]
 fn references_follow_their_targets() {
     Basic.run_on_one_node(&["team_refs.py"]);
 }

@@ -200,3 +200,13 @@ fn a_database_that_hangs_delays_no_revocation_in_another() {
 fn a_promoted_site_is_production_at_once() {
     External.run_at_two_sites("promoted_site.py");
 }
+
+#[test]
+fn the_hook_runs_under_husky_lefthook_and_pre_commit() {
+    External.run_on_one_node(&["scan_hooks.py tools"]);
+}
+
+#[test]
+fn imported_env_files_give_what_dotenv_libraries_do() {
+    External.run_on_one_node(&["team_dotenv.py"]);
+}
