@@ -29,7 +29,7 @@ struct Delivery {
     /// Configuration file, or a folder of them; can be repeated
     #[arg(long, required = true, value_name = "PATH")]
     config: Vec<PathBuf>,
-    /// End once everything was written
+    /// Exit once all sinks and templates are written
     #[arg(long)]
     exit_after_auth: bool,
     #[command(flatten)]
@@ -38,7 +38,7 @@ struct Delivery {
 
 #[derive(Subcommand)]
 enum Mode {
-    /// Keep Secrets of Kubernetes equal to secrets of the cluster
+    /// Sync the cluster's secrets to Kubernetes Secrets
     KubernetesSync(Delivery),
     /// Serve the Secrets Store CSI driver of Kubernetes, which mounts secrets as files
     KubernetesCsi(Csi),

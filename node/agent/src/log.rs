@@ -36,7 +36,7 @@ pub struct Rotation {
     pub age_max: Duration,
     /// Zero: no limit.
     pub bytes_max: u64,
-    /// How many earlier files stay; `None`: all.
+    /// Number of rotated log files to keep; `None`: all.
     pub files_max: Option<usize>,
 }
 

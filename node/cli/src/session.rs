@@ -97,10 +97,10 @@ pub struct Global {
     /// There are no policies that could be overridden
     #[arg(long = "policy-override", global = true, hide = true)]
     _policy_override: bool,
-    /// Ask nothing at the terminal, and behave as in a script
+    /// Never prompt, and behave as in a script
     #[arg(long, global = true, hide_short_help = true, help_heading = "Output")]
     pub non_interactive: bool,
-    /// Print the request as a command of curl, instead of sending it
+    /// Print the request as a curl command, instead of sending it
     #[arg(long, global = true, hide_short_help = true, help_heading = "Output")]
     pub output_curl_string: bool,
     /// Print the policy rule that allows the request, instead of sending it

@@ -155,6 +155,6 @@ impl<'a> Ended<'a> {
             facts.push("The entity's logins still work, and get a new entity".to_owned());
         }
         Ok((!facts.is_empty())
-            .then(|| format!("{}. To list or end them: {}", facts.join(". "), self.command)))
+            .then(|| format!("{}. To list or revoke them: {}", facts.join(". "), self.command)))
     }
 }

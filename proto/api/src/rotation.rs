@@ -17,7 +17,7 @@ pub struct ScheduleRequest {
     /// How long the earlier credentials work. Default: until the next rotation.
     #[api(duration)]
     pub grace_period: Option<u64>,
-    /// They end as soon as all consumers report the new version.
+    /// The previous credentials are retired as soon as all consumers report the new version.
     pub confirmed_by_consumers: Option<bool>,
 }
 

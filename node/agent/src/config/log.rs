@@ -19,13 +19,13 @@ pub struct LogFlags {
     /// File that gets the log too, or its folder
     #[arg(long, value_name = "PATH")]
     log_file: Option<PathBuf>,
-    /// Size at which a new file is begun
+    /// Size at which the log file is rotated
     #[arg(long, value_name = "BYTES")]
     log_rotate_bytes: Option<u64>,
-    /// Time after which a new file is begun [default: 24h]
+    /// Time after which the log file is rotated [default: 24h]
     #[arg(long, value_name = "DURATION")]
     log_rotate_duration: Option<String>,
-    /// How many earlier files stay; 0: all, -1: none
+    /// Number of rotated log files to keep; 0: all, -1: none
     #[arg(long, value_name = "COUNT", allow_negative_numbers = true)]
     log_rotate_max_files: Option<i64>,
 }

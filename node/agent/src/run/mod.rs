@@ -38,13 +38,14 @@ pub struct Run {
     /// File that names the variables, such as .env.example: the values in it are defaults
     #[arg(long, value_name = "FILE")]
     env_file: Option<PathBuf>,
-    /// How old the last values may be that are used while no node responds; 0: they are not kept
+    /// Maximum age of the cached values that are used while no node responds; 0 disables the cache
     #[arg(long, value_name = "DURATION", default_value = "24h")]
     offline_max: String,
     /// Renew the token and the leases, and restart the command when its variables change
     #[arg(long)]
     watch: bool,
-    /// Keep the token from the command: remove CONCLAVE_TOKEN, VAULT_TOKEN and BAO_TOKEN from its environment
+    /// Do not pass the token to the command: remove CONCLAVE_TOKEN, VAULT_TOKEN and BAO_TOKEN from
+    /// its environment
     #[arg(long)]
     without_token: bool,
     /// The command, after --

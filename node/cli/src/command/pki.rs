@@ -26,7 +26,7 @@ const NAME_CHARS_MAX: usize = 53;
 pub enum Pki {
     /// Create a root, an intermediate that renews itself, their URLs and a role (needs sudo)
     Init(Box<Init>),
-    /// List the certificates and issuers that end soon, and the roles that fail then
+    /// List the certificates and issuers that expire soon, and the roles that fail then
     Expiring(Expiring),
 }
 
@@ -44,7 +44,7 @@ pub struct Init {
     /// Address at which verifiers reach the cluster for CRLs and OCSP [default: that of this command]
     #[arg(long, value_name = "URL", value_parser = base_url)]
     url: Option<String>,
-    /// What the common names of both authorities begin with [default: the first domain]
+    /// Prefix of the common names of both CAs [default: the first domain]
     #[arg(long)]
     name: Option<String>,
     /// Name of the role

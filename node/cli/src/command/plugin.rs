@@ -15,13 +15,13 @@ const TYPES: [&str; 3] = ["auth", "database", "secret"];
 
 #[derive(Subcommand)]
 pub enum Plugin {
-    /// List all of them, or those of one type
+    /// List the built-in plugins, or those of one type
     List {
         /// The type to list
         #[arg(value_name = "TYPE", value_parser = TYPES)]
         kind: Option<String>,
     },
-    /// Describe one of them
+    /// Describe a built-in plugin
     Info {
         /// Its type
         #[arg(value_name = "TYPE", value_parser = TYPES)]

@@ -27,7 +27,7 @@ pub enum Receiver {
         #[arg(required = true, value_name = "KEY=VALUE")]
         fields: Vec<String>,
     },
-    /// List the receivers, with the messages that wait and the last failures
+    /// List the receivers, with their queued messages and last failures
     List,
     /// Send a test message, and wait until it is accepted
     Test {
@@ -35,7 +35,7 @@ pub enum Receiver {
         #[arg(value_parser = name)]
         name: String,
     },
-    /// Remove a receiver, with the messages that wait for it
+    /// Remove a receiver, with its queued messages
     Remove {
         /// The receiver's name
         #[arg(value_parser = name)]

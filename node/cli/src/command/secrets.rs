@@ -101,10 +101,10 @@ pub(super) struct Settings {
     /// empty for none
     #[arg(long, value_name = "NAME")]
     audit_non_hmac_response_keys: Vec<String>,
-    /// Header of requests, as Vault's scripts name it; stored, and not needed here
+    /// Request header to pass through; stored for compatibility with Vault, and not needed here
     #[arg(long, value_name = "NAME")]
     passthrough_request_headers: Vec<String>,
-    /// Header of responses, as Vault's scripts name it; stored, and not needed here
+    /// Response header to allow; stored for compatibility with Vault, and not needed here
     #[arg(long, value_name = "NAME")]
     allowed_response_headers: Vec<String>,
 }

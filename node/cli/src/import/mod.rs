@@ -72,7 +72,8 @@ pub struct Import {
     /// with the running server at --from. It needs no cluster
     #[arg(long, conflicts_with_all = ["key", "overwrite", "dry_run", "verify", "forget"])]
     rehearse: bool,
-    /// Import nothing: delete this cluster's journal of what came from snapshots or storage, when the move is over
+    /// Import nothing: delete this cluster's journal of what came from snapshots or storage, when
+    /// the migration is complete
     #[arg(long, conflicts_with_all = ["key", "from", "storage", "dry_run", "only", "namespace"])]
     forget: bool,
     /// Also overwrite items that exist here and differ. Without this flag, an import can be repeated, and

@@ -18,8 +18,8 @@ const INPUT_BYTES_MAX: u64 = 256 * 1024;
 
 #[derive(Args)]
 pub struct StorageArgs {
-    /// Raft snapshot, or folder of file storage, of a Vault or OpenBao. Its key shares are asked for, or read
-    /// from standard input, one a line
+    /// Raft snapshot, or folder of file storage, of a Vault or OpenBao. The command prompts for the
+    /// key shares, or reads them from standard input, one per line
     #[arg(long, visible_alias = "snapshot", value_name = "PATH")]
     storage: Option<PathBuf>,
     /// File or folder with that server's configuration, if an automatic seal opens its storage; may be repeated

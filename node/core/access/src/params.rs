@@ -51,10 +51,10 @@ pub struct TokenRequest {
     /// Limit of a token's lifetime, with renewals. Default: the mount's.
     #[api(duration)]
     token_max_ttl: Option<i64>,
-    /// A limit that is fixed at the login. It ends periodic tokens too.
+    /// A maximum lifetime that is fixed at the login. It applies to periodic tokens too.
     #[api(duration)]
     token_explicit_max_ttl: Option<i64>,
-    /// Makes tokens periodic: each renewal gives this long, without an end.
+    /// Makes tokens periodic: each renewal gives this lifetime, any number of times.
     #[api(duration)]
     token_period: Option<i64>,
     /// How many requests a token is good for. Default: any number.

@@ -257,7 +257,7 @@ fn warnings(found: &Extent, provenance: &Provenance, ends_batch_tokens: bool) ->
     let mut warnings = Vec::new();
     if found.without_maker > 0 {
         warnings.push(format!(
-            "Other credentials without a recorded maker, as those of earlier releases: {}. If this one made any of \
+            "Other credentials without a recorded creator, like those of earlier releases: {}. If this one made any of \
              them, they are found only as far as the audit logs reach",
             found.without_maker
         ));

@@ -11,7 +11,7 @@ pub fn non_empty(body: &Object, name: &str) -> Result<Option<String>, Invalid> {
 #[derive(Default, Request)]
 #[api(client)]
 pub struct WriteTarget {
-    /// Update what has this ID, unless the path names it.
+    /// Update the object with this ID, unless the path names it.
     #[api(with = non_empty)]
     pub id: Option<String>,
     /// A unique name. Default: that of the path, or a generated one.

@@ -58,7 +58,7 @@ pub struct ValidityFields {
     /// Lifetime of the certificate. Default: the role's, or the mount's.
     #[api(duration)]
     pub ttl: Deferred<u64>,
-    /// When it ends, in place of `ttl`.
+    /// When the certificate expires, in place of `ttl`.
     #[api(kind = Time)]
     pub not_after: String,
     /// When it begins. Default: a moment ago.

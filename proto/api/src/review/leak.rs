@@ -12,7 +12,7 @@ pub struct LeakRequest {
     /// A token, accessor, access key, secret ID or serial number, or a text that has one.
     #[api(required)]
     pub credential: Zeroizing<String>,
-    /// End it, and all that was created with it.
+    /// Revoke the credential, and everything that was created with it.
     #[api(default = false)]
     pub revoke: bool,
 }

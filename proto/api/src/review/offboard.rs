@@ -9,10 +9,11 @@ use super::{CredentialCounts, CredentialTally, PagePosition, PrincipalName, Shar
 #[derive(Request)]
 #[api(client)]
 pub struct OffboardRequest {
-    /// Report what would end, and change nothing.
+    /// Report what would be revoked, and change nothing.
     #[api(default = false)]
     pub dry_run: bool,
-    /// Also end the credentials that the person has made for others, and their grants in projects.
+    /// Also revoke the credentials that the person has created for others, and their grants in
+    /// projects.
     pub revoke_created: bool,
     /// The auth mount of the user that is meant, if several have the name.
     pub mount: Option<String>,

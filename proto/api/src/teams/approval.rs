@@ -18,7 +18,7 @@ pub struct AccessRequest {
     /// How long it lasts from its approval on, at most 24h. Default: 1h.
     #[api(duration)]
     pub ttl: Deferred<Option<u64>>,
-    /// Get the access at once, and raise an alert.
+    /// Break-glass: get access without approval, and raise an alert.
     #[api(default = false)]
     pub emergency: bool,
 }
@@ -26,7 +26,7 @@ pub struct AccessRequest {
 #[derive(Request)]
 #[api(client)]
 pub struct DecisionRequest {
-    /// A note that the request keeps.
+    /// A comment to store with the request.
     pub comment: String,
     /// Approve even if the change locks out a service, or breaks a reference.
     pub force: bool,

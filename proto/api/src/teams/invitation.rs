@@ -27,7 +27,7 @@ pub struct InviteRequest {
 #[derive(Request)]
 #[api(client)]
 pub struct InvitationFilter {
-    /// Only those to this project.
+    /// Only invitations to this project.
     pub project: Option<String>,
 }
 

@@ -16,7 +16,7 @@ pub struct AddServiceRequest {
     pub method: String,
     /// The path of the login method. Default: `approle`, `kubernetes`, `github-actions` or `gitlab-ci`.
     pub mount: String,
-    /// It may also create and change the secrets of its environment.
+    /// The service may also create and change the secrets of its environment.
     pub write: bool,
     /// For `kubernetes`: the namespace of its service account.
     #[api(bytes_max = BOUND_BYTES_MAX)]

@@ -26,7 +26,7 @@ pub struct TokenCreateRequest {
     pub period: Deferred<i64>,
     /// The token can be renewed. Default: true.
     pub renewable: Option<bool>,
-    /// The number of requests after which the token ends. Default: no limit.
+    /// The number of requests after which the token is revoked. Default: no limit.
     #[api(with = uses)]
     pub num_uses: Option<u64>,
     /// The token outlives the caller's. Needs `sudo`.

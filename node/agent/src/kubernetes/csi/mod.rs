@@ -51,16 +51,16 @@ pub struct Csi {
     /// Folder for logins, leases and the last secrets, encrypted: for a restart, and for pods that start while no node responds
     #[arg(long, value_name = "FOLDER")]
     cache: Option<PathBuf>,
-    /// How old those secrets may be
+    /// Maximum age of the cached secrets
     #[arg(long, value_name = "DURATION", default_value = OFFLINE_MAX)]
     offline_max: String,
     /// Kubernetes' API, which is asked whether a pod still runs, and for its token if the driver passes none [default: as in a pod]
     #[arg(long, value_name = "URL")]
     kubernetes_host: Option<String>,
-    /// PEM file with the authority of that API [default: as in a pod]
+    /// PEM file with the CA certificate of the Kubernetes API [default: as in a pod]
     #[arg(long, value_name = "FILE")]
     kubernetes_ca_cert: Option<PathBuf>,
-    /// File with the provider's own token for that API [default: as in a pod]
+    /// File with the provider's own token for the Kubernetes API [default: as in a pod]
     #[arg(long, value_name = "FILE")]
     kubernetes_token_path: Option<PathBuf>,
 }

@@ -23,14 +23,14 @@ const POLL_PAUSE: Duration = Duration::from_secs(2);
 
 #[derive(Subcommand)]
 pub enum Requests {
-    /// Ask to read a production environment for a time
+    /// Request temporary (just-in-time) read access to a production environment
     Request(Ask),
     /// List your requests, and those of the projects that you maintain
     #[command(name = "requests")]
     List {
-        /// Only those of this project
+        /// Only the requests of this project
         project: Option<String>,
-        /// Only those that are pending, active, ended, applied, refused, cancelled or expired
+        /// Only requests that are pending, active, ended, applied, refused, cancelled or expired
         #[arg(long)]
         state: Option<String>,
     },
@@ -56,7 +56,7 @@ pub enum Requests {
     /// Refuse a request
     #[command(aliases = ["deny", "reject"])]
     Refuse(Decision),
-    /// Withdraw a request, or end its access now
+    /// Withdraw a request, or revoke its access now
     Cancel(Decision),
 }
 
@@ -68,10 +68,10 @@ pub struct Ask {
     /// How long the access lasts from its approval on, at most 24h
     #[arg(long = "for", alias = "ttl", value_name = "DURATION", default_value = "1h")]
     ttl: String,
-    /// Why you need it
+    /// Why you need the access
     #[arg(long)]
     reason: String,
-    /// Get the access at once, and raise an alert
+    /// Break-glass: get access without approval, and raise an alert
     #[arg(long)]
     emergency: bool,
     /// Wait for the decision, and exit with 2 unless the access is granted
@@ -83,7 +83,7 @@ pub struct Ask {
 pub struct Decision {
     /// The ID of the request
     id: String,
-    /// A note that the request keeps
+    /// A comment to store with the request
     #[arg(long, alias = "reason")]
     comment: Option<String>,
 }

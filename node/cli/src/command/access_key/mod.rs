@@ -46,7 +46,7 @@ pub struct Create {
     /// The key's lifetime, such as 90d [default: until it is revoked]
     #[arg(long, value_name = "DURATION", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     ttl: Option<String>,
-    /// A network from which alone the key can be used; may be repeated
+    /// Restrict the key to this network; may be repeated
     #[arg(long, value_name = "CIDR", value_delimiter = ',')]
     bound_cidr: Vec<String>,
     /// What the key is for

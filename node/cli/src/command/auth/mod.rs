@@ -48,7 +48,8 @@ pub enum Auth {
     Tune(Tune),
     /// Set up a second factor for a user: prints a QR code for an authenticator app
     Totp(Totp),
-    /// After the loss of a password or phone: end both and the person's tokens, and print a link that sets new ones
+    /// After the loss of a password or phone: revoke the person's password, second factors and
+    /// tokens, and print a reset link
     Reset(Reset),
     /// Change your own password, given the current one
     ChangePassword(ChangePassword),

@@ -57,11 +57,11 @@ pub async fn run(args: Totp, client: &Client) -> Result<Report, Failure> {
     if remove {
         let remedy = match is_userpass {
             true => format!(
-                "end them and demand a new device: conclave auth reset {}",
+                "revoke them and require a new device: conclave auth reset {}",
                 quoted(&format!("{path}/{user}"))
             ),
             false => format!(
-                "repeat this command without -remove, and end them: conclave token revoke -entity={}",
+                "repeat this command without -remove, and revoke the tokens: conclave token revoke -entity={}",
                 existing_entity.as_deref().unwrap_or("ID")
             ),
         };

@@ -13,7 +13,7 @@ use crate::terminal::{self, Progress};
 
 #[derive(Args, Clone, Copy)]
 pub struct Guard {
-    /// Do not ask at a terminal before the last administrator is taken away
+    /// Do not ask for confirmation before the last administrator is removed
     #[arg(long)]
     pub yes: bool,
 }

@@ -27,7 +27,7 @@ const DURATION_MIN: Duration = Duration::from_secs(1);
 
 #[derive(Args)]
 pub struct Debug {
-    /// How long to watch; Ctrl-C ends it sooner, and keeps what there is
+    /// How long to watch; Ctrl-C stops early, and keeps the data captured so far
     #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = duration)]
     duration: Duration,
     /// How often to ask for the state of the node, its host and its cluster

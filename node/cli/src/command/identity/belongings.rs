@@ -44,7 +44,7 @@ pub fn unknown_makers_warning(belongings: &Belongings, caller: &str) -> Option<S
         None => "This server does not record who made a credential".to_owned(),
         Some(counts) if counts.is_empty() => return None,
         Some(counts) => format!(
-            "Some credentials have no recorded maker, as those of earlier releases ({})",
+            "Some credentials have no recorded creator, like those of earlier releases ({})",
             counts_text(counts)
         ),
     };

@@ -13,7 +13,8 @@ use crate::output::Report;
 
 #[derive(Subcommand)]
 pub enum Identity {
-    /// End a person's logins, credentials and entity, and list what they made for others and what to rotate (needs sudo)
+    /// Revoke a person's logins, credentials and entity, and list what they created for others and
+    /// the secrets to rotate (needs sudo)
     Offboard(offboard::Offboard),
     /// Add people to a group or remove them, by their names
     #[command(subcommand)]

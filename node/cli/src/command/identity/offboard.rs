@@ -34,14 +34,15 @@ const STATUS_UNFINISHED: u16 = 202;
 pub struct Offboard {
     /// The name of a user, an alias or an entity, or the ID of an entity
     name: String,
-    /// The login method at which NAME is the person, if it stands for several people
+    /// The person's login method, if NAME matches several people
     #[arg(long, value_name = "PATH")]
     mount: Option<String>,
-    /// Also end what the person made for others: orphan tokens, keys, secret IDs, certificates and passwords, and the members,
-    /// groups, services and shares that they added to projects
+    /// Also revoke what the person created for others: orphan tokens, keys, secret IDs,
+    /// certificates and passwords, and the members, groups, services and shares that they added to
+    /// projects
     #[arg(long)]
     revoke_created: bool,
-    /// Only show what would end, and the secrets
+    /// Only show what would be revoked, and the secrets to rotate
     #[arg(long)]
     dry_run: bool,
     /// Do not ask for confirmation at a terminal

@@ -19,10 +19,11 @@ pub struct ChangeFlags {
     /// Ask for approval instead of writing
     #[arg(long, requires = "reason")]
     propose: bool,
-    /// The reason, for the approvers. With it, a change that needs approval is proposed
+    /// The reason, for the approvers. With this flag, a change that needs approval becomes a
+    /// proposal
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
-    /// Write at once, without approval. This raises an alert
+    /// Break-glass: write at once, without approval. This raises an alert
     #[arg(long, requires = "reason", conflicts_with = "propose")]
     emergency: bool,
     /// Write even if that breaks a reference or locks a service out

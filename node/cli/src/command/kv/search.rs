@@ -147,7 +147,7 @@ pub async fn find_value(args: FindValue, client: &Client) -> Result<Report, Fail
     for id in matches.iter().filter_map(|row| row.id.as_deref()) {
         let id = crate::terminal::quoted(id);
         shown.push_str(&format!(
-            "\nIt is a credential. To see whose it is, and to end it: conclave leaked {}\n",
+            "\nIt is a credential. To see its owner, and to revoke it: conclave leaked {}\n",
             printable(&id)
         ));
     }

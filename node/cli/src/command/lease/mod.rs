@@ -29,13 +29,13 @@ pub enum Lease {
     Revoke(Revoke),
     /// Compare the users in the databases of a mount with its leases
     ///
-    /// An orphan is a user that the cluster has made, and that no lease knows. An unknown one has a name that the cluster could have
-    /// made, and others as well: such a user is never dropped.
+    /// An orphan is a database user that the cluster created and that has no lease. An unknown user
+    /// has a name that could come from the cluster or from elsewhere, and is never dropped.
     Reconcile(Reconcile),
     /// List the revocations and rotations that keep failing in other systems
     ///
-    /// They are tried again by themselves. `conclave read PATH` says why a rotation fails, and `conclave read sys/leases type=irrevocable`
-    /// why a lease cannot be revoked.
+    /// The cluster retries them automatically. `conclave read PATH` says why a rotation fails, and
+    /// `conclave read sys/leases type=irrevocable` why a lease cannot be revoked.
     Failing,
 }
 

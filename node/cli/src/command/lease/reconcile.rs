@@ -19,7 +19,8 @@ const AFTER_REVOKING: &str = "If another cluster or a Vault uses the same databa
 pub struct Reconcile {
     /// Where the database engine is mounted, such as database/
     mount: String,
-    /// Drop the users that no lease knows and that are named like this cluster's, even if another cluster made them
+    /// Drop the users that have no lease and that are named like this cluster's, even if another
+    /// cluster made them
     #[arg(long)]
     revoke: bool,
 }

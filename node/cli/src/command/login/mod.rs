@@ -64,7 +64,7 @@ pub struct Login {
     /// Login method: see below [default: that of the project file, or token]
     #[arg(long, value_name = "METHOD")]
     method: Option<String>,
-    /// Agree to the cluster that the project file names, without being asked
+    /// Trust the cluster that the project file names, without a prompt
     #[arg(long)]
     trust: bool,
     /// Where the method is mounted [default: its name]

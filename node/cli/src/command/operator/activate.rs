@@ -25,7 +25,7 @@ pub fn held_work(hold: &HoldStatus) -> &'static str {
 
 #[derive(Args)]
 pub struct Activate {
-    /// Only show what is held, and how much of it is due
+    /// Only show the work that is on hold, and how much of it is due
     #[arg(long)]
     dry_run: bool,
 }

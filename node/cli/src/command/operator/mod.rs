@@ -67,12 +67,14 @@ pub enum Operator {
     StepDown,
     /// Generate a root token with a quorum of unseal keys
     GenerateRoot(GenerateRoot),
-    /// Get a root token beside a running node, with its data directory and its automatic seal
+    /// Break-glass: get a root token on the host of a running node, with its data directory and its
+    /// automatic seal
     RecoverRoot(RootRecovery),
     /// Generate new unseal keys with a quorum of the old ones
     #[command(alias = "rotate-keys")]
     Rekey(Rekey),
-    /// Prove, add and remove the seals that unseal the cluster automatically: keys in a KMS, and static keys
+    /// Test, add and remove the seals that unseal the cluster automatically: keys in a KMS, and
+    /// static keys
     #[command(subcommand)]
     Seals(Seals),
     /// Add or remove a key file that unseals the cluster automatically, with a quorum of unseal keys
@@ -81,20 +83,20 @@ pub enum Operator {
     Rotate,
     /// Replace the root key, so that former seals and key shares open nothing that is written from now on
     ///
-    /// Replace a leaked seal or leaked key shares first: the present ones open the new root key too. Batch tokens and STS
-    /// sessions end.
+    /// Replace a leaked seal or leaked key shares first: the present ones open the new root key
+    /// too. Batch tokens and STS sessions become invalid.
     RotateRoot(seals::RotateRootArgs),
     /// Show the current encryption key's term, its install time and how often it was used
     KeyStatus,
     /// Save, verify and restore backups
     #[command(subcommand)]
     Snapshot(Snapshot),
-    /// End the hold after a restore or an import: from now on this cluster revokes, rotates and backs up
+    /// Resume the revocations, rotations and backups that are on hold after a restore or an import
     Activate(Activate),
     /// List and remove nodes
     #[command(subcommand)]
     Raft(Raft),
-    /// Move the cluster to another zone: as planned, or after the loss of a site
+    /// Fail over to another zone: as a planned switchover, or for disaster recovery
     #[command(subcommand)]
     Site(SiteCommand),
     /// Recover from permanent loss of quorum: make a stopped node the only member of its cluster
@@ -134,7 +136,7 @@ pub struct Init {
     /// Files of PGP public keys, separated by commas: each unseal key is encrypted to one of them, in order
     #[arg(long, value_name = "FILES", value_delimiter = ',')]
     pgp_keys: Vec<String>,
-    /// The same for recovery keys
+    /// Like --pgp-keys, for the recovery keys
     #[arg(long, value_name = "FILES", value_delimiter = ',')]
     recovery_pgp_keys: Vec<String>,
     /// File of a PGP public key that the root token is encrypted to

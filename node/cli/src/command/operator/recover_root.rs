@@ -67,7 +67,7 @@ pub async fn run(args: RootRecovery, session: &Session, recover: RecoverRoot) ->
     let made = prove(args, session, recover, None).await?;
     let RecoveredRootToken { token, ttl, .. } = RecoveredRootToken::from_json(&made)?;
     let hint = format!(
-        "This root token ends in {}, with its child tokens. Repair a login, and then revoke it: conclave token revoke -self",
+        "This root token expires in {}, with its child tokens. Repair a login, and then revoke it: conclave token revoke -self",
         format_short_s(ttl.cast_signed())
     );
     let report = Report::new(format!("{token}\n"), &made);

@@ -53,10 +53,10 @@ pub struct Rekey {
     /// With --pgp-keys: keep a copy of the encrypted keys in the cluster
     #[arg(long, requires = "pgp_keys")]
     backup: bool,
-    /// Show that copy
+    /// Show the encrypted keys that --backup stored
     #[arg(long, conflicts_with_all = ["init", "backup_delete"])]
     backup_retrieve: bool,
-    /// Delete that copy
+    /// Delete the encrypted keys that --backup stored
     #[arg(long, conflicts_with = "init")]
     backup_delete: bool,
     /// With --init: require verification of the new keys before they replace the old ones. With KEY: it is a

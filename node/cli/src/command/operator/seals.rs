@@ -22,14 +22,14 @@ const CODE_FAILING: u8 = 2;
 pub enum Seals {
     /// Try every seal at every node, and say whether a cold start would work (exit code 2: a seal fails)
     List,
-    /// Add a seal of the nodes' configuration, once it has worked at each of them
+    /// Add a seal of the nodes' configuration, once it has worked on every node
     Add {
         /// The name in its seal block, or else its type
         name: String,
     },
     /// Remove a seal, unless nothing else unseals the cluster
     Remove {
-        /// As "list" shows it
+        /// The seal's name, as "list" shows it
         name: String,
     },
     /// Provide an unseal or recovery key for the change that "add" or "remove" has started
@@ -40,9 +40,9 @@ pub enum Seals {
         /// The key; "-" reads it from standard input, and without it the command prompts for it
         key: Option<String>,
     },
-    /// Show the change that waits for keys
+    /// Show the pending seal change, which waits for unseal or recovery keys
     Status,
-    /// Cancel that change; the seals stay as they are
+    /// Cancel the pending seal change; the seals stay as they are
     Cancel,
 }
 

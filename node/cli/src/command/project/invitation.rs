@@ -27,7 +27,7 @@ const ATTEMPTS_MAX: usize = 3;
 pub enum Invitation {
     /// Invite administrators; 'project invite' invites members of projects
     Create {
-        /// They can do everything in the cluster
+        /// Invite as administrators, who can do everything in the cluster
         #[arg(long, required = true)]
         administrator: bool,
         #[command(flatten)]
@@ -35,10 +35,10 @@ pub enum Invitation {
     },
     /// List the recent invitations to the projects that you manage
     List {
-        /// Only those to this project
+        /// Only invitations to this project
         project: Option<String>,
     },
-    /// End a link that was not used yet
+    /// Revoke an unused link
     Revoke {
         /// The name of the invited person, or the ID of the invitation
         name: String,
@@ -88,7 +88,7 @@ pub struct Accept {
     /// command shows a QR code and prompts
     #[arg(value_name = "DATA")]
     data: Vec<String>,
-    /// Only make the account
+    /// Set up the account, and do not log in
     #[arg(long)]
     no_login: bool,
 }

@@ -58,7 +58,7 @@ pub struct Propose {
     /// Begin the secret's rotation, ahead of its schedule
     #[arg(long, group = "whole")]
     rotate: bool,
-    /// End the value that the last rotation has replaced
+    /// Retire the previous value, which the last rotation replaced
     #[arg(long, group = "whole")]
     confirm_rotation: bool,
     #[command(flatten)]
@@ -96,7 +96,7 @@ struct Options {
     /// The reason, for the approvers
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
-    /// Write at once, without approval. This raises an alert
+    /// Break-glass: write at once, without approval. This raises an alert
     #[arg(long, requires = "reason")]
     emergency: bool,
     /// Only show the diff

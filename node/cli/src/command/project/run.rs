@@ -27,8 +27,9 @@ const HINT_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Args)]
 #[group(skip)]
 pub struct Run {
-    /// A secret whose fields become variables, such as secret/shop; can be repeated: the last one counts
-    /// [default: those of the project file, or of the service that CONCLAVE_ROLE_ID and CONCLAVE_SECRET_ID log in as]
+    /// A secret whose fields become variables, such as secret/shop; can be repeated, and later
+    /// secrets override earlier ones [default: those of the project file, or of the service that
+    /// CONCLAVE_ROLE_ID and CONCLAVE_SECRET_ID log in as]
     #[arg(long, value_name = "PATH")]
     path: Vec<String>,
     /// Environment of the project, such as staging [env: CONCLAVE_ENV] [default: that of the project file]

@@ -16,16 +16,16 @@ use crate::terminal::{self, printable_lines};
 
 #[derive(Subcommand)]
 pub enum Service {
-    /// Add a service, and print the lines that start it
+    /// Add a service, and print how to start it
     Add(Box<Add>),
-    /// Print those lines again, without the secret
+    /// Print how to start a service, without its secret
     Show {
         #[command(flatten)]
         named: Named,
         #[command(flatten)]
         lines: Lines,
     },
-    /// Rotate a service's credential without a gap: add one, list them, retire the old one
+    /// Rotate a service's credential without downtime: add one, list them, retire the old one
     #[command(subcommand)]
     Credential(Credential),
     /// After a leak: give a service a new secret, and revoke its earlier ones with their tokens at once
@@ -39,7 +39,7 @@ pub enum Service {
         #[arg(long, short)]
         yes: bool,
     },
-    /// Remove a service, and end its tokens
+    /// Remove a service, and revoke its tokens
     Remove {
         #[command(flatten)]
         named: Named,
@@ -62,7 +62,7 @@ pub enum Credential {
         /// The credential's ID, from the list
         #[arg(value_parser = api::name)]
         id: String,
-        /// Also if it is in use, or is the last one
+        /// Revoke the credential even if it is in use, or is the last one
         #[arg(long)]
         force: bool,
     },
@@ -94,22 +94,23 @@ pub struct Add {
     named: Named,
     #[command(flatten)]
     lines: Lines,
-    /// It may also create and change the secrets of its environment
+    /// The service may also create and change the secrets of its environment
     #[arg(long)]
     write: bool,
-    /// It runs in Kubernetes, with this service account [default account: the service's name]
+    /// The service runs in Kubernetes, with this service account [default account: the service's
+    /// name]
     #[arg(long, value_name = "NAMESPACE[/ACCOUNT]", conflicts_with = "ci")]
     kubernetes: Option<String>,
-    /// It runs in GitHub Actions, in this repository
+    /// The service runs in GitHub Actions, in this repository
     #[arg(long, value_name = "OWNER/NAME", group = "ci")]
     github: Option<String>,
-    /// The number of the repository at GitHub [default: that of the first login]
+    /// The numeric ID of the GitHub repository [default: that of the first login]
     #[arg(long, value_name = "ID", requires = "github")]
     repository_id: Option<u64>,
-    /// The number of its owner [default: that of the first login]
+    /// The numeric ID of the repository's owner [default: that of the first login]
     #[arg(long, value_name = "ID", requires = "github")]
     repository_owner_id: Option<u64>,
-    /// It runs in GitLab CI, in the project with this number
+    /// The service runs in GitLab CI, in the project with this ID
     #[arg(long, value_name = "PROJECT_ID", group = "ci")]
     gitlab: Option<String>,
     /// The URL of a self-managed GitLab [default: that of gitlab.com]

@@ -42,7 +42,7 @@ pub enum Team {
         #[command(flatten)]
         role: Role,
     },
-    /// Take a team's role in projects away
+    /// Revoke a team's role in projects
     Revoke(Projects),
     /// Delete a team; its members lose its roles
     Delete {

@@ -45,7 +45,7 @@ pub enum History {
         #[command(flatten)]
         rollback: Rollback,
     },
-    /// Delete all versions but the newest, for good
+    /// Permanently delete all versions but the newest
     Purge {
         #[command(flatten)]
         target: Target,

@@ -24,7 +24,7 @@ pub enum Trash {
         /// Only paths that begin with this
         prefix: Option<String>,
     },
-    /// Bring something back, with its versions; nothing is overwritten
+    /// Restore an item from the trash, with its versions; nothing is overwritten
     Restore {
         #[command(flatten)]
         selection: Selection,
@@ -35,7 +35,7 @@ pub enum Trash {
         #[arg(long)]
         force: bool,
     },
-    /// Remove something from the trash, for good
+    /// Permanently delete an item from the trash
     Purge {
         #[command(flatten)]
         selection: Selection,

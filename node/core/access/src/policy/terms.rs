@@ -15,7 +15,7 @@ pub struct TermsRequest {
     cas: Option<i64>,
     /// Refuse writes that have no `cas`.
     cas_required: bool,
-    /// When the policy ends. Default: never.
+    /// When the policy expires. Default: never.
     #[api(time)]
     expiration: Option<u64>,
     /// How long the policy lasts, instead of `expiration`.

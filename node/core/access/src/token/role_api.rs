@@ -45,7 +45,7 @@ pub struct TokenRoleRequest {
     token_explicit_max_ttl: Option<i64>,
     /// Leave out the policy `default`.
     token_no_default_policy: Option<bool>,
-    /// The number of requests after which a token ends. Default: no limit.
+    /// The number of requests after which a token is revoked. Default: no limit.
     token_num_uses: Option<i64>,
     /// Each renewal gives this lifetime, without a maximum.
     #[api(duration)]

@@ -12,7 +12,7 @@ pub const CREDENTIAL_TYPES: &[CredentialType] = &[
         name: "aws-session",
         issued_at: ISSUED_AT,
         tracking: Tracking::Untracked {
-            advice: "unless the role makes IAM users, the session works until it expires: to end it, deny older sessions \
+            advice: "unless the role makes IAM users, the session works until it expires: to revoke it, deny older sessions \
                      in IAM by aws:TokenIssueTime",
         },
     },

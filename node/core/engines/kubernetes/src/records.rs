@@ -13,7 +13,7 @@ pub const CREDENTIAL_TYPES: &[CredentialType] = &[
         name: "kubernetes-token",
         issued_at: &[(Write, "creds/{name}")],
         tracking: Tracking::Untracked {
-            advice: "if the role has a service_account_name, the token works until it expires: to end it, delete that \
+            advice: "if the role has a service_account_name, the token works until it expires: to revoke it, delete that \
                      account and create it again",
         },
     },

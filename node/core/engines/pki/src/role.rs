@@ -105,7 +105,7 @@ pub struct Role {
     /// Whether requests may set `not_before`; `duration`: within the backdating. Default: `permit`.
     #[api(choice = "permit forbid duration")]
     pub not_before_bound: String,
-    /// A fixed end for all certificates.
+    /// A fixed expiry for all certificates.
     #[api(kind = Time)]
     pub not_after: String,
     /// `not_after` in requests: `permit` (default), `forbid`, `ttl-limited` or a time.

@@ -101,7 +101,7 @@ pub struct CrlSettings {
     pub ocsp_expiry: String,
     /// A revocation does not wait for its CRL. CRLs are renewed in any case.
     pub auto_rebuild: bool,
-    /// How long before its end a CRL is renewed. Default: 12h.
+    /// How long before its expiry a CRL is renewed. Default: 12h.
     #[api(kind = Duration)]
     pub auto_rebuild_grace_period: String,
     /// Publish delta CRLs. Needs `auto_rebuild`.
@@ -200,10 +200,10 @@ pub struct TidySettings {
 #[serde(default)]
 #[api(settings)]
 pub struct TidyRun {
-    /// How long certificates are kept after their end. Default: 72h.
+    /// How long certificates are kept after they expire. Default: 72h.
     #[api(duration)]
     pub safety_buffer: u64,
-    /// How long revocations are kept after that end. Default: 72h.
+    /// How long revocations are kept after the certificate expires. Default: 72h.
     #[api(duration)]
     pub revoked_safety_buffer: u64,
     /// Delete ACME accounts that are no longer used.
@@ -237,7 +237,7 @@ pub struct TidyRun {
 pub struct TidyIssuers {
     /// Delete issuers that have expired.
     pub tidy_expired_issuers: bool,
-    /// How long they are kept after their end. Default: 365 days.
+    /// How long issuers are kept after they expire. Default: 365 days.
     #[api(duration)]
     pub issuer_safety_buffer: u64,
 }

@@ -30,7 +30,7 @@ pub struct RevokeRequest {
     serial_number: String,
     /// Or the certificate itself.
     signed_key: String,
-    /// Or the entity whose certificates all end.
+    /// Or the entity whose certificates are all revoked.
     entity_id: String,
 }
 

@@ -31,7 +31,7 @@ pub struct RoleRequest {
     secret_id_bound_cidrs: Option<Vec<String>>,
     /// How many logins a secret ID is good for. Default: any number.
     secret_id_num_uses: Option<i64>,
-    /// Lifetime of a secret ID. Default: no end.
+    /// Lifetime of a secret ID. Default: no expiry.
     #[api(duration)]
     secret_id_ttl: Option<i64>,
     /// Older name of `secret_id_bound_cidrs`.

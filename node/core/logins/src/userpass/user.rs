@@ -224,7 +224,7 @@ pub fn write_password(
 /// It leaves the status 204, so only clients that ask for all warnings get it.
 fn left_open(mount: &Mount, name: &str) -> String {
     format!(
-        "The tokens and any second factor of {name} stay valid. If the password was lost or stolen, end them and let \
+        "The tokens and any second factor of {name} stay valid. If the password was lost or stolen, revoke them and let \
          {name} choose a new one: conclave auth reset {}",
         quoted(&format!("{}{name}", mount.own_path()))
     )

@@ -28,7 +28,7 @@ pub struct SetConfig {
     /// Remove dead nodes automatically; needs --min-quorum
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     cleanup_dead_servers: Option<bool>,
-    /// Silence after which a node is removed, at least 1m
+    /// Time without contact after which a node is removed, at least 1m
     #[arg(long, value_name = "DURATION")]
     dead_server_last_contact_threshold: Option<String>,
     /// Number of voters that the cleanup always leaves, at least 3
@@ -43,10 +43,10 @@ pub struct SetConfig {
     /// Time for which a new node must be healthy before it votes
     #[arg(long, value_name = "DURATION")]
     server_stabilization_time: Option<String>,
-    /// Zone that leads while it has a fit voter; empty: any
+    /// Preferred zone of the leader, while that zone has a healthy voter; empty: any
     #[arg(long, value_name = "ZONE")]
     leader_zone: Option<String>,
-    /// Silence after which a spare takes a voter's place
+    /// Time without contact after which a spare replaces a voter
     #[arg(long, value_name = "DURATION")]
     spare_promotion_threshold: Option<String>,
 }

@@ -15,13 +15,13 @@ use crate::output::{Report, table};
 pub struct Join {
     /// A member of the cluster, such as https://node1.example:8200
     url: String,
-    /// CA certificate that the member's must come from: PEM, or @FILE
+    /// CA certificate that verifies the member's TLS certificate: PEM, or @FILE
     #[arg(long, value_name = "PEM", allow_hyphen_values = true)]
     leader_ca_cert: Option<String>,
     /// Certificate that the node shows to the member: PEM, or @FILE
     #[arg(long, value_name = "PEM", allow_hyphen_values = true)]
     leader_client_cert: Option<String>,
-    /// Key of that certificate: PEM, or @FILE
+    /// Private key of the client certificate: PEM, or @FILE
     #[arg(long, value_name = "PEM", allow_hyphen_values = true)]
     leader_client_key: Option<String>,
     /// If the node cannot join now, it keeps trying until it stops

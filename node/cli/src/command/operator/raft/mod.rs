@@ -22,7 +22,7 @@ use crate::session::Session;
 pub enum Raft {
     /// Join the addressed node, which must be new, to a cluster, by the seal or by key shares
     Join(join::Join),
-    /// Refuse every node that asks to be admitted under this name; a member stays one until it is removed
+    /// Block nodes from being admitted under this name; a current member stays until it is removed
     Bar(join::Name),
     /// Admit nodes under a barred name again
     Unbar(join::Name),
@@ -38,7 +38,7 @@ pub enum Raft {
     Demote {
         #[command(flatten)]
         server: Server,
-        /// Let it take the place of a voter that dies
+        /// Make the node a spare, which replaces a failed voter
         #[arg(long)]
         spare: bool,
     },

@@ -16,11 +16,14 @@ use crate::session::Session;
 
 #[derive(Subcommand)]
 pub enum SiteCommand {
-    /// Move all votes and the leadership to one zone, while the cluster works; nothing is lost
+    /// Planned failover: move all votes and the leadership to one zone, while the cluster works;
+    /// nothing is lost
     Switch(Switch),
-    /// Go on with one zone when the voters are gone; their newest writes may be lost
+    /// Disaster recovery: fail over to one zone when the voters are gone; their newest writes may
+    /// be lost
     Promote(promote::Promote),
-    /// List what the old site had beyond the promoted one, save it as a backup, or delete it (needs sudo)
+    /// List the old site's data that a failover left behind, save it as a backup, or delete it
+    /// (needs sudo)
     Lost(lost::Lost),
 }
 

@@ -50,7 +50,7 @@ pub enum Snapshot {
         /// File to write; an existing file is replaced
         file: PathBuf,
     },
-    /// Have a schedule make a backup now, and wait until it is verified
+    /// Run a scheduled backup now, and wait until it is verified
     Backup(Backup),
     /// Verify a backup offline, and show what it contains (exit code 1: it is damaged)
     #[command(alias = "inspect")]
@@ -77,7 +77,7 @@ pub struct Undo {
     /// Also bring back what was revoked since the restore, and remove newer keys
     #[arg(long)]
     exact: bool,
-    /// Delete that state instead, so that the restore cannot be undone
+    /// Delete the state from before the restore instead, so that the restore cannot be undone
     #[arg(long, conflicts_with_all = ["dry_run", "exact"])]
     drop: bool,
     /// Do not ask for confirmation at a terminal
@@ -87,8 +87,8 @@ pub struct Undo {
 
 #[derive(Args)]
 pub struct Restore {
-    /// Also accept a backup of another cluster, whose keys then replace those of this one; this one is then held
-    /// until "operator activate"
+    /// Also accept a backup of another cluster, whose keys then replace this cluster's;
+    /// revocations, rotations and backups are then on hold until "operator activate"
     #[arg(long)]
     force: bool,
     /// Bring back only this secret, folder, mount, policy, role, group, connection, key or issuer

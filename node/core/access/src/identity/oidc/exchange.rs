@@ -32,7 +32,7 @@ const MS_PER_S: u64 = 1_000;
 /// Which fields count depends on how the client authenticates, and on the type of grant.
 #[derive(Request)]
 pub struct TokenRequest {
-    /// What the client shows.
+    /// The OAuth grant type.
     #[api(required, choice = "authorization_code client_credentials")]
     grant_type: Deferred<String>,
     /// The authorization code.

@@ -169,7 +169,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
     .no_fields(),
     Endpoint::new(
         "confirm-rotation/{path}",
-        "End the earlier value of a secret: all consumers have the new one.",
+        "Retire a secret's previous value: all consumers have the new one.",
         &[on(Write, |ctx, mount, request| rotation::confirm(ctx, mount, &to_change(request)?))],
     )
     .no_fields(),

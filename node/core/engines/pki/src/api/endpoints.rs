@@ -195,7 +195,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
     .parameters(&[PAGE]),
     Endpoint::new(
         "expiring",
-        "The certificates and issuers that end soon, and the roles that fail then.",
+        "The certificates and issuers that expire soon, and the roles that fail then.",
         &[on(Read, expiring::read).returns::<PkiExpiring>()],
     )
     .parameters(&[ExpiringRequest::FIELDS]),
