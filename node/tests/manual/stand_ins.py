@@ -198,12 +198,12 @@ def aws_account(sandbox: Sandbox) -> None:
 # `make test` leaves out the pages that have one of these.
 OUTSIDE_SERVERS = {aws_account, aws_cli_and_static_role, aws_user, postgresql_and_rabbitmq, slapd}
 STAND_INS: dict[str, Callable[[Sandbox], None]] = {
-    "agent-cache.md": agent_port,
+    "agent.md": agent_port,
     "aws-secrets-manager.md": aws_cli,
     "database.md": postgresql_and_rabbitmq,
     "github.md": github,
     "iam-policies.md": aws_cli,
-    "importing-from-clouds.md": aws_account,
+    "coming-from-a-cloud.md": aws_account,
     "importing.md": openbao,
     "ldap.md": slapd,
     "jwt-oidc-kubernetes-login.md": token_issuer,

@@ -1,4 +1,4 @@
-"""Runs `bao agent` and `conclave agent` with the files of `deploy/compose`, set up by the commands in `node/docs/operating/compose.md`."""
+"""Runs `bao agent` and `conclave agent` with the files of `deploy/compose`, set up by the commands in `node/docs/operating/containers.md`."""
 
 import os
 import shutil
@@ -11,10 +11,11 @@ ROOT = os.path.join(os.path.dirname(__file__), "..", "..", "..")
 
 
 def commands():
-    """Returns the commands of the page that need no Docker. `in_pods.py` runs the others."""
-    with open(os.path.join(ROOT, "node/docs/operating/compose.md"), encoding="utf-8") as page:
-        lines = [line[2:].rstrip("\n") for line in page if line.startswith("$ ")]
-    check(lines[1] == "docker compose up", "the page begins with the start")
+    """Returns the commands of the section on Compose that need no Docker. `in_pods.py` runs the others."""
+    with open(os.path.join(ROOT, "node/docs/operating/containers.md"), encoding="utf-8") as page:
+        section = page.read().split("\n## Docker Compose\n")[1].split("\n## ")[0]
+    lines = [line[2:] for line in section.splitlines() if line.startswith("$ ")]
+    check(lines[1] == "docker compose up", "the section begins with the start")
     return "\n".join(line for line in lines if not line.startswith(("cd ", "docker ")))
 
 

@@ -108,7 +108,7 @@ def compose() -> None:
             "clusterIP": "None", "publishNotReadyAddresses": True, "selector": {"service": name}}} for name in services), namespace=namespace.name)
         up(namespace, services)
         until(lambda: "the key has 64 characters" in namespace.log("app"), "the application gets its secret")
-        page = (ROOT / "node/docs/operating/compose.md").read_text().splitlines()
+        page = (ROOT / "node/docs/operating/containers.md").read_text().splitlines()
         for name, *command in (shlex.split(line)[4:] for line in page if line.startswith("$ docker compose exec")):
             namespace.kubectl("exec", name, "--", *command)
         until(lambda: namespace.output("app", "cat", "/secrets/app.env") == "API_KEY='sk-123'\n", "the agent writes the change")

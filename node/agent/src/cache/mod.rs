@@ -1,4 +1,4 @@
-//! The one cache behind files, processes, the proxy, Kubernetes and `conclave run`. Its rules are in `docs/guides/agent-cache.md`.
+//! The one cache behind files, processes, the proxy, Kubernetes and `conclave run`. Its rules are in `docs/reference/agent.md`.
 //!
 //! ```text
 //! get, fresh, last <- store: answers in memory and on disk <- maintenance: refreshes, watches, renews <- cluster
