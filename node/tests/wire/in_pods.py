@@ -282,7 +282,7 @@ def losses() -> None:
         refused = attempt("helm", "upgrade", "conclave", CHART, "-n", release.name, "--reuse-values", "--set=replicas=1")
         check(refused.returncode != 0 and "No member was removed" in release.log("job/conclave-hook"), f"scaling down now: {refused}")
         release.stop()
-        pod = yaml.safe_load(block("kubernetes-recovery.md", "name: recover"))
+        pod = yaml.safe_load(block("kubernetes.md", "name: recover"))
         apply(pod, namespace=release.name)
         until(lambda: release.pods()["recover"]["status"]["phase"] in ("Succeeded", "Failed"), "the recovery ends")
         equal(release.pods()["recover"]["status"]["phase"], "Succeeded", "the recovery")
@@ -296,14 +296,14 @@ def losses() -> None:
         keep_waiting(release, ["conclave-0"], "snapshot", 15)
         check(not any(release.status_of(pod)["initialized"] for pod in SERVERS), "three empty nodes found no second cluster")
         equal(release.find("configmap/conclave-cluster")["data"], mark, "the mark")
-        type_in(release, block("kubernetes-recovery.md", "snapshot restore").replace(" backup.snap", " /run/backup.snap"))
+        type_in(release, block("kubernetes.md", "snapshot restore").replace(" backup.snap", " /run/backup.snap"))
         release.connect()
         equal(release.ask("GET", "secret/data/saved")["data"]["data"], {"in": "the backup"}, "a secret of the backup")
         release.until_whole(3)
 
         # As after a restore of another namespace's backup.
         release.ask("POST", "auth/kubernetes/role/admin", {"bound_service_account_namespaces": "elsewhere"})
-        type_in(release, block("kubernetes-recovery.md", "recover-root"))
+        type_in(release, block("kubernetes.md", "recover-root"))
         release.connect()
 
 
