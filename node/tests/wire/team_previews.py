@@ -61,6 +61,18 @@ def production_passes_nothing_on(developer: str) -> None:
     wait_for_removal()
 
 
+def a_preview_lifts_no_safeguard() -> None:
+    run("project create wiki")
+    write("wiki/dev/app", DB="dev")
+    developer = member("wiki", "developer")
+    run("project update wiki -approve-changes=staging")
+    run("project preview create -from=staging wiki/pr-1")
+    refused("project share wiki/pr-1 secret/wiki/dev/app", "need approval", member("wiki", "maintainer"))
+    send("POST", "sys/policies/acl/project.wiki.developer", {"policy": 'path "sys/projects/wiki" { capabilities = ["read"] }'})
+    run("project preview remove wiki/pr-1")
+    equal(read("wiki/dev/app", developer), 403, "a restricted role after the end of a preview")
+
+
 def main() -> None:
     run("project create blog")
     write("blog-smtp", PASSWORD="shared")
@@ -71,6 +83,7 @@ def main() -> None:
     nobody_gains_access(developer)
     a_job_makes_previews_of_its_own_environment()
     production_passes_nothing_on(developer)
+    a_preview_lifts_no_safeguard()
 
 
 main()

@@ -37,10 +37,12 @@ pub fn put_narrower(ctx: &mut Context<'_>, draft: &mut Draft<'_>, project: &Proj
         let before = Project::require_fixed(ctx, txn, project.fixed_name())?;
         put_record(ctx, txn, Some(&before), project)?;
         let mut earlier = policies::of(&before);
+        // A developer or the clock ends a preview, and neither may undo an administrator's edit.
+        let ends_preview = project.environments.len() < before.environments.len();
         for (name, new) in policies::of(project) {
             let Some(old) = earlier.remove(&name).filter(|old| *old != new) else { continue };
             let Some(present) = store::text(ctx.view, ctx.barrier, ctx.now_ms, &name)? else { continue };
-            let text = with_edits(&old, &new, &present).unwrap_or(new);
+            let text = with_edits(&old, &new, &present, ends_preview).unwrap_or(new);
             append_planned(ctx, txn, |ctx| Ok(store::plan_write(ctx, &name, &text, &Terms::default())?.1))?;
         }
         delete_policies(ctx, txn, earlier.keys())
@@ -66,11 +68,13 @@ fn delete_policies<'n>(
     names.try_for_each(|name| append_planned(ctx, txn, |ctx| store::plan_delete(ctx, name)))
 }
 
-/// `edited` without the rules that `old` has and `new` lacks. `None`: nothing was edited, or one of those very rules.
-fn with_edits(old: &str, new: &str, edited: &str) -> Option<String> {
+/// `edited` without the rules that `old` has and `new` lacks. `None`: nothing was edited, or one of those very rules,
+/// unless it `keeps_all_edits`.
+fn with_edits(old: &str, new: &str, edited: &str, keeps_all_edits: bool) -> Option<String> {
     let removed: Vec<_> = old.lines().filter(|rule| !has_rule(new, rule)).collect();
     let kept = edited.lines().filter(|line| !removed.contains(line)).flat_map(|line| [line, "\n"]);
-    (edited != old && removed.iter().all(|rule| has_rule(edited, rule))).then(|| kept.collect())
+    let can_keep = keeps_all_edits || removed.iter().all(|rule| has_rule(edited, rule));
+    (edited != old && can_keep).then(|| kept.collect())
 }
 
 /// The API paths of its policies and groups.

@@ -103,6 +103,14 @@ impl ShareChange {
         if self.removes {
             changed.shared.remove(&self.shared);
         } else {
+            if let Some(parent) = project.parent(&changed)
+                && project.approves_changes(actor.mounts, &parent.name)
+            {
+                return Err(Error::invalid(format!(
+                    "the services of {0} would get this share too, and changes need approval there: share with {0} instead",
+                    project.folder(&parent.name)
+                )));
+            }
             let (secret, key) = self.shared.split();
             if key.is_some() && ctx.view.format() < format::KEYS {
                 return Err(Error::invalid("a single key cannot be shared until all nodes are upgraded"));
