@@ -57,7 +57,7 @@ def everything_follows() -> None:
     run("trash restore secret/email/dev/gone", boss)
     write("mail/dev/app", developer, KEY="by the old name")
     for line in ("kv delete secret/mail/dev/app", "kv destroy -versions=1 secret/mail/dev/app", "kv mv -r secret/mail/dev secret/attic",
-                 "trash purge -yes secret/mail/dev/gone", "project delete mail", "project create mail"):
+                 "trash purge -yes secret/mail/dev/gone", "protect secret/mail/dev", "project delete mail", "project create mail"):
         refused(line, "was renamed")
     equal(read("email/dev/app"), {"KEY": "by the old name"}, "a write to the old path")
     send("POST", "sys/history/rollback/sys/projects/email", {"version": 1})

@@ -125,7 +125,10 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/protected/{path}",
         "Protect a mount, a secret, an object or a folder from deletion.",
     )
-    .plan(Since(SINCE_FORMAT), |ctx, request| trash::set_protected(ctx, request, true))
+    .plan(Since(SINCE_FORMAT), |ctx, request| {
+        check_not_moved(request)?;
+        trash::set_protected(ctx, request, true)
+    })
     .no_fields(),
     route(Sys, &[Delete], "sys/protected/{path}", "End the protection of a path.")
         .plan(Since(SINCE_FORMAT), |ctx, request| trash::set_protected(ctx, request, false))
@@ -152,7 +155,7 @@ fn transfer(ctx: &mut Context<'_>, request: &Permitted<'_>, moves: bool) -> Resu
     Ok(plan)
 }
 
-/// Somebody who tidies up the old folder of a renamed project must not empty the new one.
+/// Refuses the old folder of a renamed project: tidying it up would empty the new one, and protecting it would protect nothing.
 fn check_not_moved(request: &Permitted<'_>) -> Result<(), Error> {
     request.mounts.resolve(request.captured).map_or(Ok(()), |(mount, path)| mount.check_not_moved(path))
 }
