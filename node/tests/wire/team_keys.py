@@ -1,15 +1,20 @@
 """The key as the unit of a project: shares, promotion, renaming, conflicts, history and inheritance. It needs its own cluster."""
 
 import json
+import os
 import shlex
+import subprocess
+import tempfile
 from typing import Any
 
 from agent_runs import Run, field
 from basics import check, equal
 from plain_clouds import ADDRESS, aws, vault
-from wire import TOKEN, conclave, request
+from wire import NODES, TOKEN, conclave, request
+from wire import environment as client_variables
 
 PAY = "secret/pay/prod/app"
+SHARE_AGAIN = "conclave project share mail/prod 'secret/billing/prod/app#TOKEN'"
 LOCKOUT = "this would lock out"
 
 
@@ -211,6 +216,46 @@ def shares_and_proposals_outlast_the_rename_of_a_project() -> None:
     equal(read("billing/dev", query="version=2")["PW"], "two", "an early version")
 
 
+def offboarding_names_secrets_once_and_warns_of_lockouts() -> None:
+    for environment in ("cart/prod", "cart/live"):
+        read(environment, MAINTAINER)
+    rows = vault("POST", "identity/offboard/lea", {"dry_run": True, "to_rotate": True})["data"]["to_rotate"]
+    advice = {row["path"]: row["advice"] for row in rows}
+    check("secret/cart/live/app" in advice and "secret/cart/prod/app" not in advice, f"to rotate: {advice}")
+    says(advice["secret/billing/prod/app"], "rotate only TOKEN")
+
+    conclave("project", "create", "mail")
+    service("mail/prod")
+    sharer = person("sam", "maintainer", "billing", "mail")
+    conclave("project", "share", "mail/prod", "secret/billing/prod/app#TOKEN", BAO_TOKEN=sharer)
+    put("mail/prod", PAY="${secret/billing/prod/app#TOKEN}")
+    says(vault("POST", "identity/offboard/sam", {"dry_run": True, "revoke_created": True})["warnings"], SHARE_AGAIN)
+
+
+def a_preview_comes_back_from_the_trash() -> None:
+    preview = {"project": "cart", "name": "pr-1", "from": "staging"}
+    vault("POST", "sys/previews", preview)
+    vault("POST", "sys/previews/remove", {"project": "cart", "name": "pr-1"})
+    command = vault("POST", "sys/previews", preview, MAINTAINER)["warnings"][0].split(": conclave ")[1]
+    conclave(*command.replace("NAME", "app").split(), BAO_TOKEN=MAINTAINER)
+
+
+def the_loss_of_a_share_names_its_repair() -> None:
+    rollback = "sys/history/rollback/sys/projects/mail"
+    with tempfile.TemporaryDirectory() as folder:
+        conclave("operator", "snapshot", "save", f"{folder}/backup")
+        for body in ({"version": 1, "dry_run": True}, {"version": 1}, {"version": 2}):
+            says(vault("POST", rollback, body)["warnings"], SHARE_AGAIN)
+        restore = [os.environ["CONCLAVE"], "operator", "snapshot", "restore", f"{folder}/backup"]
+        done = subprocess.run(restore, env=client_variables(NODES[0]), capture_output=True, text=True, timeout=60, check=True)
+        says(done.stdout + done.stderr, SHARE_AGAIN)
+    conclave(*shlex.split(SHARE_AGAIN)[1:])
+    says(vault("POST", "sys/projects/mail/shared/prod", {"path": "secret/billing/prod/app#TYPO"})["warnings"], "has no key TYPO")
+    conclave("secrets", "enable", "-path=other", "kv-v2")
+    moved = vault("POST", "sys/projects/billing", {"mount": "other", "dry_run": True})
+    says(moved["warnings"], SHARE_AGAIN.replace("secret/", "other/"))
+
+
 conclave("audit", "enable", "file", "file_path=keys.log")
 conclave("auth", "enable", "userpass")
 conclave("project", "create", "pay")
@@ -227,3 +272,6 @@ a_key_keeps_its_history()
 a_secret_inherits()
 an_agent_follows_a_shared_and_inherited_key()
 shares_and_proposals_outlast_the_rename_of_a_project()
+offboarding_names_secrets_once_and_warns_of_lockouts()
+a_preview_comes_back_from_the_trash()
+the_loss_of_a_share_names_its_repair()

@@ -302,6 +302,8 @@ impl Merger {
             report => report?,
         });
         warnings.into_iter().for_each(|warning| self.report.warn(warning));
+        // Gains can be many, as after a rename. What needs a repair comes last, where a terminal still shows it.
+        self.report.warnings.sort_by_key(|warning| !warning.starts_with("Access is gained by"));
         Ok(())
     }
 

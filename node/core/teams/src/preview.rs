@@ -42,6 +42,13 @@ pub fn write(ctx: &mut Context<'_>, actor: &Actor<'_>, body: &Map<String, Value>
     if project.environment(name).is_err() && !asked.extend_only {
         let preview = create(ctx, actor, &project, name, from.as_ref(), expires_ms)?;
         project.environments.push(preview);
+        // `create` has refused all secrets but those that an earlier preview has left in the trash.
+        if Folder::new(project.require_mount(actor.mounts)?, &project.folder(name))?.is_in_use(ctx, "")? {
+            let path = format!("{}{}", project.mount, project.folder(name));
+            draft.warnings.push(format!(
+                "The secrets of an earlier {name} are in the trash. A maintainer can restore one: conclave trash restore -to={path}/NAME-old {path}/NAME"
+            ));
+        }
     }
     let folder = project.folder(name);
     let preview = find(actor, &project, name)?;

@@ -145,6 +145,9 @@ pub fn offboard(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Plan
     }
     let mut warnings = Vec::from_iter((!review.acl.is_root()).then(|| ONLY_LISTED.to_owned()));
     warnings.extend(restore::kept_state_warning(ctx)?.map(|_| BEFORE_RESTORE.to_owned()));
+    if dry_run && revoke_created && !request.contains_key("after") {
+        warnings.extend(conclave_teams::grant::lockout_warnings(ctx, &offboard::selection(&person))?);
+    }
     let entity_ids = offboard::selection(&person).holders;
     let callers = person.into_callers(ctx, &mut warnings)?;
     let everywhere = Scope::of(rights, review.mounts, &Map::new())?;
@@ -158,6 +161,10 @@ pub fn offboard(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Plan
         knows = Some(known.into_iter().map(|(path, reason)| (path, reason.to_owned())).collect());
     }
     let moved = dry_run.then(|| everywhere.moved(ctx)).transpose()?;
+    let present_paths = moved.iter().flat_map(|moved| moved.values().flatten()).chain(&could_read);
+    let renamed = present_paths
+        .flat_map(|path| mounts.former_paths(path).into_iter().map(move |former| (former, path.clone())));
+    let renamed = Vec::from_iter(renamed);
     let report = OffboardReport {
         belongings,
         could_read,
@@ -165,6 +172,7 @@ pub fn offboard(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Plan
         could_read_other,
         knows,
         moved,
+        renamed: (!renamed.is_empty()).then(|| renamed.into_iter().collect()),
         // `sys::offboard` adds it.
         to_rotate: None,
         dry_run,

@@ -36,9 +36,11 @@ impl OffboardReport {
         };
         let mut exposures = Vec::new();
         let mut listed = BTreeSet::new();
-        for (path, mut reads) in reads_by_path(rows) {
+        for (path, mut reads) in reads_by_path(self, rows) {
             reads.moved_to = self.moved.as_ref().and_then(|moved| moved.get(path)).cloned();
-            exposures.push(Exposure { reads: Some(reads), ..exposure(path, "has read") });
+            let mut read = Exposure { reads: Some(reads), ..exposure(path, "has read") };
+            read.advice = read.advice.or_else(|| self.shared_keys_advice(path));
+            exposures.push(read);
             listed.insert(path);
         }
         for (path, reason) in self.knows.iter().flatten() {
@@ -55,6 +57,24 @@ impl OffboardReport {
         exposures
     }
 
+    /// A path stays as it is if another secret was moved away from it, since a read may have been of either.
+    fn present_path<'a>(&'a self, path: &'a str) -> &'a str {
+        let moved = self.moved.as_ref().and_then(|moved| moved.get(path));
+        let present = self.renamed.as_ref().and_then(|renamed| renamed.get(path));
+        present
+            .filter(|present| moved.into_iter().flatten().all(|other| other == *present))
+            .map_or(path, String::as_str)
+    }
+
+    /// The audit logs name no keys, and the person may have had the whole secret earlier. So the secret stays in the list.
+    fn shared_keys_advice(&self, path: &str) -> Option<String> {
+        let keys = Vec::from_iter(
+            self.could_read.iter().filter_map(|one| one.strip_prefix(path)?.strip_prefix('#')),
+        );
+        (!keys.is_empty() && self.could_read.iter().all(|one| one != path))
+            .then(|| format!("rotate only {}, unless this person had more access earlier", keys.join(", ")))
+    }
+
     /// How to rotate the secrets outside KV.
     fn advice_by_path<'a>(&'a self, rows: &'a [AuditSummaryRow]) -> BTreeMap<&'a str, &'a String> {
         let read = rows.iter().map(|row| (&row.access.path, &row.access.advice));
@@ -64,10 +84,13 @@ impl OffboardReport {
 }
 
 /// The audit logs have a row for each version and caller.
-fn reads_by_path(rows: &[AuditSummaryRow]) -> BTreeMap<&str, ExposureReads> {
+fn reads_by_path<'a>(
+    report: &'a OffboardReport,
+    rows: &'a [AuditSummaryRow],
+) -> BTreeMap<&'a str, ExposureReads> {
     let mut by_path = BTreeMap::<&str, ExposureReads>::new();
     for row in rows {
-        let reads = by_path.entry(&row.access.path).or_default();
+        let reads = by_path.entry(report.present_path(&row.access.path)).or_default();
         reads.versions.extend(row.access.version);
         if row.last > reads.last {
             reads.last.clone_from(&row.last);

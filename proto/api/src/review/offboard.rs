@@ -37,6 +37,9 @@ pub struct OffboardReport {
     /// The present paths of secrets, by their former path. Only in a dry run.
     #[api(omit_empty)]
     pub moved: Option<BTreeMap<String, Vec<String>>>,
+    /// The present paths of secrets, by each path that still leads there after a project or an environment was renamed.
+    #[api(omit_empty)]
+    pub renamed: Option<BTreeMap<String, String>>,
     /// On request. The most urgent is first. A later page may repeat a path: its first row counts.
     #[api(omit_empty)]
     pub to_rotate: Option<Vec<Exposure>>,
@@ -52,7 +55,7 @@ pub struct Exposure {
     pub reason: String,
     /// Null: no read was found.
     pub reads: Option<ExposureReads>,
-    /// How to rotate a secret outside KV.
+    /// How to rotate a secret outside KV, or which keys of a secret are shared.
     pub advice: Option<String>,
 }
 

@@ -1,6 +1,6 @@
 //! The projects' rule at the gate: what was withdrawn stays so, and of two safeguards the stricter stays.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_access::identity;
 use conclave_access::policy::store;
@@ -19,7 +19,7 @@ use crate::project::held::{self, Grant, Grants, ServiceLogin};
 use crate::project::ledger::{self, Entry};
 use crate::project::policies::{self, has_rule};
 use crate::project::team::Team;
-use crate::project::{self, Project, Role, emergency_rank, moved};
+use crate::project::{self, Project, Role, emergency_rank, lockout, moved};
 
 pub fn rule(ctx: &mut Context<'_>, txn: &mut Txn, replay: &Replay<'_>) -> Result<Vec<Kept>, Error> {
     // A whole restore has no transaction of its own, and decides nothing: its ledger is merged.
@@ -47,6 +47,9 @@ pub fn rule(ctx: &mut Context<'_>, txn: &mut Txn, replay: &Replay<'_>) -> Result
                     kept.extend(narrow_policies(ctx, draft, replay, &mounts, &project, &entries)?);
                 }
             }
+            if !replay.is_import {
+                kept.extend(lockouts(ctx, draft, replay)?);
+            }
             Ok(())
         })?;
     }
@@ -54,6 +57,27 @@ pub fn rule(ctx: &mut Context<'_>, txn: &mut Txn, replay: &Replay<'_>) -> Result
         ledger::track_replay(ctx, txn, || replay.author.maker())?;
     }
     Ok(kept)
+}
+
+/// About the shares that the present or the earlier state has, and the result lacks.
+fn lockouts(ctx: &mut Context<'_>, draft: &Draft<'_>, replay: &Replay<'_>) -> Result<Vec<Kept>, Error> {
+    let mut messages = Vec::new();
+    for project in draft.read(ctx, |ctx| Project::all(ctx))? {
+        let name = project.fixed_name();
+        let present = unless_damaged(Project::find_fixed(&on_view(ctx, replay.present), name))?;
+        let earlier = Project::find_fixed(ctx, name)?;
+        for one in &project.environments {
+            let forms = present
+                .iter()
+                .chain(&earlier)
+                .filter_map(|form| form.value.fixed_environment(one.fixed_name()));
+            let lost = BTreeSet::from_iter(forms.flat_map(|form| form.shared.difference(&one.shared)));
+            if !lost.is_empty() {
+                messages.extend(draft.read(ctx, |ctx| lockout::share_warnings(ctx, &project, one, &lost))?);
+            }
+        }
+    }
+    Ok(messages.into_iter().map(|message| Kept { message, withheld: None }).collect())
 }
 
 fn keep_withdrawals(

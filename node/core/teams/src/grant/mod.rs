@@ -15,6 +15,7 @@ use conclave_kernel::crypto::Kind;
 use conclave_kernel::restore::Merge;
 
 pub(crate) use self::end::with_draft;
+pub use self::revoke::lockout_warnings;
 pub(crate) use self::revoke::{GROUP, MEMBER, SERVICE, SHARE, end_logins};
 use crate::project::ledger;
 pub use crate::project::ledger::track;

@@ -1,6 +1,8 @@
 //! Grants as offboarding and the answer to a leak see them: by their makers.
 
-use conclave_kernel::credential::{Credential, CredentialType, Each, Maker, Tracking, Visit};
+use std::collections::BTreeSet;
+
+use conclave_kernel::credential::{Credential, CredentialType, Each, Maker, Selection, Tracking, Visit};
 use conclave_kernel::plan::Requester;
 use conclave_kernel::{Context, Error, Mount, MountTable, stored};
 use conclave_proto::log::Txn;
@@ -10,7 +12,7 @@ use super::{end, ledger};
 use crate::draft::Draft;
 use crate::project::held::{self, Grant, ServiceLogin};
 use crate::project::team::Team;
-use crate::project::{Project, Role};
+use crate::project::{Project, Role, lockout};
 use crate::service;
 
 pub const MEMBER: CredentialType = of_kind("project-member", |ctx, _, _, visit| {
@@ -56,6 +58,27 @@ fn each(ctx: &Context<'_>, is_meant: fn(&Grant) -> bool, visit: Visit<'_>) -> Re
         }
     }
     Ok(())
+}
+
+/// The services that are locked out if the shares of these makers are revoked.
+pub fn lockout_warnings(ctx: &Context<'_>, selection: &Selection) -> Result<Vec<String>, Error> {
+    let mut warnings = Vec::new();
+    for project in Project::all(ctx)? {
+        for one in &project.environments {
+            let mut lost = BTreeSet::new();
+            for shared in &one.shared {
+                let grant =
+                    Grant::Share { environment: one.fixed_name().to_owned(), shared: one.as_granted(shared) };
+                let last =
+                    ledger::load(ctx, project.fixed_name(), &grant)?.and_then(|mut entry| entry.raises.pop());
+                if last.is_some_and(|raise| selection.is_maker(&raise.maker)) {
+                    lost.insert(shared);
+                }
+            }
+            warnings.extend(lockout::share_warnings(ctx, &project, one, &lost)?);
+        }
+    }
+    Ok(warnings)
 }
 
 /// Grants have no holder, so the callers repeat this until they find none.

@@ -169,6 +169,9 @@ pub fn write(
         draft.warnings.extend(warnings);
     }
     draft.warnings.extend(share::earlier_warning(ctx, before.as_ref(), &project)?);
+    if let Some(before) = before.as_ref().filter(|before| before.mount != project.mount) {
+        draft.warnings.extend(share::mount_warnings(ctx, before, &project.mount)?);
+    }
     draft.warnings.extend(orphan_warnings(&project));
     let reply = draft.read(ctx, |ctx| {
         let mounts = MountTable::load(ctx.view, ctx.barrier)?;
@@ -329,7 +332,7 @@ pub fn delete(ctx: &mut Context<'_>, actor: &Actor<'_>, name: &str) -> Result<Pl
     let former_folders = moved::folders(&project).into_iter();
     warnings.extend(
         former_folders
-            .map(|(former, present)| format!("{0}{former} no longer leads to {0}{present}", project.mount)),
+            .map(|(former, present)| format!("{0}{former} no longer leads to {0}{present}, which locks out services whose secrets refer to the former path. To undo that: conclave trash restore sys/projects/{1}", project.mount, project.fixed_name())),
     );
     Ok(Plan { txn, reply: Reply { warnings, ..Reply::no_content() } })
 }

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use conclave_access::review::preview::Preview;
 use conclave_core::undo::on_view;
-use conclave_kernel::{Context, Error};
+use conclave_kernel::{Context, Error, MountTable};
 use conclave_kv::proposal::Proposal;
 use conclave_kv::references::{self, Rights};
 use conclave_proto::log::Txn;
 
-use super::record::{Environment, Project};
+use super::record::{Environment, Project, Shared};
 use super::share;
-use super::unshared::{Home, NAMED_MAX, Readers};
+use super::unshared::{Home, NAMED_MAX, Readers, command};
 use crate::actor::Actor;
 
 #[derive(Default)]
@@ -115,6 +115,48 @@ fn find(
         format!("Keys that are not shared with their environment would be needed to read {names}")
     });
     Ok(broken.into_iter().chain(unshared).chain(reasons).collect())
+}
+
+/// For changes that no lockout may hold up: one warning for each of the `lost` shares that the environment's services need.
+///
+/// It names no secret of the environment, since the caller may have no right to know them.
+pub fn share_warnings(
+    ctx: &Context<'_>,
+    project: &Project,
+    environment: &Environment,
+    lost: &BTreeSet<&Shared>,
+) -> Result<Vec<String>, Error> {
+    if lost.is_empty() || !has_services(project, environment) {
+        return Ok(Vec::new());
+    }
+    let table = MountTable::load(ctx.view, ctx.barrier)?;
+    let folder = project.folder(&environment.name);
+    let mut needed = BTreeSet::new();
+    let searched =
+        references::each_with_targets(ctx, &table, &format!("{}{folder}", project.mount), |secret| {
+            for target in references::targets(ctx, &table, secret)?.unwrap_or_default() {
+                for key in &target.keys {
+                    let gives = |one: &Shared| {
+                        one.covers(&target.path) || one.shown() == format!("{}#{key}", target.path)
+                    };
+                    if !project.shares(environment).any(|one| gives(one) && !lost.contains(one)) {
+                        needed.extend(lost.iter().filter(|one| gives(one)).map(|one| one.shown()));
+                    }
+                }
+            }
+            Ok(())
+        });
+    // A damaged secret must not hold up a restore or a revocation.
+    if !matches!(searched, Err(Error::Corrupt(_))) {
+        searched?;
+    }
+    let warning = |path: &String| {
+        format!(
+            "This locks out the services of {folder}: its secrets refer to {path}, and that share ends. To share it again: {}",
+            command(&folder, path)
+        )
+    };
+    Ok(needed.iter().map(warning).collect())
 }
 
 /// The services of a parent read its previews too.

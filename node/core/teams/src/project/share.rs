@@ -8,6 +8,7 @@ use conclave_kernel::mount::is_at_or_below;
 use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, format};
 use conclave_kv::Location;
 use conclave_kv::proposal::RenamedKey;
+use conclave_kv::references::lacks_key;
 use conclave_kv::unguarded::is_unguarded;
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
@@ -126,6 +127,10 @@ impl ShareChange {
             }
             if !Location::find(actor.mounts, &secret)?.has_secrets(ctx)? {
                 draft.warnings.push(format!("There is no secret at {secret} yet"));
+            } else if let Some(key) = key
+                && lacks_key(ctx, actor.mounts, &secret, key)?
+            {
+                draft.warnings.push(format!("{secret} has no key {key} yet: check the name"));
             }
             draft.warnings.extend(unguarded_warning(actor.mounts, &project, environment, &self.shared));
             changed.shared.insert(self.shared.clone());
@@ -270,6 +275,17 @@ pub(crate) fn outgoing(ctx: &Context<'_>, owner: &Project) -> Result<BTreeSet<Ou
         Ok(())
     })?;
     Ok(all)
+}
+
+/// Shares and references name a mount, so they do not follow a project to another.
+pub(super) fn mount_warnings(ctx: &Context<'_>, before: &Project, mount: &str) -> Result<Vec<String>, Error> {
+    let warning = |OutgoingShare { path, environment }: OutgoingShare| {
+        let command = unshared::command(&environment, &path.replacen(before.mount.as_str(), mount, 1));
+        format!(
+            "The share of {path} with {environment} does not follow to {mount}. Share the new path, and then change the references there: {command}"
+        )
+    };
+    Ok(outgoing(ctx, before)?.into_iter().map(warning).collect())
 }
 
 /// Shares go by path, so they can be older than an environment, or than its being production.
