@@ -439,3 +439,11 @@ pub(crate) fn findings(ctx: &Context<'_>, table: &MountTable, mount: &Mount) -> 
 
 #[cfg(test)]
 mod tests;
+
+/// Whether the secret certainly has no such key. One that inherits may get it from its parent.
+pub fn lacks_key(ctx: &Context<'_>, table: &MountTable, typed: &str, key: &str) -> Result<bool, Error> {
+    let Some(secret) = find(ctx, table, typed)? else { return Ok(false) };
+    let Some(number) = secret.readable_version(ctx.now_ms) else { return Ok(false) };
+    let fields = WipedValue::parse(&secret.read(ctx, number)?)?;
+    Ok(fields.0.get(key).is_none() && fields.0.get(reference_syntax::ALL_KEYS).is_none())
+}
