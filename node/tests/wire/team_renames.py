@@ -133,6 +133,70 @@ def other_policies_are_compared() -> None:
     check("project rename bank NEW" in warnings_of("kv mv -r secret/bank secret/bank-moved"), "kv mv points to the rename")
 
 
+def rules_for_services_stay_in_force() -> None:
+    def deny(name: str) -> None:
+        send("POST", "sys/policies/acl/farm-extra", {"policy": f'path "sys/projects/farm/services/{name}/*" {{ capabilities = ["deny"] }}'})
+
+    run("project create farm")
+    deny("prod")
+    token = send("POST", "auth/token/create", {"policies": ["farm-extra", "project.farm.maintainer"]})["auth"]["client_token"]
+    refused("project rename farm/prod live", "only an administrator", token)
+    run("project rename -force farm/prod live")
+    deny("live")
+    refused("project service add farm/prod web", "permission denied", token)
+
+
+def histories_leave_room_for_a_rename() -> None:
+    run("project create barn")
+    for _ in range(12):
+        write("barn/dev/app", KEY="x" * 100_000)
+    equal(len(send("GET", "secret/metadata/barn/dev/app")["data"]["versions"]), 10, "versions of a large secret")
+
+
+def both_names_find_the_past() -> None:
+    run("audit enable file file_path=renames.log")
+    run("project create mill")
+    write("mill/dev/db-secret", KEY="flour")
+    arn = aws("DescribeSecret", SecretId="mill/dev/db-secret")["ARN"]
+    write("mill/dev/app", KEY="grain")
+    read("mill/dev/app")
+    saved = request(NODE, "GET", "/v1/sys/storage/raft/snapshot").body
+    run("project rename mill bakery")
+    run("project rename bakery/dev local")
+    read("bakery/local/app")
+
+    for known in arn, arn.rsplit("-", 1)[0]:
+        check("flour" in aws("GetSecretValue", SecretId=known)["SecretString"], known)
+    listed = aws("ListSecrets", Filters=[{"Key": "name", "Values": ["mill/dev/d"]}])["SecretList"]
+    equal([one["Name"] for one in listed], ["bakery/local/db-secret"], "a listing by the old prefix")
+
+    stranger = send("POST", "auth/token/create", {"policies": ["default"]})["auth"]["client_token"]
+    for method in "GET", "DELETE":
+        answer = request(NODE, method, "/v1/secret/data/mill/dev/app", token=stranger)
+        check(answer.status == 403 and b"bakery" not in answer.body, f"a stranger's {method}: {answer.body!r}")
+
+    send("DELETE", "secret/metadata/bakery/local/app")
+    for path in "mill/dev/app", "bakery/local/app", "data/bakery/dev/app", "mill/":
+        rows = send("POST", "sys/audit-query", {"paths": [f"secret/{path}"], "reads": True})["data"]["requests"]
+        check({row["path"] for row in rows} >= {"secret/data/mill/dev/app", "secret/data/bakery/local/app"}, f"reads of {path}: {rows}")
+    for path in "bakery/local/app", "mill/dev/app", "bakery":
+        send("POST", f"sys/storage/raft/snapshot-part/secret/{path}", saved)
+        equal(read("bakery/local/app"), {"KEY": "grain"}, f"after a restore of {path}")
+        send("DELETE", "secret/metadata/bakery/local/app")
+    run("audit disable file")
+
+
+def generated_references_block_no_release() -> None:
+    run("project create kiln")
+    write("kiln/dev/app", KEY="clay")
+    write("kiln/staging/app", COPY="${secret/kiln/dev/app#KEY}")
+    run("project preview create -from=dev kiln/pr-1")
+    run("project rename kiln oven")
+    send("POST", "sys/projects/oven/changes", {"environment": "dev", "changes": [{"action": "rename", "key": "KEY", "to": "NEW"}]})
+    run("project release-name kiln")
+    equal([read(f"oven/{name}/app") for name in ("pr-1", "staging")], [{"NEW": "clay"}, {"COPY": "clay"}], "after the release")
+
+
 def a_restore_keeps_withdrawals_and_safeguards() -> None:
     run("project create dock")
     run("project create ship")
@@ -156,4 +220,8 @@ def a_restore_keeps_withdrawals_and_safeguards() -> None:
 everything_follows()
 a_running_service_notices_nothing()
 other_policies_are_compared()
+rules_for_services_stay_in_force()
+histories_leave_room_for_a_rename()
+both_names_find_the_past()
+generated_references_block_no_release()
 a_restore_keeps_withdrawals_and_safeguards()

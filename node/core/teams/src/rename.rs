@@ -27,8 +27,10 @@ use crate::request;
 
 /// Of a project, and of each environment.
 const FORMER_NAMES_MAX: usize = 4;
+/// Below a project's API path, the name of an environment follows these.
+pub const ENVIRONMENT_ROUTES: [&str; 2] = ["services", "shared"];
 /// Those of KV v2 at which rights are compared.
-const ENDPOINTS: [&str; 8] =
+pub const ENDPOINTS: [&str; 8] =
     ["data", "metadata", "subkeys", "delete", "undelete", "destroy", "import", "rotation"];
 
 /// No transaction can require a range of keys. So the server plans this again after each commit, which moves the secrets and shares
@@ -137,11 +139,15 @@ fn compare_access(
     folders: [&str; 2],
 ) -> Result<Vec<String>, Error> {
     let after = Preview::new(ctx.view, &txn.writes, None);
-    let mut prefixes = Vec::from(ENDPOINTS.map(|endpoint| format!("{}{endpoint}/", mount.path())));
-    prefixes.extend((!folders[0].contains('/')).then(|| "sys/projects/".to_owned()));
+    let mut places = Vec::from(ENDPOINTS.map(|endpoint| (format!("{}{endpoint}/", mount.path()), folders)));
+    match folders.map(|folder| folder.split_once('/')) {
+        [Some((project, old)), Some((_, new))] => places
+            .extend(ENVIRONMENT_ROUTES.map(|route| (format!("sys/projects/{project}/{route}/"), [old, new]))),
+        _ => places.push(("sys/projects/".to_owned(), folders)),
+    }
     let mut requests = Vec::<MovedRequest>::new();
-    for prefix in &prefixes {
-        let paths = folders.map(|folder| format!("{prefix}{folder}"));
+    for (prefix, names) in places {
+        let paths = names.map(|name| format!("{prefix}{name}"));
         let mut suffixes = BTreeSet::from(["/*".to_owned()]);
         suffixes.extend(access::named_suffixes(ctx, &paths)?);
         // Statements and templates can name single secrets too.
@@ -218,10 +224,19 @@ pub fn release_name(
             "the request {id} still uses the name {former}. Wait for its end, or cancel it: conclave access cancel {id}"
         )));
     }
+    draft.step(ctx, &project.path(), |ctx, _, txn| {
+        for preview in project.environments.iter().filter(|environment| environment.preview.is_some()) {
+            let folder = Folder::new(mount, &project.folder(&preview.name))?;
+            folder.plan_present_parents(ctx, txn, actor.mounts, actor.caller.requester(""))?;
+        }
+        Ok(())
+    })?;
     if asked.force {
         actor.require_administrator("release a name with -force")?;
     } else {
-        folders.iter().try_for_each(|folder| check_no_referrer(ctx, actor, &project, mount, folder))?;
+        for folder in &folders {
+            draft.read(ctx, |ctx| check_no_referrer(ctx, actor, &project, mount, folder))?;
+        }
     }
     project::put(ctx, &mut draft, &project)?;
     Ok(draft.finish(Reply::of(&api::summary(ctx, actor, &project)?)))

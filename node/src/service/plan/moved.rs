@@ -9,10 +9,11 @@ use conclave_core::event::Event;
 use conclave_kernel::backend::read_rights::{self, TARGETS_HEADER, TargetRead};
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Reply, stored};
 use conclave_kv::references::typed_path;
-use conclave_teams::project::Project;
+use conclave_teams::project::{Project, advice};
+use conclave_teams::rename::ENVIRONMENT_ROUTES;
 
 use super::super::decided::Decided;
-use super::Decision;
+use super::{Decision, system};
 use crate::failure::Failure;
 
 const PROJECTS: &str = "sys/projects/";
@@ -58,11 +59,25 @@ impl Decision<'_> {
         caller: &Identified,
         table: &Arc<MountTable>,
     ) -> Result<Decided, Failure> {
-        let moved = if self.route.is_engine() { self.moved_secret(table)? } else { self.moved_project(ctx)? };
+        let moved = if self.route.is_engine() {
+            present_path(table, &self.call.path)
+        } else {
+            self.moved_project(ctx)?
+        };
         let Some(path) = moved else { return self.allowed_and_recorded(ctx, caller, table) };
         let call = &self.call.at(path);
         let decision = Decision { call, caller: OnceCell::new(), has_passed_gate: Cell::new(false), ..*self };
-        let mut decided = decision.allowed_and_recorded(ctx, caller, table)?;
+        let mut decided = decision.allowed_and_recorded(ctx, caller, table);
+        // Only members, and callers with a rule for the former path, learn the present one from a denial.
+        if let Err(Failure::NotAllowed { operation, path, .. }) = &mut decided
+            && caller.identity.acl().find(&self.call.path, *operation).is_none()
+            && advice::refused(ctx, &system::actor(caller, table), *operation, path).is_none()
+        {
+            *path = self.call.path.as_str().into();
+        }
+        let mut decided = decided?;
+        // Only after the rights are checked, since the refusal has the present path.
+        self.check_no_deletion(table)?;
         if let Some(path) = typed_path(table, &call.path) {
             let operation = call.changes().then(|| "update".to_owned());
             add_target(
@@ -79,15 +94,15 @@ impl Decision<'_> {
         Ok(decided)
     }
 
-    fn moved_secret(&self, table: &MountTable) -> Result<Option<String>, Error> {
-        let Some(place) = Place::find(table, &self.call.path) else { return Ok(None) };
+    fn check_no_deletion(&self, table: &MountTable) -> Result<(), Error> {
+        let Some(place) = Place::find(table, &self.call.path) else { return Ok(()) };
         // Somebody who tidies up the old folder must not delete the new one.
         if self.call.operation == Operation::Delete
             || matches!(place.endpoint, "delete" | "destroy" | "import")
         {
             place.mount.check_not_moved(place.secret)?;
         }
-        Ok(place.present_path())
+        Ok(())
     }
 
     fn moved_project(&self, ctx: &Context<'_>) -> Result<Option<String>, Error> {
@@ -97,8 +112,16 @@ impl Decision<'_> {
         if self.call.changes() && matches!(rest, "" | "/") {
             return Ok(None);
         }
-        let renamed = Project::find(ctx, name)?.filter(|found| found.value.name != name);
-        Ok(renamed.map(|found| found.value.path() + rest))
+        let Some(project) = Project::find(ctx, name)?.map(|found| found.value) else { return Ok(None) };
+        let mut segments = Vec::from_iter(rest.split('/'));
+        if let [_, route, environment, ..] = segments[..]
+            && ENVIRONMENT_ROUTES.contains(&route)
+            && let Ok(present) = project.environment(environment)
+        {
+            segments[2] = present.name.as_str();
+        }
+        let path = [project.path(), segments.join("/")].concat();
+        Ok((path != self.call.path).then_some(path))
     }
 }
 

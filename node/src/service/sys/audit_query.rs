@@ -29,6 +29,7 @@ use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, MountTable, Reply};
 use conclave_kv::Location;
 use conclave_runtime::blocking::run_blocking;
+use conclave_teams::rename::ENDPOINTS;
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -259,10 +260,13 @@ fn add_other_paths(
                 add(&mut added.former_paths, typed, &earlier);
             }
         }
+        for other in renamed_paths(mounts, typed) {
+            add(&mut added.former_paths, typed, &other);
+        }
         let Ok(location) = Location::find(mounts, folder.unwrap_or(typed)) else { continue };
         let is_meant = |own: &str| folder.is_some() || own == location.shown();
         location.each_former_path(ctx, |own, former| {
-            if is_meant(own) {
+            if is_meant(own) && former != typed.as_str() {
                 add(&mut added.former_paths, own, former);
             }
         })?;
@@ -279,6 +283,19 @@ fn add_other_paths(
     }
     paths.extend(added.former_paths.union(&added.replica_paths).cloned());
     Ok(())
+}
+
+/// The same path under the other names of its project and environment, whether or not a secret is there now.
+fn renamed_paths(mounts: &MountTable, typed: &str) -> Vec<String> {
+    let Some((mount, rest)) = mounts.resolve(typed.trim_start_matches('/')) else { return Vec::new() };
+    let endpoint = rest.split_once('/').map(|(first, _)| first).filter(|first| ENDPOINTS.contains(first));
+    let mut paths = Vec::new();
+    // A project can have the name of an endpoint, so both readings count.
+    for start in [0].into_iter().chain(endpoint.map(|endpoint| endpoint.len() + 1)) {
+        let (prefix, path) = rest.split_at(start);
+        paths.extend(mount.other_paths(path).iter().map(|other| format!("{}{prefix}{other}", mount.path())));
+    }
+    paths
 }
 
 /// Returns whether a log knows the name.

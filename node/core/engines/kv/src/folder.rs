@@ -2,14 +2,17 @@
 
 use std::ops::ControlFlow::{Break, Continue};
 
+use conclave_kernel::json_text::JsonText;
+use conclave_kernel::plan::Requester;
 use conclave_kernel::trash::Deletion;
 use conclave_kernel::{Context, Error, Mount, MountTable, stored};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 
+use crate::reference_syntax::{self, ALL_KEYS};
 use crate::store::{Location, Secret};
 use crate::transfer::is_client_encrypted;
-use crate::v2::{self, Author, Meta, referrers};
+use crate::v2::{self, Author, Meta, Slot, data, referrers};
 use crate::{last_read, path_to_change, trashed, whole};
 
 /// Secrets that one transaction moves, and as many paths in the trash.
@@ -74,6 +77,36 @@ impl<'a> Folder<'a> {
             })?;
         }
         Ok(found)
+    }
+
+    /// Gives each secret that inherits from a former path a next version with the present one. Readers get the same values.
+    pub fn plan_present_parents(
+        &self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        table: &MountTable,
+        requester: Requester<'_>,
+    ) -> Result<(), Error> {
+        for secret in self.secrets(ctx)? {
+            let Some(number) = secret.readable_version(ctx.now_ms) else { continue };
+            let value = secret.value(ctx, &secret.details()?, number)?;
+            if !value.has_references {
+                continue;
+            }
+            let mut fields = value.fields(false)?;
+            let is_changed = reference_syntax::rewrite(&mut fields.0, &mut |reference| {
+                let parent = table.moved_to(reference.path).filter(|_| reference.field == ALL_KEYS)?;
+                Some(format!("{parent}#{ALL_KEYS}"))
+            });
+            if is_changed {
+                let value = value.with_fields(JsonText::of(&fields.0).into_bytes());
+                let slot = Slot::load(ctx, secret.mount, &secret.path)?;
+                let (plan, _) = data::next_version(ctx, slot, &value, None, &Author::of(requester))?;
+                txn.append(plan.txn);
+                self.check_size(0, txn.size_bytes())?;
+            }
+        }
+        Ok(())
     }
 
     /// Empties a former folder into the present one, with all versions and the trash.

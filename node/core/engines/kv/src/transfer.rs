@@ -323,6 +323,10 @@ impl<'a> Transfer<'a> {
     ) -> Result<Option<Step>, Error> {
         let mount = self.target.mount;
         let path = self.target.join(self.source.relative(&secret.path).unwrap_or_default())?;
+        let path = match mount.moved_to(path.as_str()).filter(|_| self.backup.is_some()) {
+            Some(present) => crate::path_to_change(&present)?,
+            None => path,
+        };
         let is_inside = match self.selection {
             Selection::Secret => path == secret.path,
             _ => self.source.relative(&path).is_some(),
@@ -351,6 +355,9 @@ impl<'a> Transfer<'a> {
                 "permission denied: a statement denies reading {}",
                 secret.shown()
             )));
+        }
+        if self.backup.is_some() {
+            self.require_read_if_renamed(ctx, secret)?;
         }
         if self.moves {
             self.check_move(ctx, secret, &path)?;
@@ -381,6 +388,15 @@ impl<'a> Transfer<'a> {
             "{} exists already, and nothing is overwritten: {remedy}, or choose another target{differences}",
             existing.shown()
         )))
+    }
+
+    /// The former path in a backup must not be a way around the rights at the present one.
+    fn require_read_if_renamed(&self, ctx: &Context<'_>, secret: &Secret<'_>) -> Result<(), Error> {
+        let table = MountTable::load(ctx.view, ctx.barrier)?;
+        let Some(present) = table.moved_to(&secret.shown()) else { return Ok(()) };
+        let Location { mount, path: Some(path) } = Location::find(&table, &present)? else { return Ok(()) };
+        let found = Secret::find(ctx, mount, path.clone())?;
+        rights::require_read(self.caller, Place::of(mount, &path, found.as_ref()))
     }
 
     fn check_overwrite(

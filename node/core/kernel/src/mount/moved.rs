@@ -39,6 +39,13 @@ impl Mount {
         paths
     }
 
+    /// The present path and the former ones, without `path`, which is any of them.
+    pub fn other_paths(&self, path: &str) -> Vec<String> {
+        let present = self.moved_to(path);
+        let former = self.former_paths(present.as_deref().unwrap_or(path));
+        present.into_iter().chain(former).filter(|other| other != path).collect()
+    }
+
     /// Refuses a path in a former folder.
     pub fn check_not_moved(&self, path: &str) -> Result<(), Error> {
         let Some(present) = self.moved_to(path) else { return Ok(()) };

@@ -300,15 +300,34 @@ impl Part<'_> {
         gate.pass(ctx, txn)
     }
 
+    /// Where the backup has the secrets. Their project or environment may have been renamed since.
+    fn source(&self, ctx: &mut Context<'_>, table: &MountTable) -> Result<Location<'_>, Error> {
+        let typed = Location::find(self.mounts, self.path)?;
+        let Some((mount, path)) = table.resolve(self.path.trim_start_matches('/')) else { return Ok(typed) };
+        let backup = on_view(ctx, &self.records);
+        if mount.uuid() != typed.mount.uuid() || typed.has_secrets(&backup)? {
+            return Ok(typed);
+        }
+        for other in mount.other_paths(path) {
+            let renamed = Location::find(self.mounts, &format!("{}{other}", typed.mount.path()))?;
+            if renamed.has_secrets(&backup)? {
+                return Ok(renamed);
+            }
+        }
+        Ok(typed)
+    }
+
     fn transfer<'t>(
         &'t self,
+        ctx: &mut Context<'_>,
+        table: &MountTable,
         (caller, rights): (&'t Identified, &'t Caller),
         target: Location<'t>,
     ) -> Result<Transfer<'t>, Error> {
         Ok(Transfer {
             caller: rights,
             requester: requester(caller, ""),
-            source: Location::find(self.mounts, self.path)?,
+            source: self.source(ctx, table)?,
             backup: Some(&self.records),
             target,
             selection: Selection::Tree,
@@ -327,7 +346,7 @@ impl Part<'_> {
                 None => Location::find(table, self.to)?,
             };
             let rights = caller_of(ctx, caller, table, self.call.origin())?;
-            let transfer = self.transfer((caller, &rights), target)?;
+            let transfer = self.transfer(ctx, table, (caller, &rights), target)?;
             let mut survey = transfer.survey(ctx)?;
             survey.warnings.extend(Audiences::load(ctx)?.warnings(self.path, self.to, true));
             Ok(RestoredPart {
@@ -355,7 +374,7 @@ impl Part<'_> {
             let batch = self.commit(|ctx, caller, table| {
                 let rights = caller_of(ctx, caller, table, self.call.origin())?;
                 let batch = self
-                    .transfer((caller, &rights), Location::find(table, self.to)?)?
+                    .transfer(ctx, table, (caller, &rights), Location::find(table, self.to)?)?
                     .next_batch(ctx, from.as_deref())?;
                 Ok((batch.txn, batch.next))
             });

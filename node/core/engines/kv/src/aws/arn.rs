@@ -46,6 +46,15 @@ impl Arns {
         [&self.prefix, name_of(path.as_str())].concat()
     }
 
+    /// Whether `arn` is the secret's, with or without the suffix. ARNs from before a rename of its folder count too.
+    pub(super) fn names(&self, arn: &str, secret: &Secret<'_>) -> bool {
+        let Some(end) = arn.strip_prefix(self.prefix.as_str()) else { return false };
+        let name = end.strip_suffix(secret.arn_suffix().as_str()).and_then(|rest| rest.strip_suffix('-'));
+        let is_named = |path: &str| end == name_of(path) || name == Some(name_of(path));
+        let path = secret.path.as_str();
+        is_named(path) || secret.mount.former_paths(path).iter().any(|former| is_named(former))
+    }
+
     pub(super) fn check_account_and_region(&self, arn: &str) -> Result<(), Error> {
         if arn.starts_with(&self.prefix) {
             return Ok(());

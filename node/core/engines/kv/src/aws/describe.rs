@@ -96,7 +96,9 @@ pub(super) fn list(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan,
     // Members of earlier releases forward any operation that a client names, with any path.
     let is_judged =
         |folders: &Vec<String>| folders[0].trim_end_matches('/') == request.name.trim_end_matches('/');
-    let folders = Some(filters.folders()).filter(is_judged).unwrap_or_else(|| vec![request.name.to_owned()]);
+    let present = |folder: String| request.mount.moved_to(&folder).unwrap_or(folder);
+    let folders = Vec::from_iter(filters.folders().into_iter().map(present));
+    let folders = Some(folders).filter(is_judged).unwrap_or_else(|| vec![request.name.to_owned()]);
     let listing = Listing {
         folders: &folders,
         order: input.choice("SortBy", &orders)?.unwrap_or(Order::Created),
@@ -116,7 +118,7 @@ pub(super) fn list(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan,
     };
     let arns = Arns::of(ctx, request.mount)?;
     let (page, next_token) =
-        listing.page(ctx, request, |path| filters.admit_name(name_of(path)), is_wanted)?;
+        listing.page(ctx, request, |path| filters.admit_name(request.mount, path), is_wanted)?;
     let has_rotations = crate::v2::rotation::is_used(ctx, request.mount)?;
     let mut secret_list = Vec::with_capacity(page.len());
     for Listed { secret, is_described, shows_tags } in &page {

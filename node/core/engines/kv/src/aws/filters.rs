@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use conclave_kernel::Error;
+use conclave_kernel::{Error, Mount};
 use conclave_proto::path::SecretPath;
 
 use super::{Input, errors, input, name_of, path_of};
@@ -78,8 +78,8 @@ impl Filters {
         self.0.iter().filter(|filter| filter.key == Attribute::Name)
     }
 
-    pub(super) fn admit_name(&self, name: &str) -> bool {
-        self.by_name().all(|filter| filter.admits(|prefix| name.starts_with(prefix)))
+    pub(super) fn admit_name(&self, mount: &Mount, path: &str) -> bool {
+        self.by_name().all(|filter| filter.admits(|prefix| has_prefix(mount, path, prefix)))
     }
 
     /// The folders that all admitted secrets are in, each with its slash; at least one. So callers who may list only these can, and
@@ -103,7 +103,7 @@ impl Filters {
         let tags = || listed.secret.tags().iter().filter(|_| listed.shows_tags);
         self.0.iter().all(|filter| {
             filter.admits(|wanted| match filter.key {
-                Attribute::Name => name.starts_with(wanted),
+                Attribute::Name => has_prefix(listed.secret.mount, listed.secret.path.as_str(), wanted),
                 Attribute::TagKey => tags().any(|(key, _)| key.starts_with(wanted)),
                 Attribute::TagValue => tags().any(|(_, value)| value.starts_with(wanted)),
                 Attribute::Description => has_words(&[description], wanted),
@@ -119,6 +119,12 @@ impl Filters {
             })
         })
     }
+}
+
+/// Names from before a rename of the secret's folder count too.
+fn has_prefix(mount: &Mount, path: &str, prefix: &str) -> bool {
+    name_of(path).starts_with(prefix)
+        || mount.former_paths(path).iter().any(|former| name_of(former).starts_with(prefix))
 }
 
 /// Whether each word of `wanted` begins a word in one of the texts, in upper or lower case.

@@ -62,7 +62,7 @@ fn find<'a>(ctx: &Context<'_>, request: &Request<'a>) -> Result<Option<Secret<'a
     let Some(given) = request.inner.query.first(target::ARN) else { return Ok(found) };
     let arns = Arns::of(ctx, request.mount)?;
     arns.check_account_and_region(given)?;
-    Ok(found.filter(|secret| given == arns.arn(secret) || given == arns.partial(&secret.path)))
+    Ok(found.filter(|secret| arns.names(given, secret)))
 }
 
 fn existing<'a>(ctx: &Context<'_>, request: &Request<'a>) -> Result<Secret<'a>, Error> {

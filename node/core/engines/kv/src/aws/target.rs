@@ -37,8 +37,12 @@ impl Target {
         table: &'t MountTable,
         mount: &str,
     ) -> Result<Option<Secret<'t>>, Error> {
-        let path = self.path.split_once('/').and_then(|(_, path)| SecretPath::parse(path).ok());
-        table.find(mount).zip(path).map_or(Ok(None), |(mount, path)| Secret::load(ctx, mount, path))
+        let Some((mount, (_, path))) = table.find(mount).zip(self.path.split_once('/')) else {
+            return Ok(None);
+        };
+        let present = mount.moved_to(path);
+        SecretPath::parse(present.as_deref().unwrap_or(path))
+            .map_or(Ok(None), |path| Secret::load(ctx, mount, path))
     }
 
     /// The query for a caller of this region. If that has no mount, it stands for the default one in ARNs as it does for names.

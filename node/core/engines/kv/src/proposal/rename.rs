@@ -72,11 +72,11 @@ impl RenamedKey {
         let mut fields = value.fields(false)?;
         let mut is_changed = value.has_references
             && reference_syntax::rewrite(&mut fields.0, &mut |reference| {
-                let is_meant = match reference.path {
-                    "" => has_key,
-                    path => present_path(table, path) == self.secret,
+                let (path, is_meant) = match reference.path {
+                    "" => ("", has_key),
+                    path => (self.secret.as_str(), present_path(table, path) == self.secret),
                 };
-                (is_meant && reference.field == self.from).then(|| [reference.path, &self.to].join("#"))
+                (is_meant && reference.field == self.from).then(|| [path, &self.to].join("#"))
             });
         if let Some(members) = fields.0.as_object_mut().filter(|_| has_key)
             && let Some(moved) = members.remove(&self.from)

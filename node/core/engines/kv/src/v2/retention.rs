@@ -8,8 +8,8 @@ use super::{Meta, Slot, VERSIONS_MAX};
 use crate::whole;
 
 const PROJECT_VERSIONS: u32 = 100;
-/// Large secrets keep fewer versions, so that they can still be moved in one transaction.
-const PROJECT_BYTES: usize = whole::BYTES_MAX / 4;
+/// Large secrets keep fewer versions, so that a rename can move those of all environments in one transaction.
+const PROJECT_BYTES: usize = whole::BYTES_MAX / 16;
 
 /// The one field that this engine reads of a project's record.
 #[derive(Deserialize)]
