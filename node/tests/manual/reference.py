@@ -91,10 +91,15 @@ def conclave(*arguments: str, code: int = 0) -> str:
     return done.stdout if code == 0 else done.stderr
 
 
+def join_paragraphs(text: str) -> str:
+    """The first paragraph of a help text has no full stop of its own."""
+    return " ".join(re.sub(r"(?<=[^\s.:?!])\n\s*\n(?=\S)", ". ", text).split())
+
+
 def parse_help(*command: str) -> Help:
     about, rest = conclave(*command, "--help").split("\nUsage: ", 1)
     usage, *blocks = re.split(r"\n\n(?=\S)", rest.strip())
-    parsed = Help(" ".join(about.split()), [line.strip() for line in usage.splitlines()])
+    parsed = Help(join_paragraphs(about), [line.strip() for line in usage.splitlines()])
     for block in blocks:
         title, _, body = block.partition(":\n")
         if title == "Commands" or title.startswith("Commands for "):

@@ -123,6 +123,26 @@ def overrides(lead: Person) -> None:
     equal(lead.sh(f"conclave run -watch -- sh -c '{script}'").split(), ["u:mine@a", "u:mine@b"], "overrides with -watch")
 
 
+def literals(lead: Person) -> None:
+    """The secret has references already."""
+    for text in ("a$${#b}c", "echo ${#arr}", "${#HOST}"):
+        equal(lead.sh(f"conclave set 'TEXT={text}' >&2; conclave get TEXT"), text, "a value without -references")
+    lead.sh("conclave set 'TEXT=${#PW}'", "add -references")
+
+
+def renames(lead: Person) -> None:
+    lead.sh("conclave key rename PW PASS; conclave run -- true", "Only in your overrides: PW")
+    lead.sh("conclave key rollback PASS", "no previous value", code=2)
+    lead.sh("conclave project preview create kiosk/pr; conclave unset -env=pr TEXT; conclave key rollback -env=pr TEXT", "+ TEXT")
+    lead.sh("conclave project rename kiosk/dev own; conclave project rename kiosk/dev local", "Renamed kiosk/own to kiosk/local")
+    advice = lead.sh("conclave setup; conclave run -- true 2>&1", "overrides for dev are not used")
+    lead.sh(advice.split("To use them: ")[1].splitlines()[0] + "; conclave run -- true", "your own PW")
+    lead.sh("conclave project rename kiosk stall; conclave project rename kiosk booth", "Renamed stall to booth")
+    lead.sh("conclave set TOKEN=q7Zr2mXv9Lp4Tk8w; conclave get TOKEN > leak")
+    for former in ("kiosk", "booth/dev"):
+        lead.sh(f"conclave scan -only=secret/{former} leak", "TOKEN", code=2)
+
+
 def help_and_suggestions(lead: Person) -> None:
     check(lead.sh("conclave --help").split("\nCommands")[1].startswith(" for developers:"), "the first group")
     for typed, harmful in (("put", "kv put"), ("rm", "delete"), ("leavs", "leave"), ("destroy", "kv destroy"), ("kv destory", "destroy")):
@@ -133,7 +153,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as name:
         Path(name, "conclave").symlink_to(PROGRAM)
         lead = Person(Path(name, "lead"), ROOT)
-        for part in (values, concurrent_writers, several_secrets, approval, services, files, overrides, help_and_suggestions):
+        for part in (values, concurrent_writers, several_secrets, approval, services, files, overrides, literals, renames, help_and_suggestions):
             part(lead)
 
 

@@ -119,7 +119,15 @@ impl Values {
                 "Warning: the cluster has not said which values refer to your overrides. If one does, override it too"
             );
         }
-        Ok((self.merged(&hits), age.is_none()))
+        let fields = self.merged(&hits);
+        let unmatched: Vec<_> = self.overrides.keys().map(String::as_str).filter(|key| !fields.contains_key(*key)).collect();
+        if !unmatched.is_empty() {
+            eprintln!(
+                "Only in your overrides: {}. If a key was renamed, rename its override too",
+                unmatched.join(", ").escape_debug()
+            );
+        }
+        Ok((fields, age.is_none()))
     }
 
     pub fn warn_of_expiry(&self) {

@@ -26,7 +26,7 @@ pub struct Leaked {
     /// secret key is read from standard input, with whatever surrounds it
     #[arg(value_name = "ID")]
     id: Option<String>,
-    /// End the credential and all that was created with it
+    /// Revoke the credential and everything that was created with it
     #[arg(long)]
     revoke: bool,
     /// Do not ask for confirmation at a terminal

@@ -73,7 +73,7 @@ pub struct List {
     /// Maximum number of names
     #[arg(long, value_name = "NUMBER")]
     limit: Option<u64>,
-    /// Also show what the server says about each name, where it does
+    /// Also show the details of each name, if the server returns any
     #[arg(long)]
     detailed: bool,
 }

@@ -41,7 +41,7 @@ pub async fn run(args: Import, session: &Session) -> Result<Report, Failure> {
         let EnvironmentFlags { env, secret, change } = args.environment;
         let change = Change { flags: change, dry_run: args.dry_run };
         let scope = ScopeFlags { project: args.project, env, secret };
-        scope.enter(session, async |scope| set_values(scope, values, Some(references), change).await).await?
+        scope.enter(session, async |scope| set_values(scope, values, references, change).await).await?
     };
     notes.into_iter().for_each(|note| report.warn(note));
     Ok(report)

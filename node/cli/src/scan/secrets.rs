@@ -47,6 +47,8 @@ pub struct Known {
     pub key_names: Vec<(String, String)>,
     pub ordinary: u64,
     pub warnings: Vec<String>,
+    /// For each folder that was given by a former name, the present paths of its secrets.
+    moved: BTreeMap<String, BTreeSet<String>>,
 }
 
 /// The key-value mounts, and whether each has versions.
@@ -123,7 +125,11 @@ impl Known {
 
     /// With a mistyped `-only`, every file would seem clean.
     pub fn require(&self, only: &[String]) -> Result<(), Failure> {
-        let is_read = |top: &str| top == "/" || self.secrets.iter().any(|path| is_below(path, top));
+        let is_read = |top: &str| {
+            let moved = self.moved.get(top.trim_matches('/'));
+            let has_moved = |path: &str| moved.is_some_and(|paths| paths.contains(path));
+            top == "/" || self.secrets.iter().any(|path| is_below(path, top) || has_moved(path))
+        };
         let Some(top) = only.iter().find(|top| !is_read(top)) else { return Ok(()) };
         Err(Failure::usage(format!("-only={} has no secret that you may read", quoted(top))).with_hint(
             "Give the path with its mount, as in secret/PROJECT/dev. To change a hook: conclave scan -install-hook",
@@ -162,6 +168,8 @@ impl Known {
                 paths.insert((*folder).to_owned());
                 paths.extend(list_folder(client, mounts, folder).await?);
             }
+            let moved = secrets.iter().map(|secret| &secret.path).filter(|path| !is_below(path, folder));
+            self.moved.insert((*folder).to_owned(), moved.cloned().collect());
             paths.extend(secrets.into_iter().filter(|secret| !secret.deleted).map(|secret| secret.path));
         }
         let rules = client.send(Request::get("sys/internal/ui/resultant-acl")).await?;

@@ -3,6 +3,7 @@
 import type { VNode } from "preact";
 import { useState } from "preact/hooks";
 import { changes, type Fields } from "../lib/fields.ts";
+import { plain } from "../lib/json.ts";
 import { readNewest } from "../lib/kv.ts";
 import type { Project } from "../lib/projects.ts";
 import { mayLeave, useUnsaved } from "../lib/router.ts";
@@ -48,7 +49,8 @@ function AddKeys({ project, first }: { project: Project; first: string }) {
   const submit = () => {
     const fields = fieldsOf(draft);
     if (fields.size === 0 || environments.length === 0) throw new Error("Give at least one key, and choose at least one environment.");
-    setBatches(environments.map((environment) => ({ environment, changes: [{ secret: secret.trim(), set: Object.fromEntries(fields) }] })));
+    const change = { secret: secret.trim(), set: Object.fromEntries(fields), references: false };
+    setBatches(environments.map((environment) => ({ environment, changes: [change] })));
   };
   if (batches) return <Review project={project} batches={batches} back={() => setBatches(null)} />;
   return (
@@ -93,7 +95,10 @@ function EditKey({ spot, start }: { spot: Spot; start: Fields }) {
     const fields = fieldsOf(draft);
     if (exists && !held.mayRead && [...fields.values()].includes("")) throw new Error("Type the new value: it replaces the current one.");
     setOvertaken(changes(start, await present(spot)).length > 0);
-    setBatch({ environment, changes: [{ secret, set: Object.fromEntries(fields), remove: exists && !fields.has(name) ? [name] : [] }] });
+    // The editor shows stored references and escapes as they are written, so such a value keeps its meaning.
+    const isLiteral = !plain([...start.values()]).includes("${");
+    const remove = exists && !fields.has(name) ? [name] : [];
+    setBatch({ environment, changes: [{ secret, set: Object.fromEntries(fields), remove, ...(isLiteral && { references: false }) }] });
   };
   const take = (from: string) => setBatch({ environment, from, changes: [{ secret, action: "promote", keys: [name] }] });
   if (batch)

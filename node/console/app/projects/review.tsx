@@ -212,13 +212,14 @@ export function Review({ project, batches, back }: Props) {
   const beside = back && sent.size === 0 ? <Button onClick={back}>Keep editing</Button> : <Button onClick={closeDialog}>Cancel</Button>;
   const asking = open.filter((one) => one.needs_approval).length;
   const verb = asking === 0 ? "Save" : asking === open.length ? "Ask for approval" : "Save and ask for approval";
+  const isLiteral = batches.some(({ changes }) => changes?.some(({ references }) => references === false));
   const refers = batches.some(({ changes }) =>
     changes?.some(({ set = {}, references }) => !references && Object.values(set).some(hasReference)),
   );
   return (
     <div class="form review">
       {sent.size > 0 && <Notice tone="good">{summaryOf(sent)}.</Notice>}
-      {refers && (expands || open.length === 0 || open.some(({ changes }) => changes.some((row) => !row.references))) && (
+      {refers && (isLiteral || expands || open.length === 0 || open.some(({ changes }) => changes.some((row) => !row.references))) && (
         <Check checked={expands} onChange={setExpands}>
           Expand references for readers
         </Check>

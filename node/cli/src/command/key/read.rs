@@ -136,7 +136,7 @@ async fn history_report(scope: &Scope, key: &str, show_values: bool) -> Result<R
     Ok(report)
 }
 
-fn kind(difference: &SecretDifference) -> &'static str {
+pub fn kind(difference: &SecretDifference) -> &'static str {
     match &difference.fields {
         Some(fields) if !fields.added.is_empty() => "added",
         Some(fields) if !fields.removed.is_empty() => "removed",

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use clap::Args;
 use conclave_api::teams::EditRequest;
+use conclave_proto::reference::{Piece, pieces};
 use conclave_toolkit::failure::Failure;
 use serde_json::{Map, Value};
 
@@ -71,17 +72,29 @@ pub async fn set(args: Set, session: &Session) -> Result<Report, Failure> {
     if pairs.iter().filter_map(|pair| pair.split('=').next()).any(|key| key.contains(char::is_whitespace)) {
         return Err(Failure::usage("the name of a key cannot have spaces: write KEY=VALUE"));
     }
-    let (values, has_references) = match &pairs[..] {
-        // A password or a file is never searched for references unasked.
+    let values = match &pairs[..] {
         [key] if !key.is_empty() && !key.contains('=') => {
-            (Map::from_iter([(key.clone(), input::value_of(key)?.into())]), Some(references))
+            Map::from_iter([(key.clone(), input::value_of(key)?.into())])
         }
-        _ => (literal_values(&pairs)?, references.then_some(true)),
+        _ => literal_values(&pairs)?,
     };
     if references {
         references::require_some(&values)?;
     }
-    scope.enter(session, async |scope| set_values(scope, values, has_references, change).await).await
+    let warning = values.iter().find(|(_, value)| !references && looks_like_reference(value)).map(|(key, _)| {
+        format!("{key:?} looks like a reference, but readers get it as text. To expand it, add -references")
+    });
+    let mut report = scope.enter(session, async |scope| set_values(scope, values, references, change).await).await?;
+    if let Some(warning) = warning {
+        report.warn(warning);
+    }
+    Ok(report)
+}
+
+/// Several lines may be a script, in which `${#NAME}` is a length.
+fn looks_like_reference(value: &Value) -> bool {
+    let text = value.as_str().unwrap_or_default();
+    !text.contains('\n') && pieces(text).any(|piece| matches!(piece, Piece::Reference(_)))
 }
 
 fn literal_values(pairs: &[String]) -> Result<Map<String, Value>, Failure> {
@@ -99,11 +112,11 @@ fn literal_values(pairs: &[String]) -> Result<Map<String, Value>, Failure> {
     Ok(pairs.into_iter().map(|(key, value)| (key, value.into())).collect())
 }
 
-/// `references`: whether the values have some; `None`: if their secret has.
+/// Without `references` the values are text, also in a secret whose other keys have references.
 pub async fn set_values(
     scope: &Scope,
     values: Map<String, Value>,
-    references: Option<bool>,
+    references: bool,
     change: Change,
 ) -> Result<Report, Failure> {
     let layout = scope.layout().await?;
@@ -113,7 +126,7 @@ pub async fn set_values(
     }
     let edits = by_secret.iter().map(|(secret, set)| EditRequest {
         set: Some(set),
-        references,
+        references: Some(references),
         ..edit("patch", secret)
     });
     change.apply(scope, edits.collect()).await
@@ -139,12 +152,21 @@ pub async fn rollback(args: KeyRollback, session: &Session) -> Result<Report, Fa
     let KeyRollback { key, version, scope, change } = args;
     let roll_back = async |scope: &Scope| {
         let layout = scope.layout().await?;
-        let is_located = scope.project.secrets.len() == 1 || !layout.secrets_with(&key).is_empty();
+        let is_present = !layout.secrets_with(&key).is_empty();
+        let is_located = scope.project.secrets.len() == 1 || is_present;
         let (secret, version) = if version.is_some() && is_located {
             // Without the history, which a proposer may not be allowed to read.
             (scope.secret_for(&layout, &key), version)
         } else {
             let (secret, history) = read::changes(scope, &key).await?;
+            let is_new = is_present && history.differences.first().map(read::kind) == Some("added");
+            if is_new && version.is_none() {
+                return Err(Failure::refused(format!(
+                    "the last change added {key} to {}, so there is no previous value. To undo it, use 'conclave unset', \
+                     or 'conclave key rename' if it was a rename. For an older value, add -version",
+                    scope.shown()
+                )));
+            }
             (secret, version.or_else(|| history.differences.first()?.from.as_ref()?.version))
         };
         if version.is_none() {

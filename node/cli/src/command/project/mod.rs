@@ -148,7 +148,8 @@ pub enum Member {
     List(Named),
     /// Show a person's projects, roles and teams
     Show(team::Person),
-    /// Confirm that a member is another person than those who let them in, so that they can approve each other
+    /// Confirm that a member is not a second account of the people who added them, so that they can
+    /// approve each other's requests
     Confirm(Person),
     /// Remove a member, at all nodes at once
     Remove(Person),
@@ -164,14 +165,14 @@ pub struct Person {
 
 #[derive(Subcommand)]
 pub enum Group {
-    /// Give a role to all in a group, from their next login on
+    /// Give a role to all members of a group, from their next login on
     Add {
         #[command(flatten)]
         group: ExternalGroup,
         #[command(flatten)]
         role: Role,
     },
-    /// Take a group's role away, at once
+    /// Revoke a group's role immediately
     Remove(ExternalGroup),
 }
 
@@ -181,13 +182,13 @@ pub struct ExternalGroup {
     named: Named,
     /// The path of the login method, such as oidc or ldap
     login: String,
-    /// The group's name there
+    /// The group's name at the identity provider
     name: String,
 }
 
 #[derive(Args)]
 pub struct Share {
-    /// Whose readers get the secret, such as orders/prod
+    /// The environment whose readers get the secret, such as orders/prod
     #[arg(value_name = "PROJECT/ENV")]
     environment: Environment,
     /// One key of a secret, the whole secret, or a folder with a slash at its end
@@ -199,13 +200,13 @@ pub struct Share {
     /// Remove the share even if that locks out a service
     #[arg(long, requires = "remove")]
     force: bool,
-    /// Do so as a maintainer of this project, which has the secret
+    /// Act as a maintainer of this project, which owns the secret
     #[arg(long, value_name = "PROJECT", requires = "remove", value_parser = api::name)]
     owner: Option<String>,
     /// Propose it with this reason, if changes need approval in the environment
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
-    /// Skip the approval. This raises an alert
+    /// Break-glass: skip the approval. This raises an alert
     #[arg(long, requires = "reason")]
     emergency: bool,
 }

@@ -83,9 +83,11 @@ pub async fn rename(args: Rename, client: &Client) -> Result<Report, Failure> {
     )
     .await?;
     let project = ProjectSummary::from_json(answer.data())?;
+    let previous = previous_place(&project, old.environment.is_some().then_some(to.as_str()));
     let new =
         Place { project: cell(&project.name), environment: old.environment.is_some().then_some(to) }.shown();
     let old = old.shown();
+    let old = previous.filter(|_| old != new).map_or(old, |place| place.shown());
     let shown = if old == new {
         format!("{new} has that name already\n")
     } else if dry_run {
@@ -98,6 +100,15 @@ pub async fn rename(args: Rename, client: &Client) -> Result<Report, Failure> {
         )
     };
     Ok(report(&answer, shown))
+}
+
+/// The name before the last rename. It is not the typed name if another rename came first.
+fn previous_place(project: &ProjectSummary, environment: Option<&str>) -> Option<Place> {
+    let Some(name) = environment else {
+        return Some(Place { project: cell(project.former_names.last()?), environment: None });
+    };
+    let renamed = project.environments.iter().find(|one| one.name == name)?;
+    Some(Place { project: cell(&project.name), environment: Some(cell(renamed.former_names.last()?)) })
 }
 
 pub async fn release(Release { old, force }: Release, client: &Client) -> Result<Report, Failure> {

@@ -15,6 +15,7 @@ use conclave_toolkit::project_file::{self, Project};
 use serde_json::{Map, Value};
 
 use super::api::API;
+use super::setup::has_name;
 use crate::session::Session;
 use crate::terminal::{printable, quoted};
 use crate::{git, git_hook};
@@ -81,6 +82,12 @@ pub async fn run(args: Run, session: &Session) -> Result<Infallible, Failure> {
         notice += &format!(", and your own {}", overrides.keys().cloned().collect::<Vec<_>>().join(", "));
     }
     eprintln!("{}", printable(&notice));
+    if !is_service
+        && overrides.is_empty()
+        && let Some(warning) = misnamed_overrides(&client, file, &project.name, environment).await
+    {
+        eprintln!("Warning: {}", printable(&warning));
+    }
     if !is_service && let Some(warning) = git_hook::displaced() {
         eprintln!("Warning: {warning}");
     }
@@ -151,6 +158,29 @@ pub async fn explain(failure: Failure, client: &Client, project: &Project) -> Fa
 async fn ask<T: Response>(client: &Client, path: &str) -> Option<T> {
     let answer = tokio::time::timeout(HINT_TIMEOUT, client.send(Request::get(path))).await;
     T::from_json(answer.ok()?.ok()?.data()).ok()
+}
+
+/// A warning, if a file of overrides has another name of the same environment. The cluster is asked only if there are other files.
+async fn misnamed_overrides(client: &Client, file: &Path, project: &str, environment: &str) -> Option<String> {
+    let (prefix, suffix) = OVERRIDES.split_once('*')?;
+    let others: Vec<String> = std::fs::read_dir(file.parent()?)
+        .ok()?
+        .filter_map(|entry| entry.ok()?.file_name().into_string().ok())
+        .filter_map(|name| Some(name.strip_prefix(prefix)?.strip_suffix(suffix)?.to_owned()))
+        .filter(|name| name != environment)
+        .collect();
+    if others.is_empty() {
+        return None;
+    }
+    let summary = ask::<ProjectSummary>(client, &format!("{API}/{project}")).await?;
+    let used = summary.environments.iter().find(|one| has_name(&one.name, &one.former_names, environment))?;
+    let other = others.iter().find(|name| has_name(&used.name, &used.former_names, name))?;
+    let path = |name: &str| quoted(&file.with_file_name(OVERRIDES.replace('*', name)).to_string_lossy());
+    Some(format!(
+        "the environment was renamed, so your overrides for {other} are not used. To use them: mv {} {}",
+        path(other),
+        path(environment)
+    ))
 }
 
 /// The variables of the user's own file beside the project file.

@@ -116,7 +116,7 @@ async fn project(
         .await
 }
 
-fn has_name(present: &str, former: &[String], wanted: &str) -> bool {
+pub fn has_name(present: &str, former: &[String], wanted: &str) -> bool {
     present == wanted || former.iter().any(|name| name == wanted)
 }
 

@@ -366,7 +366,12 @@ impl Edit {
         }
         let both = [old.fields(false)?, earlier.fields(false)?];
         require_keys(&self.path, &keys, &both.iter().flat_map(entries).collect())?;
-        self.compare(old, &only(earlier, &keys)?, |key| keys.contains(key))
+        self.compare(old, &only(earlier, &keys)?, |key| keys.contains(key))?;
+        let own = &both[0].0;
+        if old.has_references && reference_syntax::parent(own).is_some() {
+            self.unhidden = self.removed.iter().filter(|key| own[key.as_str()].is_null()).cloned().collect();
+        }
+        Ok(())
     }
 
     /// `effective`: `old` with the keys that it inherits.

@@ -106,6 +106,9 @@ struct Edit {
     added: Vec<String>,
     changed: Vec<String>,
     removed: Vec<String>,
+    /// The keys of `removed` whose null hides an inherited key, which readers get back. Since format 9.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    unhidden: Vec<String>,
     /// Else `changed` also has keys that keep their values.
     is_compared: bool,
     /// The JSON object of the keys to set; empty if there is none, or no longer.
@@ -218,9 +221,9 @@ impl Proposal {
                 from: edit.source.as_ref().map(|source| source.path.clone()),
                 from_version: edit.source.as_ref().and_then(|source| source.version),
                 version: edit.version,
-                added: edit.added.clone(),
+                added: edit.added.iter().chain(&edit.unhidden).cloned().collect(),
                 changed: edit.changed.clone(),
-                removed: edit.removed.clone(),
+                removed: edit.removed.iter().filter(|key| !edit.unhidden.contains(key)).cloned().collect(),
                 references: edit.has_references,
                 unguarded_targets: unguarded,
                 compared: edit.is_compared,
