@@ -62,15 +62,15 @@ pub fn run(args: impl IntoIterator<Item = OsString>, local: &Local) -> ExitCode 
     if args.get(1).is_some_and(|word| word == "server") {
         return run_server(args.into_iter().skip(2).collect(), local);
     }
-    let first_word = args.get(1).cloned();
+    let args = arguments::with_two_dashes(args);
     let parsed = help::grouped(help::command())
         .version(local.version)
-        .try_get_matches_from(arguments::with_two_dashes(args))
+        .try_get_matches_from(&args)
         .and_then(|matches| Arguments::from_arg_matches(&matches));
     let arguments = match parsed {
         Ok(arguments) => arguments,
         Err(mut error) => {
-            help::suggest_command(&mut error, first_word.as_deref());
+            help::suggest_command(&mut error, args.get(1..).unwrap_or_default());
             // If printing fails, there is no other way to report it.
             let _ = error.print();
             return ExitCode::from(if error.use_stderr() { failure::CODE_LOCAL } else { 0 });

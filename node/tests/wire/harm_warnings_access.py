@@ -160,7 +160,9 @@ def audit() -> None:
     for options in ("file_path=stdout", "file_path=b.log rotate_bytes=100000 rotate_max_files=2"):
         warns(f"audit enable -path=bounded file {options}")
         warns("audit disable bounded")
-    warns("audit disable file", "No audit device is left")
+    warns("audit enable -path=writes file file_path=stdout filter=operation!=read")
+    warns("audit disable file", "has a filter")
+    warns("audit disable writes", "No audit device is left")
     warns("audit disable file")
 
 

@@ -141,7 +141,7 @@ def rules_for_services_stay_in_force() -> None:
     deny("prod")
     token = send("POST", "auth/token/create", {"policies": ["farm-extra", "project.farm.maintainer"]})["auth"]["client_token"]
     refused("project rename farm/prod live", "only an administrator", token)
-    run("project rename -force farm/prod live")
+    check("farm-extra" in warnings_of("project rename -force farm/prod live"), "a forced rename says whose access changes")
     deny("live")
     refused("project service add farm/prod web", "permission denied", token)
 

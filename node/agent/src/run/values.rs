@@ -120,7 +120,8 @@ impl Values {
             );
         }
         let fields = self.merged(&hits);
-        let unmatched: Vec<_> = self.overrides.keys().map(String::as_str).filter(|key| !fields.contains_key(*key)).collect();
+        let unmatched: Vec<_> =
+            self.overrides.keys().map(String::as_str).filter(|key| !fields.contains_key(*key)).collect();
         if !unmatched.is_empty() {
             eprintln!(
                 "Only in your overrides: {}. If a key was renamed, rename its override too",

@@ -84,7 +84,13 @@ pub async fn read(args: Read, client: &Client) -> Result<Report, Failure> {
     for (name, value) in input::pairs(&args.parameters)? {
         request = request.query(name, value);
     }
-    let answer = client.send(request).await.map_err(|error| Failure::at(path, error))?;
+    let answer = client.send(request).await.map_err(|error| {
+        let failure = Failure::at(path, error);
+        if path.contains('?') {
+            return failure.with_hint("A ? counts as a part of the path. Give parameters as arguments: conclave read PATH NAME=VALUE");
+        }
+        failure
+    })?;
     Ok(report(&answer))
 }
 

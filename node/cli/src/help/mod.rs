@@ -2,7 +2,7 @@
 
 mod groups;
 
-use std::ffi::OsStr;
+use std::ffi::OsString;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Command, CommandFactory as _};
@@ -153,10 +153,14 @@ unwrap WRAPPING_TOKEN";
 const SYNONYMS: &[(&str, &str)] = &[
     ("backup", "operator snapshot save"),
     ("exec", "run"),
+    ("export --format", "kv get -format=env"),
     ("health", "status"),
+    ("kv list --recursive", "kv scan"),
+    ("kv rename", "kv mv"),
     ("logs", "monitor"),
     ("ls", "keys"),
     ("nodes", "members"),
+    ("project diff", "kv diff"),
     ("put", "set"),
     ("undo", "trash list"),
     ("whoami", "token lookup"),
@@ -191,27 +195,35 @@ fn with_examples(command: Command, examples: &[&str], depth: usize) -> Command {
     command.after_help(format!("{notes}Examples:\n  conclave {}", own.join("\n  conclave ")))
 }
 
-/// If the first word is no command, names those that it may mean. Clap only knows similar spellings.
-pub fn suggest_command(error: &mut clap::Error, first_word: Option<&OsStr>) {
+/// Names the commands that the refused `words` may mean. Clap only knows similar spellings.
+pub fn suggest_command(error: &mut clap::Error, words: &[OsString]) {
     if let Some(ContextValue::Strings(mut similar)) = error.remove(ContextKind::SuggestedSubcommand) {
         similar.retain(|name| !is_destructive(name));
         if !similar.is_empty() {
             error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(similar));
         }
     }
-    let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand) else { return };
-    if error.kind() != ErrorKind::InvalidSubcommand || first_word != Some(OsStr::new(word)) {
-        return;
-    }
-    let commands = match SYNONYMS.iter().find(|(synonym, _)| synonym == word) {
-        Some((_, command)) => vec![format!("conclave {command}")],
-        None => commands_named(&Arguments::command(), word),
+    let synonym = SYNONYMS.iter().find(|(synonym, _)| begins_with(words, synonym));
+    let commands = match (synonym, error.get(ContextKind::InvalidSubcommand)) {
+        (Some((_, command)), _) => vec![format!("conclave {command}")],
+        (None, Some(ContextValue::String(word)))
+            if error.kind() == ErrorKind::InvalidSubcommand && begins_with(words, word) =>
+        {
+            commands_named(&Arguments::command(), word)
+        }
+        _ => return,
     };
     if !commands.is_empty() {
         let tips = commands.iter().map(|command| format!("try '{command}'").into()).collect();
         error.remove(ContextKind::SuggestedSubcommand);
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(tips));
     }
+}
+
+/// A flag matches with any value.
+fn begins_with(words: &[OsString], line: &str) -> bool {
+    let mut names = words.iter().map(|word| word.to_str()?.split('=').next());
+    line.split(' ').all(|expected| names.next().flatten() == Some(expected))
 }
 
 fn is_destructive(name: &str) -> bool {
@@ -248,6 +260,15 @@ mod tests {
             assert!(help.contains(&format!("\n  conclave {example}\n")), "{example}: {help}");
         }
         assert!(parse("login --help").unwrap_err().to_string().contains("Methods and their data"));
+    }
+
+    #[test]
+    fn every_synonym_is_refused_with_its_command() {
+        for (synonym, meant) in SYNONYMS {
+            let mut error = parse(synonym).unwrap_err();
+            suggest_command(&mut error, &Vec::from_iter(synonym.split(' ').map(OsString::from)));
+            assert!(error.to_string().contains(meant), "{synonym}: {error}");
+        }
     }
 
     #[test]

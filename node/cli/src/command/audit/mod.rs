@@ -157,8 +157,17 @@ async fn disable(path: &str, client: &Client) -> Result<Report, Failure> {
     let done = format!("Success! Disabled audit device (if it was enabled) at: {path}/");
     let nothing = format!("Nothing was disabled: there is no audit device at {path}/");
     let mut report = change::report(&answer, &done, &nothing);
-    if !change::changed_nothing(&answer) && enabled_devices(client).await.is_some_and(|all| all.is_empty()) {
-        report.warn(NO_DEVICE_LEFT);
+    if !change::changed_nothing(&answer)
+        && let Some(left) = enabled_devices(client).await
+    {
+        if left.is_empty() {
+            report.warn(NO_DEVICE_LEFT);
+        } else if left
+            .values()
+            .all(|device| device.options.get("filter").is_some_and(|filter| !filter.is_empty()))
+        {
+            report.warn("Every remaining audit device has a filter. Requests that match no filter are no longer audited");
+        }
     }
     Ok(report)
 }
@@ -237,11 +246,9 @@ fn render(report: &Value) -> String {
     ];
     let mut shown = table::columns(["Key", "Value"], &rows.map(|(title, value)| [title.to_owned(), value]));
     if report["whole"] == true {
-        shown.push_str(
-            "\nThe audit log is intact: no line was edited, deleted, inserted, moved or truncated.\n",
-        );
+        shown.push_str("\nThe audit log is intact: no line was edited, deleted, inserted or moved.\n");
         if report["anchors_met"] == 0 {
-            shown.push_str("This cannot detect truncation or a rewritten log: use --anchors for that.\n");
+            shown.push_str("To detect lines cut off at the end, or a wholly rewritten log, add --anchors.\n");
         }
         return shown;
     }

@@ -108,7 +108,7 @@ pub fn answer_coverage(answer: &AuditQueryResponse) -> (String, Vec<String>) {
         }
     };
     if !answer.nodes.is_empty() {
-        covered.extend(further(&answer.former_paths, "former path"));
+        covered.extend(further(&answer.former_paths, "other path"));
         covered.extend(further(&answer.replica_paths, "replica"));
     }
     (covered, warnings)

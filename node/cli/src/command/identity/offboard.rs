@@ -69,7 +69,10 @@ pub async fn run(args: Offboard, client: &Client) -> Result<Report, Failure> {
     let mut answer = dry_run(&args, client).await?;
     if !args.dry_run {
         let preview = OffboardReport::from_json(&answer.data)?;
-        terminal::confirm(&format!("{}\nEnd all of this for good?", belongings::ending(&preview)), args.yes)?;
+        let mut question = vec![belongings::ending(&preview)];
+        question.extend(answer.warnings.iter().map(|warning| format!("{}\n", terminal::printable(warning))));
+        question.push("End all of this for good?".to_owned());
+        terminal::confirm(&question.join("\n"), args.yes)?;
         let last_step = offboard(&args, client).await?;
         merge_last_step(&mut answer.data, last_step.data())?;
     }

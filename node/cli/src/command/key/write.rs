@@ -81,10 +81,14 @@ pub async fn set(args: Set, session: &Session) -> Result<Report, Failure> {
     if references {
         references::require_some(&values)?;
     }
-    let warning = values.iter().find(|(_, value)| !references && looks_like_reference(value)).map(|(key, _)| {
-        format!("{key:?} looks like a reference, but readers get it as text. To expand it, add -references")
-    });
-    let mut report = scope.enter(session, async |scope| set_values(scope, values, references, change).await).await?;
+    let warning =
+        values.iter().find(|(_, value)| !references && looks_like_reference(value)).map(|(key, _)| {
+            format!(
+                "{key:?} looks like a reference, but readers get it as text. To expand it, add -references"
+            )
+        });
+    let mut report =
+        scope.enter(session, async |scope| set_values(scope, values, references, change).await).await?;
     if let Some(warning) = warning {
         report.warn(warning);
     }

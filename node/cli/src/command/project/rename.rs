@@ -76,12 +76,13 @@ pub async fn rename(args: Rename, client: &Client) -> Result<Report, Failure> {
             ));
         }
     };
-    let request = RenameRequest { to: to.clone(), environment: old.environment.clone(), force, dry_run };
-    let answer = send(
-        client,
-        Request::post(format!("{API}/{}/rename", old.project), request.to_body()).long_running(),
-    )
-    .await?;
+    let request = |dry_run| {
+        let body = RenameRequest { to: to.clone(), environment: old.environment.clone(), force, dry_run };
+        Request::post(format!("{API}/{}/rename", old.project), body.to_body()).long_running()
+    };
+    // The response comes from the rename's last step, which no longer sees whose access changes.
+    let access_changes = if force && !dry_run { Some(send(client, request(true)).await?) } else { None };
+    let answer = send(client, request(dry_run)).await?;
     let project = ProjectSummary::from_json(answer.data())?;
     let previous = previous_place(&project, old.environment.is_some().then_some(to.as_str()));
     let new =
@@ -99,7 +100,11 @@ pub async fn rename(args: Rename, client: &Client) -> Result<Report, Failure> {
             cell(&project.mount)
         )
     };
-    Ok(report(&answer, shown))
+    let mut report = report(&answer, shown);
+    for warning in access_changes.iter().flat_map(|dry_run| dry_run.warnings()) {
+        report.warn(warning);
+    }
+    Ok(report)
 }
 
 /// The name before the last rename. It is not the typed name if another rename came first.

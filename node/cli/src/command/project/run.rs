@@ -161,7 +161,12 @@ async fn ask<T: Response>(client: &Client, path: &str) -> Option<T> {
 }
 
 /// A warning, if a file of overrides has another name of the same environment. The cluster is asked only if there are other files.
-async fn misnamed_overrides(client: &Client, file: &Path, project: &str, environment: &str) -> Option<String> {
+async fn misnamed_overrides(
+    client: &Client,
+    file: &Path,
+    project: &str,
+    environment: &str,
+) -> Option<String> {
     let (prefix, suffix) = OVERRIDES.split_once('*')?;
     let others: Vec<String> = std::fs::read_dir(file.parent()?)
         .ok()?
