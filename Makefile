@@ -31,7 +31,7 @@ DEBIAN ?= bookworm trixie
 # Some tests need the faults, which do nothing until they are turned on: so one build serves all tests. Only `make test-all` adds jemalloc.
 TEST_FEATURES := --no-default-features --features conclave-drivers/all-databases,conclave-node/planted-bugs,conclave-node/fail-points
 
-.PHONY: help setup build-tools release-tools image-tools try client build optimised package image dist dist-client release-client cross demo docs quick verify test test-external test-all test-setup test-fresh fix bench fuzz chaos chaos-mutants chaos-crashes soak sim model upgrade record audit
+.PHONY: help setup build-tools release-tools image-tools try client build optimised package image dist dist-client release-client cross demo docs quick verify test test-external test-all test-setup test-fresh fix bench bench-record fuzz chaos chaos-mutants chaos-crashes soak sim model upgrade record audit
 # Targets share the setup and the build folder. Cargo uses all processors by itself.
 .NOTPARALLEL:
 
@@ -131,6 +131,10 @@ fix: build-tools ## format and apply the lints' own suggestions
 bench: setup $(if $(PROGRAM),,build) ## measure Conclave beside OpenBao; PROGRAM names another build
 	cargo build --locked --release -p conclave-bench
 	@$(TARGET_DIR)/release/conclave-bench --conclave "$(or $(PROGRAM),$(CONCLAVE))" --venv "$(VENV)" $(BENCH_ARGS)
+
+bench-record: setup $(if $(PROGRAM),,build) ## measure again for chaos-tests/BENCHMARKS.md, and write its tables; PARTS selects
+	cargo build --locked --release -p conclave-bench
+	@python3 chaos-tests/bench/record.py "$(PARTS)" $(TARGET_DIR)/release/conclave-bench --conclave "$(or $(PROGRAM),$(CONCLAVE))" --venv "$(VENV)"
 
 fuzz: build-tools ## FUZZ_SECONDS (30) of libFuzzer on every parser that strangers or peers reach
 	@chaos-tests/fuzz/run "$(TARGET_DIR)/fuzz" $(FUZZ_SECONDS) $(FUZZ_TARGETS)
