@@ -907,6 +907,7 @@ export type OffboardReport = {
   more_tokens: boolean;
   moved?: Record<string, string[]>;
   next: string | null;
+  renamed?: Record<string, string>;
   revoke_created: boolean;
   to_rotate?: Exposure[];
   tokens: number;

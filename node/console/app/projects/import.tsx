@@ -44,7 +44,8 @@ function ReviewImport({ project, secret, imports, converts, setConverts }: Revie
   const convertible = [...new Set(imports.flatMap(({ converted }) => Array.from(converted.keys())))];
   const kept = [...new Set(imports.flatMap((one) => one.kept))];
   const batchOf = ({ environment, fields, converted }: Imported): Batch => {
-    if (!converts || converted.size === 0) return { environment, changes: [{ secret, set: Object.fromEntries(fields), references: false }] };
+    if (!converts || converted.size === 0)
+      return { environment, changes: [{ secret, set: Object.fromEntries(fields), references: false }] };
     return { environment, changes: [{ secret, set: Object.fromEntries(withReferences(fields, converted)), references: true }] };
   };
   return (
