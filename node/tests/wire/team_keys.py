@@ -164,6 +164,10 @@ def a_key_keeps_its_history() -> None:
         put("pay/dev", PW="two", OTHER=str(number))
         put("outside/dev", OTHER=str(number))
     vault("GET", "secret/data/outside/dev/app?version=1", succeeds=False)
+    conclave("project", "adopt", "secret/outside")
+    change("outside/dev", {"set": {"OTHER": "adopted"}})
+    put("outside/dev", OTHER="later")
+    equal(len(vault("GET", "secret/metadata/outside/dev/app")["data"]["versions"]), 12, "versions of an adopted secret")
     history = "sys/secrets/diff/secret/pay/dev/app?key=PW"
     equal([row["to"]["version"] for row in vault("GET", history)["data"]["differences"]], [2, 1], "the history")
     rollback = {"action": "rollback", "version": 1, "keys": ["PW"]}

@@ -390,10 +390,10 @@ impl Edit {
         let is_ordinary = |key: &&String| parent.is_none() || *key != ALL_KEYS;
         require_keys(&self.path, removed.iter().filter(is_ordinary), &entries(&effective.fields(false)?))?;
         if let Some(parent) = parent
-            && let Some(key) = removed.iter().filter(is_ordinary).find(|key| own.0.get(key).is_some())
+            && let Some(name) = removed.iter().filter(is_ordinary).find(|key| own.0.get(key).is_some())
         {
             self.warnings.push(format!(
-                "If {parent} has {key:?}, its value applies again. To hide that too, remove the key again"
+                "If {parent} has {name:?}, its value applies again. To hide that too, remove the key again"
             ));
         }
         let is_put = self.action == Action::Put;

@@ -434,6 +434,7 @@ impl Proposal {
                 _ => {
                     let mut slot = Slot::load(ctx, mount, &path)?;
                     slot.keeps_all_versions = self.is_emergency;
+                    slot.is_project_change = true;
                     slot.meta.as_ref().map_or(Ok(()), Meta::check_not_deleted)?;
                     edit.base = Base::of(slot.meta.as_ref(), ctx.now_ms);
                     let value = edit.result(ctx, rights.table, &slot, &self.mount)?;

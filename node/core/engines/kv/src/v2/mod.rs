@@ -67,6 +67,8 @@ pub(crate) struct Slot<'a> {
     pub(crate) meta: Option<Meta>,
     /// The next version pushes out no older one.
     pub(crate) keeps_all_versions: bool,
+    /// The next version is a change by a project's route.
+    pub(crate) is_project_change: bool,
     /// Some version has, as it is stored.
     has_references: bool,
     /// The mount was upgraded from KV v1, and the secret is still stored in the old format. Its first change
@@ -108,6 +110,7 @@ impl<'a> Slot<'a> {
             revision,
             meta,
             keeps_all_versions: false,
+            is_project_change: false,
             has_references,
             unversioned,
         })

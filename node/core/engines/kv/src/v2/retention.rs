@@ -39,6 +39,12 @@ impl Slot<'_> {
         if meta.max_versions > 0 || config.max_versions > 0 || meta.current_version <= u64::from(usual) {
             return Ok(usual);
         }
+        // The write before this one has kept the usual number. So secrets outside projects pay for the lookup only once.
+        let is_pruned_as_usual = meta.oldest_version > 0
+            && meta.current_version.saturating_sub(meta.oldest_version) == u64::from(usual);
+        if is_pruned_as_usual && !self.is_project_change {
+            return Ok(usual);
+        }
         let fitting = u32::try_from(PROJECT_BYTES / bytes.max(1)).unwrap_or(u32::MAX);
         match self.is_in_project(ctx) {
             // A damaged project must neither stop the write nor cost versions.
