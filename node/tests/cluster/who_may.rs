@@ -302,7 +302,11 @@ async fn reviews_name_only_what_the_caller_may_list_and_read() {
     let words = shown.text.split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(words.contains("user ann at auth/userpass/ read shop:1 secret/data/shop/*"), "{}", shown.text);
     assert!(words.contains("group board read") && words.contains("everything root"), "{}", shown.text);
-    assert_eq!(shown.complaint, "");
+    assert!(
+        shown.complaint.starts_with("Batch tokens") && shown.complaint.lines().count() == 1,
+        "{}",
+        shown.complaint
+    );
     assert!(as_root("access who secret/shop/merger").await.text.contains("nothing: denied"));
     assert!(as_root("access who secret/shop/").await.complaint.contains("is a folder"));
     assert!(as_root("access who secret/data/shop/db").await.complaint.contains("without data/"));

@@ -167,7 +167,7 @@ const SYNONYMS: &[(&str, &str)] = &[
 ];
 
 /// Commands that remove or replace something. People run a suggestion unread, so none of these is suggested.
-const DESTRUCTIVE: &str = "delete destroy disable leave new-secret offboard promote purge put recover release-name remove \
+const DESTRUCTIVE: &str = "delete destroy disable leave new-secret promote purge put recover release-name remove \
     remove-peer reset restore retire revoke rollback seal unprotect unset write";
 
 /// The whole command line, with its examples.

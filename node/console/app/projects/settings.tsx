@@ -69,7 +69,7 @@ function EnvironmentMenu({ of, environment }: { of: Project; environment: Projec
       ...UNSHARE,
       text: `The members and services of ${name} can then no longer read any secret that refers to it.`,
       inputs: { path: { label: SHARED, options: optionsOf(shared) }, ...grounds },
-      submit: (typed, forced) => setShared(typed, { remove: true, ...forced }),
+      submit: (typed, forced) => setShared(typed, { remove: true, force: false, ...forced }),
     });
   const former = formerNames(environment);
   const items = [
@@ -188,7 +188,7 @@ function Shares({ project }: { project: Details }) {
       ...UNSHARE,
       text: `Its members and services can then read neither ${share.path} nor the secrets that refer to it.`,
       inputs: { ...reasonInputs(project), reason },
-      submit: (typed, forced) => changeShare(projectPath(project.name, "unshare"), { ...share, ...forced }, typed),
+      submit: (typed, forced) => changeShare(projectPath(project.name, "unshare"), { ...share, force: false, ...forced }, typed),
     });
   if (shares.length === 0) return null;
   return (

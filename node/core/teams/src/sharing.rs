@@ -59,8 +59,11 @@ fn plan(
     txn.append(actor.mounts.token_mount().guarded_txn(ctx));
     let environment = project.environment(environment)?.name.as_str();
     let mut change = ShareChange::new(actor, &project, environment, &asked.path, asked.remove)?;
+    // Programs written for release 0.4 know neither `force` nor the shares of keys.
+    let (_, key) = change.shared.split();
+    let force = asked.grounds.force.unwrap_or(key.is_none());
     // After a leak, a share must end whatever depends on it.
-    change.is_forced = asked.remove && (asked.grounds.force || asked.grounds.emergency.get()?);
+    change.is_forced = asked.remove && (force || asked.grounds.emergency.get()?);
     let Plan { txn: written, mut reply } = change.plan(ctx, actor, (name, environment), actor.policies())?;
     if owner.is_some() {
         reply = Reply { warnings: reply.warnings, ..Reply::no_content() };

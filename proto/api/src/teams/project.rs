@@ -226,8 +226,8 @@ pub struct ShareGrounds {
     pub reason: Deferred<String>,
     /// With `reason`: skip the approval, and raise an alert.
     pub emergency: Deferred<bool>,
-    /// Remove the share even if that locks out a service.
-    pub force: bool,
+    /// Whether to remove the share even if that locks out a service. By default, true for a secret or folder, and false for a key.
+    pub force: Option<bool>,
 }
 
 /// A secret of a project that the readers of an environment get.

@@ -53,6 +53,11 @@ pub async fn keys(flags: ScopeFlags, session: &Session) -> Result<Report, Failur
 
 pub async fn get(args: Get, session: &Session) -> Result<Report, Failure> {
     let Get { key, raw, scope } = args;
+    if key.contains('/') && scope.project.is_none() {
+        return Err(Failure::usage(
+            "that looks like the path of a secret: try 'conclave kv get'. If it is a key, add -project",
+        ));
+    }
     let value = scope.enter(session, async |scope| value(scope, &key, raw).await).await?;
     // A pipe or a file gets exactly the value.
     let end = if session.shows_tables_to_a_person() { "\n" } else { "" };

@@ -82,9 +82,9 @@ pub async fn set(args: Set, session: &Session) -> Result<Report, Failure> {
         references::require_some(&values)?;
     }
     let warning =
-        values.iter().find(|(_, value)| !references && looks_like_reference(value)).map(|(key, _)| {
+        values.iter().find(|(_, value)| !references && looks_like_reference(value)).map(|(name, _)| {
             format!(
-                "{key:?} looks like a reference, but readers get it as text. To expand it, add -references"
+                "{name:?} looks like a reference, but readers get it as text. To expand it, add -references"
             )
         });
     let mut report =

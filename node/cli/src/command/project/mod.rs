@@ -459,6 +459,7 @@ impl ExternalGroup {
 
 async fn share(args: Share, client: &Client) -> Result<Report, Failure> {
     let Share { environment, path, remove, force, owner, reason, emergency } = args;
+    let force = remove.then_some(force);
     let grounds = ShareGrounds { reason: Deferred::from_flag(reason), emergency: emergency.into(), force };
     let request = if let Some(owner) = &owner {
         let share = OutgoingShare { path: path.clone(), environment: environment.to_string() };

@@ -25,7 +25,7 @@ pub fn warning(
         found.and_then(|(mount, rest)| Some((mount, SecretPath::parse(rest.strip_prefix("data/")?).ok()?)));
     let Some((mount, path)) = found else { return Ok(None) };
     let (name, below) = path.as_str().split_once('/').unwrap_or((path.as_str(), ""));
-    let (environment, secret) = below.split_once('/').unwrap_or((below, "."));
+    let (environment, leaf) = below.split_once('/').unwrap_or((below, "."));
     let project = Project::find(ctx, name)?.map(|found| found.value);
     let Some(project) = project.filter(|project| project.mount == mount.path()) else { return Ok(None) };
     let shown = quoted(&[mount.path(), path.as_str()].concat());
@@ -36,8 +36,8 @@ pub fn warning(
         }));
     }
     match KeyNames::read(ctx, rights.caller, mount, path.clone())? {
-        KeyNames::NoSecret if secret != "app" => Ok(Some(format!(
-            "'conclave run' reads the secret app, and not {shown} unless the project file lists {secret:?} in its secrets. \
+        KeyNames::NoSecret if leaf != "app" => Ok(Some(format!(
+            "'conclave run' reads the secret app, and not {shown} unless the project file lists {leaf:?} in its secrets. \
              To give the application a key: conclave set -project={name} -env={environment} KEY=VALUE"
         ))),
         KeyNames::NoSecret | KeyNames::Hidden => Ok(None),
