@@ -9,7 +9,17 @@ from pathlib import Path
 
 from basics import check, equal, eventually
 from plain_clouds import aws
-from team_calls import NODE, environments, log_in, member, read, refused, run, send, write
+from team_calls import (
+    NODE,
+    environments,
+    log_in,
+    member,
+    read,
+    refused,
+    run,
+    send,
+    write,
+)
 from wire import NODES, environment, request
 
 
