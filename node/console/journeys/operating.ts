@@ -254,7 +254,7 @@ async function overview(): Promise<void> {
   await press(page, "New schedule");
   await submit(page, "Create", { Folder: join(folder, "backups") });
   await press(page, "Back up now");
-  await see(page, /KiB$/);
+  await see(page, /[KM]iB$/);
   await inspect(page, "backups");
   const [download] = await Promise.all([page.waitForEvent("download"), press(page, "Download a backup")]);
   execFileSync(options.program, ["operator", "snapshot", "verify", await download.path()]);

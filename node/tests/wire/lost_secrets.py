@@ -6,6 +6,7 @@ from pathlib import Path
 from urllib.parse import quote
 
 from agent_runs import CONNECTION, Run, field, put
+from basics import eventually
 from four_apis import Clients, resource
 from lost_sites import SAVED, SECOND, beyond_the_cut, follow_advice, listed
 from tables import (
@@ -77,6 +78,10 @@ def change_secrets() -> None:
 
 
 def audit_logs_are_whole() -> None:
+    def anchored_nodes() -> set[str]:
+        return {anchor["node"] for anchor in call("GET", "sys/audit-anchors")["data"]["anchors"] if anchor["device"] == "file"}
+
+    eventually(lambda: len(anchored_nodes()) == len(NODES), "a node has saved no anchor")
     anchors = file("anchors.json", json.dumps(call("GET", "sys/audit-anchors")))
     for node in NODES:
         [log] = Path(node["data_dir"]).rglob("audit.log")
