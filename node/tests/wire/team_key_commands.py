@@ -139,7 +139,7 @@ def renames(lead: Person) -> None:
     lead.sh("conclave project rename kiosk/dev own; conclave project rename kiosk/dev local", "Renamed kiosk/own to kiosk/local")
     advice = lead.sh("conclave setup; conclave run -- true 2>&1", "overrides for dev are not used")
     lead.sh(advice.split("To use them: ")[1].splitlines()[0] + "; conclave run -- true", "your own PW")
-    lead.sh("conclave project rename kiosk stall; conclave project rename kiosk booth", "Renamed stall to booth")
+    lead.sh("conclave project rename kiosk stall; conclave project rename kiosk booth", "Renamed stall to booth", "not copies")
     lead.sh("conclave set TOKEN=q7Zr2mXv9Lp4Tk8w; conclave get TOKEN > leak")
     for former in ("kiosk", "booth/dev"):
         lead.sh(f"conclave scan -only=secret/{former} leak", "TOKEN", code=2)

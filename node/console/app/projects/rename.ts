@@ -10,7 +10,7 @@ import { done } from "./parts.tsx";
 export function rename(project: string, environment?: string): void {
   const old = environment ?? project;
   promptWithForce(`Rename ${environment ? `${project}/` : ""}${old}`, {
-    text: `The secrets move with their versions. The name ${old} keeps working for services, references and scripts until you release it.`,
+    text: `The secrets move with their versions. The name ${old} keeps working for services, references and scripts until you release it. Do not clean up the old folder: it lists these same secrets, not copies.`,
     inputs: { to: { label: "New name", value: old } },
     verb: "Rename",
     override: me().isAdministrator && "Force: rename although this changes who has access",

@@ -96,6 +96,7 @@ pub async fn rename(args: Rename, client: &Client) -> Result<Report, Failure> {
     } else {
         format!(
             "Success! Renamed {old} to {new}. Its secrets are in {}{new}/\n\
+             Do not clean up the old folder: it lists these same secrets, not copies.\n\
              The old name keeps working. When nothing uses it any more: conclave project release-name {old}\n",
             cell(&project.mount)
         )
