@@ -5,6 +5,7 @@ import time
 from typing import Any
 
 from basics import check, equal
+from plain_clouds import aws
 from signer import public_key, sign
 from wire import NODES, TOKEN, conclave, request
 
@@ -189,6 +190,31 @@ def every_way_back_says_who_gains_what() -> None:
     check("auth/people/config changes in bound_issuer" in restore_only("auth/people/config", saved), "the trust of a login method")
 
 
+def a_lifted_denial_is_reported_for_rights_from_a_role_and_for_moved_secrets() -> None:
+    for name, capability in ("wages", "read"), ("no-wages", "deny"):
+        send("PUT", f"sys/policies/acl/{name}", {"policy": f'path "secret/data/wages/*" {{ capabilities = ["{capability}"] }}'})
+    send("POST", "auth/people/role/clerks", {"role_type": "jwt", "user_claim": "sub", "bound_audiences": "clerks", "token_policies": "wages"})
+    for name in "by-statement", "by-rule", "bystander":
+        entity = send("GET", "auth/token/lookup-self", token=log_in("clerks", sub=name))["data"]["entity_id"]
+        send("POST", f"identity/entity/id/{entity}", {"name": name})
+    run("project create loft")
+    for path in "wages/kept", "wages/moved", "loft/dev/app":
+        send("POST", f"secret/data/{path}", {"data": {"KEY": "value"}})
+    saved = backup()
+    run("kv mv secret/wages/moved secret/wages/away")
+    run("project rename loft attic")
+    denial = {"Effect": "Deny", "Principal": {"AWS": "arn:aws:iam::123456789012:user/by-statement"}, "Action": "secretsmanager:*", "Resource": "*"}
+    for path in "wages/kept", "wages/away", "attic/dev/app":
+        aws("PutResourcePolicy", SecretId=path, ResourcePolicy=json.dumps({"Version": "2012-10-17", "Statement": [denial]}))
+    send("POST", "identity/entity/name/by-rule", {"policies": "no-wages"})
+    expected = ('"by-statement": read on secret/wages/kept', '"by-rule": what its logins give, where that was denied',
+                "secret/wages/moved: its resource policy is removed", "secret/loft/dev/app: its resource policy is removed")
+    for exact in "false", "true":
+        report = warnings(send("POST", f"sys/storage/raft/snapshot?dry_run=true&exact={exact}", saved))
+        equal([words for words in expected if words not in report], [], f"missing with exact={exact} in {report}")
+        check("bystander" not in report, report)
+
+
 def only_the_terms_of_tokens_go_back_in_silence() -> None:
     role = "auth/approle/role/till"
     send("POST", role, {"token_ttl": "2h"})
@@ -260,6 +286,7 @@ def main() -> None:
     a_project_comes_back_with_its_approvals()
     a_generated_policy_brings_back_nothing_that_was_withdrawn()
     members_are_shown_with_the_maker_of_their_present_role()
+    a_lifted_denial_is_reported_for_rights_from_a_role_and_for_moved_secrets()
 
 
 main()

@@ -156,7 +156,11 @@ impl Merger {
         {
             difference.count(outcome, row.name, 1);
         }
-        self.loosened.extend(difference.loosened_secret.take().map(|secret| (secret, pair.key.to_vec())));
+        if let Some(secret) = difference.loosened_secret.take() {
+            self.loosened.insert(secret, pair.key.to_vec());
+            // The resource policy goes back whether the rule is applied or not.
+            difference.warnings.drain(..).for_each(|warning| self.report.warn(warning));
+        }
         let has_keys = matches!(row.class, Class::KeyMaterial(..)) && txn.values() > 0;
         let newer_with_keys = range.mount.filter(|_| fate == Fate::Newer && has_keys);
         if fate == Fate::Newer {

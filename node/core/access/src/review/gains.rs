@@ -68,12 +68,16 @@ impl Baseline {
             }
             policies.add_of(ctx, &after)?;
             let old = before.map(|before| self.policies.compile(before, ctx.now_ms)).unwrap_or_default();
-            let gained = gained(review, &old, &policies.compile(&after, ctx.now_ms), after.stands_for_many());
+            let new = policies.compile(&after, ctx.now_ms);
+            let gained = gained(review, &old, &new, after.stands_for_many());
             // Its rights may all come from the roles that it logs in with.
             let has_logins =
                 after.identity.as_ref().is_some_and(|identity| !identity.entity.aliases.is_empty());
             let is_back = after.kind == PrincipalKind::Entity && before.is_none() && has_logins;
-            let gained = gained.or_else(|| is_back.then(|| "what its logins give".to_owned()));
+            let is_less_denied = after.used_roles().next().is_some() && has_denial_beyond(&old, &new);
+            let gained = gained
+                .or_else(|| is_back.then(|| "what its logins give".to_owned()))
+                .or_else(|| is_less_denied.then(|| "what its logins give, where that was denied".to_owned()));
             warnings
                 .extend(gained.map(|rights| format!("Access is gained by {}: {rights}", describe(&after))));
             Ok(())
@@ -116,15 +120,38 @@ pub fn gains_at_secrets(
     let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
     let mut policies = PolicySet::default();
     let mut warnings = Vec::new();
+    let mut gained_by = |principal: &Principal| -> Result<Vec<String>, Error> {
+        policies.add_of(ctx, principal)?;
+        let caller = policies.caller(ctx, principal, (review.mounts, &settings))?;
+        Ok(changes.iter().filter_map(|change| change.gained_by(&caller)).collect())
+    };
+    // By mount accessor and name, with what all their logins gain. Roles are visited before entities.
+    let mut roles = HashMap::<(&str, String), (Principal, Vec<String>)>::new();
     let mut compare = |principal: Principal| {
         if principal.is_disabled() || warnings.len() > PRINCIPALS_MAX {
             return Ok(());
         }
-        policies.add_of(ctx, &principal)?;
-        let caller = policies.caller(ctx, &principal, (review.mounts, &settings))?;
-        let rights = summary(changes.iter().filter_map(|change| change.gained_by(&caller)).collect());
+        let mut rights = gained_by(&principal)?;
+        // A denial may name an entity that has the right only from a role.
+        for (accessor, name) in principal.used_roles() {
+            let Some((role, common)) = roles.get(&(accessor, name.to_owned())) else { continue };
+            let login = Principal {
+                mount: role.mount.clone(),
+                identity: principal.identity.clone(),
+                ..Principal::new(role.kind, role.name.clone(), role.own_policies.clone())
+            };
+            let mut further = gained_by(&login)?;
+            further.retain(|right| !common.contains(right) && !rights.contains(right));
+            rights.extend(further);
+        }
+        let shown = summary(rights.clone());
         warnings
-            .extend(rights.map(|rights| format!("Access is gained by {}: {rights}", describe(&principal))));
+            .extend(shown.map(|rights| format!("Access is gained by {}: {rights}", describe(&principal))));
+        if principal.kind == PrincipalKind::Role
+            && let Some(mount) = review.mounts.find(&principal.mount)
+        {
+            roles.insert((mount.accessor(), principal.name.clone()), (principal, rights));
+        }
         Ok(())
     };
     review.each_principal(ctx, &PrincipalKind::NAMED, &mut compare)?;
@@ -223,6 +250,13 @@ fn gained_by_rules(review: Review<'_>, before: &Acl, after: &Acl) -> Vec<String>
         }
     }
     rights.into_values().collect()
+}
+
+fn has_denial_beyond(one: &Acl, other: &Acl) -> bool {
+    fn denials(acl: &Acl) -> impl Iterator<Item = &Grant> {
+        acl.grants().iter().filter(|grant| grant.capabilities.denies())
+    }
+    denials(one).any(|own| !denials(other).any(|theirs| theirs.pattern == own.pattern))
 }
 
 fn has_statement_beyond(one: &Acl, other: &Acl, effect: Effect) -> bool {

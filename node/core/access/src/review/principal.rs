@@ -105,6 +105,14 @@ impl Principal {
             .collect()
     }
 
+    /// The roles that an entity has logged in with, each after the accessor of its mount.
+    pub(super) fn used_roles(&self) -> impl Iterator<Item = (&str, &str)> {
+        let identity = self.identity.iter().filter(|_| self.kind == PrincipalKind::Entity);
+        identity.flat_map(|identity| &identity.entity.aliases).flat_map(|alias| {
+            roles_of(alias).into_iter().map(|role| (alias.mount_accessor.as_str(), role.as_str()))
+        })
+    }
+
     /// Its logins and tokens are refused.
     pub fn is_disabled(&self) -> bool {
         let is_held_back = |policies: &[String]| policies.iter().any(|policy| policy == name::HELD_BACK);
@@ -257,8 +265,7 @@ impl Review<'_> {
             identity.entity.aliases_at(mount.accessor()).map(move |alias| (mount, method, alias))
         }) {
             let kind = if method.kind().has_roles() { PrincipalKind::Role } else { PrincipalKind::User };
-            // Earlier releases noted only the last role, and not at all methods.
-            let used: BTreeSet<_> = alias.roles.iter().chain(alias.metadata.get("role")).collect();
+            let used = roles_of(alias);
             let before = logins.len();
             method.each_subject(ctx, mount, &mut |subject| {
                 let is_own = |(name, _): &(String, _)| name.eq_ignore_ascii_case(&alias.name);
@@ -343,6 +350,11 @@ impl Entities {
         self.0.insert(id.to_owned(), resolved.clone());
         Ok(resolved)
     }
+}
+
+/// Earlier releases noted only the last role, and not at all methods.
+fn roles_of(alias: &Alias) -> BTreeSet<&String> {
+    alias.roles.iter().chain(alias.metadata.get("role")).collect()
 }
 
 fn new_entity() -> Entity {

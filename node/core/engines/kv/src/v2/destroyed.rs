@@ -123,15 +123,35 @@ pub(crate) fn merge_metadata(
     let opened = ctx.barrier.open(difference.key, &present.sealed)?;
     let path = records::secret_path(&opened.path)?;
     let meta = Meta::from_payload(&opened.payload)?;
-    if let Some((restored, mount)) = difference.restored.zip(difference.mount) {
-        let restored = Meta::from_payload(&ctx.barrier.open(difference.key, &restored.sealed)?.payload)?;
+    let mut restored = at_former_paths(ctx, &meta)?;
+    if let Some((record, mount)) = difference.restored.zip(difference.mount) {
+        let in_place = Meta::from_payload(&ctx.barrier.open(difference.key, &record.sealed)?.payload)?;
+        restored.push(([mount.path(), path.as_str()].concat(), in_place));
+    }
+    for (secret, restored) in restored {
         if let Some(how) = resource_policy::loosening(&meta, &restored) {
-            let secret = [mount.path(), path.as_str()].concat();
             difference.warnings.push(format!("Access is gained to {secret}: its resource policy {how}"));
             difference.loosened_secret = Some(secret);
         }
     }
     Tombstone::new(&path, &meta).apply(ctx, txn, difference)
+}
+
+/// Where and how the restored state has a secret that was moved since.
+fn at_former_paths(ctx: &Context<'_>, present: &Meta) -> Result<Vec<(String, Meta)>, Error> {
+    let mut found = Vec::new();
+    if present.former_paths.is_empty() {
+        return Ok(found);
+    }
+    let table = MountTable::load(ctx.view, ctx.barrier)?;
+    for former in &present.former_paths {
+        let Some((mount, name)) = table.resolve(former) else { continue };
+        let Ok(path) = SecretPath::parse(name) else { continue };
+        // Another secret may have had the path.
+        let own = Slot::load(ctx, mount, &path)?.meta.filter(|meta| meta.created_ms == present.created_ms);
+        found.extend(own.map(|meta| (former.clone(), meta)));
+    }
+    Ok(found)
 }
 
 impl Tombstone {
