@@ -130,7 +130,9 @@ fn print(report: &Report, session: &Session) -> Result<(), Failure> {
     }
     let mut stdout = std::io::stdout().lock();
     let written = stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush());
-    for warning in report.warnings() {
+    for warning in
+        report.warnings().iter().chain(&report.format_warning(session.format, session.field.as_deref()))
+    {
         eprintln!("Warning: {}", terminal::printable_lines(warning));
     }
     for hint in report.hints() {

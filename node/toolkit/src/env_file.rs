@@ -162,14 +162,34 @@ pub fn print(fields: &Map<String, Value>) -> Result<String, Failure> {
     let mut text = String::new();
     for (name, value) in fields {
         if !is_name(name) {
-            return Err(Failure::local(
-                "a field's name contains characters that an environment variable cannot have: use \
-                 -format=json",
-            ));
+            return Err(Failure::local(format!(
+                "an environment variable cannot have the name {name:?}: rename the field, or use -format=json"
+            )));
         }
         let _written = writeln!(text, "{name}={}", quote_value(&variable_text(value)));
     }
     Ok(text)
+}
+
+/// Names the fields that shells and `.env` loaders read differently from the output of [`print()`].
+pub fn portability_warning(fields: &Map<String, Value>) -> Option<String> {
+    let misread = fields.iter().filter(|(_, value)| !is_portable(&variable_text(value)));
+    let names = Vec::from_iter(misread.map(|(name, _)| name.as_str())).join(", ");
+    (!names.is_empty()).then(|| {
+        format!(
+            "shells and .env loaders disagree on how to read {names}. Check what yours gets, or use \
+             'conclave run' or -format=json"
+        )
+    })
+}
+
+fn is_portable(value: &str) -> bool {
+    if value.contains(['\'', '\r']) {
+        // In double quotes, each of these needs an escape that some loader or shell lacks.
+        return !value.contains(['"', '\\', '$', '`', '\r']);
+    }
+    // python-dotenv interprets these even in single quotes.
+    !(value.contains("${") || value.contains(r"\\") || value.ends_with('\\'))
 }
 
 fn quote_value(value: &str) -> String {
@@ -257,7 +277,8 @@ mod tests {
         let fields = json!({ "a": 5, "b": { "c": [true] }, "d": null });
         assert_eq!(print(fields.as_object().unwrap()).unwrap(), "a=5\nb='{\"c\":[true]}'\nd=\n");
         for name in ["a b", "", "1a", "x;id", "$(id)", "a=b", "é"] {
-            assert!(print(json!({ name: "" }).as_object().unwrap()).is_err(), "{name}");
+            let message = print(json!({ name: "" }).as_object().unwrap()).unwrap_err().to_string();
+            assert!(message.contains(&format!("{name:?}")), "{message}");
         }
     }
 

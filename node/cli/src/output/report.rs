@@ -124,6 +124,14 @@ impl Report {
         &self.warnings
     }
 
+    /// A warning about the text of [`Self::render`] itself.
+    pub fn format_warning(&self, format: Format, field: Option<&str>) -> Option<String> {
+        match (field, format) {
+            (None, Format::Env) => env_file::portability_warning(self.secret.as_ref()?),
+            _ => None,
+        }
+    }
+
     /// The text for standard output. A field has no trailing newline, so that it can be piped unchanged.
     pub fn render(&self, format: Format, field: Option<&str>) -> Result<String, Failure> {
         match (field, format) {
