@@ -31,7 +31,7 @@ DEBIAN ?= bookworm trixie
 # Some tests need the faults, which do nothing until they are turned on: so one build serves all tests. Only `make test-all` adds jemalloc.
 TEST_FEATURES := --no-default-features --features conclave-drivers/all-databases,conclave-node/planted-bugs,conclave-node/fail-points
 
-.PHONY: help setup build-tools release-tools image-tools try client build optimised package image dist dist-client release-client cross demo docs quick verify test test-external test-all test-setup test-fresh fix bench bench-record fuzz chaos chaos-mutants chaos-crashes soak sim model upgrade record audit
+.PHONY: help setup build-tools release-tools image-tools try client build optimised package image dist dist-client release-client cross demo docs quick verify test test-external test-all test-setup test-fresh fix bench bench-record fuzz chaos chaos-mutants chaos-crashes soak sim model results upgrade record audit
 # Targets share the setup and the build folder. Cargo uses all processors by itself.
 .NOTPARALLEL:
 
@@ -172,7 +172,11 @@ sim: build-tools ## SEEDS (1000) clusters in simulated time, from SEED on; a see
 
 model: build-tools ## check elections, leases, handovers and promotions in every order of events, within bounds
 	cargo build --locked --release -p conclave-model
-	@$(TARGET_DIR)/release/conclave-model --large --threads $$(getconf _NPROCESSORS_ONLN) $(MODEL_ARGS)
+	@bash -o pipefail -c '"$$@" | tee "$$0"' "$(TARGET_DIR)/model.txt" \
+		$(TARGET_DIR)/release/conclave-model --large --threads $$(getconf _NPROCESSORS_ONLN) $(MODEL_ARGS)
+
+results: ## write the figures of the last chaos, soak, sim, model and chaos-mutants into chaos-tests/RESULTS.md; PARTS selects
+	@python3 chaos-tests/record_results.py "$(TARGET_DIR)" $(SEED) $(PARTS)
 
 upgrade: build-tools ## a cluster of the release FROM (e817c344) becomes today's, node by node, while clients work
 	cargo test --locked --workspace --test cluster --no-run $(TEST_FEATURES)
