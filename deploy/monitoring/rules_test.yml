@@ -240,7 +240,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: conclave, instance: n1, seal: old}
             exp_annotations:
-              summary: "The token of the seal old at n1 may end within 14 days"
+              summary: "The token of the seal old at n1 may expire within 14 days"
               description: "Once it has expired, that seal unseals no node."
 
   - name: a seal fails at one node, and later at both
@@ -397,7 +397,7 @@ tests:
           - exp_labels: {severity: warning, job: conclave, path: pki/roles/web}
             exp_annotations:
               summary: "conclave: pki/roles/web issues no certificates from 1970-01-11 00:00:00 +0000 UTC"
-              description: "Its issuer ends, and nothing renews it in time. `conclave doctor` says why, and has the command for a new one."
+              description: "Its issuer expires, and nothing renews it in time. `conclave doctor` says why, and has the command for a new one."
 
   - name: databases that refuse, and a leader that cannot keep up
     interval: 30s
@@ -422,7 +422,7 @@ tests:
           - exp_labels: {severity: warning, job: conclave}
             exp_annotations:
               summary: "conclave: leases that cannot be revoked: 3"
-              description: "They have ended, but their secrets still work: a database does not drop its users. `conclave lease failing` names them."
+              description: "They have expired or were revoked, but their secrets still work: a database does not drop its users. `conclave lease failing` names them."
       - eval_time: 20m
         alertname: ConclaveRotationsFail
         exp_alerts:
@@ -436,7 +436,7 @@ tests:
           - exp_labels: {severity: warning, job: conclave}
             exp_annotations:
               summary: "conclave: the leader is 10m 0s late"
-              description: "Leases that have ended are not revoked, and passwords are not replaced, when it is time."
+              description: "Expired leases are not revoked on time, and passwords are not rotated on time."
 
   - name: a restored cluster that nobody has set up or activated
     interval: 30s

@@ -195,10 +195,10 @@ impl Seal {
     /// Says so if that is soon. The text changes seldom, so that nodes agree on it.
     pub fn token_warning(&self) -> Option<String> {
         let when = match self.token_time_left().filter(|left| *left < TOKEN_WARNING)?.as_secs() {
-            0 => "may have ended".to_owned(),
-            1..3_600 => "may end within an hour".to_owned(),
-            3_600..86_400 => "may end within a day".to_owned(),
-            seconds => format!("may end within {} days", seconds / 86_400 + 1),
+            0 => "may have expired".to_owned(),
+            1..3_600 => "may expire within an hour".to_owned(),
+            3_600..86_400 => "may expire within a day".to_owned(),
+            seconds => format!("may expire within {} days", seconds / 86_400 + 1),
         };
         Some(format!(
             "The token of the seal {} {when}: once it has expired, that seal unseals no node",

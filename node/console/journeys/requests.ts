@@ -62,7 +62,7 @@ async function access(): Promise<void> {
   await open(approver, request);
   await see(approver.getByRole("table"), "secret/ledger/prod/app");
   await inspect(approver, "request-access");
-  await press(approver, "End the access now");
+  await press(approver, "Revoke the access now");
   await see(approver, /^ended$/);
   assert.equal(await statusOf("secret/data/ledger/prod/app", dana), 403);
 }

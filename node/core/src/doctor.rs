@@ -230,7 +230,7 @@ impl AccessFindings {
             self.root_tokens.into_finding(
                 "root-token",
                 "Root tokens are valid, with these accessors",
-                "Give administrators logins of their own, then revoke these tokens, which ends their children \
+                "Give administrators logins of their own, then revoke these tokens, which revokes their children \
                  too. 'conclave operator generate-root' or 'recover-root' makes a new one when it is needed",
             ),
             self.ending_tokens.into_finding(

@@ -83,7 +83,7 @@ fn fate(source: &TokenStore, id: &str, lease: &Value) -> Option<Fate> {
         {
             return None;
         }
-        _ => Fate::Left("a lease that no engine here can end: revoke it on the old server"),
+        _ => Fate::Left("a lease that no engine here can revoke: revoke it on the old server"),
     })
 }
 

@@ -144,7 +144,7 @@ pub async fn totp_keys(importer: &mut Importer, mount: &Mount) -> Result<(), Fai
 pub async fn leases(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
     let leases = NotImported::list(
         "sys/leases/lookup",
-        "the users that the other server has created end only by its leases: keep it running until they have expired, or \
+        "the users that the other server has created are dropped only by its leases: keep it running until they have expired, or \
          revoke them there",
     );
     if importer.selection.selects(&mount.path) {

@@ -182,7 +182,7 @@ impl Kms {
         match within_limit(service.renew()).await {
             Ok(life) => *self.token.lock() = life,
             Err(error) => {
-                tracing::warn!(%error, "the token of the transit seal was not renewed, and its end is not known")
+                tracing::warn!(%error, "the token of the transit seal was not renewed, and its expiry is not known")
             }
         }
         self.token.lock().lease

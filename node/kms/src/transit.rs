@@ -172,7 +172,7 @@ impl Transit {
                 lease.filter(|_| renewed["warnings"][0].is_string()).and_then(|lease| now.checked_add(lease))
             }
             None => {
-                let hint = "replace the token if it has ended, or give it the policy default";
+                let hint = "replace the token if it has expired, or give it the policy default";
                 return Err(KmsError::refused(SERVER, "renew or look up the token", &answer, None, hint));
             }
         };

@@ -96,9 +96,9 @@ const GAUGES: &[(&str, &str)] = &[
     (super::LEASES_IRREVOCABLE, "Leases that keep failing to be revoked."),
     (
         super::ROTATIONS_FAILING,
-        "Static roles and KV secrets whose rotation keeps failing. Told by the leader.",
+        "Static roles and KV secrets whose rotation keeps failing. Reported by the leader.",
     ),
-    (super::PASSWORDS_FAILING, "Static roles whose password the database refuses. Told by the leader."),
+    (super::PASSWORDS_FAILING, "Static roles whose password the database refuses. Reported by the leader."),
     (
         super::FAILING_SECONDS,
         "How long the oldest of these has been failing, by work: revocation, rotation or password; 0 if none is. Told \
@@ -106,26 +106,26 @@ const GAUGES: &[(&str, &str)] = &[
     ),
     (
         super::LATE_SECONDS,
-        "How late the leader is with leases that have ended and passwords to be replaced. Told by the leader.",
+        "How far the leader is behind with revoking expired leases and rotating passwords. Reported by the leader.",
     ),
     (
         super::ISSUER_DEADLINE,
-        "When a role of a PKI mount begins to fail, or its default issuer ends, in Unix time, by path. Only for the next 30 \
-         days. Told by the leader.",
+        "When a role of a PKI mount begins to fail, or its default issuer expires, in Unix time, by path. Only for the next 30 \
+         days. Reported by the leader.",
     ),
     (
         "conclave_seal_token_left_seconds",
-        "How long the token of this transit seal is sure to last; NaN if no end is known.",
+        "How long the token of this transit seal is sure to last; NaN if no expiry is known.",
     ),
     ("conclave_seal_working", "1 if this automatic seal opened the root key when this node tried it last."),
     (
         "conclave_cold_start_ready",
         "1 if some automatic seal works at this node. NaN if the cluster has none.",
     ),
-    ("conclave_held", "1 while due work waits for 'conclave operator activate'."),
+    ("conclave_held", "1 while scheduled revocations and rotations wait for 'conclave operator activate'."),
     (
         super::HELD_WORK,
-        "Work that is due and waits for that, by work: revocation or rotation. Told by the leader.",
+        "Jobs that wait for that command, by work: revocation or rotation. Reported by the leader.",
     ),
     (super::QUOTA_LEASES, "Leases that count towards a quota, by the quota's name."),
     (super::QUOTA_LEASES_MAX, "Maximum number of leases of a quota, by the quota's name."),

@@ -31,7 +31,7 @@ const GAUGES: &[Metric] = &[
     ("vault_autopilot_healthy", "1 while all members answer the leader.", |sums| {
         Some(f64::from(sums.at_leader("conclave_members_reachable")? >= sums.of("conclave_members")?))
     }),
-    ("vault_autopilot_failure_tolerance", "Further voters that may fail. Told by the leader.", |sums| {
+    ("vault_autopilot_failure_tolerance", "Further voters that may fail. Reported by the leader.", |sums| {
         sums.at_leader("conclave_raft_failure_tolerance")
     }),
     ("vault_raft_peers", "Members of the cluster.", |sums| sums.of("conclave_members")),
@@ -39,7 +39,9 @@ const GAUGES: &[Metric] = &[
     ("vault_raft_storage_stats_applied_index", "Index of the last entry applied.", |sums| {
         sums.of("conclave_raft_applied_index")
     }),
-    ("vault_expire_num_leases", "Stored leases. Told by the leader.", |sums| sums.at_leader(super::LEASES)),
+    ("vault_expire_num_leases", "Stored leases. Reported by the leader.", |sums| {
+        sums.at_leader(super::LEASES)
+    }),
     ("vault_expire_num_irrevocable_leases", "Leases that keep failing to be revoked.", |sums| {
         sums.at_leader(super::LEASES_IRREVOCABLE)
     }),

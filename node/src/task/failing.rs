@@ -24,7 +24,7 @@ pub async fn run(cluster: Arc<Cluster>) {
             tracing::warn!(%error, "what keeps failing in other systems cannot be counted");
         }
         if leads && let Err(error) = run_blocking(|| gauges::issuers::observe(&cluster)) {
-            tracing::warn!(%error, "the issuers that end soon cannot be found");
+            tracing::warn!(%error, "the issuers that expire soon cannot be found");
         }
         tokio::time::sleep(PAUSE).await;
     }

@@ -59,7 +59,7 @@ pub async fn run(cluster: Arc<Cluster>) {
             continue;
         }
         if let Err(error) = promoted::settle(&cluster).await {
-            tracing::warn!(%error, "the promotion is not settled yet, and due work waits");
+            tracing::warn!(%error, "the promotion is not settled yet, and scheduled jobs wait");
             pace.stay_active();
             continue;
         }

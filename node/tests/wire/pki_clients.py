@@ -104,7 +104,7 @@ def ends_are_named() -> None:
     equal([(role["mount"], role["name"]) for role in found["roles"]], [("brief/", "default")], "the roles that fail")
     shown = conclave("pki", "expiring", "brief")
     check(serial in shown and found["roles"][0]["fails_from"] in shown, shown)
-    check(conclave("pki", "expiring", "-within=1h").startswith("Nothing ends"), "nothing ends within an hour")
+    check(conclave("pki", "expiring", "-within=1h").startswith("Nothing expires"), "nothing expires within an hour")
     check(found["roles"][0]["fails_from"] in conclave("doctor", code=2), "the doctor names the day")
 
     def series() -> set[str]:

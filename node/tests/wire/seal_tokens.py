@@ -32,13 +32,13 @@ node.serves()
 admin = node.log_in()
 ending = {name for name, (_, ends) in TOKENS.items() if ends}
 # The node asks about its tokens in the background.
-node.until(lambda: all(f"token of the seal {name} may end" in node.log.read_text() for name in ending), "the log lacks a warning")
+node.until(lambda: all(f"token of the seal {name} may expire" in node.log.read_text() for name in ending), "the log lacks a warning")
 for place, text in {
     "seals list": node.run(CONCLAVE, "operator", "seals", "list", token=admin),
     "doctor": node.run(CONCLAVE, "doctor", token=admin, code=2),
     "the log": node.log.read_text(),
 }.items():
-    equal(set(re.findall(r"token of the seal (\S+) may end", text)), ending, f"the seals that {place} warns of")
+    equal(set(re.findall(r"token of the seal (\S+) may expire", text)), ending, f"the seals that {place} warns of")
 metrics = node.insist("GET", "sys/metrics?format=prometheus", token=admin)
 left = dict(re.findall(r'conclave_seal_token_left_seconds{seal="(.*)"} (.*)', metrics))
 check(left["periodic"] == "NaN" and 1500 < float(left["capped"]) <= 1800, f"the metric: {left}")

@@ -98,7 +98,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The token of the seal {{ $labels.seal }} at {{ $labels.instance }} may end within 14 days"
+          summary: "The token of the seal {{ $labels.seal }} at {{ $labels.instance }} may expire within 14 days"
           description: "Once it has expired, that seal unseals no node."
 
       - alert: ConclaveNoColdStart
@@ -258,7 +258,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: leases that cannot be revoked: {{ $value }}"
-          description: "They have ended, but their secrets still work: a database does not drop its users. `conclave lease failing` names them."
+          description: "They have expired or were revoked, but their secrets still work: a database does not drop its users. `conclave lease failing` names them."
 
       - alert: ConclaveRotationsFail
         expr: max by (job) (conclave_rotations_failing) > 0
@@ -282,7 +282,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: {{ $labels.path }} issues no certificates from {{ $value | humanizeTimestamp }}"
-          description: "Its issuer ends, and nothing renews it in time. `conclave doctor` says why, and has the command for a new one."
+          description: "Its issuer expires, and nothing renews it in time. `conclave doctor` says why, and has the command for a new one."
 
       - alert: ConclaveLate
         expr: max by (job) (conclave_due_late_seconds) > 300
@@ -290,4 +290,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: the leader is {{ $value | humanizeDuration }} late"
-          description: "Leases that have ended are not revoked, and passwords are not replaced, when it is time."
+          description: "Expired leases are not revoked on time, and passwords are not rotated on time."

@@ -282,7 +282,7 @@ impl<Q: Query> Store<Q> {
         let Some(answer) = entry.answer.as_mut().filter(is_same) else { return Ok(false) };
         let Some(lease) = lease else {
             if !self.is_proxy() {
-                warn!("The lease of {} has ended: asking for a new secret", query.path());
+                warn!("The lease of {} is no longer valid: asking for a new secret", query.path());
             }
             self.drop_answer(query, entry);
             entry.is_settled = false;

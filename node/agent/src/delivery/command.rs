@@ -35,7 +35,7 @@ pub async fn run(name: &str, argv: &[String], limit: Duration) -> Result<(), Fai
         Ok(status) => outcome(name, status),
         Err(_) => {
             group.kill().await;
-            Err(Failure::local(format!("{name}: its command was ended after {} s", limit.as_secs_f32())))
+            Err(Failure::local(format!("{name}: its command was killed after {} s", limit.as_secs_f32())))
         }
     }
 }
@@ -59,7 +59,7 @@ mod tests {
             (vec!["true"], long, None),
             (vec!["exit 3"], long, Some("3")),
             (vec!["/nonexistent", "a"], long, Some("cannot be run")),
-            (vec!["sleep", "90"], short, Some("was ended")),
+            (vec!["sleep", "90"], short, Some("was killed")),
         ] {
             let argv: Vec<_> = argv.into_iter().map(str::to_owned).collect();
             let message = run("t", &argv, limit).await.err().map(|failure| failure.to_string());

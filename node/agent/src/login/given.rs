@@ -12,7 +12,7 @@ use crate::cache::{Backoff, Cause, Upstream, format_duration, look_up};
 pub async fn keep_given_token(upstream: &Upstream, check_interval: Duration, remedy: &str) -> Infallible {
     let renewing = async {
         if let Some(problem) = renew_given_token(upstream).await {
-            warn!("Warning: the token {problem}. Its leases end with it: {remedy}");
+            warn!("Warning: the token {problem}. Its leases expire with it: {remedy}");
         }
     };
     let checking = upstream.token.monitor_fixed(&upstream.client, &upstream.connectivity, check_interval);

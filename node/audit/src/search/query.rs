@@ -47,7 +47,7 @@ pub struct Issuing {
     pub pattern: String,
     /// They have no record, so the lack of one does not show that they have ended.
     pub is_dependent: bool,
-    /// What to do about one in the wrong hands, if the cluster cannot end it.
+    /// What to do about one in the wrong hands, if the cluster cannot revoke it.
     pub advice: Option<String>,
 }
 

@@ -41,7 +41,7 @@ pub async fn run(args: Leaked, client: &Client) -> Result<Report, Failure> {
     if args.revoke && terminal::asks(args.yes) {
         let leak = LeakReport::from_json(ask(client, &credential, false).await?.data())?;
         terminal::confirm(
-            &format!("{}\n{}\nEnd all of this for good?", identity(&leak), created(&leak.created)),
+            &format!("{}\n{}\nRevoke all of this permanently?", identity(&leak), created(&leak.created)),
             false,
         )?;
     }
@@ -124,7 +124,7 @@ fn identity(leak: &LeakReport) -> String {
         }
         Some(true) => "valid".to_owned(),
         Some(false) => "not valid: revoked, expired, or removed by a restore".to_owned(),
-        None => format!("not known, and the cluster cannot end it: {}", cell(&leak.advice)),
+        None => format!("not known, and the cluster cannot revoke it: {}", cell(&leak.advice)),
     };
     add("Status", status);
     table::columns(["What", "Which"], &rows)
@@ -205,12 +205,12 @@ fn outcome(status: &LeakStatus) -> String {
     let remaining = counted(status.remaining, "credential");
     let Some(ended) = &status.ended else {
         return format!(
-            "Still valid: {remaining}. Nothing was changed: -revoke ends these, and batch tokens made with them.\n"
+            "Still valid: {remaining}. Nothing was changed: -revoke revokes these, and batch tokens made with them.\n"
         );
     };
     let ended: Vec<_> = ended.iter().map(|(kind, number)| counted(*number, &printable(kind))).collect();
     let ended = if ended.is_empty() { "nothing".to_owned() } else { ended.join(", ") };
     let beyond =
         if status.active.is_none() { " The credential itself may still work: see its status." } else { "" };
-    format!("Ended: {ended}. Still valid: {remaining}.{beyond}\n")
+    format!("Revoked: {ended}. Still valid: {remaining}.{beyond}\n")
 }

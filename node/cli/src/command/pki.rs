@@ -348,12 +348,12 @@ async fn expiring(args: Expiring, client: &Client) -> Result<Report, Failure> {
     }));
     tables.extend(listed(
         &issuers,
-        ["Issuer ends", "Mount", "Common name", "Replaced at"],
+        ["Issuer expires", "Mount", "Common name", "Replaced at"],
         |mount, issuer| {
             [cell(&issuer.not_after), mount, cell(&issuer.common_name), cell(&issuer.replaced_at)]
         },
     ));
-    let headings = ["Certificate ends", "Mount", "Common name", "Other names", "Role", "Serial number"];
+    let headings = ["Certificate expires", "Mount", "Common name", "Other names", "Role", "Serial number"];
     tables.extend(listed(&certificates, headings, |mount, certificate| {
         let PkiExpiringCertificate { not_after, common_name, alt_names, role, serial_number, .. } =
             certificate;
@@ -361,7 +361,7 @@ async fn expiring(args: Expiring, client: &Client) -> Result<Report, Failure> {
     }));
     let shown = match (mounts.is_empty(), tables.is_empty()) {
         (true, _) => "There is no PKI mount: `conclave pki init` makes one.\n".to_owned(),
-        (_, true) => format!("Nothing ends within {}.\n", args.within),
+        (_, true) => format!("Nothing expires within {}.\n", args.within),
         _ => tables.join("\n"),
     };
     let data = json!({ "roles": json_of(roles), "issuers": json_of(issuers), "certificates": json_of(certificates) });

@@ -151,7 +151,8 @@ pub async fn run(args: Ssh, client: &Client) -> Result<Report, Failure> {
                 );
             }
             if let (Err(error), 1..) = (revoked, report.code()) {
-                report.warn(format!("If the password was not used, it works until its lease ends: {error}"));
+                report
+                    .warn(format!("If the password was not used, it works until its lease expires: {error}"));
             }
             Ok(report)
         }

@@ -24,7 +24,7 @@ use crate::output::Report;
 use crate::session::Session;
 use crate::terminal::{Progress, printable};
 
-const REMEDY: &str = "Take them out. If others could have seen one, replace it: 'conclave leaked' ends a credential.\n\
+const REMEDY: &str = "Take them out. If others could have seen one, replace it: 'conclave leaked -revoke' revokes a credential.\n\
     A line that is meant so gets the comment conclave:allow.";
 const PUSH_REMEDY: &str =
     "A further commit does not remove them from the history: use 'git commit --amend' or 'git rebase -i'.";

@@ -61,7 +61,7 @@ function Created({ name, tally }: { name: string; tally: CredentialTally | undef
         ]}
       />
       <p class="padded">
-        To end them: <code>conclave identity offboard -revoke-created {name}</code>
+        To revoke them: <code>conclave identity offboard -revoke-created {name}</code>
       </p>
     </Card>
   );

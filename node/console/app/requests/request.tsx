@@ -130,7 +130,7 @@ function Decision({ of }: Of) {
       )}
       {!decides && of.can_cancel && (
         <div class="actions">
-          <Button onClick={decide("cancel")}>{of.state === "active" ? "End the access now" : "Cancel the request"}</Button>
+          <Button onClick={decide("cancel")}>{of.state === "active" ? "Revoke the access now" : "Cancel the request"}</Button>
         </div>
       )}
     </>

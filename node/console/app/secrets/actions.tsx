@@ -166,7 +166,7 @@ export function share(place: Place, version: number | undefined, names: string[]
     inputs: {
       field: { label: "What", options: [["", "All fields"], ...choices] },
       ttl: {
-        label: "Unopened, it ends after",
+        label: "Unopened, it expires after",
         value: "24h",
         options: [
           ["10m", "10 minutes"],

@@ -36,7 +36,7 @@ export function RotationState({ rotation, newest }: { rotation: Rotation; newest
             !!rotation.url && ["Webhook", <code key="url">{rotation.url}</code>],
             !!rotation.next_rotation && ["Next rotation", <Time key="next" at={rotation.next_rotation} />],
             !!rotation.step && ["Current step", rotation.step],
-            !!rotation.previous_ends && ["The previous value ends", <Time key="ends" at={rotation.previous_ends} />],
+            !!rotation.previous_ends && ["The previous value expires", <Time key="ends" at={rotation.previous_ends} />],
           ]}
         />
       </Card>
@@ -131,11 +131,11 @@ export function SecretRotation({ place, newest }: { place: Place; newest: number
     confirmThen("Rotate now", "The secret gets a new value.", "Rotate", () => write(rotate), "The rotation has begun");
   const askToConfirm = () =>
     confirmThen(
-      "End the previous value",
+      "Revoke the previous value",
       "Consumers that still use it will fail.",
-      "End it",
+      "Revoke it",
       () => write(confirm),
-      "The previous value is being ended",
+      "The previous value is being revoked",
     );
   return (
     <Await of={loaded}>
@@ -147,7 +147,7 @@ export function SecretRotation({ place, newest }: { place: Place; newest: number
             <RotationState rotation={rotation} newest={newest} />
             <div class="actions">
               {rotation.previous_ends !== undefined && may(confirm, "update") && (
-                <Button onClick={askToConfirm}>End the previous value</Button>
+                <Button onClick={askToConfirm}>Revoke the previous value</Button>
               )}
               {!rotation.static_role && may(rotate, "update") && (
                 <Button icon="generate" onClick={askToRotate}>

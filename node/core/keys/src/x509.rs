@@ -140,7 +140,7 @@ impl Authority {
         client: &ClientCertificateParams<'_>,
     ) -> Result<Vec<u8>, Error> {
         if self.not_after_ms < client.not_after_ms {
-            return Err(Error::invalid("ca_cert ends before the new certificate would: renew it"));
+            return Err(Error::invalid("ca_cert expires before the new certificate would: renew it"));
         }
         ctx.view.spend(self.key_type.steps())?;
         let ready = PreparedKey::of(self.key_type, &self.material)?;

@@ -132,7 +132,7 @@ pub fn plan_below(ctx: &mut Context<'_>, prefix: &str, waits: bool, force: bool)
 
 const MORE: &str =
     "Not all leases could be revoked within the request: the leader continues in the background.";
-const ENDING: &str = "The leases have ended. The leader is revoking their secrets in the external systems.";
+const ENDING: &str = "The leases are revoked. The leader is revoking their secrets in the external systems.";
 const LEFT: &str =
     "Some leases could not be revoked: the leader keeps retrying. See sys/leases?type=irrevocable.";
 

@@ -62,7 +62,7 @@ pub fn of_token(ctx: &mut Context<'_>, engines: Engines, txn: &Txn) -> Result<Op
 fn outliving_warning(engines: Engines, lease: &SecretLease) -> Option<String> {
     let engine = engines.of_type(&lease.engine).ok().filter(|_| lease.data["outlives_lease"] == true)?;
     let advice = engine.credential_types().iter().find_map(CredentialType::advice)?;
-    Some(format!("Only the lease ends, not its credential ({advice})"))
+    Some(format!("Only the lease is revoked, not its credential ({advice})"))
 }
 
 /// Unlike [`Hold::keeps`], it is also true of a lease that an earlier step of the request has begun to end.

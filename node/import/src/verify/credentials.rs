@@ -141,12 +141,14 @@ fn end(source: &Value, target: &Value, member: &str) -> Verdict {
     let ([there, here], renewals) = (times(member), times("last_renewal"));
     if differ([there, here]) && here > 0 && renewals[0] != renewals[1] {
         let end = text(&target[member]);
-        return Err(Finding::Note(format!("it was renewed on one server only, and ends here at {end}")));
+        return Err(Finding::Note(format!("it was renewed on one server only, and expires here at {end}")));
     }
     if differ([there, here]) && here > 0 && here < there && source["orphan"] != target["orphan"] {
-        return Err(Finding::Note("its parent is a root token, so it has that token's end here".to_owned()));
+        return Err(Finding::Note(
+            "its parent is a root token, so it has that token's expiry here".to_owned(),
+        ));
     }
-    expect(!differ([there, here]), "it ends at another time here")
+    expect(!differ([there, here]), "it expires at another time here")
 }
 
 impl Rights {

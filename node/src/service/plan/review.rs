@@ -106,12 +106,12 @@ pub fn offboard(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Plan
     let person = Person::find(ctx, review, name, mount.as_deref())?;
     if person.is_caller(&caller.entry.entity_id, &caller.hash()) {
         return Err(Error::invalid(
-            "your own token belongs to this person, and would end after the first step: ask somebody else",
+            "your own token belongs to this person, and would be revoked in the first step: ask somebody else",
         ));
     }
     if revoke_created && offboard::selection(&person).is_maker(&caller.entry.maker) {
         return Err(Error::invalid(
-            "this person has made your own token, or what you logged in with, so it would end half way: use another, \
+            "this person has made your own token, or what you logged in with, so it would be revoked halfway: use another, \
              or set your password anew at auth/MOUNT/users/NAME/password and log in again",
         ));
     }
@@ -138,7 +138,7 @@ pub fn offboard(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Plan
         }
         Standing::Offboarded if !revoke_created => {
             return Err(Error::invalid(format!(
-                "{name:?} was offboarded before, and nothing is left to end"
+                "{name:?} was offboarded before, and nothing is left to revoke"
             )));
         }
         _ => {}

@@ -166,7 +166,7 @@ impl Decision<'_> {
             .survivors_warning(ctx, Credentials { engines: ENGINES, methods: METHODS, mounts, grants: &[] });
         Ok(counted.unwrap_or_else(|_| {
             Some(format!(
-                "What it has made stays valid, and was not counted. To list or end that: {}",
+                "What it has made stays valid, and was not counted. To list or revoke that: {}",
                 ended.command
             ))
         }))

@@ -36,7 +36,7 @@ use crate::service::{Service, plan};
 /// A request ends credentials for so long, and in so many transactions however long these take. Then it says how many remain.
 const ENDING_TIME: Duration = Duration::from_secs(10);
 const STEPS_MIN: usize = 4;
-const OWN_TOKEN: &str = "your own token is this credential or was made with it, and would end before the rest: use \
+const OWN_TOKEN: &str = "your own token is this credential or was made with it, and would be revoked before the rest: use \
                          another, such as one from 'conclave operator generate-root'";
 const AFTER_UNDO: &str =
     "If you undo the last restore, repeat this: the undo can bring back what is newer than the backup";
@@ -71,7 +71,7 @@ pub async fn handle(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
     let (mut leak, can_end_batch) = begun.await?;
     if revokes && leak.is_several {
         return Err(Failure::invalid(
-            "this text names several credentials, and nothing was ended: ask without revoke for their IDs, and revoke each that has leaked",
+            "this text names several credentials, and nothing was revoked: ask without revoke for their IDs, and revoke each that has leaked",
         ));
     }
     let (mut found, mut left) = incident.sweep(&mut leak, false).await?;
@@ -265,7 +265,7 @@ fn warnings(found: &Extent, provenance: &Provenance, ends_batch_tokens: bool) ->
     let lasting = found.created.first.iter().filter(|one| outlives_lease(one)).count();
     if lasting > 0 {
         warnings.push(format!(
-            "Credentials that it got work until they expire, even after their leases end: {lasting}"
+            "Credentials that it got work until they expire, even after their leases are revoked: {lasting}"
         ));
     }
     // A credential with a maker is no older than makers are, so all its batch tokens name it.
@@ -275,13 +275,13 @@ fn warnings(found: &Extent, provenance: &Provenance, ends_batch_tokens: bool) ->
         let which = if ends_batch_tokens { "Any that an earlier release has issued" } else { "They" };
         warnings.push(format!(
             "Batch tokens were made with it. {which} may work until {until}, unless you disable their entity or \
-             replace the root key, which ends all batch tokens"
+             replace the root key, which invalidates all batch tokens"
         ));
     }
     if found.created.counts.contains_key(LEASE.name)
         || found.own.iter().any(|own| own.kind.name == LEASE.name)
     {
-        let warning = "Users in other systems are removed shortly after their leases end: 'conclave lease failing' names any that are not";
+        let warning = "Users in other systems are removed shortly after their leases are revoked: 'conclave lease failing' names any that are not";
         warnings.push(warning.to_owned());
     }
     warnings

@@ -26,7 +26,7 @@ const MAY_BE_LOST: [&str; 6] = [
     "writes of secrets, policies and roles: the earlier versions are back",
     "revocations and offboardings: those tokens, secret IDs and certificates are valid again until the old site returns",
     "new key versions: what they have encrypted cannot be decrypted here",
-    "logins and leases: those tokens are unknown, and nothing ends their users in other systems",
+    "logins and leases: those tokens are unknown, and nothing drops their users in other systems",
     "rotations: the stored passwords may no longer work",
     "removals of nodes and new key shares: those nodes can rejoin, and the earlier shares unseal",
 ];
@@ -79,7 +79,7 @@ async fn run(cluster: &Cluster, body: &Map<String, Value>) -> Result<Answer, Fai
     if !dry_run {
         // So that an activation right after this answer finds the hold.
         super::promoted::settle(cluster).await.map_err(|failure| {
-            Failure::Pending(format!("the zone is promoted, and due work waits, but its hold is not recorded yet ({failure}): repeat the command"))
+            Failure::Pending(format!("the zone is promoted, and scheduled jobs wait, but its hold is not recorded yet ({failure}): repeat the command"))
         })?;
     }
     Ok(Answer::data(&report(cluster, &promotion), Shape::Envelope))

@@ -187,7 +187,7 @@ pub async fn token(service: &Service, call: &Call) -> Result<Answer, Failure> {
     let outcome = cluster.propose_with_retries(txn).await.map_err(|failure| match failure {
         Failure::Unknown => Failure::Pending(
             "no majority has confirmed the token: start the other nodes, and try again. If it was made, nobody has \
-             it, and it ends in an hour"
+             it, and it expires in an hour"
                 .to_owned(),
         ),
         failure => failure,

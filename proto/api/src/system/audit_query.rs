@@ -134,7 +134,7 @@ pub struct AuditAccess {
     /// Only for callers who may list accessors. Null if it can no longer be told.
     #[api(omit_empty)]
     pub accessor: Option<Option<String>>,
-    /// What to do about the credential that was handed out, if the cluster cannot end it.
+    /// What to do about the credential that was handed out, if the cluster cannot revoke it.
     #[api(omit_empty)]
     pub advice: Option<String>,
     /// In the report of a leak: `read`, `created` or `wrote`.

@@ -172,7 +172,7 @@ impl Volume {
             self.warn(
                 "SecretExpiring",
                 &format!(
-                    "The secret from {path} ends, and the driver has not asked for its successor: {remedy}"
+                    "The secret from {path} expires, and the driver has not asked for its successor: {remedy}"
                 ),
             )
             .await;
@@ -197,7 +197,7 @@ impl Volume {
             .await;
         }
         if self.is_copied_to_secret().await {
-            let problem = "secretObjects gives all pods the lease of one, which ends with that pod: use Conclave's sync for it";
+            let problem = "secretObjects gives all pods the lease of one, which is revoked when that pod stops: use Conclave's sync for it";
             self.warn("LeaseShared", problem).await;
         }
     }

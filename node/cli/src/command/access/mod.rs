@@ -81,7 +81,7 @@ async fn public_name(client: &Client, name: String) -> Result<String, Failure> {
     };
     let body = TokenOrOwnRequest { token: Some(token.into()) }.to_body();
     let found = client.send(Request::post("auth/token/lookup", body).unwrapped()).await;
-    let hint = "For a token that has ended or is unknown, run: conclave leaked";
+    let hint = "For an expired, revoked or unknown token, run: conclave leaked";
     let found = found.map_err(|error| Failure::from(error).with_hint(hint))?;
     let accessor = TokenLookup::from_json(found.data())?.accessor;
     Some(accessor).filter(|accessor| !accessor.is_empty()).ok_or_else(|| {

@@ -235,7 +235,7 @@ async fn report(client: &Client, answer: &Answer, show_values: bool) -> Result<R
             format!("A maintainer approves it with: conclave access approve {id}")
         }
         "pending" => format!("You cannot approve it: {}", cell(&row.cannot_approve)),
-        "active" => format!("To end the access early: conclave access cancel {id}"),
+        "active" => format!("To revoke the access early: conclave access cancel {id}"),
         _ => return Ok(report),
     };
     Ok(report.with_hint(hint))

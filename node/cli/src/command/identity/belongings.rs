@@ -34,7 +34,7 @@ pub fn staying(belongings: &Belongings) -> Option<String> {
     let entity_id = cell(&belongings.person.entity_id);
     Some(format!(
         "This person has made these for others, and they stay valid:\n\n{table}\n\
-         To end them: conclave identity offboard -revoke-created {entity_id}\n"
+         To revoke them: conclave identity offboard -revoke-created {entity_id}\n"
     ))
 }
 

@@ -71,7 +71,7 @@ pub async fn run(args: Offboard, client: &Client) -> Result<Report, Failure> {
         let preview = OffboardReport::from_json(&answer.data)?;
         let mut question = vec![belongings::ending(&preview)];
         question.extend(answer.warnings.iter().map(|warning| format!("{}\n", terminal::printable(warning))));
-        question.push("End all of this for good?".to_owned());
+        question.push("Revoke all of this permanently?".to_owned());
         terminal::confirm(&question.join("\n"), args.yes)?;
         let last_step = offboard(&args, client).await?;
         merge_last_step(&mut answer.data, last_step.data())?;
@@ -100,9 +100,9 @@ pub async fn run(args: Offboard, client: &Client) -> Result<Report, Failure> {
 fn headline(args: &Offboard) -> String {
     let name = terminal::printable(trimmed(&args.name));
     if args.dry_run {
-        format!("Nothing was changed: this is a dry run. Offboarding {name} would end:\n")
+        format!("Nothing was changed: this is a dry run. Offboarding {name} would revoke:\n")
     } else {
-        format!("Success! Offboarded {name}. This has ended:\n")
+        format!("Success! Offboarded {name}. This was revoked:\n")
     }
 }
 

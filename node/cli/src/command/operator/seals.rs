@@ -129,7 +129,7 @@ pub async fn rotate_root(client: &Client, args: RotateRootArgs) -> Result<Report
     }
     text.push_str("If one of these has leaked, replace it, and run this command again.\n\n");
     text.push_str(match data.batch_tokens_ended {
-        true => "Batch tokens and STS sessions have ended.\n",
+        true => "Batch tokens and STS sessions are now invalid.\n",
         false => "Batch tokens and STS sessions stay valid, and the old root key can forge them.\n",
     });
     text.push_str(

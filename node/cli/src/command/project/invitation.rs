@@ -166,7 +166,7 @@ pub async fn reset(args: Reset, client: &Client) -> Result<Report, Failure> {
     let data = with_address(answer.data(), client);
     let InvitationLink { invitation, link, .. } = ResetLink::from_json(&data)?.created;
     let shown = format!(
-        "Success! Ended the password, second factor, tokens and access keys of {name}\n\n{}\n\nSend this link to {name} \
+        "Success! Revoked the password, second factor, tokens and access keys of {name}\n\n{}\n\nSend this link to {name} \
          alone, and not to a lost phone: the first to use it gets the account.\nIt is shown only now, and works once, until {}.\n",
         cell(&link),
         time_cell(&invitation.expire_time)

@@ -65,7 +65,7 @@ pub enum Project {
     /// Create and remove environments that inherit from another, and expire
     #[command(subcommand)]
     Preview(preview::Preview),
-    /// Delete a project, which ends its members' access; its secrets stay
+    /// Delete a project, which revokes its members' access; its secrets stay
     Delete {
         #[command(flatten)]
         named: Named,
@@ -228,7 +228,7 @@ pub async fn run(command: Project, session: &Session) -> Result<Report, Failure>
         Project::Preview(command) => preview::run(command, client).await,
         Project::Delete { named: Named { project }, deletion } => {
             deletion
-                .confirm(&format!("Delete the project {project}, and end its members' access"), client)
+                .confirm(&format!("Delete the project {project}, and revoke its members' access"), client)
                 .await?;
             let answer = change::send(client, deletion.request(format!("{API}/{project}")))
                 .await

@@ -361,7 +361,7 @@ fn heading(row: &ChangeRow) -> String {
         "delete" => format!("delete version {base}"),
         "destroy" => format!("destroy version {version} permanently"),
         "rotate" => format!("rotate version {base}"),
-        "confirm-rotation" => "end the value that the last rotation has replaced".to_owned(),
+        "confirm-rotation" => "revoke the value that the last rotation has replaced".to_owned(),
         "rollback" => format!("from version {base} back to {version}"),
         "rename" => format!("rename a key of version {base}"),
         _ if base == 0 => "new".to_owned(),

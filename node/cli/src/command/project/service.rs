@@ -234,7 +234,7 @@ pub async fn run(command: Service, client: &Client) -> Result<Report, Failure> {
             (named.new_secret(keep_old, cluster), format!("Success! Made a new secret for {}", named.shown()))
         }
         Service::Remove { named, yes } => {
-            terminal::confirm(&format!("Remove {}, and end its tokens?", named.shown()), yes)?;
+            terminal::confirm(&format!("Remove {}, and revoke its tokens?", named.shown()), yes)?;
             (Request::delete(named.path()).long_running(), format!("Success! Removed {}", named.shown()))
         }
     };

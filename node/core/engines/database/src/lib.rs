@@ -179,7 +179,7 @@ const ENDPOINTS: &[Endpoint] = &[
     .at_leader(),
     Endpoint::new(
         "confirm-rotation/{name}",
-        "End the earlier of two credentials: all consumers have the new ones.",
+        "Revoke the earlier of two credentials: all consumers have the new ones.",
         &[on(Write, |ctx, mount, request| rotation::confirm(ctx, mount, request.param("name")))],
     )
     .no_fields(),

@@ -128,7 +128,7 @@ fn prepare<'p>(
     let not_before_s = now_s(ctx).max(due_s(issuer)).saturating_sub_unsigned(BACKDATING_S);
     let not_after_s = issuing.limit(not_before_s + issuer.lifetime_s, NotAfterBehavior::Truncate)?;
     if not_after_s <= issuer.certificate.not_after_s + issuer.lifetime_s / 10 {
-        return Err(Error::invalid("its parent ends too soon"));
+        return Err(Error::invalid("its parent expires too soon"));
     }
     let template = Template::like(&issuer.certificate, Validity { not_before_s, not_after_s })?;
     issuing.check_constraints(ctx, &template.identity)?;

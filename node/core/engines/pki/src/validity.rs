@@ -91,7 +91,7 @@ impl Wanted {
         };
         if role.latest_end_s()?.is_some_and(|latest_s| not_after_s > latest_s) {
             return Err(Error::invalid(
-                "the certificate would end after the time in the role's not_after_bound",
+                "the certificate would expire after the time in the role's not_after_bound",
             ));
         }
         if not_after_s <= now_s {

@@ -55,7 +55,7 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
     role.uid = new_uuid(ctx);
     let txn = role::put(ctx, earlier.mount()?, earlier.name(), 0, None, &role)?;
     let warning =
-        role.bind_secret_id.then(|| "The role's secret IDs ended with it: create new ones".to_owned());
+        role.bind_secret_id.then(|| "The role's secret IDs were revoked with it: create new ones".to_owned());
     Ok(PutBack { warnings: Vec::from_iter(warning), ..txn.into() })
 }
 

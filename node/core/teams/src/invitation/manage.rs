@@ -90,7 +90,7 @@ pub(super) fn check_maker(
         ));
     }
     if !standing::outlasts_token(ctx, &mut Txn::default(), actor.mounts, invitation)? {
-        let warning = "Your right to make links comes with this token alone, so they end when it expires or you log out";
+        let warning = "Only this token permits you to create links, so they stop working when it expires or you log out";
         draft.warnings.push(warning.to_owned());
     }
     Ok(())
@@ -301,7 +301,7 @@ pub fn revoke(ctx: &Context<'_>, actor: &Actor<'_>, id: &str) -> Result<Plan, Er
             )));
         }
         return Err(Error::invalid(format!(
-            "this invitation was already used: remove the member {name}, or end the account with 'conclave identity \
+            "this invitation was already used: remove the member {name}, or remove the account with 'conclave identity \
              offboard {name}'"
         )));
     }

@@ -39,7 +39,7 @@ pub fn reset(
         draft.step(ctx, "identity", |ctx, mounts, txn| person::find_or_create(ctx, txn, mounts, typed))?;
     if actor.entity().is_some_and(|own| own.id == entity.id) {
         return Err(Error::invalid(
-            "your own token would end before you have the link: ask another administrator, or use a root token",
+            "your own token would be revoked before you have the link: ask another administrator, or use a root token",
         ));
     }
     let (mount, name) = user_of(ctx, actor.mounts, &entity, typed)?;
@@ -133,7 +133,7 @@ fn user_of<'m>(
     }
     users.pop().ok_or_else(|| {
         Error::invalid(format!(
-            "{typed:?} has no password here: reset it where they log in. Then end their tokens with 'conclave token revoke \
+            "{typed:?} has no password here: reset it where they log in. Then revoke their tokens with 'conclave token revoke \
              -entity={}'. To replace a second factor, run 'conclave auth totp -path=METHOD NAME' with -remove, and then without",
             entity.id
         ))
@@ -149,7 +149,7 @@ fn left_open(mounts: &MountTable, own: &Mount, entity: &Entity, extent: &Extent)
     let others = Vec::from_iter(others.map(Mount::path)).join(", ");
     if !others.is_empty() {
         warnings.push(format!(
-            "The person also logs in at {others}. Those tokens and second factors have ended too, but the logins were not reset"
+            "The person also logs in at {others}. Those tokens and second factors were revoked too, but the logins were not reset"
         ));
     }
     let counts =
@@ -157,7 +157,7 @@ fn left_open(mounts: &MountTable, own: &Mount, entity: &Entity, extent: &Extent)
     if !counts.is_empty() {
         warnings.push(format!(
             "What else the person holds or has made stays valid ({counts}). If a stranger may have used the account, list \
-             it with 'conclave identity offboard -dry-run {id}', and end their credentials with 'conclave leaked -revoke ID'"
+             it with 'conclave identity offboard -dry-run {id}', and revoke their credentials with 'conclave leaked -revoke ID'"
         ));
     }
     if entity.disabled {

@@ -327,7 +327,7 @@ pub fn delete(ctx: &mut Context<'_>, actor: &Actor<'_>, name: &str) -> Result<Pl
     let remaining = shares.filter(|one| !is_at_or_below(&one.environment, name));
     let mut warnings = Vec::from_iter(remaining.map(|OutgoingShare { path, environment }| {
         let path = quoted(&path);
-        format!("{environment} still reads {path}. To end that: conclave project share -remove {environment} {path}")
+        format!("{environment} still reads {path}. To remove that share: conclave project share -remove {environment} {path}")
     }));
     let former_folders = moved::folders(&project).into_iter();
     warnings.extend(

@@ -152,7 +152,7 @@ pub fn share_warnings(
     }
     let warning = |path: &String| {
         format!(
-            "This locks out the services of {folder}: its secrets refer to {path}, and that share ends. To share it again: {}",
+            "This locks out the services of {folder}: its secrets refer to {path}, and that share is removed. To share it again: {}",
             command(&folder, path)
         )
     };

@@ -138,7 +138,7 @@ impl ShareChange {
                 && let Some(whole) = changed.shared.iter().find(|one| one.covers(&secret))
             {
                 draft.warnings.push(format!(
-                    "All of {} is still shared. To end that: conclave project share -remove {} {0}",
+                    "All of {} is still shared. To remove that share: conclave project share -remove {} {0}",
                     whole.shown(),
                     project.folder(environment)
                 ));

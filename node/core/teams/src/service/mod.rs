@@ -324,6 +324,6 @@ fn end_tokens_if(
 
 /// The server goes on by itself. This is the answer only if its time runs out.
 fn unfinished(draft: Draft<'_>) -> Plan {
-    let warnings = vec!["Not all of the service's tokens have ended yet: repeat this request".to_owned()];
+    let warnings = vec!["Not all of the service's tokens are revoked yet: repeat this request".to_owned()];
     draft.finish(Reply { has_more_steps: true, warnings, ..Reply::empty(202) })
 }

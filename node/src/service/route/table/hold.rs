@@ -13,7 +13,7 @@ use crate::registry::ENGINES;
 use crate::service::plan::Permitted;
 
 pub(super) const ROUTES: &[Route] = &[
-    route(Sys, &[Read], "sys/hold", "Read whether due work is held, and how much of it waits.")
+    route(Sys, &[Read], "sys/hold", "Read whether scheduled jobs are held, and how many of them wait.")
         .plan(Since(SINCE_FORMAT), |ctx, request| hold(ctx, request, HoldRequest::Read))
         .returns::<HoldResponse>(),
     route(

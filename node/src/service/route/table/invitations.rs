@@ -32,7 +32,7 @@ pub(super) const ROUTES: &[Route] = &[
         Identity,
         &[Write],
         "identity/reset/{path}",
-        "End a person's password, second factors and tokens, and make a link with which they set new ones.",
+        "Revoke a person's password, second factors and tokens, and create a link with which they set new ones.",
     )
     .plan(Since(GRANTS), |ctx, request| {
         refuse_unknown_fields(request)?;

@@ -69,7 +69,7 @@ pub(super) const ROUTES: &[Route] = &[
         Sys,
         &[Write],
         "sys/leaked",
-        "Say whose a credential is and what it has read and created, or end all that.",
+        "Identify a credential and what it has read and created, or revoke all that.",
     )
     .local(|service, cluster, call, _| Box::pin(leak::handle(service, cluster, call)))
     .fields(&[LeakRequest::FIELDS])

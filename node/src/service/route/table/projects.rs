@@ -144,7 +144,7 @@ pub(super) const ROUTES: &[Route] = &[
         .plan(Since(TEAMS), |ctx, request| service(request).add(ctx))
         .fields(&[AddServiceRequest::FIELDS])
         .returns::<ServiceSetup>(),
-    route(Sys, &[Delete], SERVICE_PATH, "Remove a service, and end its tokens.")
+    route(Sys, &[Delete], SERVICE_PATH, "Remove a service, and revoke its tokens.")
         .plan(Since(TEAMS), |ctx, request| service(request).remove(ctx))
         .scanning(),
     route(

@@ -79,7 +79,7 @@ pub(super) const ROUTES: &[Route] = &[
         Sys,
         &[Write],
         "sys/projects/{project}/requests/{id}/cancel",
-        "Withdraw a request, or end its access now.",
+        "Withdraw a request, or revoke its access now.",
     )
     .plan(Since(TEAMS), |ctx, request| decide(ctx, request, Verdict::Cancel))
     .fields(&[DecisionRequest::FIELDS])

@@ -58,7 +58,7 @@ pub(super) const ROUTES: &[Route] = &[
         Identity,
         &[Write],
         "identity/offboard/{path}",
-        "End a person's logins, credentials and entity, and list what they have made for others and the secrets that they \
+        "Revoke a person's logins, credentials and entity, and list what they have made for others and the secrets that they \
          could read.",
     )
     .plan(Any, review::offboard)

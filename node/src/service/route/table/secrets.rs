@@ -130,7 +130,7 @@ pub(super) const ROUTES: &[Route] = &[
         trash::set_protected(ctx, request, true)
     })
     .no_fields(),
-    route(Sys, &[Delete], "sys/protected/{path}", "End the protection of a path.")
+    route(Sys, &[Delete], "sys/protected/{path}", "Remove the deletion protection of a path.")
         .plan(Since(SINCE_FORMAT), |ctx, request| trash::set_protected(ctx, request, false))
         .sudo(),
 ];

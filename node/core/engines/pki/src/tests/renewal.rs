@@ -116,7 +116,7 @@ fn a_renewal_stays_within_its_parent() {
         root["expiration"]
     );
     assert_eq!(count(&mut world, "issuers"), 3);
-    assert!(findings(&mut world)[0].contains("its parent ends too soon"));
+    assert!(findings(&mut world)[0].contains("its parent expires too soon"));
 }
 
 #[test]

@@ -125,7 +125,7 @@ impl Template {
         }
         if validity.not_after_s <= validity.not_before_s {
             return Err(Error::invalid(
-                "the certificate would end before it begins: check not_before and not_after",
+                "the certificate would expire before it is valid: check not_before and not_after",
             ));
         }
         let key_id = key_id.unwrap_or_else(|| key.id());

@@ -95,9 +95,9 @@ impl Part<'_> {
         let mut warnings = vec![match self.is_exact {
             _ if self.mount.is_kv() => return Vec::new(),
             true => "The mount is as it was in the backup: passwords, secret IDs and certificates that were replaced or revoked \
-                     since are valid again. Its leases and tokens stay ended".to_owned(),
+                     since are valid again. Its leases and tokens stay revoked".to_owned(),
             false => "The mount's settings, roles, keys and issuers are as they were in the backup: it is not known which were \
-                      changed, rotated or deleted since. Its leases and tokens stay ended".to_owned(),
+                      changed, rotated or deleted since. Its leases and tokens stay revoked".to_owned(),
         }];
         if !stay_ended.is_empty() {
             let counts =
@@ -225,7 +225,7 @@ impl Part<'_> {
             }
         }
         Err(Failure::invalid(format!(
-            "the old records of {} are still being deleted, or wait for its leases to end: see 'conclave lease failing', and try \
+            "the old records of {} are still being deleted, or wait until its leases are revoked: see 'conclave lease failing', and try \
              again later",
             record.path
         )))

@@ -194,7 +194,7 @@ impl Rotation {
             && retiring.ends_ms > now_ms
         {
             return Err(Error::invalid(format!(
-                "the earlier value holds until {}: end it with confirm-rotation/PATH first",
+                "the earlier value is valid until {}: revoke it with confirm-rotation/PATH first",
                 agreed_time_text(ctx, retiring.ends_ms)
             )));
         }
