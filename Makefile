@@ -64,7 +64,7 @@ release-tools:
 build: release-tools ## build the program: target/release/conclave
 	cargo build --locked --release -p conclave-node --bin conclave
 
-optimised: release-tools ## build it as packages have it, a fifth faster, by two builds: target/optimised/conclave
+optimised: release-tools ## build it as packages have it, with profile-guided optimisation: target/optimised/conclave
 	@deploy/build/optimised "$(OPTIMISED)"
 
 package: optimised ## a Debian package and a plain archive: target/package
