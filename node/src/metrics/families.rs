@@ -101,7 +101,7 @@ const GAUGES: &[(&str, &str)] = &[
     (super::PASSWORDS_FAILING, "Static roles whose password the database refuses. Reported by the leader."),
     (
         super::FAILING_SECONDS,
-        "How long the oldest of these has been failing, by work: revocation, rotation or password; 0 if none is. Told \
+        "How long the oldest of these has been failing, by work: revocation, rotation or password; 0 if none is. Reported \
          by the leader.",
     ),
     (
