@@ -1,6 +1,7 @@
 //! Gives the space of deleted data back to the disk. RocksDB would wait for further writes, which a full disk does not take.
 //! All of this blocks on the disk.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::sync::atomic::Ordering;
 
 use rocksdb::{BottommostLevelCompaction, CompactOptions, DB};
@@ -9,7 +10,7 @@ use crate::cache_budget::MEMTABLE_BYTES_MAX;
 use crate::db::Db;
 use crate::error::StorageError;
 use crate::reader::StateReader;
-use crate::{files, rocks};
+use crate::{files, rocks, torn};
 
 const MIB: u64 = 1024 * 1024;
 /// What one compaction writes at most, by RocksDB's sizes of levels and files.
@@ -17,6 +18,10 @@ const STATE_COMPACTION_BYTES_MAX: u64 = 768 * MIB;
 const LOG_COMPACTION_BYTES_MAX: u64 = 256 * MIB;
 /// The same for a compaction that was asked for.
 const MANUAL_COMPACTION_BYTES_MAX: u64 = 1600 * MIB;
+/// What RocksDB allocates for a write-ahead log at its first write.
+const WAL_ALLOCATION_BYTES: u64 = MEMTABLE_BYTES_MAX as u64 * 11 / 10;
+/// The unit in which a file system reports the allocated size of a file.
+const BLOCK_BYTES: u64 = 512;
 /// With fewer bytes deleted or appended from one round to the next, a purge or a burst of writes is over.
 const QUIET_BYTES: u64 = MIB / 4;
 /// Flushes of an idle log make small files that do not overlap, so RocksDB never merges them. Each takes a descriptor.
@@ -72,7 +77,7 @@ impl Reclaimer {
         let appended = reader.log_size().appended_bytes();
         let is_quiet = appended - std::mem::replace(&mut self.appended, appended) < QUIET_BYTES;
         let sizes = table_sizes(rocks)?;
-        let live: u64 = sizes.iter().sum();
+        let live = sizes.iter().sum::<u64>() + unflushed_bytes(log, &rocks::LOG_FAMILIES);
         let needed = reader.log_size().bytes();
         // After a start, old entries look like garbage, since only the newest are counted.
         let has_garbage =
@@ -105,17 +110,33 @@ fn table_sizes(db: &DB) -> Result<Vec<u64>, StorageError> {
     Ok(db.live_files()?.iter().map(|table| table.size as u64).collect())
 }
 
-/// The free space that compactions may need for a moment, beyond what those under way have taken.
-pub fn compaction_bytes(reader: &StateReader) -> Result<u64, StorageError> {
+fn unflushed_bytes(db: &Db, families: &[&'static str]) -> u64 {
+    families.iter().map(|name| db.property(db.family(name), "rocksdb.cur-size-all-mem-tables")).sum()
+}
+
+/// Between a flush and the next write, an instance has no allocated write-ahead log.
+fn unallocated_wal_bytes(db: &DB) -> Result<u64, StorageError> {
+    let wals = torn::write_ahead_logs(db.path())?;
+    let blocks: u64 = wals.iter().filter_map(|wal| wal.metadata().ok()).map(|file| file.blocks()).sum();
+    Ok(WAL_ALLOCATION_BYTES.saturating_sub(blocks * BLOCK_BYTES))
+}
+
+/// The free space that flushes, compactions and the next write-ahead logs may need, beyond what they have taken.
+///
+/// RocksDB takes its space in steps of many MiB. With this reserve, what is left falls evenly with each write.
+pub fn reserved_bytes(reader: &StateReader) -> Result<u64, StorageError> {
     let state = reader.shared().state();
-    let mut needed = 0;
-    for (db, most) in
-        [(state.db(), STATE_COMPACTION_BYTES_MAX), (&*reader.shared().log, LOG_COMPACTION_BYTES_MAX)]
-    {
-        let Db::Rocks(db) = db else { continue };
-        let live: u64 = table_sizes(db)?.iter().sum();
-        let taken = files::bytes_below(db.path(), "sst").saturating_sub(live);
-        needed += live.min(most).saturating_sub(taken);
+    let mut reserved = 0;
+    for (db, families, compaction_max) in [
+        (state.db(), &rocks::STATE_FAMILIES[..], STATE_COMPACTION_BYTES_MAX),
+        (&*reader.shared().log, &rocks::LOG_FAMILIES[..], LOG_COMPACTION_BYTES_MAX),
+    ] {
+        let Db::Rocks(rocks) = db else { continue };
+        let unflushed = unflushed_bytes(db, families);
+        let live: u64 = table_sizes(rocks)?.iter().sum();
+        let taken = files::bytes_below(rocks.path(), "sst").saturating_sub(live);
+        reserved += (unflushed + (live + unflushed).min(compaction_max)).saturating_sub(taken);
+        reserved += unallocated_wal_bytes(rocks)?;
     }
-    Ok(needed)
+    Ok(reserved)
 }

@@ -65,7 +65,7 @@ fn check_data_disk(node: &Node) -> io::Result<()> {
     let Some(space) = node.disk.measure(&node.config.data_dir)? else { return Ok(()) };
     let mut needed = 3 * space.flush_bytes();
     if let Some(cluster) = node.cluster() {
-        needed += reclaim::compaction_bytes(&cluster.reader)?;
+        needed += reclaim::reserved_bytes(&cluster.reader)?;
         let own = DiskSpace {
             headroom_bytes: i64::try_from(space.free).unwrap_or(i64::MAX).saturating_sub_unsigned(needed),
             margin_bytes: (space.size / 16).clamp(2 * space.flush_bytes(), MARGIN_BYTES_MAX).cast_signed(),

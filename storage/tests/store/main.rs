@@ -4,6 +4,7 @@
 mod common;
 mod durability;
 mod reader;
+mod reclaim;
 mod recover;
 mod scale;
 mod snapshots;
