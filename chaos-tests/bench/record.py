@@ -45,7 +45,7 @@ def main() -> None:
             sys.exit(f"The part {part} failed. Its table and those of later parts are unchanged")
         measured = "\n".join([f"`{arguments}`\n", *tables])
         PAGE.write_text(PAGE.read_text().replace(sections[part][0], measured))
-    print(f"Check that the method and the remarks in {PAGE.name} still hold, and the figures in README.md and sizing.md")
+    print(f"Check that the method and the remarks in {PAGE.name} still hold, and the figures in README.md and availability.md")
 
 
 if __name__ == "__main__":

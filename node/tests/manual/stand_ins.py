@@ -166,7 +166,8 @@ def slapd(sandbox: Sandbox) -> None:
     sandbox.replacements["ldaps://ldap.example.com"] = server.tls_url
 
 
-def github(sandbox: Sandbox) -> None:
+def token_issuer_and_github(sandbox: Sandbox) -> None:
+    token_issuer(sandbox)
     sandbox.write("github-token", "ghp_Ann")
     sandbox.replacements["https://git.example.com/api/v3"] = GitHub().url
 
@@ -201,12 +202,11 @@ STAND_INS: dict[str, Callable[[Sandbox], None]] = {
     "agent.md": agent_port,
     "aws-secrets-manager.md": aws_cli,
     "database.md": postgresql_and_rabbitmq,
-    "github.md": github,
     "iam-policies.md": aws_cli,
     "coming-from-a-cloud.md": aws_account,
     "importing.md": openbao,
     "ldap.md": slapd,
-    "jwt-oidc-kubernetes-login.md": token_issuer,
+    "jwt-oidc-kubernetes-login.md": token_issuer_and_github,
     "aws-engine.md": aws_user,
     "kubernetes-engine.md": kubernetes_account,
     "rotation.md": aws_cli_and_static_role,
