@@ -37,8 +37,10 @@ struct State {
     created: u64,
     /// Of the users that are there from the beginning.
     passwords: BTreeMap<String, String>,
+    /// The simulation's time. An [`Instant`] belongs to one start of one node, and means nothing after it.
+    now: Duration,
     /// Statements that are carried out after their connection was lost, and when.
-    late: Vec<(Instant, String)>,
+    late: Vec<(Duration, String)>,
     dice: Dice,
     /// Nothing fails any more.
     is_calm: bool,
@@ -58,6 +60,7 @@ impl SimDatabase {
             users: BTreeSet::new(),
             created: 0,
             passwords: BTreeMap::new(),
+            now: Duration::ZERO,
             late: Vec::new(),
             dice,
             is_calm: false,
@@ -101,9 +104,10 @@ impl SimDatabase {
         Fate { before, after, is_made: happens(50), is_answered: happens(50) }
     }
 
-    /// Makes those whose time has come.
-    fn make_late_changes(&self) {
-        let now = Instant::now();
+    /// Moves the time on, and carries out the late statements that are due.
+    pub fn step(&self, now_us: u64) {
+        let now = Duration::from_micros(now_us);
+        self.state.lock().now = now;
         let due: Vec<_> = self.state.lock().late.extract_if(.., |(at, _)| *at <= now).collect();
         due.iter().for_each(|(_, statement)| self.run(statement));
     }
@@ -143,14 +147,11 @@ impl ExternalExecutor for SimDatabase {
             let creates = change.statements.iter().all(|statement| statement.starts_with("CREATE "));
             if fate.is_made && !fate.is_answered && creates {
                 // The connection is lost at once, and the database works on.
-                let at = deadline.min(Instant::now() + LATE_FACTOR * fate.after);
-                self.state
-                    .lock()
-                    .late
-                    .extend(change.statements.iter().map(|statement| (at, statement.to_string())));
+                let state = &mut *self.state.lock();
+                let at = state.now + (deadline - Instant::now()).min(LATE_FACTOR * fate.after);
+                state.late.extend(change.statements.iter().map(|statement| (at, statement.to_string())));
                 return Err(ChangeError::new(LOST, true));
             }
-            self.make_late_changes();
             if fate.is_made {
                 change.statements.iter().for_each(|statement| self.run(statement));
             }

@@ -261,6 +261,7 @@ impl World {
     fn tick(&mut self, clients: Option<(&mut Clients, bool)>) -> Result<()> {
         self.now_us += TICK_US;
         self.net.deliver(self.now_us);
+        self.database.step(self.now_us);
         if let Some((clients, asking)) = clients {
             clients.step(self.now_us, &self.hosts, asking)?;
             if asking {
