@@ -211,3 +211,45 @@ pub fn setup() -> Vec<(Method, &'static str, Value)> {
 pub fn one_users_password() -> (Method, &'static str) {
     (Method::GET, "db/static-creds/one")
 }
+
+#[cfg(test)]
+mod tests {
+    use conclave_kernel::external_change::{ExternalSystem, Protocol, TlsSettings};
+
+    use super::*;
+
+    fn creation(user: &str) -> ExternalChange {
+        let system = ExternalSystem {
+            id: "main".to_owned(),
+            revision: 1,
+            protocol: Protocol::PostgreSql,
+            url: String::new().into(),
+            username: "root".to_owned(),
+            password: String::new().into(),
+            next_password: String::new().into(),
+            tls: TlsSettings::default(),
+            connections_max: 1,
+            lifetime_s: 0,
+        };
+        let statements = vec![format!("CREATE {user}").into()];
+        ExternalChange { statements, ..ExternalChange::login(Arc::new(system)) }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn late_creations_are_made_by_their_deadline_in_the_simulations_time() {
+        const SENT_US: u64 = 40_000_000;
+        const LIMIT_US: u64 = 1_000_000;
+        let database = SimDatabase::new(Dice::new(1));
+        database.step(SENT_US);
+        // Only the node's clock advances meanwhile, so the two clocks disagree.
+        for user in 0..200 {
+            let deadline = Instant::now() + Duration::from_micros(LIMIT_US);
+            drop(database.change(&creation(&format!("u{user}")), deadline).await);
+        }
+        database.step(SENT_US);
+        let (expected, created) = database.count();
+        assert!(created < expected as u64, "no creation is late");
+        database.step(SENT_US + LIMIT_US);
+        assert_eq!(database.count(), (expected, expected as u64));
+    }
+}

@@ -6,7 +6,7 @@ use std::process::Command;
 use serde_json::Value;
 
 /// Regressions of what longer runs found stand here by their number.
-const REGRESSIONS: [u64; 14] = [28, 30, 37, 49, 74, 90, 98, 109, 135, 138, 189, 897, 968, 996];
+const REGRESSIONS: [u64; 13] = [28, 30, 37, 49, 74, 90, 98, 109, 135, 138, 189, 968, 996];
 /// Simulated time with faults for each seed, in milliseconds; and for seeds with a planted bug.
 const TROUBLE_MS: &str = "12000";
 const BUG_TROUBLE_MS: &str = "8000";
