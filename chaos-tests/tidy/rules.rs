@@ -4,9 +4,9 @@
 //! in a minute is kept. `sources.rs` runs them over the project; the tests here show an example
 //! that each must catch.
 
-/// Lines beyond which a file says, in its first 20 lines, `//! Long because ...`.
+/// Lines of code beyond which a file must say, in its first 20 lines, `//! Long because ...`.
 pub const FILE_LINES_MAX: usize = 700;
-/// Lines of one function, from its `fn` to its closing brace. A ratchet: lower it, never raise it.
+/// Lines of code in one function, from its `fn` to its closing brace. A ratchet: lower it, never raise it.
 pub const FUNCTION_LINES_MAX: usize = 100;
 
 /// Things whose `Debug` may show a secret or a path, so that no `{:?}` may ever name them.
@@ -27,15 +27,22 @@ fn is_comment(line: &str) -> bool {
     line.trim_start().starts_with("//")
 }
 
+/// Counts the lines that have code. Comments and empty lines are free, so that no limit rewards dense code.
+fn count_code<'a>(lines: impl Iterator<Item = &'a str>) -> usize {
+    lines.filter(|line| !line.trim().is_empty() && !is_comment(line)).count()
+}
+
 fn numbered(text: &str) -> impl Iterator<Item = (usize, &str)> {
     text.lines().enumerate().map(|(index, line)| (index + 1, line))
 }
 
 pub fn length(text: &str) -> Vec<String> {
-    let lines = text.lines().count();
+    let lines = count_code(text.lines());
     let excused = text.lines().take(20).any(|line| line.starts_with("//! Long because "));
     if lines > FILE_LINES_MAX && !excused {
-        return vec![format!("{lines} lines: one idea a file, or a line `//! Long because ...` at its top")];
+        return vec![format!(
+            "{lines} lines of code: one idea a file, or a line `//! Long because ...` at its top"
+        )];
     }
     Vec::new()
 }
@@ -59,10 +66,12 @@ pub fn function_lengths(text: &str) -> Vec<String> {
         if !declares || code.ends_with(';') || code.ends_with('}') {
             continue;
         }
+
         let closing = format!("{}}}", " ".repeat(indent));
-        let Some(length) = lines[start..].iter().position(|line| *line == closing) else { continue };
-        if length + 1 > FUNCTION_LINES_MAX {
-            findings.push(format!("line {}: a function of {} lines", start + 1, length + 1));
+        let Some(last) = lines[start..].iter().position(|line| *line == closing) else { continue };
+        let length = count_code(lines[start..=start + last].iter().copied());
+        if length > FUNCTION_LINES_MAX {
+            findings.push(format!("line {}: a function with {length} lines of code", start + 1));
         }
     }
     findings
@@ -274,6 +283,15 @@ mod tests {
                 ),
             ],
         );
+    }
+
+    #[test]
+    fn comments_and_empty_lines_count_towards_no_limit() {
+        let paragraphs = |count: usize| "    // Why.\n    x();\n\n".repeat(count);
+        check(length, &[&paragraphs(FILE_LINES_MAX)], &[&paragraphs(FILE_LINES_MAX + 1)]);
+
+        let function = |code_lines: usize| format!("fn f() {{\n{}}}\n", paragraphs(code_lines - 2));
+        check(function_lengths, &[&function(FUNCTION_LINES_MAX)], &[&function(FUNCTION_LINES_MAX + 1)]);
     }
 
     #[test]
