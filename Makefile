@@ -23,7 +23,7 @@ NODES ?=
 # How many simulated clusters, and the first one's seed (SEED).
 SEEDS ?= 1000
 # The earlier release that is upgraded: any commit of this history. CONCLAVE_FROM names its program, if you have that.
-FROM ?= e817c344
+FROM ?= 30e50363
 # What `make cross` checks.
 PLATFORMS ?= macos arm64
 # The releases of Debian in which `make test-fresh` runs: 12 and 13.
@@ -178,7 +178,7 @@ model: build-tools ## check elections, leases, handovers and promotions in every
 results: ## write the figures of the last chaos, soak, sim, model and chaos-mutants into chaos-tests/RESULTS.md; PARTS selects
 	@python3 chaos-tests/record_results.py "$(TARGET_DIR)" $(SEED) $(PARTS)
 
-upgrade: build-tools ## a cluster of the release FROM (e817c344) becomes today's, node by node, while clients work
+upgrade: build-tools ## a cluster of the release FROM (30e50363) becomes today's, node by node, while clients work
 	cargo test --locked --workspace --test cluster --no-run $(TEST_FEATURES)
 	CONCLAVE_FROM=$${CONCLAVE_FROM:-$$(deploy/build/old-release "$(FROM)" "$(TARGET_DIR)/releases")} \
 		cargo test --locked --workspace --test cluster $(TEST_FEATURES) \

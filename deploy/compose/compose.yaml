@@ -2,7 +2,7 @@
 name: conclave
 
 x-conclave: &conclave
-  image: conclave:0.5.0
+  image: conclave:0.6.0
   pull_policy: never
   read_only: true
 

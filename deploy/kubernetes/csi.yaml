@@ -48,7 +48,7 @@ spec:
       serviceAccountName: conclave-csi
       containers:
         - name: provider
-          image: conclave:0.5.0
+          image: conclave:0.6.0
           command: [conclave, agent, kubernetes-csi, -cache=/cache]
           securityContext:
             # The driver's folder is root's.

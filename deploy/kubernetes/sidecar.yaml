@@ -45,7 +45,7 @@ spec:
       securityContext: {runAsUser: 1000, runAsGroup: 1000, fsGroup: 1000, fsGroupChangePolicy: OnRootMismatch}
       initContainers:
         - name: agent
-          image: conclave:0.5.0
+          image: conclave:0.6.0
           args: [agent, -config=/config/agent.hcl]
           # A sidecar: the application starts when the probe has passed.
           restartPolicy: Always

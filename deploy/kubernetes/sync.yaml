@@ -69,7 +69,7 @@ spec:
       serviceAccountName: conclave-sync
       containers:
         - name: agent
-          image: conclave:0.5.0
+          image: conclave:0.6.0
           command: [conclave, agent, kubernetes-sync, -config=/config/agent.hcl]
           volumeMounts:
             - {name: config, mountPath: /config}
