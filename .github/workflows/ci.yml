@@ -28,7 +28,6 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
       - run: rustup component add rustfmt clippy
       - run: make ${{ matrix.target }}
 

@@ -30,7 +30,6 @@ jobs:
           # `make upgrade` builds an earlier commit.
           fetch-depth: 0
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - uses: mamba-org/setup-micromamba@v2
       - run: rustup component add rustfmt clippy
       - run: make ${{ matrix.target }}
         env:

@@ -149,7 +149,7 @@ fn terraform_keeps_engines_policies_logins_and_identities() {
         External.run(&["terraform.py"]);
     } else {
         println!(
-            "SKIPPED: `make test-external` installs Terraform with micromamba, which is not on this machine"
+            "SKIPPED: `make test-external` installs Terraform from conda-forge, and has not done so here"
         );
     }
 }

@@ -226,4 +226,4 @@ if PROGRAMS[sys.argv[1]]:
     with new_sandbox() as own_sandbox:
         main(own_sandbox, sys.argv[1], agent_renews="renewals" in sys.argv)
 else:
-    print("SKIPPED: `make test-all` installs Vault with micromamba, which is not on this machine")
+    print("SKIPPED: `make test-all` installs Vault from conda-forge, and has not done so here")

@@ -79,4 +79,4 @@ with network() as own_network:
     if (PROGRAMS / "caddy/wanted").exists():
         caddy_follows_the_renewal_information(own_network)
     else:
-        print("SKIPPED: `make test-all` installs Caddy with micromamba, which is not on this machine")
+        print("SKIPPED: `make test-all` installs Caddy from conda-forge, and has not done so here")

@@ -184,4 +184,4 @@ if (INSTALLED / "helm/wanted").exists():
         the_chart_as_a_dependency(Path(scratch))
     the_examples()
 else:
-    print("SKIPPED: `make setup` installs Helm and Compose with micromamba, which is not on this machine")
+    print("SKIPPED: `make setup` installs Helm and Compose from conda-forge, and has not done so here")

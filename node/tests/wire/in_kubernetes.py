@@ -149,7 +149,7 @@ def as_volumes(kubernetes):
 
 def main():
     if not all(PROGRAMS.values()):
-        print("SKIPPED: `make test-all` installs Kubernetes with micromamba, which is not on this machine")
+        print("SKIPPED: `make test-all` installs Kubernetes from conda-forge, and has not done so here")
         return
     kubernetes = Kubernetes()
     prepare(kubernetes)

@@ -196,4 +196,4 @@ if __name__ == "__main__":
     if all(PROGRAMS.values()):
         main()
     else:
-        print("SKIPPED: `make test-all` installs Kubernetes' API server with micromamba, which is not on this machine")
+        print("SKIPPED: `make test-all` installs Kubernetes' API server from conda-forge, and has not done so here")

@@ -69,7 +69,7 @@ def lack() -> str | None:
     if "memory" not in _hierarchies():
         return "this harness needs cgroups of version 1"
     missing = [name for name in ("kubelet", "runc", "helm", "containerd") if not any((folder / name).exists() for folder in _BINS)]
-    return f"`make test-all` installs {', '.join(missing)} with micromamba and apt-get" if missing else None
+    return f"`make test-all` installs {', '.join(missing)} from conda-forge and Debian" if missing else None
 
 
 def within_kubernetes(program: Path, work: Callable[[], None]) -> None:

@@ -32,4 +32,4 @@ def main() -> None:
 if PROGRAMS["vault"]:
     main()
 else:
-    print("SKIPPED: `make test-all` installs Vault with micromamba, which is not on this machine")
+    print("SKIPPED: `make test-all` installs Vault from conda-forge, and has not done so here")

@@ -121,4 +121,4 @@ if __name__ == "__main__":
     if VAULT:
         main()
     else:
-        print("SKIPPED: `make test-all` installs Vault with micromamba, which is not on this machine")
+        print("SKIPPED: `make test-all` installs Vault from conda-forge, and has not done so here")

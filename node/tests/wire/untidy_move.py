@@ -207,4 +207,4 @@ def main(name: str) -> None:
 if PROGRAMS[sys.argv[1]]:
     main(sys.argv[1])
 else:
-    print("SKIPPED: `make test-all` installs Vault with micromamba, which is not on this machine")
+    print("SKIPPED: `make test-all` installs Vault from conda-forge, and has not done so here")
