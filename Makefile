@@ -29,7 +29,7 @@ PLATFORMS ?= macos arm64
 # The releases of Debian in which `make test-fresh` runs: 12 and 13.
 DEBIAN ?= bookworm trixie
 # Some tests need the faults, which do nothing until they are turned on: so one build serves all tests. Only `make test-all` adds jemalloc.
-TEST_FEATURES := --no-default-features --features conclave-drivers/all-databases,conclave-node/planted-bugs,conclave-node/fail-points
+TEST_FEATURES := --no-default-features --features conclave-node/planted-bugs,conclave-node/fail-points
 
 .PHONY: help setup build-tools release-tools image-tools try client build optimised package image dist dist-client release-client cross demo docs quick verify test test-external test-all test-setup test-fresh fix bench bench-record fuzz chaos chaos-mutants chaos-crashes soak sim model results upgrade record audit
 # Targets share the setup and the build folder. Cargo uses all processors by itself.
@@ -44,14 +44,13 @@ setup: ## install what the build, the tests with outside servers, chaos and the 
 build-tools:
 	@deploy/build/setup "$(VENV)" try
 
-# The libraries are compiled where the tests find them, and with the same features (chaos-tests/workspace-hack).
+# The tests use every crate that this compiles (node/src/trial.rs). Selecting one small test makes cargo resolve the tests' features.
 define build-trial
-CARGO_BUILD_BUILD_DIR="$(TARGET_DIR)" cargo build --locked --config .cargo/try.toml --target-dir "$(TRY)" \
-	--workspace --no-default-features --bin conclave
-@ln -f "$(TRY)/debug/conclave" "$(TRY)/conclave"
+@CARGO_BUILD_BUILD_DIR="$(TARGET_DIR)" cargo build --locked --workspace --bin conclave-trial --test tidy $(TEST_FEATURES)
+@mkdir -p "$(TRY)" && ln -f "$(TARGET_DIR)/debug/conclave-trial" "$(TRY)/conclave"
 endef
 
-try: build-tools ## the shortest way to a program, not optimised and only to try it: target/try/conclave
+try: build-tools ## the shortest way to a program, barely optimised and only to try it: target/try/conclave
 	$(build-trial)
 
 client: ## the command line and the agent without the server, not optimised: target/client/conclave
@@ -92,9 +91,13 @@ cross: build-tools ## compile the client for macOS, and run the server for arm64
 	@for platform in $(PLATFORMS); do deploy/build/cross $$platform "$(TARGET_DIR)/cross" || exit; done
 
 demo: ## three nodes, a killed leader, nothing lost: a minute's tour; PROGRAM names another build than that of `make try`
+	$(if $(PROGRAM),,@deploy/build/announce demo "$(TARGET_DIR)")
+	@echo '== setup'
 	@deploy/build/setup "$(VENV)" demo
+	$(if $(PROGRAM),,@echo '== build')
 	$(if $(PROGRAM),,$(build-trial))
-	deploy/build/demo "$(or $(PROGRAM),$(TRY)/conclave)" "$(VENV)"
+	@echo '== tour'
+	@deploy/build/demo "$(or $(PROGRAM),$(TRY)/conclave)" "$(VENV)"
 
 docs: ## the manual as a searchable site, with its links checked: target/docs/site
 	@deploy/build/setup "$(VENV)" docs
@@ -109,6 +112,7 @@ verify: ## format, lints and house rules; changes nothing
 	@deploy/build/test $@ "$(VENV)" $(TEST_FEATURES)
 
 test: ## the tests that need no outside server, browser or root
+	@deploy/build/announce test "$(TARGET_DIR)"
 	@deploy/build/test $@ "$(VENV)" $(TEST_FEATURES)
 
 test-external: ## the tests that do; those that cannot run here are counted, and fail with CI=true

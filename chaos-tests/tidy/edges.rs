@@ -26,7 +26,8 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
     ("conclave-schema", &["conclave-proto conclave-schema-derive"], &[]),
     ("conclave-api", &["conclave-proto conclave-schema"], &[]),
     ("conclave-client", &["conclave-proto"], &[]),
-    ("conclave-tls", &[], &[]),
+    ("conclave-ports", &[], &[]),
+    ("conclave-tls", &[], &["conclave-ports"]),
     ("conclave-faults", &[], &[]),
     ("conclave-hcl", &[], &[]),
     ("conclave-storage", &["conclave-proto", "conclave-faults", "conclave-runtime"], &[]),
@@ -70,7 +71,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
             "conclave-agent conclave-import",
             "conclave-scan conclave-toolkit",
             "conclave-client conclave-cloud conclave-hcl conclave-vault-storage",
-            "conclave-proto",
+            "conclave-ports conclave-proto",
         ],
         &[],
     ),
@@ -109,18 +110,22 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
             "conclave-drivers",
             "conclave-runtime",
         ],
-        &["conclave-client"],
+        &["conclave-client", "conclave-ports"],
     ),
     (
         "conclave-bench",
-        &["conclave-proto", "conclave-client", "conclave-storage", "conclave-keys", "conclave-stress"],
+        &["conclave-proto conclave-client conclave-storage conclave-keys conclave-ports conclave-stress"],
         &[],
     ),
     ("conclave-stress", &[], &[]),
     ("conclave-oracle", &["conclave-faults"], &[]),
     ("conclave-drills", &["conclave-oracle", "conclave-faults"], &[]),
     // Judges from outside: nothing that it believes comes from the server.
-    ("conclave-chaos", &["conclave-oracle", "conclave-drills", "conclave-faults", "conclave-stress"], &[]),
+    (
+        "conclave-chaos",
+        &["conclave-oracle conclave-drills conclave-faults conclave-ports conclave-stress"],
+        &[],
+    ),
     // The server itself in other surroundings, judged as from outside.
     (
         "conclave-sim",
@@ -138,7 +143,6 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
     ),
     ("conclave-model", &[BASE, "conclave-consensus"], &[]),
     ("conclave-tidy", &[], &[]),
-    ("conclave-workspace-hack", &[], &[]),
     ("conclave-mutants", &["conclave-faults"], &[]),
     (
         "conclave-fuzz",
@@ -159,9 +163,9 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
 const DOORS: &[(&str, &[&str])] = &[
     ("rocksdb", &["conclave-storage"]),
     ("cryptoki", &["conclave-kms"]),
-    ("mongodb", &["conclave-drivers", "conclave-workspace-hack"]),
-    ("mysql_async", &["conclave-drivers", "conclave-workspace-hack"]),
-    ("redis", &["conclave-drivers", "conclave-workspace-hack"]),
+    ("mongodb", &["conclave-drivers"]),
+    ("mysql_async", &["conclave-drivers"]),
+    ("redis", &["conclave-drivers"]),
     ("openraft", &["conclave-storage", "conclave-node-raft", "conclave-bench"]),
 ];
 

@@ -7,6 +7,8 @@ use crate::{assert_clean, files, read};
 const UNFIT: &[&str] = &["planted-bugs", "fail-points"];
 /// The variable of the Makefile that has them.
 const UNFIT_VARIABLE: &str = "TEST_FEATURES";
+/// Cargo's arguments for the one program that has these features and is still fit to use, because it disables all faults.
+const TRIAL_PROGRAM: &str = "--bin conclave-trial --test tidy";
 /// The targets of the Makefile that only check. People use the programs of all others, or publish their figures.
 const CHECKS: &[&str] = &[
     "quick",
@@ -54,6 +56,10 @@ fn makefile_findings(text: &str) -> Vec<String> {
         if !line.starts_with(['\t', '#', ' ']) {
             target = line.split(':').next().unwrap_or_default();
         }
+        if line.contains(TRIAL_PROGRAM) && line.matches("--bin").count() == 1 {
+            continue;
+        }
+
         // Variables at the top belong to every target.
         if !CHECKS.contains(&target) || !line.starts_with('\t') {
             findings.extend(unfit_in(line).into_iter().map(|finding| format!("target {target}: {finding}")));
@@ -80,6 +86,7 @@ fn an_unfit_target_is_found() {
         "package: optimised\n\tcargo build --features fail-points\n",
         "test: verify\n\tcargo test --release --features fail-points\n",
         "try:\n\tcargo build $(TEST_FEATURES)\n",
+        "try:\n\tcargo build --bin conclave --bin conclave-trial --test tidy $(TEST_FEATURES)\n",
         "FLAGS := --features fail-points\n",
         "demo:\n\tCONCLAVE_PLANTED_BUG=x deploy/build/demo\n",
     ] {

@@ -1,33 +1,16 @@
-//! The first build on somebody else's machine: what it needs, and what `make demo` and `make test` share.
+//! The first build on somebody else's machine: what it needs, and what it compiles.
 
-use std::collections::BTreeSet;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::process::Command;
 
-use crate::{assert_clean, read, root};
+use crate::packages::metadata;
+use crate::{read, root};
 
-/// The libraries of a build of the workspace, each with its features.
-fn libraries(arguments: &[&str]) -> BTreeSet<String> {
-    let mut command = Command::new(env!("CARGO"));
-    command.args(["tree", "--locked", "--workspace", "--prefix=none", "--format={p} {f}"]);
-    let output = command.args(arguments).current_dir(root()).output().expect("cargo runs");
-    assert!(output.status.success(), "cargo tree: {}", String::from_utf8_lossy(&output.stderr));
-    let text = String::from_utf8_lossy(&output.stdout);
-    let lines = text.lines().filter(|line| !line.starts_with("conclave-"));
-    lines.map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
-}
-
+/// ICU's twenty packages take longer to compile than the tables that `url` can use instead, with the same results.
 #[test]
-fn the_tests_use_the_libraries_that_the_demo_has_compiled() {
-    let makefile = read("Makefile".as_ref());
-    let features =
-        makefile.lines().find_map(|line| line.strip_prefix("TEST_FEATURES := ")).expect("a variable");
-    let arguments: Vec<&str> = features.split(' ').chain(["--edges=normal,dev"]).collect();
-    let tests = libraries(&arguments);
-    let demo = libraries(&["--no-default-features", "--edges=normal"]);
-    assert!(demo.iter().any(|library| library.starts_with("tokio ")), "{demo:?}");
-    let advice = "the tests have other features: add their cause to chaos-tests/workspace-hack";
-    assert_clean(&demo.difference(&tests).map(|library| format!("{library}: {advice}")).collect::<Vec<_>>());
+fn international_host_names_need_no_icu() {
+    let has_icu = metadata().versions().contains_key("icu_normalizer");
+    assert!(!has_icu, "run: cargo update idna_adapter --precise 1.1.0");
 }
 
 #[test]
@@ -88,7 +71,7 @@ fn without_apt_one_message_names_what_both_commands_need() {
         machine.install(name, "");
     }
     assert_eq!(machine.check("demo"), Ok(()), "the demo goes on without the console");
-    assert!(machine.check("release").unwrap_err().contains("\n  npm "));
+    assert_eq!(machine.check("release"), Ok(()), "the setup downloads Node.js");
     assert!(machine.check("test").unwrap_err().contains("\n  jq "));
 }
 

@@ -46,7 +46,6 @@ const DOUBLE: &[&str] = &[
     "sha2",
     "shlex",
     "syn",
-    "synstructure",
     "untrusted",
 ];
 

@@ -56,7 +56,7 @@ use crate::raft::{
     system_clock,
 };
 use crate::seal::{SealState, Unsealed};
-use crate::version::VERSION;
+use crate::version;
 
 /// Pause before a transaction is offered to the leader again.
 const PROPOSE_PAUSE: Duration = Duration::from_millis(20);
@@ -567,7 +567,7 @@ impl Cluster {
             term: raft.current_term,
             applied_index: self.reader.durable_index(),
             leader_id: self.leader().unwrap_or(0),
-            version: VERSION.to_owned(),
+            version: version::current().to_owned(),
             hash_index: hash.as_ref().map_or(0, |hash| hash.index),
             state_hash: hash.map_or_else(Default::default, |hash| hash.hash.to_vec().into()),
             last_log_index: raft.last_log_index.unwrap_or(0),

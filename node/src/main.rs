@@ -11,7 +11,7 @@ use std::process::ExitCode;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-fn main() -> ExitCode {
+pub(crate) fn main() -> ExitCode {
     let server = conclave_cli::Server {
         main: conclave_node::server::main,
         recover: conclave_node::recover::run,
@@ -23,7 +23,7 @@ fn main() -> ExitCode {
         backup_verify: conclave_node::backup::run,
     };
     let local = conclave_cli::Local {
-        version: conclave_node::version::VERSION,
+        version: conclave_node::version::current(),
         server: Some(server),
         policy_format: |text| conclave_access::policy::format(text).map_err(|error| error.to_string()),
     };

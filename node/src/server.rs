@@ -28,7 +28,7 @@ use crate::node::{Node, StartError};
 use crate::rejoin;
 use crate::service::peer::PeerService;
 use crate::service::{Service, sys};
-use crate::version::VERSION;
+use crate::version;
 use crate::{audit, connections, logging, recoveries, task};
 
 /// Exit code for settings that cannot be used, or a node that cannot start.
@@ -185,7 +185,7 @@ async fn serve(config: Config, dev: Option<&Dev>) -> Result<(), StartError> {
         () = &mut stop_signal => return Ok(()),
     };
     tracing::info!(
-        version = VERSION,
+        version = version::current(),
         name = %node.config.node_name,
         %api,
         cluster = %node.config.cluster_listen,

@@ -1,7 +1,6 @@
 //! Agents beside programs: reads through the proxy, with an answer that it has already, and what an agent costs that has nothing to do.
 
 use std::ffi::OsString;
-use std::net::TcpListener;
 use std::path::Path;
 use std::time::Duration;
 
@@ -10,7 +9,7 @@ use tempfile::TempDir;
 
 use crate::arguments::Arguments;
 use crate::ceiling;
-use crate::cluster::{Audit, Cluster, eventually};
+use crate::cluster::{Audit, Cluster, eventually, free_port};
 use crate::cores::Cores;
 use crate::http::Api;
 use crate::load::{KEYS, Load, Prepared, Rate, VALUE_BYTES, Work};
@@ -98,7 +97,7 @@ pub async fn measure(arguments: &Arguments, cores: Cores, report: &mut Report) -
 
 async fn proxy(cluster: &Cluster, program: &Path, cache: &str, folder: &Path) -> anyhow::Result<Agent> {
     say(format_args!("{}: an agent as a proxy", cluster.name));
-    let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
+    let port = free_port()?;
     let config = format!(
         "listener \"tcp\" {{\n  address = \"127.0.0.1:{port}\"\n  tls_disable = true\n}}\ncache {{\n  {cache}\n}}\n"
     );

@@ -8,7 +8,6 @@ use hyper::Method;
 use serde_json::json;
 
 use crate::arguments::Arguments;
-use crate::cluster::free_port;
 use crate::http::Api;
 use crate::process::Process;
 use crate::report::{NONE, Report, mebibytes, times};
@@ -61,7 +60,7 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
 
 async fn start(program: &Path) -> anyhow::Result<Figures> {
     let folder = tempfile::tempdir()?;
-    let address = format!("127.0.0.1:{}", free_port()?);
+    let address = format!("127.0.0.1:{}", conclave_ports::unused_pair()?);
     let flags =
         format!("server -dev -dev-no-store-token -dev-root-token-id={TOKEN} -dev-listen-address={address}");
     let line = [program.into()].into_iter().chain(flags.split(' ').map(OsString::from)).collect();

@@ -22,7 +22,6 @@ mod import;
 mod input;
 mod local;
 mod output;
-pub mod ports;
 mod preview;
 mod scan;
 mod session;

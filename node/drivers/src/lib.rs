@@ -6,8 +6,6 @@
 //!
 //! Nothing here decides anything, or knows the cluster.
 
-#![cfg_attr(not(feature = "all-databases"), allow(dead_code, reason = "the drivers share code"))]
-
 mod aws;
 mod bounded;
 mod challenge;
@@ -16,14 +14,11 @@ pub mod external_client;
 mod kubernetes;
 mod ldap;
 mod login;
-#[cfg(feature = "all-databases")]
 mod mongodb;
-#[cfg(feature = "all-databases")]
 mod mysql;
 mod pool;
 mod postgresql;
 mod rabbitmq;
-#[cfg(feature = "all-databases")]
 mod redis;
 mod server_clock;
 mod session;

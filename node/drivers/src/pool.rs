@@ -25,9 +25,7 @@ use self::batch::Batcher;
 use crate::executor::{Answers, CHANGE_MAX, ChangeError, ExternalExecutor};
 use crate::login::{CONNECT_MAX, Login, LoginError, Verdict, log_in_at_first_host};
 use crate::session::Session;
-use crate::{aws, kubernetes, postgresql, rabbitmq};
-#[cfg(feature = "all-databases")]
-use crate::{mongodb, mysql, redis};
+use crate::{aws, kubernetes, mongodb, mysql, postgresql, rabbitmq, redis};
 
 /// How long an unused connection stays open.
 const IDLE_MAX: Duration = Duration::from_secs(60);
@@ -301,26 +299,19 @@ async fn open(system: &ExternalSystem, login: Login, pod_dir: &Path) -> Result<B
     const ONE_HOST: &[()] = &[()];
     Ok(match system.protocol {
         Protocol::PostgreSql => Box::new(postgresql::PostgreSql::open(system, login).await?),
-        #[cfg(feature = "all-databases")]
         Protocol::MySql => Box::new(mysql::MySql::open(system, login).await?),
-        #[cfg(feature = "all-databases")]
         Protocol::Redis => Box::new(
             log_in_at_first_host(system, login, ONE_HOST, None, |_, login| {
                 Box::pin(redis::Redis::open(system, login.password(system)))
             })
             .await?,
         ),
-        #[cfg(feature = "all-databases")]
         Protocol::MongoDb => Box::new(
             log_in_at_first_host(system, login, ONE_HOST, None, |_, login| {
                 Box::pin(mongodb::MongoDb::open(system, login))
             })
             .await?,
         ),
-        #[cfg(not(feature = "all-databases"))]
-        Protocol::MySql | Protocol::Redis | Protocol::MongoDb => {
-            return Err("this trial build has no driver for MySQL, Redis or MongoDB: use `make build`".into());
-        }
         Protocol::RabbitMq => Box::new(
             log_in_at_first_host(system, login, ONE_HOST, None, |_, login| {
                 Box::pin(rabbitmq::RabbitMq::open(system, login.password(system)))

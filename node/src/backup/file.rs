@@ -10,7 +10,7 @@ use flate2::write::GzEncoder;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use crate::version::VERSION as PROGRAM_VERSION;
+use crate::version;
 
 const META: &str = "meta.json";
 const STATE: &str = "state.bin";
@@ -71,7 +71,7 @@ impl Meta {
             time_ms,
             records,
             size,
-            made_by: PROGRAM_VERSION.to_owned(),
+            made_by: version::current().to_owned(),
             recipient: String::new(),
         }
     }

@@ -21,7 +21,7 @@ use self::certificates::Certificates;
 use crate::config::{ApiTls, DevArgs};
 use crate::node::StartError;
 use crate::service::{Call, Service};
-use crate::version::VERSION;
+use crate::version;
 
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const READY_PAUSE: Duration = Duration::from_millis(2);
@@ -96,11 +96,12 @@ impl Dev {
         let authority = self.certificates.as_ref().map(|files| files.authority().display());
         let authority =
             authority.map(|file| format!("    $ export {prefix}_CACERT='{file}'\n")).unwrap_or_default();
+        let version = version::current();
         let stored = if is_stored { " The root token is in ~/.vault-token." } else { "" };
         format!(
             "==> {product} server configuration:\n\n\
              \x20            Api Address: {url}\n\
-             \x20                Version: Conclave v{VERSION}\n\n\
+             \x20                Version: Conclave v{version}\n\n\
              ==> {product} server started! Log data will stream in below:\n\n\
              WARNING! dev mode is enabled! This node is unsealed, has a single unseal key,\n\
              and loses all data when it stops.{stored}\n\n\

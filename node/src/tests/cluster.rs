@@ -33,7 +33,7 @@ pub struct TestCluster {
 }
 
 fn free_address() -> SocketAddr {
-    SocketAddr::from(([127, 0, 0, 1], conclave_cli::ports::unused(1).unwrap()[0]))
+    SocketAddr::from(([127, 0, 0, 1], conclave_ports::unused(1).unwrap()[0]))
 }
 
 impl TestNode {

@@ -497,7 +497,7 @@ fn trusting(ca_cert: &Path) -> Client {
 }
 
 pub fn free_port() -> u16 {
-    conclave_cli::ports::unused(1).expect("a free port")[0]
+    conclave_ports::unused(1).expect("a free port")[0]
 }
 
 /// The locks of `conclave dev --detach` have ended with it.
@@ -505,7 +505,7 @@ fn lock_port(address: &str) {
     let port = address.rsplit(':').next().and_then(|port| port.parse().ok()).expect("a port");
     let began = Instant::now();
     // Another test holds the lock for a moment, until it finds the port in use.
-    while let Err(error) = conclave_cli::ports::lock(port) {
+    while let Err(error) = conclave_ports::lock(port) {
         assert!(began.elapsed() < PATIENCE, "port {port}: {error}");
         std::thread::sleep(Duration::from_millis(1));
     }

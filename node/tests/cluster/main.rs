@@ -45,7 +45,7 @@ mod moved;
 mod operating;
 mod outage;
 mod parts;
-#[cfg(feature = "planted-bugs")]
+#[cfg(all(feature = "planted-bugs", feature = "fail-points"))]
 mod planted;
 mod program;
 mod promotion;

@@ -26,7 +26,12 @@ impl Drop for Armed {
 }
 
 /// Arms the points that the environment configures, until the returned guard is dropped.
-pub fn arm() -> Result<Armed, BadSetting> {
+/// Returns no guard, and arms nothing, in a program that has disabled the faults.
+pub fn arm() -> Result<Option<Armed>, BadSetting> {
+    if crate::is_disabled() {
+        return Ok(None);
+    }
+
     check(&std::env::var(SETTING).unwrap_or_default())?;
     let armed = Armed { _scenario: fail::FailScenario::setup(), over: Arc::default() };
     if let Some(path) = std::env::var_os(FILE).map(PathBuf::from) {
@@ -47,7 +52,7 @@ pub fn arm() -> Result<Armed, BadSetting> {
             }
         });
     }
-    Ok(armed)
+    Ok(Some(armed))
 }
 
 /// Arms the points in the file if its text differs from `seen`. Returns the text.

@@ -5,7 +5,7 @@
 //!
 //! Each fault is a row in a table, which the harness and the documentation use, and one call in the code that
 //! it affects. Without the Cargo feature that call is a constant, and nothing of it is compiled in. No
-//! release is built with it.
+//! release is built with it. The program of `make try` shares the tests' build, and calls [`disable`].
 
 #[cfg(feature = "fail-points")]
 mod armed;
@@ -16,5 +16,20 @@ pub mod planted;
 mod points;
 mod setting;
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 pub use bugs::{BUGS, Bug, PlantedBug, Scope};
 pub use checker::Checker;
+
+static DISABLED: AtomicBool = AtomicBool::new(false);
+
+/// Makes this process ignore every variable and file that would turn on a fault. This cannot be undone.
+/// A program must call it first of all, since the faults read their settings only once.
+pub fn disable() {
+    DISABLED.store(true, Ordering::Relaxed);
+}
+
+/// Whether this process has called [`disable`].
+pub fn is_disabled() -> bool {
+    DISABLED.load(Ordering::Relaxed)
+}

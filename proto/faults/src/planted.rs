@@ -83,7 +83,7 @@ mod switch {
     pub fn active() -> Result<Option<Bug>, UnknownBug> {
         ACTIVE
             .get_or_init(|| match std::env::var(VARIABLE) {
-                Ok(name) if !name.is_empty() => find(&name).map(Some),
+                Ok(name) if !name.is_empty() && !crate::is_disabled() => find(&name).map(Some),
                 _ => Ok(None),
             })
             .clone()

@@ -2,7 +2,6 @@
 
 mod site;
 
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -435,7 +434,7 @@ async fn openbao_node(
 }
 
 pub fn free_port() -> anyhow::Result<u16> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
+    Ok(conclave_ports::unused(1)?[0])
 }
 
 /// Asks until the answer is yes; an error counts as a no until the time is up.

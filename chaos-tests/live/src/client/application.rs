@@ -28,7 +28,7 @@ pub struct Agent {
 
 impl Agent {
     pub async fn start(program: &Path, shared: &Shared, folder: &Path) -> anyhow::Result<Self> {
-        let address = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+        let address = std::net::SocketAddr::from(([127, 0, 0, 1], conclave_ports::unused(1)?[0]));
         let config = folder.join("agent.hcl");
         let text = format!(
             "vault {{ address = \"{}\" }}\nlistener \"tcp\" {{\n  address = \"{address}\"\n  tls_disable = true\n}}\n\

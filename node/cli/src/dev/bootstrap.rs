@@ -16,7 +16,6 @@ use super::api::{self, Health};
 use super::cluster_file::{AwsKey, ClusterFile, Node};
 use super::process::{FirstStart, Servers};
 use super::{Dev, NODES_MAX, cluster_file};
-use crate::ports;
 
 const NODES: u16 = 3;
 /// Distance between the API ports of two nodes.
@@ -156,7 +155,7 @@ fn ports_from(base: u16, count: u16) -> Result<Vec<(u16, u16)>, Failure> {
 
 /// API and cluster port of each node, from unused ports.
 pub fn unused_ports(count: u16) -> Result<Vec<(u16, u16)>, Failure> {
-    let ports = ports::unused(usize::from(count) * 2)
+    let ports = conclave_ports::unused(usize::from(count) * 2)
         .map_err(|error| Failure::local(format!("cannot find a free port: {error}")))?;
     Ok(ports.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect())
 }

@@ -153,7 +153,7 @@ async fn of_members(service: &Arc<Service>, cluster: &Cluster) -> Findings {
     }
     let contacts = members.iter().filter_map(|member| cluster.contacts.of(member.node_id));
     let others = contacts.filter(|contact| contact.is_reached()).map(|contact| contact.version);
-    let versions: BTreeSet<_> = others.chain([crate::version::VERSION.to_owned()]).collect();
+    let versions: BTreeSet<_> = others.chain([crate::version::current().to_owned()]).collect();
     if versions.len() > 1 {
         let problem = format!("The nodes run different versions: {}", Vec::from_iter(versions).join(", "));
         let finding = Finding::new("versions", problem, "Finish the upgrade. This shows each node's version");

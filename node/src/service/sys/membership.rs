@@ -32,7 +32,7 @@ use crate::service::Service;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
 use crate::service::write::AttemptError;
-use crate::version::VERSION;
+use crate::version;
 
 /// How long a client waits for a change: the guard, a handover and the change are up to eight commits in a row.
 pub const CHANGE_WAIT: Duration = Duration::from_secs(45);
@@ -255,7 +255,7 @@ pub fn ha_status(cluster: &Cluster) -> HaStatus {
         let heard = contact.as_ref().filter(|contact| contact.was_heard);
         // During an upgrade, the members' versions differ.
         let version = heard.map(|contact| contact.version.as_str()).filter(|version| !version.is_empty());
-        let version = version.unwrap_or(VERSION);
+        let version = version.unwrap_or(version::current());
         HaNode {
             redundancy_zone: zone_of(&member),
             hostname: member.node.name,

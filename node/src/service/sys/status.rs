@@ -15,11 +15,11 @@ use crate::health::{self, Problem};
 use crate::service::Service;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
-use crate::version::{API_VERSION, VERSION};
+use crate::version::{self, API_VERSION};
 
 /// For clients that choose their requests by the server's version: the version of the API, and that of the build.
 pub fn version() -> String {
-    format!("{API_VERSION}+conclave.{}", VERSION.replace('+', "."))
+    format!("{API_VERSION}+conclave.{}", version::current().replace('+', "."))
 }
 
 /// The status of an unsealed node that cannot serve; Vault's for a standby without an active node.

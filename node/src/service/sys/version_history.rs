@@ -12,7 +12,7 @@ use conclave_schema::list::KeysWithInfo;
 use crate::envelope::Shape;
 use crate::failure::Failure;
 use crate::service::Answer;
-use crate::version::VERSION;
+use crate::version;
 
 /// A line for each release: its version, and when it first started.
 const FILE: &str = "versions";
@@ -26,10 +26,12 @@ fn releases(data_dir: &Path) -> io::Result<Vec<(String, String)>> {
 
 /// Adds the running release. The node starts without that, too.
 pub fn note(data_dir: &Path) {
-    if releases(data_dir).is_ok_and(|known| known.iter().any(|(version, _)| version == VERSION)) {
+    let running = version::current();
+    if releases(data_dir).is_ok_and(|known| known.iter().any(|(version, _)| version == running)) {
         return;
     }
-    let line = format!("\n{VERSION} {}", time_text((wall_clock_ns() / 1_000_000_000) as u64 * 1_000));
+
+    let line = format!("\n{running} {}", time_text((wall_clock_ns() / 1_000_000_000) as u64 * 1_000));
     let file = File::options().append(true).create(true).open(data_dir.join(FILE));
     if let Err(error) = file.and_then(|mut file| file.write_all(line.as_bytes())) {
         tracing::warn!(%error, "this release could not be added to the version history");

@@ -53,7 +53,7 @@ pub struct OpenBao {
 impl OpenBao {
     pub fn start() -> Self {
         let home = TempDir::new().unwrap();
-        let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let address = SocketAddr::from(([127, 0, 0, 1], conclave_ports::unused_pair().unwrap()));
         let process = Command::new(installed("venv/bin/bao"))
             .args(["server", "-dev-tls", "-dev-no-store-token", "-dev-root-token-id=root"])
             .args([

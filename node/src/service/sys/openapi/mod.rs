@@ -20,7 +20,7 @@ use serde_json::{Map, Value, json};
 use self::responses::Responses;
 use super::catalog::{self, Row};
 use crate::registry::{ENGINES, METHODS};
-use crate::version::VERSION;
+use crate::version;
 
 pub const PARAMETERS: &[Field] = DescriptionRequest::FIELDS;
 /// How the token is sent, as operations name it.
@@ -75,7 +75,7 @@ fn document(by_type: bool) -> Value {
         "info": {
             "title": "Conclave API",
             "description": "Vault-compatible HTTP API of a Conclave cluster.",
-            "version": VERSION,
+            "version": version::current(),
             "license": { "name": "Apache-2.0" },
         },
         "servers": [{ "url": "/v1" }],

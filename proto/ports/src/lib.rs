@@ -1,4 +1,7 @@
 //! Finds unused local TCP ports for servers that are started shortly afterwards.
+//!
+//! `conclave dev`, the tests, the bench and chaos all choose their ports here. Asking the system for port 0 and
+//! closing it again is not safe: any outgoing connection may take that port before the server opens it.
 
 use std::io;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
@@ -43,6 +46,16 @@ pub fn unused(count: usize) -> io::Result<Vec<u16>> {
     Err(refused)
 }
 
+/// Returns one unused port whose successor is unused too, for servers that open both, as OpenBao's development mode does.
+pub fn unused_pair() -> io::Result<u16> {
+    loop {
+        let ports = unused(2)?;
+        if ports[0] + 1 == ports[1] {
+            return Ok(ports[0]);
+        }
+    }
+}
+
 /// Takes over the lock on a port that another process has chosen, so that no third one takes it while its server restarts.
 pub fn lock(port: u16) -> io::Result<()> {
     let lock = UdpSocket::bind((Ipv4Addr::LOCALHOST, port))?;
@@ -62,5 +75,11 @@ mod tests {
         assert_eq!(ports.iter().collect::<BTreeSet<_>>().len(), 12);
         assert!(ports.iter().all(|port| RANGE.contains(port)));
         assert!(ports.iter().all(|port| UdpSocket::bind((Ipv4Addr::LOCALHOST, *port)).is_err()));
+    }
+
+    #[test]
+    fn both_ports_of_a_pair_are_locked() {
+        let first = unused_pair().unwrap();
+        assert!(lock(first).is_err() && lock(first + 1).is_err());
     }
 }
