@@ -8,10 +8,11 @@ use conclave_proto::log::{self, Txn};
 use prost::{DecodeError, Message as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-/// Encoded once by the proposing node, and decoded once by each other node: disk and network have the same
-/// bytes. Cheap to clone.
+/// The transactions of one log entry. They are encoded once by the proposing node and decoded once by each
+/// other node, because disk and network use the same bytes. Cheap to clone.
 ///
-/// A wrapper, so that openraft's `Debug` and `Display` of an entry can only ever show counts.
+/// This type wraps the protobuf message, so that openraft's `Debug` and `Display` of an entry can only ever
+/// show counts.
 #[derive(Clone)]
 pub struct Batch(Arc<Inner>);
 
@@ -30,7 +31,7 @@ impl Batch {
         &self.0.encoded
     }
 
-    /// The leader's clock when it proposed, Unix milliseconds.
+    /// The time on the leader's clock when it proposed the batch, in Unix milliseconds.
     pub fn time_ms(&self) -> u64 {
         self.0.decoded.time_ms
     }

@@ -3,7 +3,8 @@
 /// Identifies the state between two changes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct CacheVersion {
-    /// Which cache it belongs to: an installed snapshot gets a new one, which counts from 0 again.
+    /// The ID of the cache that this version belongs to. Installing a snapshot creates a new cache, whose
+    /// `changes` count from 0 again.
     pub cache: u64,
     pub changes: u64,
 }

@@ -19,7 +19,7 @@ const CHANGE_BYTES: usize = 200;
 /// Small keys and values share blocks of this size, which are freed whole. Allocated one by one, they leave holes between
 /// longer-lived objects, and take twice the memory.
 const BLOCK_BYTES: usize = 64 * 1024;
-/// Larger ones have an allocation of their own.
+/// Maximum size of a key or value in a shared block. A larger one gets an allocation of its own.
 const PACKED_BYTES_MAX: usize = BLOCK_BYTES / 16;
 
 /// The position of a change: the index of its log entry, and the number of the write in it.
@@ -74,7 +74,7 @@ pub struct ChangeFeed {
     bytes_max: usize,
     /// The unused rest of the newest block.
     block: Mutex<BytesMut>,
-    /// The first bytes of the keys of the kinds that are followed.
+    /// The kinds of records whose changes are kept. A kind is the first byte of a record's key.
     kinds: OnceLock<&'static [u8]>,
     /// Incremented to wake subscribers.
     added: watch::Sender<u64>,
@@ -116,10 +116,12 @@ impl ChangeFeed {
         key.first().zip(self.kinds.get()).is_some_and(|(kind, kinds)| kinds.contains(kind))
     }
 
+    /// Copies a key or value: into the shared block if it is small, else into an allocation of its own.
     fn copy(&self, bytes: &[u8]) -> Bytes {
         if bytes.len() > PACKED_BYTES_MAX {
             return Bytes::copy_from_slice(bytes);
         }
+
         let mut block = self.block.lock();
         if block.capacity() < bytes.len() {
             *block = BytesMut::with_capacity(BLOCK_BYTES);
@@ -137,18 +139,21 @@ impl ChangeFeed {
             recent.bytes += change.size();
             recent.changes.push_back(change);
         }
+
+        // Drop the oldest changes until the rest fits into the budget.
         while recent.bytes > self.bytes_max {
             let Some(oldest) = recent.changes.pop_front() else { break };
             recent.bytes -= oldest.size();
             recent.complete_after = oldest.at;
         }
         drop(recent);
+
         if has_any {
             self.added.send_modify(|count| *count += 1);
         }
     }
 
-    /// Forgets all changes: the state was replaced by one as of `index`.
+    /// Forgets all changes, because the state was replaced by a snapshot as of `index`.
     pub(crate) fn skip_to(&self, index: u64) {
         self.collectors().iter().for_each(|collector| collector.miss());
         let start = Position::end_of(index);
@@ -156,14 +161,16 @@ impl ChangeFeed {
         self.added.send_modify(|count| *count += 1);
     }
 
-    /// At most `max` changes after `position`, and the position from which to continue.
+    /// Returns at most `max` changes after `position`, and the position from which to continue.
     pub fn after(&self, position: Position, max: usize) -> Result<(Vec<Change>, Position), ChangesMissed> {
         let recent = self.recent.lock();
         if position < recent.complete_after {
             return Err(ChangesMissed);
         }
+
         let first = recent.changes.partition_point(|change| change.at <= position);
         let changes: Vec<_> = recent.changes.range(first..).take(max).cloned().collect();
+
         // A watcher may come from a node that is further ahead, and its position must not move back.
         let is_all = first + changes.len() == recent.changes.len();
         let end =
@@ -200,6 +207,7 @@ impl<'f> PendingChanges<'f> {
         Self { feed, changes: Vec::new(), keys }
     }
 
+    /// Remembers a changed key for each collector that wants it.
     pub fn note_key(&mut self, key: &[u8]) {
         for (_, keys) in self.keys.iter_mut().filter(|(collector, _)| (collector.is_wanted)(key)) {
             keys.push(key.to_vec());

@@ -10,12 +10,13 @@ use conclave_proto::log::Limit;
 use crate::keyspace::Keyspace;
 use crate::record::EncodedRecord;
 
-/// The counts that one entry has changed so far. Its transactions mostly change the same few, which are written once.
+/// The counts that one log entry has changed so far. The entry's transactions mostly change the same few
+/// counts, so these are collected here and written once.
 #[derive(Default)]
 pub struct Counts(BTreeMap<Vec<u8>, u64>);
 
 impl Counts {
-    /// Counts that the record at `key` was created (`created`) or deleted.
+    /// Updates every count that includes `key`, after the record at `key` was created (`created`) or deleted.
     pub fn update<K: Keyspace>(
         &mut self,
         keyspace: &mut K,
@@ -25,6 +26,7 @@ impl Counts {
         if !counted::is_counted(key) {
             return Ok(());
         }
+
         for count_key in counted::counts_of(key) {
             let number = match self.0.entry(count_key) {
                 Entry::Occupied(changed) => changed.into_mut(),
@@ -54,6 +56,7 @@ impl Counts {
                 keyspace.delete(key.into());
                 continue;
             }
+
             let record = EncodedRecord::new(index, 0, &number.to_be_bytes());
             keyspace.summary().hash.add(&key, record.as_stored());
             keyspace.put(key.into(), record);
@@ -62,6 +65,7 @@ impl Counts {
     }
 }
 
+/// Reads the stored value of the count at `key`. A count without a record is 0.
 fn stored<K: Keyspace>(keyspace: &mut K, key: &[u8]) -> Result<u64, K::Error> {
     Ok(counted::number(keyspace.record(key)?.as_ref().map(EncodedRecord::sealed)))
 }

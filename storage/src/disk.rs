@@ -1,5 +1,5 @@
-//! The interface for storing the log and the state in something else than RocksDB: ordered maps of bytes that
-//! report which writes are durable. The simulation implements it, and loses writes that were not synced.
+//! The interface for storing the log and the state somewhere other than in RocksDB: ordered maps of bytes
+//! that report which writes are durable. The simulation implements it, and loses writes that were not synced.
 //!
 //! RocksDB does not implement it: `db.rs` supports both, so that calls of RocksDB need no dynamic dispatch.
 
@@ -21,9 +21,9 @@ pub trait Disk: Send + Sync {
     fn open(&self, path: &Path, create: bool) -> io::Result<Arc<dyn Instance>>;
 }
 
-/// One open store of families of ordered keys.
+/// One open database. It consists of column families, each an ordered map of keys to values.
 pub trait Instance: Send + Sync {
-    /// The current content, durable or not.
+    /// Returns the current content, including writes that are not durable yet.
     fn content(&self) -> Content;
 
     /// Writes these changes atomically. A crash may undo them, together with all later ones.
@@ -39,14 +39,14 @@ pub trait Instance: Send + Sync {
     fn checkpoint(&self, folder: &Path) -> io::Result<()>;
 }
 
-/// One family at one moment.
+/// The content of one column family at one moment.
 pub type Rows = Arc<BTreeMap<Vec<u8>, Vec<u8>>>;
 
-/// All families at one moment. Cheap to clone.
+/// The content of all column families at one moment. Cheap to clone.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Content(pub BTreeMap<String, Rows>);
 
-/// One change of one family.
+/// One write to one column family.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
     Put {
@@ -58,7 +58,7 @@ pub enum Change {
         family: &'static str,
         key: Vec<u8>,
     },
-    /// From the first key on, up to before the other.
+    /// Deletes the keys from `from` (inclusive) to `to` (exclusive).
     DeleteRange {
         family: &'static str,
         from: Vec<u8>,

@@ -1,4 +1,4 @@
-//! How long the data disk takes: the log's last syncs, and the operations that have not returned yet.
+//! Measures the latency of the data disk: of the log's last syncs, and of operations that are still running.
 
 use std::time::Duration;
 
@@ -17,6 +17,7 @@ struct Samples {
 }
 
 impl Samples {
+    /// Returns how long the oldest unfinished operation has been running, or zero if there is none.
     fn pending(&self) -> Duration {
         let oldest = self.syncing_since.into_iter().chain(self.applying_since).min();
         oldest.map(|since| since.elapsed()).unwrap_or_default()
@@ -24,16 +25,18 @@ impl Samples {
 }
 
 impl DiskLatency {
-    /// A disk whose syncs take less is as good as any.
+    /// The latency from which a disk counts as slow. All faster disks are treated alike.
     pub const NOTICEABLE: Duration = Duration::from_millis(40);
 
-    /// What each of the last syncs has taken at least, so one slow sync counts only while it lasts. Grows while the disk hangs.
+    /// Returns the duration of the fastest of the last syncs, or of a running operation if that is longer. So
+    /// a single slow sync counts only while it lasts, and the result grows while the disk hangs.
     pub fn sustained(&self) -> Duration {
         let samples = self.0.lock();
         samples.syncs.into_iter().min().unwrap_or_default().max(samples.pending())
     }
 
-    /// What the slowest of the last syncs has taken. Grows while the disk hangs.
+    /// Returns the duration of the slowest of the last syncs, or of a running operation if that is longer. So
+    /// the result grows while the disk hangs.
     pub fn peak(&self) -> Duration {
         let samples = self.0.lock();
         samples.syncs.into_iter().fold(samples.pending(), Duration::max)
@@ -52,7 +55,8 @@ impl DiskLatency {
         took
     }
 
-    /// Runs a write to the state, which is not synced and yet may hang.
+    /// Runs a write to the state, and counts it as a running operation. The write is not synced, but can
+    /// still hang on the disk.
     pub(crate) fn time_apply<T>(&self, write: impl FnOnce() -> T) -> T {
         self.0.lock().applying_since = Some(Instant::now());
         let written = write();

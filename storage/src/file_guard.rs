@@ -1,7 +1,7 @@
 //! Puts back files that are deleted or emptied while the store is open.
 //!
-//! People free a full disk by deleting or compressing `*.log`, and cleanup jobs remove old files. The process would go on, since it has
-//! them open, and the data would be gone at its next start.
+//! People free a full disk by deleting or compressing `*.log`, and cleanup jobs remove old files. The process
+//! would keep running, because it has the files open, and the data would be gone at its next start.
 //!
 //! | file | is saved from |
 //! |---|---|
@@ -25,7 +25,8 @@ use crate::torn::write_ahead_logs;
 pub struct SmallFiles(BTreeMap<PathBuf, Vec<u8>>);
 
 impl SmallFiles {
-    /// Returns the content; none if there never was such a file.
+    /// Restores the file at `path` if it is missing or empty, and otherwise remembers its content. Returns
+    /// the content, which is empty if the file has never been seen.
     pub fn guard(&mut self, path: &Path, restored: &mut Vec<PathBuf>) -> io::Result<&[u8]> {
         let known = self.0.entry(path.to_owned()).or_default();
         match durable::read(path)?.filter(|content| !content.is_empty()) {
@@ -40,7 +41,7 @@ impl SmallFiles {
     }
 }
 
-/// The files of one RocksDB instance, as of the last look.
+/// The files of one RocksDB instance, as of the last check.
 #[derive(Default)]
 pub struct InstanceFiles {
     folder: PathBuf,
@@ -54,17 +55,20 @@ pub struct InstanceFiles {
 }
 
 impl InstanceFiles {
-    /// Restores all but the write-ahead log.
+    /// Restores the instance's lost files, except for the write-ahead log, and adds their paths to
+    /// `restored`.
     pub fn guard(&mut self, db: &DB, restored: &mut Vec<PathBuf>) -> io::Result<()> {
         if self.folder != db.path() {
             *self = Self { folder: db.path().to_owned(), ..Self::default() };
         }
+
+        // The file `CURRENT` names the manifest that is in use.
         let current = self.small.guard(&self.folder.join("CURRENT"), restored)?;
         let path = self.folder.join(String::from_utf8_lossy(current).trim());
         let number = |path: &Path| path.to_str()?.rsplit('-').next()?.parse::<u64>().ok();
         let manifest = match &mut self.manifest {
             Some(known) if known.path == path => known,
-            // An older copy was written over it.
+            // `CURRENT` names an earlier manifest than before, so an older copy was written over it.
             Some(known) if number(&path) < number(&known.path) => {
                 let line = format!("{}\n", known.path.file_name().unwrap_or_default().display());
                 restore(&self.folder.join("CURRENT"), &mut line.as_bytes())?;
@@ -73,13 +77,17 @@ impl InstanceFiles {
             }
             other => other.insert(Manifest::open(path)?),
         };
+
         manifest.guard(restored)?;
         self.guard_tables(db, restored)
     }
 
+    /// Keeps each live table file open, and restores a deleted one from its open descriptor. Fails if a table
+    /// was truncated, or was deleted before it could be opened here.
     fn guard_tables(&mut self, db: &DB, restored: &mut Vec<PathBuf>) -> io::Result<()> {
         let live = live_tables(db)?;
         self.tables.retain(|path, _| live.contains_key(path));
+
         for (path, bytes) in live {
             let error = match File::open(&path) {
                 Ok(file) if file.metadata()?.len() < bytes => io::Error::other("it was emptied or cut short"),
@@ -89,10 +97,12 @@ impl InstanceFiles {
                 }
                 Err(error) => error,
             };
-            // A compaction may have ended meanwhile.
+
+            // A compaction may have finished and removed the table meanwhile.
             if !live_tables(db)?.contains_key(&path) {
                 continue;
             }
+
             let Some(file) = self.tables.get_mut(&path).filter(|_| error.kind() == io::ErrorKind::NotFound)
             else {
                 return Err(io::Error::other(format!("{}: {error}", path.display())));
@@ -104,15 +114,17 @@ impl InstanceFiles {
         Ok(())
     }
 
-    /// Whether another program has been at the files since the last call. A write-ahead log is padded, so its length does not show
-    /// that an older copy was written over it.
+    /// Whether another program has touched the instance's files since the last call, judged by the change
+    /// time of `CURRENT`. The length of a write-ahead log does not reveal that an older copy was written over
+    /// it, because the log is padded.
     pub fn was_touched(&mut self) -> bool {
         let Ok(current) = fs::metadata(self.folder.join("CURRENT")) else { return false };
         let time = (current.ctime(), current.ctime_nsec());
         self.touched.replace(time).is_some_and(|before| before != time)
     }
 
-    /// Whether the write-ahead log in use has lost its name or content. That holds until a flush has begun another.
+    /// Whether the write-ahead log in use was deleted, replaced or emptied. This stays true until a flush has
+    /// started a new one.
     pub fn has_lost_wal(&mut self) -> io::Result<bool> {
         let Some(path) = write_ahead_logs(&self.folder)?.pop() else { return Ok(true) };
         let file = File::open(&path)?;
@@ -120,25 +132,27 @@ impl InstanceFiles {
         let is_replaced = self.wal.as_ref().is_some_and(|(known, inode, length)| {
             *known == path && (*inode != found.ino() || *length > found.len())
         });
+
         // RocksDB goes on writing at its own offset, so an emptied file is as long as before, and begins with zeros.
         let mut head = [0; 8];
         let is_emptied = file.read_at(&mut head, 0)? > 0 && head == [0; 8] && !is_padding(file)?;
         if is_replaced || is_emptied {
             return Ok(true);
         }
+
         self.wal = Some((path, found.ino(), found.len()));
         Ok(false)
     }
 }
 
-/// A new write-ahead log may be padded before its first write.
+/// Whether the file contains only zeros. A new write-ahead log may be padded before its first write.
 fn is_padding(mut file: File) -> io::Result<bool> {
     let mut content = Vec::new();
     file.read_to_end(&mut content)?;
     Ok(content.iter().all(|byte| *byte == 0))
 }
 
-/// With their lengths.
+/// Returns the paths and lengths of the table files that the instance uses.
 fn live_tables(db: &DB) -> io::Result<BTreeMap<PathBuf, u64>> {
     let live = db.live_files().map_err(io::Error::other)?;
     Ok(live
@@ -147,7 +161,8 @@ fn live_tables(db: &DB) -> io::Result<BTreeMap<PathBuf, u64>> {
         .collect())
 }
 
-/// RocksDB's list of files. RocksDB appends to the file that it has open, so a restored one must be copied again after each change.
+/// RocksDB's manifest, which lists its files, with a copy in memory. RocksDB keeps appending to the file that
+/// it has open, even a deleted one, so a restored manifest must be copied again after each change.
 struct Manifest {
     path: PathBuf,
     open: File,
@@ -161,6 +176,8 @@ impl Manifest {
     }
 
     fn guard(&mut self, restored: &mut Vec<PathBuf>) -> io::Result<()> {
+        // Compare the open file with the copy: rewrite it if it lost content, and remember what RocksDB has
+        // appended.
         let open = self.open.metadata()?;
         if open.len() != self.content.len() as u64 {
             let mut found = Vec::new();
@@ -173,6 +190,8 @@ impl Manifest {
             }
             self.content.extend_from_slice(found.get(self.content.len()..).unwrap_or_default());
         }
+
+        // The path must lead to the open file, or to a restored copy that is up to date.
         match fs::metadata(&self.path) {
             Ok(named) if named.ino() == open.ino() || named.len() == self.content.len() as u64 => {
                 return Ok(());

@@ -1,8 +1,9 @@
 //! The log's high-water mark: the sequence number of its last synced write, in a file of its own.
 //!
-//! RocksDB takes a missing or shortened write-ahead log for one that was never written. With this number, a start can tell the
-//! difference. It is written after each sync and before any acknowledgement, so it is exact after a crash of the process. It is
-//! synced only once a second, so after a power cut it may be too low, but never too high.
+//! RocksDB cannot tell a missing or shortened write-ahead log from one that was never written. With the mark,
+//! a starting node can. The mark is written after each sync and before any acknowledgement, so it is exact
+//! after a crash of the process. Its file is synced only once a second, so after a power cut the mark may be
+//! too low, but never too high.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
@@ -11,7 +12,7 @@ use std::path::Path;
 use crate::error::StorageError;
 use crate::files;
 
-/// In the folder of the log's instance.
+/// The name of the mark's file, in the folder of the log's instance.
 pub const FILE: &str = "SYNCED";
 
 pub struct HighWaterMark(File);
@@ -23,7 +24,9 @@ impl HighWaterMark {
         file.map(Self).map_err(StorageError::io("open", &path))
     }
 
-    /// A mark that stays too low does no harm, and the log's next write reports a failing disk.
+    /// Writes `sequence` as the new mark, followed by its complement, by which `check` detects a torn write.
+    /// An error is only logged: a mark that stays too low does no harm, and the log's next write reports a
+    /// failing disk.
     pub fn raise(&self, sequence: u64) {
         let content = [sequence.to_be_bytes(), (!sequence).to_be_bytes()];
         if let Err(error) = self.0.write_all_at(content.as_flattened(), 0) {
@@ -32,7 +35,8 @@ impl HighWaterMark {
     }
 }
 
-/// Fails unless the log in `folder`, whose writes reach the sequence number `last`, has all that was synced.
+/// Checks that the log in `folder` still has every write that was synced. `last` is the sequence number that
+/// the log's writes reach.
 pub fn check(folder: &Path, last: u64) -> Result<(), StorageError> {
     let content = files::read_if_exists(&folder.join(FILE))?.unwrap_or_default();
     // Earlier releases have no mark, and a power cut may tear it.
@@ -41,6 +45,7 @@ pub fn check(folder: &Path, last: u64) -> Result<(), StorageError> {
     if synced != !u64::from_be_bytes(*inverted) || synced <= last {
         return Ok(());
     }
+
     Err(StorageError::damaged(format!(
         "{} lacks acknowledged writes: a file there was deleted, compressed, emptied or replaced. Its *.log files are \
          write-ahead logs, and hold data",

@@ -9,10 +9,10 @@ use crate::hash::StateHash;
 use crate::record::EncodedRecord;
 
 pub trait Keyspace {
-    /// The state could not be read. Writes cannot fail: they are buffered, and committed together.
+    /// The error of a failed read. Writes cannot fail: they are buffered, and committed together.
     type Error;
 
-    /// The record at `key`, expired or not, with everything that was written before in this batch.
+    /// Returns the record at `key`, expired or not. The earlier writes of this batch are visible.
     fn record(&mut self, key: &[u8]) -> Result<Option<EncodedRecord>, Self::Error>;
 
     fn put(&mut self, key: Bytes, record: EncodedRecord);

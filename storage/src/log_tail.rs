@@ -11,7 +11,7 @@ const BYTES_MAX: usize = 512 * 1024;
 /// Consecutive entries up to the log's last one, or none.
 #[derive(Default)]
 pub struct Tail {
-    /// With their encoded sizes.
+    /// The entries, each with its encoded size.
     entries: VecDeque<(Entry, usize)>,
     bytes: usize,
 }
@@ -42,11 +42,12 @@ impl Tail {
         }
     }
 
-    /// Reads entries of `[start, end)`, which the log contains: at least the first, and further
-    /// ones up to `bytes_max`. `None`: not all of them are in memory.
+    /// Reads entries of `[start, end)`, a range that the log must contain: at least the first entry, and
+    /// further ones up to `bytes_max`. Returns `None` if they are not all in memory.
     pub fn read(&self, start: u64, end: u64, bytes_max: usize) -> Option<Vec<Entry>> {
         let skipped = start.checked_sub(self.first_index()?)?;
         let wanted = self.entries.range(usize::try_from(skipped).ok()?..);
+
         let mut read = Vec::new();
         let mut bytes = 0;
         for (entry, size) in wanted.take_while(|(entry, _)| entry.log_id.index() < end) {

@@ -1,5 +1,5 @@
-//! Gives the space of deleted data back to the disk. RocksDB would wait for further writes, which a full disk does not take.
-//! All of this blocks on the disk.
+//! Frees the disk space of deleted data by manual compactions. On its own, RocksDB would compact only after
+//! further writes, which a full disk does not accept. All functions here block on the disk.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::atomic::Ordering;
@@ -13,45 +13,53 @@ use crate::reader::StateReader;
 use crate::{files, rocks, torn};
 
 const MIB: u64 = 1024 * 1024;
-/// What one compaction writes at most, by RocksDB's sizes of levels and files.
+/// The most that one automatic compaction writes, given RocksDB's sizes of levels and files.
 const STATE_COMPACTION_BYTES_MAX: u64 = 768 * MIB;
 const LOG_COMPACTION_BYTES_MAX: u64 = 256 * MIB;
-/// The same for a compaction that was asked for.
+/// The most that one manual compaction writes.
 const MANUAL_COMPACTION_BYTES_MAX: u64 = 1600 * MIB;
-/// What RocksDB allocates for a write-ahead log at its first write.
+/// The space that RocksDB preallocates for a write-ahead log at its first write.
 const WAL_ALLOCATION_BYTES: u64 = MEMTABLE_BYTES_MAX as u64 * 11 / 10;
 /// The unit in which a file system reports the allocated size of a file.
 const BLOCK_BYTES: u64 = 512;
-/// With fewer bytes deleted or appended from one round to the next, a purge or a burst of writes is over.
+/// A purge or a burst of writes counts as finished when fewer bytes than this were deleted or appended
+/// between two rounds.
 const QUIET_BYTES: u64 = MIB / 4;
-/// Flushes of an idle log make small files that do not overlap, so RocksDB never merges them. Each takes a descriptor.
+/// Number of small table files above which the log is compacted. Flushes of an idle log create small files
+/// that do not overlap, so RocksDB never merges them, and each takes a file descriptor.
 const SMALL_FILES_MAX: usize = 16;
 
-/// Remembers the counts of the last round.
+/// Decides when to compact the log and the state. Remembers the byte counters of the previous round.
 #[derive(Default)]
 pub struct Reclaimer {
     deleted: u64,
     appended: u64,
-    /// The bytes of the log's entries when it was last compacted.
+    /// The total size of the log's entries when the log was last compacted.
     log_compacted_at: u64,
-    /// What was deleted before this process started is not counted.
+    /// Whether this process has compacted the state. Until then the amount of garbage is unknown, because
+    /// deletions from before the process started are not counted.
     has_compacted_state: bool,
 }
 
 impl Reclaimer {
-    /// To be called every few seconds. `is_short`: even a little space is worth the work. Returns whether the state was compacted.
+    /// Compacts the log and the state if that frees enough space, and returns whether the state was
+    /// compacted. To be called every few seconds. `is_short` means that the disk is so full that even a small
+    /// gain is worth the work.
     pub fn round(
         &mut self,
         reader: &StateReader,
         free_bytes: u64,
         is_short: bool,
     ) -> Result<bool, StorageError> {
-        // It rewrites all that stays.
+        // A compaction rewrites all data that stays, so it must free enough, and the disk needs room for it.
         let is_due = |garbage: u64, live: u64| {
             let worthwhile = if is_short { (live / 100).max(MIB) } else { (live / 10).max(8 * MIB) };
             garbage >= worthwhile && has_room(live.saturating_sub(garbage), free_bytes)
         };
+
         self.reclaim_log(reader, free_bytes, is_due)?;
+
+        // The state is compacted only after a burst of deletions has ended.
         let state = reader.shared().state();
         let deleted = state.deleted_bytes.load(Ordering::Relaxed);
         let is_quiet = deleted.abs_diff(std::mem::replace(&mut self.deleted, deleted)) < QUIET_BYTES;
@@ -60,12 +68,14 @@ impl Reclaimer {
         if !is_quiet || !(is_unknown || is_due(deleted, live)) {
             return Ok(false);
         }
+
         compact(state.db(), &rocks::STATE_FAMILIES)?;
         state.deleted_bytes.fetch_sub(deleted, Ordering::Relaxed);
         self.has_compacted_state = true;
         Ok(true)
     }
 
+    /// Compacts the log while few entries are appended, if it has enough garbage or too many small files.
     fn reclaim_log(
         &mut self,
         reader: &StateReader,
@@ -74,8 +84,10 @@ impl Reclaimer {
     ) -> Result<(), StorageError> {
         let log = &*reader.shared().log;
         let Db::Rocks(rocks) = log else { return Ok(()) };
+
         let appended = reader.log_size().appended_bytes();
         let is_quiet = appended - std::mem::replace(&mut self.appended, appended) < QUIET_BYTES;
+
         let sizes = table_sizes(rocks)?;
         let live = sizes.iter().sum::<u64>() + unflushed_bytes(log, &rocks::LOG_FAMILIES);
         let needed = reader.log_size().bytes();
@@ -83,6 +95,7 @@ impl Reclaimer {
         let has_garbage =
             needed.abs_diff(self.log_compacted_at) >= MIB && is_due(live.saturating_sub(needed), live);
         let is_scattered = sizes.iter().filter(|size| **size < MIB).count() > SMALL_FILES_MAX;
+
         if is_quiet && (has_garbage || (is_scattered && has_room(live, free_bytes))) {
             compact(log, &rocks::LOG_FAMILIES)?;
             self.log_compacted_at = needed;
@@ -91,6 +104,7 @@ impl Reclaimer {
     }
 }
 
+/// Whether the disk has room for a flush, and for a manual compaction that rewrites `rewritten_bytes`.
 fn has_room(rewritten_bytes: u64, free_bytes: u64) -> bool {
     rewritten_bytes.min(MANUAL_COMPACTION_BYTES_MAX) + MEMTABLE_BYTES_MAX as u64 <= free_bytes
 }
@@ -114,16 +128,19 @@ fn unflushed_bytes(db: &Db, families: &[&'static str]) -> u64 {
     families.iter().map(|name| db.property(db.family(name), "rocksdb.cur-size-all-mem-tables")).sum()
 }
 
-/// Between a flush and the next write, an instance has no allocated write-ahead log.
+/// Returns the space that RocksDB has yet to allocate for the instance's write-ahead log. Between a flush and
+/// the next write, an instance has no allocated write-ahead log.
 fn unallocated_wal_bytes(db: &DB) -> Result<u64, StorageError> {
     let wals = torn::write_ahead_logs(db.path())?;
     let blocks: u64 = wals.iter().filter_map(|wal| wal.metadata().ok()).map(|file| file.blocks()).sum();
     Ok(WAL_ALLOCATION_BYTES.saturating_sub(blocks * BLOCK_BYTES))
 }
 
-/// The free space that flushes, compactions and the next write-ahead logs may need, beyond what they have taken.
+/// Returns the free space that flushes, compactions and the next write-ahead logs may need, beyond the space
+/// that they already occupy.
 ///
-/// RocksDB takes its space in steps of many MiB. With this reserve, what is left falls evenly with each write.
+/// RocksDB allocates space in steps of many MiB. The free space minus this reserve falls evenly with each
+/// write.
 pub fn reserved_bytes(reader: &StateReader) -> Result<u64, StorageError> {
     let state = reader.shared().state();
     let mut reserved = 0;
@@ -134,6 +151,7 @@ pub fn reserved_bytes(reader: &StateReader) -> Result<u64, StorageError> {
         let Db::Rocks(rocks) = db else { continue };
         let unflushed = unflushed_bytes(db, families);
         let live: u64 = table_sizes(rocks)?.iter().sum();
+        // Table files that are not live, such as the output of a running compaction, already occupy space.
         let taken = files::bytes_below(rocks.path(), "sst").saturating_sub(live);
         reserved += (unflushed + (live + unflushed).min(compaction_max)).saturating_sub(taken);
         reserved += unallocated_wal_bytes(rocks)?;

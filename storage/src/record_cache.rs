@@ -30,22 +30,23 @@ use crate::record::{EncodedRecord, Stamp};
 const OVERHEAD_BYTES: usize = 128;
 /// Typical size of a record: key, path and a few short values.
 const RECORD_BYTES_EXPECTED: usize = 512;
-/// Number of keys that are remembered because the writer has used them.
+/// Number of slots in the table that remembers which keys the writer has used recently.
 const USED_KEYS: usize = 1 << 16;
 /// Number of shards, each with its own lock. It does not depend on the machine, because the shards
 /// share the memory.
 const SHARDS: usize = 8;
-/// Maximum size of a cached record: a larger one would evict thousands. A record of a secret is never larger.
+/// Maximum size of a cached record, because a larger one would evict thousands of others. The record of a
+/// secret is never larger.
 const RECORD_BYTES_MAX: usize = 1024 * 1024;
 
-/// `None`: there is no record at the key.
+/// The cached result of a lookup: `None` means that there is no record at the key.
 pub type CachedRecord = Option<EncodedRecord>;
 
-/// A changed record, as it is now.
+/// The new state of a record that was written or deleted.
 pub struct RecordUpdate {
     pub key: Bytes,
     pub latest: CachedRecord,
-    /// Whether there was one before.
+    /// Whether the key had a record before the change.
     pub existed: bool,
 }
 
@@ -53,12 +54,13 @@ pub struct RecordCache {
     /// Unique among the caches of this process.
     id: u64,
     records: Cache<Vec<u8>, CachedRecord, ByteWeighter>,
-    /// Of a record with its key. It must fit into a shard: the cache would drop a larger one without voiding the reservation of a reader.
+    /// Maximum size of a cached record together with its key. An entry must fit into a shard, because the
+    /// cache would drop a larger one without voiding a reader's reservation.
     entry_bytes_max: usize,
-    /// Odd while a chunk is being written.
+    /// The counter of the sequence lock. It is odd while a chunk is being written.
     changes: AtomicU64,
-    /// Fingerprints of the keys that the writer has used. One half of a hash selects the slot and the other is stored
-    /// there, over any older one.
+    /// Fingerprints of the keys that the writer has used. One half of a key's hash selects the slot. The
+    /// other half is stored there, and replaces any older fingerprint.
     used_keys: Box<[AtomicU32]>,
     hasher: DefaultHashBuilder,
 }
@@ -73,9 +75,11 @@ impl Weighter<Vec<u8>, CachedRecord> for ByteWeighter {
 }
 
 impl RecordCache {
-    /// `bytes` includes the keys and the approximate overhead of the cache.
+    /// Creates a cache with a capacity of `bytes`, which includes the keys and the cache's approximate
+    /// overhead.
     pub fn new(bytes: usize) -> Self {
         static NEXT_ID: AtomicU64 = AtomicU64::new(0);
+
         let options = OptionsBuilder::new()
             .shards(SHARDS)
             .estimated_items_capacity(bytes / (OVERHEAD_BYTES + RECORD_BYTES_EXPECTED))
@@ -113,7 +117,7 @@ impl RecordCache {
         planted::is(Bug::GlanceNotRepeated) || self.changes.load(Ordering::SeqCst) == version.changes
     }
 
-    /// The newest record at `key`, from memory or by `load`.
+    /// Returns the newest record at `key`. On a cache miss, reads it with `load` and caches it.
     pub fn get(
         &self,
         key: &[u8],
@@ -130,13 +134,14 @@ impl RecordCache {
                 }
                 Ok(latest)
             }
-            // Another reader is loading it.
+            // Another reader has reserved the slot and is loading the record.
             GuardResult::Timeout => load(),
         }
     }
 
-    /// The stamp of the record at `key`, expired or not. It is valid only if [`RecordCache::is_current`] holds for `version`
-    /// afterwards. A stamp that was read during a change is cached under an outdated version, so no reader relies on it.
+    /// Returns the stamp of the record at `key`, expired or not. The result is valid only if
+    /// [`RecordCache::is_current`] holds for `version` afterwards. A stamp that was read during a change is
+    /// cached under an outdated version, so no reader relies on it.
     pub fn stamp(
         &self,
         version: CacheVersion,
@@ -157,16 +162,20 @@ impl RecordCache {
         self.records.get(key)
     }
 
-    /// Caches a record that the writer has read and not changed, if it did so lately too: most transactions require the same
-    /// few records, which no reader may ask for at this node.
+    /// Caches a record that the writer has read without changing it, if the writer has used the same key
+    /// recently. Most transactions require the same few records, and perhaps no reader at this node ever
+    /// loads them.
     pub fn admit(&self, key: &[u8], latest: &CachedRecord) {
         if self.fits(key, latest) && !self.records.contains_key(key) && self.mark_used(key) {
             self.records.insert(key.to_vec(), latest.clone());
         }
     }
 
-    /// Changes the state by `write`, and updates the `changed` records. After an error only
-    /// snapshots may be read, so no new version begins. There must be only one writer.
+    /// Changes the state by calling `write`, and updates the `changed` records in the cache. There must be
+    /// only one writer.
+    ///
+    /// If `write` fails, the counter stays odd and no new version begins, so that readers use only RocksDB
+    /// snapshots from then on.
     pub fn change(
         &self,
         write: impl FnOnce(&[RecordUpdate]) -> Result<(), StorageError>,
@@ -174,6 +183,8 @@ impl RecordCache {
     ) -> Result<(), StorageError> {
         self.changes.fetch_add(1, Ordering::SeqCst);
         write(&changed)?;
+
+        // Cache only the records that change often. All other changed keys are evicted.
         for RecordUpdate { key, latest, existed } in changed {
             if planted::is(Bug::CacheNotUpdated) {
                 continue;
@@ -186,6 +197,7 @@ impl RecordCache {
                 self.records.remove(&*key);
             }
         }
+
         self.changes.fetch_add(1, Ordering::SeqCst);
         Ok(())
     }

@@ -39,17 +39,21 @@ pub const WAL_BYTES_MAX: u64 = 96 * MIB as u64;
 /// Number of flushed memtables of records that trigger a compaction. With small memtables a lower
 /// number would cause more compactions.
 const LEVEL_0_FILES: i32 = 8;
-/// A file with so many deletions among so many neighbouring keys is compacted at once. Until then, each scan there steps over them.
+/// A number of deletions, and a window of consecutive keys. A file that has that many deletions within one
+/// window is compacted at once, because until then each scan there must step over them.
 const DELETIONS: (usize, usize) = (9_000, 10_000);
 const BLOCK_BYTES: usize = 8 * 1024;
-/// About one false positive in a thousand lookups of an absent key. Each new record is looked for in a dozen files.
+/// Gives about one false positive in a thousand lookups of an absent key. Before a new record is written, its
+/// key is looked up in a dozen files.
 const BLOOM_BITS_PER_KEY: f64 = 16.0;
-/// The same for memtables, as a share of their size: a new record is looked for before it is written.
+/// The size of a memtable's Bloom filter, as a share of the memtable's size. Memtables need one too, because
+/// a new record is looked up before it is written.
 const MEMTABLE_BLOOM_RATIO: f64 = 0.02;
-/// RocksDB's own text log: enough to diagnose, not enough to fill a disk.
+/// Limits for RocksDB's own text log: enough to diagnose a problem, not enough to fill a disk.
 const INFO_LOG_BYTES_MAX: usize = 4 * MIB;
 const INFO_LOG_FILES_MAX: usize = 4;
-/// RocksDB's list of files grows with every flush until it is written anew: by default at 1 GiB. Each start reads it.
+/// The size at which RocksDB rewrites its manifest, the list of its files. The manifest grows with every
+/// flush, by default up to 1 GiB, and each start reads it.
 const MANIFEST_BYTES_MAX: usize = 4 * MIB;
 /// The C library's message for ENOENT, which RocksDB repeats.
 const NO_SUCH_FILE: &str = "No such file or directory";
@@ -71,6 +75,7 @@ impl Memory {
 
 pub fn open_log(path: &Path, memory: &Memory, create: bool) -> Result<DB, StorageError> {
     let mut options = database_options(create);
+
     // Records that a power cut has torn were never acknowledged, and are dropped before
     // (`torn.rs`). Any other unreadable record may have been acknowledged. Dropping it, as
     // point-in-time recovery (the default) does, would let this node vote with a shortened log
@@ -79,13 +84,15 @@ pub fn open_log(path: &Path, memory: &Memory, create: bool) -> Result<DB, Storag
     if planted::is(Bug::WalDamageTolerated) {
         options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
     } else {
-        // Before RocksDB opens the files: afterwards it would ignore a write-ahead log that somebody puts back.
+        // Check the files before RocksDB opens them. Afterwards RocksDB would ignore a missing write-ahead
+        // log that an operator puts back.
         let flushed = flushed_sequence(path)?;
         if !planted::is(Bug::LogLossAccepted) && !planted::is(Bug::LogHoleAccepted) {
             high_water::check(path, torn::reach(path, flushed)?.last)?;
         }
         torn::drop_torn_end(path, flushed)?;
     }
+
     let mut entries = family_options(memory, false);
     entries.set_level_zero_file_num_compaction_trigger(LOG_LEVEL_0_FILES);
     // The transactions of an entry usually share preconditions and key prefixes.
@@ -98,32 +105,39 @@ pub fn open_state(path: &Path, memory: &Memory, create: bool) -> Result<DB, Stor
     let mut options = database_options(create);
     // The state may be older after a crash, as long as it is consistent: the log is applied again from there.
     options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
+
     let mut records = family_options(memory, true);
     let (deletions, window) = DELETIONS;
     records.add_compact_on_deletion_collector_factory(window, deletions, 0.0);
+
     let expiry = family_options(memory, false);
     let meta = meta_options(memory);
     open(&options, path, vec![(RECORDS, records), (EXPIRY, expiry), (META, meta)])
 }
 
-/// Discards the state's writes that follow missing ones, which RocksDB would apply without noticing. Raft's log has them.
+/// Discards the writes in the state's write-ahead logs that come after a gap. RocksDB would apply them
+/// without noticing the gap. Nothing is lost, because Raft's log has these writes.
 pub fn drop_after_gap(path: &Path) -> Result<(), StorageError> {
     let beyond = torn::reach(path, flushed_sequence(path)?)?.beyond_gap;
     beyond.iter().rev().try_for_each(|(file, at)| torn::cut(file, *at))
 }
 
-/// The sequence number up to which the instance's tables have all writes. Changes no data.
+/// Returns the sequence number up to which all writes are in the instance's table files. Changes no data.
 fn flushed_sequence(path: &Path) -> Result<u64, StorageError> {
     if !path.join("CURRENT").exists() {
         return Ok(0);
     }
-    // RocksDB takes `OPTIONS-000007.gz` for `OPTIONS-000007`, and then fails to find it. Nothing reads either.
+
+    // RocksDB mistakes `OPTIONS-000007.gz` for `OPTIONS-000007`, and then fails to find that file. Nothing
+    // needs the content of either, so such files are removed.
     for name in
         files::names_in(path)?.iter().filter(|name| name.starts_with("OPTIONS-") && name.contains('.'))
     {
         files::remove_all(&path.join(name))?;
     }
-    // RocksDB cannot be told to ignore write-ahead logs, so it gets blank ones of the lengths that its manifest may demand.
+
+    // RocksDB cannot be told to ignore write-ahead logs, so it gets files of zeros instead. They have the
+    // lengths of the real files, because its manifest may demand these.
     let blanks = Directory::temporary(path.join("blank-wal"));
     files::remove_all(blanks.path())?;
     files::create_directory(blanks.path())?;
@@ -132,10 +146,12 @@ fn flushed_sequence(path: &Path) -> Result<u64, StorageError> {
         let made = wal.metadata().and_then(|real| File::create(&blank)?.set_len(real.len()));
         made.map_err(StorageError::io("create", &blank))?;
     }
+
     let mut options = Options::default();
     options.set_wal_dir(blanks.path());
     options.set_wal_recovery_mode(DBRecoveryMode::SkipAnyCorruptedRecord);
-    // Without this it would edit a manifest that tracks one, which crashes a read-only instance.
+    // Without this option RocksDB would edit a manifest that tracks a write-ahead log, which crashes a
+    // read-only instance.
     options.set_track_and_verify_wals_in_manifest(true);
     options.set_max_file_opening_threads(1);
     Ok(DB::open_for_read_only(&options, path, false).map_err(of_opening)?.latest_sequence_number())
@@ -146,11 +162,13 @@ fn open(options: &Options, path: &Path, families: Vec<(&str, Options)>) -> Resul
     // largest memtable: 70 MiB with the default size.
     let mut unused = Options::default();
     unused.set_write_buffer_size(MIB);
+
     let families = families.into_iter().chain([(DEFAULT_COLUMN_FAMILY_NAME, unused)]);
     let descriptors = families.map(|(name, options)| ColumnFamilyDescriptor::new(name, options));
     DB::open_cf_descriptors(options, path, descriptors).map_err(of_opening)
 }
 
+/// Classifies an error from opening an instance: as damaged data, or as another error of RocksDB.
 fn of_opening(error: rocksdb::Error) -> StorageError {
     match error.kind() {
         ErrorKind::Corruption | ErrorKind::InvalidArgument => StorageError::Damaged(error.into_string()),
@@ -165,13 +183,15 @@ fn database_options(create: bool) -> Options {
     options.create_if_missing(create);
     options.create_missing_column_families(create);
     options.set_paranoid_checks(true);
-    // Detects at start if a write-ahead log is missing that was full. For the one in use, see `high_water.rs`.
+    // Detects at start that a full write-ahead log is missing. `high_water.rs` covers the one in use.
     options.set_track_and_verify_wals_in_manifest(true);
     // All families of an instance are flushed together, so that the data on disk is always consistent.
     options.set_atomic_flush(true);
+
     options.set_max_total_wal_size(WAL_BYTES_MAX);
     options.set_bytes_per_sync(BYTES_PER_SYNC);
     options.set_max_background_jobs(2);
+
     options.set_max_manifest_file_size(MANIFEST_BYTES_MAX);
     options.set_max_log_file_size(INFO_LOG_BYTES_MAX);
     options.set_keep_log_file_num(INFO_LOG_FILES_MAX);
@@ -194,6 +214,7 @@ fn family_options(memory: &Memory, point_lookups: bool) -> Options {
         table.set_bloom_filter(BLOOM_BITS_PER_KEY, false);
         table.set_optimize_filters_for_memory(true);
     }
+
     let mut options = Options::default();
     if point_lookups {
         options.set_level_zero_file_num_compaction_trigger(LEVEL_0_FILES);
@@ -203,9 +224,11 @@ fn family_options(memory: &Memory, point_lookups: bool) -> Options {
     options.set_block_based_table_factory(&table);
     // Ciphertext and keyed hashes cannot be compressed; trying costs time at every flush.
     options.set_compression_type(DBCompressionType::None);
+
     let memtable_bytes = memory.budget.memtable_bytes();
     options.set_write_buffer_size(memtable_bytes);
-    // As many bytes may wait for a slow disk with any budget: else a small one would stop writes sooner.
+    // The same number of bytes may wait for a slow disk with any budget. Otherwise a small budget would stall
+    // writes sooner.
     options.set_max_write_buffer_number((MEMTABLES_MAX * MEMTABLE_BYTES_MAX / memtable_bytes) as i32);
     options
 }

@@ -38,15 +38,16 @@ use crate::watched::PrefixWatches;
 
 pub const PROGRESS_KEY: &[u8] = b"progress";
 pub const MEMBERSHIP_KEY: &[u8] = b"membership";
-/// Followed by the log index, big-endian.
+/// The prefix of the keys of stored state hashes. It is followed by the log index, big-endian.
 pub const HASH_KEY_PREFIX: &[u8] = b"hash/";
 
-/// The last applied entry, with the membership and the summary of the state.
+/// How far the state has been applied: the last applied entry, and the summary of the state after it.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct Progress {
     pub last_applied: Option<LogId>,
     pub summary: Summary,
-    /// The entries from this one on were applied before this node had synced them, so a power cut may take them from its log.
+    /// The entries from this index on were applied before this node had synced them, so a power cut may
+    /// remove them from its log.
     pub unsynced_from: Option<u64>,
 }
 
@@ -108,7 +109,8 @@ pub struct StateDb {
     directory: Directory,
     record_cache: RecordCache,
     watched: PrefixWatches,
-    /// By how much records have shrunk or gone since the instance was opened, or last compacted as a whole.
+    /// The bytes by which records have shrunk or been deleted since the instance was opened, or last
+    /// compacted as a whole.
     pub deleted_bytes: AtomicU64,
 }
 
@@ -128,7 +130,7 @@ impl StateDb {
         &self.db
     }
 
-    /// The folder is removed once the last view of this instance is gone.
+    /// Marks the instance's folder to be removed once the last view of the instance is dropped.
     pub fn retire(&self) {
         self.directory.retire();
     }
@@ -154,7 +156,8 @@ impl StateDb {
         &self.watched
     }
 
-    /// The newest record at `key`, from memory if it is there; for the writer.
+    /// Returns the newest record at `key`, from the cache if possible. Does not fill the cache: this is for
+    /// the writer.
     pub fn record(&self, key: &[u8]) -> Result<Option<EncodedRecord>, StorageError> {
         self.record_cache.peek(key).map_or_else(|| self.stored_record(key), Ok)
     }
@@ -172,13 +175,14 @@ impl StateDb {
                 None => uncached.push(key),
             }
         }
+
         for (key, stored) in uncached.iter().zip(self.db.read_many(self.records(), &uncached)?) {
             visit(key, stored.map(EncodedRecord::from_stored).transpose()?);
         }
         Ok(())
     }
 
-    /// The newest record at `key` in the instance.
+    /// Reads the newest record at `key` from the database, bypassing the record cache.
     pub fn stored_record(&self, key: &[u8]) -> Result<Option<EncodedRecord>, StorageError> {
         self.db.read_owned(self.records(), key)?.map(EncodedRecord::from_stored).transpose()
     }
@@ -242,7 +246,7 @@ pub struct SharedState {
     pub log_size: Arc<LogSize>,
     pub on_disk: SyncWaiter,
     pub disk_latency: Arc<DiskLatency>,
-    /// For its properties and upkeep.
+    /// The log's database instance, for reading its properties, and for flushes and compactions.
     pub log: Arc<Db>,
     // Dropped last: the directory may be opened again only when both instances are closed.
     _lock: Arc<DirectoryLock>,

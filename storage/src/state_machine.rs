@@ -1,10 +1,12 @@
 //! Raft's state machine on RocksDB.
 //!
-//! Entries are applied in chunks, each in one write batch without a sync: after a power loss the
-//! state is older, and Raft applies the log again from there. That works because the log is purged
-//! only up to a snapshot that is on disk. The state passes the log on this disk only while
-//! that disk is slow, and then says so. No caller gets a response before the batch is in the
-//! database. After an error nothing is applied any more (I12).
+//! Entries are applied in chunks, each in one write batch without a sync: after a power loss the state is
+//! older, and Raft applies the log again from there. That works because the log is purged only up to a
+//! snapshot that is on disk.
+//!
+//! The state gets ahead of this node's synced log only while the disk is slow, and then records that in
+//! `Progress::unsynced_from`. No caller gets a response before the batch is in the database. After an error
+//! nothing is applied any more (I12).
 
 use std::io;
 use std::pin::Pin;
@@ -60,8 +62,8 @@ impl StateMachine {
         Self { shared, folder, snapshots, progress, floor: ExpiryFloor::default(), on_disk, failure: None }
     }
 
-    /// Applies this entry and the following ones that are ready and before `end`, up to one chunk,
-    /// and reports the results to their proposers.
+    /// Applies `first`, and the following entries that are ready and have an index below `end`, until one
+    /// chunk is full. Then reports the results to the proposers.
     fn apply_ready<S>(
         &mut self,
         first: EntryResponder<TypeConfig>,
@@ -78,6 +80,8 @@ impl StateMachine {
         let mut answers: Vec<(ApplyResponder<TypeConfig>, Response)> = Vec::new();
         let mut resolved: Vec<(LeaderId, OwnTxns, Vec<Outcome>)> = Vec::new();
         let mut txns = Vec::new();
+
+        // Apply the entries in memory. Their results are held back until the chunk is written.
         let mut next = Some(first);
         while let Some((entry, responder)) = next.take() {
             let own = self.shared.pending_proposals.own(&entry);
@@ -90,6 +94,7 @@ impl StateMachine {
             if planted::is(Bug::ConflictToldAsDone) {
                 response.outcomes.fill(Outcome::Applied { revision: response.revision });
             }
+
             // The first entry of a new leader also resolves proposals: those for earlier leaders are lost.
             if !own.is_empty()
                 || Some(leader) != resolved.last().map_or(self.progress.leader(), |last| Some(last.0))
@@ -97,6 +102,7 @@ impl StateMachine {
                 resolved.push((leader, own, response.outcomes.clone()));
             }
             answers.extend(responder.map(|responder| (responder, response)));
+
             if chunk.is_full() {
                 break;
             }
@@ -106,6 +112,8 @@ impl StateMachine {
             let ready = Pin::new(&mut *entries).next_if(is_next).now_or_never().flatten();
             next = ready.transpose().map_err(log_unreadable)?;
         }
+
+        // Write the chunk. Views can include it as soon as it is written, so it is announced first.
         self.shared.announce(chunk.last_index());
         if planted::is(Bug::AppliedToldEarly) {
             self.shared.publish_applied(chunk.progress());
@@ -114,6 +122,8 @@ impl StateMachine {
         let applied = self.shared.disk_latency.time_apply(|| chunk.commit())?;
         self.progress = applied.progress;
         self.floor = applied.floor;
+
+        // Publish the new state to readers.
         if let Some(membership) = applied.membership {
             self.shared.publish_membership(membership);
         }
@@ -123,6 +133,8 @@ impl StateMachine {
         }
         self.shared.publish_applied(&self.progress);
         hit(Point::ChunkPublished);
+
+        // Report the outcomes, now that readers can see their effects.
         self.shared.recent_outcomes.lock().add(txns, self.progress.leader().map_or(0, |leader| leader.term));
         for (leader, own, outcomes) in resolved {
             self.shared.pending_proposals.applied(leader, &own, &outcomes);
@@ -133,18 +145,26 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Waits until the log has `entry` durably, unless the disk is slow: a quorum has the entry, and reads wait for it. Returns the
-    /// first index that may not be applied with it.
+    /// Waits until `entry` is durable in this node's log. Returns the first index that may not be applied in
+    /// the same chunk.
+    ///
+    /// If the disk is slow, the entry may be applied before it is synced here, because a quorum already has
+    /// it and reads are waiting for it.
     async fn wait_for_disk(&mut self, entry: &Entry) -> io::Result<u64> {
         let index = entry.log_id.index();
-        // Files beside the storage follow the applied membership, so that must survive a power cut.
+        // A membership entry always waits for its sync. Files outside the store are updated from the applied
+        // membership, so the entry must survive a power cut.
         let must_wait =
             matches!(entry.payload, EntryPayload::Membership(_)) || planted::is(Bug::ApplyWaitsForDisk);
         let may_pass = |on_disk: &SyncWaiter| !must_wait && on_disk.unsynced().contains(&index);
+
+        // A disk that has been fast gets a short time to finish the sync.
         if may_pass(&self.on_disk) && self.shared.disk_latency.sustained() < DiskLatency::NOTICEABLE {
             let _seen_below =
                 tokio::time::timeout(DiskLatency::NOTICEABLE, self.on_disk.wait_for(index)).await;
         }
+
+        // If the entry is still not synced, record that the state gets ahead of the log.
         self.progress.unsynced_from = may_pass(&self.on_disk).then(|| self.on_disk.unsynced().start);
         match self.progress.unsynced_from {
             Some(_) => Ok(index + 1),
@@ -186,26 +206,30 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
         self.check_running()?;
+
         let mut entries = entries.peekable();
         let mut begins_stream = true;
         while let Some(first) = entries.next().await {
             let first = first.map_err(log_unreadable).map_err(|error| self.fail(error))?;
             if begins_stream && self.shared.pending_proposals.own(&first.0).is_empty() {
-                // Its clients wait at another node, so let the tasks that send to that node run first.
+                // The entry's clients wait at another node, so let the tasks that send to that node run
+                // first.
                 tokio::task::yield_now().await;
             }
+
             let end = self.wait_for_disk(&first.0).await?;
             let done = self.apply_ready(first, &mut entries, end, begins_stream);
             done.map_err(|error| self.fail(error))?;
             begins_stream = false;
+
             // A long replay must not block the other tasks of this runtime.
             tokio::task::yield_now().await;
         }
         Ok(())
     }
 
-    /// Without `force`, Raft only wants to purge its log. A checkpoint would be thrown away, and all writes would
-    /// wait while it is made.
+    /// Creates a checkpoint only with `force`. Without it, Raft only wants to purge its log, and gets a
+    /// snapshot without files: a checkpoint would be thrown away, and all writes would wait while it is made.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
         if force {
             return Some(self.get_snapshot_builder().await);
@@ -213,6 +237,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         if self.snapshots.is_held() {
             return None;
         }
+
         let draft = self.snapshots.without_files(self.shared.state());
         Some(SnapshotBuilder { snapshots: self.snapshots.clone(), draft: Some(draft) })
     }
@@ -231,6 +256,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         snapshot: SnapshotData,
     ) -> Result<(), io::Error> {
         self.check_running()?;
+
         let (folder, snapshots, meta) = (self.folder.clone(), self.snapshots.clone(), meta.clone());
         let install = move || {
             let state: Arc<StateDb> = folder.install(&snapshots, &meta, &snapshot)?;
@@ -240,6 +266,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let before = self.progress.summary;
         let (state, progress, membership) = blocking(install).await.map_err(|error| self.fail(error))?;
         hit(Point::InstallDone);
+
+        // Continue from the installed state.
         self.progress = progress;
         if planted::is(Bug::InstallKeepsSummary) {
             self.progress.summary = before;
@@ -250,6 +278,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             self.shared.replace(state);
         }
         self.shared.publish_membership(membership);
+
+        // This node never applies the entries that the snapshot covers, so their changes and outcomes are
+        // unknown here.
         self.shared.changes.skip_to(self.progress.index());
         *self.shared.recent_outcomes.lock() = RecentOutcomes::new(self.progress.index());
         self.shared.publish_applied(&self.progress);
@@ -267,6 +298,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         if self.progress.last_applied.is_none() {
             return Ok(None);
         }
+
         let made = self.get_snapshot_builder().await.build_snapshot().await?;
         self.snapshots.make_current(&made.snapshot);
         tokio::spawn(forget_unused(Arc::downgrade(&self.snapshots)));
@@ -286,7 +318,7 @@ async fn forget_unused(snapshots: Weak<SnapshotStore>) {
     }
 }
 
-/// Completes a draft to a snapshot, concurrently with the state machine.
+/// Turns a draft into a complete snapshot, while the state machine keeps applying entries.
 pub struct SnapshotBuilder {
     snapshots: Arc<SnapshotStore>,
     draft: Option<Result<Draft, StorageError>>,

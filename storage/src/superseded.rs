@@ -11,21 +11,25 @@ use crate::reader::StateReader;
 use crate::store::{Opened, Options, Store};
 use crate::types::{Entry, LogId};
 
-/// The folder is locked until this is dropped. All functions block on the disk.
+/// A data directory that was set aside. It stays locked until this is dropped. All functions block on the
+/// disk.
 pub struct SupersededStore(Opened);
 
 impl SupersededStore {
-    /// Applies the rest of the log: nothing says any more which entries were committed, and any may have been acknowledged.
+    /// Opens the folder, and applies all remaining entries of its log. It is no longer known which of them
+    /// were committed, and any of them may have been acknowledged.
     pub fn open(folder: &Path) -> Result<Self, StorageError> {
         if format::of(folder)?.is_none() {
             return Err(StorageError::damaged("the file FORMAT is missing"));
         }
+
         let store = Self(Store::open(folder, &Options { cache: CacheBudget::SMALLEST })?);
         let shared = store.0.reader.shared();
         let (state, first) = (shared.state(), shared.applied_index() + 1);
         if store.first_index() > first {
             return Err(StorageError::Snapshot("the node was installing one when it stopped".into()));
         }
+
         store.each_entry(first, |entry| {
             let mut chunk = Chunk::new(&state, state.progress()?, ExpiryFloor::default(), false);
             chunk.apply(entry)?;
@@ -40,17 +44,17 @@ impl SupersededStore {
         &self.0.reader
     }
 
-    /// The last entry that the state has.
+    /// Returns the ID of the last applied entry.
     pub fn last(&self) -> Result<Option<LogId>, StorageError> {
         Ok(self.0.reader.view(|view| view.progress())?.last_applied)
     }
 
-    /// The entries before this one are purged.
+    /// Returns the first index that has not been purged from the log.
     pub fn first_index(&self) -> u64 {
         self.0.log.purged().map_or(0, |purged| purged.index() + 1)
     }
 
-    /// Visits the entries from the index `from` on that the log still has.
+    /// Calls `visit` for each entry that is still in the log, from the index `from` on.
     pub fn each_entry(
         &self,
         from: u64,

@@ -1,6 +1,8 @@
-//! Reports to the state machine up to which entry the log is durable. Other nodes may commit an entry before this one has synced it, and
-//! applied changes can reach the disk at any time. So a state that passes its log must say so, or the next start would take the log
-//! for truncated.
+//! Tells the state machine up to which entry the log is durable.
+//!
+//! Other nodes may commit an entry before this node has synced it, and applied changes can reach the disk at
+//! any time. So a state that gets ahead of the synced log must record that. Otherwise the next start would
+//! conclude that the log was truncated.
 
 use std::io;
 
@@ -26,7 +28,7 @@ pub struct SyncNotifier(watch::Sender<Ends>);
 pub struct SyncWaiter(watch::Receiver<Ends>);
 
 impl SyncNotifier {
-    /// For a log whose entries end before `end`, and are all durable.
+    /// Creates the notifier of a log whose entries end before `end` and are all durable.
     pub fn new(end: u64) -> Self {
         Self(watch::Sender::new(Ends { written: end, synced: end, stopped: false }))
     }
@@ -63,7 +65,7 @@ impl SyncNotifier {
 }
 
 impl SyncWaiter {
-    /// The entries that are in the log, and not durable yet.
+    /// Returns the indexes of the entries that are written to the log but not durable yet.
     pub fn unsynced(&self) -> std::ops::Range<u64> {
         let ends = self.0.borrow();
         ends.synced..ends.written
@@ -78,10 +80,11 @@ impl SyncWaiter {
         let is_there = |ends: &Ends| ends.stopped || index < ends.synced || index >= ends.written;
         let stopped = || io::Error::from(StorageError::Stopped("the log has stopped".to_owned()));
         let ends = *self.0.wait_for(is_there).await.map_err(|_| stopped())?;
+
         if index < ends.synced {
             return Ok(ends.synced);
         }
-        // The entry is not from this log, which cannot lose it.
+        // An entry beyond the written end did not come from this log, so the log cannot lose it.
         if index >= ends.written { Ok(u64::MAX) } else { Err(stopped()) }
     }
 }

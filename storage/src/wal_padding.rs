@@ -14,14 +14,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use crate::error::StorageError;
 use crate::torn::write_ahead_logs;
 
-/// Zeros that are appended at once, each time the log has been given as many bytes.
+/// Number of zeros that are appended at once, each time that many bytes have been written to the log.
 const PADDING_BYTES: usize = 512 * 1024;
 /// Larger writes get no padding: writing their bytes twice would cost more than it saves.
 const WRITE_BYTES_MAX: usize = PADDING_BYTES / 4;
 
 pub struct WalPadding {
     directory: PathBuf,
-    /// Written since the last padding. Without the headers of the records, so zeros never pile up.
+    /// Bytes written since the last padding. The headers of RocksDB's records are not counted, so zeros never
+    /// pile up.
     used_bytes: AtomicUsize,
 }
 
@@ -38,8 +39,8 @@ impl WalPadding {
         }
     }
 
-    /// Pads the newest file if its zeros are used up. Without them the log is only slower, and a
-    /// disk that fails is reported by the log's own next write or sync.
+    /// Pads the newest file if its zeros are used up. An error is only logged: without padding the log is
+    /// merely slower, and the log's own next write or sync reports a failing disk.
     pub fn refill(&self) {
         if self.used_bytes.load(Ordering::Relaxed) < PADDING_BYTES {
             return;

@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
-/// A watched prefix, until one of its records changes.
+/// Watches one key prefix, until one of the records below it changes.
 pub struct PrefixWatch {
     prefix: Vec<u8>,
     is_unchanged: AtomicBool,
@@ -31,7 +31,8 @@ impl PrefixWatches {
         watch
     }
 
-    /// Whether no record with this prefix has changed. `false` if it was watched in another instance.
+    /// Whether no record below the watched prefix has changed. Returns `false` for a watch that was
+    /// registered with another state instance.
     pub fn is_unchanged(&self, watch: &Arc<PrefixWatch>) -> bool {
         watch.is_unchanged() && self.0.lock().iter().any(|known| known.as_ptr() == Arc::as_ptr(watch))
     }
