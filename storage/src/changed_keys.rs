@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
 
-/// Keys that are kept at most.
+/// Maximum number of collected keys. Beyond it, all are dropped and count as missed.
 const KEYS_MAX: usize = if cfg!(test) { 2 } else { 400_000 };
 
-/// A key is added when its change is visible, and before its writer is answered. The expiry of a record is not a change.
+/// The keys that have changed since the reader last took them. A key is added when its change is visible, and
+/// before its writer is answered. The expiry of a record is not a change.
 pub struct ChangedKeys {
     pub(crate) is_wanted: fn(&[u8]) -> bool,
-    /// `None`: some were missed.
+    /// `None`: some changed keys were missed.
     keys: Mutex<Option<BTreeSet<Vec<u8>>>>,
 }
 
@@ -19,7 +20,8 @@ impl ChangedKeys {
         Self { is_wanted, keys: Mutex::new(Some(BTreeSet::new())) }
     }
 
-    /// The keys since the last call. `None`: there were too many, or the state was replaced by a snapshot.
+    /// Returns the keys that have changed since the last call. Returns `None` if there were too many, or the
+    /// state was replaced by a snapshot.
     pub fn take(&self) -> Option<BTreeSet<Vec<u8>>> {
         self.keys.lock().replace(BTreeSet::new())
     }

@@ -35,10 +35,11 @@ const CHUNK_ENTRIES: usize = 4096;
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ExpiryFloor(u64);
 
+/// Buffers the effects of consecutive log entries, until they are written in one batch.
 pub struct Chunk<'a> {
     state: &'a StateDb,
     records: HashMap<Bytes, Slot, DefaultHashBuilder>,
-    /// Entries that this chunk adds to the index (`true`) or removes from it.
+    /// Entries that this chunk adds to the expiry index (`true`) or removes from it (`false`).
     expiries: BTreeMap<(u64, Bytes), bool>,
     progress: Progress,
     membership: Option<StoredMembership>,
@@ -93,11 +94,14 @@ impl<'a> Chunk<'a> {
         }
     }
 
+    /// Applies the next entry in memory. Nothing reaches the database before `commit`.
+    ///
     /// # Errors
     /// The state cannot be read, or the entry is not the next one. The caller must then discard the chunk.
     pub fn apply(&mut self, entry: Entry) -> Result<Response, StorageError> {
         let index = entry.log_id.index();
         self.check_order(index)?;
+
         let response = match entry.payload {
             EntryPayload::Blank => Response { outcomes: Vec::new(), revision: index },
             EntryPayload::Normal(batch) => {
@@ -109,6 +113,7 @@ impl<'a> Chunk<'a> {
                 Response { outcomes: Vec::new(), revision: index }
             }
         };
+
         self.progress.last_applied = Some(entry.log_id);
         if index.is_multiple_of(STATE_HASH_INTERVAL_ENTRIES) {
             let Summary { time_ms, hash } = self.progress.summary;
@@ -134,8 +139,9 @@ impl<'a> Chunk<'a> {
         self.records.insert(key, Slot { bytes_before, record, changed: false });
     }
 
-    /// A stream of entries from Raft has no gaps. Between two streams only a step back is an error, because
-    /// openraft's test suite skips entries.
+    /// Checks that the entry at `index` may follow the last applied one. A stream of entries from Raft has no
+    /// gaps. Between two streams a gap is allowed, because openraft's test suite skips entries: there the
+    /// index only has to increase.
     fn check_order(&self, index: u64) -> Result<(), StorageError> {
         let Some(last) = self.progress.last_applied.as_ref().map(LogId::index) else { return Ok(()) };
         let in_order = if self.begins_stream && self.entries == 0 { index > last } else { index == last + 1 };
@@ -161,12 +167,18 @@ impl<'a> Chunk<'a> {
     pub fn commit(self) -> Result<Applied, StorageError> {
         let state = self.state;
         let mut batch = state.db().changes();
+
+        // Offer the records that were only read to the cache, because later transactions may require them
+        // too.
         for (key, slot) in self.records.iter().filter(|(_, slot)| !slot.changed) {
             state.record_cache().admit(key, &slot.record);
         }
+
+        // Count the freed bytes, from which `reclaim.rs` decides when to compact.
         let shrunk_by =
             |slot: &Slot| slot.bytes_before.saturating_sub(stored_bytes(slot.record.as_ref())) as u64;
         state.deleted_bytes.fetch_add(self.records.values().map(shrunk_by).sum(), Ordering::Relaxed);
+
         let changed = self.records.into_iter().filter(|(_, slot)| slot.changed);
         let change = |(key, slot): (Bytes, Slot)| RecordUpdate {
             key,
@@ -176,6 +188,7 @@ impl<'a> Chunk<'a> {
         let mut changed: Vec<RecordUpdate> = changed.map(change).collect();
         // Sorted, because neighbouring keys share most of their search path in RocksDB's skip list.
         changed.sort_unstable_by(|one, other| one.key.cmp(&other.key));
+
         let (records, expiry) = (state.records(), state.expiry());
         for RecordUpdate { key, latest, .. } in &changed {
             match latest {
@@ -191,6 +204,8 @@ impl<'a> Chunk<'a> {
                 batch.delete(expiry, index_key);
             }
         }
+
+        // Each new state hash replaces the oldest one that is kept.
         for (index, hash) in self.hashes {
             batch.put(state.meta(), hash_key(index), hash);
             let kept = STATE_HASH_INTERVAL_ENTRIES * STATE_HASHES_KEPT;
@@ -198,10 +213,12 @@ impl<'a> Chunk<'a> {
                 batch.delete(state.meta(), hash_key(forgotten));
             }
         }
+
         if let Some(membership) = &self.membership {
             batch.put(state.meta(), MEMBERSHIP_KEY, encode_membership(membership));
         }
         batch.put(state.meta(), PROGRESS_KEY, self.progress.encode());
+
         hit(Point::ChunkCommit);
         state.change(batch, changed)?;
         hit(Point::ChunkCommitted);
@@ -265,6 +282,7 @@ impl Keyspace for Chunk<'_> {
         if time_ms < self.floor.0 {
             return Ok(Vec::new());
         }
+
         let mut merged = MergedExpiries::from(self)?;
         let mut due = Vec::new();
         let mut next = merged.next()?;
@@ -273,6 +291,8 @@ impl Keyspace for Chunk<'_> {
             next = merged.next()?;
         }
         drop(merged);
+
+        // The earliest entry of the index is now known, so later calls can begin there.
         self.floor.0 = due.first().or(next.as_ref()).map_or(u64::MAX, |(time, _)| *time);
         Ok(due)
     }
@@ -301,12 +321,16 @@ impl<'a> MergedExpiries<'a> {
             if stored.is_none() {
                 self.stored.status()?;
             }
+
             let Some((pending, present)) = self.pending.peek().copied() else {
                 if stored.is_some() {
                     self.stored.next();
                 }
                 return Ok(stored);
             };
+
+            // Take the smaller of the two entries. If they are equal, the chunk's change replaces the stored
+            // entry.
             match stored {
                 Some(stored) if stored < *pending => {
                     self.stored.next();

@@ -14,6 +14,7 @@ pub fn write(path: &Path, content: &[u8]) -> io::Result<()> {
     let mut draft = path.as_os_str().to_owned();
     draft.push(".next");
     let draft = Path::new(&draft);
+
     write_draft(draft, content)?;
     hit(Point::DraftWritten);
     fs::rename(draft, path)?;
@@ -27,7 +28,7 @@ pub(crate) fn write_draft(draft: &Path, content: &[u8]) -> io::Result<()> {
     file.sync_all()
 }
 
-/// The content, or `None` when there is no such file.
+/// Reads a file. Returns `None` if there is no such file.
 pub fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
     match fs::read(path) {
         Ok(content) => Ok(Some(content)),

@@ -20,7 +20,8 @@ pub enum StorageError {
     /// Another process (or another handle of this one) has the directory open.
     #[error("the data directory {} is in use by another process", .0.display())]
     InUse(PathBuf),
-    /// Written by a later release, which may have stored records that this one does not know.
+    /// The directory was written by a later release, which may have stored records that this release does not
+    /// know.
     #[error(
         "the data directory {} has format {found}, and this release of Conclave reads formats up to {newest}: a later release \
          has written it. Start that release again, or a newer one. With this one only a new cluster can go on, from a backup \
@@ -28,7 +29,7 @@ pub enum StorageError {
         .directory.display()
     )]
     LaterFormat { directory: PathBuf, found: u32, newest: u32 },
-    /// The format was not written by any release.
+    /// The file `FORMAT` has a content that no release writes.
     #[error(
         "the file FORMAT in the data directory {} holds {found:?}, which no release of Conclave writes: restore that file, or \
          the whole directory, as it was",

@@ -16,7 +16,7 @@ pub fn index_key(expires_at_ms: u64, key: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// The time in Unix milliseconds, and the record's key.
+/// Splits an index key into the expiry time in Unix milliseconds, and the record's key.
 pub fn parse_index_key(bytes: &[u8]) -> Result<(u64, Bytes), StorageError> {
     let Some((time, key)) = bytes.split_first_chunk::<TIME_BYTES>() else {
         return Err(StorageError::damaged("an expiry index key is shorter than its time"));

@@ -31,6 +31,7 @@ impl DirectoryLock {
             .write(true)
             .open(&path)
             .map_err(StorageError::io("open", &path))?;
+
         for _ in 0..LOCK_TRIES {
             match file.try_lock() {
                 Ok(()) => return Ok(Self(file)),
@@ -75,8 +76,8 @@ impl Directory {
 impl Drop for Directory {
     fn drop(&mut self) {
         if self.retired.load(Ordering::Acquire) && self.path.exists() {
-            // It may hold gigabytes, and its last user may be on Raft's only thread.
-            // A folder that cannot be removed now is removed at the next start.
+            // The folder may hold gigabytes, and its last user may be on Raft's only thread. A folder that
+            // cannot be removed now is removed at the next start.
             let _ = run_blocking(|| fs::remove_dir_all(&self.path));
         }
     }
@@ -113,7 +114,7 @@ pub fn rename_durably(from: &Path, to: &Path, folder: &Path) -> Result<(), Stora
     sync_directory(folder)
 }
 
-/// The content, or `None` when there is no such file.
+/// Reads a file. Returns `None` if there is no such file.
 pub fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>, StorageError> {
     durable::read(path).map_err(StorageError::io("read", path))
 }
@@ -141,7 +142,7 @@ pub fn names_in(folder: &Path) -> Result<Vec<String>, StorageError> {
     Ok(names)
 }
 
-/// The bytes of the files with this extension below `path`. Those that cannot be read count as empty.
+/// Returns the total size of the files with this extension below `path`. Unreadable files count as empty.
 pub fn bytes_below(path: &Path, extension: &str) -> u64 {
     if path.extension().is_some_and(|found| found == extension) {
         return fs::metadata(path).map_or(0, |file| file.len());

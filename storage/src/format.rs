@@ -10,10 +10,10 @@
 //! | 8 | the same, with the history of objects, the makers of credentials, and replaced root keys; every member reads 8 |
 //! | 9 | the same, with pinned keys of nodes, and the makers and withdrawals of grants; every member reads 9 |
 //!
-//! A release reads every format since 3. As long as a member may run an earlier release, it writes
-//! no format that this release cannot read: so a node that was upgraded too early can be
-//! downgraded. Once all members read the newest format, [`adopt`] is called. From then on
-//! earlier releases refuse the directory, because it may contain data that they do not know.
+//! A release reads every format since 3. As long as a member may run an earlier release, no format is written
+//! that the earlier release cannot read: so a node that was upgraded too early can be downgraded. Once all
+//! members read the newest format, [`adopt`] is called. From then on earlier releases refuse the directory,
+//! because it may contain data that they do not know.
 
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -28,7 +28,7 @@ pub const READ: RangeInclusive<u32> = 3..=9;
 pub(crate) const FILE: &str = "FORMAT";
 const PREFIX: &str = "conclave storage ";
 
-/// The directory's format; `None`: its creation was not completed.
+/// Returns the directory's format, or `None` if the creation of the directory was not completed.
 pub fn of(directory: &Path) -> Result<Option<u32>, StorageError> {
     let Some(content) = files::read_if_exists(&directory.join(FILE))? else { return Ok(None) };
     let line = String::from_utf8_lossy(&content);
@@ -42,7 +42,8 @@ pub fn of(directory: &Path) -> Result<Option<u32>, StorageError> {
     }
 }
 
-/// Marks a new directory as complete. It has the oldest format, since other members may read no other.
+/// Marks a new directory as complete. The directory gets the oldest format, because other members may be
+/// unable to read a newer one.
 pub(crate) fn begin(directory: &Path) -> Result<(), StorageError> {
     hit(Point::FormatWrite);
     write(directory, *READ.start())?;

@@ -99,7 +99,7 @@ struct MemoryState {
     extent: Extent,
     /// The newest entries, which replication and apply usually need.
     tail: Tail,
-    /// The committed id, if it is newer than the one in the database. It is written with the next entries.
+    /// The committed ID, if it is newer than the stored one. It is written with the next entries.
     committed: Option<LogId>,
 }
 
@@ -177,7 +177,8 @@ impl LogStore {
         self.log.db.sync()
     }
 
-    /// As [`LogStore::write_offline`]: lets an empty log go on after `last`, as after a snapshot.
+    /// Makes an empty log continue after `last`, as after a snapshot. Offline, like
+    /// [`LogStore::write_offline`].
     pub(crate) fn begin_after(&self, last: LogId) -> Result<(), StorageError> {
         let vote = Vote { leader_id: last.leader_id, committed: false };
         let mut batch = self.log.io.changes();
@@ -187,8 +188,8 @@ impl LogStore {
         self.log.db.sync()
     }
 
-    /// If a power cut has taken entries that were applied before their sync, and no others, lets the log go on after the last applied
-    /// one, as after a snapshot. Blocks on the disk.
+    /// Makes the log continue after the last applied entry, as after a snapshot, if a power cut has removed
+    /// entries that were applied before their sync, and no earlier ones. Blocks on the disk.
     pub(crate) fn resume_after(&self, applied: LogId, unsynced_from: u64) -> Result<(), StorageError> {
         let end = self.log.memory.lock().extent.end();
         if self.is_empty() || !(unsynced_from..=applied.index()).contains(&end) {
@@ -209,13 +210,14 @@ impl LogStore {
         *self.log.vote.lock()
     }
 
-    /// Returns the number of entries, and the new end of the log.
+    /// Writes entries without a sync. Returns their number, and the index after the log's last entry.
     fn append_unsynced(&self, entries: impl IntoIterator<Item = Entry>) -> io::Result<(usize, u64)> {
         self.log.io.check()?;
         let mut memory = self.log.memory.lock();
         let mut grown = memory.extent.clone();
         let mut batch = self.log.io.changes();
         let mut appended = Vec::new();
+
         for entry in entries {
             let index = entry.log_id.index();
             if grown.last.as_ref().is_some_and(|last| last.index() + 1 != index) {
@@ -233,12 +235,14 @@ impl LogStore {
         if let Some(id) = &memory.committed {
             batch.put(self.log.meta(), COMMITTED_KEY, log_id_to_proto(id).encode_to_vec());
         }
+
         hit(Point::LogAppend);
         self.log.io.write(batch)?;
         hit(Point::LogAppended);
         if memory.committed.take().is_some() {
             hit(Point::CommittedWritten);
         }
+
         memory.extent = grown;
         for (entry, bytes) in &appended {
             self.log.size.append(entry.log_id.index(), *bytes as u64);
@@ -258,6 +262,7 @@ impl LogStore {
         if from > last.index() {
             return Ok(());
         }
+
         let mut batch = self.log.io.changes();
         delete_entries(&mut batch, self.log.entries(), from, last.index());
         hit(Point::TruncateBegin);
@@ -280,6 +285,7 @@ impl LogStore {
         if extent.purged.as_ref().is_some_and(|purged| purged.index() >= upto.index()) {
             return Ok(());
         }
+
         let mut batch = self.log.io.changes();
         if let Some(first) = extent.first.filter(|first| *first <= upto.index()) {
             delete_entries(&mut batch, self.log.entries(), first, upto.index());
@@ -321,6 +327,7 @@ impl Log {
         if let Some(entries) = memory.tail.read(start, end, bytes_max) {
             return Ok(entries);
         }
+
         let mut options = ReadOptions::default();
         options.set_iterate_upper_bound(end.to_be_bytes());
         let mut stored = self.db.iterate(self.entries(), options);
@@ -442,7 +449,7 @@ fn check_tail(mut stored: Rows<'_>, first: u64, last: u64, size: &LogSize) -> Re
     stored.status()
 }
 
-/// Any range of indexes as `[start, end)`.
+/// Converts any range of indexes to `[start, end)`.
 fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let start = match range.start_bound() {
         Bound::Included(start) => *start,
@@ -530,12 +537,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             self.log.io.write(term)?;
             self.log.io.sync().await?;
         }
+
         let mut batch = self.log.io.changes();
         batch.put(self.log.meta(), VOTE_KEY, vote_to_proto(vote).encode_to_vec());
         hit(Point::VoteSave);
         self.log.io.write(batch)?;
         hit(Point::VoteWritten);
-        // That its candidate has won binds a node to nothing new, and is synced with that leader's first entry.
+        // Only a new term or candidate needs a sync. The news that the saved candidate has won binds this
+        // node to nothing new, and is synced with that leader's first entry.
         let is_new = self.vote().is_none_or(|saved| saved.leader_id != vote.leader_id);
         if is_new && !planted::is(Bug::VoteUnsynced) && !planted::is(Bug::VoteInTwoWrites) {
             self.log.io.sync().await?;
@@ -545,8 +554,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    /// Written with the next entries, whose sync would be the first to cover it anyway. It only lets a node
-    /// whose state is older after a power cut catch up at its start.
+    /// Keeps the committed ID for the next append, whose sync would be the first to cover it anyway. The ID
+    /// only lets a node whose state is older after a power cut catch up at its start.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         self.log.io.check()?;
         hit(Point::CommittedSave);
@@ -586,8 +595,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let is_behind = self.last() < Some(log_id);
         self.purge_unsynced(log_id)?;
         self.log.io.sync_purge()?;
-        // Raft sends no heartbeats while it waits here, and old entries that come back after a power cut do no harm. But a log that
-        // a snapshot has passed must not come back.
+        // Wait for the sync only if a snapshot has passed the log, because that log must not reappear after a
+        // power cut. Other purged entries may, and Raft sends no heartbeats while it waits here.
         if is_behind || planted::is(Bug::PurgeBlocksRaft) {
             self.log.io.sync().await?;
         }

@@ -1,4 +1,5 @@
-//! What has arrived of a snapshot. It outlasts a broken link and a restart, so that the sender need not start over.
+//! The files of a partly received snapshot. They survive a broken connection and a restart, so that the
+//! sender need not start over.
 //!
 //! The folder is named after the snapshot's last entry, and each file after its checksum. So a later snapshot of the same sender finds
 //! the files that have not changed. A file loses the suffix `.part` once it is synced and verified.
@@ -17,7 +18,7 @@ use crate::files;
 const FOLDER_PREFIX: &str = "partial-";
 const UNVERIFIED_SUFFIX: &str = ".part";
 
-/// Names a file together with its content. Sender and receiver must agree on it.
+/// Returns an ID of a file's name and checksum. Sender and receiver must compute the same ID.
 pub fn snapshot_file_id(file: &SnapshotFile) -> String {
     file.sha256.iter().fold(format!("{}-", file.name), |mut id, byte| {
         write!(id, "{byte:02x}").expect("a string takes every write");
@@ -33,26 +34,28 @@ pub fn unverified_path(folder: &Path, file: &SnapshotFile) -> PathBuf {
     folder.join(snapshot_file_id(file) + UNVERIFIED_SUFFIX)
 }
 
-/// Only the one that has the right to receive a snapshot may change it.
+/// The folder of the partly received snapshot. Only the holder of the exclusive right to receive a snapshot
+/// (`Slot` in `snapshot_writer.rs`) may change it.
 pub struct Partial {
     incoming: PathBuf,
-    /// Of the snapshot's last entry. `None`: there is no folder.
+    /// The index of the snapshot's last entry. `None`: there is no folder.
     index: Mutex<Option<u64>>,
 }
 
 impl Partial {
-    /// Removes everything else from `incoming`.
+    /// Finds the newest partly received snapshot in `incoming`, and removes everything else there.
     pub fn open(incoming: PathBuf) -> Result<Self, StorageError> {
         files::create_directory(&incoming)?;
         let names = files::names_in(&incoming)?;
         let index = names.iter().filter_map(|name| name.strip_prefix(FOLDER_PREFIX)?.parse().ok()).max();
         let partial = Self { incoming, index: Mutex::new(index) };
+
         for path in names.iter().map(|name| partial.incoming.join(name)) {
             if Some(&path) != partial.folder().as_ref() {
                 files::remove_all(&path)?;
                 continue;
             }
-            // All are verified again: the node may have stopped because one of them is damaged.
+            // Mark every file as unverified: the node may have stopped because one of them is damaged.
             for name in files::names_in(&path)? {
                 let unverified = path.join(format!("{}{UNVERIFIED_SUFFIX}", id_of(&name)));
                 fs::rename(path.join(name), &unverified)
@@ -66,7 +69,7 @@ impl Partial {
         *self.index.lock()
     }
 
-    /// The bytes that each file has, by [`snapshot_file_id`].
+    /// Returns the number of bytes received of each file, by [`snapshot_file_id`].
     pub fn lengths(&self) -> Result<BTreeMap<String, u64>, StorageError> {
         let Some(folder) = self.folder() else { return Ok(BTreeMap::new()) };
         let length = |name: &String| {
@@ -76,7 +79,8 @@ impl Partial {
         files::names_in(&folder)?.iter().map(length).collect()
     }
 
-    /// Returns the folder for a snapshot up to `index`. Of earlier files it has only the `continued` ones.
+    /// Prepares and returns the folder for a snapshot up to `index`. Of the files that were received earlier,
+    /// only the `continued` ones are kept.
     pub fn prepare<'f>(
         &self,
         index: u64,
@@ -88,6 +92,7 @@ impl Partial {
             None => files::create_directory(&folder)?,
         }
         *self.index.lock() = Some(index);
+
         let continued: BTreeSet<String> = continued.map(snapshot_file_id).collect();
         for name in files::names_in(&folder)? {
             if !continued.contains(id_of(&name)) {
@@ -97,13 +102,13 @@ impl Partial {
         Ok(folder)
     }
 
-    /// A folder that cannot be removed now is found again at the next start.
+    /// Removes the received files. A folder that cannot be removed now is found again at the next start.
     pub fn remove(&self) -> Result<(), StorageError> {
         let index = self.index.lock().take();
         index.map_or(Ok(()), |index| files::remove_all(&self.folder_of(index)))
     }
 
-    /// An operator may have deleted it to free the disk.
+    /// Returns the folder if it still exists. An operator may have deleted it to free disk space.
     fn folder(&self) -> Option<PathBuf> {
         self.index().map(|index| self.folder_of(index)).filter(|folder| folder.is_dir())
     }

@@ -80,7 +80,8 @@ impl ProposalHandle<'_> {
         (&mut self.outcome).await.unwrap_or(ProposalOutcome::Unknown)
     }
 
-    /// The outcome as far as it is known now. A transaction that was not claimed yet is withdrawn.
+    /// Stops waiting, and returns the outcome as far as it is known now. A transaction that was not claimed
+    /// yet is withdrawn.
     pub fn give_up(mut self) -> ProposalOutcome {
         match self.pending.waiting.lock().handles.remove(&self.number) {
             Some(Waiter { claimed: false, .. }) => ProposalOutcome::Discarded,
@@ -116,7 +117,8 @@ impl PendingProposals {
         TxnId::from(&*txn)
     }
 
-    /// The term in which alone a transaction of this node may be appended, while it is awaited.
+    /// Returns the only term in which a transaction of this node may be appended, or `None` if no caller
+    /// waits for the transaction.
     pub fn term(&self, txn: &TxnId) -> Option<u64> {
         self.waiting.lock().handles.get(&txn.number).map(|waiter| waiter.rank.term)
     }
@@ -127,20 +129,22 @@ impl PendingProposals {
         if txn.proposer != self.proposer {
             self.assign_id(txn);
         }
+
         let (sender, outcome) = oneshot::channel();
         let mut waiting = self.waiting.lock();
         let rank = Rank::from(leader);
         if waiting.applied > rank {
             return None;
         }
+
         let number = txn.number;
         waiting.handles.insert(number, Waiter { rank, sender, claimed: false });
         Some(ProposalHandle { pending: self, number, outcome })
     }
 
-    /// To be called before a transaction is sent. `false`: its caller has stopped waiting and was
-    /// told that the transaction had no effect, so it must not be sent. Transactions of other nodes
-    /// are always sent.
+    /// Marks a transaction as sent, and must be called before sending it. Returns `false` if its caller has
+    /// stopped waiting and was told that the transaction had no effect: it must then not be sent.
+    /// Transactions of other nodes are always sent.
     pub fn claim(&self, txn: &Txn) -> bool {
         if txn.proposer != self.proposer {
             return true;
@@ -162,7 +166,7 @@ impl PendingProposals {
         txn.proposer == self.proposer && self.waiting.lock().handles.contains_key(&txn.number)
     }
 
-    /// The transactions of an entry that this node waits for.
+    /// Returns the transactions of `entry` that this node proposed.
     pub(crate) fn own(&self, entry: &Entry) -> OwnTxns {
         let EntryPayload::Normal(batch) = &entry.payload else { return OwnTxns::new() };
         let is_own = |(_, txn): &(usize, &Txn)| txn.proposer == self.proposer;
@@ -176,6 +180,8 @@ impl PendingProposals {
                 self.resolve(*number, ProposalOutcome::Applied(outcome.clone()));
             }
         }
+
+        // Once an entry of a later leader is applied, transactions for earlier leaders can no longer commit.
         let rank = Rank::from(leader);
         let mut waiting = self.waiting.lock();
         if rank > waiting.applied {

@@ -42,7 +42,7 @@ pub struct StateHashAt {
     pub hash: [u8; HASH_BYTES],
 }
 
-/// The counts of a scrub.
+/// The result of a successful scrub: the index that was checked, and the numbers of records found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ScrubReport {
     pub applied_index: u64,
@@ -80,10 +80,12 @@ impl StateReader {
                 return result;
             }
         }
+
+        // The state changed during the read, or is changing now: read from a snapshot.
         read(&StateView::new(&state, time_ms))
     }
 
-    /// The index of the last applied entry. This only loads a number.
+    /// Returns the index of the last applied entry, without reading the disk.
     pub fn applied_index(&self) -> u64 {
         self.shared.applied_index()
     }
@@ -99,7 +101,8 @@ impl StateReader {
         &self.shared.latest_vote
     }
 
-    /// The last applied entry that no power cut can take from this node.
+    /// Returns the index of the last applied entry that is also synced, so that this node keeps it after a
+    /// power cut.
     pub fn durable_index(&self) -> u64 {
         let (applied, unsynced) = (self.applied_index(), self.shared.on_disk.unsynced());
         if unsynced.contains(&applied) { unsynced.start.saturating_sub(1) } else { applied }
@@ -113,7 +116,7 @@ impl StateReader {
         &self.shared.log_size
     }
 
-    /// The cluster's time of the last applied entry, in Unix milliseconds. This only loads a number.
+    /// Returns the cluster's time at the last applied entry, in Unix milliseconds, without reading the disk.
     pub fn applied_time_ms(&self) -> u64 {
         self.shared.applied_time_ms()
     }
@@ -123,7 +126,7 @@ impl StateReader {
         &self.shared.pending_proposals
     }
 
-    /// The outcome of any node's recent transaction, as far as this node has applied the log.
+    /// Returns the outcome of a recent transaction of any node, as far as this node has applied the log.
     pub fn outcome(&self, proposal: &Proposal) -> ProposalOutcome {
         self.shared.recent_outcomes.lock().find(proposal)
     }
@@ -190,6 +193,7 @@ impl StateReader {
         let state_families = [state.records(), state.expiry(), state.meta()];
         let log = &*self.shared.log;
         let log_families = [log.family(rocks::ENTRIES), log.family(rocks::META)];
+
         let mut values =
             vec![("state_records_estimated", sum(state.db(), &state_families[..1], ESTIMATE_KEYS))];
         for (property, state_name, log_name) in PROPERTIES {
@@ -205,7 +209,7 @@ impl StateReader {
 
 const ESTIMATE_KEYS: &str = "rocksdb.estimate-num-keys";
 const LIVE_FILES: &str = "rocksdb.live-sst-files-size";
-/// RocksDB's name, and ours for the two instances.
+/// For each property: RocksDB's name, the metric's name for the state, and the metric's name for the log.
 const PROPERTIES: [(&str, &str, &str); 6] = [
     (LIVE_FILES, "state_files_bytes", "log_files_bytes"),
     ("rocksdb.size-all-mem-tables", "state_memtables_bytes", "log_memtables_bytes"),
@@ -234,8 +238,8 @@ pub struct StateView<'a> {
 }
 
 impl<'a> StateView<'a> {
-    /// `time_ms`: the applied time as it was published before this call. The view may be an entry
-    /// ahead of it.
+    /// Creates a view on a RocksDB snapshot. `time_ms` is the applied time as it was published before this
+    /// call, so the view may be an entry ahead of that time.
     fn new(state: &'a StateDb, time_ms: u64) -> Self {
         let since = state.record_cache().version();
         Self { state, snapshot: Some(state.db().snapshot()), since, time_ms }
@@ -289,7 +293,7 @@ impl<'a> StateView<'a> {
         Ok(stamp.filter(|stamp| is_live(stamp.expires_at_ms, self.time_ms())))
     }
 
-    /// Expired or not.
+    /// Returns the record at `key`, even if it has expired.
     fn record(&self, key: &[u8]) -> Result<Option<EncodedRecord>, StorageError> {
         match &self.snapshot {
             Some(at) => at.read_owned(self.state.records(), key)?.map(EncodedRecord::from_stored).transpose(),
@@ -302,7 +306,8 @@ impl<'a> StateView<'a> {
         self.cursor_until(None)
     }
 
-    /// A cursor that need not look at the key `end` or beyond, where it might step over any number of deleted records.
+    /// Returns a cursor that may stop before the key `end`. Without that bound, it might step over any number
+    /// of deleted records beyond `end`.
     pub fn cursor_until(&self, end: Option<Vec<u8>>) -> Cursor<'_> {
         let mut options = ReadOptions::default();
         if let Some(end) = end {
@@ -354,7 +359,9 @@ impl<'a> StateView<'a> {
         let mut hash = StateHash::default();
         let progress = self.progress()?;
         let mut report = ScrubReport { applied_index: progress.index(), records: 0, expiring: 0 };
-        // For each count, the expected number minus the stored one.
+
+        // Recompute the hash and the counts from the records. For each count, `counts` has the expected
+        // number minus the stored one.
         let mut counts: BTreeMap<Vec<u8>, i128> = BTreeMap::new();
         for_each(self.scan(self.state.records()), |key, stored| {
             hash.add(key, stored);
@@ -368,12 +375,15 @@ impl<'a> StateView<'a> {
             }
             Ok::<(), StorageError>(())
         })?;
+
         if hash != progress.summary.hash {
             return Err(StorageError::damaged("the records do not match the state's hash"));
         }
         if counts.values().any(|difference| *difference != 0) {
             return Err(StorageError::damaged("a count does not match the records that it counts"));
         }
+
+        // The expiry index must list exactly the records that expire, each with its own time.
         let mut indexed = 0;
         for_each(self.scan(self.state.expiry()), |index_key, _| {
             let (expires_at_ms, key) = parse_index_key(index_key)?;
@@ -392,6 +402,7 @@ impl<'a> StateView<'a> {
         Ok(report)
     }
 
+    /// Returns an iterator for a full scan, which does not fill the block cache.
     fn scan(&self, family: Family<'_>) -> Rows<'_> {
         let mut options = ReadOptions::default();
         options.fill_cache(false);

@@ -9,16 +9,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::pending_proposals::{ProposalOutcome, TxnId};
 
-/// Some seconds of a busy cluster, in 640 KiB.
+/// Maximum number of outcomes that are kept. They cover some seconds of a busy cluster, and take 640 KiB.
 const KEPT_MAX: usize = 16_384;
 
 /// What a proposer knows of its transaction.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct Proposal {
     pub id: TxnId,
-    /// An entry that was applied before the transaction was proposed.
+    /// The index of an entry that was applied before the transaction was proposed.
     pub after_index: u64,
-    /// The term in which alone it may be appended.
+    /// The only term in which the transaction may be appended.
     pub term: Option<u64>,
 }
 
@@ -30,19 +30,19 @@ pub struct AppliedTxn {
 
 pub struct RecentOutcomes {
     kept: VecDeque<AppliedTxn>,
-    /// All transactions after this entry are kept.
+    /// The outcomes of all transactions after this index are kept.
     complete_after: u64,
-    /// Of the last entry that was added.
+    /// The term of the last entry that was added.
     term: u64,
 }
 
 impl RecentOutcomes {
-    /// Begins after the entry at `index`.
+    /// Creates an empty list that begins after the entry at `index`.
     pub fn new(index: u64) -> Self {
         Self { kept: VecDeque::new(), complete_after: index, term: 0 }
     }
 
-    /// Adds all transactions of the next entries, the last of which is of `term`.
+    /// Adds all transactions of newly applied entries. `term` is the term of the last of these entries.
     pub fn add(&mut self, applied: Vec<AppliedTxn>, term: u64) {
         for txn in applied {
             if self.kept.len() == KEPT_MAX
@@ -59,6 +59,9 @@ impl RecentOutcomes {
         if let Some(txn) = self.kept.iter().rfind(|txn| txn.id == proposal.id) {
             return ProposalOutcome::Applied(txn.outcome.clone());
         }
+
+        // The transaction was discarded only if its term is over, and no outcome since its proposal has been
+        // forgotten.
         let is_too_late = proposal.term.is_some_and(|term| term < self.term);
         if is_too_late && self.complete_after <= proposal.after_index {
             return ProposalOutcome::Discarded;

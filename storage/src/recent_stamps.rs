@@ -1,7 +1,7 @@
 //! The stamps that a thread has looked up since the state last changed.
 //!
-//! Every request asks for the same few: those of the keyring, the mount table, the policies and its token. In the cache of
-//! records, each lookup takes a lock that all threads share.
+//! Every request asks for the same few stamps: those of the keyring, the mount table, the policies and its
+//! token. This table avoids the record cache, where each lookup takes a lock that all threads share.
 
 use std::cell::RefCell;
 
@@ -10,7 +10,7 @@ use crate::record::Stamp;
 
 /// Size of a thread's table. A request asks for about eight stamps.
 const SLOTS: usize = 128;
-/// Longer keys are those of secrets deep in their folders, which few requests share.
+/// Maximum length of a cached key. Longer keys belong to deeply nested secrets, which few requests share.
 const KEY_BYTES_MAX: usize = 128;
 
 thread_local! {
@@ -48,7 +48,8 @@ pub fn insert(version: CacheVersion, key: &[u8], stamp: Option<Stamp>) {
     });
 }
 
-/// A key is a single kind byte or ends in a hash, so its last byte is well distributed.
+/// Chooses the slot by the key's last byte. That byte is well distributed, because a key is a single kind
+/// byte or ends in a hash.
 fn slot_of(key: &[u8]) -> usize {
     key.last().map_or(0, |last| usize::from(*last) % SLOTS)
 }

@@ -12,9 +12,9 @@ const HEADER_BYTES: usize = 16;
 /// A record as readers receive it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct StoredRecord {
-    /// The log index that wrote it.
+    /// The index of the log entry that wrote the record.
     pub revision: u64,
-    /// When it expires, in Unix milliseconds of the cluster's time; 0: never.
+    /// When the record expires, in Unix milliseconds of the cluster's time; 0: never.
     pub expires_at_ms: u64,
     /// The value, as the proposer encrypted it.
     pub sealed: Bytes,
@@ -23,13 +23,13 @@ pub struct StoredRecord {
 /// The metadata of a record, without its content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stamp {
-    /// The log index that wrote it.
+    /// The index of the log entry that wrote the record.
     pub revision: u64,
-    /// When it expires, in Unix milliseconds of the cluster's time; 0: never.
+    /// When the record expires, in Unix milliseconds of the cluster's time; 0: never.
     pub expires_at_ms: u64,
 }
 
-/// A record's stored bytes, known to be long enough.
+/// A record's stored bytes, which are known to be long enough for the header.
 #[derive(Clone, PartialEq, Eq)]
 pub struct EncodedRecord(Bytes);
 
@@ -54,7 +54,7 @@ impl EncodedRecord {
         number_at(&self.0, 0)
     }
 
-    /// Unix milliseconds; 0: never.
+    /// When the record expires, in Unix milliseconds; 0: never.
     pub fn expires_at_ms(&self) -> u64 {
         number_at(&self.0, 8)
     }

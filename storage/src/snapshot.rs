@@ -1,12 +1,14 @@
 //! Snapshots of the state, each in its own folder.
 //!
-//! To purge the log, Raft needs a snapshot, of which it only reads the metadata. The flushed state
-//! on disk serves as that one: it is flushed before a snapshot is reported, and so never needs older
-//! entries. Only a snapshot for another member has files of its own, a checkpoint. That links
-//! RocksDB's immutable files and copies its write-ahead log; it exists only while it is in use, and its
-//! checksums are computed when it is sent. It stays a while longer,
-//! because the leader requests it again for each attempt to reach the member. Only a snapshot that
-//! was received from another node is stored with a manifest, until the next one is made.
+//! To purge the log, Raft needs a snapshot, of which it only reads the metadata. The flushed state on disk
+//! serves as that snapshot: it is flushed before a snapshot is reported, and so never needs older entries.
+//!
+//! Only a snapshot for another member has files of its own, a checkpoint. A checkpoint links RocksDB's
+//! immutable files and copies its write-ahead log, and its checksums are computed when it is sent. It exists
+//! only while it is in use and for a while afterwards, because the leader requests it again for each attempt
+//! to reach the member.
+//!
+//! Only a snapshot that was received from another node is stored with a manifest, until the next one is made.
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
@@ -41,7 +43,7 @@ pub struct SnapshotData(Arc<Inner>);
 struct Inner {
     meta: SnapshotMeta,
     id: String,
-    /// Computed on the first request.
+    /// The files with their checksums. For a checkpoint, they are computed on the first request.
     files: OnceLock<Vec<SnapshotFile>>,
     /// Held while checksums are computed, so that concurrent callers read the files once.
     reading: Mutex<()>,
@@ -50,7 +52,8 @@ struct Inner {
     directory: Directory,
 }
 
-/// While it lives, no newer snapshot is made. So this one is offered again, and the log after it is not purged.
+/// Keeps a snapshot current. While a hold exists, no newer snapshot is made, so the held snapshot is offered
+/// again, and the log after it is not purged.
 pub struct SnapshotHold {
     _counted: Arc<()>,
     _snapshot: SnapshotData,
@@ -153,7 +156,7 @@ struct Chunks {
     chunk_bytes_max: usize,
     file: usize,
     offset: u64,
-    /// Where the following files begin.
+    /// The offsets at which reading begins in the following files.
     offsets: std::vec::IntoIter<u64>,
     open: Option<File>,
     failed: bool,
@@ -183,6 +186,7 @@ impl Chunks {
                 self.open = None;
                 continue;
             }
+
             let mut open = match self.open.take() {
                 Some(open) => open,
                 None => File::open(self.snapshot.path().join(&file.name))?,
@@ -193,6 +197,7 @@ impl Chunks {
             open.seek(SeekFrom::Start(self.offset))?;
             open.read_exact(&mut data)?;
             self.open = Some(open);
+
             let number = u32::try_from(self.file).map_err(io::Error::other)?;
             let chunk = SnapshotChunk { file: number, offset: self.offset, data: data.into() };
             self.offset += bytes as u64;
@@ -213,10 +218,11 @@ pub struct SnapshotStore {
 }
 
 impl SnapshotStore {
-    /// Finds the newest complete snapshot and what has arrived of another, and removes everything else.
+    /// Finds the newest complete snapshot and any partly received one, and removes everything else.
     pub fn open(folder: PathBuf, incoming: PathBuf) -> Result<Self, StorageError> {
         files::create_directory(&folder)?;
         let partial = Partial::open(incoming.clone())?;
+
         let mut newest: Option<(u64, Manifest)> = None;
         for name in files::names_in(&folder)? {
             let path = folder.join(&name);
@@ -231,6 +237,7 @@ impl SnapshotStore {
                 _ => files::remove_directory(&path)?,
             }
         }
+
         let next_number = newest.as_ref().map_or(1, |(number, _)| number + 1);
         let current = newest.map(|(number, manifest)| {
             SnapshotData::new(manifest, Directory::kept(folder.join(folder_name(number))))
@@ -277,7 +284,8 @@ impl SnapshotStore {
         })
     }
 
-    /// `fill` creates the snapshot's folder.
+    /// Begins a snapshot of `state`, unless the current snapshot already has that state. `fill` creates the
+    /// snapshot's folder.
     fn begin(
         &self,
         state: Arc<StateDb>,
@@ -289,9 +297,11 @@ impl SnapshotStore {
         if planted::is(Bug::SnapshotWithoutMembership) {
             meta.last_membership = StoredMembership::default();
         }
+
         if let Some(current) = self.current().filter(|current| *current.meta() == meta) {
             return Ok(Draft::Done(current));
         }
+
         // A cleanup job may have removed the empty folder.
         files::create_directory(&self.folder)?;
         let directory = self.draft();
@@ -299,18 +309,20 @@ impl SnapshotStore {
         Ok(Draft::Unflushed { state, meta, directory })
     }
 
-    /// Completes a draft to a snapshot that may be reported to Raft.
+    /// Turns a draft into a snapshot that may be reported to Raft.
     pub fn finish(&self, draft: Draft) -> Result<SnapshotData, StorageError> {
         let (state, meta, directory) = match draft {
             Draft::Done(snapshot) => return Ok(snapshot),
             Draft::Unflushed { state, meta, directory } => (state, meta, directory),
         };
+
         // Raft may purge the log up to this snapshot, so the state must be on disk first.
         hit(Point::SnapshotFlush);
         if !planted::is(Bug::SnapshotNotFlushed) {
             state.flush()?;
         }
         hit(Point::SnapshotFlushed);
+
         self.forget_before(meta.last_log_id.as_ref());
         Ok(SnapshotData::of_checkpoint(meta, directory))
     }
@@ -324,7 +336,7 @@ impl SnapshotStore {
         }
     }
 
-    /// Releases a checkpoint that is no longer in use. Returns whether one is left.
+    /// Releases the current checkpoint if it is no longer in use. Returns whether a checkpoint remains.
     pub fn forget_unused(&self) -> bool {
         let is_used = |data: &Arc<Inner>| data.directory.is_kept() || Arc::strong_count(data) > 1;
         let unused = self.current.lock().take_if(|current| !is_used(&current.0));
@@ -339,17 +351,22 @@ impl SnapshotStore {
         if let Some(current) = self.current().filter(is_kept) {
             return Ok(current);
         }
+
+        // A received snapshot already has its manifest, so its folder is only moved.
         let number = self.take_number();
         let manifest = snapshot.manifest()?;
         if snapshot.path().parent() == Some(&self.incoming) {
             return self.keep(manifest, snapshot.path(), number);
         }
+
         let draft = self.draft();
         materialize(snapshot, draft.path())?;
         manifest.write(draft.path())?;
         self.keep(manifest, draft.path(), number)
     }
 
+    /// Makes `snapshot` the current one, unless that is newer. The snapshot that is not kept is removed after
+    /// its last use.
     pub fn make_current(&self, snapshot: &SnapshotData) {
         let mut current = self.current.lock();
         match &*current {
@@ -364,6 +381,7 @@ impl SnapshotStore {
         }
     }
 
+    /// Durably moves the complete snapshot in `from` to the permanent folder with this number.
     fn keep(&self, manifest: Manifest, from: &Path, number: u64) -> Result<SnapshotData, StorageError> {
         let path = self.folder.join(folder_name(number));
         files::create_directory(&self.folder)?;
@@ -421,7 +439,7 @@ fn describe_files(folder: &Path) -> Result<Vec<SnapshotFile>, StorageError> {
     Ok(described)
 }
 
-/// The length of a file, and a hasher that has read it.
+/// Reads a file, and returns its length and a hasher that has consumed its content.
 pub(crate) fn digest_file(path: &Path) -> Result<(u64, Sha256), StorageError> {
     let mut file = File::open(path).map_err(StorageError::io("open", path))?;
     let mut hasher = Sha256::new();

@@ -38,7 +38,8 @@ pub struct Options {
     pub cache: CacheBudget,
 }
 
-/// The node writes this file. It describes the log, so it is moved and erased with that.
+/// The name of the epoch's file, which the node writes, not this crate. The file describes the log, so it is
+/// moved and erased together with the log.
 pub const EPOCH_FILE: &str = "EPOCH";
 
 /// The files and folders of the store. The format is removed first: a directory
@@ -50,13 +51,13 @@ pub struct Store;
 
 /// An open data directory. It stays locked until these values, their clones and their views are all dropped.
 pub struct Opened {
-    /// For Raft.
+    /// Raft's log.
     pub log: LogStore,
-    /// For Raft.
+    /// Raft's state machine.
     pub state_machine: StateMachine,
-    /// For all readers.
+    /// Read access to the state, for all other parts of the node.
     pub reader: StateReader,
-    /// For the network: receives snapshots.
+    /// Receives snapshots from the network.
     pub inbox: SnapshotInbox,
 }
 
@@ -90,7 +91,8 @@ impl Store {
         files::sync_directory(directory)
     }
 
-    /// The free space that opening the directory needs: its write-ahead logs become tables.
+    /// Returns the free space that opening the directory needs, because RocksDB then writes the content of
+    /// the write-ahead logs into tables.
     pub fn bytes_to_open(directory: &Path) -> u64 {
         ["log", "state"].iter().map(|name| files::bytes_below(&directory.join(name), "log")).sum()
     }
@@ -126,9 +128,12 @@ impl Store {
             }
             format::begin(directory)?;
         }
+
+        // A power cut may have removed entries from the log that were applied before their sync.
         if let (Some(applied), Some(unsynced_from)) = (progress.last_applied, progress.unsynced_from) {
             log.resume_after(applied, unsynced_from)?;
         }
+
         // A power loss may restore a snapshot that was released. It is older than the log, so it
         // must not be used.
         snapshots.forget_before(log.purged().as_ref());
@@ -154,10 +159,12 @@ fn check_agreement(
     if planted::is(Bug::LogLossAccepted) {
         return Ok(());
     }
+
     if applied.is_some() && log.is_empty() {
         return Err(StorageError::damaged("the log is empty, although entries of it were applied"));
     }
     check_vote(log)?;
+
     let current = snapshots.current();
     let snapshot = current.as_ref().and_then(|snapshot| snapshot.meta().last_log_id.as_ref());
     // A snapshot that was just installed may be ahead of the log. Other applied entries were
@@ -171,6 +178,8 @@ fn check_agreement(
             applied.index()
         )));
     }
+
+    // Purged entries cannot be applied again, so the state or a snapshot must include them.
     let Some(purged) = log.purged() else { return Ok(()) };
     if applied.max(snapshot).is_none_or(|reached| reached.index() < purged.index()) {
         return Err(StorageError::damaged(format!(

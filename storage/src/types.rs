@@ -67,7 +67,7 @@ pub struct Response {
     pub revision: u64,
 }
 
-/// Where a member is, and what it is meant to be.
+/// A member's entry in the membership: its name, its addresses and its intended role.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Node {
     pub name: String,
@@ -75,12 +75,12 @@ pub struct Node {
     pub api_addr: String,
     /// The address for other nodes, as `host:port`.
     pub cluster_addr: String,
-    /// Names the nodes that may be lost together; empty if it has none.
+    /// The member's zone, which names the nodes that may be lost together. Empty if the member has no zone.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub zone: String,
     #[serde(default, skip_serializing_if = "Suffrage::is_voter")]
     pub suffrage: Suffrage,
-    /// Names its current key; empty until it has replaced its first one.
+    /// The pin of the member's current key. Empty until the member has replaced its first key.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub key_pin: String,
 }
@@ -111,8 +111,8 @@ impl Suffrage {
     }
 }
 
-/// Serialises outcomes, for openraft only: `None` means applied, and a number is the precondition
-/// that failed.
+/// Serialises outcomes, for openraft only. Each becomes a pair of which exactly one part is set: the revision
+/// if the transaction was applied, or the position of the precondition that failed.
 mod outcomes {
     use super::*;
 
