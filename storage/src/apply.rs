@@ -21,12 +21,13 @@ use crate::types::{Batch, Response};
 /// batches delete the others, which readers no longer see either.
 pub const EXPIRED_RECORDS_PER_BATCH_MAX: usize = 256;
 
-/// Applies the batch of the log entry at `index`, which must not be 0: that is the first membership, and the
-/// revision that means "absent".
+/// Applies the batch of the log entry at `index`. The index must not be 0: entry 0 is the first membership,
+/// and revision 0 means "absent".
 ///
 /// # Errors
 /// The key space cannot be read. The caller must then discard the whole batch.
 pub fn apply<K: Keyspace>(keyspace: &mut K, index: u64, batch: &Batch) -> Result<Response, K::Error> {
+    // The cluster's time never runs backwards, even if a new leader's clock is behind.
     let summary = keyspace.summary();
     summary.time_ms = summary.time_ms.max(batch.time_ms());
     if planted::is(Bug::LocalClockInApply) {
@@ -36,14 +37,17 @@ pub fn apply<K: Keyspace>(keyspace: &mut K, index: u64, batch: &Batch) -> Result
         summary.time_ms = batch.time_ms();
     }
     let time_ms = summary.time_ms;
+
     let counts = &mut Counts::default();
     drop_expired(keyspace, counts, time_ms)?;
+
     let mut outcomes = Vec::with_capacity(batch.txns().len());
     let mut next = Position { index, write: 0 };
     for txn in batch.txns() {
         outcomes.push(apply_txn(keyspace, counts, next, time_ms, txn)?);
         next.write = next.write.saturating_add(u32::try_from(txn.writes.len()).unwrap_or(u32::MAX));
     }
+
     counts.write(keyspace, index)?;
     Ok(Response { outcomes, revision: index })
 }
@@ -57,7 +61,8 @@ fn drop_expired<K: Keyspace>(keyspace: &mut K, counts: &mut Counts, time_ms: u64
     Ok(())
 }
 
-/// `first`: the position of its first write.
+/// Applies all writes of a transaction if its preconditions and limits hold, and otherwise none. `first` is
+/// the position of the transaction's first write.
 fn apply_txn<K: Keyspace>(
     keyspace: &mut K,
     counts: &mut Counts,
@@ -66,6 +71,7 @@ fn apply_txn<K: Keyspace>(
     txn: &Txn,
 ) -> Result<Outcome, K::Error> {
     for (position, precondition) in txn.preconditions.iter().enumerate() {
+        // A precondition on a count must see the changes that this entry has made to it so far.
         if counted::is_count(&precondition.key) {
             counts.write(keyspace, first.index)?;
         }
@@ -73,17 +79,22 @@ fn apply_txn<K: Keyspace>(
             return Ok(Outcome::Conflict { precondition: position });
         }
     }
+
+    // In a conflict, the limits are numbered after the preconditions.
     for (position, limit) in txn.limits.iter().enumerate() {
         if !counts.holds(keyspace, limit)? {
             return Ok(Outcome::Conflict { precondition: txn.preconditions.len() + position });
         }
     }
+
     for (write, number) in txn.writes.iter().zip(first.write..) {
         apply_write(keyspace, counts, Position { write: number, ..first }, write)?;
     }
     Ok(Outcome::Applied { revision: first.index })
 }
 
+/// Whether the record has the revision that the precondition requires. An absent or expired record has
+/// revision 0.
 fn holds<K: Keyspace>(keyspace: &mut K, time_ms: u64, precondition: &Precondition) -> Result<bool, K::Error> {
     let record = keyspace.record(&precondition.key)?.filter(|record| record.is_live_at(time_ms));
     Ok(record.map_or(0, |record| record.revision()) == precondition.revision)
@@ -101,11 +112,13 @@ fn apply_write<K: Keyspace>(
         // Counts are maintained by `Counts` and cannot be written.
         return Ok(());
     }
+
     let before = remove(keyspace, key.clone())?;
     if before.is_some() != value.is_some() {
         counts.update(keyspace, key, value.is_some())?;
     }
     keyspace.changed(at, key, before, value.as_deref());
+
     let Some(sealed) = value else { return Ok(()) };
     let revision = if planted::is(Bug::RevisionsRounded) { faulty::rounded(index) } else { index };
     let record = EncodedRecord::new(revision, *expires_at_ms, sealed);

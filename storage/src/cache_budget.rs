@@ -9,10 +9,12 @@
 //! | changes that are kept for watchers | 1/16 |
 
 const MIB: usize = 1024 * 1024;
-/// Small, because writing to a skip list that exceeds the CPU cache costs several times as much.
-/// Also, purged entries occupy space in the memtable and the write-ahead log until it is flushed.
+/// Maximum size of one memtable. It is small, because writing to a skip list that exceeds the CPU cache costs
+/// several times as much. Also, purged entries occupy space in the memtable and the write-ahead log until the
+/// memtable is flushed.
 pub const MEMTABLE_BYTES_MAX: usize = 8 * MIB;
-/// An estimate for one entry in each cache of decoded records, all together. Those caches count entries.
+/// The estimated total size of one entry in each of the caches of decoded records. Those caches are limited
+/// by their number of entries, not by bytes.
 const DECODED_BYTES: usize = 5_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,7 +34,7 @@ impl CacheBudget {
     pub const MIB_MAX: usize = 1024 * 1024;
     pub const SMALLEST: Self = Self::from_mib(Self::MIB_MIN);
 
-    /// `None`: it is out of range.
+    /// Creates a budget of `mib` MiB. Returns `None` if that is outside `MIB_MIN..=MIB_MAX`.
     pub fn new(mib: usize) -> Option<Self> {
         (Self::MIB_MIN..=Self::MIB_MAX).contains(&mib).then(|| Self::from_mib(mib))
     }
@@ -41,7 +43,7 @@ impl CacheBudget {
         Self { bytes: mib * MIB, block_bytes: mib * MIB / 4 }
     }
 
-    /// Replaces the share of the blocks, and leaves the others as they are.
+    /// Sets the size of RocksDB's block cache, and leaves the other shares as they are.
     #[must_use]
     pub fn with_block_mib(self, mib: usize) -> Self {
         Self { block_bytes: mib.saturating_mul(MIB), ..self }
@@ -56,7 +58,8 @@ impl CacheBudget {
         self.bytes / 16 * 3 / DECODED_BYTES
     }
 
-    /// Of one memtable. Log and state write to three of this size, and two of half of it.
+    /// The size of one memtable. Log and state together write to three memtables of this size, and two of
+    /// half this size.
     pub(crate) fn memtable_bytes(self) -> usize {
         (self.bytes / 32).clamp(MIB, MEMTABLE_BYTES_MAX)
     }

@@ -126,7 +126,8 @@ pub fn stored_membership_from_proto(stored: log::StoredMembership) -> Result<Sto
     ))
 }
 
-/// openraft's metadata has no id; the snapshot itself carries one ([`crate::snapshot::SnapshotData::id`]).
+/// Encodes a snapshot's metadata together with its ID. openraft's metadata has no ID: the snapshot itself
+/// carries it ([`crate::snapshot::SnapshotData::id`]).
 pub fn snapshot_meta_to_proto(meta: &SnapshotMeta, snapshot_id: &str) -> log::SnapshotMeta {
     log::SnapshotMeta {
         last_log_id: meta.last_log_id.as_ref().map(log_id_to_proto),
@@ -135,7 +136,7 @@ pub fn snapshot_meta_to_proto(meta: &SnapshotMeta, snapshot_id: &str) -> log::Sn
     }
 }
 
-/// The metadata and the id.
+/// Decodes a snapshot's metadata and its ID.
 pub fn snapshot_meta_from_proto(meta: log::SnapshotMeta) -> Result<(SnapshotMeta, String), ConvertError> {
     let membership = meta.last_membership.ok_or(ConvertError::Missing("snapshot_meta.last_membership"))?;
     let converted = SnapshotMeta {

@@ -67,7 +67,7 @@ pub enum Db {
     Custom(Arc<dyn Instance>),
 }
 
-/// A family of an open instance.
+/// A column family of an open instance.
 #[derive(Clone, Copy)]
 pub enum Family<'a> {
     Rocks(&'a ColumnFamily),
@@ -97,7 +97,8 @@ pub enum Changes {
 }
 
 impl Changes {
-    /// Their size in RocksDB's write-ahead log, without the headers of its records; 0 for other instances.
+    /// Returns the size of the changes in RocksDB's write-ahead log, without the headers of its records.
+    /// Returns 0 for a custom instance.
     pub fn wal_bytes(&self) -> usize {
         match self {
             Self::Rocks(batch) => batch.size_in_bytes(),
@@ -105,7 +106,7 @@ impl Changes {
         }
     }
 
-    /// Adds data to the write-ahead log only. Other instances than RocksDB ignore it.
+    /// Adds data to the write-ahead log only. A custom instance ignores it.
     pub fn put_log_data(&mut self, data: &[u8]) {
         if let Self::Rocks(batch) = self {
             batch.put_log_data(data);
@@ -160,8 +161,8 @@ impl Deref for Value<'_> {
     }
 }
 
-/// For reading one record. Its block is not cached: most keys are hashes, so its neighbours are unrelated, and
-/// `record_cache.rs` keeps the record itself.
+/// Returns the options for reading one record. The record's block is not cached: most keys are hashes, so
+/// neighbouring records are unrelated, and `record_cache.rs` keeps the record itself.
 fn point_read() -> ReadOptions {
     let mut options = ReadOptions::default();
     options.fill_cache(false);
@@ -244,7 +245,7 @@ impl Db {
         }
     }
 
-    /// RocksDB's number of the last write; 0 for a custom instance.
+    /// Returns RocksDB's sequence number of the last write; 0 for a custom instance.
     pub fn last_sequence(&self) -> u64 {
         match self {
             Self::Rocks(db) => db.latest_sequence_number(),

@@ -59,7 +59,8 @@ fn record_lanes(key: &[u8], stored: &[u8]) -> [u64; LANES] {
     // The length makes the boundary between key and record unambiguous.
     hasher.update(&(key.len() as u64).to_be_bytes());
     hasher.update(key);
-    // Piece by piece: `node/docs/internals/cryptography.md` says why.
+    // Hash at most 1,024 bytes at a time. With more, BLAKE3 may use 512-bit registers, which slow some
+    // processors down (`node/docs/internals/cryptography.md`).
     for piece in stored.chunks(CHUNK_LEN) {
         hasher.update(piece);
     }

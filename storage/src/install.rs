@@ -43,16 +43,19 @@ impl StateFolder {
                 return Err(StorageError::damaged(format!("{} is missing", self.pointer().display())));
             }
         };
+
         let active = folder_name(generation);
         let path = self.path.join(&active);
         if matches!(self.backing, Backing::Rocks(_)) {
-            // RocksDB would leave a folder of that name behind.
+            // Checked here, because RocksDB would leave a new folder of that name behind.
             if !create && !path.exists() {
                 return Err(StorageError::damaged(format!("{} is missing", path.display())));
             }
             rocks::drop_after_gap(&path)?;
         }
-        // First: if the pointer is an old one, another folder has the only state.
+
+        // Open the state before removing the other generations. If the pointer is an old copy, one of the
+        // other folders has the only state.
         let state = StateDb::open(path, &self.backing, create)?;
         for name in files::names_in(&self.path)? {
             if name != active && name.parse::<u64>().is_ok() {
@@ -86,6 +89,8 @@ impl StateFolder {
         if snapshot.meta() != meta {
             return Err(StorageError::snapshot("its files belong to another point of the log"));
         }
+
+        // Fill the folder of the next generation. An interrupted installation may have left one behind.
         let generation = self.active()?.map_or(1, |generation| generation + 1);
         let path = self.path.join(folder_name(generation));
         if path.exists() {
@@ -94,8 +99,9 @@ impl StateFolder {
         hit(Point::InstallBegin);
         materialize(snapshot, &path)?;
         hit(Point::InstallFilled);
+
         let state = StateDb::open(path, &self.backing, false).inspect_err(|_| self.forget(generation))?;
-        // Until the pointer names the folder, it is removed with the instance.
+        // Until the pointer names the folder, every error retires the instance, which removes the folder.
         let progress = state.progress().inspect_err(|_| state.retire())?;
         if progress.last_applied != meta.last_log_id {
             state.retire();
@@ -103,6 +109,9 @@ impl StateFolder {
         }
         files::sync_directory(&self.path).inspect_err(|_| state.retire())?;
         hit(Point::InstallOpened);
+
+        // Store the snapshot durably before the pointer changes. The state may be ahead of the log
+        // afterwards, which a start accepts only with that snapshot.
         let kept = snapshots.adopt(snapshot).inspect_err(|_| state.retire())?;
         hit(Point::InstallKept);
         self.set_active(generation).inspect_err(|_| state.retire())?;

@@ -46,7 +46,7 @@ enum Waiter {
     Write {
         done: oneshot::Sender<io::Result<()>>,
     },
-    /// No caller waits for it.
+    /// A purge, whose sync no caller waits for.
     Purge,
 }
 
@@ -66,18 +66,21 @@ enum Queue {
 }
 
 impl LogIo {
-    /// `end`: the index after the log's last entry.
+    /// Starts the thread that syncs the log, or a task for a custom disk. `end` is the index after the log's
+    /// last entry.
     pub fn start(db: Arc<Db>, end: u64) -> Result<Self, StorageError> {
         let disk = Arc::new(MarkedLog::new(db)?);
         let failure = Failure::default();
         let seen = failure.clone();
         let synced = SyncNotifier::new(end);
         let reached = synced.clone();
+
         if let Db::Custom(instance) = &*disk.db {
             let (queue, waiting) = mpsc::channel(QUEUE_WRITES_MAX);
             tokio::spawn(run_custom(Arc::clone(instance), Arc::clone(&disk.latency), waiting, seen, reached));
             return Ok(Self { disk, failure, synced, queue: Some(Queue::Task(queue)), thread: None });
         }
+
         let (queue, waiting) = sync_channel(QUEUE_WRITES_MAX);
         let marked = Arc::clone(&disk);
         let thread = thread::Builder::new()
@@ -136,7 +139,7 @@ impl LogIo {
         synced.await.map_err(|_| stopped())?
     }
 
-    /// Has a purge synced, without waiting for that.
+    /// Requests a sync for a purge, without waiting for it.
     pub fn sync_purge(&self) -> io::Result<()> {
         self.send(Waiter::Purge).map_err(|_| stopped())
     }
@@ -166,7 +169,7 @@ struct MarkedLog {
     db: Arc<Db>,
     /// RocksDB's sequence number of the last durable write.
     reached: AtomicU64,
-    /// Only RocksDB has these two.
+    /// The padding and the high-water mark exist only on RocksDB.
     padding: Option<WalPadding>,
     high_water: Option<HighWaterMark>,
     latency: Arc<DiskLatency>,
@@ -180,6 +183,7 @@ impl MarkedLog {
         };
         let padding = folder.map(|folder| WalPadding::new(folder.to_owned()));
         let high_water = folder.map(HighWaterMark::open).transpose()?;
+
         // Opening the database has flushed all its data to tables.
         let marked = Self {
             reached: AtomicU64::new(db.last_sequence()),
@@ -188,6 +192,7 @@ impl MarkedLog {
             high_water,
             latency: Arc::default(),
         };
+
         if matches!(*marked.db, Db::Rocks(_)) {
             // The file must begin with a mark, which identifies its first write.
             marked.mark()?;
@@ -225,6 +230,7 @@ impl MarkedLog {
     }
 }
 
+/// Runs the log thread: syncs once for each group of waiting writers, until the queue is closed.
 fn run(disk: &MarkedLog, waiting: &Receiver<Waiter>, failure: &Failure, synced: &SyncNotifier) {
     let mut next = None;
     while let Some(first) = next.take().or_else(|| next_waiter(waiting, &disk.latency)) {
@@ -232,8 +238,9 @@ fn run(disk: &MarkedLog, waiting: &Receiver<Waiter>, failure: &Failure, synced: 
         let result = sync(disk, &group, failure);
         let is_synced = result.is_ok();
         notify(group, result, synced);
+
         // If no batch follows whose mark records this sync, write a mark alone. Otherwise the next start
-        // would take damage to the last group for a torn end.
+        // would mistake damage to the last group for a torn end.
         next = waiting.try_recv().ok();
         if next.is_none()
             && is_synced
@@ -241,6 +248,7 @@ fn run(disk: &MarkedLog, waiting: &Receiver<Waiter>, failure: &Failure, synced: 
         {
             failure.set(&error);
         }
+
         if is_synced && let Some(padding) = &disk.padding {
             padding.refill();
         }
@@ -252,6 +260,8 @@ fn next_waiter(waiting: &Receiver<Waiter>, latency: &DiskLatency) -> Option<Wait
     if latency.peak() < DiskLatency::NOTICEABLE {
         return waiting.recv().ok();
     }
+
+    // The disk was slow. If no write comes, sync anyway, to find out whether it still is.
     match waiting.recv_timeout(REMEASURE_AFTER) {
         Err(RecvTimeoutError::Timeout) => Some(Waiter::Write { done: oneshot::channel().0 }),
         received => received.ok(),
@@ -278,6 +288,7 @@ async fn run_custom(
     }
 }
 
+/// Reports the result of a sync to the state machine, and to each writer of the group.
 fn notify(group: Vec<Waiter>, result: Result<(), String>, synced: &SyncNotifier) {
     let end = group.iter().rev().find_map(|waiter| match waiter {
         Waiter::Append { end, .. } => Some(*end),
@@ -288,6 +299,7 @@ fn notify(group: Vec<Waiter>, result: Result<(), String>, synced: &SyncNotifier)
         (Ok(()), None) => {}
         (Err(_), _) => synced.stop(),
     }
+
     for waiter in group {
         let result = result.as_ref().copied().map_err(|why| io::Error::other(why.clone()));
         match waiter {
@@ -304,11 +316,13 @@ fn sync(disk: &MarkedLog, group: &[Waiter], failure: &Failure) -> Result<(), Str
         drop(disk.sync());
         return Ok(());
     }
+
     failure.check().map_err(|error| error.to_string())?;
     disk.latency.begin_sync();
     hit(Point::LogSync);
     disk.sync().map_err(|error| failure.set(&error).to_string())?;
     hit(Point::LogSynced);
+
     metrics::histogram!(FSYNC_SECONDS).record(disk.latency.end_sync().as_secs_f64());
     let entries: usize = group
         .iter()

@@ -30,8 +30,8 @@ impl LogSize {
         self.pieces.lock().iter().map(|piece| piece.bytes).sum()
     }
 
-    /// The last entry before the newest ones, which together have at least this many bytes. `None`:
-    /// there is none.
+    /// Returns the index of the last entry that is not among the newest entries, which together have at least
+    /// `bytes` bytes. Returns `None` if the log has no older entry.
     pub fn last_before_newest(&self, bytes: u64) -> Option<u64> {
         let pieces = self.pieces.lock();
         let mut newest = 0;

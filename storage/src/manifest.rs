@@ -24,7 +24,7 @@ const DIGEST_BYTES: usize = 32;
 pub struct Manifest {
     pub meta: SnapshotMeta,
     pub id: String,
-    /// Without the manifest itself.
+    /// The snapshot's files, without the manifest itself.
     pub files: Vec<SnapshotFile>,
 }
 
@@ -51,16 +51,19 @@ impl Manifest {
         content
     }
 
-    /// `None`: the manifest is damaged, has another format, or lists a file that cannot belong to a snapshot.
+    /// Parses a manifest. Returns `None` if it is damaged, has another format, or lists a file that cannot
+    /// belong to a snapshot.
     pub fn decode(content: &[u8]) -> Option<Self> {
         let (digest, body) = content.split_first_chunk::<DIGEST_BYTES>()?;
         if Sha256::digest(body).as_slice() != digest {
             return None;
         }
+
         let record = ManifestRecord::decode(body).ok()?;
         if record.format != MANIFEST_FORMAT || !record.files.iter().all(|file| is_snapshot_file(&file.name)) {
             return None;
         }
+
         let (meta, id) = snapshot_meta_from_proto(record.meta?).ok()?;
         Some(Self { meta, id, files: record.files })
     }
@@ -72,8 +75,8 @@ impl Manifest {
         Ok(())
     }
 
-    /// `None`: there is no complete snapshot, because the manifest is missing or invalid, or a file
-    /// is missing or has another size.
+    /// Reads the manifest in `folder`. Returns `None` if there is no complete snapshot, because the manifest
+    /// is missing or invalid, or a file is missing or has another size.
     pub fn read(folder: &Path) -> Result<Option<Self>, StorageError> {
         let content = files::read_if_exists(&folder.join(MANIFEST_NAME))?;
         let Some(manifest) = content.and_then(|content| Self::decode(&content)) else { return Ok(None) };

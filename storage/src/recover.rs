@@ -53,15 +53,17 @@ impl OfflineStore {
         Ok(Self { opened, membership, damage, copy: Some(copy) })
     }
 
-    /// What is wrong with the original of a repaired copy.
+    /// Describes the damage of the original, if this is a copy that had to be repaired.
     pub fn damage(&self) -> Option<&str> {
         self.damage.as_deref()
     }
 
-    /// Makes a copy the data of `data_dir`, whose own has been set aside.
+    /// Moves the copy into `data_dir`, whose own data must have been set aside. Moves nothing if this store
+    /// is not a copy.
     pub fn move_into(self, data_dir: &Path) -> Result<(), StorageError> {
         let Self { opened, copy, .. } = self;
         drop(opened);
+
         let Some(copy) = copy else { return Ok(()) };
         let _lock = DirectoryLock::take(data_dir)?;
         // The format comes last: without it, a start notices that the move was interrupted.
@@ -86,13 +88,14 @@ impl OfflineStore {
         self.opened.reader.applied_index()
     }
 
-    /// The cluster's time of that entry, in Unix milliseconds.
+    /// The cluster's time at the last applied entry, in Unix milliseconds.
     pub fn applied_time_ms(&self) -> u64 {
         self.opened.reader.applied_time_ms()
     }
 
-    /// Durably makes `node_id`, whose directory this is, the only member and voter. Returns the ID
-    /// of the new entry. `known_as`: its id in this data, which is an earlier one if the node has rejoined since.
+    /// Durably makes `node_id`, the owner of this directory, the only member and voter. Returns the ID of the
+    /// new entry. `known_as` is the node's ID in this data, which is an earlier ID if the node has rejoined
+    /// since.
     ///
     /// # Errors
     /// [`StorageError::Damaged`]: the node was not a member. Or the disk's error.
@@ -101,11 +104,14 @@ impl OfflineStore {
         let node = node.ok_or_else(|| {
             StorageError::damaged(format!("the log does not know node {known_as} as a member"))
         })?;
+
+        // The new entry gets a term above that of the vote and of every entry.
         let last = self.last();
         let voted = self.opened.log.vote().map_or(0, |vote| vote.leader_id.term);
         let term = voted.max(last.map_or(0, |last| last.committed_leader_id().term)) + 1;
         let leader = LeaderId::new(term, node_id);
         let log_id = LogId::new(leader, last.map_or(0, |last| last.index() + 1));
+
         let alone = Membership::new(
             vec![[node_id].into()],
             BTreeMap::from([(node_id, Node { suffrage: Suffrage::Voter, ..node })]),
@@ -124,9 +130,10 @@ fn newest_membership(opened: &Opened) -> Result<StoredMembership, StorageError> 
         let what = "a received snapshot is not installed yet: start the node once, stop it, and try again";
         return Err(StorageError::Snapshot(what.into()));
     }
+
     let mut newest = StoredMembership::clone(&opened.reader.membership());
     let Some(last) = opened.log.last() else { return Ok(newest) };
-    // An empty state also says that it has applied entry 0.
+    // An empty state also reports 0 as its applied index, but has not applied entry 0.
     let mut next = if newest.log_id().is_some() { applied + 1 } else { 0 };
     while next <= last.index() {
         let entries = opened.log.read(next, last.index() + 1, READ_BYTES_MAX)?;

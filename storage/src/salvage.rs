@@ -18,15 +18,17 @@ use crate::{format, high_water};
 
 #[derive(Clone, Copy)]
 enum Repair {
-    /// Makes an empty log that goes on after the state.
+    /// Replaces the log by an empty one that continues after the state's last applied entry.
     RebuildLog,
-    /// Applies the log anew, if it reaches back to its first entry.
+    /// Replaces the state by an empty one, to apply the log again. The log must reach back to its first
+    /// entry.
     RebuildState,
-    /// Takes both as they are, although the log has lost its end.
+    /// Keeps log and state as they are, although the log has lost its end.
     AcceptLoss,
 }
 
-/// Opens a copy of `source` in the folder `copy`. Also returns the damage, if the copy had to be repaired.
+/// Opens a copy of `source` in the folder `copy`. If the copy had to be repaired, also returns a description
+/// of the damage.
 ///
 /// # Errors
 /// The damage, if no repair helps. Or the disk's error.
@@ -36,11 +38,15 @@ pub fn open_copy(source: &Path, copy: &Path) -> Result<(Opened, Option<String>),
         Err(error) if error.is_damage() || matches!(error, StorageError::Format { .. }) => error,
         Err(error) => return Err(error),
     };
+
+    // The description must name the original's files, not those of the copy.
     let damage = match damage {
         StorageError::Damaged(what) => what,
         other => other.to_string(),
     };
     let damage = damage.replace(&*copy.to_string_lossy(), &source.to_string_lossy());
+
+    // Try each repair, and choose the one whose log reaches furthest. In a tie, the later repair wins.
     let mut best = None;
     for repair in [Repair::RebuildLog, Repair::RebuildState, Repair::AcceptLoss] {
         match attempt(source, copy, Some(repair)).map(|opened| opened.log.last()) {
@@ -49,25 +55,30 @@ pub fn open_copy(source: &Path, copy: &Path) -> Result<(Opened, Option<String>),
             Ok(_) | Err(_) => {}
         }
     }
+
     let Some((_, repair)) = best else { return Err(StorageError::Damaged(damage)) };
     Ok((attempt(source, copy, Some(repair))?, Some(damage)))
 }
 
+/// Makes a fresh copy of `source`, applies the repair if there is one, and opens and scrubs the copy.
 fn attempt(source: &Path, copy: &Path, repair: Option<Repair>) -> Result<Opened, StorageError> {
     files::remove_all(copy)?;
     files::create_directory(copy)?;
     for name in [format::FILE, "log", "state", "snapshots", EPOCH_FILE] {
         copy_tree(&source.join(name), &copy.join(name))?;
     }
+
     if let Some(repair) = repair {
         apply(repair, copy)?;
     }
+
     let opened = Store::open(copy, &Options::default())?;
     opened.reader.scrub()?;
     Ok(opened)
 }
 
 fn apply(repair: Repair, copy: &Path) -> Result<(), StorageError> {
+    // Every repair restores the format and the state's pointer, and drops snapshots and the high-water mark.
     if !matches!(format::of(copy), Ok(Some(_))) {
         format::begin(copy)?;
     }
@@ -76,6 +87,7 @@ fn apply(repair: Repair, copy: &Path) -> Result<(), StorageError> {
     states.repair_pointer()?;
     files::remove_all(&copy.join("snapshots"))?;
     files::remove_all(&copy.join("log").join(high_water::FILE))?;
+
     match repair {
         Repair::AcceptLoss => Ok(()),
         Repair::RebuildState => {

@@ -55,7 +55,7 @@ impl SnapshotInbox {
         self.resume(meta, files, Vec::new())
     }
 
-    /// The bytes that have arrived of each file, by [`crate::snapshot_file_id`]. Blocks on the disk.
+    /// Returns the number of bytes received of each file, by [`crate::snapshot_file_id`]. Blocks on the disk.
     ///
     /// # Errors
     /// [`StorageError::Snapshot`]: a snapshot is being received.
@@ -64,8 +64,8 @@ impl SnapshotInbox {
         self.store.partial.lengths()
     }
 
-    /// As [`SnapshotInbox::begin`], but each file goes on at its offset, if it has one. That must be what
-    /// [`SnapshotInbox::received`] says, or zero.
+    /// As [`SnapshotInbox::begin`], but each file continues at its offset, if it has one. An offset must be
+    /// the length that [`SnapshotInbox::received`] reports for the file, or zero.
     pub fn resume(
         &self,
         meta: log::SnapshotMeta,
@@ -75,23 +75,25 @@ impl SnapshotInbox {
         check_announcement(&files)?;
         offsets.resize(files.len(), 0);
         let (meta, id) = snapshot_meta_from_proto(meta)?;
+
         let slot = Slot::take(self.store.clone())?;
         let continued = files.iter().zip(&offsets).filter(|(_, offset)| **offset > 0).map(|(file, _)| file);
         let folder =
             self.store.partial.prepare(meta.last_log_id.as_ref().map_or(0, LogId::index), continued)?;
         check_room(&folder, bytes_needed(&files, &offsets))?;
         hit(Point::IncomingBegin);
+
         let manifest = Manifest { meta, id, files };
         let mut writer = SnapshotWriter { manifest, offsets, position: 0, open: None, folder, slot };
         writer.open_next()?;
         Ok(writer)
     }
 
-    /// Removes what has arrived of a snapshot before the entry `applied`. Installing it is not enough: if that answer is lost, it is
-    /// sent again.
+    /// Removes the received files of a snapshot that ends before the index `applied`. They are not removed as
+    /// soon as the snapshot is installed, because the leader sends it again if the response is lost.
     pub async fn forget_before(&self, applied: u64) {
         let is_old = || self.store.partial.index().is_some_and(|index| index < applied);
-        // Asked again with the slot, because a newer one may have come meanwhile.
+        // Check again while holding the slot, because a newer snapshot may have arrived meanwhile.
         if is_old()
             && let Ok(slot) = Slot::take(self.store.clone())
             && is_old()
@@ -104,7 +106,7 @@ impl SnapshotInbox {
 /// An incoming snapshot. If it is dropped before [`SnapshotWriter::finish`], the received data stays.
 pub struct SnapshotWriter {
     manifest: Manifest,
-    /// The bytes that each file had before.
+    /// The number of bytes of each file that earlier transfers have delivered.
     offsets: Vec<u64>,
     /// Which file is being written, in the order of the announcement.
     position: usize,
@@ -139,12 +141,14 @@ impl SnapshotWriter {
         if data.len() as u64 > announced.bytes - open.written {
             return Err(StorageError::snapshot("a file is larger than was announced"));
         }
+
         let path = unverified_path(&self.folder, announced);
         hit(Point::IncomingChunk);
-        // A full disk must not stay full.
+        // If the write fails, remove the received files, so that a full disk does not stay full.
         let written = open.file.write_all(data).inspect_err(|_| self.slot.remove_partial());
         written.map_err(StorageError::io("write", &path))?;
         hit(Point::IncomingChunkWritten);
+
         open.hasher.update(data);
         open.written += data.len() as u64;
         if open.written == announced.bytes {
@@ -162,6 +166,8 @@ impl SnapshotWriter {
         if self.open.is_some() {
             return Err(StorageError::snapshot("it ended before all announced data had come"));
         }
+
+        // Link the verified files into a new folder, under RocksDB's names. The manifest comes last.
         let directory = self.slot.0.incoming_folder()?;
         for file in &self.manifest.files {
             files::link_or_copy(&verified_path(&self.folder, file), &directory.path().join(&file.name))?;
@@ -178,6 +184,8 @@ impl SnapshotWriter {
         while let Some(announced) = self.manifest.files.get(self.position) {
             let (offset, bytes) = (self.offsets[self.position], announced.bytes);
             let mismatch = || StorageError::snapshot("a file does not go on where it ends here");
+
+            // A file that an earlier transfer has verified is skipped, if the sender skips it too.
             if let Ok(verified) = verified_path(&self.folder, announced).metadata() {
                 if (verified.len(), offset) != (bytes, bytes) {
                     files::remove_all(&verified_path(&self.folder, announced))?;
@@ -186,14 +194,17 @@ impl SnapshotWriter {
                 self.position += 1;
                 continue;
             }
+
             let path = unverified_path(&self.folder, announced);
             let file = File::options().create(true).append(true).open(&path);
             let file = file.map_err(StorageError::io("create", &path))?;
-            // From the disk, so that the checksum covers what a power loss has left.
+            // Hash the existing part from the disk, so that the checksum covers what a power loss has left of
+            // it.
             let (written, hasher) = digest_file(&path)?;
             if written != offset || written > bytes {
                 return Err(mismatch());
             }
+
             self.open = Some(OpenFile { file, hasher, written });
             if written < bytes {
                 return Ok(());
@@ -203,19 +214,23 @@ impl SnapshotWriter {
         Ok(())
     }
 
+    /// Syncs the open file, verifies its checksum, and renames it to mark it as verified.
     fn close_file(&mut self) -> Result<(), StorageError> {
         let announced = &self.manifest.files[self.position];
         let path = unverified_path(&self.folder, announced);
         let open = self.open.take().expect("only an open file is closed");
+
         // A failed sync is not retried (I12).
         let synced = open.file.sync_all().inspect_err(|_| self.slot.remove_partial());
         synced.map_err(StorageError::io("sync", &path))?;
         hit(Point::IncomingFileSynced);
+
         let is_whole = open.hasher.finalize().as_slice() == announced.sha256;
         if !is_whole && !planted::is(Bug::SnapshotUnchecked) {
             files::remove_all(&path)?;
             return Err(StorageError::snapshot("the checksum of a file is wrong"));
         }
+
         fs::rename(&path, verified_path(&self.folder, announced))
             .map_err(StorageError::io("rename", &path))?;
         self.position += 1;
@@ -227,6 +242,7 @@ fn check_announcement(files: &[SnapshotFile]) -> Result<(), StorageError> {
     if files.len() > SNAPSHOT_FILES_MAX {
         return Err(StorageError::snapshot("it has too many files"));
     }
+
     let mut names = BTreeSet::new();
     let mut bytes_total = 0_u64;
     for file in files {
@@ -241,21 +257,24 @@ fn check_announcement(files: &[SnapshotFile]) -> Result<(), StorageError> {
         }
         bytes_total = bytes_total.saturating_add(file.bytes);
     }
+
     if bytes_total > SNAPSHOT_BYTES_MAX {
         return Err(StorageError::snapshot("it is too large"));
     }
     Ok(())
 }
 
-/// What is still to come, and the copies that installing makes: RocksDB gets its own write-ahead log, and writes that into a table.
+/// Returns the disk space for the data that is still to come, and for the copies that installing makes:
+/// RocksDB gets its own copy of the write-ahead log, and writes that into a table.
 fn bytes_needed(files: &[SnapshotFile], offsets: &[u64]) -> u64 {
     let copies = |file: &SnapshotFile| if is_immutable(&file.name) { 0 } else { 2 * file.bytes };
     files.iter().zip(offsets).map(|(file, offset)| file.bytes.saturating_sub(*offset) + copies(file)).sum()
 }
 
-/// Without this, a disk that is too small would be filled again and again.
+/// Refuses a snapshot that does not fit on the disk. Otherwise a disk that is too small would be filled again
+/// and again.
 fn check_room(folder: &Path, needed: u64) -> Result<(), StorageError> {
-    // Some file systems report no size. There, the writes decide.
+    // Some file systems report no size. On those, only a failing write shows that the disk is full.
     let disk = rustix::fs::statvfs(folder).ok().filter(|disk| disk.f_blocks > 0);
     match disk.map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize)) {
         Some(free) if free < needed => Err(StorageError::snapshot(format!(

@@ -6,11 +6,11 @@
 //! number that was synced when the batch was written ([`mark`]): all data up to there was durable.
 //! RocksDB itself silently skips zeros, or refuses the whole log because of them.
 //!
-//! Zeros from the end of a batch to the end of its file are padding ([`crate::wal_padding`]), and are
-//! cut off. If they stand in place of data, the file has then ended early, and is judged as such.
+//! Zeros from the end of a batch to the end of its file are padding ([`crate::wal_padding`]), and are cut
+//! off. If the zeros have replaced data, the file is then treated like any file that ends early.
 //!
-//! The format is RocksDB's (`db/log_format.h`, `db/write_batch.cc`): blocks of 32 KiB with records,
-//! which have a checksum, a length and a type. One or several records contain a batch.
+//! The format is RocksDB's (`db/log_format.h`, `db/write_batch.cc`): blocks of 32 KiB with records, which
+//! have a checksum, a length and a type. A batch is stored in one or several records.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -22,18 +22,21 @@ const BLOCK_BYTES: usize = 32 * 1024;
 const HEADER_BYTES: usize = 7;
 /// The smallest unit that a disk writes atomically.
 const SECTOR_BYTES: usize = 512;
-/// Sequence number and count, which precede the writes.
+/// The size of a batch's sequence number and count, which precede its writes.
 const BATCH_HEADER_BYTES: usize = 12;
-/// The tag of data for the write-ahead log only, such as a mark, which is always first.
+/// RocksDB's tag for data that goes only into the write-ahead log. A mark is such data, and always comes
+/// first in its batch.
 const LOG_DATA: u8 = 3;
-/// Not zero, because trailing zeros could be mistaken for a sector that was never written.
+/// The last byte of a mark. It is not zero, because trailing zeros could be mistaken for a sector that was
+/// never written.
 const MARK_END: u8 = b's';
 const MARK_BYTES: usize = 9;
-/// The part of a batch that is examined.
+/// The number of bytes that are examined at the start of a batch: its header, and the mark with tag and
+/// length.
 const BATCH_START_BYTES: usize = BATCH_HEADER_BYTES + 2 + MARK_BYTES;
 
-/// The mark at the beginning of a batch: all writes up to this sequence number were durable when
-/// the batch was written.
+/// Encodes the mark that begins a batch. It says that all writes up to the sequence number `synced` were
+/// durable when the batch was written.
 pub fn mark(synced: u64) -> [u8; MARK_BYTES] {
     let mut mark = [MARK_END; MARK_BYTES];
     mark[..MARK_BYTES - 1].copy_from_slice(&synced.to_be_bytes());
@@ -59,6 +62,9 @@ struct Hole {
 /// [`StorageError::Damaged`]: data is missing that was durable. Or the disk's error.
 pub fn drop_torn_end(directory: &Path, flushed: u64) -> Result<(), StorageError> {
     let files = write_ahead_logs(directory)?;
+
+    // Find the first hole, then look behind it for a batch which proves that the missing write was durable.
+    // `next` is the sequence number that the next batch should have, or 0 before the first batch.
     let mut hole: Option<Hole> = None;
     let mut next = 0;
     for (file, path) in files.iter().enumerate() {
@@ -90,6 +96,8 @@ pub fn drop_torn_end(directory: &Path, flushed: u64) -> Result<(), StorageError>
             }
         }
     }
+
+    // Nothing proves that the missing write was durable, so drop everything from the hole on.
     let Some(Hole { file, at, .. }) = hole else { return Ok(()) };
     // In reverse order: if this is interrupted, the next start finds the same hole again.
     for (later, path) in files.iter().enumerate().skip(file).rev() {
@@ -105,13 +113,14 @@ pub fn drop_torn_end(directory: &Path, flushed: u64) -> Result<(), StorageError>
 
 /// How far an instance's writes reach without a gap.
 pub struct Reach {
-    /// The last sequence number.
+    /// The last sequence number before the first gap, or of all writes if there is no gap.
     pub last: u64,
     /// The write-ahead logs with later writes, and the offsets at which these begin.
     pub beyond_gap: Vec<(PathBuf, usize)>,
 }
 
-/// `flushed`: the last sequence number in the instance's tables.
+/// Finds how far the writes in `directory`'s write-ahead logs continue without a gap. `flushed` is the last
+/// sequence number in the instance's tables.
 pub fn reach(directory: &Path, flushed: u64) -> Result<Reach, StorageError> {
     let files = write_ahead_logs(directory)?;
     let mut next = flushed + 1;
@@ -151,6 +160,7 @@ pub fn write_ahead_logs(directory: &Path) -> Result<Vec<PathBuf>, StorageError> 
     Ok(logs.into_iter().map(|(_, path)| path).collect())
 }
 
+/// Durably truncates the file to a length of `bytes`.
 pub fn cut(path: &Path, bytes: usize) -> Result<(), StorageError> {
     let cut = |file: File| file.set_len(bytes as u64).and_then(|()| file.sync_all());
     File::options().write(true).open(path).and_then(cut).map_err(StorageError::io("shorten", path))
@@ -158,7 +168,7 @@ pub fn cut(path: &Path, bytes: usize) -> Result<(), StorageError> {
 
 enum WalItem {
     Batch(Batch),
-    /// `torn`: it looks like a write that was interrupted by a power cut.
+    /// Bytes that are no valid batch. `torn`: they look like a write that a power cut has interrupted.
     Unreadable {
         at: usize,
         torn: bool,
@@ -174,7 +184,7 @@ struct Batch {
     /// The sequence number of its first write.
     sequence: u64,
     count: u32,
-    /// Its mark. Batches of earlier versions have none.
+    /// The sequence number in the batch's mark. Batches that earlier versions wrote have no mark.
     synced: Option<u64>,
 }
 
@@ -209,7 +219,7 @@ struct Records<'a> {
     at: usize,
 }
 
-/// One record, and its part in a batch.
+/// One record, and whether it begins or ends a batch.
 struct Record<'a> {
     content: &'a [u8],
     begins: bool,
@@ -219,12 +229,16 @@ struct Record<'a> {
 }
 
 impl<'a> Records<'a> {
+    /// Parses the record at the offset `at`. Returns `None` if it is incomplete, or has an unknown type or a
+    /// wrong checksum.
     fn record(&self, at: usize) -> Option<Record<'a>> {
         let block_end = (at / BLOCK_BYTES + 1) * BLOCK_BYTES;
         let rest = &self.bytes[at..block_end.min(self.bytes.len())];
         let (header, rest) = rest.split_at_checked(HEADER_BYTES)?;
         let length = usize::from(u16::from_le_bytes([header[4], header[5]]));
         let content = rest.get(..length)?;
+
+        // RocksDB's record types: a full batch, or its first, a middle or its last fragment.
         let (begins, ends) = match header[6] {
             1 => (true, true),
             2 => (true, false),
@@ -232,6 +246,8 @@ impl<'a> Records<'a> {
             4 => (false, true),
             _ => return None,
         };
+
+        // The checksum covers the type and the content.
         let checksum = u32::from_le_bytes([header[0], header[1], header[2], header[3]]);
         let end = at + HEADER_BYTES + length;
         let matches = masked(crc32c::crc32c(&self.bytes[at + HEADER_BYTES - 1..end])) == checksum;
@@ -256,6 +272,8 @@ impl<'a> Records<'a> {
             .unwrap_or(self.bytes.len());
     }
 
+    /// Skips the invalid record at the current offset, and reports the batch that starts at `began` as
+    /// unreadable.
     fn unreadable(&mut self, began: usize) -> WalItem {
         let at = self.at;
         let length =
@@ -270,12 +288,15 @@ impl Iterator for Records<'_> {
     type Item = WalItem;
 
     fn next(&mut self) -> Option<WalItem> {
+        // The offset and the first bytes of the batch whose records are being read.
         let mut batch: Option<(usize, Vec<u8>)> = None;
         loop {
+            // RocksDB skips the end of a block that is too short for a header.
             let left_in_block = BLOCK_BYTES - self.at % BLOCK_BYTES;
             if left_in_block < HEADER_BYTES {
                 self.at += left_in_block;
             }
+
             let began = batch.as_ref().map_or(self.at, |(began, _)| *began);
             if self.at >= self.bytes.len() {
                 return batch.map(|_| WalItem::Unreadable { at: began, torn: true });
@@ -283,6 +304,8 @@ impl Iterator for Records<'_> {
             if batch.is_none() && self.bytes[self.at..].iter().all(|byte| *byte == 0) {
                 return Some(WalItem::Padding { at: std::mem::replace(&mut self.at, self.bytes.len()) });
             }
+
+            // A record must begin a batch exactly if no batch is open.
             let Some(record) = self.record(self.at) else { return Some(self.unreadable(began)) };
             if record.begins != batch.is_none() {
                 if !record.begins {
@@ -290,6 +313,7 @@ impl Iterator for Records<'_> {
                 }
                 return Some(WalItem::Unreadable { at: began, torn: false });
             }
+
             let (_, start) = batch.get_or_insert_with(|| (began, Vec::new()));
             let wanted = BATCH_START_BYTES.saturating_sub(start.len()).min(record.content.len());
             start.extend_from_slice(&record.content[..wanted]);

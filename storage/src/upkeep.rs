@@ -1,5 +1,6 @@
-//! Keeps the data of an open store safe from the loss of files: restores them ([`crate::file_guard`]), and flushes the log when it is idle
-//! and at a stop, so that its write-ahead log seldom holds the only copy of a write. All of this blocks on the disk.
+//! Protects the data of an open store against the loss of files. Restores lost files ([`crate::file_guard`]),
+//! and flushes the log when it is idle and at shutdown, so that its write-ahead log seldom holds the only
+//! copy of a write. All functions here block on the disk.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,9 +13,11 @@ use crate::{files, format, high_water, install, rocks, torn};
 
 /// Rounds without a write after which the log is idle. A round is a second.
 const IDLE_ROUNDS: u32 = 10;
-/// Rounds between two flushes of an idle log, at least: each makes files that must be merged.
+/// Minimum number of rounds between two flushes of an idle log, because each flush creates files that must be
+/// merged.
 const FLUSH_ROUNDS_MIN: u32 = 60;
-/// A record that nothing reads: RocksDB does not flush empty memtables, and would keep its write-ahead log.
+/// The key of a record that is written only to force a flush. RocksDB does not flush empty memtables, and
+/// would keep using its write-ahead log.
 const FLUSH_KEY: &[u8] = b"flush";
 
 pub struct Upkeep {
@@ -31,7 +34,8 @@ pub struct Upkeep {
 }
 
 impl Upkeep {
-    /// `also`: other small files of the directory, which are never removed while the store is open.
+    /// Creates the upkeep of the store in `directory`. `also` names further small files there to guard, which
+    /// must never be removed on purpose while the store is open.
     pub fn new(reader: StateReader, directory: &Path, also: &[&str]) -> Self {
         let names = [format::FILE, EPOCH_FILE].into_iter().chain(also.iter().copied());
         let mut small_paths: Vec<_> = names.map(|name| directory.join(name)).collect();
@@ -49,12 +53,16 @@ impl Upkeep {
         }
     }
 
-    /// To be called once a second. Returns the files that were lost, and whose data is safe again.
+    /// Restores lost files, and flushes the log if it is idle. Returns the files that were lost, and whose
+    /// data is safe again. To be called once a second.
     ///
-    /// `has_room`: a flush that finds the disk full stops the store, so it is then made only to save data.
+    /// `has_room` says whether the disk has room for a flush. A flush that finds the disk full stops the
+    /// store, so without room a flush is made only to save data.
     pub fn round(&mut self, has_room: bool) -> io::Result<Vec<PathBuf>> {
         let log = &*self.reader.shared().log;
         let Db::Rocks(rocks) = log else { return Ok(Vec::new()) };
+
+        // If the log was written since the last round, it is not idle, and its high-water mark needs a sync.
         let sequence = log.last_sequence();
         self.idle_rounds = self.idle_rounds.saturating_add(1);
         self.rounds_until_flush = self.rounds_until_flush.saturating_sub(1);
@@ -62,7 +70,9 @@ impl Upkeep {
             self.idle_rounds = 0;
             let _deleted_or_failing = files::sync_file(&rocks.path().join(high_water::FILE));
         }
+
         let mut restored = self.guard()?;
+
         if has_room
             && self.flushed != sequence
             && self.idle_rounds >= IDLE_ROUNDS
@@ -76,9 +86,11 @@ impl Upkeep {
         Ok(restored)
     }
 
-    /// As [`Upkeep::round`], after the last write. No data is in a write-ahead log afterwards, and compactions have ended.
+    /// As [`Upkeep::round`], at shutdown after the last write. Afterwards compactions have ended and, if the
+    /// disk has room for a flush, no data is left in a write-ahead log.
     pub fn close(mut self, has_room: bool) -> io::Result<Vec<PathBuf>> {
         let mut restored = self.guard()?;
+
         let state = self.reader.shared().state();
         let log = &*self.reader.shared().log;
         for (db, families) in [(log, &rocks::LOG_FAMILIES[..]), (state.db(), &rocks::STATE_FAMILIES)] {
@@ -88,11 +100,13 @@ impl Upkeep {
             }
             rocks.cancel_all_background_work(true);
         }
+
         restored.extend(self.guard()?);
         Ok(restored)
     }
 
-    /// Saves all that it can before it reports an error.
+    /// Restores the lost files of both instances, and the small files. After an error it still saves what it
+    /// can, and then returns the first error.
     fn guard(&mut self) -> io::Result<Vec<PathBuf>> {
         let mut restored = Vec::new();
         let shared = self.reader.shared();
@@ -107,6 +121,7 @@ impl Upkeep {
     }
 }
 
+/// Restores the lost files of one instance, and flushes it if its write-ahead log may have lost data.
 fn guard_instance(
     files: &mut InstanceFiles,
     db: &Db,
@@ -119,6 +134,8 @@ fn guard_instance(
     if !files.was_touched() && !is_lost {
         return outcome;
     }
+
+    // The memtables still hold the writes of the write-ahead log, and a flush saves them into tables.
     let mut changes = db.changes();
     changes.put_log_data(&torn::mark(0));
     changes.put(db.family(rocks::META), FLUSH_KEY, []);
