@@ -32,10 +32,10 @@ pub const POLICY_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 36];
 const EXTENDED_KEY_USAGE: &[u8] = &[0x55, 0x1d, 37];
 const INHIBIT_ANY_POLICY: &[u8] = &[0x55, 0x1d, 54];
 
-/// Each slice is DER with its tag and length.
+/// A certificate, split into its fields. Each slice is DER with its tag and length.
 pub struct Certificate<'a> {
     pub der: &'a [u8],
-    /// What the issuer has signed.
+    /// The `TBSCertificate`: the part that the issuer has signed.
     pub tbs: &'a [u8],
     pub issuer: &'a [u8],
     pub subject: &'a [u8],
@@ -43,10 +43,10 @@ pub struct Certificate<'a> {
     is_version_3: bool,
     algorithm: Reader<'a>,
     validity: Reader<'a>,
-    /// From the serial number to the public key: what all versions have.
+    /// The fields that all versions have, from the serial number to the public key.
     fields: &'a [u8],
     extensions: Vec<Extension<'a>>,
-    /// The algorithm and the value.
+    /// The signature's algorithm and value.
     signature: &'a [u8],
 }
 
@@ -67,12 +67,14 @@ impl<'a> Certificate<'a> {
         let tbs = outer.element(SEQUENCE)?;
         let mut reader = Reader(tbs).last(SEQUENCE)?;
         let is_version_3 = reader.element(VERSION) == Some(VERSION_3);
+
         let start = reader.0;
         let (_serial, algorithm) = (reader.element(INTEGER)?, reader.content(SEQUENCE)?);
         let (issuer, validity) = (reader.element(SEQUENCE)?, reader.content(SEQUENCE)?);
         let (subject, public_key) = (reader.element(SEQUENCE)?, reader.element(SEQUENCE)?);
         let fields = &start[..start.len() - reader.0.len()];
         let _obsolete = UNIQUE_IDS.map(|tag| reader.element(tag));
+
         let mut extensions = Vec::new();
         if !reader.0.is_empty() {
             let mut list = reader.last(EXTENSIONS).filter(|_| is_version_3)?.last(SEQUENCE)?;
@@ -83,6 +85,7 @@ impl<'a> Certificate<'a> {
                 extensions.push(Extension { der, id, is_critical, value: parts.last(OCTET_STRING)? });
             }
         }
+
         Some(Self {
             der,
             tbs,
@@ -98,7 +101,8 @@ impl<'a> Certificate<'a> {
         })
     }
 
-    /// As version 3, with the extensions whose OID `keeps` accepts. Its signature is then void.
+    /// Encodes the certificate again as version 3, with only the extensions whose OID `keeps` accepts. The
+    /// issuer's signature is then no longer valid.
     pub fn normalize(&self, keeps: fn(&[u8]) -> bool) -> CertificateDer<'static> {
         let kept: Vec<_> = self.extensions.iter().filter(|one| keeps(one.id)).map(|one| one.der).collect();
         let extensions = encode(EXTENSIONS, &[&encode(SEQUENCE, &kept)]);
@@ -106,12 +110,14 @@ impl<'a> Certificate<'a> {
         encode(SEQUENCE, &[&tbs, self.signature]).into()
     }
 
-    /// For checking what its holder has signed, where nothing but the key matters.
+    /// Encodes the certificate without extensions. This is for verifying signatures of the certificate's
+    /// holder, where only the public key matters.
     pub fn without_extensions(&self) -> CertificateDer<'static> {
         self.normalize(|_| false)
     }
 
-    /// The content of the algorithm's identifier, and the value. `None`: malformed, or the signed part names another algorithm.
+    /// Returns the content of the signature's algorithm identifier, and the signature's value. Returns `None`
+    /// if they are malformed, or if the signed part names another algorithm.
     pub fn signature(&self) -> Option<(&'a [u8], &'a [u8])> {
         let mut parts = Reader(self.signature);
         let algorithm = parts.content(SEQUENCE).filter(|outer| *outer == self.algorithm)?;
@@ -143,32 +149,35 @@ impl<'a> Certificate<'a> {
         Ok(is_understood)
     }
 
+    /// Whether the certificate has `CA:true`, or is a self-issued one from before version 3.
     pub fn is_authority(&self) -> bool {
         let is_old_root = !self.is_version_3 && self.issuer == self.subject;
         is_old_root || matches!(self.basic_constraints(), Some((true, _)))
     }
 
-    /// Whether it has `CA:true`, and how many intermediates may follow it.
+    /// Returns whether the certificate has `CA:true`, and how many intermediates may follow it. Returns
+    /// `None` if the extension is missing or malformed.
     pub fn basic_constraints(&self) -> Option<(bool, usize)> {
         let mut parts = self.extension(BASIC_CONSTRAINTS)?.last(SEQUENCE)?;
         let is_authority = parts.flag();
         let path_length = match parts.content(INTEGER).map(|number| number.0) {
             Some(&[length @ 0..0x80]) => length.into(),
-            // No path has 128 certificates.
+            // A limit of 128 or more is as good as none, because no path is that long.
             None | Some([0, 0x80..=0xff, ..] | [1..0x80, ..]) => usize::MAX,
             Some(_) => return None,
         };
         parts.0.is_empty().then_some((is_authority, path_length))
     }
 
-    /// Whether it has no key usage, or one of these bits in its first byte.
+    /// Whether the certificate has no key usage extension, or one with any of `bits` in its first byte.
     pub fn allows_key_usage(&self, bits: u8) -> bool {
         self.extension(KEY_USAGE).is_none_or(
             |value| matches!(value.last(BIT_STRING), Some(Reader([_, first, ..])) if first & bits != 0),
         )
     }
 
-    /// Whether its extended key usage has this OID; `None`: it has no such extension.
+    /// Whether the certificate's extended key usage includes this OID. Returns `None` if there is no such
+    /// extension.
     pub fn has_purpose(&self, id: &[u8]) -> Option<bool> {
         let all =
             self.extension(EXTENDED_KEY_USAGE)?.last(SEQUENCE).and_then(Reader::all).unwrap_or_default();
@@ -200,13 +209,15 @@ impl<'a> Certificate<'a> {
     }
 }
 
-/// DER elements that are not read yet. A read that fails takes nothing, so it also serves for optional elements.
+/// The DER elements that remain to be read. A failed read consumes nothing, so an optional element can simply
+/// be tried.
 #[derive(Clone, Copy, PartialEq)]
 pub struct Reader<'a>(pub &'a [u8]);
 
 impl<'a> Reader<'a> {
+    /// Reads the next element if it has this tag, and returns its content.
     pub fn content(&mut self, tag: u8) -> Option<Self> {
-        // Only the shortest form of a length, and no more than the 64 KiB that webpki reads.
+        // Accept only the shortest encoding of a length, and no more than the 64 KiB that webpki reads.
         let (length, rest) = match self.0.strip_prefix(&[tag])? {
             [length @ 0..=0x7f, rest @ ..] | [0x81, length @ 0x80..=0xff, rest @ ..] => {
                 (u16::from(*length), rest)
@@ -219,7 +230,7 @@ impl<'a> Reader<'a> {
         Some(Self(content))
     }
 
-    /// With its tag and length.
+    /// Reads the next element if it has this tag, and returns it together with its tag and length.
     fn element(&mut self, tag: u8) -> Option<&'a [u8]> {
         let start = self.0;
         self.content(tag).map(|_| &start[..start.len() - self.0.len()])
@@ -241,7 +252,7 @@ impl<'a> Reader<'a> {
         self.0.is_empty().then_some(all)
     }
 
-    /// A boolean that is false by default.
+    /// Reads an optional boolean, which is false if it is absent.
     fn flag(&mut self) -> bool {
         let [BOOLEAN, 1, value @ (0 | 0xff), rest @ ..] = self.0 else { return false };
         self.0 = rest;
@@ -254,13 +265,15 @@ impl<'a> Reader<'a> {
             Some(Self(text)) => [if *text.first()? < b'5' { "20" } else { "19" }.as_bytes(), text].concat(),
             None => self.content(GENERALIZED_TIME)?.0.to_vec(),
         };
-        // Not a `Timestamp`, which ends a day before 9999-12-31, the date that stands for "never".
+        // A `Timestamp` cannot be used: its range ends a day before 9999-12-31, the date that means "never
+        // expires".
         let time = DateTime::strptime("%Y%m%d%H%M%SZ", text).ok()?;
         let since_epoch = time.duration_since(DateTime::constant(1970, 1, 1, 0, 0, 0, 0));
         Some(UnixTime::since_unix_epoch(since_epoch.try_into().unwrap_or_default()))
     }
 }
 
+/// Encodes a DER element whose content is the concatenation of `parts`.
 fn encode(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let content = parts.concat();
     let length = content.len().to_be_bytes();

@@ -1,7 +1,9 @@
-//! Finds a path from a trusted authority to the peer's certificate. [`limits`] judges each path that is found.
+//! Finds a path from a trusted authority to the peer's certificate. [`limits`] validates each path that is
+//! found.
 //!
-//! webpki verifies signatures and host names. Its own search keeps to the rules of the public web, has no switches, and
-//! knows neither the limits of a trusted authority nor most kinds of name constraints.
+//! webpki verifies signatures and host names. Its own path search is not used: it follows the rules of the
+//! public web, cannot be configured, and knows neither the limits of a trusted authority nor most kinds of
+//! name constraints.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,11 +17,13 @@ use crate::explain::broken_limit;
 use crate::limits::{self, Usage};
 use crate::names::{Budget, Reading};
 
-/// Further ones are ignored: the peer chooses how many it sends.
+/// Maximum number of intermediates that are considered, because the peer chooses how many it sends. Further
+/// ones are ignored.
 const INTERMEDIATES_MAX: usize = 32;
-/// Each step of the search costs one, so this bounds the number of paths too.
+/// Maximum number of signatures that one search verifies. Each step of the search verifies one, so this
+/// bounds the number of paths too.
 const SIGNATURES_MAX: usize = 100;
-/// How the identifiers of all RSA signatures begin.
+/// The common prefix of the algorithm identifiers of all RSA signatures.
 const PKCS_1: &[u8] = &[6, 9, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1];
 const RSA_BYTES_MIN: usize = 256;
 
@@ -37,10 +41,10 @@ pub fn verify(
     limits::check(&[], &Certificate::parse(leaf)?, usage, now, &mut Budget::new()).map(drop)
 }
 
-/// The certificate that has signed `leaf`, on a valid path to one of the `trusted`.
+/// Returns the certificate that has signed `leaf`, on a valid path to one of the `trusted` certificates.
 ///
 /// # Errors
-/// There is no such path. If there are paths with genuine signatures, it is the fault of the shortest.
+/// There is no such path. If there are paths with valid signatures, the error is that of the shortest one.
 pub fn find_issuer<'a>(
     leaf: &[u8],
     intermediates: &'a [CertificateDer<'_>],
@@ -55,12 +59,14 @@ pub fn find_issuer<'a>(
     // A server whose own certificate is trusted must not vouch for others.
     let roots = trusted.iter().filter(|one| one.is_authority());
 
-    // From the top, so that no key is used before a trusted one has vouched for it.
+    // Search breadth-first from the roots down, so that no key is used before a trusted key has vouched for
+    // it.
     let mut paths: VecDeque<_> = roots.map(|root| vec![root]).collect();
     let (mut signatures, mut budget) = (0, Budget::new());
     let (mut fault, mut no_path) = (None, CertificateError::UnknownIssuer);
     while let Some(path) = paths.pop_front() {
         let issuer = path[path.len() - 1];
+        // Try to extend the path: first by the leaf (`None`), then by each intermediate.
         for intermediate in [None].into_iter().chain(intermediates.iter().map(Some)) {
             let next = intermediate.unwrap_or(&leaf);
             let is_trusted_itself = intermediate.is_none() && path.len() == 1 && leaf.der == issuer.der;
@@ -69,12 +75,14 @@ pub fn find_issuer<'a>(
             {
                 continue;
             }
+
             signatures += 1;
             if signatures > SIGNATURES_MAX {
                 return Err(unverified(
                     "its chain has too many possible paths: send only the intermediates that it needs",
                 ));
             }
+
             match (has_signed(issuer, next), intermediate) {
                 (Ok(true), None) => match limits::check(&path, &leaf, usage, now, &mut budget) {
                     Ok(Reading::Strict) if !is_first_choice(&path, &trusted, &intermediates, now) => {
@@ -90,10 +98,12 @@ pub fn find_issuer<'a>(
             }
         }
     }
+
     Err(fault.unwrap_or(no_path))
 }
 
-/// As in Go, a chain is refused for a malformed certificate even if no path needs that.
+/// Whether the certificate and its extensions can be parsed. As in Go, a malformed certificate makes its
+/// whole chain invalid, even if no path needs that certificate.
 pub fn is_well_formed(certificate: &[u8]) -> bool {
     parse_whole(certificate).is_ok()
 }
@@ -103,8 +113,9 @@ fn parse_whole(der: &[u8]) -> Result<Certificate<'_>, CertificateError> {
     certificate.check_extensions().map(|_| certificate)
 }
 
-/// Whether the path has the first current certificate of each authority. OpenSSL tries no other, so a path that Go could not judge
-/// must not pass by Go's wider search.
+/// Whether the path uses, for each authority, the first of that authority's certificates that is valid now.
+/// OpenSSL tries no other, so a path that Go cannot validate must not be accepted thanks to Go's wider
+/// search.
 fn is_first_choice(
     path: &[&Certificate<'_>],
     trusted: &[Certificate<'_>],
@@ -120,12 +131,15 @@ fn is_first_choice(
     })
 }
 
-/// A path that meets a holder twice has a loop (RFC 4158, 5.2).
+/// Whether two certificates have the same subject, key and alternative names. A path with two such
+/// certificates has a loop (RFC 4158, 5.2).
 fn is_same_holder(one: &Certificate<'_>, other: &Certificate<'_>) -> bool {
     (one.subject, one.public_key) == (other.subject, other.public_key)
         && one.extension(SUBJECT_ALT_NAME) == other.extension(SUBJECT_ALT_NAME)
 }
 
+/// Whether `issuer`'s key has signed `certificate`. Fails if the signature is malformed, or if its algorithm
+/// or key size is not accepted.
 fn has_signed(issuer: &Certificate<'_>, certificate: &Certificate<'_>) -> Result<bool, CertificateError> {
     let (algorithm, signature) = certificate.signature().ok_or(CertificateError::BadEncoding)?;
     if ALL_VERIFICATION_ALGS.iter().all(|one| one.signature_alg_id().as_ref() != algorithm) {
@@ -139,13 +153,18 @@ fn has_signed(issuer: &Certificate<'_>, certificate: &Certificate<'_>) -> Result
             "its certificate, or one of its chain, is signed with an RSA key below 2048 bits",
         ));
     }
+
     Ok(is_signed_by(issuer.der, algorithm, certificate.tbs, signature))
 }
 
+/// Creates an error that a stranger can cause without any valid signature. Unlike a `broken_limit`, it is not
+/// passed on by `explain_to_holder`.
 fn unverified(why: &str) -> CertificateError {
     CertificateError::Other(OtherError(Arc::from(Box::<dyn std::error::Error + Send + Sync>::from(why))))
 }
 
+/// Checks that the certificate is valid for a host name or an IP address.
+///
 /// # Errors
 /// No subject alternative name of the certificate matches. As in Go, the common name does not count.
 pub fn verify_name(certificate: &[u8], name: &ServerName<'_>) -> Result<(), CertificateError> {
@@ -161,13 +180,15 @@ pub fn verify_name(certificate: &[u8], name: &ServerName<'_>) -> Result<(), Cert
     )
 }
 
-/// Whether the certificate's key has made the signature. `algorithm` is the content of its `AlgorithmIdentifier`.
+/// Whether the certificate's key has made `signature` over `message`. `algorithm` is the content of the
+/// signature's `AlgorithmIdentifier`.
 pub fn is_signed_by(certificate: &[u8], algorithm: &[u8], message: &[u8], signature: &[u8]) -> bool {
     let Ok(signer) = Certificate::parse(certificate).map(|one| SubjectPublicKeyInfoDer::from(one.public_key))
     else {
         return false;
     };
     let Ok(signer) = RawPublicKeyEntity::try_from(&signer) else { return false };
+
     let mut matching =
         ALL_VERIFICATION_ALGS.iter().filter(|one| one.signature_alg_id().as_ref() == algorithm);
     matching.any(|one| signer.verify_signature(*one, message, signature).is_ok())

@@ -1,4 +1,5 @@
-//! Says in plain words why TLS failed. The libraries print the names of their variants, and lists of bytes.
+//! Explains in plain words why TLS failed. The libraries' own messages are names of enum variants and lists
+//! of bytes.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -7,14 +8,16 @@ use std::{fmt, io};
 use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription as Alert, CertificateError, InvalidMessage, OtherError};
 
-/// The explanation for an unknown authority. Commands look for it in messages, and add which setting names the authority.
+/// The explanation for an unknown authority. Commands search error messages for this text, and add a hint
+/// about the setting that names the authority.
 pub const UNTRUSTED: &str = "its certificate is signed by an authority that is not trusted here";
-/// The explanation for a peer that accepts none of the offered protocols. A join recognizes the cluster port by it.
+/// The explanation for a peer that accepts none of the offered protocols (ALPN). By this text, a joining node
+/// recognizes that it has reached the cluster port.
 pub const OTHER_PROTOCOL: &str = "it speaks another protocol over TLS: check the port of its address";
 const MALFORMED: &str = "its certificate, or one of its chain, is malformed";
 const NAMES_SHOWN_MAX: usize = 5;
 
-/// What is wrong with the peer, if TLS is the cause of `error`.
+/// Describes what is wrong with the peer. Returns `None` if `error` was not caused by TLS.
 pub fn explain(error: &(dyn Error + 'static)) -> Option<String> {
     use rustls::Error as Tls;
     let sentence = match tls_cause(error)? {
@@ -56,6 +59,7 @@ pub fn explain(error: &(dyn Error + 'static)) -> Option<String> {
     Some(sentence.to_owned())
 }
 
+/// Finds the rustls error in the chain of causes of `error`.
 fn tls_cause<'e>(mut error: &'e (dyn Error + 'static)) -> Option<&'e rustls::Error> {
     while !error.is::<rustls::Error>() {
         // The `source` of an IO error skips the error that it wraps.
@@ -92,8 +96,11 @@ fn explain_certificate(error: &CertificateError) -> String {
     }
 }
 
-/// Why [`find_issuer`](crate::find_issuer) has refused a certificate that does stem from a trusted authority. Its holder may be
-/// told. `None`: a stranger can cause this error, and must not learn from it which authorities are trusted.
+/// Explains why [`find_issuer`](crate::find_issuer) has refused a certificate that does chain to a trusted
+/// authority, for an error message to the certificate's holder.
+///
+/// Returns `None` for errors that a stranger can cause, who must not learn from them which authorities are
+/// trusted.
 pub fn explain_to_holder(error: &CertificateError) -> Option<String> {
     let is_genuine = match error {
         CertificateError::Other(other) => other.0.is::<BrokenLimit>(),
@@ -103,7 +110,7 @@ pub fn explain_to_holder(error: &CertificateError) -> Option<String> {
     is_genuine.then(|| explain_certificate(error))
 }
 
-/// What is wrong with a path whose signatures are genuine, where rustls has no variant for it.
+/// A rule that is violated by a path with valid signatures, and for which rustls has no error variant.
 #[derive(Debug)]
 struct BrokenLimit(String);
 
@@ -119,7 +126,8 @@ pub fn broken_limit(sentence: impl Into<String>) -> CertificateError {
     CertificateError::Other(OtherError(Arc::new(BrokenLimit(sentence.into()))))
 }
 
-/// `presented` has webpki's form, such as `DnsName("example.com")`.
+/// Explains a mismatch of the host name. The names in `presented` have webpki's form, such as
+/// `DnsName("example.com")`.
 fn wrong_name(expected: &str, presented: &[String]) -> String {
     let hosts =
         presented.iter().filter_map(|name| name.strip_prefix("DnsName(").or(name.strip_prefix("IpAddress(")));
@@ -130,6 +138,7 @@ fn wrong_name(expected: &str, presented: &[String]) -> String {
             "its certificate is not valid for {expected}: it names no host in subjectAltName, and the common name does not count"
         );
     }
+
     let more = if hosts.len() > NAMES_SHOWN_MAX { " and others" } else { "" };
     hosts.truncate(NAMES_SHOWN_MAX);
     format!("its certificate is not valid for {expected}, but for {}{more}", hosts.join(", "))

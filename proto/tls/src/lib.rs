@@ -24,16 +24,17 @@ pub use limits::Usage;
 pub use pem::{Error, Identity, Roots, certificates, private_key_der};
 pub use verifier::{Verify, client_config, client_verifier};
 
-/// The provider for a TLS configuration.
+/// Returns the cryptography provider for every TLS configuration.
 pub fn provider() -> CryptoProvider {
-    // Traffic that is recorded today must stay secret when X25519 alone can be broken. For peers without the
-    // post-quantum group, the cheapest comes first.
+    // The post-quantum group comes first, so that traffic recorded today stays secret once X25519 alone can
+    // be broken. For peers without that group, the cheapest classical group comes next.
     let kx_groups =
         vec![kx_group::X25519MLKEM768, kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
     CryptoProvider { kx_groups, ..default_provider() }
 }
 
-/// Makes [`provider`] the default of this process, for libraries that take no configuration. One that was installed before stays.
+/// Makes [`provider`] the default of this process, for libraries that take no configuration. If a default is
+/// already installed, it stays.
 pub fn install() {
     let _installed_before = provider().install_default();
 }

@@ -1,4 +1,5 @@
-//! What the certificates of a path allow (RFC 5280, 6.1). The trusted authority is bound like an intermediate.
+//! Checks the limits that the certificates of a path impose (RFC 5280, 6.1). The limits in the trusted
+//! authority's certificate apply like those of an intermediate.
 //!
 //! Where Go and OpenSSL disagree, `node/docs/reference/tls.md` has the choice and its reason.
 
@@ -17,7 +18,7 @@ const KEY_ENCIPHERMENT: u8 = 0x20;
 const KEY_AGREEMENT: u8 = 0x08;
 const KEY_CERT_SIGN: u8 = 0x04;
 
-/// What a certificate is used for. The number is the last of the purpose's OID.
+/// What a certificate is used for. The discriminant is the last arc of the OID of that extended key usage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Usage {
     Server = 1,
@@ -30,12 +31,15 @@ impl Usage {
         let is_named = certificate.has_purpose(&[0x2b, 6, 1, 5, 5, 7, 3, self as u8]);
         let is_for_any =
             reading == Reading::Lenient && certificate.has_purpose(ANY_EXTENDED_KEY_USAGE) == Some(true);
-        // A responder must be authorized expressly (RFC 6960, 4.2.2.2).
+        // An OCSP responder must be authorized explicitly (RFC 6960, 4.2.2.2).
         is_named == Some(true) || self != Self::OcspSigning && (is_named.is_none() || is_for_any)
     }
 }
 
-/// `authorities` begin with the trusted one, and each has signed the next. There are none if the leaf is trusted itself.
+/// Validates a path whose signatures are already verified, and returns how strictly it had to be read.
+///
+/// `authorities` begins with the trusted certificate, and each has signed the next. It is empty if the leaf
+/// itself is trusted.
 pub fn check(
     authorities: &[&Certificate<'_>],
     leaf: &Certificate<'_>,
@@ -53,9 +57,12 @@ pub fn check(
     if path[1..].iter().any(|one| demands_policy(one)) {
         return Err(broken_limit("its chain has a critical requireExplicitPolicy, which is not supported"));
     }
+
     let reading = names::check(&path, budget)?;
+
+    // Each authority must be allowed to issue the certificates below it.
     for (at, authority) in authorities.iter().enumerate() {
-        // Only a trusted one may be of version 1.
+        // Only the trusted certificate may lack basic constraints, as one of version 1 does.
         let (is_authority, path_length) = authority.basic_constraints().unwrap_or((at == 0, usize::MAX));
         let fault = if !is_authority {
             "is not an authority"
@@ -73,6 +80,8 @@ pub fn check(
             names::subject(authority)
         )));
     }
+
+    // The leaf must allow this use. Its key usage counts only in the strict reading.
     let key_usage =
         DIGITAL_SIGNATURE | KEY_AGREEMENT | if usage == Usage::Server { KEY_ENCIPHERMENT } else { 0 };
     if reading == Reading::Strict && !leaf.allows_key_usage(key_usage) {
@@ -81,7 +90,8 @@ pub fn check(
     if usage.is_allowed_by(leaf, reading) { Ok(reading) } else { Err(CertificateError::InvalidPurpose) }
 }
 
-/// Without this demand, policies and their mappings cannot make a path invalid (RFC 5280, 6.1.5).
+/// Whether the certificate has a critical `requireExplicitPolicy`. Without that constraint, policies and
+/// their mappings cannot make a path invalid (RFC 5280, 6.1.5).
 fn demands_policy(certificate: &Certificate<'_>) -> bool {
     let constraints = certificate.extension(POLICY_CONSTRAINTS).and_then(|value| value.last(SEQUENCE));
     certificate.is_critical(POLICY_CONSTRAINTS)

@@ -1,4 +1,5 @@
-//! Name constraints (RFC 5280, 4.2.1.10). Those of an authority bind every certificate below it, whether critical or not.
+//! Name constraints (RFC 5280, 4.2.1.10). An authority's constraints apply to every certificate below it,
+//! whether they are marked critical or not.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -23,12 +24,15 @@ const UTF8_MAILBOX: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 8, 9];
 const IPV4_IN_IPV6: &[u8] = &[0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff];
 const SHOWN_CHARACTERS_MAX: usize = 100;
 
-/// Go overlooks some faults that OpenSSL refuses, and certificates that work with Vault rely on that. But Go refuses some name
-/// constraints that OpenSSL understands. A path must not pass by combining what each of them allows.
+/// How strictly a path is validated.
+///
+/// Go overlooks some faults that OpenSSL refuses, and certificates that work with Vault rely on that. But Go
+/// refuses some name constraints that OpenSSL understands. A path must not pass by combining what each of
+/// them allows.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Reading {
     Lenient,
-    /// Go could not judge the path's names, so nothing is overlooked for its sake.
+    /// Go could not validate the path's names, so no fault is overlooked for compatibility with Go.
     Strict,
 }
 
@@ -36,7 +40,7 @@ pub enum Reading {
 pub struct Budget(usize);
 
 impl Budget {
-    /// Enough for a thousand names below a thousand constraints.
+    /// Creates a budget that is enough to compare a thousand names with a thousand constraints.
     pub fn new() -> Self {
         Self(32 << 20)
     }
@@ -49,7 +53,8 @@ impl Budget {
     }
 }
 
-/// `path` runs from the trusted authority to the leaf.
+/// Checks the names of each certificate against the constraints of all authorities above it, and returns how
+/// strictly the path must be read. `path` runs from the trusted authority to the leaf.
 pub fn check(path: &[&Certificate<'_>], budget: &mut Budget) -> Result<Reading, CertificateError> {
     let (mut above, mut reading) = (Vec::<Constraints<'_>>::new(), Reading::Lenient);
     for (at, certificate) in path.iter().enumerate() {
@@ -59,17 +64,22 @@ pub fn check(path: &[&Certificate<'_>], budget: &mut Budget) -> Result<Reading, 
             if names.iter().any(|name| matches!(name.kind.0, DNS | EMAIL | URI) && name.value.is_none()) {
                 reading = Reading::Strict;
             }
-            // An authority keeps its name when it certifies its own next key (6.1.3).
+
+            // The subject of a self-issued intermediate is exempt (RFC 5280, 6.1.3), because an authority
+            // keeps its name when it certifies its own next key.
             if is_leaf || certificate.subject != certificate.issuer {
                 let has_host =
                     is_leaf && reading == Reading::Strict && names.iter().all(|name| name.kind.0 != DNS);
                 names.extend(subject_names(certificate, has_host).ok_or(BadEncoding)?);
             }
+
             for constraints in &above {
                 budget.spend(names.len() * constraints.bytes)?;
                 names.iter().try_for_each(|name| constraints.check(name))?;
             }
         }
+
+        // This certificate's own constraints apply to the certificates below it.
         if let Some(value) = certificate.extension(NAME_CONSTRAINTS) {
             let constraints = Constraints::read(certificate, value).ok_or(BadEncoding)?;
             let mut bases = constraints.permitted.iter().chain(&constraints.excluded);
@@ -84,7 +94,7 @@ pub fn check(path: &[&Certificate<'_>], budget: &mut Budget) -> Result<Reading, 
     Ok(reading)
 }
 
-/// For messages.
+/// Formats the certificate's subject for error messages.
 pub fn subject(certificate: &Certificate<'_>) -> String {
     Name::read(DIRECTORY, certificate.subject).to_string()
 }
@@ -94,11 +104,13 @@ fn alternative_names<'a>(certificate: &Certificate<'a>) -> Option<Vec<Name<'a>>>
     Some(value.last(SEQUENCE)?.all()?.into_iter().map(|(tag, name)| Name::read(tag, name.0)).collect())
 }
 
-/// The subject and its e-mail addresses. With `has_host`, also a common name that looks like a host's.
+/// Returns the subject, and the e-mail addresses in it, as names to check. With `has_host`, also returns each
+/// common name that looks like a host name.
 fn subject_names<'a>(certificate: &Certificate<'a>, has_host: bool) -> Option<Vec<Name<'a>>> {
     let attributes = attributes(certificate.subject)?.concat();
     let mut names =
         Vec::from_iter((!attributes.is_empty()).then(|| Name::read(DIRECTORY, certificate.subject)));
+
     let is_label = |label: &[u8]| {
         !label.is_empty() && label.iter().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(byte))
     };
@@ -138,6 +150,8 @@ impl<'a> Constraints<'a> {
         is_well_formed.then_some(Self { authority, permitted, excluded, bytes: value.0.len() })
     }
 
+    /// Checks one name against the constraints of its kind. It must match no excluded subtree, and one of the
+    /// permitted subtrees if there are any.
     fn check(&self, name: &Name<'_>) -> Result<(), CertificateError> {
         let covering = |bases: &[Name<'_>], excludes| -> Option<Vec<bool>> {
             bases
@@ -167,14 +181,14 @@ struct Name<'a> {
     /// The tag, and the OID of an `otherName`. A constraint binds only names of its kind.
     kind: (u8, &'a [u8]),
     content: &'a [u8],
-    /// `None`: it is malformed, or no rule says how to compare it.
+    /// The name in comparable form. `None`: the name is malformed, or no rule says how to compare it.
     value: Option<Value<'a>>,
 }
 
 enum Value<'a> {
-    /// With the part before the `@` of a mailbox.
+    /// A host or a domain. For a mailbox, the first field is the part before the `@`.
     Host(Option<&'a str>, &'a str),
-    /// In a constraint, the mask follows.
+    /// An IP address. In a constraint, the network mask follows the address.
     Address(&'a [u8]),
     Directory(Vec<Vec<(&'a [u8], String)>>),
 }
@@ -187,12 +201,13 @@ impl<'a> Name<'a> {
             let address = other.last(OTHER).and_then(|mut value| value.any());
             return Self::read(EMAIL, address.map_or(&[], |(_, text)| text.0));
         }
+
         let text = str::from_utf8(content).ok();
         let value = match tag {
             DNS => text.filter(|host| is_domain(host)).map(|host| Value::Host(None, host)),
             EMAIL => text.and_then(mailbox),
             URI => text.and_then(uri_host).map(|host| Value::Host(None, host)),
-            // In this form, an IPv4 address would slip past an exclusion.
+            // An IPv4 address that is mapped into IPv6 would slip past an exclusion.
             IP if content.starts_with(IPV4_IN_IPV6) => None,
             IP => matches!(content.len(), 4 | 16).then_some(Value::Address(content)),
             DIRECTORY => directory(content),
@@ -201,6 +216,8 @@ impl<'a> Name<'a> {
         Self { kind: (tag, id), content, value }
     }
 
+    /// Parses the base of a constraint from the content of a `GeneralSubtree`. Returns `None` if it is
+    /// malformed.
     fn read_base(mut subtree: Reader<'a>) -> Option<Self> {
         let (tag, Reader(content)) = subtree.any()?;
         let mut base = Self::read(tag, content);
@@ -216,12 +233,17 @@ impl<'a> Name<'a> {
             IP => return None,
             _ => {}
         }
+
         // The minimum depth must be 0, and there must be no maximum.
         base.value = base.value.filter(|_| matches!(subtree.0, [] | [0x80, 1, 0]));
         Some(base)
     }
 
-    /// Where verifiers disagree about the extent of a base, it permits the least and excludes the most.
+    /// Whether `name` lies within this base of a constraint. Returns `None` if the two cannot be compared.
+    /// `excludes` says that the base is an excluded subtree.
+    ///
+    /// Where verifiers disagree about the extent of a base, this function permits the least and excludes the
+    /// most.
     fn covers(&self, name: &Name<'_>, excludes: bool) -> Option<bool> {
         let tag = self.kind.0;
         Some(match (self.value.as_ref()?, name.value.as_ref()?) {
@@ -276,24 +298,27 @@ impl fmt::Display for Name<'_> {
     }
 }
 
-/// With a dot at its end, a name would slip past an exclusion.
+/// Whether the text is empty, or is printable ASCII without an empty label. With a dot at its end, a name
+/// would slip past an exclusion.
 fn is_domain(text: &str) -> bool {
     text.is_empty() || text.bytes().all(|byte| byte.is_ascii_graphic()) && !text.split('.').any(str::is_empty)
 }
 
-/// With quotes or escapes, one mailbox would have many spellings.
+/// Parses a plain mailbox. Quotes and escapes are refused, because they give one mailbox many spellings.
 fn mailbox(text: &str) -> Option<Value<'_>> {
     let (user, host) = text.split_once('@')?;
     let is_plain = !user.is_empty() && !user.contains(['"', '\\', ' ', '\0']) && !host.contains('@');
     (is_plain && is_domain(host)).then_some(Value::Host(Some(user), host))
 }
 
-/// `None`: it names no host, or does so by an address or in a way that parsers read differently.
+/// Returns the host of a URI. Returns `None` if the URI has no host, has an IP address instead, or is written
+/// in a way that parsers read differently.
 fn uri_host(uri: &str) -> Option<&str> {
     let (scheme, rest) = uri.split_once("://")?;
     let authority = rest.split(['/', '?', '#']).next()?;
     let place = authority.rsplit('@').next()?;
     let (host, port) = place.split_once(':').unwrap_or((place, ""));
+
     let is_plain = !scheme.contains([':', '/', '?', '#'])
         && !authority.contains('\\')
         && !host.contains(['%', '['])
@@ -301,7 +326,8 @@ fn uri_host(uri: &str) -> Option<&str> {
     (is_plain && !host.is_empty() && is_domain(host) && host.parse::<IpAddr>().is_err()).then_some(host)
 }
 
-/// Neither the type of a string counts, nor spare spaces, nor the case of ASCII letters, nor the order within a set.
+/// Normalizes a distinguished name for comparison. The types of strings, extra spaces, the case of ASCII
+/// letters and the order within a set are ignored.
 fn directory(der: &[u8]) -> Option<Value<'_>> {
     let fold =
         |text: String| text.split_ascii_whitespace().collect::<Vec<_>>().join(" ").to_ascii_lowercase();
@@ -320,7 +346,8 @@ struct Attribute<'a> {
     value: &'a [u8],
 }
 
-/// The sets of a distinguished name. An empty one is left out, or it would hide the rest from an exclusion.
+/// Parses a distinguished name into its sets of attributes. An empty set is left out, because it would hide
+/// the following sets from an exclusion.
 fn attributes<'a>(der: &'a [u8]) -> Option<Vec<Vec<Attribute<'a>>>> {
     let attribute = |(_, mut parts): (u8, Reader<'a>)| {
         let (Reader(id), (tag, Reader(value))) = (parts.content(OID)?, parts.any()?);
@@ -335,6 +362,7 @@ impl Attribute<'_> {
         const UTF8_STRING: u8 = 0x0c;
         const UNIVERSAL_STRING: u8 = 0x1c;
         const BMP_STRING: u8 = 0x1e;
+
         let width = match self.tag {
             UTF8_STRING => return String::from_utf8_lossy(self.value).into_owned(),
             UNIVERSAL_STRING => 4,

@@ -1,4 +1,4 @@
-//! Certificates and private keys from PEM texts and files. No error quotes their contents.
+//! Reads certificates and private keys from PEM texts and files. No error message quotes their contents.
 
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -44,7 +44,8 @@ pub struct Roots {
 }
 
 impl Roots {
-    /// Those of the operating system. There are hundreds, so they are read when a handshake first needs them.
+    /// Returns the operating system's trusted certificates. There are hundreds, so they are read only when a
+    /// handshake first needs them.
     pub fn system() -> Self {
         Self { is_system: true, ..Self::default() }
     }
@@ -65,6 +66,7 @@ impl Roots {
             let entries = fs::read_dir(path).map_err(|error| Error::unreadable(path, &error))?;
             files = entries.flatten().map(|entry| entry.path()).filter(|file| file.is_file()).collect();
         }
+
         let mut all = Vec::new();
         for file in files {
             all.extend(certificates(&read(&file)?).map_err(|error| error.in_file(&file))?);
@@ -72,8 +74,10 @@ impl Roots {
         Ok(Self { listed: non_empty(all).map_err(|error| error.in_file(path))?.into(), is_system: false })
     }
 
+    /// Returns the trusted certificates. The operating system's are read on the first call.
+    ///
     /// # Errors
-    /// They are the system's, and it has none.
+    /// These are the operating system's roots, and it has none.
     pub fn certificates(&self) -> Result<&[CertificateDer<'static>], Error> {
         static SYSTEM: OnceLock<Vec<CertificateDer<'static>>> = OnceLock::new();
         if !self.is_system {
@@ -82,7 +86,8 @@ impl Roots {
         if let Some(system) = SYSTEM.get() {
             return Ok(system);
         }
-        // A failure is not remembered, so that installing them needs no restart.
+
+        // A failure is not remembered, so that installing the system's certificates needs no restart.
         let system = non_empty(rustls_native_certs::load_native_certs().certs)
             .map_err(|_| Error("this system has no trusted certificate authorities".to_owned()))?;
         Ok(SYSTEM.get_or_init(|| system))
@@ -94,10 +99,10 @@ impl Roots {
 pub struct Identity(Arc<CertifiedKey>);
 
 impl Identity {
-    /// Both may be the same text.
+    /// Parses a certificate chain and its private key. `chain` and `key` may be the same PEM text.
     ///
     /// # Errors
-    /// The certificate or the key is missing or unusable, or they are no pair.
+    /// The certificate or the key is missing or unusable, or they do not belong together.
     pub fn from_pem(chain: &[u8], key: &[u8]) -> Result<Self, Error> {
         Self::pair(non_empty(certificates(chain)?)?, private_key(key)?)
             .ok_or_else(|| Error("the private key does not belong to the certificate".to_owned()))
@@ -110,6 +115,7 @@ impl Identity {
             .and_then(non_empty)
             .map_err(|error| error.in_file(chain_file))?;
         let key = private_key(&read(key_file)?).map_err(|error| error.in_file(key_file))?;
+
         let (chain_file, key_file) = (chain_file.display(), key_file.display());
         Self::pair(chain, key).ok_or_else(|| {
             Error(format!("the key in {key_file} does not belong to the certificate in {chain_file}"))
@@ -120,22 +126,23 @@ impl Identity {
         Arc::clone(&self.0)
     }
 
-    /// For a server or a client that always presents this certificate.
+    /// Returns a resolver for a server or a client that always presents this certificate.
     pub fn resolver(&self) -> Arc<SingleCertAndKey> {
         Arc::new(self.certified_key().into())
     }
 
-    /// rustls's own comparison refuses every certificate that webpki does not read.
+    /// Combines a chain with a key, if the key belongs to the first certificate. rustls's own check is not
+    /// used, because it refuses every certificate that webpki cannot parse.
     fn pair(chain: Vec<CertificateDer<'static>>, key: Arc<dyn SigningKey>) -> Option<Self> {
         let is_pair = key.public_key()?.as_ref() == Certificate::parse(chain.first()?).ok()?.public_key;
         is_pair.then(|| Self(Arc::new(CertifiedKey::new(chain, key))))
     }
 }
 
-/// All certificates in a PEM text, which may have other blocks too.
+/// Returns all certificates in a PEM text, which may have other blocks too.
 ///
 /// # Errors
-/// One of them is damaged.
+/// One of the certificates is damaged.
 pub fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
     let pem = blocks(pem, b" CERTIFICATE-----");
     let all = CertificateDer::pem_slice_iter(&pem)
@@ -161,20 +168,24 @@ fn private_key(pem: &[u8]) -> Result<Arc<dyn SigningKey>, Error> {
     })
 }
 
-/// The blocks whose first line ends with `suffix`, in the form that the parser needs. It would silently skip a block that does
-/// not begin its line, and fail at the headers of an encrypted key when only certificates are wanted.
+/// Extracts the PEM blocks whose first line ends with `suffix`, in the form that the parser needs. The parser
+/// would silently skip a block that does not start at the beginning of a line, and would fail at the headers
+/// of an encrypted key even when only certificates are wanted.
 fn blocks(pem: &[u8], suffix: &[u8]) -> Zeroizing<Vec<u8>> {
     const BEGIN: &[u8] = b"-----BEGIN ";
+
     // PEM is ASCII, so this drops byte order marks and decodes UTF-16.
     let mut pem = Zeroizing::new(pem.to_vec());
     pem.retain(|byte| byte.is_ascii() && *byte != 0);
+
     let lines = pem.split(|byte| matches!(byte, b'\r' | b'\n')).map(<[u8]>::trim_ascii).flat_map(|line| {
-        // Files without a final newline were joined.
+        // Concatenating files without a final newline puts an END and a BEGIN marker on one line.
         let joint = line.windows(BEGIN.len()).position(|part| part == BEGIN);
         let (first, second) = line.split_at(joint.filter(|_| line.starts_with(b"-----END ")).unwrap_or(0));
         [first, second]
     });
-    // Growing would leave copies of a key behind.
+
+    // Reserve enough space at once, because a reallocation would leave a copy of a key in memory.
     let mut wanted = Zeroizing::new(Vec::with_capacity(pem.len() * 2));
     let mut is_wanted = false;
     for line in lines.filter(|line| !line.is_empty()) {

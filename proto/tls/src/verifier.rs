@@ -15,38 +15,41 @@ use crate::limits::Usage;
 use crate::pem::{Error, Identity, Roots};
 use crate::provider;
 
-/// Certificates of an unverified client at most, and their bytes: they are kept as long as the connection.
+/// Maximum number and total size of the certificates that an unverified client may present. They are limited
+/// because they stay in memory as long as the connection.
 const PRESENTED_MAX: usize = 8;
 const PRESENTED_BYTES_MAX: usize = 8 * 1024;
 
 static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
     LazyLock::new(|| provider().signature_verification_algorithms);
 
-/// What is demanded of a server's certificate.
+/// How a server's certificate is verified.
 #[derive(Debug, Clone)]
 pub enum Verify {
-    /// It is trusted, and names the host that was connected to.
+    /// The certificate must be trusted, and name the host that was connected to.
     Full(Roots),
-    /// The same, at the time when it was new.
+    /// As `Full`, but the chain is verified as of the certificate's `notBefore` time, so it may have expired.
     Undated(Roots),
-    /// It is trusted, and has this name, whatever the host.
+    /// The certificate must be trusted, and have this name, whichever host was connected to.
     Named(Roots, ServerName<'static>),
-    /// It is trusted, and has any name.
+    /// The certificate must be trusted, and may have any name.
     Chain(Roots),
-    /// The connection is encrypted, and anybody may be at its end.
+    /// The certificate is not verified: the connection is encrypted, but the server may be anybody.
     Nothing,
 }
 
 impl Verify {
+    /// Creates `Verify::Named` for a host name or an IP address.
+    ///
     /// # Errors
-    /// No certificate can have such a name.
+    /// `name` is neither of these, so no certificate can have it.
     pub fn named(roots: Roots, name: &str) -> Result<Self, Error> {
         let invalid = |_| Error("the TLS server name is not a valid host name or IP address".to_owned());
         Ok(Self::Named(roots, ServerName::try_from(name.to_owned()).map_err(invalid)?))
     }
 }
 
-/// For connections to a server: TLS 1.2 and 1.3, without ALPN.
+/// Returns the configuration for connections to a server: TLS 1.2 and 1.3, without ALPN.
 pub fn client_config(verify: Verify, identity: Option<&Identity>) -> ClientConfig {
     let builder = ClientConfig::builder_with_provider(Arc::new(provider()))
         .with_safe_default_protocol_versions()
@@ -76,6 +79,7 @@ impl ServerCertVerifier for Verify {
         };
         let now =
             if matches!(self, Self::Undated(_)) { Certificate::parse(leaf)?.not_before()? } else { now };
+
         chain::verify(leaf, intermediates, trusted(roots)?, Usage::Server, now)?;
         if let Some(name) = name {
             chain::verify_name(leaf, name)?;
@@ -116,8 +120,9 @@ impl ServerCertVerifier for Verify {
     }
 }
 
-/// For a listener. With `required`, only clients that these certificates vouch for get in. Without, a client may present any
-/// certificate or none: the roles of the cert login method judge it later, by the replicated state.
+/// Returns the verifier of client certificates for a listener. With `required`, only clients that these
+/// certificates vouch for may connect. Without it, a client may present any certificate or none: the cert
+/// login method checks it later, against the roles in the replicated state.
 pub fn client_verifier(required: Option<Roots>) -> Arc<dyn ClientCertVerifier> {
     let trusted = required.iter().flat_map(|roots| roots.certificates().unwrap_or_default());
     // Clients choose their certificate by the name of its issuer.
@@ -130,7 +135,8 @@ pub fn client_verifier(required: Option<Roots>) -> Arc<dyn ClientCertVerifier> {
 #[derive(Debug)]
 struct Clients {
     required: Option<Roots>,
-    /// Never the authorities of roles: these change, and strangers must not learn them.
+    /// The names of authorities that are sent to clients in the handshake. They never include the authorities
+    /// of login roles, because these change, and strangers must not learn them.
     hints: Vec<DistinguishedName>,
 }
 
