@@ -1,4 +1,5 @@
-//! The cluster's CA and, while it is being replaced, the other one: who issues which certificate, and who trusts whom.
+//! The cluster's CA, and its successor while it is being replaced: which CA issues which certificate, and
+//! which CAs are trusted.
 //!
 //! | stage | issues for peers | peers trust | issues for the API | `ca.pem` |
 //! |---|---|---|---|---|
@@ -7,7 +8,8 @@
 //! | overlap | new | new | old | both |
 //! | done | new | new | new | new |
 //!
-//! Members in neighbouring stages accept each other, so a stage ends when all have entered it.
+//! Members in neighbouring stages accept each other, so the next stage may begin once all members have
+//! entered the present one.
 
 use conclave_proto::secret::Secret;
 use serde::{Deserialize, Serialize};
@@ -25,7 +27,7 @@ pub enum Stage {
 }
 
 pub struct Authorities {
-    /// The old one, until its replacement is done.
+    /// The cluster's CA. During a replacement this is the old CA, until the replacement is done.
     pub current: ClusterCa,
     pub replacement: Option<Replacement>,
 }
@@ -33,7 +35,7 @@ pub struct Authorities {
 pub struct Replacement {
     pub next: ClusterCa,
     pub stage: Stage,
-    /// The cluster's time until which the API's certificates are of the old CA.
+    /// The cluster's time until which the old CA issues the API's certificates.
     pub overlap_until_ms: u64,
 }
 
@@ -41,7 +43,7 @@ pub struct Replacement {
 struct Stored {
     certificate: String,
     key: String,
-    /// Since storage format 9.
+    /// The replacement in progress, if any. This field exists since storage format 9.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     replacement: Option<StoredReplacement>,
 }
@@ -76,6 +78,7 @@ impl Authorities {
         matches!(self.stage(), Some(Stage::Announced | Stage::Issuing))
     }
 
+    /// Moves a replacement to its next stage. After the last stage, the new CA becomes the current one.
     #[must_use]
     pub fn advanced(self) -> Self {
         let Some(replacement) = self.replacement else { return self };
@@ -92,7 +95,8 @@ impl Authorities {
         issuing.map_or(&self.current, |replacement| &replacement.next)
     }
 
-    /// In PEM, the issuer first.
+    /// Returns the CA certificates that peers trust, in PEM. The issuer of the peers' certificates comes
+    /// first.
     pub fn trusted_by_peers(&self) -> String {
         let issuer = self.issuer_for_peers().certificate_pem();
         match self.stage() {
@@ -102,25 +106,30 @@ impl Authorities {
         }
     }
 
-    /// In PEM, the issuer first.
+    /// Returns the CA certificates that API clients trust, in PEM. The issuer of the API's certificates comes
+    /// first.
     pub fn trusted_by_clients(&self) -> String {
         let next = self.replacement.as_ref().map_or("", |replacement| replacement.next.certificate_pem());
         [self.current.certificate_pem(), next].concat()
     }
 
-    /// An identity with new keys. `is_strict`: the key for peers stays in memory.
+    /// Creates an identity with new keys. With `is_strict`, the key for peers is kept only in memory.
     pub fn new_identity(
         &self,
         name: &str,
         terms: Terms<'_>,
         is_strict: bool,
     ) -> Result<Identity, IdentityError> {
+        // Peers need a key of their own if it must stay off the disk, or if another CA may have to certify
+        // it.
         let has_two_keys = is_strict || self.replacement.is_some();
+
         let key = NodeKey::generate()?;
         let usage = if has_two_keys { Usage::Api } else { Usage::ApiAndPeers };
         let certificate_pem = self.current.issue_on(&key.csr_pem()?, terms, usage)?;
         let peer = PeerIdentity { cluster_id: self.current.cluster_id(), node_id: terms.node_id };
         let identity = Identity::member(name, peer, key, certificate_pem, self.trusted_by_clients())?;
+
         Ok(if has_two_keys {
             identity.with_peer_credential(self.peer_credential(terms, is_strict)?)
         } else {
@@ -138,7 +147,8 @@ impl Authorities {
         Ok(PeerCredential { key, certificate_pem, ca_pem: self.trusted_by_peers(), is_ephemeral })
     }
 
-    /// Whether [`Authorities::new_identity`] would make one of the same kind.
+    /// Whether `identity` is of the kind that [`Authorities::new_identity`] would create now: it trusts the
+    /// same CAs, and keeps its key for peers off the disk exactly if `is_strict`.
     pub fn fit(&self, identity: &Identity, is_strict: bool) -> bool {
         let fits =
             |own: PeerCredential| own.ca_pem == self.trusted_by_peers() && own.is_ephemeral == is_strict;
@@ -146,7 +156,7 @@ impl Authorities {
     }
 }
 
-/// What [`Authorities::from_json`] reads.
+/// Serializes the authorities with their private keys, in the form that [`Authorities::from_json`] reads.
 pub fn to_json(current: &ClusterCa, replacement: Option<&Replacement>) -> Secret<String> {
     let key = |ca: &ClusterCa| ca.key_pem().expose().clone();
     let replacement = replacement.map(|Replacement { next, stage, overlap_until_ms }| StoredReplacement {

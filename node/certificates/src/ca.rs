@@ -1,8 +1,8 @@
-//! The cluster's certificate authority: made by `init`, it names nodes and nothing else.
+//! The cluster's certificate authority. It is created by `init`, and issues certificates only to nodes.
 //!
-//! A request is asked for one thing only, the public key that its sender has proven to hold. Every name in the
-//! certificate comes from the issuer, so that a node can never give itself another node's name.
-//! The key lives sealed in the replicated state; it is never on disk in clear.
+//! Only one thing is taken from a certificate request: the public key that its sender has proven to hold.
+//! Every name in the certificate comes from the issuer, so that a node can never give itself another node's
+//! name. The authority's key is stored encrypted in the replicated state, and is never on disk in clear.
 
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -27,15 +27,16 @@ const SECONDS_A_DAY: u64 = 24 * 60 * 60;
 pub const CA_VALIDITY: Duration = Duration::from_secs(3650 * SECONDS_A_DAY);
 /// How long a node certificate is valid; renewed by the cluster when two thirds are over.
 pub const NODE_VALIDITY: Duration = Duration::from_secs(30 * SECONDS_A_DAY);
-/// Certificates count from this long ago, so that a node whose clock is a day behind does not refuse a fresh one of a node
-/// whose clock is a day ahead.
+/// How far the validity of a certificate is backdated, so that a node whose clock is a day behind accepts a
+/// fresh certificate from a node whose clock is a day ahead.
 pub const BACKDATE: Duration = Duration::from_secs(2 * SECONDS_A_DAY + 2 * 60 * 60);
 /// Longest certificate request that is parsed, in bytes.
 pub const CSR_BYTES_MAX: usize = 16 * 1024;
-/// Most DNS names and addresses in one certificate.
+/// Maximum number of DNS names and addresses in one certificate.
 pub const NAMES_MAX: usize = 64;
 const SERIAL_BYTES: usize = 16;
-/// Precedes a signed statement, so that its signature fits no certificate.
+/// The prefix of every signed statement, so that a statement's signature can never be valid for a
+/// certificate.
 const STATEMENT_CONTEXT: &[u8] = b"conclave statement\0";
 
 /// SHA-256 of an authority's certificate (DER): the fingerprint that a join token pins.
@@ -68,7 +69,7 @@ impl std::fmt::Debug for CaFingerprint {
     }
 }
 
-/// What a node's certificate says.
+/// The contents of a node certificate that the issuer chooses.
 #[derive(Clone, Copy)]
 pub struct Terms<'a> {
     pub node_id: u64,
@@ -80,7 +81,8 @@ pub struct Terms<'a> {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Usage {
-    /// Without client authentication, so no member accepts it.
+    /// Only for the API. The certificate does not allow client authentication, so no member accepts it from a
+    /// peer.
     Api,
     ApiAndPeers,
 }
@@ -103,8 +105,9 @@ impl ClusterCa {
         Ok(Self { cluster_id, certificate_pem, key })
     }
 
-    /// The authority with a new certificate, if that is due. Name and key stay, so a client that trusts any of its certificates
-    /// accepts all that it has issued or will issue.
+    /// Returns the authority with a new certificate, or `None` if renewal is not due yet. Name and key stay
+    /// the same, so a client that trusts any of the authority's certificates accepts all that it has issued
+    /// or will issue.
     ///
     /// # Errors
     /// [`IdentityError::Certificate`] if the present certificate does not parse, or signing fails.
@@ -113,17 +116,21 @@ impl ClusterCa {
         if now + CA_VALIDITY / 2 < until {
             return Ok(None);
         }
-        // It begins with the first one: a renewal by clocks that are far ahead must not lock clients out.
+
+        // The new certificate is valid from the same time as the first one, so that a renewal by clocks that
+        // are far ahead does not lock clients out.
         let founded = from + BACKDATE;
         let validity = now.duration_since(founded).unwrap_or_default() + CA_VALIDITY;
         let mut certificate_pem = self_signed(self.cluster_id, &self.key, founded, validity)?;
+
+        // Keep the previous certificate after the new one, unless it has expired.
         if now < until {
             certificate_pem.extend(certificates_in(&self.certificate_pem).next());
         }
         Ok(Some(Self { certificate_pem, ..self }))
     }
 
-    /// Takes the authority from its stored parts.
+    /// Loads the authority from its stored certificate and key.
     ///
     /// # Errors
     /// [`IdentityError::Key`], [`IdentityError::Certificate`], or [`IdentityError::KeyMismatch`] if the two parts
@@ -145,7 +152,8 @@ impl ClusterCa {
         self.cluster_id
     }
 
-    /// The authority's own certificate, which every member and client trusts. After a renewal, the one before it follows.
+    /// The authority's own certificate, which every member and client trusts. After a renewal, the previous
+    /// certificate follows it in the same PEM text.
     pub fn certificate_pem(&self) -> &str {
         &self.certificate_pem
     }
@@ -159,7 +167,8 @@ impl ClusterCa {
         fingerprint_of_pem(&self.certificate_pem).expect("the certificate was parsed or made by this type")
     }
 
-    /// Signs for the cluster. [`super::LiveTls::is_signed_by_ca`] checks it.
+    /// Signs a statement in the name of the cluster. [`super::LiveTls::is_signed_by_ca`] verifies the
+    /// signature.
     pub fn sign(&self, statement: &[u8]) -> Result<Vec<u8>, IdentityError> {
         self.key.sign(&[STATEMENT_CONTEXT, statement].concat()).map_err(certificate_error)
     }
@@ -170,8 +179,9 @@ impl ClusterCa {
     /// key is taken from the request.
     ///
     /// # Errors
-    /// [`IdentityError::Request`] for a request that does not parse, is too long, or does not prove possession of
-    /// its key; [`IdentityError::Name`] for a name that is none.
+    /// [`IdentityError::Request`] for a request that does not parse, is too long, or does not prove
+    /// possession of its key; [`IdentityError::Name`] for a name that is neither a DNS name nor an IP
+    /// address.
     pub fn issue(
         &self,
         csr_pem: &str,
@@ -198,9 +208,11 @@ impl ClusterCa {
         )
     }
 
+    /// Issues a node certificate for the key that signed `csr_pem`, with these terms and this usage.
     pub fn issue_on(&self, csr_pem: &str, terms: Terms<'_>, usage: Usage) -> Result<String, IdentityError> {
         let Terms { node_id, api_names, from, validity, origin } = terms;
         let request = parse_request(csr_pem)?;
+
         let peer = PeerIdentity { cluster_id: self.cluster_id, node_id };
         let mut params = CertificateParams::default();
         params.distinguished_name = common_name(format!("Conclave node {node_id}"));
@@ -208,15 +220,18 @@ impl ClusterCa {
             params.distinguished_name.push(DnType::from_oid(&ORIGIN_ATTRIBUTE), origin.to_string());
         }
         params.subject_alt_names = alternative_names(&peer, api_names)?;
+
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         if usage == Usage::ApiAndPeers {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
         }
+
         params.use_authority_key_identifier_extension = true;
         params.serial_number = Some(random_serial());
         set_validity(&mut params, from, validity);
+
         let issuer = Issuer::from_ca_cert_pem(&self.certificate_pem, &self.key).map_err(certificate_error)?;
         Ok(params.signed_by(&request.public_key, &issuer).map_err(certificate_error)?.pem())
     }
@@ -261,7 +276,7 @@ pub fn public_key_of_request(csr_pem: &str) -> Result<Vec<u8>, IdentityError> {
     Ok(parse_request(csr_pem)?.public_key.subject_public_key_info())
 }
 
-/// Refuses a request that does not prove possession of its key.
+/// Parses a certificate request, and refuses it unless it proves possession of its key.
 fn parse_request(csr_pem: &str) -> Result<CertificateSigningRequestParams, IdentityError> {
     if csr_pem.len() > CSR_BYTES_MAX {
         return Err(IdentityError::Request(format!("it is longer than {CSR_BYTES_MAX} bytes")));
@@ -281,7 +296,7 @@ pub fn certificate_der(pem: &str) -> Option<Vec<u8>> {
     first_certificate(pem).ok().map(|der| der.to_vec())
 }
 
-/// When the first certificate in a PEM text becomes and ceases to be valid.
+/// Returns the start and the end of the validity of the first certificate in a PEM text.
 ///
 /// # Errors
 /// [`IdentityError::Certificate`] if it does not parse.
@@ -289,7 +304,7 @@ pub fn validity_of(pem: &str) -> Result<(SystemTime, SystemTime), IdentityError>
     validity_of_der(&first_certificate(pem)?)
 }
 
-/// As [`validity_of`].
+/// As [`validity_of`], for a certificate in DER.
 pub fn validity_of_der(certificate: &CertificateDer<'_>) -> Result<(SystemTime, SystemTime), IdentityError> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate)
         .map_err(|_| IdentityError::Certificate("it is not an X.509 certificate".into()))?;
@@ -298,6 +313,7 @@ pub fn validity_of_der(certificate: &CertificateDer<'_>) -> Result<(SystemTime, 
     Ok((time(validity.not_before.timestamp()), time(validity.not_after.timestamp())))
 }
 
+/// Whether the certificate allows client authentication, which is required at the cluster port.
 pub(super) fn is_for_peers(certificate: &CertificateDer<'_>) -> bool {
     let Ok((_, parsed)) = x509_parser::parse_x509_certificate(certificate) else { return false };
     matches!(parsed.extended_key_usage(), Ok(Some(usage)) if usage.value.client_auth)
@@ -314,6 +330,7 @@ fn alternative_names(peer: &PeerIdentity, api_names: &[String]) -> Result<Vec<Sa
     if api_names.len() > NAMES_MAX {
         return Err(IdentityError::Request(format!("it asks for more than {NAMES_MAX} names")));
     }
+
     let uri = Ia5String::try_from(peer.to_string()).expect("a node name is ASCII");
     let mut names = vec![SanType::URI(uri)];
     for name in api_names {
@@ -334,7 +351,8 @@ fn common_name(name: String) -> DistinguishedName {
     distinguished
 }
 
-/// A renewed certificate for the same key is another certificate: serials are random, not derived from the key.
+/// Returns a random serial number. It is not derived from the key, because a renewed certificate for the same
+/// key needs a serial of its own.
 fn random_serial() -> SerialNumber {
     let mut serial: [u8; SERIAL_BYTES] = rand::random();
     // A serial is a positive integer without leading zeros.
@@ -353,7 +371,7 @@ fn certificate_error(error: rcgen::Error) -> IdentityError {
     IdentityError::Certificate(error.to_string())
 }
 
-/// Verifies what [`ClusterCa::sign`] has made.
+/// Whether any of the authorities in `ca_pem` has made `signature` for `statement`, by [`ClusterCa::sign`].
 pub(crate) fn is_signed_by_any(
     ca_pem: &str,
     provider: &CryptoProvider,

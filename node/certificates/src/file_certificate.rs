@@ -14,14 +14,15 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::ServerName;
 
-/// How often the files are looked at, at most.
+/// Minimum time between two checks of the files for changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How long before its end a certificate is warned of at most, and how often the log repeats that.
+/// How long before a certificate expires the warnings begin at the earliest, and how often the log repeats
+/// them.
 const WARNING_TIME: Duration = Duration::from_secs(14 * 86_400);
 const WARNING_PAUSE: Duration = Duration::from_secs(3_600);
 
-/// When both files were changed last.
+/// The modification times of the certificate's file and the key's file.
 type ModifiedTimes = (Option<SystemTime>, Option<SystemTime>);
 
 /// A certificate and key in files.
@@ -37,7 +38,7 @@ struct Loaded {
     certified: Arc<CertifiedKey>,
     changed: ModifiedTimes,
     checked_at: Instant,
-    /// The log's message about files that cannot be used.
+    /// Why the files could not be used at the last reload. It is remembered so that it is logged only once.
     refused: Option<String>,
 }
 
@@ -71,7 +72,7 @@ impl FileCertificate {
         self.take_over(&mut self.loaded.lock());
     }
 
-    /// Says that the certificate in use is not valid, or soon will not be.
+    /// Returns a warning if the certificate in use is not valid now, or expires soon.
     pub fn warning(&self) -> Option<String> {
         warning(self.validity_ms()?, wall_clock_ms())
     }
@@ -113,6 +114,7 @@ impl FileCertificate {
         }
     }
 
+    /// Reads the files, and uses their certificate from now on. If they cannot be used, the old one stays.
     fn take_over(&self, loaded: &mut Loaded) {
         loaded.checked_at = Instant::now();
         let changed = (changed_at(&self.certificate), changed_at(&self.key));
@@ -136,6 +138,7 @@ impl FileCertificate {
         }
     }
 
+    /// Returns the certificate in use, after reloading it if a check is due and the files have changed.
     fn current(&self) -> Arc<CertifiedKey> {
         let mut loaded = self.loaded.lock();
         if loaded.checked_at.elapsed() >= CHECK_INTERVAL {
@@ -154,9 +157,11 @@ impl ResolvesServerCert for FileCertificate {
     }
 }
 
-/// Times are Unix milliseconds.
+/// Returns the warning for a certificate with the validity `valid`, if it needs one. Times are Unix
+/// milliseconds.
 fn warning(valid: Range<u64>, now_ms: u64) -> Option<String> {
-    // Certificates that live for days or hours are renewed with a third of their time left.
+    // Certificates that live for days or hours are renewed with a third of their lifetime left, so warn only
+    // in the last quarter.
     let soon_ms = (WARNING_TIME.as_millis() as u64).min(valid.end.saturating_sub(valid.start) / 4);
     let (state, at_ms) = match now_ms {
         _ if now_ms >= valid.end => ("expired at", valid.end),

@@ -1,4 +1,4 @@
-//! What a listener of the API demands in the TLS handshake: versions, and certificates of clients.
+//! What an API listener requires in the TLS handshake: protocol versions, and client certificates.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,10 +18,11 @@ pub struct Handshake {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ClientCertificates {
-    /// Any is accepted, and so is none: only a login judges it.
+    /// A client may present any certificate or none. Only a login verifies it.
     Optional,
     NotAsked,
-    /// Only clients with a certificate of these authorities (PEM) get in; `None`: those of the system.
+    /// Only clients with a certificate from the authorities in `ca_file` (PEM) may connect. Without a file,
+    /// the operating system's authorities are used.
     Required {
         ca_file: Option<PathBuf>,
     },
@@ -38,11 +39,13 @@ impl Handshake {
         matches!(self.clients, ClientCertificates::Required { .. })
     }
 
-    /// Shows the certificates of `open`, and demands what this says.
+    /// Returns a configuration that presents the same certificates as `open`, and enforces these
+    /// requirements.
     pub fn restrict(&self, open: Arc<ServerConfig>) -> Result<Arc<ServerConfig>, String> {
         if *self == Self::default() {
             return Ok(open);
         }
+
         let versions = [self.tls13.then_some(&TLS13), self.tls12.then_some(&TLS12)];
         let mut config = ServerConfig::builder_with_provider(Arc::clone(open.crypto_provider()))
             .with_protocol_versions(&versions.into_iter().flatten().collect::<Vec<_>>())
@@ -53,13 +56,13 @@ impl Handshake {
         Ok(Arc::new(config))
     }
 
-    /// It reads the file of the authorities.
+    /// Builds the verifier of client certificates. Reads the file of the authorities, if there is one.
     pub fn verifier(&self) -> Result<Arc<dyn ClientCertVerifier>, String> {
         let roots = match &self.clients {
             ClientCertificates::Optional => return Ok(client_verifier(None)),
             ClientCertificates::NotAsked => return Ok(Arc::new(NoClientAuth)),
             ClientCertificates::Required { ca_file: Some(file) } => Roots::read(file),
-            // Without any, nobody could get in.
+            // Fail now if the system has no authorities, because no client could connect.
             ClientCertificates::Required { ca_file: None } => {
                 Roots::system().certificates().map(|_| Roots::system())
             }

@@ -29,7 +29,7 @@ pub use pin::{KeyOrigin, KeyPin};
 pub use store::{Identity, IdentityStore, NodeKey};
 pub use tls::{Link, LiveTls};
 
-/// The errors of an identity. Texts name files and reasons, never key material.
+/// The errors of an identity. Their messages name files and reasons, never key material.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     #[error("{action} {path}: {source}")]

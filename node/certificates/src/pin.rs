@@ -1,7 +1,9 @@
-//! Which of a member's keys is current. The membership has a pin for each member, and a key that the pin has superseded opens nothing.
+//! Key pins, which say which of a member's keys is current. The membership has a pin for each member, and a
+//! key that the pin has superseded is refused.
 //!
-//! A later generation than the pinned one is accepted on the CA's word. So a node that crashes between saving and pinning a key stays a
-//! member, and a node that was off can verify the others.
+//! A key of a later generation than the pinned one is accepted, because the CA has certified it. So a node
+//! that crashes between saving and pinning a key stays a member, and a node that was offline can verify the
+//! others.
 
 use std::fmt;
 
@@ -11,15 +13,18 @@ use sha2::{Digest, Sha256};
 
 use super::IdentityError;
 
-/// X.520's `generationQualifier`, which has the [`KeyOrigin`] in a certificate's subject.
+/// The OID of X.520's `generationQualifier`, the attribute that holds the [`KeyOrigin`] in a certificate's
+/// subject.
 pub(super) const ORIGIN_ATTRIBUTE: [u64; 4] = [2, 5, 4, 44];
 
-/// When and by which process a key was made. The key with which a node joins has the default.
+/// When and by which process a key was generated. The key with which a node joins has the default origin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct KeyOrigin {
-    /// The cluster's time in milliseconds, but greater than that of the key before.
+    /// The cluster's time in milliseconds when the key was generated, but always greater than the generation
+    /// of the previous key.
     pub generation: u64,
-    /// The incarnation, which keeps the connections that it has opened with earlier keys.
+    /// The ID of the incarnation that generated the key. That incarnation keeps the connections that it has
+    /// opened with earlier keys.
     pub start_id: u64,
 }
 
@@ -43,7 +48,7 @@ pub struct KeyPin {
 }
 
 impl KeyPin {
-    /// Does not verify the certificate.
+    /// Returns the pin of a certificate's key. Does not verify the certificate.
     pub fn of(certificate: &CertificateDer<'_>) -> Result<Self, IdentityError> {
         let (_, parsed) = x509_parser::parse_x509_certificate(certificate)
             .map_err(|_| IdentityError::Certificate("it is not an X.509 certificate".into()))?;
@@ -63,7 +68,8 @@ impl KeyPin {
         Self::of(&certificate.map_err(|_| IdentityError::Certificate("it is not PEM".into()))?)
     }
 
-    /// `None` for a member that has no pin yet.
+    /// Parses a pin as the membership stores it. Returns `None` for any other text, such as the empty one of
+    /// a member that has no pin yet.
     pub fn parse(text: &str) -> Option<Self> {
         let (origin, key) = text.rsplit_once('-')?;
         Some(Self { origin: KeyOrigin::parse(origin)?, key_sha256: hex::decode(key).ok()?.try_into().ok()? })
@@ -73,6 +79,7 @@ impl KeyPin {
         Sha256::digest(public_key_der)[..] == self.key_sha256
     }
 
+    /// Whether `other` pins a different key, of the same or an earlier generation.
     pub fn supersedes(&self, other: &Self) -> bool {
         self.key_sha256 != other.key_sha256 && self.origin.generation >= other.origin.generation
     }
@@ -84,7 +91,7 @@ impl fmt::Display for KeyPin {
     }
 }
 
-/// The ID of the incarnation that knows `secret`. Never 0.
+/// Derives the ID of an incarnation from its `secret`. The ID is never 0.
 pub fn start_id_of(secret: &[u8]) -> u64 {
     Sha256::digest(secret).first_chunk().map_or(1, |first| u64::from_be_bytes(*first).max(1))
 }

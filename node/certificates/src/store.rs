@@ -47,7 +47,7 @@ const PROVISIONAL_REMAINING_MIN: Duration = Duration::from_secs(365 * 24 * 60 * 
 /// Largest identity file that is read, in bytes.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
-/// A private key that this node made itself; it never travels.
+/// A private key that this node generated itself. It never leaves the node.
 pub struct NodeKey(Secret<String>);
 
 impl NodeKey {
@@ -58,7 +58,7 @@ impl NodeKey {
         Ok(Self(Secret::new(key.serialize_pem())))
     }
 
-    /// A request that proves possession of the key and asks for no names.
+    /// Creates a certificate request that proves possession of the key and asks for no names.
     ///
     /// # Errors
     /// [`IdentityError::Key`] if the key cannot sign.
@@ -69,7 +69,7 @@ impl NodeKey {
         request.pem().map_err(|_| IdentityError::Key)
     }
 
-    /// PKCS#8 PEM.
+    /// The private key as PKCS#8 PEM.
     pub fn pem(&self) -> &Secret<String> {
         &self.0
     }
@@ -85,13 +85,13 @@ impl Clone for NodeKey {
     }
 }
 
-/// What a member shows and trusts at the cluster port.
+/// The key and certificate that a member presents at the cluster port, and the CAs that it trusts there.
 #[derive(Clone)]
 pub struct PeerCredential {
     pub key: NodeKey,
     pub certificate_pem: String,
     pub ca_pem: String,
-    /// It is never written to disk.
+    /// Whether the credential is kept only in memory, and never written to disk.
     pub is_ephemeral: bool,
 }
 
@@ -99,12 +99,12 @@ pub struct PeerCredential {
 #[derive(Clone)]
 pub struct Identity {
     name: String,
-    /// None: provisional, no cluster yet.
+    /// `None` for a provisional identity, which belongs to no cluster yet.
     member: Option<PeerIdentity>,
     key: NodeKey,
     certificate_pem: String,
     ca_pem: String,
-    /// If the key above is only for the API.
+    /// The separate credential for the cluster port, if `key` is only for the API.
     for_peers: Option<PeerCredential>,
 }
 
@@ -135,13 +135,14 @@ impl Identity {
         Ok(identity)
     }
 
-    /// An identity of its own authority, so that TLS is on before the cluster exists.
+    /// Creates an identity that a throwaway authority has signed, so that TLS works before the cluster
+    /// exists.
     pub fn provisional(
         name: impl Into<String>,
         api_names: &[String],
         now: SystemTime,
     ) -> Result<Self, IdentityError> {
-        // The id of no cluster: nothing trusts this authority for peers, and its key ends with this function.
+        // The ID belongs to no cluster: no peer trusts this authority, and its key is dropped on return.
         let ca = ClusterCa::generate(ClusterId::random(), now)?;
         let key = NodeKey::generate()?;
         let certificate_pem = ca.issue_for(&key.csr_pem()?, 0, api_names, now, CA_VALIDITY)?;
@@ -175,12 +176,13 @@ impl Identity {
         Self { for_peers: Some(credential), ..self }
     }
 
-    /// Whether its own key serves both the API and its peers.
+    /// Whether the node's main key serves both the API and the cluster port.
     pub fn has_one_key(&self) -> bool {
         self.certificate().is_ok_and(|certificate| is_for_peers(&certificate))
     }
 
-    /// `None` at a node in strict mode that has not been unsealed since its start.
+    /// Returns the credential for the cluster port. A node in strict mode has none until it is unsealed after
+    /// its start.
     pub fn peer_credential(&self) -> Option<PeerCredential> {
         let Self { key, certificate_pem, ca_pem, for_peers, .. } = self.clone();
         for_peers.or_else(|| {
@@ -201,7 +203,7 @@ impl Identity {
         Self::member(self.name.clone(), peer, self.key.clone(), certificate_pem, ca_pem)
     }
 
-    /// From when on the certificate is to be renewed: when two thirds of its life are over.
+    /// Returns when the certificate is due for renewal: after two thirds of its lifetime.
     ///
     /// # Errors
     /// [`IdentityError::Certificate`] if it does not parse.
@@ -211,19 +213,19 @@ impl Identity {
         Ok(from + life * 2 / 3)
     }
 
-    /// Whether API clients may reach the node under all of `names`, by its certificate.
+    /// Whether the certificate is valid for all of `names`, under which API clients reach the node.
     ///
     /// # Errors
     /// [`IdentityError::Certificate`] if it does not parse.
     pub fn covers(&self, names: &[String]) -> Result<bool, IdentityError> {
         let certificate = self.certificate()?;
         let parsed = ParsedCertificate::try_from(&certificate)?;
-        // As clients check it. No certificate can cover an invalid name, and none is missed.
+        // Check the names as clients do. An invalid name is skipped, because no certificate can cover it.
         let mut names = names.iter().filter_map(|name| ServerName::try_from(name.as_str()).ok());
         Ok(names.all(|name| verify_server_name(&parsed, &name).is_ok()))
     }
 
-    /// When the certificate becomes and ceases to be valid.
+    /// Returns the start and the end of the certificate's validity.
     ///
     /// # Errors
     /// [`IdentityError::Certificate`] if it does not parse.
@@ -273,7 +275,7 @@ impl std::fmt::Debug for Identity {
     }
 }
 
-/// `identity.json`.
+/// The content of `identity.json`.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct IdentityRecord {
@@ -284,7 +286,7 @@ struct IdentityRecord {
     node_id: Option<u64>,
 }
 
-/// The identity files of one data directory. One process at a time: the storage lock sees to that.
+/// The identity files of one data directory. The storage lock ensures that one process at a time uses them.
 pub struct IdentityStore {
     dir: PathBuf,
 }
@@ -300,8 +302,9 @@ impl IdentityStore {
             .map_err(|error| io("create", &dir, error))?;
         fs::set_permissions(&dir, fs::Permissions::from_mode(DIR_MODE))
             .map_err(|error| io("restrict", &dir, error))?;
-        // The files in it are synced as they come; without its name they would be lost all the same.
+        // Make the folder's own entry durable. Without that, even its synced files could be lost.
         sync_dir(data_dir)?;
+
         let store = Self { dir };
         store.repair_links()?;
         store.remove_leftovers()?;
@@ -311,7 +314,7 @@ impl IdentityStore {
     /// The identity in `data_dir`, read without changing any file.
     pub fn peek(data_dir: &Path) -> Result<Option<Identity>, IdentityError> {
         let store = Self { dir: data_dir.join(TLS_DIR) };
-        // A running node may replace it meanwhile.
+        // Try twice, because a running node may replace the identity during the read.
         store.load().or_else(|_| store.load())
     }
 
@@ -329,6 +332,7 @@ impl IdentityStore {
         if !current.try_exists().map_err(|error| io("find", &current, error))? {
             return Ok(None);
         }
+
         let read = |name: &str| read_text(&current.join(name));
         let damaged = |reason: String| IdentityError::Damaged { path: current.clone(), reason };
         let record: IdentityRecord = serde_json::from_str(&read(IDENTITY_FILE)?)
@@ -338,13 +342,14 @@ impl IdentityStore {
             (None, None) => None,
             _ => return Err(damaged("only one of cluster_id and node_id is set".into())),
         };
+
         let identity = Identity {
             name: record.name,
             member,
             key: NodeKey(Secret::new(read(KEY_FILE)?)),
             certificate_pem: read(CERTIFICATE_FILE)?,
             ca_pem: read(CA_FILE)?,
-            // Without it, the node makes another when it is unsealed.
+            // If this file is missing or unusable, the node makes a new key for peers when it is unsealed.
             for_peers: read(PEER_KEY_FILE).ok().and_then(|json| {
                 let (key, certificate_pem, ca_pem) = serde_json::from_str(Secret::new(json).expose()).ok()?;
                 Some(PeerCredential {
@@ -381,17 +386,18 @@ impl IdentityStore {
     /// Makes `identity` this node's, durably. After a crash in between, the node has the old one or the new one.
     ///
     /// # Errors
-    /// [`IdentityError::Io`]; the old identity then still stands.
+    /// [`IdentityError::Io`]. The old identity stays, unless the error comes after the switch.
     pub fn adopt(&self, identity: &Identity) -> Result<(), IdentityError> {
         let generation = format!("{GENERATION_PREFIX}{}", hex::encode(rand::random::<[u8; 8]>()));
         let adopted = self.switch_to(&generation, identity);
         if adopted.is_err() && self.dir.join(CURRENT).is_dir() {
-            // On a full disk, each attempt would leave one more folder.
+            // Clean up now: on a full disk, each attempt would leave one more folder.
             let _same_cause = self.remove_leftovers();
         }
         adopted
     }
 
+    /// Writes `identity` into the new folder `generation`, and then points `current` at that folder.
     fn switch_to(&self, generation: &str, identity: &Identity) -> Result<(), IdentityError> {
         let dir = self.dir.join(generation);
         DirBuilder::new()
@@ -400,6 +406,7 @@ impl IdentityStore {
             .create(&dir)
             .map_err(|error| io("create", &dir, error))?;
         hit(Point::IdentityAdopt);
+
         let record = IdentityRecord {
             name: identity.name.clone(),
             cluster_id: identity.member.map(|peer| peer.cluster_id),
@@ -421,6 +428,8 @@ impl IdentityStore {
         }
         sync_dir(&dir)?;
         hit(Point::IdentityWritten);
+
+        // All files are durable, so one rename of a link can switch to them atomically.
         self.link_fixed_names()?;
         let next = self.dir.join(CURRENT_NEXT);
         remove_if_present(&next)?;
@@ -431,6 +440,7 @@ impl IdentityStore {
         hit(Point::IdentitySwitched);
         sync_dir(&self.dir)?;
         hit(Point::IdentityAdopted);
+
         self.remove_leftovers()
     }
 
@@ -448,11 +458,12 @@ impl IdentityStore {
     /// Whether no file or link of the identity is missing or empty.
     pub fn is_complete(&self) -> bool {
         let look = || has_all_files(&self.dir.join(CURRENT)) && self.ca_path().exists();
-        // The first look may fall into a renewal.
+        // Check twice, because the first check may coincide with a renewal.
         look() || look()
     }
 
-    /// Some ways to copy a directory lose its links. The only key must not pass for a leftover then.
+    /// Restores the links if `current` is missing and exactly one complete identity exists. Some ways to copy
+    /// a directory lose its links, and the only key must not be removed as a leftover then.
     fn repair_links(&self) -> Result<(), IdentityError> {
         if self.dir.join(CURRENT).is_dir() {
             return Ok(());

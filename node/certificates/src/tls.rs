@@ -7,9 +7,9 @@
 //! No configuration here ever skips verification, and none resumes a cluster session: a resumed session would skip
 //! the certificate check.
 //!
-//! Between members the dates of a certificate do not count, so that nodes which were off for months find each other and can
-//! renew. Dates would lock nobody out there: the membership says which key is current. They do
-//! count wherever no membership says who was removed.
+//! Between members the dates of a certificate are ignored, so that nodes which were off for months find each
+//! other and can renew. Dates would lock nobody out there: the membership says which key is current. Dates
+//! are checked wherever no membership says who was removed.
 
 use std::fmt;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ const ALPN_HTTP2: &[u8] = b"h2";
 const ALPN_HTTP1: &[u8] = b"http/1.1";
 const ALPN_RAFT: &[u8] = b"conclave-raft/1";
 const ALPN_CALLS: &[u8] = b"conclave-calls/1";
-/// Offered at the API port by clients that pin the cluster's authority, and never chosen: they can check no other certificate.
+/// Offered at the API port, and never chosen, by clients that can verify only the cluster's own certificates.
 const ALPN_PINNED: &[u8] = b"conclave-pinned/1";
 
 /// The purpose of a connection on the cluster port, agreed upon in the handshake (ALPN).
@@ -47,7 +47,7 @@ const ALPN_PINNED: &[u8] = b"conclave-pinned/1";
 /// The two are served by different runtimes, so that forwarded requests never delay a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Link {
-    /// Raft itself, and the read barrier.
+    /// Raft's own messages, and requests for the read index.
     Raft,
     /// Everything else that nodes ask each other.
     Calls,
@@ -79,17 +79,17 @@ pub enum Dates {
     Ignored,
 }
 
-/// The TLS side of a node's identity, replaced while connections live (renewal, init, join).
+/// The TLS configuration of a node's identity. Renewal, init and join replace it while connections are open.
 pub struct LiveTls {
     provider: Arc<CryptoProvider>,
     current: ArcSwap<Material>,
 }
 
-/// The TLS material of one identity, made once.
+/// The keys, certificates and configuration that are built once for each identity.
 struct Material {
     identity: Identity,
     certified: Arc<CertifiedKey>,
-    /// The API's, while there is no key for peers.
+    /// The certificate for peers. While there is no key for peers, this is the API's certificate.
     for_peers: Arc<CertifiedKey>,
     roots: Arc<RootCertStore>,
     /// None before init or join, and without a key for peers.
@@ -126,7 +126,8 @@ impl LiveTls {
         self.current.load().identity.peer().ok_or(IdentityError::NotMember)
     }
 
-    /// For one incoming connection on the cluster port: TLS 1.3, a client certificate of this cluster, of any dates.
+    /// Configures one incoming cluster connection: TLS 1.3, a client certificate of this cluster, of any
+    /// dates.
     ///
     /// # Errors
     /// [`IdentityError::NotMember`] before init or join.
@@ -140,7 +141,7 @@ impl LiveTls {
         matches!(self.cluster_server(), Err(IdentityError::NoPeerKey))
     }
 
-    /// The holder of a certificate for the cluster port, if a CA that is trusted now has issued it.
+    /// Returns the holder of a certificate for the cluster port, if a CA that is trusted now has issued it.
     pub fn verify_peer(&self, certificate: &CertificateDer<'_>) -> Result<PeerIdentity, IdentityError> {
         Ok(peer_of(
             certificate,
@@ -155,7 +156,7 @@ impl LiveTls {
         is_signed_by_any(&credential.ca_pem, &self.provider, statement, signature)
     }
 
-    /// For one connection to the cluster port of node `node_id`, and of no other.
+    /// Configures one connection to the cluster port of node `node_id`. Any other node is refused.
     ///
     /// # Errors
     /// [`IdentityError::NotMember`] before init or join.
@@ -180,7 +181,7 @@ impl LiveTls {
         Ok(Arc::new(config))
     }
 
-    /// For the API port of any node of this cluster, whichever of the authority's certificates that one has.
+    /// Configures a client for the API port of any node of this cluster, even across a renewal of the CA.
     ///
     /// # Errors
     /// As [`pinned_client`].
@@ -188,7 +189,7 @@ impl LiveTls {
         api_client(AnyNode { roots: self.current.load().roots.clone(), dates })
     }
 
-    /// For the API port, for ever: each handshake takes the certificate of the moment.
+    /// Configures the API port. The result never goes stale: each handshake uses the current certificate.
     ///
     /// # Errors
     /// [`IdentityError::Tls`] if the provider lacks a protocol version.
@@ -201,7 +202,7 @@ impl LiveTls {
         Ok(Arc::new(config))
     }
 
-    /// As `api`, which shows another certificate than this node's, except for clients that pin the cluster's authority.
+    /// Extends `api`, which has the operator's certificate, to show this node's to clients that pin the CA.
     pub fn beside(self: &Arc<Self>, api: &ServerConfig) -> Arc<ServerConfig> {
         let mut config = api.clone();
         config.cert_resolver =
@@ -216,7 +217,7 @@ impl fmt::Debug for LiveTls {
     }
 }
 
-/// For a node that joins: trusts exactly the authority with this fingerprint, at whatever address it answers.
+/// Configures a joining node's client, which trusts only the authority with this fingerprint, at any address.
 ///
 /// The name in the certificate is not compared with the address: the pin says more than a name could.
 ///
@@ -267,7 +268,7 @@ fn chain_and_roots(
 ) -> Result<(Arc<CertifiedKey>, Arc<RootCertStore>), IdentityError> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(CertificateDer::pem_slice_iter(ca_pem.as_bytes()).map_while(Result::ok));
-    // Clients that join see the authority in the chain: only so can they compare it with their pin.
+    // The chain includes the authority, because a joining client must compare it with its pin.
     let chain = vec![first_certificate(certificate_pem)?, first_certificate(ca_pem)?];
     let key = PrivateKeyDer::from_pem_slice(key.pem().expose().as_bytes()).map_err(|_| IdentityError::Key)?;
     Ok((Arc::new(CertifiedKey::from_der(chain, key, provider)?), Arc::new(roots)))
@@ -297,13 +298,13 @@ pub fn peer_has_expired(session: &rustls::CommonState) -> bool {
     validity.is_none_or(|(_, until)| until < SystemTime::now())
 }
 
-/// A time at which the certificate's dates hold.
+/// Returns the start of the certificate's validity. Verifying at that time ignores the dates.
 fn begin_of(certificate: &CertificateDer<'_>) -> Result<UnixTime, rustls::Error> {
     let (from, _) = validity_of_der(certificate).map_err(other)?;
     Ok(UnixTime::since_unix_epoch(from.duration_since(UNIX_EPOCH).unwrap_or_default()))
 }
 
-/// Verifies all of a client's certificate but its dates.
+/// Verifies a client's certificate in every respect except its dates.
 #[derive(Debug)]
 struct OfAnyDates(Arc<dyn ClientCertVerifier>);
 
@@ -344,10 +345,10 @@ impl ClientCertVerifier for OfAnyDates {
     }
 }
 
-/// Serves the API's certificate of the moment, and that for peers to nodes, which can check no other.
+/// Presents the current API certificate, or the certificate for peers to nodes, which can verify no other.
 #[derive(Debug)]
 struct ByCaller {
-    /// The operator's.
+    /// The operator's own certificate, if there is one.
     shown: Option<Arc<dyn ResolvesServerCert>>,
     live: Arc<LiveTls>,
 }
@@ -363,7 +364,7 @@ impl ResolvesServerCert for ByCaller {
     }
 }
 
-/// Which server a caller takes for the right one, once signatures are checked.
+/// Decides whether a server's certificate is trusted, and belongs to the server that the client expects.
 trait Expectation: fmt::Debug + Send + Sync {
     fn check(
         &self,
@@ -417,7 +418,7 @@ impl<E: Expectation> ServerCertVerifier for Verifier<E> {
     }
 }
 
-/// One member of one cluster.
+/// Expects one specific member of one cluster.
 #[derive(Debug)]
 struct ThisNode {
     expected: PeerIdentity,
@@ -443,7 +444,7 @@ impl Expectation for ThisNode {
     }
 }
 
-/// Any node of this node's cluster.
+/// Expects any node of this node's cluster.
 #[derive(Debug)]
 struct AnyNode {
     roots: Arc<RootCertStore>,
@@ -463,7 +464,7 @@ impl Expectation for AnyNode {
     }
 }
 
-/// Any node of the cluster whose authority has this fingerprint.
+/// Expects any node of the cluster whose authority has this fingerprint.
 #[derive(Debug)]
 struct AnyNodeOf(CaFingerprint);
 
@@ -496,7 +497,7 @@ fn peer_of(
     holder(certificate, &[], roots, begin_of(certificate)?, algorithms)
 }
 
-/// The node that a certificate names, if signatures, dates and usage hold up to one of `roots`.
+/// Returns the node that a certificate names, if signatures, dates and usage are valid up to one of `roots`.
 fn holder(
     end_entity: &CertificateDer<'_>,
     intermediates: &[CertificateDer<'_>],
