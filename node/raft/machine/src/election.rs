@@ -1,4 +1,4 @@
-//! When this node stands for election. Raft counts and stores the votes.
+//! Decides when this node stands for election. Raft counts and stores the votes.
 //!
 //! Once the leader is lost, the voters stand in turns. Each first asks the others whether they would vote (pre-vote), so a node that is
 //! merely cut off deposes no leader.
@@ -10,13 +10,14 @@ use conclave_proto::log::LogId;
 use crate::handover::Duty;
 use crate::{Action, Machine, NOBODY, Role, Situation, is_quorum};
 
-/// An election gets twice the time for each earlier one that has failed, at most so often.
+/// The election timeout doubles with each failed election, at most this many times.
 const DOUBLINGS_MAX: u64 = 3;
 /// Round trips that an election may take.
 const ROUND_TRIPS: u32 = 3;
 
 impl Machine {
-    /// Answers a node that would like to stand. Its term does not matter: if that is too low, its election tells it.
+    /// Whether this node grants a pre-vote to a candidate whose log ends with `their_last`. The candidate's
+    /// term does not matter: if the term is too low, the candidate learns that in its election.
     pub fn grants_pre_vote(&mut self, situation: &Situation, their_last: Option<LogId>) -> bool {
         self.observe(situation);
         self.needs_leader(situation) && their_last >= situation.raft.last()
@@ -37,6 +38,8 @@ impl Machine {
         let Situation { raft, measured, .. } = situation;
         let leader = raft.vote.leader;
         assert!(leader >= self.vote.leader, "Raft's vote went back from {:?} to {leader:?}", self.vote);
+
+        // If this node is the only member, it has promised nothing before its start.
         if raft
             .effective
             .zones
@@ -46,12 +49,15 @@ impl Machine {
         {
             self.promise.observe_no_peers();
         }
+
+        // Each new vote decides the role anew.
         if raft.vote != self.vote {
             self.vote = raft.vote;
             self.promise.observe_vote(leader);
             if raft.vote.is_committed {
                 self.led_term = leader.term;
             }
+
             self.role = if raft.vote.is_committed && leader.node_id == self.node_id {
                 self.promise.turn_to(leader);
                 match self.role {
@@ -68,11 +74,15 @@ impl Machine {
                 }
             };
         }
+
+        // An election or a canvass that has timed out is given up.
         if matches!(self.role, Role::Electing { left } | Role::Canvassing { left, .. } if left.is_zero()) {
             self.role = Role::Following;
         }
     }
 
+    /// Moves a node without a leader towards an election: it waits for its turn, asks for pre-votes, and
+    /// stands once a quorum has granted them.
     pub(crate) fn campaign(&mut self, situation: &Situation) -> Option<Action> {
         let Situation { raft, measured, .. } = situation;
         match &self.role {
@@ -100,6 +110,7 @@ impl Machine {
         }
     }
 
+    /// Whether this node has lost its leader, and is bound neither by a promise nor by a running election.
     fn needs_leader(&self, situation: &Situation) -> bool {
         !matches!(self.role, Role::Leading(_) | Role::Electing { .. })
             && situation.measured.is_leader_lost

@@ -6,9 +6,10 @@ use conclave_faults::plant;
 use conclave_proto::log::LogId;
 use conclave_proto::peer::{Epoch, EpochRecord};
 
-/// The bits of a term that count the elections within an epoch.
+/// The number of low bits in a term that count the elections within an epoch.
 const ELECTION_BITS: u32 = 40;
-/// With a higher number, terms would be too large for programs that read JSON's numbers as doubles.
+/// The highest number of an epoch. Beyond it, terms would be too large for programs that read JSON's numbers
+/// as doubles.
 pub const NUMBER_MAX: u64 = (1 << (f64::MANTISSA_DIGITS - ELECTION_BITS)) - 1;
 
 /// The number of the epoch that a term belongs to.
@@ -20,11 +21,12 @@ pub const fn first_term(number: u64) -> u64 {
     number << ELECTION_BITS
 }
 
-/// What is on disk.
+/// What a node's disk says about its epoch.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct EpochState {
     pub record: EpochRecord,
-    /// The number in Raft's vote. While it is above the record's, the node has left one epoch and entered no other.
+    /// The epoch number in Raft's vote. While it is above the number in `record`, the node has left one epoch
+    /// and entered no other.
     pub ballot: u64,
 }
 
@@ -41,7 +43,7 @@ impl EpochState {
         self.record.committed || self.epoch().number == 0
     }
 
-    /// The epoch in which the node sends and takes messages.
+    /// Returns the epoch in which the node sends and accepts messages, or `None` if the node has left it.
     pub fn active(&self) -> Option<Epoch> {
         Some(self.epoch()).filter(|epoch| self.ballot <= epoch.number && self.record.departure.is_none())
     }
@@ -58,13 +60,14 @@ impl EpochState {
         !self.is_settled() && !is_newcomer
     }
 
-    /// For a leader. A promotion can be given up until a node has recorded its commit, so no write is acknowledged before that.
+    /// Whether this node, as a leader, may accept writes. A promotion can be given up until a node has
+    /// recorded its commit, so no write is acknowledged before that.
     pub fn takes_writes(&self) -> bool {
         plant!(WriteBeforeEpochRecord => return true);
         self.is_settled()
     }
 
-    /// Whether a caller in that epoch is answered.
+    /// Whether this node answers a caller that is in the epoch `theirs`.
     pub fn admits(&self, theirs: Option<Epoch>) -> bool {
         plant!(EpochsMixed => return true);
         theirs.is_some() && theirs == self.active()
@@ -76,7 +79,8 @@ impl EpochState {
         self.active().is_some_and(|epoch| epoch.number == number_of(term))
     }
 
-    /// Whether a node whose log ends with `last` may be elected. Without an entry of the epoch it would count the voters of an earlier one.
+    /// Whether a node whose log ends with `last` may be elected. It needs an entry of this epoch, or it would
+    /// count the voters of an earlier epoch.
     pub fn is_eligible(&self, last: Option<LogId>) -> bool {
         self.is_own_term(last.map_or(0, |last| last.term))
     }

@@ -6,19 +6,23 @@ use conclave_faults::plant;
 
 use crate::{Action, Machine, Role, Situation};
 
-/// How long a handover waits for a change. That may wait for a disk which is the reason for the handover.
+/// How long a handover waits for a membership change to end. The wait is bounded, because the change may be
+/// stuck on the very disk that is the reason for the handover.
 const CHANGE_PATIENCE: Duration = Duration::from_millis(500);
 
+/// What a leader is doing at the moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Duty {
     Serving,
+    /// A membership change is under way.
     Changing,
-    /// Is to hand over, once the change has ended.
+    /// The leader will hand over once the membership change has ended, or `left` has run out.
     AwaitingChange {
         successor: u64,
         left: Duration,
     },
-    /// Raft takes no writes and sends no heartbeats, and would never end that by itself.
+    /// Raft is transferring its leadership. Meanwhile it takes no writes and sends no heartbeats, and it
+    /// never gives up by itself, so the leader resigns when `left` has run out.
     HandingOver {
         left: Duration,
     },
@@ -31,7 +35,8 @@ impl Machine {
         matches!(self.role, Role::Leading(Duty::Serving | Duty::Changing))
     }
 
-    /// Whether a membership change may begin. If so, [`Machine::end_change`] must follow.
+    /// Marks the start of a membership change, and returns whether the change may begin. If so,
+    /// [`Machine::end_change`] must follow.
     pub fn begin_change(&mut self, situation: &Situation) -> bool {
         self.observe(situation);
         if self.stays_leader() {
@@ -40,6 +45,7 @@ impl Machine {
         self.stays_leader()
     }
 
+    /// Marks the end of a membership change. A handover that waits for the change becomes due.
     pub fn end_change(&mut self) {
         match &mut self.role {
             Role::Leading(duty @ Duty::Changing) => *duty = Duty::Serving,
@@ -48,7 +54,8 @@ impl Machine {
         }
     }
 
-    /// If the successor has no vote when its time comes, this node stays the leader.
+    /// Schedules a handover to `successor`. If the successor is no voter when the handover is due, this node
+    /// stays the leader.
     pub fn hand_over(&mut self, situation: &Situation, successor: u64) {
         self.observe(situation);
         let left = match self.role {
@@ -59,7 +66,8 @@ impl Machine {
         self.role = Role::Leading(Duty::AwaitingChange { successor, left });
     }
 
-    /// For a leader that no quorum answers: the few followers that still hear it would elect no other.
+    /// Makes a leader resign at its next step. A leader that no quorum answers must do so, because the few
+    /// followers that still hear it would not elect another leader.
     pub fn resign(&mut self) {
         plant!(LonelyLeaderStays => return);
         if let Role::Leading(duty) = &mut self.role {
@@ -67,10 +75,13 @@ impl Machine {
         }
     }
 
+    /// Returns a leader's next action, if a handover or a resignation is due.
     pub(crate) fn lead(&mut self, situation: &Situation) -> Option<Action> {
         let Role::Leading(duty) = self.role else { return None };
         let resignation = Some(Action::Resign { term: self.vote.leader.term + 1 });
+
         match duty {
+            // The leader is no longer a voter. It hands over to the fittest voter that answers, or resigns.
             Duty::Serving | Duty::Changing if !situation.raft.may_lead(self.node_id) => {
                 plant!(NonVoterLeads => return None);
                 situation
@@ -84,6 +95,7 @@ impl Machine {
                 self.role = Role::Leading(Duty::Serving);
                 self.transfer(situation, successor).or_else(|| self.lead(situation))
             }
+            // The successor has not taken over in time.
             Duty::HandingOver { left } if left.is_zero() => {
                 plant!(HandoverWithoutDeadline => return None);
                 resignation
@@ -93,6 +105,8 @@ impl Machine {
         }
     }
 
+    /// Begins the handover to `to`. Returns `None` if `to` is this node, or is no voter or about to lose its
+    /// vote.
     fn transfer(&mut self, situation: &Situation, to: u64) -> Option<Action> {
         if to == self.node_id || !situation.raft.effective.keeps_vote(to) {
             return None;

@@ -1,4 +1,5 @@
-//! How much two logs have in common, also if they are of different epochs and their beginnings are purged.
+//! Finds the common prefix of two logs, even if they belong to different epochs and their beginnings are
+//! purged.
 
 use conclave_faults::plant;
 use conclave_proto::log::LogId;
@@ -7,22 +8,28 @@ use conclave_proto::peer::{CommittedPrefix, History, Promotion};
 use crate::Situation;
 use crate::epoch::number_of;
 
-/// Leaders whose last entry a history names. Earlier entries are committed, or do not count as shared.
+/// The most leaders whose last entry a history lists. Earlier entries count as shared only if they are
+/// committed.
 const LEADERS_MAX: usize = 64;
 
 impl Situation {
+    /// Summarises this node's log for a comparison with another log.
     pub(crate) fn history(&self) -> History {
         let index = self.raft.committed_index;
         let own =
             self.epoch.is_committed().then(|| CommittedPrefix { epoch: Some(self.epoch.epoch()), index });
+
         let founders = self.epoch.record.promotion.iter().flat_map(|promotion| &promotion.history);
-        // This node may not have all that the founder had.
+        // The prefixes of earlier epochs come from the founder's history. They are capped at this node's
+        // commit index, because this node may not have all entries that the founder had.
         let earlier = founders
             .flat_map(|history| &history.committed)
             .map(|prefix| CommittedPrefix { index: prefix.index.min(index), ..*prefix });
+
         History { ends: self.raft.ends.clone(), committed: earlier.chain(own).collect() }
     }
 
+    /// Returns the index up to which this node's log is proven to equal the log of the promotion's founder.
     pub(crate) fn shared_index(&self, promotion: &Promotion) -> u64 {
         promotion.history.as_ref().map_or(0, |theirs| shared_index(&self.history(), theirs))
     }
@@ -35,36 +42,45 @@ impl Situation {
         can_truncate && !self.is_ahead_of(promotion)
     }
 
-    /// As in any election, a node supports no candidate that has less than itself. Nor does it follow later: it may have the only copy
-    /// of acknowledged writes.
+    /// Whether this node's log is more advanced than the log of the promotion's founder.
+    ///
+    /// As in any election, a node supports no candidate whose log is behind its own. Nor does it follow that
+    /// candidate later, because the node may have the only copy of acknowledged writes.
     fn is_ahead_of(&self, promotion: &Promotion) -> bool {
         plant!(RepeatedPromotionTruncates => return self.raft.last() > promotion.cut);
-        // The entry of an interrupted promotion outranks all before it, though its founder may have lacked some of them.
+
+        // The logs are also compared without the entries of interrupted promotions. Such an entry outranks
+        // all entries before it, though its founder may have lacked some of them.
         let number = self.epoch.record.last_committed().number;
         let last_settled = |ends: &[LogId]| ends.iter().copied().find(|end| number_of(end.term) <= number);
         let theirs = promotion.history.as_ref().and_then(|history| last_settled(&history.ends));
         let is_missing_there = |own: LogId| Some(own) > theirs && own.index > self.shared_index(promotion);
+
         self.raft.last() > promotion.cut || last_settled(&self.raft.ends).is_some_and(is_missing_there)
     }
 }
 
-/// An index up to which both logs are proven to be equal. They may be equal beyond it.
+/// Returns an index up to which both logs are proven to be equal. They may be equal beyond it.
 pub fn shared_index(ours: &History, theirs: &History) -> u64 {
-    // A log with an entry of some leader equals that leader's log up to there.
+    // A log that has an entry of some leader equals that leader's log up to that entry.
     let by_leader = ours.ends.iter().filter_map(|own| {
         let other = theirs.ends.iter().find(|end| (end.term, end.node_id) == (own.term, own.node_id))?;
         Some(own.index.min(other.index))
     });
+
     // An epoch has only one committed log.
     let by_epoch = ours.committed.iter().filter_map(|own| {
         let other = theirs.committed.iter().find(|prefix| prefix.epoch == own.epoch)?;
         Some(own.index.min(other.index))
     });
+
     by_leader.chain(by_epoch).max().unwrap_or(0)
 }
 
-/// The last entry of each recent leader, newest first. `entry_at` gives nothing for a purged index.
+/// Returns the last entry of each recent leader, newest first. `entry_at` returns `None` for a purged index.
 pub fn leader_ends(last: Option<LogId>, entry_at: impl Fn(u64) -> Option<LogId>) -> Vec<LogId> {
+    // A binary search finds the first entry of `end`'s leader. The entry before it is the previous leader's
+    // last.
     let end_before = |end: &LogId| {
         let (mut low, mut first) = (0, end.index);
         while low < first {
@@ -77,6 +93,7 @@ pub fn leader_ends(last: Option<LogId>, entry_at: impl Fn(u64) -> Option<LogId>)
         }
         entry_at(first.checked_sub(1)?)
     };
+
     std::iter::successors(last, end_before).take(LEADERS_MAX).collect()
 }
 

@@ -1,8 +1,9 @@
 //! The leader's lease (I4): for a moment after a quorum has answered it, a leader may read without asking again.
 //!
-//! Each message states a length, and its answer is a [`crate::Promise`] for that long. An answer counts from the sending of its
-//! message, for no longer than any length that was stated since. The length grows with the distance to a majority, or the lease would
-//! run out between two heartbeats.
+//! Each message states the length of the lease, and the follower's answer is a [`crate::Promise`] for that
+//! long. An answer counts from the moment at which its message was sent, and for no longer than any length
+//! that was stated since. The length grows with the distance to a majority, or the lease would run out
+//! between two heartbeats.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,11 +12,13 @@ use conclave_faults::plant;
 
 use crate::Settings;
 
-/// No setting and no distance makes a lease longer. It is part of the protocol: restarted voters rely on it.
+/// The longest lease, whatever the settings and the distance. This bound is part of the protocol: restarted
+/// voters rely on it.
 pub const LEASE_MAX: Duration = Duration::from_millis(920);
-/// An answer is one round trip old when it arrives, and the next arrives one round trip later.
+/// Round trips that are added to the lease. An answer is one round trip old when it arrives, and the next
+/// arrives one round trip later.
 const ROUND_TRIPS: u32 = 2;
-/// The length changes in such steps, because each growth shortens the lease for a moment.
+/// The length changes only in steps of this size, because each growth shortens the usable lease for a moment.
 const STEP: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -24,7 +27,7 @@ pub struct Lease {
     least: Duration,
     is_fixed: bool,
     stated: Duration,
-    /// For how long no message has stated less, up to `stated`.
+    /// For how long no message has stated less than `stated`. It counts up to `stated` at most.
     stated_for: Duration,
 }
 
@@ -39,30 +42,36 @@ impl Lease {
         self.stated_for = (self.stated_for + elapsed).min(self.stated);
     }
 
-    /// For a message that leaves now.
+    /// Returns the length to state in a message that is sent now.
     pub fn stated(&self) -> Duration {
         plant!(LongerLeaseUntold => return self.least);
         assert!(self.stated <= LEASE_MAX, "a restarted voter would break this lease");
         self.stated
     }
 
-    /// While Raft leads and does not hand over: it may read if a quorum has answered a message that is younger than this.
+    /// Returns the usable length of the lease: the leader may read if a quorum has answered a message that is
+    /// younger than this. Valid only while Raft leads and does not hand over.
     pub fn length(&self, voter_sets: &[BTreeSet<u64>]) -> Duration {
         let promised = self.stated_for.clamp(self.least, self.stated);
         plant!(LeaseNeverExpires => return Duration::MAX);
         plant!(LeaseWithoutVote => return promised);
-        // A leader without a vote may depend on a sole voter, which elects itself without a message to hold back.
+
+        // A leader that is no voter has no lease. It may depend on a sole voter, which elects itself without
+        // a message that could be held back.
         let keeps_vote = voter_sets.last().is_some_and(|voters| voters.contains(&self.node_id));
         if keeps_vote { promised } else { Duration::ZERO }
     }
 
-    /// `distance`: the round trip within which a majority answers.
+    /// Adapts the stated length to `distance`, the round trip within which a majority answers.
     pub fn follow(&mut self, distance: Duration) {
         if self.is_fixed {
             return;
         }
+
         let steps = (distance * ROUND_TRIPS).as_millis() / STEP.as_millis();
         let length = LEASE_MAX.min(self.least + STEP * steps as u32);
+        // The length grows at once. So that it does not follow jitter, it shrinks only by more than one step,
+        // or when the distance is zero.
         if length > self.stated {
             self.stated = length;
             self.stated_for = Duration::ZERO;

@@ -28,12 +28,12 @@ use self::promotion::Promoter;
 pub use self::promotion::{FoundingRefused, Standings};
 pub use self::situation::{LeaderId, Measurements, Members, NOBODY, RaftState, Situation, Vote, is_quorum};
 
-/// May differ between nodes, and at each start.
+/// The timing of a node's leases and promises. Settings may differ between nodes, and at each start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Settings {
-    /// The shortest lease of this node as a leader. Zero: every read asks a quorum.
+    /// The shortest lease of this node as a leader. If it is zero, every read asks a quorum.
     pub lease: Duration,
-    /// The lease does not grow with the distance to a majority.
+    /// Whether the lease keeps its length instead of growing with the distance to a majority.
     pub is_lease_fixed: bool,
     /// The shortest promise of this node as a follower.
     pub promise: Duration,
@@ -56,15 +56,15 @@ pub struct Machine {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum Role {
     Following,
-    /// Has voted, for itself or another, in an election that may still succeed.
+    /// The node has voted, for itself or another node, in an election that may still succeed.
     Electing {
         left: Duration,
     },
-    /// Has lost its leader, and lets other voters go first.
+    /// The node has lost its leader, and lets other voters stand first.
     AwaitingTurn {
         left: Duration,
     },
-    /// Asks for pre-votes.
+    /// The node is asking the voters for pre-votes.
     Canvassing {
         left: Duration,
         supporters: BTreeSet<u64>,
@@ -87,7 +87,8 @@ pub enum Action {
     LeaveEpoch { number: u64, is_committed: bool },
     /// Save the record of a new epoch.
     EnterEpoch(Box<EpochRecord>),
-    /// Save what was learnt of the present epoch. This one may complete later, and is repeated until then.
+    /// Save what was learnt about the present epoch. Unlike other actions, this may complete after the next
+    /// step. The machine repeats it until it has completed.
     UpdateEpoch(Box<EpochRecord>),
     /// Append the epoch's first entry: a membership with these voters.
     AppendMembership { voters: Vec<u64> },
@@ -96,7 +97,7 @@ pub enum Action {
 }
 
 impl Machine {
-    /// `vote` and `saved_promise` are from the disk.
+    /// Creates the machine of a node that has just started. `vote` and `saved_promise` come from its disk.
     pub fn start(node_id: u64, settings: Settings, vote: LeaderId, saved_promise: Duration) -> Self {
         Self {
             node_id,
@@ -109,7 +110,8 @@ impl Machine {
         }
     }
 
-    /// Lets time pass, as this node's monotonic clock has measured it. To be called before every other change.
+    /// Advances all timers by `elapsed`, as measured by this node's monotonic clock. Call this before every
+    /// other change of the machine.
     pub fn advance(&mut self, elapsed: Duration) {
         self.promise.advance(elapsed);
         self.lease.advance(elapsed);
@@ -118,7 +120,8 @@ impl Machine {
         }
     }
 
-    /// Decides what to do next. To be repeated, each time with a new situation, until it returns nothing.
+    /// Decides what to do next. Call this repeatedly, each time with a new situation, until it returns
+    /// `None`.
     pub fn step(&mut self, situation: &Situation) -> Option<Action> {
         self.observe(situation);
         let action = self
@@ -130,14 +133,15 @@ impl Machine {
         Some(action)
     }
 
-    /// When another step is due if nothing changes.
+    /// Returns the time until another step is due if nothing changes, or `None` if no timer needs a step.
     pub fn timeout(&mut self, situation: &Situation) -> Option<Duration> {
         let promised =
             Some(self.promise.left()).filter(|left| situation.measured.is_leader_lost && !left.is_zero());
         self.role.timer().copied().or(promised)
     }
 
-    /// The invariants that one node can see. It is better for a node to end than to break one.
+    /// Panics if `action` breaks an invariant that a single node can check. It is better for a node to exit
+    /// than to break an invariant.
     fn assert_allowed(&self, action: &Action, situation: &Situation) {
         let Situation { raft, epoch, .. } = situation;
         let is_allowed = match action {

@@ -1,7 +1,8 @@
 //! A follower's side of the leader's lease (I4): for a while after each message of a leader, its vote counts for no other node.
 //!
-//! A vote is not refused for that, but held back. Once Raft has saved it, it acknowledges nothing of the old leader any more, so the
-//! promise runs out, and then the vote may leave the node.
+//! A promise does not make the node refuse a vote, only hold it back. Once Raft has saved the vote, it
+//! acknowledges no more messages of the old leader. So the promise runs out, and then the vote may leave the
+//! node.
 
 use std::time::Duration;
 
@@ -9,29 +10,35 @@ use conclave_faults::plant;
 
 use crate::{LEASE_MAX, LeaderId};
 
-/// Covers the lease of any leader of this release, so a restarted node need not know what it has promised.
+/// A promise that covers the lease of any leader of this release, so that a restarted node need not know what
+/// it has promised.
 pub const PROMISE_MAX: Duration = covering(LEASE_MAX);
 
-/// A follower's clock may run a third faster than its leader's.
+/// Returns the length of the promise that covers `lease`. It is a third longer, because a follower's clock
+/// may run a third faster than its leader's.
 const fn covering(lease: Duration) -> Duration {
     Duration::from_nanos(lease.as_nanos() as u64 * 4 / 3)
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Promise {
-    /// As this node's settings have it.
+    /// The shortest promise, from this node's settings.
     least: Duration,
     left: Duration,
-    /// `None`: it may have been made to any leader, before this node started.
+    /// The leader that the promise was made to. `None` means that it may have been made to any leader, before
+    /// this node started.
     to: Option<LeaderId>,
-    /// That leader has given up its lease.
+    /// Whether the leader `to` has given up its lease.
     is_released: bool,
-    /// Earlier leaders get no promise: Raft refuses them, here or at a quorum.
+    /// The newest leader or candidate seen. Earlier leaders get no promise, because Raft refuses them, here
+    /// or at a quorum.
     newest: LeaderId,
     after_restart: Duration,
 }
 
 impl Promise {
+    /// Creates the promise of a node that has just started, and must assume that it made one just before it
+    /// stopped. `saved` is the length on disk.
     pub(crate) fn after_start(least: Duration, vote: LeaderId, saved: Duration) -> Self {
         let after_restart = saved.max(PROMISE_MAX);
         let left = after_restart.max(least);
@@ -48,16 +55,19 @@ impl Promise {
         self.left
     }
 
-    /// What must be on disk before a message is acknowledged. Only a leader of an earlier release raises it above [`PROMISE_MAX`].
+    /// Returns how long the node must hold back its vote after a restart. This length must be on disk before
+    /// a message is acknowledged. Only a leader of an earlier release raises it above [`PROMISE_MAX`].
     pub fn after_restart(&self) -> Duration {
         self.after_restart
     }
 
-    /// To be called before Raft sees a leader's message. `lease`: as the message states it.
+    /// Extends the promise to cover the `lease` that a message of `leader` states. Call this before Raft sees
+    /// the message.
     pub fn renew(&mut self, leader: LeaderId, lease: Duration) {
         if leader < self.newest {
             return;
         }
+
         self.turn_to(leader);
         if !self.is_released {
             self.left = self.left.max(self.least).max(covering(lease));
@@ -65,7 +75,8 @@ impl Promise {
         }
     }
 
-    /// `leader` itself says that it hands over. A candidate's word is never taken: its request may be from an earlier handover.
+    /// Ends the promise to `leader`, which has itself said that it hands over. A candidate's claim of a
+    /// handover is never believed, because its request may be from an earlier handover.
     pub fn release(&mut self, leader: LeaderId) {
         if leader >= self.newest {
             self.turn_to(leader);
@@ -76,7 +87,8 @@ impl Promise {
         }
     }
 
-    /// Raft has voted for `candidate`, which may be this node. Returns for how long no other node may learn of that.
+    /// Records that Raft has voted for `candidate`, which may be this node. Returns how long the vote must be
+    /// kept from all other nodes.
     pub fn hold_vote(&mut self, candidate: LeaderId) -> Duration {
         plant!(VoteWithinLease => return Duration::ZERO);
         self.observe_vote(candidate);
@@ -87,15 +99,19 @@ impl Promise {
         self.newest = self.newest.max(candidate);
     }
 
-    /// A node that knows no other member has followed no leader before its start.
+    /// Drops the promise that was assumed at the start, because a node that knows no other member has
+    /// followed no leader before its start.
     pub(crate) fn observe_no_peers(&mut self) {
         if self.to.is_none() {
             self.left = Duration::ZERO;
         }
     }
 
-    /// Once a leader is elected, no earlier one has a lease. And it counts no answer for longer than any message that it has sent
-    /// since says, so its first message after a restart also replaces the promise that the node has forgotten.
+    /// Drops the promise to earlier leaders in favour of `leader`, because once a leader is elected, no
+    /// earlier leader has a lease.
+    ///
+    /// The first message after a restart also replaces the promise that the node has forgotten. This is safe,
+    /// because a leader relies on an answer for no longer than any lease that it has stated since.
     pub(crate) fn turn_to(&mut self, leader: LeaderId) {
         if self.to < Some(leader) {
             self.to = Some(leader);

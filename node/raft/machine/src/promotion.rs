@@ -14,7 +14,7 @@ use conclave_proto::peer::{Departure, Epoch, EpochRecord, FoundEpochRequest, Pro
 use crate::epoch::{NUMBER_MAX, number_of};
 use crate::{Action, Machine, Situation};
 
-/// The members that have answered, by node id.
+/// The standings of the members that have answered a survey, by node id.
 pub type Standings = BTreeMap<u64, Standing>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -29,16 +29,18 @@ pub enum FoundingRefused {
     NoEpochLeft,
 }
 
+/// The machine's state for promotions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Promoter {
     input: Option<Box<Input>>,
-    /// No rival of this epoch was found by the last survey.
+    /// Whether the last survey found no rival of this node's epoch.
     pub is_unopposed: bool,
-    /// Runs while another epoch has a leader.
+    /// The time until this node withdraws from its promotion. The timer runs while another epoch has a
+    /// leader.
     pub withdraws_in: Option<Duration>,
 }
 
-/// What the next steps act on.
+/// The request, standing or survey that the next steps act on.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum Input {
     Request(FoundEpochRequest),
@@ -47,7 +49,7 @@ enum Input {
 }
 
 impl Machine {
-    /// What this node tells other members.
+    /// Returns what this node tells other members about its epoch, its log and its leader.
     pub fn standing(&self, situation: &Situation) -> Standing {
         let Situation { raft, epoch, measured, .. } = situation;
         Standing {
@@ -78,6 +80,7 @@ impl Machine {
         if has_leader(situation) {
             return Err(FoundingRefused::HasLeader);
         }
+
         let draft = self.draft(situation, &request)?;
         if !request.dry_run {
             self.promoter.input = Some(Box::new(Input::Request(request)));
@@ -85,6 +88,8 @@ impl Machine {
         Ok(draft)
     }
 
+    /// Has the next step act on another member's promotion, if that promotion is committed or the member
+    /// invites nodes to enter it.
     pub fn hear_standing(&mut self, theirs: Standing) {
         let (promotion, is_committed) = match theirs {
             Standing { superseded_by: Some(promotion), .. }
@@ -95,22 +100,29 @@ impl Machine {
         self.promoter.input = Some(Box::new(Input::Heard { promotion, is_committed }));
     }
 
-    /// All other members were asked since this node entered `epoch`, and each of these answers was heard.
+    /// Has the next step act on a complete survey, if this node is still in a promotion and in `epoch`.
+    ///
+    /// The caller must have asked all other members since this node entered `epoch`, and must have passed
+    /// each answer to `hear_standing`.
     pub fn conclude_survey(&mut self, situation: &Situation, epoch: Epoch, standings: Standings) {
         if situation.epoch.is_in_promotion() && situation.epoch.epoch() == epoch {
             self.promoter.input = Some(Box::new(Input::Survey(standings)));
         }
     }
 
-    /// The last action has failed. The next request or survey begins it again.
+    /// Drops the pending input after the last action has failed. The next request or survey begins the action
+    /// again.
     pub fn abandon_action(&mut self) {
         self.promoter.input = None;
     }
 
+    /// Consumes the pending input, and returns the action that follows from it. A fenced node ignores its
+    /// input.
     pub(crate) fn pursue_promotion(&mut self, situation: &Situation) -> Option<Action> {
         if situation.epoch.is_settled() {
             self.promoter.withdraws_in = None;
         }
+
         let input = self.promoter.input.take().filter(|_| !situation.is_fenced)?;
         let action = match &*input {
             Input::Request(request) => enter(situation, self.draft(situation, request).ok()?, false),
@@ -119,8 +131,10 @@ impl Machine {
                 return record_commit(situation).or_else(|| self.judge(situation, standings));
             }
         };
+
         match action {
-            // A message that was on its way to Raft may change the log, so all is decided again afterwards.
+            // A message that was on its way to Raft may still change the log. So the input is kept, and
+            // decided again after the node has left its epoch.
             Action::LeaveEpoch { .. } => self.promoter.input = Some(input),
             Action::EnterEpoch(_) => self.promoter.is_unopposed = true,
             _ => {}
@@ -128,6 +142,7 @@ impl Machine {
         Some(action)
     }
 
+    /// Describes the promotion that this node would found for `request`, without beginning it.
     fn draft(
         &self,
         situation: &Situation,
@@ -141,10 +156,13 @@ impl Machine {
         if request.number > NUMBER_MAX {
             return Err(FoundingRefused::NoEpochLeft);
         }
-        // A repeated promotion has no more of the old site than the first had, whatever the zone has written since.
+
+        // A repeated promotion has no more of the old site's writes than the first had, whatever the zone has
+        // written since. So it keeps the first promotion's `complete_until_ms`.
         let is_repeated = raft.effective.voter_sets.iter().flatten().all(|voter| voters.contains(voter));
         let earlier =
             epoch.record.promotion.as_ref().filter(|earlier| is_repeated && earlier.zone == request.zone);
+
         let began_ms = beginning_ms(situation, request);
         Ok(Promotion {
             epoch: Some(Epoch { began_ms, number: request.number, founder: self.node_id }),
@@ -157,19 +175,23 @@ impl Machine {
         })
     }
 
-    /// Enters the promotion's epoch if this node can. If it cannot, and that epoch is committed, the node departs.
+    /// Reacts to another member's promotion by entering its epoch, if this node can. If it cannot, and that
+    /// epoch is committed, the node departs.
     fn meet(&self, situation: &Situation, promotion: &Promotion, is_committed: bool) -> Option<Action> {
         let own = &situation.epoch;
         let theirs = promotion.epoch();
         if theirs < own.epoch() || !(1..=NUMBER_MAX).contains(&theirs.number) {
             return None;
         }
+
+        // This node is in that epoch already, but may learn of its commit or of its promotion.
         if theirs == own.epoch() {
             let mut record = own.record.clone();
             record.committed |= is_committed;
             record.promotion.get_or_insert_with(|| promotion.clone());
             return (record != own.record).then(|| Action::UpdateEpoch(Box::new(record)));
         }
+
         let is_free = theirs.number > own.epoch().number && theirs.number >= own.ballot;
         let is_willing = is_committed || !has_leader(situation);
         if is_free
@@ -179,25 +201,31 @@ impl Machine {
         {
             return situation.takes_part.then(|| enter(situation, promotion.clone(), is_committed));
         }
+
         plant!(OldSiteNotFenced => return None);
         is_committed.then(|| depart(situation, theirs, Some(promotion.clone())))
     }
 
-    /// The step that follows from a whole survey.
+    /// Decides from a complete survey whether this node withdraws from its promotion, waits, or appends the
+    /// epoch's first entry as its founder.
     fn judge(&mut self, situation: &Situation, standings: &Standings) -> Option<Action> {
         let own = &situation.epoch;
         let epoch = own.epoch();
-        // This node is about to record that too.
+
+        // Another member knows that the epoch is committed, and this node is about to record that too.
         if !own.is_committed() && standings.values().any(|theirs| theirs.epoch() == epoch && theirs.committed)
         {
             return None;
         }
+
         let voters = own.record.promotion.as_ref().map_or(&[][..], |promotion| &promotion.voters);
         let has_entry = !own.is_committed()
             && situation.raft.last().is_some_and(|last| number_of(last.term) == epoch.number);
+
+        // Look for a rival, which is another epoch that has a leader.
         let working =
             standings.values().filter(|theirs| theirs.has_leader && Some(theirs.epoch()) != own.active());
-        // An epoch that this node knows to be superseded is no way back.
+        // An epoch that this node knows to be superseded is no rival, because the node cannot return to it.
         let working = working.filter(|theirs| theirs.epoch() >= own.record.last_committed());
         if let Some(rival) = working.max_by_key(|theirs| (theirs.epoch(), theirs.promotion.is_some())) {
             self.promoter.is_unopposed = false;
@@ -210,21 +238,27 @@ impl Machine {
             if !is_due || has_entry && voters.iter().any(is_missing) {
                 return None;
             }
+
             plant!(WithdrawalWhileAcknowledging => return Some(depart(situation, rival.epoch(), None)));
-            // As long as this node acknowledges entries, the survey may be outdated. The next one decides.
+            // As long as this node acknowledges entries, the survey may be outdated. So the node first leaves
+            // its epoch, and the next survey decides.
             if own.active().is_some() {
                 return Some(Action::LeaveEpoch { number: epoch.number + 1, is_committed: false });
             }
-            // If the rival is another promotion, this log may have writes that it lacks.
+
+            // If the rival is another promotion, this node's log may have writes that the rival lacks.
             let promotion = rival.promotion.clone().filter(|_| rival.epoch() > own.record.last_committed());
             return Some(depart(situation, rival.epoch(), promotion));
         }
         self.promoter.withdraws_in = None;
-        // Of two zones that are promoted at once, the one that would be fenced waits.
+
+        // Of two zones that are promoted at once, the zone that would be fenced waits.
         let is_outbid = standings
             .iter()
             .any(|(id, theirs)| theirs.epoch() > epoch && theirs.invites && !voters.contains(id));
         self.promoter.is_unopposed = !is_outbid;
+
+        // The founder appends the membership once a majority of the new voters, itself included, has entered.
         let has_entered = |voter: &&u64| standings.get(voter).is_some_and(|theirs| theirs.epoch() == epoch);
         let is_elected =
             epoch.founder == self.node_id && 1 + voters.iter().filter(has_entered).count() > voters.len() / 2;
@@ -233,7 +267,7 @@ impl Machine {
     }
 }
 
-/// An epoch is committed as soon as this node has applied its membership.
+/// Returns the action that records the epoch as committed, once this node has applied the epoch's membership.
 pub(crate) fn record_commit(situation: &Situation) -> Option<Action> {
     let Situation { raft, epoch, is_fenced, .. } = situation;
     let is_applied = number_of(raft.applied_membership_term) == epoch.epoch().number;
@@ -246,14 +280,16 @@ fn has_leader(situation: &Situation) -> bool {
     situation.epoch.is_settled() && situation.measured.is_leader_confirmed
 }
 
-/// Whatever this node's clock says, an epoch must outrank those that it follows.
+/// Returns the time at which a new epoch begins. It is later than the beginning of all known epochs, whatever
+/// this node's clock says, because an epoch must outrank those that it follows.
 fn beginning_ms(situation: &Situation, request: &FoundEpochRequest) -> u64 {
     plant!(EpochsOrderedByBallot => return 0);
     let after_ms = request.after_ms.max(situation.epoch.epoch().began_ms);
     situation.measured.now_ms.max(after_ms.saturating_add(1))
 }
 
-/// Takes two steps: the node first leaves all lower epochs, so that none of them can change its log any more.
+/// Returns the next of the two actions that enter the promotion's epoch. The node first leaves all lower
+/// epochs, so that none of them can change its log any more.
 fn enter(situation: &Situation, promotion: Promotion, is_committed: bool) -> Action {
     let number = promotion.epoch().number;
     if situation.epoch.ballot < number {

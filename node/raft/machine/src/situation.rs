@@ -1,4 +1,4 @@
-//! What the machine is shown at each step: Raft's state, the epoch on disk, and measurements.
+//! The machine's input at each step: Raft's state, the epoch on disk, and measurements.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ pub struct LeaderId {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Vote {
     pub leader: LeaderId,
-    /// A quorum has elected it.
+    /// Whether a quorum has elected `leader`.
     pub is_committed: bool,
 }
 
@@ -29,7 +29,7 @@ pub struct Vote {
 pub struct Situation {
     pub raft: RaftState,
     pub epoch: EpochState,
-    /// The node has checked that its data is no older copy.
+    /// Whether the node has passed the check at its start that its data is not an older copy.
     pub takes_part: bool,
     pub is_fenced: bool,
     pub measured: Measurements,
@@ -41,7 +41,7 @@ pub struct RaftState {
     /// The last entry of each recent leader, newest first.
     pub ends: Vec<LogId>,
     pub committed_index: u64,
-    /// Raft cannot take back the entries up to this index.
+    /// The index up to which Raft can no longer truncate the log.
     pub fixed_index: u64,
     /// The newest membership in the log.
     pub effective: Arc<Members>,
@@ -55,7 +55,8 @@ impl RaftState {
         self.ends.first().copied()
     }
 
-    /// Until the loss of its vote is committed, a node may have the only log that can be elected.
+    /// Whether the node is a voter in the effective or the committed membership. A node may lead until the
+    /// loss of its vote is committed, because until then it may have the only log that can win an election.
     pub fn may_lead(&self, node_id: u64) -> bool {
         self.effective.votes(node_id) || self.committed.votes(node_id)
     }
@@ -63,9 +64,9 @@ impl RaftState {
 
 #[derive(Debug)]
 pub struct Members {
-    /// Two in the middle of a joint change: the old voters and the new.
+    /// The sets of voters. There are two in the middle of a joint change: the old voters, then the new.
     pub voter_sets: Vec<BTreeSet<u64>>,
-    /// Of all members, by node id.
+    /// The zone of every member, by node id.
     pub zones: BTreeMap<u64, String>,
 }
 
@@ -74,18 +75,19 @@ impl Members {
         self.voter_sets.iter().any(|voters| voters.contains(&node_id))
     }
 
-    /// Whether the node votes also after a change that has begun.
+    /// Whether the node will be a voter once any joint change that has begun is complete.
     pub fn keeps_vote(&self, node_id: u64) -> bool {
         self.voter_sets.last().is_some_and(|voters| voters.contains(&node_id))
     }
 
+    /// Returns the members in `zone`. The empty name matches no member.
     pub fn of_zone(&self, zone: &str) -> Vec<u64> {
         let members = self.zones.iter().filter(|(_, theirs)| !zone.is_empty() && *theirs == zone);
         members.map(|(node_id, _)| *node_id).collect()
     }
 }
 
-/// Whether the voters that `counts` are a majority of each set.
+/// Whether the voters for which `counts` is true are a majority of each set.
 pub fn is_quorum(voter_sets: &[BTreeSet<u64>], counts: impl Fn(u64) -> bool) -> bool {
     voter_sets.iter().all(|voters| voters.iter().filter(|voter| counts(**voter)).count() > voters.len() / 2)
 }
@@ -99,15 +101,17 @@ pub struct Measurements {
     pub is_leader_confirmed: bool,
     /// The other members that answer, the fittest first.
     pub reached: Vec<u64>,
-    /// The longest to a voter.
+    /// The longest round trip to a voter.
     pub round_trip: Duration,
-    /// How long this node lets others stand first.
+    /// How long this node lets other voters stand for election first.
     pub turn: Duration,
+    /// How long this node asks for pre-votes before it starts over.
     pub canvass_timeout: Duration,
-    /// How long a first election is left alone, beside its round trips.
+    /// How long a first election may run undisturbed, in addition to its round trips.
     pub election_timeout: Duration,
+    /// How long a leader waits for its successor to take over before it resigns.
     pub handover_timeout: Duration,
-    /// A promotion that is not committed is given up when another epoch has had a leader for so long.
+    /// An uncommitted promotion is given up when another epoch has had a leader for this long.
     pub withdrawal_delay: Duration,
     /// The cluster's time, in Unix milliseconds.
     pub now_ms: u64,
