@@ -1,4 +1,4 @@
-//! What the proposer, the read index and elections have in common.
+//! The handles that the proposer, the read index and elections have in common.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::timing::clock::ClusterClock;
 use crate::timing::silence::Silence;
 use crate::transport::peers::Peers;
 
-/// The parts of a node that they all work with.
+/// The parts of a node that Raft's services and background tasks share.
 #[derive(Clone)]
 pub struct Dependencies {
     pub node_id: u64,

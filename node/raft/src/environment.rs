@@ -15,14 +15,15 @@ pub struct Environment {
     pub transport: Arc<dyn ServerTransport>,
     pub disk: Arc<dyn Disk>,
     pub clock: WallClock,
-    /// Entries kept behind a snapshot: few, where logs are short and a node that was away is to need one.
+    /// The number of log entries kept behind a snapshot. A simulation's logs are short, so it keeps few to
+    /// make a node that was away need a snapshot.
     pub entries_kept: u64,
-    /// How fast the clock runs by which this node measures leases and promises.
+    /// The speed of the clock by which this node measures leases and promises, where 1 is exact.
     pub clock_rate: f64,
 }
 
 /// A transport that also brings the calls of other nodes to this one.
 pub trait ServerTransport: Transport {
-    /// Calls to this node are answered by `services`, until it has `stopped`.
+    /// Has `services` answer the calls to this node until `stopped` completes.
     fn serve(&self, services: Services, stopped: BoxFuture<'static, ()>);
 }

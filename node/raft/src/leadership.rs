@@ -1,4 +1,5 @@
-//! Runs the state machine of [`conclave_consensus`]: gives it the time, and is the way to the one task that takes its steps.
+//! Gives access to the state machine of [`conclave_consensus`]: advances its time, and passes calls to the
+//! driver, the only task that takes its steps.
 
 pub mod lease;
 mod sleep_watch;
@@ -14,11 +15,11 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 use tonic::Status;
 
-/// Further callers wait for a place.
+/// The most calls that are queued for the driver. Further callers wait for room.
 const CALLS_MAX: usize = 256;
 
 pub struct Leadership {
-    /// With the instant up to which its time has advanced.
+    /// The machine, and the instant up to which its time has advanced.
     machine: RwLock<(Machine, Instant)>,
     /// How fast this node's monotonic clock runs: 1, except in a simulation.
     clock_rate: f64,
@@ -31,7 +32,7 @@ type Input = Box<dyn FnOnce(&mut Machine, &Situation) + Send>;
 
 pub(crate) struct Call {
     pub input: Input,
-    /// Gets the outcome of the actions that follow.
+    /// Receives the outcome of the actions that follow from `input`.
     pub done: oneshot::Sender<Result<(), Status>>,
 }
 
@@ -44,7 +45,8 @@ impl Leadership {
         (Arc::new(this), received)
     }
 
-    /// For what needs no situation, and must not wait for Raft.
+    /// Advances the machine's time and runs `change` on it at once. Use this for work that needs no
+    /// `Situation` and must not wait for Raft.
     pub(crate) fn with<T>(&self, change: impl FnOnce(&mut Machine) -> T) -> T {
         let (machine, advanced) = &mut *self.machine.write();
         let now = Instant::now();
@@ -57,7 +59,8 @@ impl Leadership {
         self.step_due.notify_one();
     }
 
-    /// Runs `input` between two steps. Raft shows no situation while it saves a vote, so this may wait for the disk.
+    /// Has the driver run `input` between two steps. This may wait for the disk, because Raft does not show
+    /// its state while it saves a vote.
     pub(crate) async fn ask<T: Send + 'static>(
         &self,
         input: impl FnOnce(&mut Machine, &Situation) -> T + Send + 'static,
@@ -65,7 +68,8 @@ impl Leadership {
         self.call(input, oneshot::channel().0).await
     }
 
-    /// As [`Leadership::ask`], and waits for the actions that follow. They are completed even if the caller is cancelled.
+    /// Runs `input` as [`Leadership::ask`] does, and also waits for the actions that follow. The actions are
+    /// completed even if the caller is cancelled.
     pub(crate) async fn carry_out<T: Send + 'static>(
         &self,
         input: impl FnOnce(&mut Machine, &Situation) -> T + Send + 'static,
@@ -86,11 +90,13 @@ impl Leadership {
                 let _gone = caller.send(input(machine, situation));
             }
         });
+
         self.calls.send(Call { input, done }).await.map_err(stopped)?;
         answer.await.map_err(stopped)
     }
 
-    /// Returns when others may learn that Raft has voted for `candidate`.
+    /// Waits until other nodes may learn that Raft has voted for `candidate`, which is when the promise to an
+    /// earlier leader has ended.
     pub(crate) async fn hold_vote(&self, candidate: LeaderId) {
         loop {
             let released = self.promise_released.notified();
@@ -102,6 +108,7 @@ impl Leadership {
         }
     }
 
+    /// Ends the promise to a `leader` that hands over, and wakes the votes that are held back.
     pub(crate) fn release_promise(&self, leader: LeaderId) {
         self.with(|machine| machine.promise.release(leader_id(leader)));
         self.promise_released.notify_waiters();
@@ -117,7 +124,8 @@ pub(crate) fn leader_id(raft: LeaderId) -> conclave_consensus::LeaderId {
     conclave_consensus::LeaderId { term: raft.term, node_id: raft.node_id }
 }
 
-/// Has Raft vote as in a handover. That lifts openraft's own lease, which is far longer than the promise that stands in for it.
+/// Passes a vote request to Raft, marked as part of a handover. The mark lifts openraft's own lease, which is
+/// far longer than the promise that replaces it.
 pub(crate) async fn vote(raft: &Raft, mut request: VoteRequest) -> Result<VoteResponse, RaftError> {
     request.leadership_transfer_from = Some(raft.with_raft_state(|state| *state.vote_ref()).await?);
     raft.vote(request).await

@@ -50,7 +50,8 @@ pub use transport::peers::{PeerError, Peers};
 use conclave_storage::types::TypeConfig;
 use openraft::type_config::alias::WatchReceiverOf;
 
-/// Raft's state without progress. It changes with each message of the leader: wait by [`Roster::changes`] instead.
+/// Watches Raft's state without its replication progress. The watch fires at each message of the leader, so
+/// wait on [`Roster::changes`] instead.
 pub(crate) type ServerMetricsWatch =
     WatchReceiverOf<TypeConfig, openraft::metrics::RaftServerMetrics<TypeConfig>>;
 

@@ -52,11 +52,12 @@ use crate::transport::peers::Peers;
 use crate::transport::rollback_check::{self, ROLLBACK_CHECK_WAIT, StartupGate};
 use conclave_node_certificates::{IdentityError, LiveTls};
 
-/// How often a node makes sure of its cluster: its clock, its age for stale reads, and whether it still belongs.
+/// How often an idle node confirms a read index. That refreshes its clock and its age for stale reads, and
+/// shows whether it is still a member.
 const PULSE_INTERVAL: Duration = Duration::from_secs(1);
 /// Least time between two rounds of asking members about a caller that this node does not know.
 const INQUIRY_PAUSE: Duration = Duration::from_secs(1);
-/// How long a member may take to answer such a question.
+/// How long a member may take to answer when it is asked about an unknown caller.
 const INQUIRY_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long Raft's threads may take to end.
@@ -77,7 +78,8 @@ pub enum StartError {
     Epoch(std::io::Error),
     #[error("raft: {0}")]
     Raft(String),
-    /// It may have voted and acknowledged writes that it no longer knows of: it must never vote with an empty log (I12).
+    /// The node may have voted and acknowledged writes that it no longer knows of, so it must never vote with
+    /// an empty log (I12).
     #[error(
         "this node was a member and its log is gone: remove it from its cluster, empty its data directory \
          and join it again"
@@ -87,10 +89,10 @@ pub enum StartError {
 
 /// The parts that a member needs to take part.
 pub struct RaftNodeConfig {
-    /// Where the fence is kept.
+    /// The directory with the files of the fence, the peer book and the epoch.
     pub data_dir: PathBuf,
     pub options: RaftOptions,
-    /// A member's: with the node id that its certificate names.
+    /// The node's TLS identity. It must be a member's, because the node id is read from its certificate.
     pub tls: Arc<LiveTls>,
     pub clock: WallClock,
     /// The runtime of everything that is not Raft: calls between nodes are served there.
@@ -127,7 +129,7 @@ pub struct RaftNode {
     ended: CancellationToken,
     /// Cancelled when an invariant of consensus has failed.
     broken: CancellationToken,
-    /// Last, so that everything above is still there when its tasks end.
+    /// Declared last, so that it is dropped after the other fields.
     runtime: Mutex<Option<RaftRuntime>>,
 }
 
@@ -138,11 +140,13 @@ impl RaftNode {
         let peer = tls.peer()?;
         let node_id = peer.node_id;
         let raft_config = options.config(peer.cluster_id.to_string())?;
+
         let fence = Arc::new(Fence::open(&data_dir, node_id)?);
         let book = Arc::new(PeerBook::open(&data_dir, node_id)?);
         let roster = Roster::new();
         roster.trust(tls.clone());
         roster.epochs.open(&data_dir, storage.log.vote()).map_err(StartError::Epoch)?;
+
         let is_real = environment.is_none();
         let clock_rate = environment.as_ref().map_or(1.0, |given| given.clock_rate);
         let clock = environment.as_ref().map_or(clock, |given| given.clock.clone());
@@ -150,10 +154,12 @@ impl RaftNode {
             runtime_and_dialer(environment, options.threads, &tls, book.names(), &calls, &roster)?;
         let steady = if is_real { boot_clock() } else { runtime_clock() };
         let clock = Arc::new(ClusterClock::new(clock, steady).with_limit(options.clock_jump_limit));
+
         let vote = storage.log.vote().map(|vote| leader_id(vote.leader_id)).unwrap_or_default();
         let machine = Machine::start(node_id, options.settings(), vote, book.promise());
         let (leadership, machine_calls) = Leadership::new(machine, clock_rate);
         let network = Network::new(node_id, dialer.clone(), fence.clone(), clock.clone(), leadership.clone());
+
         let own = roster.incarnations.begin(LocalProgress::of(&storage, book.count_start()?));
         let Opened { log, state_machine, reader, inbox } = storage;
         let raft = runtime
@@ -161,6 +167,7 @@ impl RaftNode {
             .await
             .map_err(|error| StartError::Raft(error.to_string()))?
             .map_err(|error| StartError::Raft(error.to_string()))?;
+
         let at_start = memberships(&raft).await?;
         if fence.was_member() && crate::roster::log_index(&at_start.0).is_none() {
             let _stopped = raft.shutdown().await;
@@ -170,6 +177,7 @@ impl RaftNode {
         roster.incarnations.metrics.get_or_init(|| raft.metrics());
         let newcomer = (!fence.was_member()).then_some(node_id);
         roster.follow(raft.server_metrics(), at_start, newcomer);
+
         let lease = Arc::new(LeaderLease::new(raft.clone(), leadership.clone(), is_real));
         let peers = Peers::new(dialer.clone(), fence.clone());
         let silence = Silence::new(options.election_timeouts().map(|set| set.end), roster.health.clone());
@@ -189,6 +197,7 @@ impl RaftNode {
             leadership,
             silence: Arc::new(silence),
         };
+
         let read_index = ReadIndexService::start(dependencies.clone());
         let proposer = Proposer::start(runtime.handle(), dependencies.clone(), options.lease_promise());
         let node = Self {
@@ -222,10 +231,12 @@ impl RaftNode {
         Ok(node)
     }
 
-    /// Begins the tasks that go on by themselves until the node stops.
+    /// Spawns the background tasks, which run until the node stops.
     fn begin_tasks(&self, options: &RaftOptions, network: Network, machine_calls: mpsc::Receiver<Call>) {
         self.spawn(self.roster.incarnations.clone().judge_by(self.book.clone()));
         self.spawn(stop_when_rejected(self.dependencies.clone()));
+
+        // `publish_changes` returns when Raft has ended. Dropping the guard then cancels `ended`.
         let (roster, metrics, ended) =
             (self.roster.clone(), self.raft.server_metrics(), self.ended.clone().drop_guard());
         self.spawn(async move {
@@ -233,6 +244,7 @@ impl RaftNode {
             drop(ended);
         });
         self.spawn(network.catch_ups.clone().run(self.raft.clone(), self.reader.clone(), self.inbox.clone()));
+
         let dependencies = &self.dependencies;
         let driver = Driver {
             dependencies: dependencies.clone(),
@@ -254,6 +266,7 @@ impl RaftNode {
                 broken.cancel();
             }
         });
+
         self.spawn(watch_leader(dependencies.clone(), self.dialer.clone()));
         self.spawn(ping::run(dependencies.clone()));
         self.spawn(ping::keep_connected(dependencies.clone()));
@@ -271,16 +284,20 @@ impl RaftNode {
         self.spawn(log_bound::run(self.raft.clone(), self.reader.clone(), options.log_bytes_kept));
     }
 
-    /// Asks the other members what they know of this node, which must be served. Returns why it must not take part.
-    /// `patience`: how long it may take until a member answers.
+    /// Asks the other members what they remember of this node, and returns a reason why it must not take
+    /// part, if there is one. The cluster port must already be served. `patience` is how long to wait for the
+    /// first answer.
     pub async fn recall(&self, patience: Duration) -> Option<Rejection> {
         if self.own.progress.starts == 0 || !self.fence.was_member() || self.tls.lacks_peer_key() {
             return None;
         }
+
         let membership = self.roster.committed();
         let others = membership.membership().nodes().map(|(node_id, _)| *node_id);
         let others = others.filter(|other| *other != self.node_id).collect();
-        // A site that returns after a promotion should learn of it before it elects a leader.
+
+        // The survey lets a site that returns after a promotion learn of the promotion before it elects a
+        // leader.
         let survey = self.promotions.survey(ROLLBACK_CHECK_WAIT);
         let asked =
             futures::future::join(rollback_check::ask(&self.peers, self.own, others, patience), survey);
@@ -291,7 +308,7 @@ impl RaftNode {
         }
     }
 
-    /// From now on the node votes, acknowledges and answers others.
+    /// Lets the node vote, acknowledge entries and answer other nodes from now on.
     pub fn take_part(&self) {
         self.roster.incarnations.speak_as(Incarnation { takes_part: true, ..self.own });
         self.startup_gate.open();
@@ -310,6 +327,7 @@ impl RaftNode {
         listener.set_nonblocking(true)?;
         let services = self.services(handler);
         let (tls, calls, stop) = (self.tls.clone(), self.calls.clone(), self.stop.clone());
+
         let guard = self.runtime.lock();
         let runtime = guard.as_ref().ok_or_else(|| StartError::Raft("the node is stopping".into()))?;
         let _entered = runtime.handle().enter();
@@ -340,7 +358,7 @@ impl RaftNode {
         self.node_id
     }
 
-    /// Names this incarnation.
+    /// Returns the ID of this start of the node, which names its incarnation.
     pub fn start_id(&self) -> u64 {
         self.own.start_id
     }
@@ -357,12 +375,13 @@ impl RaftNode {
         &self.roster
     }
 
-    /// The leader this node believes in: good for choosing which node to ask, never for answering.
+    /// Returns the node that this node believes to be the leader. Use it to choose which node to ask, never
+    /// to decide whether a read may be answered.
     pub fn leader(&self) -> Option<u64> {
         self.roster.leader()
     }
 
-    /// Raft's state of the moment.
+    /// Returns a copy of Raft's current metrics.
     pub fn metrics(&self) -> RaftMetrics {
         self.raft.metrics().borrow_watched().clone()
     }
@@ -377,7 +396,8 @@ impl RaftNode {
         self.raft.data_metrics().borrow_watched().last_log.map_or(0, |last| last.leader_id.term)
     }
 
-    /// Completes when Raft has ended: with the reason, unless it was stopped on purpose.
+    /// Completes when Raft has ended or an invariant of consensus has failed. Yields the reason, or `None` if
+    /// Raft was stopped on purpose.
     pub fn failure(&self) -> impl Future<Output = Option<String>> + use<> {
         let (ended, metrics) = (self.ended.clone(), self.raft.metrics());
         let broken = self.broken.clone();
@@ -401,28 +421,34 @@ impl RaftNode {
         &self.clock
     }
 
-    /// The cluster's time as far as this node knows, Unix milliseconds; `state_ms` is that of the view it is for.
+    /// Returns the cluster's time as far as this node knows, in Unix milliseconds. `state_ms` is the time of
+    /// the view that the caller reads.
     pub fn now_ms(&self, state_ms: u64) -> u64 {
         self.clock.now_ms(state_ms)
     }
 
-    /// The time that most members' clocks agree on, for timestamps of others; `cluster_ms` if that is not known.
+    /// Returns the time that most members' clocks agree on, for checking timestamps that other systems have
+    /// set. Falls back to `cluster_ms` if no agreement is known.
     pub fn agreed_ms(&self, cluster_ms: u64) -> u64 {
         self.clock.agreed_ms(cluster_ms)
     }
 
-    /// Whether that time came from a leader since this node started. If not, it may be as wrong as the wall clock.
+    /// Whether this node has had the cluster's time from a leader since it started. If not, its time may be
+    /// as wrong as its wall clock.
     pub fn knows_time(&self) -> bool {
         self.clock.led_ms().is_some()
     }
 
-    /// Ends Raft in order: writes under way are finished first. The port is closed. Call it on another runtime
-    /// than Raft's. The data directory is free when the last [`StateReader`] is dropped as well.
+    /// Stops Raft gracefully and closes the port. Writes that are under way are finished first.
+    ///
+    /// Do not call this on Raft's runtime. The data directory is free when the last [`StateReader`] is
+    /// dropped as well.
     pub async fn stop(&self) {
         self.stop.cancel();
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(%error, "raft did not stop cleanly");
         }
+
         self.dialer.close();
         let runtime = self.runtime.lock().take();
         if let Some(runtime) = runtime {
@@ -443,7 +469,7 @@ impl Drop for RaftNode {
     }
 }
 
-/// The membership that Raft works with, and the committed one.
+/// Reads the effective and the committed membership from Raft.
 async fn memberships(raft: &Raft) -> Result<Memberships, StartError> {
     raft.with_raft_state(|state| {
         (state.membership_state.effective().clone(), state.membership_state.committed().clone())
@@ -452,7 +478,8 @@ async fn memberships(raft: &Raft) -> Result<Memberships, StartError> {
     .map_err(|error| StartError::Raft(error.to_string()))
 }
 
-/// Where Raft runs, and its way to other nodes.
+/// Creates Raft's runtime and the dialer for other nodes. A simulated node uses the current runtime and the
+/// simulation's transport.
 fn runtime_and_dialer(
     environment: Option<Environment>,
     threads: usize,
@@ -464,6 +491,7 @@ fn runtime_and_dialer(
     if let Some(Environment { transport, .. }) = environment {
         return Ok((RaftRuntime::current(), Dialer::over(transport, roster.clone())));
     }
+
     let runtime = RaftRuntime::start(threads)?;
     let raft = runtime.handle().clone();
     let dialer = Dialer::new(tls.clone(), names.clone(), roster.clone(), raft, calls.clone());
@@ -479,22 +507,25 @@ async fn follow_membership(dependencies: Dependencies, dialer: Dialer, book: Arc
         let applied_index = *applied.borrow_and_update();
         fence.observe_membership(&committed, applied_index);
         book.note_members(effective.membership().nodes());
+
         let knows = |node_id: u64| {
             [&effective, &committed].iter().any(|set| set.membership().get_node(&node_id).is_some())
         };
         if knows(node_id) {
             dialer.retain(knows);
         }
-        // This task holds both senders.
+
+        // Neither wait can fail, because this task keeps both senders alive.
         tokio::select! {
             _ = changes.changed() => {}
-            // A node that joins is a member as soon as it has stored that.
+            // A node that joins counts as a member as soon as it has applied a membership that includes it.
             _ = applied.changed(), if !fence.was_member() => {}
         }
     }
 }
 
-/// A rejected node must not answer, vote or change its data any more.
+/// Fences this node and stops Raft once the node is rejected, because it must not answer, vote or change its
+/// data any more.
 async fn stop_when_rejected(dependencies: Dependencies) {
     dependencies.roster.incarnations.rejected().await;
     dependencies.fence.fence_in_memory();
@@ -512,14 +543,15 @@ async fn pulse(read_index: ReadIndexService) {
     }
 }
 
-/// When a node calls that this one does not know, asks the members it does know whether they know it.
+/// Asks the known members for their membership whenever an unknown node calls, because they may know that
+/// node.
 async fn inquire(dependencies: Dependencies) {
     loop {
         dependencies.roster.unknown_caller_seen().await;
         let members: Vec<u64> =
             dependencies.roster.committed().membership().nodes().map(|(node_id, _)| *node_id).collect();
         for node_id in members.into_iter().filter(|node_id| *node_id != dependencies.node_id) {
-            // The answer's membership is taken over by `Peers::status`.
+            // `Peers::status` adopts the membership in the answer if it is newer.
             let _unreachable = dependencies.peers.status(node_id, Instant::now() + INQUIRY_TIMEOUT).await;
         }
         tokio::time::sleep(INQUIRY_PAUSE).await;

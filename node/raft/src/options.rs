@@ -9,18 +9,20 @@ use conclave_consensus::Settings;
 use openraft::{Config, SnapshotPolicy, StepDownPolicy};
 use serde::{Deserialize, Serialize};
 
-/// Entries in one replication message at most; the log reader bounds the bytes.
+/// The most entries in one replication message. The log reader bounds the bytes.
 const REPLICATION_ENTRIES_MAX: u64 = 256;
-/// Entries that one purge removes at least, if so many are kept: each purge is a write, so few and large.
+/// The fewest entries that one purge removes, unless fewer than this are kept. Each purge is a write, so
+/// purges should be few and large.
 const PURGE_ENTRIES_MIN: u64 = 1024;
 /// How long sending and installing one snapshot may take, in milliseconds.
 pub(crate) const SNAPSHOT_TRANSFER_MS_MAX: u64 = 30 * 60 * 1000;
-/// The times where the operator has set only another one, in milliseconds.
+/// Defaults for the Raft timeouts that the operator left out while setting others, in milliseconds.
 const HEARTBEAT_BESIDE_SET_MS: u64 = 50;
 const SHORTEST_BESIDE_SET_MS: u64 = 150;
 const LONGEST_BESIDE_SET_MS: u64 = 300;
-/// Added to the election timeouts that openraft is given, in milliseconds. It times no election ([`conclave_consensus`] does), but would refuse
-/// writes whenever a round trip takes longer than they, and a handover whenever a sync does.
+/// Added to the election timeouts that openraft is given, in milliseconds. openraft times no election
+/// ([`conclave_consensus`] does). But it would refuse writes whenever a round trip takes longer than its
+/// timeouts, and a handover whenever a sync does.
 const OPENRAFT_SLACK_MS: u64 = 30_000;
 /// Waits between tries to reach a peer that does not answer.
 const RETRY_SERIES: &str = "20ms 50ms 100ms 200ms 500ms";
@@ -41,21 +43,24 @@ pub enum ReadProof {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RaftOptions {
-    /// How often a leader shows that it lives.
+    /// The interval between a leader's heartbeats.
     pub heartbeat_ms: u64,
+    /// The shortest election timeout. It is also the leader's shortest lease, up to `LEASE_MAX`.
     pub election_timeout_min_ms: u64,
-    /// Also the leader's lease: no election starts before a silent leader's lease is over.
+    /// The longest election timeout. It is also a follower's shortest promise to its leader: no election
+    /// starts before a silent leader's lease is over.
     pub election_timeout_max_ms: u64,
-    /// The three above are the operator's, and nothing that is measured changes them.
+    /// Whether the operator has set any of the three times above. If so, measurements do not change them.
     pub set_timeouts: bool,
-    /// The operator has set how long requests wait: see [`crate::roster::deadlines`].
+    /// Whether the operator has set how long requests wait: see [`crate::roster::deadlines`].
     pub set_request_wait: bool,
     /// A snapshot is built when the log has grown by this many entries.
     pub snapshot_after_entries: u64,
-    /// Entries that openraft keeps behind a snapshot, so that a node that was away for a moment needs no snapshot; large ones
-    /// go before that ([`crate::transport::log_bound`]).
+    /// The number of entries that openraft keeps behind a snapshot, so that a node that was away for a moment
+    /// needs no snapshot. Large entries are purged sooner ([`crate::transport::log_bound`]).
     pub entries_kept: u64,
-    /// The newest entries of so many bytes are kept at least when the log is shortened by its size ([`crate::transport::log_bound`]).
+    /// The fewest bytes of the newest entries that are kept when the log is purged for its size
+    /// ([`crate::transport::log_bound`]).
     pub log_bytes_kept: u64,
     pub read_proof: ReadProof,
     #[serde(skip)]
@@ -67,7 +72,8 @@ pub struct RaftOptions {
 impl Default for RaftOptions {
     fn default() -> Self {
         Self {
-            // As rarely as the lease allows: heartbeats are the largest cost of an idle cluster.
+            // Heartbeats are as rare as the lease allows, because they are the largest cost of an idle
+            // cluster.
             heartbeat_ms: 90,
             election_timeout_min_ms: 120,
             election_timeout_max_ms: 160,
@@ -83,7 +89,8 @@ impl Default for RaftOptions {
     }
 }
 
-/// Raft's tasks mostly wake each other, so on few cores one thread is faster than two.
+/// Returns one thread for every three cores, and at most four. Raft's tasks mostly wake each other, so on few
+/// cores one thread is faster than two.
 fn default_threads() -> usize {
     std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(3).min(4))
 }
@@ -94,8 +101,8 @@ fn default_threads() -> usize {
 pub struct RaftOptionsError(String);
 
 impl RaftOptions {
-    /// With the timeouts, in milliseconds, that an operator has set: the heartbeats' interval, the shortest and the longest
-    /// election timeout.
+    /// Applies the times that an operator has set, in milliseconds: the heartbeat interval, and the shortest
+    /// and the longest election timeout.
     pub fn with_timeouts(self, heartbeat: Option<u64>, shortest: Option<u64>, longest: Option<u64>) -> Self {
         if heartbeat.or(shortest).or(longest).is_none() {
             return self;
@@ -109,7 +116,7 @@ impl RaftOptions {
         }
     }
 
-    /// The election timeouts, if they are the operator's.
+    /// Returns the range of election timeouts, if the operator has set any timeout.
     pub fn election_timeouts(&self) -> Option<Range<Duration>> {
         self.set_timeouts.then(|| Duration::from_millis(self.election_timeout_min_ms)..self.lease_promise())
     }
@@ -138,6 +145,7 @@ impl RaftOptions {
         if self.snapshot_after_entries == 0 {
             return Err(RaftOptionsError("a snapshot needs at least one entry".into()));
         }
+
         let config = Config {
             cluster_name: cluster_name.into(),
             heartbeat_interval: self.heartbeat_ms,
@@ -147,7 +155,8 @@ impl RaftOptions {
             max_payload_entries: REPLICATION_ENTRIES_MAX,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_after_entries),
             max_in_snapshot_log_to_keep: self.entries_kept,
-            // openraft asks for more than the snapshot policy, or a node between the two is never served.
+            // openraft requires this threshold to exceed the snapshot policy, or a node whose lag lies
+            // between the two is never served.
             replication_lag_threshold: self.snapshot_after_entries.saturating_add(self.entries_kept),
             purge_batch_size: self.entries_kept.clamp(1, PURGE_ENTRIES_MIN),
             backoff: Some(RETRY_SERIES.to_owned()),
@@ -157,11 +166,13 @@ impl RaftOptions {
             enable_local_lease_read: Some(true),
             // The state machine is not fsynced: a restarted leader must be elected before it serves.
             enable_leader_restore: Some(false),
-            // A follower that has lost acknowledged entries is refused at its first contact, and rejoins. One of an
-            // earlier release may get through, and must not stop the leader.
+            // A follower that has lost acknowledged entries is refused at its first contact, and rejoins. A
+            // follower of an earlier release may get through, and must not stop the leader.
             allow_log_reversion: Some(true),
             ..Config::default()
         };
+
+        // The slack is added after validation, so that the configured timeouts themselves are checked.
         let mut config = config.validate().map_err(|error| RaftOptionsError(error.to_string()))?;
         config.election_timeout_min = config.election_timeout_min.saturating_add(OPENRAFT_SLACK_MS);
         config.election_timeout_max = config.election_timeout_max.saturating_add(OPENRAFT_SLACK_MS);

@@ -1,4 +1,5 @@
-//! Carries standings between the members. What follows from them is decided by [`conclave_consensus`].
+//! Exchanges standings, which describe a node's epoch and log, between the members. [`conclave_consensus`]
+//! decides what follows from them.
 
 mod request;
 
@@ -44,17 +45,21 @@ impl Promotions {
         &self.dependencies.roster.epochs
     }
 
+    /// Surveys the members as needed until this node departs from its epoch, and then tells them of the
+    /// departure.
     pub(crate) async fn run(self: Arc<Self>, startup_gate: StartupGate) {
         let departure = tokio::select! {
             biased;
             departure = self.epochs().departed() => departure,
             () = self.survey_when_needed(startup_gate) => self.epochs().departed().await,
         };
+
         tracing::warn!(
             reason = departure.reason(),
             "this node is fenced: it will set its data aside, and rejoin"
         );
-        // The others of its site may have no link to the promoted one.
+        // A last survey spreads the news, because the other nodes of this site may have no link to the
+        // promoted site.
         self.survey(SURVEY_TIMEOUT).await;
         self.announced.cancel();
     }
@@ -63,12 +68,16 @@ impl Promotions {
     async fn survey_when_needed(&self, startup_gate: StartupGate) {
         let Dependencies { fence, leadership, .. } = &self.dependencies;
         startup_gate.opened().await;
+
         while !fence.is_fenced() {
+            // A settled node waits for news, unless it has yet to learn which promotion began its epoch.
             let state = self.epochs().state();
             if state.is_settled() && (state.epoch().number == 0 || state.record.promotion.is_some()) {
                 self.epochs().news.notified().await;
             }
-            // Asked of the machine, since a survey that began in the middle of its actions would be of no use.
+
+            // The epoch is read between two steps of the machine, because a survey that began in the middle
+            // of its actions would be of no use.
             let Ok(epoch) = leadership.ask(|_, situation| situation.epoch.epoch()).await else { return };
             let standings = self.survey(SURVEY_TIMEOUT).await;
             let _logged = leadership
@@ -78,7 +87,7 @@ impl Promotions {
         }
     }
 
-    /// Whether this node has departed and said so. Its data can be set aside then.
+    /// Whether this node has departed and has told the members. Its data can be set aside then.
     pub fn has_departed(&self) -> bool {
         self.announced.is_cancelled()
     }
@@ -96,6 +105,8 @@ impl Promotions {
         join_all(asked).await.into_iter().flatten().collect()
     }
 
+    /// Returns this node's standing, which lists the members of both the effective and the committed
+    /// membership.
     pub(crate) async fn standing(&self) -> Result<Standing, Status> {
         let Dependencies { leadership, roster, .. } = &self.dependencies;
         let mut standing = leadership.ask(|machine, situation| machine.standing(situation)).await?;
@@ -105,12 +116,13 @@ impl Promotions {
         Ok(standing)
     }
 
+    /// Passes another member's standing to the machine, and waits for the actions that follow.
     pub(crate) async fn hear(&self, theirs: Standing) {
         let _logged =
             self.dependencies.leadership.carry_out(|machine, _| machine.hear_standing(theirs)).await;
     }
 
-    /// Begins a promotion from this node's log, or only describes it.
+    /// Begins a promotion from this node's log, or only describes it if the request is a dry run.
     pub(crate) async fn found(&self, request: FoundEpochRequest) -> Result<Promotion, Status> {
         let leadership = &self.dependencies.leadership;
         let draft =

@@ -12,23 +12,26 @@ use tokio::task::JoinHandle;
 /// Threads that only Raft uses, named `raft`. Ends its tasks when dropped, without waiting for them.
 pub struct RaftRuntime {
     handle: Handle,
-    /// None while it is dropped, and for a runtime that this node does not own.
+    /// `None` during shutdown, and if this node does not own the runtime.
     runtime: Option<Runtime>,
 }
 
 impl RaftRuntime {
+    /// Starts a runtime with `threads` worker threads.
+    ///
     /// # Errors
-    /// If the system gives no threads.
+    /// Fails if the system cannot create the threads.
     pub fn start(threads: usize) -> std::io::Result<Self> {
         let runtime =
             Builder::new_multi_thread().worker_threads(threads).thread_name("raft").enable_all().build()?;
         Ok(Self { handle: runtime.handle().clone(), runtime: Some(runtime) })
     }
 
-    /// The caller's runtime, for Raft too. The code that has made it ends it.
+    /// Runs Raft on the caller's runtime. The code that created that runtime remains responsible for ending
+    /// it.
     ///
     /// # Panics
-    /// The caller is on none.
+    /// Panics if the caller is not on a runtime.
     pub fn current() -> Self {
         Self { handle: Handle::current(), runtime: None }
     }
@@ -37,11 +40,11 @@ impl RaftRuntime {
         &self.handle
     }
 
-    /// Ends all tasks and waits until they are gone, for `timeout` at most: a process that ends while one of them is
-    /// in RocksDB would abort.
+    /// Ends all tasks, and waits at most `timeout` until they are gone. The process would abort if it exited
+    /// while a task is inside RocksDB.
     pub async fn stop(mut self, timeout: Duration) {
         let Some(runtime) = self.runtime.take() else { return };
-        // Waiting blocks, so it is done on a thread that may.
+        // The wait blocks, so it runs on a thread that may block.
         if let Err(error) = tokio::task::spawn_blocking(move || runtime.shutdown_timeout(timeout)).await {
             tracing::warn!(%error, "raft's threads did not stop cleanly");
         }

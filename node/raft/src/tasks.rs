@@ -1,4 +1,4 @@
-//! What runs by itself: the machine's driver, and the checks that feed it.
+//! Background tasks: the driver of the consensus state machine, and the checks that feed it.
 
 pub(crate) mod clock_check;
 pub(crate) mod driver;

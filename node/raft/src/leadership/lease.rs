@@ -16,14 +16,14 @@ pub struct LeaderLease {
     raft: Raft,
     metrics: MetricsWatch,
     leadership: Arc<Leadership>,
-    /// `None`: the machine is simulated, and never sleeps.
+    /// Notices when the host was suspended. `None` in a simulation, whose hosts never sleep.
     sleep: Option<SleepWatch>,
 }
 
-/// Allows a read at the leader, once that has applied `index`.
+/// Allows a read at the leader, once the leader has applied `index`.
 pub(crate) struct Permit {
     pub index: u64,
-    /// Since the leader sent the message that a quorum has answered.
+    /// The time since the leader sent the newest message that a quorum has answered.
     pub age: Duration,
 }
 
@@ -33,11 +33,12 @@ impl LeaderLease {
         Self { metrics: raft.metrics(), raft, leadership, sleep }
     }
 
-    /// If this node has the lease at this moment: for how long that has been proven.
+    /// Returns the age of the lease's proof, if this node holds the lease at this moment.
     pub fn proven_for(&self) -> Option<Duration> {
         self.permit().map(|permit| permit.age)
     }
 
+    /// Returns a permit for a read, if this node holds the lease at this moment.
     pub(crate) fn permit(&self) -> Option<Permit> {
         let (leader, length, age) = {
             let raft = self.metrics.borrow_watched();
@@ -53,6 +54,9 @@ impl LeaderLease {
                 quorum_age(&raft)?,
             )
         };
+
+        // The monotonic clock stands still while the host sleeps, so a proof from before a sleep does not
+        // count.
         let awake = match &self.sleep {
             Some(sleep) => sleep.awake_for(Clocks::read()?),
             None => Duration::MAX,
@@ -60,7 +64,9 @@ impl LeaderLease {
         if age.mul_f64(self.leadership.clock_rate) >= length.min(awake) {
             return None;
         }
-        // The metrics lag. This does not: Raft updates it before a commit index, a vote or a handover leaves the node.
+
+        // The metrics lag, but the local linearizer does not: Raft updates it before a commit index, a vote
+        // or a handover leaves the node.
         let linearizer = self.raft.get_local_read_linearizer(ReadPolicy::LeaseRead).now_or_never()?.ok()?;
         let point = linearizer.read_log_id();
         (*point.committed_leader_id() == leader).then(|| Permit { index: point.index(), age })

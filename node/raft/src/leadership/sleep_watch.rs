@@ -1,4 +1,4 @@
-//! Notices that the machine has slept: the monotonic clock stands still meanwhile, and the boot clock does not.
+//! Notices that the host has slept: the monotonic clock stands still meanwhile, and the boot clock does not.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -7,20 +7,22 @@ use rustix::time::{ClockId, clock_gettime};
 
 /// How long reading the clocks may take.
 const READING_MAX: Duration = Duration::from_millis(1);
-/// More than this between the clocks, that was not there before, is sleep and not the time between two readings.
+/// If the gap between the clocks grows by more than this, the host has slept. A smaller growth may be the
+/// time between reading one clock and the other.
 const SLEEP_MIN: Duration = Duration::from_millis(5);
 
 /// Both clocks at about one moment, in nanoseconds.
 #[derive(Clone, Copy)]
 pub struct Clocks {
-    /// Stands still while the machine sleeps.
+    /// The monotonic clock, which stands still while the host sleeps.
     monotonic: u64,
-    /// Runs on.
+    /// The boot clock, which runs on while the host sleeps.
     boot: u64,
 }
 
 impl Clocks {
-    /// `None`: the process was paused between the readings, so that they do not belong together.
+    /// Reads both clocks. Returns `None` if the process was paused between the readings, so that they do not
+    /// belong together.
     pub fn read() -> Option<Self> {
         let before = nanoseconds(ClockId::Boottime);
         let monotonic = nanoseconds(ClockId::Monotonic);
@@ -57,12 +59,12 @@ impl SleepWatch {
         Self { slept: AtomicU64::new(slept), noticed: AtomicU64::new(0) }
     }
 
-    /// For how long the machine has been awake, as far as this watch knows.
+    /// Returns how long the host has been awake, as far as this watch knows.
     pub fn awake_for(&self, now: Clocks) -> Duration {
         let slept = now.boot.saturating_sub(now.monotonic);
         let known = self.slept.load(Ordering::Acquire);
         if slept > known.saturating_add(SLEEP_MIN.as_nanos() as u64) {
-            // In this order: a reader that sees the new difference also sees when it was noticed.
+            // The order matters: a reader that sees the new difference must also see when it was noticed.
             self.noticed.fetch_max(now.monotonic, Ordering::Release);
             self.slept.store(slept, Ordering::Release);
         }

@@ -1,4 +1,5 @@
-//! An operator's request for a promotion: whether it is allowed, which node founds the epoch, and the wait for its leader.
+//! Handles an operator's request for a promotion: checks that it is allowed, chooses the node that founds the
+//! epoch, and waits for the epoch's leader.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,7 +18,8 @@ use crate::roster::is_quorum;
 
 /// How long a request takes at most.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(25);
-/// How long a request waits for an obstacle to pass, such as the memory of a leader that has just died.
+/// How long a request waits for an obstacle to pass, such as members that still report a leader that has just
+/// died.
 const OBSTACLE_PATIENCE: Duration = Duration::from_secs(7);
 /// How long a promotion that is under way may take before a higher ballot replaces it.
 const BALLOT_PATIENCE: Duration = Duration::from_secs(9);
@@ -56,12 +58,12 @@ pub enum PromotionError {
     Departed(String),
 }
 
-/// A promotion that nothing speaks against.
+/// The founder and the epoch number for a promotion that has passed all checks.
 #[derive(Debug, PartialEq, Eq)]
 struct Ballot {
     founder: u64,
     number: u64,
-    /// An earlier one may complete by itself.
+    /// Whether an earlier promotion is under way that may still complete by itself.
     has_forerunner: bool,
 }
 
@@ -74,6 +76,8 @@ impl Promotions {
     pub async fn promote(&self, zone: &str, dry_run: bool) -> Result<Promotion, PromotionError> {
         let mut has_begun = false;
         let outcome = timeout(REQUEST_TIMEOUT, self.pursue(zone, dry_run, &mut has_begun)).await;
+
+        // Once the promotion has begun it may still complete, so a failure is reported as unfinished.
         let late = || PromotionError::Failed("the zone has elected no leader in time".to_owned());
         outcome.unwrap_or_else(|_| Err(late())).map_err(|error| match error {
             PromotionError::Departed(_) => error,
@@ -86,6 +90,8 @@ impl Promotions {
         })
     }
 
+    /// Surveys the members and starts ballots until `zone` is promoted or an obstacle persists. Sets
+    /// `has_begun` as soon as a promotion may be under way.
     async fn pursue(
         &self,
         zone: &str,
@@ -100,6 +106,7 @@ impl Promotions {
         if !electorate.contains(node_id) {
             return Err(PromotionError::OtherZone(names(&roster.effective(), electorate)));
         }
+
         let (began, mut wait, mut has_waited) = (Instant::now(), Duration::ZERO, false);
         let mut failed = BTreeSet::new();
         let mut founded = None;
@@ -107,6 +114,7 @@ impl Promotions {
             if let Some(promotion) = self.completed(zone, std::mem::replace(&mut wait, PAUSE)).await? {
                 return Ok(promotion);
             }
+
             let is_patient = began.elapsed() < OBSTACLE_PATIENCE;
             let mut standings = self.survey(SURVEY_TIMEOUT).await;
             let own = self
@@ -117,8 +125,10 @@ impl Promotions {
             standings.retain(|_, theirs| !theirs.fenced);
             // No refusal is certain while the promotion of an earlier request can complete.
             *has_begun |= !dry_run && standings.values().any(|theirs| is_promoting(theirs, zone));
+
             let membership = roster.effective();
             let obstacle = match choose(&membership, zone, &standings, &failed) {
+                // An earlier promotion gets one chance to complete before a higher ballot replaces it.
                 Ok(ballot) if ballot.has_forerunner && !has_waited && !dry_run => {
                     (wait, has_waited, *has_begun) = (BALLOT_PATIENCE, true, true);
                     continue;
@@ -127,6 +137,7 @@ impl Promotions {
                     if let Some(earlier) = founded {
                         check_followed(&membership, &electorate, &standings, earlier)?;
                     }
+
                     *has_begun |= !dry_run;
                     let after_ms =
                         standings.values().map(|theirs| theirs.epoch().began_ms).max().unwrap_or(0);
@@ -138,6 +149,8 @@ impl Promotions {
                             founded = Some(number);
                             continue;
                         }
+                        // After a founder's first failure, the next round prefers another node with an equal
+                        // log.
                         Err(_) if failed.insert(founder) => continue,
                         Err(why) => PromotionError::Failed(format!(
                             "{} has the most advanced log, and cannot begin it ({why}): repair or stop that node",
@@ -147,14 +160,17 @@ impl Promotions {
                 }
                 Err(obstacle) => obstacle,
             };
+
+            // A voter outside the zone that has answered the survey is a certain obstacle. Others may pass.
             let is_certain = standings.iter().any(|(id, theirs)| theirs.votes && !electorate.contains(id));
             if is_certain || !is_patient {
-                // Another request may have completed it during the survey.
+                // Another request may have completed the promotion during the survey.
                 return self.completed(zone, Duration::ZERO).await?.ok_or(obstacle);
             }
         }
     }
 
+    /// Has `founder`, which may be this node, found the epoch.
     async fn found_at(&self, founder: u64, request: FoundEpochRequest) -> Result<Promotion, String> {
         let Dependencies { node_id, peers, .. } = &self.dependencies;
         if founder == *node_id {
@@ -166,7 +182,8 @@ impl Promotions {
             .map_err(|error| error.to_string())
     }
 
-    /// The promotion by which `zone` has all votes and a leader, if that is so within `wait`.
+    /// Waits up to `wait` until a promotion has given `zone` all votes and a leader, and returns that
+    /// promotion.
     async fn completed(&self, zone: &str, wait: Duration) -> Result<Option<Promotion>, PromotionError> {
         let deadline = Instant::now() + wait;
         loop {
@@ -174,6 +191,7 @@ impl Promotions {
             if let Some(departure) = &state.record.departure {
                 return Err(PromotionError::Departed(departure.reason()));
             }
+
             let electorate = members_of(&membership, zone);
             if state.is_settled()
                 && let Some(promotion) = state.record.promotion.filter(|promotion| promotion.zone == zone)
@@ -182,6 +200,7 @@ impl Promotions {
             {
                 return Ok(Some(promotion));
             }
+
             if Instant::now() >= deadline {
                 return Ok(None);
             }
@@ -194,7 +213,8 @@ fn is_promoting(standing: &Standing, zone: &str) -> bool {
     !standing.committed && standing.promotion.as_ref().is_some_and(|promotion| promotion.zone == zone)
 }
 
-/// Judges the standings of all members that answer, this node among them. `failed`: those that could not begin it before.
+/// Chooses the founder and the ballot number from the standings of all members that answer, this node among
+/// them. `failed` lists the nodes that have failed to found the epoch before.
 fn choose(
     membership: &StoredMembership,
     zone: &str,
@@ -203,16 +223,21 @@ fn choose(
 ) -> Result<Ballot, PromotionError> {
     let electorate = members_of(membership, zone);
     check_needed(membership, &electorate, standings)?;
+
     let (mut present, absent): (Vec<u64>, Vec<u64>) =
         electorate.iter().partition(|id| standings.contains_key(id));
     if present.len() <= absent.len() {
         return Err(PromotionError::NoMajority(names(membership, absent)));
     }
-    // Requests at different nodes choose the same one.
+
+    // The most advanced log sorts last. The id breaks ties, so that requests at different nodes choose the
+    // same founder.
     present.sort_by_key(|id| {
         (standings[id].last_log_id.as_ref().map(log_id_from_proto), !failed.contains(id), *id)
     });
     plant!(PromotedFromBehind => present.reverse());
+
+    // An uncommitted promotion can go on if its founder answers, or a node that has its entry.
     let can_go_on = |(id, theirs): (&u64, &Standing)| {
         let has_entry = theirs.last_log_id.is_some_and(|last| number_of(last.term) == theirs.ballot);
         !theirs.committed && (theirs.epoch().founder == *id || has_entry)
@@ -237,6 +262,7 @@ fn check_needed(
     if !outside.is_empty() {
         return Err(PromotionError::StillAnswers(names(membership, outside)));
     }
+
     let number = membership.log_id().map_or(0, |id| number_of(id.leader_id.term));
     let can_vote = |theirs: &Standing| theirs.votes && theirs.committed && theirs.ballot == number;
     if standings.values().any(|theirs| theirs.has_leader)
@@ -247,7 +273,7 @@ fn check_needed(
     Ok(())
 }
 
-/// Refuses another ballot if the last one has failed for members that answer and do not follow.
+/// Refuses another ballot if the last ballot has failed because members answer but do not follow it.
 fn check_followed(
     membership: &StoredMembership,
     electorate: &[u64],
@@ -270,6 +296,7 @@ fn members_of(membership: &StoredMembership, zone: &str) -> Vec<u64> {
     members(membership).of_zone(zone)
 }
 
+/// Lists the names of these nodes for an error message.
 fn names(membership: &StoredMembership, node_ids: impl IntoIterator<Item = u64>) -> String {
     let name = |id| {
         membership.membership().get_node(&id).map_or_else(|| format!("node {id}"), |node| node.name.clone())

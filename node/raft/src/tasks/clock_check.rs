@@ -11,10 +11,12 @@ use crate::roster::Roster;
 use crate::timing::clock::{ClusterClock, Offsets, SLACK_MS};
 use crate::transport::peers::Peers;
 
-/// How often members' clocks are compared, and how often until they agree for the first time under a leader.
+/// Pause between two comparisons of the members' clocks.
 const PAUSE: Duration = Duration::from_secs(5);
+/// The shorter pause while the clocks do not agree, or this node has no time from a leader yet.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
-/// How long a member may take to answer: the longer, the less its clock says of the moment.
+/// How long a member may take to answer. The later an answer arrives, the less it says about the member's
+/// clock.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Compares the clocks of all voters from time to time.
@@ -30,6 +32,7 @@ pub async fn run(node_id: u64, roster: Arc<Roster>, peers: Peers, clock: Arc<Clu
             }
         }))
         .await;
+
         let was_led = clock.led_ms().is_some();
         let offsets = clock.compare(node_id, &voters);
         if let Some(offsets) = offsets {
@@ -39,7 +42,7 @@ pub async fn run(node_id: u64, roster: Arc<Roster>, peers: Peers, clock: Arc<Clu
     }
 }
 
-/// The warnings that are in the log already.
+/// Remembers which warnings are in effect, so that only changes are logged.
 #[derive(Default)]
 struct DriftLog {
     wall: bool,
@@ -50,6 +53,7 @@ impl DriftLog {
     fn update(&mut self, offsets: Offsets) {
         let Offsets { wall_ms, cluster_ms } = offsets;
         metrics::gauge!("conclave_cluster_time_ahead_seconds").set(cluster_ms as f64 / 1_000.0);
+
         if std::mem::replace(&mut self.wall, is_off(wall_ms)) != self.wall {
             match self.wall {
                 true => tracing::warn!(
@@ -60,6 +64,7 @@ impl DriftLog {
                 false => tracing::info!("this node's clock agrees with those of most members again"),
             }
         }
+
         if std::mem::replace(&mut self.cluster, is_off(cluster_ms)) != self.cluster {
             match self.cluster {
                 true if cluster_ms > 0 => tracing::warn!(

@@ -1,4 +1,5 @@
-//! The one task that takes the machine's steps, and carries out its actions, one after the other.
+//! The only task that steps the consensus state machine. It carries out the machine's actions one after the
+//! other.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,12 +23,14 @@ use crate::transport::dial::Dialer;
 use crate::transport::network::Network;
 use crate::transport::rollback_check::StartupGate;
 
-/// Pause before a voter that has refused is asked again, and between steps while there is no leader or the epoch is not committed.
+/// Pause before a voter that has refused its pre-vote is asked again. It is also the pause between steps
+/// while there is no leader, the epoch is not committed, or an action fails.
 const REPEAT: Duration = Duration::from_millis(25);
 /// Least time between two log lines about failed actions, which are repeated.
 const LOG_PAUSE: Duration = Duration::from_secs(10);
 
-/// Each completes with a voter that has given its pre-vote.
+/// The pending requests for pre-votes. Each future completes with the id of a voter that has granted its
+/// pre-vote.
 type PreVotes = FuturesUnordered<BoxFuture<'static, u64>>;
 
 pub(crate) struct Driver {
@@ -37,23 +40,26 @@ pub(crate) struct Driver {
     pub read_index: ReadIndexService,
     pub book: Arc<PeerBook>,
     pub startup_gate: StartupGate,
+    /// Locked while a background task saves an update of the epoch's record.
     pub updating_epoch: Arc<Mutex<()>>,
 }
 
 impl Driver {
-    /// Ends with Raft.
+    /// Runs the inputs from `calls` and steps the machine, until Raft stops.
     pub async fn run(self, mut calls: mpsc::Receiver<Call>) -> Result<(), Fatal> {
         let Dependencies { leadership, roster, .. } = &self.dependencies;
         let mut changes = roster.changes();
         let mut pre_votes = PreVotes::new();
         let mut call = None;
         let mut silent_until = Instant::now();
+
         loop {
             let mut situation = self.situation().await?;
             let done = call.take().map(|Call { input, done }| {
                 leadership.with(|machine| input(machine, &situation));
                 done
             });
+
             let outcome = self.take_steps(&mut situation, &mut pre_votes).await;
             if let Err(status) = &outcome {
                 leadership.with(Machine::abandon_action);
@@ -69,6 +75,8 @@ impl Driver {
             if let Some(done) = done {
                 let _gone = done.send(outcome);
             }
+
+            // Sleep until something happens, or until the machine's next timer or a retry is due.
             let timeout = leadership.with(|machine| {
                 self.book.lower_promise(machine.promise.after_restart());
                 machine.timeout(&situation).into_iter().chain(retry).min()
@@ -84,6 +92,7 @@ impl Driver {
         }
     }
 
+    /// Steps the machine and carries out its actions until none is left, refreshing `situation` after each.
     async fn take_steps(&self, situation: &mut Situation, pre_votes: &mut PreVotes) -> Result<(), Status> {
         let Dependencies { leadership, raft, .. } = &self.dependencies;
         while let Some(action) = leadership.with(|machine| machine.step(situation)) {
@@ -95,6 +104,7 @@ impl Driver {
                 Action::LeaveEpoch { number, is_committed } => self.leave_epoch(number, is_committed).await?,
                 Action::EnterEpoch(record) => self.enter_epoch(*record)?,
                 Action::UpdateEpoch(record) => {
+                    // The update completes in the background. Until then, further steps would only repeat it.
                     self.update_epoch(*record);
                     break;
                 }
@@ -103,12 +113,14 @@ impl Driver {
             }
             *situation = self.situation().await.map_err(failed)?;
         }
+
         if !leadership.with(|machine| machine.is_canvassing()) {
             pre_votes.clear();
         }
         Ok(())
     }
 
+    /// Returns a future for each other voter that asks for its pre-vote until it is granted.
     fn canvass(&self, situation: &Situation) -> PreVotes {
         let node_id = self.dependencies.node_id;
         let raft = &situation.raft;
@@ -125,6 +137,7 @@ impl Driver {
             }
             .boxed()
         };
+
         raft.effective
             .zones
             .keys()
@@ -133,7 +146,8 @@ impl Driver {
             .collect()
     }
 
-    /// Returns the vote that Raft has afterwards.
+    /// Has Raft vote for `NOBODY` in `term`, which makes it refuse all earlier leaders. Returns the vote that
+    /// Raft has afterwards.
     pub async fn vote_for_nobody(&self, term: u64) -> Result<Vote, Status> {
         let unbeatable = LogId::new(LeaderId { term, node_id: NOBODY }, 0);
         let request = VoteRequest::new(Vote::new(term, NOBODY), Some(unbeatable));
@@ -152,7 +166,10 @@ pub async fn watch_leader(dependencies: Dependencies, dialer: Dialer) {
     }
 }
 
-/// Earlier releases also refuse a pre-vote for its term. An election cannot disturb such a node, and is the way to learn that term.
+/// Whether `answer` counts as a granted pre-vote.
+///
+/// Earlier releases also refuse a pre-vote because its term is too low. Such a refusal counts as support: an
+/// election cannot disturb that voter, and is the way to learn its term.
 fn supports(answer: &VoteResponse, request: &VoteRequest) -> bool {
     answer.vote_granted
         || answer.vote.leader_id > request.vote.leader_id && answer.last_log_id <= request.last_log_id

@@ -16,17 +16,21 @@ use tonic::Status;
 
 use crate::tasks::driver::{Driver, failed};
 
-/// How long the fence waits for the record, from which clients are told its reason.
+/// How long fencing waits for the departure to be saved. Clients are told the reason for the fence from that
+/// record.
 const DEPARTURE_PATIENCE: Duration = Duration::from_millis(200);
-/// Pause after the record could not be saved.
+/// Pause after the epoch's record could not be saved.
 const DISK_PAUSE: Duration = Duration::from_secs(1);
 
 impl Driver {
+    /// Closes this node to the calls of all epochs below `number`, and saves a vote in the first term of
+    /// `number`.
     pub async fn leave_epoch(&self, number: u64, is_committed: bool) -> Result<(), Status> {
         let epochs = &self.dependencies.roster.epochs;
         if !is_committed {
             epochs.check_disk().map_err(failed)?;
         }
+
         epochs.set_ballot(number);
         epochs.news.notify_one();
         let ballot = number_of(self.vote_for_nobody(first_term(number)).await?.leader_id.term);
@@ -34,6 +38,7 @@ impl Driver {
         if ballot != number {
             return Err(Status::unavailable("a new leader has called meanwhile"));
         }
+
         hit(Point::EpochVoted);
         Ok(())
     }
@@ -48,13 +53,15 @@ impl Driver {
                 "this node takes part in the promotion of its zone"
             );
         }
+
         roster.forget_vouched();
         roster.epochs.save(|record| *record = entered).map_err(failed)?;
         hit(Point::EpochEntered);
         Ok(())
     }
 
-    /// In a task of its own: a leader whose disk hangs here must still hand over.
+    /// Saves what was learnt about the present epoch, unless another update is being saved. A separate task
+    /// does the work, because a leader whose disk hangs here must still hand over.
     pub fn update_epoch(&self, updated: EpochRecord) {
         let Ok(one_at_a_time) = self.updating_epoch.clone().try_lock_owned() else { return };
         let epochs = self.dependencies.roster.epochs.clone();
@@ -74,7 +81,8 @@ impl Driver {
         });
     }
 
-    /// Appends it as if a leader had sent it. The other members stay, without a vote.
+    /// Appends the epoch's first entry, a membership with these `voters`, as if a leader had sent it. The
+    /// other members stay as non-voters.
     pub async fn append_membership(&self, situation: &Situation, voters: &[u64]) -> Result<(), Status> {
         let raft = &self.dependencies.raft;
         let before =
@@ -85,6 +93,7 @@ impl Driver {
         };
         let nodes: BTreeMap<u64, Node> = before.membership().nodes().map(placed).collect();
         let membership = Membership::new(vec![voters.iter().copied().collect()], nodes).map_err(failed)?;
+
         let epoch = situation.epoch.epoch();
         let term = situation.raft.vote.leader.term;
         let last = situation.raft.last();
@@ -98,11 +107,13 @@ impl Driver {
         };
         raft.append_entries(request).await.map_err(failed)?.map_err(failed)?;
         hit(Point::EpochAppended);
-        // Else the node would believe in that leader until the election.
+
+        // Without another vote, the node would believe in the pretended leader until the election.
         self.vote_for_nobody(term + 2).await.map(drop)
     }
 
-    /// Fences the node even if that cannot be saved yet: a full or hung disk must not keep an old site serving.
+    /// Saves the departure and fences this node. The node is fenced even if the departure cannot be saved
+    /// yet, because a full or hung disk must not keep an old site serving.
     pub async fn depart(&self, departure: Departure) {
         let epochs = self.dependencies.roster.epochs.clone();
         let saved = tokio::spawn(async move {
@@ -112,6 +123,7 @@ impl Driver {
             }
             hit(Point::EpochDeparted);
         });
+
         let _late = timeout(DEPARTURE_PATIENCE, saved).await;
         self.dependencies.fence.fence_in_memory();
     }

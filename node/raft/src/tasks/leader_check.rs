@@ -14,19 +14,24 @@ use crate::roster::is_quorum;
 use crate::tasks::successor::{Reason, Survey};
 
 const INTERVAL: Duration = Duration::from_millis(100);
-/// A late check counts for no longer, so that one pause of the leader's own process is no evidence.
+/// The most time that one late check counts for, so that a single pause of the leader's own process is no
+/// evidence.
 const INTERVAL_MAX: Duration = Duration::from_millis(400);
-/// How long a leader does without a quorum at least, beside the time for calls and syncs.
+/// The least time that a leader goes on without a quorum, in addition to the time for calls and syncs.
 const QUORUM_TIMEOUT: Duration = Duration::from_millis(1500);
-/// How long another node must have been better, beside the time for calls: longer than reports take to agree.
+/// How long another node must have been better before a handover, in addition to the time for calls. This is
+/// longer than the members' reports take to agree.
 const EVIDENCE: Duration = Duration::from_secs(1);
-/// The same for a node that is only in the better zone: that can wait until a link has stopped flapping, or a shutdown is over.
+/// How long another node must have been better if its only advantage is its zone. Such a handover can wait
+/// until a link has stopped flapping, or a shutdown is over.
 const ZONE_EVIDENCE: Duration = Duration::from_secs(10);
-/// A successor is at most so many entries behind.
+/// The most entries that a successor may be behind the leader.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 /// Pause after a handover, whether it succeeded or not.
 const HANDOVER_PAUSE: Duration = Duration::from_secs(5);
 
+/// Returns how long a leader waits for a quorum's answer, or for its successor to take over, before it
+/// resigns.
 pub(crate) fn quorum_timeout(dependencies: &Dependencies, options: &RaftOptions) -> Duration {
     let Dependencies { roster, deadlines, .. } = dependencies;
     QUORUM_TIMEOUT.max(2 * options.lease_promise()) + roster.health.call_grace() + 2 * deadlines.quorum_sync()
@@ -46,7 +51,8 @@ pub async fn run(dependencies: Dependencies, membership: Membership, options: Ra
     }
 }
 
-/// The time is counted in checks, so that the answers which have arrived during a pause are seen first.
+/// Resigns once no quorum has answered for `quorum_timeout`. The time is counted in checks and not by the
+/// clock, so that answers that arrived during a pause of this process are seen first.
 async fn resign_without_quorum(dependencies: &Dependencies, options: &RaftOptions) {
     let Dependencies { node_id, raft, roster, leadership, .. } = dependencies;
     let mut newest = None;
@@ -58,12 +64,16 @@ async fn resign_without_quorum(dependencies: &Dependencies, options: &RaftOption
         unanswered = if needs_others && answered == newest { unanswered + INTERVAL } else { Duration::ZERO };
         newest = answered;
     }
+
     tracing::warn!("no majority answers this node: it gives up leadership");
     leadership.with(Machine::resign);
     leadership.request_step();
 }
 
-/// A handover needs nothing of the leader's disk: the others have its entries, and elect the successor among themselves.
+/// Waits until another voter has been the better leader for long enough, and hands over to it.
+///
+/// A handover does not need the leader's disk: the other nodes have its entries, and elect the successor
+/// among themselves.
 async fn hand_over_to_better(
     dependencies: &Dependencies,
     membership: &Membership,
@@ -71,13 +81,16 @@ async fn hand_over_to_better(
     not_before: &mut Instant,
 ) {
     let Dependencies { roster, leadership, .. } = dependencies;
-    // A starved or congested leader misses reports now and then, so a check without a finding takes back only its own time.
+
+    // A starved or congested leader misses reports now and then. So a check that finds no fitter node does
+    // not reset `unfit_for`, but only subtracts its own interval.
     let mut unfit_for = Duration::ZERO;
     let mut misplaced_for = Duration::ZERO;
     let (successor, reason) = loop {
         let began = Instant::now();
         sleep(INTERVAL).await;
         let elapsed = began.elapsed().min(INTERVAL_MAX);
+
         let better = survey(dependencies, membership.preferred_leaders(), options)
             .and_then(|survey| survey.better_leader());
         let is_misplaced = matches!(better, Some((_, Reason::Zone)));
@@ -87,10 +100,11 @@ async fn hand_over_to_better(
         } else {
             unfit_for.saturating_sub(elapsed)
         };
+
         let grace = roster.health.call_grace();
         let is_evident = |(_, reason): &(u64, Reason)| match reason {
             Reason::Zone => misplaced_for >= ZONE_EVIDENCE + grace,
-            // The grace grows with the very delay.
+            // Only a part of the grace is added, because the grace grows with the very delay that is judged.
             Reason::Delay => unfit_for >= EVIDENCE + grace / 3,
             Reason::Disk | Reason::Links => unfit_for >= EVIDENCE + grace,
         };
@@ -98,6 +112,7 @@ async fn hand_over_to_better(
             break better;
         }
     };
+
     let to = roster.node(successor).unwrap_or_default().name;
     match reason {
         Reason::Disk => {
@@ -113,11 +128,12 @@ async fn hand_over_to_better(
         Reason::Links => tracing::warn!(to, "transferring leadership, because that node reaches more voters"),
         Reason::Zone => tracing::info!(to, "transferring leadership to the zone that should lead"),
     }
+
     *not_before = Instant::now() + HANDOVER_PAUSE;
     let _stopped = leadership.ask(move |machine, situation| machine.hand_over(situation, successor)).await;
 }
 
-/// `None`: this node does not lead.
+/// Collects what the leader knows of the voters. Returns `None` if this node does not lead.
 fn survey(dependencies: &Dependencies, preferred: BTreeSet<u64>, options: &RaftOptions) -> Option<Survey> {
     let Dependencies { node_id, raft, roster, reader, .. } = dependencies;
     let metrics = raft.metrics();
@@ -128,6 +144,7 @@ fn survey(dependencies: &Dependencies, preferred: BTreeSet<u64>, options: &RaftO
         .as_ref()?
         .iter()
         .filter(|(_, stored)| stored.is_some_and(|last| last.index() >= needed));
+
     Some(Survey {
         leader: *node_id,
         leaders_sync: reader.disk_latency().sustained(),

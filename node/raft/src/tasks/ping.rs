@@ -14,7 +14,7 @@ use crate::roster::quorum_time;
 use crate::timing::peer_health::PING_INTERVAL;
 use crate::transport::dial::Purpose;
 
-/// How often the other connections over long links are checked.
+/// How often the connections that pings do not use are checked, on long links.
 const CONNECT_INTERVAL: Duration = Duration::from_secs(3);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -28,6 +28,7 @@ pub async fn run(dependencies: Dependencies) {
         }
         peer
     };
+
     let mut ticks = tokio::time::interval(PING_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut asked, mut under_way) = (BTreeSet::new(), FuturesUnordered::new());
@@ -45,12 +46,14 @@ pub async fn run(dependencies: Dependencies) {
     }
 }
 
-/// Draws the conclusions that depend on which members vote.
+/// Updates the measurements that depend on which members vote, and adapts the lease to the distance to a
+/// majority.
 fn follow_voters(dependencies: &Dependencies) {
     let Dependencies { node_id, roster, leadership, .. } = dependencies;
     let (health, effective) = (&roster.health, roster.effective());
     let members = effective.membership();
     health.set_non_voters(members.non_write_voter_ids().collect());
+
     let distance = |voter: u64| if voter == *node_id { Some(Duration::ZERO) } else { health.distance(voter) };
     if let Some(nearest) = quorum_time(&effective, distance) {
         health.set_quorum_distance(nearest);
@@ -58,7 +61,9 @@ fn follow_voters(dependencies: &Dependencies) {
     if let Some(delay) = quorum_time(&effective, |voter| distance(voter).map(|_| health.round_trip(voter))) {
         health.set_delay(delay);
     }
-    // The first release ignores the lease that a leader states.
+
+    // The first release ignores the lease that a leader states. So the lease grows only if every voter is
+    // known to run a later release, and no learner is known not to.
     let all_promise =
         members.voter_ids().all(|voter| voter == *node_id || health.reports(voter) == Some(true))
             && members.non_write_voter_ids().all(|learner| health.reports(learner) != Some(false));
@@ -66,7 +71,8 @@ fn follow_voters(dependencies: &Dependencies) {
     leadership.with(|machine| machine.lease.follow(distance));
 }
 
-/// Keeps the connections open that a change of leader needs over long links, where each would take two round trips to open.
+/// Keeps open the connections that a change of leader will need over long links, where each would take two
+/// round trips to open.
 pub async fn keep_connected(dependencies: Dependencies) {
     let Dependencies { node_id, roster, peers, fence, .. } = &dependencies;
     while !fence.is_fenced() {
@@ -75,6 +81,7 @@ pub async fn keep_connected(dependencies: Dependencies) {
         let mut calls = Vec::new();
         for (peer, _) in effective.membership().nodes() {
             let is_far = roster.health.distance(*peer).is_some_and(|distance| !distance.is_zero());
+            // Each purpose is paired with the node that must be the leader for the connection to be used.
             for (purpose, leader) in
                 [(Purpose::Replication, node_id), (Purpose::Proposals, peer), (Purpose::ReadIndex, peer)]
             {
@@ -83,6 +90,7 @@ pub async fn keep_connected(dependencies: Dependencies) {
                 }
             }
         }
+
         futures::future::join_all(calls).await;
         tokio::time::sleep(CONNECT_INTERVAL).await;
     }

@@ -1,4 +1,4 @@
-//! Gathers what the machine is shown at each step.
+//! Gathers the `Situation`, which is the input of the consensus state machine at each step.
 
 use std::time::Duration;
 
@@ -14,13 +14,14 @@ use crate::tasks::driver::Driver;
 use crate::tasks::leader_check::quorum_timeout;
 use crate::tasks::successor::is_much_slower;
 
-/// The others noticed the silence within this time, unless they heard more.
+/// How long even the first candidate waits. Within this time the other voters have noticed the leader's
+/// silence too, unless they have heard more from it.
 const AGREEMENT: Duration = Duration::from_millis(10);
-/// The next in turn stands so much later, and two round trips.
+/// The time between the turns of two candidates, in addition to two round trips.
 const TURN: Duration = Duration::from_millis(50);
-/// A node whose disk is much slower than a majority's lets all others go first for so long.
+/// How much longer a node waits for its turn if its disk is much slower than a majority's.
 const SLOW_DISK_DELAY: Duration = Duration::from_secs(1);
-/// Beside the time for calls.
+/// How long a node asks for pre-votes, in addition to the time for calls.
 const CANVASS_TIMEOUT: Duration = Duration::from_secs(1);
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(150);
 /// A node has a leader if a quorum has confirmed one within this time. An idle node asks every one to two seconds.
@@ -28,11 +29,14 @@ const LEADER_MEMORY: Duration = Duration::from_secs(3);
 const WITHDRAWAL_DELAY: Duration = Duration::from_secs(10);
 
 impl Driver {
-    /// Asks Raft itself, since its metrics lag. It does not answer while it saves a vote, so on slow disks an election has all the time
-    /// that its syncs take.
+    /// Gathers the current situation. The state comes from Raft itself, because Raft's metrics lag.
+    ///
+    /// Raft does not answer while it saves a vote, so on slow disks an election has all the time that its
+    /// syncs take.
     pub(crate) async fn situation(&self) -> Result<Situation, Fatal> {
         let Dependencies { raft, reader, roster, fence, .. } = &self.dependencies;
         let applied_membership_term = reader.membership().log_id().map_or(0, |id| id.leader_id.term);
+
         let state = raft.with_raft_state(move |raft| {
             let entry_at = |index| raft.log_ids.get(index).as_ref().map(log_id_to_proto);
             let committed_index = raft.local_committed().map_or(0, LogId::index);
@@ -43,7 +47,8 @@ impl Driver {
                 },
                 ends: leader_ends(raft.log_ids.last().map(log_id_to_proto), entry_at),
                 committed_index,
-                // Raft can take back only the newest membership.
+                // Raft can revert only the newest membership, so the membership before it must stay in the
+                // log.
                 fixed_index: committed_index.max(log_index(raft.membership_state.committed()).unwrap_or(0)),
                 effective: members(raft.membership_state.effective()),
                 committed: members(raft.membership_state.committed()),
@@ -51,6 +56,7 @@ impl Driver {
             }
         });
         let raft = state.await?;
+
         Ok(Situation {
             epoch: roster.epochs.state(),
             takes_part: self.startup_gate.is_open(),
@@ -65,6 +71,7 @@ impl Driver {
         let grace = roster.health.call_grace();
         let mut reached = Vec::from_iter(roster.health.reached());
         reached.sort_by_key(|(_, report)| report.as_ref().map(|report| (report.sealed, report.sync_ms)));
+
         Measurements {
             is_leader_lost: silence.is_over(),
             is_leader_confirmed: self.read_index.age().is_some_and(|age| age < LEADER_MEMORY + grace),
@@ -80,9 +87,11 @@ impl Driver {
         }
     }
 
-    /// How long this node lets others stand first.
+    /// Returns how long this node lets other voters stand for election first.
     fn turn(&self, raft: &RaftState) -> Duration {
         let Dependencies { node_id, roster, reader, silence, .. } = &self.dependencies;
+
+        // A sole voter has no other candidate to wait for.
         if raft
             .effective
             .voter_sets
@@ -93,14 +102,18 @@ impl Driver {
         {
             return Duration::ZERO;
         }
+
         if let Some(timeouts) = self.options.election_timeouts() {
             return rand::random_range(timeouts);
         }
+
+        // Voters stand in the order of their ids. The lost leader gets no turn. Nor do voters that have
+        // missed a ping, because the leader's whole site may be gone.
         let lost = silence.leader().map(|leader| leader.node_id);
-        // The leader's whole site may be gone.
         let may_stand = |id: u64| raft.may_lead(id) && Some(id) != lost && !roster.health.is_overdue(id);
         let before = raft.effective.zones.range(..node_id).filter(|(id, _)| may_stand(**id)).count() as u32;
         let turns = AGREEMENT + (TURN + 2 * roster.health.longest_round_trip()) * before;
+
         let own = reader.disk_latency().sustained();
         let syncs = roster.health.syncs();
         let is_quicker = |voter| syncs.get(&voter).is_some_and(|theirs| is_much_slower(own, *theirs));

@@ -1,4 +1,4 @@
-//! Whether another voter would be a clearly better leader than this node.
+//! Decides whether another voter would be a clearly better leader than this node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,17 +9,20 @@ use conclave_storage::DiskLatency;
 
 use crate::timing::peer_health::{SYNC_HUNG, sync_of};
 
-/// Disks or links that differ by less are equally good, so leadership does not move back and forth between them.
+/// Disks or links that differ by less than this factor count as equally good, so that leadership does not
+/// move back and forth between them.
 const SLOWER_TIMES: u32 = 4;
-/// The zone that should lead may be far from all others. A longer delay is not distance.
+/// The delay that is tolerated in the zone that should lead, which may be far from all others. Distance does
+/// not explain a longer delay.
 const PREFERRED_DELAY_MAX: Duration = Duration::from_millis(450);
 
 /// Why a leader hands over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reason {
-    /// Its disk is much slower than those of a majority, or hangs.
+    /// The leader's disk is much slower than those of a majority, or hangs.
     Disk,
-    /// A majority answers it much later than they answer each other: its link is narrow or long, or it lacks processor time.
+    /// A majority answers the leader much later than they answer each other: the leader's link is narrow or
+    /// long, or it lacks processor time.
     Delay,
     /// The successor is connected to all voters that the leader is, and to more.
     Links,
@@ -33,22 +36,27 @@ pub struct Survey {
     pub leaders_sync: Duration,
     /// The round trip within which a majority answers the leader.
     pub leaders_delay: Duration,
-    /// A shorter one is no reason to hand over.
+    /// A delay below this is no reason to hand over.
     pub tolerated_delay: Duration,
     pub voters: BTreeSet<u64>,
-    /// The members that answer the leader.
+    /// The members that answer the leader, with their reports. Members of earlier releases report nothing.
     pub reached: BTreeMap<u64, Option<PingResponse>>,
+    /// The members that have nearly all of the leader's log.
     pub caught_up: BTreeSet<u64>,
-    /// Those of the zone that should lead.
+    /// The voters in the zone that should lead.
     pub preferred: BTreeSet<u64>,
 }
 
 impl Survey {
+    /// Returns the voter that the leader should hand over to, and why.
     pub fn better_leader(&self) -> Option<(u64, Reason)> {
+        // A successor must be unsealed, caught up, and connected to all voters that the leader is connected
+        // to.
         let own_links = self.links(self.leader);
         let able = self.reports().filter(|(voter, report)| !report.sealed && self.caught_up.contains(voter));
         let mut able: Vec<_> = able.filter(|(voter, _)| self.links(*voter).is_superset(&own_links)).collect();
         able.sort_by_key(|(voter, report)| (!self.preferred.contains(voter), report.sync_ms));
+
         let fitter = able.iter().find_map(|&(voter, report)| {
             if self.has_quicker_disk(report) {
                 Some((voter, Reason::Disk))
@@ -61,6 +69,8 @@ impl Survey {
         if fitter.is_some() || self.preferred.contains(&self.leader) {
             return fitter;
         }
+
+        // No voter is fitter, but the leader is outside the zone that should lead.
         let preferred = able
             .iter()
             .find(|(voter, report)| self.preferred.contains(voter) && self.would_stay(*voter, report));
@@ -78,7 +88,7 @@ impl Survey {
         self.links(voter).len() > self.links(self.leader).len() && sync_of(report) < SYNC_HUNG
     }
 
-    /// Whether that voter, as the leader, would not hand over again.
+    /// Whether `voter`, as the leader, would have no reason to hand over again for its disk or its delay.
     fn would_stay(&self, voter: u64, report: &PingResponse) -> bool {
         let sync = sync_of(report);
         sync < SYNC_HUNG
@@ -86,13 +96,14 @@ impl Survey {
             && !delay_of(report).is_some_and(|delay| self.is_delayed(voter, delay))
     }
 
-    /// Whether a majority has much quicker disks.
+    /// Whether a majority of the voters syncs much faster than `sync`.
     fn is_slow(&self, sync: Duration) -> bool {
         let all = self.reports().map(|(_, report)| sync_of(report)).chain([self.leaders_sync]);
         all.filter(|other| is_much_slower(sync, *other)).count() > self.voters.len() / 2
     }
 
-    /// Whether a majority has much shorter delays.
+    /// Whether `delay` is more than is tolerated of `node`, and a majority of the voters has much shorter
+    /// delays.
     fn is_delayed(&self, node: u64, delay: Duration) -> bool {
         let is_tolerated =
             delay < self.tolerated_delay || self.preferred.contains(&node) && delay < PREFERRED_DELAY_MAX;
