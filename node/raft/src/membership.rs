@@ -1,7 +1,7 @@
 //! The members of the cluster, and changing them: learner first, voter when caught up, one change at a time.
 //!
-//! All changes are made by the leader and are idempotent: repeating one that was made, or half made by a leader that
-//! died, completes it. A node id is never given to another node: it stands for one log.
+//! All changes are made by the leader and are idempotent: repeating a change completes it, even if a leader
+//! died halfway through it. A node id is never given to another node, because it stands for one log.
 
 pub mod guard;
 pub mod placement;
@@ -27,7 +27,8 @@ use crate::{Peers, Proposer};
 
 /// How long a change may wait for a quorum: it has two entries, and each may wait for several slow syncs.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long another node may take to become leader: its vote, the others' and its first entry are synced in turn.
+/// How long another node may take to become leader. Its own vote, the other nodes' votes and its first entry
+/// are synced one after the other.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A membership change was not made, or not certainly.
@@ -46,7 +47,7 @@ pub enum MembershipError {
         .unfit.removals()
     )]
     NoMajorityLeft { living: usize, voters: usize, unfit: UnfitMembers },
-    /// The change itself needs these members.
+    /// The change itself cannot be made without these unfit members.
     #[error("the membership cannot be changed now: {0}. Repair that, and try again")]
     NotNow(UnfitMembers),
     #[error("no other voter can become the leader, so nothing was changed: {0}. Repair that first")]
@@ -69,7 +70,7 @@ pub enum MembershipError {
 pub enum Role {
     Leader,
     Voter,
-    /// Receives everything, decides nothing.
+    /// The member replicates the log, but does not vote.
     Learner,
 }
 
@@ -79,19 +80,19 @@ pub struct Member {
     pub node_id: u64,
     pub node: Node,
     pub role: Role,
-    /// The last log index that is known to be stored there.
+    /// The last log index that the member is known to have stored.
     pub last_log_index: Option<u64>,
-    /// Since it last answered the leader.
+    /// The time since the member last answered the leader.
     pub last_contact: Option<Duration>,
 }
 
 impl Member {
-    /// It is meant to vote, and does not yet.
+    /// Whether the member is meant to vote, but is still a learner.
     pub fn awaits_vote(&self) -> bool {
         self.role == Role::Learner && self.node.suffrage.is_voter()
     }
 
-    /// It votes, and is no longer meant to.
+    /// Whether the member still votes, but is no longer meant to.
     pub fn awaits_demotion(&self) -> bool {
         self.role != Role::Learner && !self.node.suffrage.is_voter()
     }
@@ -102,8 +103,9 @@ impl Member {
 pub struct Membership {
     node_id: u64,
     raft: Raft,
-    /// Held during a change: the next one begins when it is committed.
+    /// Held during a change, so that the next change begins only when this one is committed.
     changing: Arc<Mutex<()>>,
+    /// The members that should lead, as set by `prefer_leaders`.
     preferred: Arc<parking_lot::Mutex<BTreeSet<u64>>>,
     leadership: Arc<Leadership>,
     peers: Peers,
@@ -138,7 +140,7 @@ impl Membership {
         }
     }
 
-    /// All members, by node id. A voter is one until its removal is committed.
+    /// Lists all members in the order of their ids. A voter counts as a voter until its removal is committed.
     pub fn members(&self) -> Vec<Member> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -150,6 +152,7 @@ impl Membership {
             .filter(|(node_id, _)| voters.contains(node_id))
             .chain(membership.nodes())
             .collect();
+
         let member = |(node_id, node): (&u64, &Node)| {
             let is_self = *node_id == metrics.id;
             let role = if metrics.current_leader == Some(*node_id) {
@@ -180,7 +183,8 @@ impl Membership {
         nodes.into_iter().map(member).collect()
     }
 
-    /// The sets of voters whose majorities are needed, each of them: two while one takes the place of the other.
+    /// Returns the sets of voters, each of which must give a majority. There are two during a joint change:
+    /// the old voters, then the new.
     pub fn quorum_sets(&self) -> Vec<BTreeSet<u64>> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -192,9 +196,11 @@ impl Membership {
         self.quorum_sets().pop().unwrap_or_default()
     }
 
-    /// The member whose "removal", "demotion" or "promotion" has begun, and is not complete.
+    /// Returns the member whose change has begun and is not complete, and the kind of change: "removal",
+    /// "demotion" or "promotion".
     pub fn pending(&self) -> Option<(u64, &'static str)> {
-        // Raft leaves out the joint configuration where all old and new majorities overlap.
+        // The voters are compared with the committed membership, because Raft leaves out the joint
+        // configuration where all old and new majorities overlap.
         let committed = self.raft.metrics().borrow_watched().committed_membership_config.clone();
         let (before, after) = (committed.membership().get_joint_config().first()?, self.voters());
         let node_id = *before.symmetric_difference(&after).next()?;
@@ -202,7 +208,7 @@ impl Membership {
         Some((node_id, if before.contains(&node_id) { loss } else { "promotion" }))
     }
 
-    /// [`Membership::pending`], for a message.
+    /// Describes [`Membership::pending`] for a message to the operator.
     pub fn pending_text(&self) -> Option<String> {
         self.pending().map(|(node_id, change)| format!("the {change} of {}", self.name(node_id)))
     }
@@ -223,7 +229,8 @@ impl Membership {
         self.raft.initialize(BTreeMap::from([(self.node_id, node)])).await.map_err(|error| refused(&error))
     }
 
-    /// Adds a node that receives everything and does not vote yet.
+    /// Adds a node as a learner, which replicates the log but does not vote. If the node is a member already,
+    /// updates its addresses and zone instead.
     pub async fn add_learner(&self, node_id: u64, node: Node) -> Result<(), MembershipError> {
         let _one_at_a_time = self.begin().await?;
         match self.node(node_id) {
@@ -235,19 +242,21 @@ impl Membership {
     /// Makes a learner a voter, if it has caught up. Does nothing unless it is meant to vote.
     ///
     /// # Errors
-    /// [`MembershipError::NotNow`], or as every change.
+    /// [`MembershipError::NotNow`], or any error that every change can have.
     pub async fn promote(&self, node_id: u64) -> Result<(), MembershipError> {
         let _one_at_a_time = self.begin().await?;
         let member = self.member(node_id).ok_or(MembershipError::NotMember(node_id))?;
         if !member.awaits_vote() {
             return Ok(());
         }
+
         let new = BTreeSet::from([node_id]);
         self.guard(&(&self.voters() | &new)).await?;
         self.change(ChangeMembers::AddVoterIds(new)).await
     }
 
-    /// Completes a change that was left half made: until then every decision needs a majority of the voters before it as well.
+    /// Completes a joint change that was left half made. Until then, every decision also needs a majority of
+    /// the old voters.
     pub async fn complete(&self) -> Result<(), MembershipError> {
         self.lead()?;
         if self.is_joint() {
@@ -256,7 +265,7 @@ impl Membership {
         Ok(())
     }
 
-    /// Removes a node: from the commit on no member answers it.
+    /// Removes a node. Once the removal is committed, no member answers that node.
     ///
     /// A leader that is to remove itself hands over and leaves the removal to its successor.
     ///
@@ -266,7 +275,8 @@ impl Membership {
         self.remove_after(node_id, std::future::ready(Ok(()))).await
     }
 
-    /// As [`Membership::remove`]. `first` runs before the change, and only if that is not refused.
+    /// Removes a node as [`Membership::remove`] does, but runs `first` just before the change. `first` runs
+    /// only if the removal has passed its checks.
     pub async fn remove_after<E: From<MembershipError>>(
         &self,
         node_id: u64,
@@ -274,6 +284,7 @@ impl Membership {
     ) -> Result<(), E> {
         let one_at_a_time = self.begin().await?;
         let Some(member) = self.member(node_id) else { return Ok(()) };
+
         let removed = BTreeSet::from([node_id]);
         let change = if member.role == Role::Learner {
             ChangeMembers::RemoveNodes(removed)
@@ -285,11 +296,15 @@ impl Membership {
             self.guard(&goal).await?;
             ChangeMembers::RemoveVoters(removed)
         };
+
+        // A leader leaves its own removal to its successor. The change must end first, or the handover would
+        // wait for it.
         if node_id == self.node_id {
             drop(one_at_a_time);
             self.transfer_leadership().await?;
             return Err(MembershipError::NotLeader.into());
         }
+
         first.await?;
         Ok(self.change(change).await?)
     }
@@ -301,7 +316,8 @@ impl Membership {
         self.relocate(node_id, &known, node).await
     }
 
-    /// From the commit on, no member accepts an earlier key of the node.
+    /// Pins the node's current key in the membership. Once that is committed, no member accepts an earlier
+    /// key of the node.
     pub async fn pin_key(&self, node_id: u64, key: KeyPin) -> Result<(), MembershipError> {
         let _one_at_a_time = self.begin().await?;
         let known = self.node(node_id).ok_or(MembershipError::NotMember(node_id))?;
@@ -312,7 +328,8 @@ impl Membership {
         self.change(ChangeMembers::SetNodes(BTreeMap::from([(node_id, node)]))).await
     }
 
-    /// Suffrage and key stay: the caller may have read them before another change.
+    /// Replaces a member's record by `node`, but keeps its suffrage and key pin, because the caller may have
+    /// read those before another change.
     async fn relocate(&self, node_id: u64, known: &Node, node: Node) -> Result<(), MembershipError> {
         let node = Node { suffrage: known.suffrage, key_pin: known.key_pin.clone(), ..node };
         if node == *known {
@@ -329,7 +346,7 @@ impl Membership {
         loop {
             self.lead()?;
             match self.transfer_leadership_to(self.successor(&self.voters()).await?).await {
-                // It has lost its vote meanwhile.
+                // The successor has lost its vote meanwhile, so choose another.
                 Err(MembershipError::NotMember(_)) => {}
                 outcome => return outcome,
             }
@@ -348,12 +365,14 @@ impl Membership {
         timeout(TRANSFER_TIMEOUT, self.hand_over(node_id)).await.unwrap_or(Err(MembershipError::NotTakenOver))
     }
 
+    /// Has the machine hand over to `node_id`, and polls until the outcome is known.
     async fn hand_over(&self, node_id: u64) -> Result<(), MembershipError> {
         let begun = self.leadership.ask(move |machine, situation| {
             machine.hand_over(situation, node_id);
             situation.raft.vote.leader.term
         });
         let term = begun.await.map_err(|_| MembershipError::NotLeader)?;
+
         loop {
             sleep(POLL).await;
             let stays = self.leadership.with(|machine| machine.stays_leader());
@@ -362,12 +381,14 @@ impl Membership {
                 Some(leader) if leader != self.node_id => return Ok(()),
                 // This node was elected again. The caller repeats its request, as after any election.
                 Some(_) if now.vote.leader_id.term > term => return Err(MembershipError::NotLeader),
+                // The machine has dropped the handover, because the successor is no voter.
                 Some(_) if stays => return Err(MembershipError::NotMember(node_id)),
                 _ => {}
             }
         }
     }
 
+    /// Fails unless this node is the leader.
     fn lead(&self) -> Result<(), MembershipError> {
         if self.raft.is_leader() { Ok(()) } else { Err(MembershipError::NotLeader) }
     }
@@ -385,7 +406,8 @@ impl Membership {
         self.members().into_iter().find(|member| member.node_id == node_id)
     }
 
-    /// Waits for the change before, and completes it if a leader died in its middle.
+    /// Acquires the right to change the membership. Waits for the previous change, and completes it if a
+    /// leader died halfway through it.
     async fn begin(&self) -> Result<Changing<'_>, MembershipError> {
         let guard = Changing { leadership: &self.leadership, _one_at_a_time: self.changing.lock().await };
         self.lead()?;
@@ -393,6 +415,7 @@ impl Membership {
         {
             return Err(MembershipError::NotLeader);
         }
+
         if self.is_joint() {
             let leaving =
                 self.quorum_sets().first().map(|before| before - &self.voters()).unwrap_or_default();
@@ -407,7 +430,8 @@ impl Membership {
         self.change_and_retain(change, false).await
     }
 
-    /// `retain`: whether nodes that lose their vote stay as learners.
+    /// Commits a change, and waits until Raft's metrics show it. `retain` says whether nodes that lose their
+    /// vote stay as learners.
     async fn change_and_retain(&self, change: ChangeMembers, retain: bool) -> Result<(), MembershipError> {
         let deadline = Instant::now() + CHANGE_TIMEOUT;
         let pending = || {
@@ -415,6 +439,7 @@ impl Membership {
                 self.pending_text().unwrap_or_else(|| "a change of the membership".to_owned()),
             )
         };
+
         match timeout_at(deadline, self.raft.change_membership(change, retain)).await {
             Ok(Ok(written)) => {
                 // Raft may answer before its metrics show the change, and the next step is decided by them.
@@ -429,7 +454,8 @@ impl Membership {
                 ClientWriteError::ForwardToLeader(_) => MembershipError::NotLeader,
                 ClientWriteError::LogEntryDiscarded(_) => MembershipError::Unknown(error.to_string()),
                 ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(_)) => pending(),
-                // Not yet: its first entry is not committed.
+                // This node cannot act as the leader yet, because the first entry of its term is not
+                // committed.
                 ClientWriteError::ChangeMembershipError(ChangeMembershipError::UncommittedLeaderLog(_)) => {
                     MembershipError::NotLeader
                 }

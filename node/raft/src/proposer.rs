@@ -1,14 +1,14 @@
-//! Commits transactions, whichever node planned them: those that wait together go to the leader together, and become
-//! one log entry; several are under way at a time.
+//! Commits transactions, whichever node planned them. Transactions that wait at the same time go to the
+//! leader as one batch, and become one log entry. Several batches are under way at a time.
 //!
 //! ```text
 //! propose -> [leads] -> append                  -> Raft ... applied here -> fate
 //!         -> [else]  -> carry -> leader: accept -> append
 //! ```
 //!
-//! A transaction's outcome comes from this node's own state machine ([`PendingProposals`]), so it is not lost
-//! with a leader: it is unknown (I5) only to a caller that does not wait for the next one. To make that work,
-//! a transaction names its leader, and only that node appends it, in that term.
+//! A transaction's outcome comes from this node's own state machine ([`PendingProposals`]), so the outcome is
+//! not lost with a leader. It is unknown (I5) only to a caller that does not wait for the next leader. To
+//! make that work, a transaction names its leader, and only that node appends it, in that term.
 
 mod duplicates;
 
@@ -41,41 +41,45 @@ use crate::transport::peers::{PeerError, Peers};
 const QUEUE_MAX: usize = 16_384;
 /// Transactions in one log entry at most.
 const BATCH_TXNS_MAX: usize = 512;
-/// Bytes of transactions in one log entry, about; a larger transaction has an entry of its own.
+/// The approximate limit on the bytes of transactions in one log entry. A larger transaction has an entry of
+/// its own.
 const BATCH_BYTES_MAX: usize = 1024 * 1024;
 /// Largest transaction, in bytes: its entry must fit into a replication message.
 pub const TXN_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Entries under way at a time: one is being applied, one made durable, and one is on its way. More would only make
 /// entries smaller, and the cost of an entry is for the most part the same for one transaction and for a hundred.
 const ENTRIES_IN_FLIGHT_MAX: usize = 3;
-/// An entry counts as one of these for so long at most. On slow disks and long links, a write would else wait for others' commits first.
+/// The longest that an entry counts against `ENTRIES_IN_FLIGHT_MAX`. Without this limit, a write on slow
+/// disks or long links would first wait for the commits of other writes.
 const IN_FLIGHT_TIME_MAX: Duration = Duration::from_millis(250);
-/// Over a long link it counts for this part of a round trip, which is then the longest that a write waits for others.
+/// Over a long link, an entry counts as in flight for the round trip divided by this number. That is then the
+/// longest that a write waits for other writes.
 const PARTS_OF_A_ROUND_TRIP: u32 = 10;
-/// How often a batch of this node's clients lets other tasks run before it is made up: clients that were answered together
-/// are back together.
+/// How often the batcher yields to other tasks before it forms a batch of this node's proposals. Clients that
+/// were answered together send their next writes together.
 const GATHERING_YIELDS: usize = 4;
 /// How long the leader may take to take in another node's proposals.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(4);
 /// The pause before a batch is sent again.
 const RESEND_PAUSE: Duration = Duration::from_millis(100);
-/// How long a batch that the leader has taken in holds up the next at most, if the leader is far away or this node lags.
+/// The longest that a batch which the leader has accepted holds up the next batch, if the leader is far away
+/// or this node lags.
 const UNDER_WAY_MAX: Duration = Duration::from_millis(10);
 
 /// A transaction was not applied, or it is not known whether it was.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Not applied and never will be: there was no leader, it was replaced before it had committed, or the transaction still
-    /// waited to be sent at the deadline.
+    /// The transaction was not applied and never will be: there was no leader, the leader was replaced before
+    /// it had committed the transaction, or the transaction still waited to be sent at the deadline.
     #[error("no leader accepted the change")]
     NotTaken,
-    /// Not known at the deadline.
+    /// The outcome was not known at the deadline.
     #[error("it is not known whether the change was made")]
     Unknown,
-    /// Not proposed: too many wait already.
+    /// The transaction was not proposed, because too many are waiting already.
     #[error("too many changes are waiting")]
     Overloaded,
-    /// Not proposed: it does not fit into a log entry.
+    /// The transaction was not proposed, because it does not fit into a log entry.
     #[error("the change is larger than {TXN_BYTES_MAX} bytes")]
     TooLarge,
 }
@@ -86,12 +90,12 @@ pub struct Proposer {
     node_id: u64,
     metrics: MetricsWatch,
     reader: StateReader,
-    /// This node's own, to be appended by itself.
+    /// This node's own proposals, which it appends itself as the leader.
     append: mpsc::Sender<Pending>,
-    /// Proposals of other nodes, to be appended by this one.
+    /// Other nodes' proposals, which this node appends as the leader.
     accepted: mpsc::Sender<Pending>,
     duplicates: Arc<Mutex<DuplicateFilter>>,
-    /// To be taken to another.
+    /// This node's own proposals, which it sends to another node that leads.
     forward: mpsc::Sender<Pending>,
     clock: Arc<ClusterClock>,
     /// A leader that no quorum has answered for this long appends nothing, so its clients get a refusal and no unknown outcome.
@@ -102,7 +106,7 @@ pub struct Proposer {
 struct Pending {
     txn: Txn,
     bytes: usize,
-    /// The only leader that may append it.
+    /// The only leader that may append the transaction.
     leader: LeaderId,
 }
 
@@ -117,16 +121,19 @@ impl Proposer {
         let appender =
             Appender { node_id, raft, reader: reader.clone(), clock: clock.clone(), roster: roster.clone() };
         let forwarder = Forwarder { peers, roster, reader: reader.clone(), clock: clock.clone() };
-        // Proposals are gathered on the threads where they arrive: to wake another thread for each would cost more than all
-        // else about it, and entries would be small.
+
+        // Proposals are gathered on the threads where they arrive. Waking another thread for each proposal
+        // would cost more than all other work on it, and entries would be small.
         let (appending, batches) = Batcher::new();
         tokio::spawn(appending.clone().gather_all(to_append, GATHERING_YIELDS));
-        // These come in batches already.
+        // Other nodes' proposals arrive in batches already, so gathering them needs no yields.
         runtime.spawn(appending.gather_all(to_accept, 0));
         runtime.spawn(append_all(appender, batches));
+
         let (forwarding, batches) = Batcher::new();
         tokio::spawn(forwarding.gather_all(to_forward, GATHERING_YIELDS));
         runtime.spawn(forward_all(forwarder, batches));
+
         Self {
             node_id,
             metrics,
@@ -141,10 +148,10 @@ impl Proposer {
         }
     }
 
-    /// Has a transaction committed by the present leader, and waits until this node has applied it, or knows that it
-    /// never will.
+    /// Has a transaction committed by the present leader, and waits until this node has applied it, or knows
+    /// that it never will.
     ///
-    /// Dropping the future takes the transaction back only if it has not been proposed yet.
+    /// Dropping the future withdraws the transaction only if it has not been proposed yet.
     pub async fn propose(&self, mut txn: Txn, deadline: Instant) -> Result<Outcome, ProposeError> {
         let leader = self.leader().ok_or(ProposeError::NotTaken)?;
         let mut handle =
@@ -156,8 +163,10 @@ impl Proposer {
         if self.deadlines.has_passed(deadline) {
             return Err(ProposeError::NotTaken);
         }
+
         let queue = if leader.node_id == self.node_id { &self.append } else { &self.forward };
         queue.try_send(Pending { txn, bytes, leader }).map_err(refused)?;
+
         plant!(AckBeforeQuorum => return match tokio::time::timeout(Duration::from_millis(5), handle.outcome()).await {
             Ok(ProposalOutcome::Applied(outcome)) => Ok(outcome),
             _ => Ok(Outcome::Applied { revision: self.reader.applied_index() }),
@@ -173,10 +182,11 @@ impl Proposer {
         }
     }
 
-    /// Takes in the transactions that another node proposes for this one, as the leader of `term`.
+    /// Queues the transactions that another node proposes, if this node is the leader of the request's term.
+    /// A batch that was accepted before is not queued again.
     ///
     /// # Errors
-    /// Nothing is appended because of this call.
+    /// After an error, nothing is appended because of this call.
     pub fn accept(&self, request: ProposeRequest) -> Result<(), ProposeError> {
         let leader = self
             .leader()
@@ -185,15 +195,20 @@ impl Proposer {
         if request.txns.iter().any(|txn| txn.size_bytes() > TXN_BYTES_MAX) {
             return Err(ProposeError::TooLarge);
         }
+
+        // Room is reserved first, so that a batch that is refused for overload is not recorded as accepted.
         let permits = self.accepted.try_reserve_many(request.txns.len());
         let permits = permits.map_err(|_| ProposeError::Overloaded)?;
         if !request.txns.first().is_some_and(|first| self.duplicates.lock().insert(leader.term, first)) {
             return Ok(());
         }
-        // A deletion that was planned at a time must not be committed before it: it would show itself late.
+
+        // A transaction must not be committed at an earlier time than it was planned at, or a deletion would
+        // take effect late.
         if request.time_ms > 0 {
             self.clock.observe(request.time_ms);
         }
+
         for (permit, txn) in permits.zip(request.txns) {
             let bytes = txn.size_bytes();
             permit.send(Pending { txn, bytes, leader });
@@ -201,7 +216,8 @@ impl Proposer {
         Ok(())
     }
 
-    /// The leader to propose to; not this node while no quorum follows it. If that belief is wrong, no node appends the transactions.
+    /// Returns the leader to propose to. This node itself qualifies only while a quorum follows it and its
+    /// epoch takes writes. If the belief about the leader is wrong, no node appends the transactions.
     fn leader(&self) -> Option<LeaderId> {
         let raft = self.metrics.borrow_watched();
         let is_recent = |age: Duration| {
@@ -220,7 +236,8 @@ fn refused<T>(error: mpsc::error::TrySendError<T>) -> ProposeError {
     }
 }
 
-/// All that wait for the same leader, up to a batch; the one that did not fit any more begins the next.
+/// Forms a batch of `first` and the queued transactions for the same leader, up to the limits of an entry.
+/// Also returns the transaction that did not fit, if any, which begins the next batch.
 fn gather(first: Pending, queue: &mut mpsc::Receiver<Pending>) -> (Vec<Pending>, Option<Pending>) {
     let (mut bytes, leader) = (first.bytes, first.leader);
     let mut batch = vec![first];
@@ -254,7 +271,8 @@ impl Batcher {
         (Self { in_flight: Arc::new(Semaphore::new(ENTRIES_IN_FLIGHT_MAX)), gathered }, batches)
     }
 
-    /// `yields`: how often other tasks may run before a batch is made up.
+    /// Turns the queued proposals into batches until a channel closes. `yields` is how often other tasks may
+    /// run before a batch is formed.
     async fn gather_all(self, mut queue: mpsc::Receiver<Pending>, yields: usize) {
         let mut carried = None;
         loop {
@@ -265,11 +283,14 @@ impl Batcher {
                     None => return,
                 },
             };
-            // The permit first, so that proposals that arrive during the wait for it join the batch.
+
+            // The permit is acquired first, so that proposals that arrive during the wait for it join the
+            // batch.
             let permit = self.in_flight.clone().acquire_owned().await.expect("the semaphore is never closed");
             for _ in 0..yields {
                 yield_now().await;
             }
+
             let (batch, left_over) = gather(first, &mut queue);
             carried = left_over;
             if self.gathered.send(Gathered { batch, permit }).await.is_err() {
@@ -280,8 +301,9 @@ impl Batcher {
 }
 
 impl Gathered {
-    /// The transactions that are still wanted, and the leader for them. Without a quorum transactions pile up; those of
-    /// callers that gave up must not be proposed any more.
+    /// Returns the batch's leader, the transactions whose callers still wait, and the permit, or `None` if no
+    /// caller waits. Without a quorum, transactions pile up, and those whose callers gave up must not be
+    /// proposed any more.
     fn claim(self, pending: &PendingProposals) -> Option<(LeaderId, Vec<Txn>, OwnedSemaphorePermit)> {
         let leader = self.batch[0].leader;
         let txns = self.batch.into_iter().map(|pending| pending.txn);
@@ -308,19 +330,23 @@ async fn append_all(appender: Appender, mut batches: mpsc::Receiver<Gathered>) {
 }
 
 impl Appender {
+    /// Hands one entry to Raft, without waiting for its commit.
     async fn append(&self, leader: LeaderId, txns: Vec<Txn>, permit: OwnedSemaphorePermit) {
         let names: Vec<TxnId> = txns.iter().map(TxnId::from).collect();
         metrics::histogram!("conclave_proposed_txns_per_entry").record(names.len() as f64);
+
         let state_ms = self.reader.applied_time_ms();
-        // Only a leader's entry is ever applied, so only then does its time count.
+        // Only a leader's entry is ever applied, so only a leader's timestamp may set the cluster's time.
         let leads = leader.node_id == self.node_id && self.raft.is_leader();
         let time_ms = if leads { self.clock.lead_ms(state_ms) } else { self.clock.now_ms(state_ms) };
+
         let (responder, applied) = ProgressResponder::complete_only();
         let written = self.raft.write(Batch::from(log::Batch { time_ms, txns })).with_leader(leader);
         if written.responder(responder).await.is_err() {
-            // Raft has stopped; whether it had appended is not known, and the waiting callers run out of time.
+            // Raft has stopped. Whether it appended the entry is unknown, so the waiting callers time out.
             return;
         }
+
         let reader = self.reader.clone();
         let held =
             far_in_flight_time(self.roster.health.quorum_distance(), &reader).unwrap_or(IN_FLIGHT_TIME_MAX);
@@ -349,6 +375,7 @@ async fn forward_all(forwarder: Forwarder, mut batches: mpsc::Receiver<Gathered>
         let Some((leader, txns, permit)) = gathered.claim(forwarder.reader.pending_proposals()) else {
             continue;
         };
+
         let distance = forwarder.roster.health.distance(leader.node_id).unwrap_or_default();
         let held = far_in_flight_time(distance, &forwarder.reader).unwrap_or(FORWARD_TIMEOUT);
         let forwarder = forwarder.clone();
@@ -363,12 +390,15 @@ async fn forward_all(forwarder: Forwarder, mut batches: mpsc::Receiver<Gathered>
 }
 
 impl Forwarder {
+    /// Sends a batch to `leader`. If the answer is lost, sends the batch again while a caller waits, but only
+    /// to a leader that filters duplicates.
     async fn forward(&self, leader: LeaderId, txns: Vec<Txn>) {
         let names: Vec<TxnId> = txns.iter().map(TxnId::from).collect();
         let request =
             ProposeRequest { term: leader.term, txns, time_ms: self.clock.led_ms().unwrap_or_default() };
         let send = || self.peers.propose(leader.node_id, request.clone(), Instant::now() + FORWARD_TIMEOUT);
         let pending = self.reader.pending_proposals();
+
         match send().await {
             Err(PeerError::NotSent(_) | PeerError::Refused(_)) => refuse_all(pending, &names),
             Ok(_) => applied_soon(&self.reader, &names).await,
@@ -385,9 +415,10 @@ impl Forwarder {
     }
 }
 
-/// How long a batch counts as in flight that has to cross a link of this round trip. `None`: the link is short.
+/// Returns how long a batch counts as in flight if it must cross a link with the round trip `distance`, or
+/// `None` if the link is short.
 fn far_in_flight_time(distance: Duration, reader: &StateReader) -> Option<Duration> {
-    // More entries than a disk can sync would only queue there.
+    // The time is at least that of a sync, because more entries than a disk can sync would only queue there.
     let time = || (distance / PARTS_OF_A_ROUND_TRIP).max(reader.disk_latency().sustained());
     (!distance.is_zero()).then(|| time().clamp(UNDER_WAY_MAX, IN_FLIGHT_TIME_MAX))
 }

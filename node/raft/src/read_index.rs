@@ -27,11 +27,12 @@ use crate::transport::peers::{PeerError, ReadIndexChannel};
 
 /// Readers that may wait for a proof at one node.
 const READERS_MAX: usize = 65_536;
-/// How often a proof lets other tasks run before it begins; measured.
+/// How often a proof yields to other tasks before it begins. The value was chosen by measurement.
 const GATHERING_YIELDS: usize = 4;
 /// Proofs that begin within one round trip to a far leader, at most.
 const PROOFS_PER_ROUND_TRIP: u32 = 32;
-/// Proofs under way at most. A leader without a lease needs two more round trips for each.
+/// The most proofs under way at a time. This covers three round trips, because a leader without a lease needs
+/// two more round trips for each proof.
 const PROOFS_MAX: usize = 3 * PROOFS_PER_ROUND_TRIP as usize;
 /// How long one proof may take before it is retried.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
@@ -47,7 +48,7 @@ pub struct ReadIndex {
     pub time_ms: u64,
 }
 
-/// Why nothing could be proven.
+/// Why no read index could be confirmed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ReadIndexError {
     #[error("there is no leader")]
@@ -59,7 +60,7 @@ pub enum ReadIndexError {
     Fenced,
 }
 
-/// Proves read points. Cheap to clone.
+/// Confirms read indexes for linearizable reads. Cheap to clone.
 #[derive(Clone)]
 pub struct ReadIndexService {
     inner: Arc<Inner>,
@@ -70,11 +71,11 @@ type Reader = oneshot::Sender<Result<Proof, ReadIndexError>>;
 
 struct Inner {
     dependencies: Dependencies,
-    /// When the last proof began whose read index this node has applied.
+    /// The start of the newest proof whose read index this node has applied.
     confirmed: Mutex<Option<Instant>>,
 }
 
-/// A read point, and when the question was put to the quorum.
+/// A confirmed read index, and when the quorum was asked to confirm it.
 #[derive(Debug, Clone, Copy)]
 struct Proof {
     point: ReadIndex,
@@ -82,7 +83,8 @@ struct Proof {
 }
 
 impl ReadIndexService {
-    /// Starts the service on the current runtime, that of the readers: a proof then wakes no other thread of this node.
+    /// Starts the service on the current runtime. That should be the readers' runtime, so that a proof wakes
+    /// no other thread of this node.
     pub fn start(dependencies: Dependencies) -> Self {
         let (waiting, readers) = mpsc::channel(READERS_MAX);
         let inner = Arc::new(Inner { dependencies, confirmed: Mutex::new(None) });
@@ -103,6 +105,7 @@ impl ReadIndexService {
             }
             return self.apply(proof, deadline).await;
         }
+
         let mut reason = ReadIndexError::Timeout;
         loop {
             if self.inner.dependencies.fence.is_fenced() {
@@ -114,6 +117,7 @@ impl ReadIndexService {
                 Ok(Err(error)) => reason = error,
                 Err(_) => return Err(reason),
             }
+
             if self.inner.dependencies.deadlines.has_passed(deadline - NO_LEADER_PAUSE) {
                 return Err(reason);
             }
@@ -121,11 +125,11 @@ impl ReadIndexService {
         }
     }
 
-    /// How old this node's state may be at most: the time since a question whose answer it has applied.
-    /// `None`: nothing has been proven since the node started.
+    /// Returns an upper bound on how stale this node's state is: the time since the start of the newest proof
+    /// whose read index it has applied. Returns `None` if nothing has been proven since the node started.
     pub fn age(&self) -> Option<Duration> {
-        // Even the leader may not have applied a committed entry whose effect a client has seen at another
-        // node.
+        // The lease counts only once its index is applied. Even the leader may not have applied a committed
+        // entry whose effect a client has seen at another node.
         let leased = self.inner.by_leader_lease();
         if let Some(proof) = leased.filter(|proof| self.inner.has_applied(proof)) {
             self.inner.confirm(proof.begun);
@@ -133,7 +137,7 @@ impl ReadIndexService {
         self.inner.confirmed.lock().map(|begun| begun.elapsed())
     }
 
-    /// This node has all writes that were acknowledged before this time of the cluster.
+    /// Returns a time of the cluster such that this node has all writes that were acknowledged before it.
     pub fn complete_until_ms(&self) -> u64 {
         let Dependencies { reader, clock, .. } = &self.inner.dependencies;
         let applied_ms = reader.applied_time_ms();
@@ -155,13 +159,15 @@ impl ReadIndexService {
         Ok(ReadIndexResponse { index: point.index, time_ms: point.time_ms })
     }
 
+    /// Waits for the next proof that begins, which all waiting readers share.
     async fn share_proof(&self) -> Result<Proof, ReadIndexError> {
         let (sender, proof) = oneshot::channel();
-        // Both fail only while the node stops.
+        // Sending and receiving fail only while the node stops.
         self.waiting.send(sender).await.map_err(|_| ReadIndexError::NoLeader)?;
         proof.await.map_err(|_| ReadIndexError::NoLeader)?
     }
 
+    /// Waits until this node has applied the proof's read index.
     async fn apply(&self, proof: Proof, deadline: Instant) -> Result<ReadIndex, ReadIndexError> {
         if !self.inner.has_applied(&proof) {
             let mut applied = self.inner.dependencies.reader.applied();
@@ -181,21 +187,26 @@ async fn prove_for_all(inner: Arc<Inner>, mut readers: mpsc::Receiver<Reader>) {
     let mut line = ReadIndexChannel::new(inner.dependencies.peers.clone());
     let (mut asking, mut overlapping) = (Vec::new(), JoinSet::new());
     while readers.recv_many(&mut asking, READERS_MAX).await > 0 {
+        // Far from the leader, proofs overlap, and their starts are spread over a round trip.
         let distance = inner.leader_distance();
         if !distance.is_zero() {
             prove_beside(&mut overlapping, &inner, std::mem::take(&mut asking)).await;
             tokio::time::sleep(distance / PROOFS_PER_ROUND_TRIP).await;
             continue;
         }
-        // Closes the streams to a leader that was far away.
+
+        // Close the streams that are left from a leader that was far away.
         while overlapping.try_join_next().is_some() {}
-        // Readers come in bursts, woken by the proof before: those that are on their way share this one.
+
+        // Readers come in bursts, woken by the previous proof. Yielding lets those on their way share this
+        // proof.
         for _ in 0..GATHERING_YIELDS {
             yield_now().await;
         }
         for _ in 0..readers.len() {
             asking.extend(readers.try_recv());
         }
+
         let begun = Instant::now();
         let proof = inner.prove(&mut line, begun).await.map(|point| Proof { point, begun });
         plant!(ProofForLatecomers => asking.extend(std::iter::from_fn(|| readers.try_recv().ok())));
@@ -203,11 +214,13 @@ async fn prove_for_all(inner: Arc<Inner>, mut readers: mpsc::Receiver<Reader>) {
     }
 }
 
-/// Begins a proof beside those under way. Each has a stream to itself, so that no answer can pass for another's, and leaves it for the next.
+/// Begins a proof alongside those that are under way. Each proof has a stream to itself, so that no answer
+/// can be mistaken for another proof's. A later proof reuses the stream.
 async fn prove_beside(proofs: &mut JoinSet<ReadIndexChannel>, inner: &Arc<Inner>, mut asking: Vec<Reader>) {
     let ended = if proofs.len() < PROOFS_MAX { proofs.try_join_next() } else { proofs.join_next().await };
     let mut line =
         ended.and_then(Result::ok).unwrap_or_else(|| ReadIndexChannel::new(inner.dependencies.peers.clone()));
+
     let inner = Arc::clone(inner);
     proofs.spawn(async move {
         let begun = Instant::now();
@@ -225,7 +238,7 @@ fn tell(asking: &mut Vec<Reader>, proof: Result<Proof, ReadIndexError>) {
 }
 
 impl Inner {
-    /// Zero unless another node leads, far away.
+    /// Returns the round trip to the leader, which is zero unless the leader is another node and far away.
     fn leader_distance(&self) -> Duration {
         let roster = &self.dependencies.roster;
         roster.leader().and_then(|leader| roster.health.distance(leader)).unwrap_or_default()
@@ -251,7 +264,8 @@ impl Inner {
         if self.dependencies.fence.is_fenced() {
             return Err(ReadIndexError::Fenced);
         }
-        // Wrong beliefs cost a round: the node that is asked must prove itself.
+        // A wrong belief about the leader only costs a round, because the node that is asked must prove that
+        // it leads.
         match self.dependencies.roster.leader() {
             Some(leader) if leader == self.dependencies.node_id => self.prove_leadership().await,
             Some(leader) => self.ask(line, leader, begun).await,
@@ -259,6 +273,7 @@ impl Inner {
         }
     }
 
+    /// Confirms by a round of heartbeats that this node leads, and returns its read index.
     async fn prove_leadership(&self) -> Result<ReadIndex, ReadIndexError> {
         let wait = ROUND_TIMEOUT + self.dependencies.roster.health.call_grace();
         let round = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(wait);
@@ -269,10 +284,12 @@ impl Inner {
                     ReadIndexError::NoLeader
                 }
             })?;
+
         let time_ms = self.dependencies.clock.lead_ms(self.dependencies.reader.applied_time_ms());
         Ok(ReadIndex { index: linearizer.read_log_id().index(), time_ms })
     }
 
+    /// Asks `leader` for its read index.
     async fn ask(
         &self,
         line: &mut ReadIndexChannel,
@@ -284,6 +301,7 @@ impl Inner {
             // A leader that hangs would cost the whole round, though its successor is known.
             () = self.dependencies.roster.leader_changed(Some(leader)) => return Err(ReadIndexError::NoLeader),
         };
+
         match answer {
             Ok(answer) => {
                 self.dependencies.clock.observe(answer.time_ms);

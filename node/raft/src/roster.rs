@@ -1,16 +1,18 @@
 //! The members of the cluster, as far as this node knows: which callers it answers (I10) and where it finds others.
 //!
-//! A caller is let in if it is in the membership this node works with or in the last one it knows to be committed.
-//! Either alone would lock a node out for good: the one it works with may be an entry of a deposed leader that is
-//! about to be replaced by the very node it leaves out; the committed one does not know a node that was added just
-//! now.
+//! A caller is admitted if it is in the effective membership, which Raft works with, or in the last
+//! membership known to be committed. Either alone would lock a node out for good. The effective membership
+//! may be an entry of a deposed leader that is about to be replaced by the very node that it leaves out. The
+//! committed membership lacks a node that was added just now.
 //!
-//! A node that has just joined reads the log from its beginning, and with it memberships from before its time, which may
-//! have no member in common with today's. They decide nothing: until it has found itself among the members, it takes the
-//! log from any node of its cluster, which is what a certificate proves.
+//! A node that has just joined reads the log from its beginning, including memberships from before its time,
+//! which may have no member in common with today's. These old memberships decide nothing: until the node has
+//! found itself among the members, it accepts the log from any node whose certificate shows that it belongs
+//! to the cluster.
 //!
-//! A node that was away may not know the present leader at all. It then asks the members it does know
-//! ([`Roster::vouch`]), or is shown a signed membership (`introductions`). It never lets anybody in merely because the authority signed the certificate.
+//! A node that was away may not know the present leader at all. It then asks the members that it does know
+//! ([`Roster::vouch`]), or is shown a signed membership (`introductions`). It never admits a caller merely
+//! because the cluster's CA signed the caller's certificate.
 
 pub mod deadlines;
 pub mod epoch;
@@ -47,19 +49,20 @@ use self::whereabouts::ReportedAddresses;
 use crate::ServerMetricsWatch;
 use crate::timing::peer_health::PeerHealth;
 
-/// Carries the membership that the answering node knows to be committed, for a caller that was away.
+/// The metadata key for the membership that the sender knows to be committed, for a node that was away.
 pub const MEMBERSHIP_KEY: &str = "conclave-membership-bin";
-/// Far more than a cluster has members. Each node that is replaced leaves one behind.
+/// The most address hints that are kept. This is far more than a cluster has members, because each node that
+/// is replaced leaves a hint behind.
 const HINTS_MAX: usize = 1024;
 
 /// Whether a node may call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
     Member,
-    /// This node has not been in any membership that it knows of: it has just been added and waits for the entries that say
-    /// so.
+    /// This node is in no membership that it knows of, so it cannot judge callers. It has just been added,
+    /// and waits for the entries that say so.
     NothingKnown,
-    /// Not in the membership committed at this log index.
+    /// The caller is not in the membership that was committed at `membership_index`.
     Refused {
         membership_index: u64,
     },
@@ -68,6 +71,7 @@ pub enum Access {
 /// The members, from Raft's own state once it runs.
 pub struct Roster {
     raft: OnceLock<Followed>,
+    /// A committed membership that another member has reported, and that was newer than Raft's at the time.
     vouched: RwLock<Option<StoredMembership>>,
     /// Addresses that Raft named before this node's own membership did.
     hints: RwLock<BTreeMap<u64, Node>>,
@@ -76,6 +80,7 @@ pub struct Roster {
     pub health: Arc<PeerHealth>,
     pub epochs: Arc<Epochs>,
     pub incarnations: Arc<Incarnations>,
+    /// Notified when a caller is refused as no member.
     stranger: Notify,
     changes: watch::Sender<()>,
 }
@@ -87,7 +92,7 @@ struct Followed {
     at_start: Memberships,
     /// This node's id, if it has never been a member as far as it remembers.
     newcomer: Option<u64>,
-    /// It has since appeared in a membership.
+    /// Whether this node has appeared in a membership, and so is no newcomer any more.
     arrived: AtomicBool,
 }
 
@@ -110,14 +115,15 @@ impl Roster {
         })
     }
 
-    /// Follows Raft's membership from now on. The first call counts. `newcomer`: the id of this node, if it has never been a
-    /// member before.
+    /// Follows Raft's membership from now on. Only the first call has an effect. `newcomer` is the id of this
+    /// node if it has never been a member.
     pub fn follow(&self, metrics: ServerMetricsWatch, at_start: Memberships, newcomer: Option<u64>) {
         let arrived = AtomicBool::new(newcomer.is_none());
         let _already_followed = self.raft.set(Followed { metrics, at_start, newcomer, arrived });
     }
 
-    /// Feeds [`Roster::changes`], and returns when Raft has ended. To be run on Raft's threads, which are awake at each message anyway.
+    /// Feeds [`Roster::changes`], and returns when Raft has ended. Run this on Raft's threads, which wake at
+    /// each message anyway.
     pub async fn publish_changes(&self, mut metrics: ServerMetricsWatch) {
         let mut published = None;
         loop {
@@ -136,7 +142,7 @@ impl Roster {
         }
     }
 
-    /// Tells when the leader or a membership has changed.
+    /// Returns a receiver that is notified when the leader or a membership changes.
     pub fn changes(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
     }
@@ -158,17 +164,21 @@ impl Roster {
         if is_empty(&effective) && is_empty(&committed) {
             return Access::NothingKnown;
         }
+
         let vouched = self.vouched.read();
         let known = newest(&committed, vouched.as_ref());
         if self.waits_for_its_own(known, &effective) {
             return Access::NothingKnown;
         }
+
+        // The effective membership counts only if it is newer than the membership known to be committed.
         if contains(known, node_id)
             || (log_index(&effective) > log_index(known) && contains(&effective, node_id))
         {
             return Access::Member;
         }
-        // A membership older than the one known to be committed decides nothing any more.
+
+        // Other members may know a newer membership that has the caller, so wake the task that asks them.
         self.stranger.notify_one();
         Access::Refused { membership_index: log_index(known).unwrap_or_default() }
     }
@@ -184,7 +194,8 @@ impl Roster {
             .admit(node_id, headers, origin, || matches!(self.access(node_id), Access::Refused { .. }))
     }
 
-    /// Whether this node is new and not in these memberships either. Once it was, it stays bound by the memberships it knows.
+    /// Whether this node is a newcomer that has not yet appeared in a membership, including these two. Once
+    /// it has appeared, it stays bound by the memberships that it knows.
     fn waits_for_its_own(&self, known: &StoredMembership, effective: &StoredMembership) -> bool {
         let Some(Followed { newcomer: Some(this), arrived, .. }) = self.raft.get() else { return false };
         if !arrived.load(Ordering::Acquire) && (contains(known, *this) || contains(effective, *this)) {
@@ -193,8 +204,11 @@ impl Roster {
         !arrived.load(Ordering::Acquire)
     }
 
-    /// Takes over a membership that a member of this cluster says is committed, if it is newer than the known one.
-    /// `epoch`: the one in which the member was asked. Indexes of different epochs cannot be compared.
+    /// Adopts a membership that a member of this cluster reports as committed, if it is newer than the known
+    /// one.
+    ///
+    /// `epoch` is the epoch in which the member was asked. It must still be active, because log indexes of
+    /// different epochs cannot be compared.
     pub fn vouch(&self, membership: StoredMembership, epoch: Epoch) {
         let (_, committed) = self.memberships();
         let mut vouched = self.vouched.write();
@@ -203,12 +217,13 @@ impl Roster {
         {
             *vouched = Some(membership);
             drop(vouched);
-            // Its pins close the connections of replaced keys.
+            // The membership may pin new keys. Announcing it closes the connections that use replaced keys.
             self.changes.send_replace(());
         }
     }
 
-    /// To be called between two epochs.
+    /// Forgets the membership that other members have reported. Call this between two epochs, because their
+    /// log indexes cannot be compared.
     pub(crate) fn forget_vouched(&self) {
         *self.vouched.write() = None;
     }
@@ -218,7 +233,7 @@ impl Roster {
         self.stranger.notified().await;
     }
 
-    /// Remembers where Raft says a node is, until the membership says it.
+    /// Remembers a node's addresses as a fallback for when no known membership has the node.
     pub fn hint(&self, node_id: u64, node: &Node) {
         let mut hints = self.hints.write();
         if hints.len() >= HINTS_MAX {
@@ -236,7 +251,7 @@ impl Roster {
         self.incarnations.retain(stays);
     }
 
-    /// Where `node_id` is, by the newest membership that has it.
+    /// Returns the record of `node_id` from the newest membership that has it, or else from the hints.
     pub fn node(&self, node_id: u64) -> Option<Node> {
         let (effective, committed) = self.memberships();
         let vouched = self.vouched.read();
@@ -264,7 +279,8 @@ impl Roster {
         newest(&committed, self.vouched.read().as_ref()).clone()
     }
 
-    /// The leader this node believes in. A belief, good for choosing which node to ask, never for answering.
+    /// Returns the node that this node believes to be the leader. Use it to choose which node to ask, never
+    /// to decide whether a read may be answered.
     pub fn leader(&self) -> Option<u64> {
         self.raft.get().and_then(|raft| raft.metrics.borrow_watched().current_leader)
     }
@@ -298,12 +314,14 @@ fn contains(membership: &StoredMembership, node_id: u64) -> bool {
     membership.membership().get_node(&node_id).is_some()
 }
 
-/// Whether the voters that `counts` are a majority; in the middle of a change, of the old and of the new voters.
+/// Whether the voters for which `counts` is true are a majority. In the middle of a joint change, they must
+/// be a majority of both the old and the new voters.
 pub fn is_quorum(membership: &StoredMembership, counts: impl Fn(u64) -> bool) -> bool {
     conclave_consensus::is_quorum(membership.membership().get_joint_config(), counts)
 }
 
-/// The time within which the quickest majority of the voters is done. `None`: too few have a time.
+/// Returns the time within which the quickest majority of the voters is done, or `None` if `time_of` knows
+/// too few voters.
 pub(crate) fn quorum_time(
     membership: &StoredMembership,
     time_of: impl Fn(u64) -> Option<Duration>,

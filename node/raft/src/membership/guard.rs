@@ -1,4 +1,5 @@
-//! The guard of every change of voters or of the leader: the nodes that the cluster will depend on must work now.
+//! Checks before every change of the voters or of the leader that the nodes which the cluster will depend on
+//! work now.
 //!
 //! Past contacts prove nothing of a node that died a moment ago, and answers prove nothing of a disk. So a node counts as
 //! living only if it answers now, and syncs a log entry that is written for this purpose.
@@ -18,17 +19,18 @@ use super::{Membership, MembershipError};
 use crate::ProposeError;
 pub use crate::timing::peer_health::SYNC_HUNG;
 
-/// How long a member may take to say how it is. On a new connection that takes four round trips.
+/// How long a member may take to report its status. On a new connection that takes four round trips.
 pub const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 /// A disk whose syncs take this long is slow.
 pub const SYNC_SLOW: Duration = Duration::from_millis(250);
 /// How long a member may take to store an entry, which may wait behind other syncs.
 const STORE_TIMEOUT: Duration = Duration::from_secs(8);
-/// How long a successor that is quick has to show up, before a slow one is taken.
+/// How long a candidate with a slow or full disk is held back, so that a healthy successor can be chosen
+/// first.
 const HEAD_START: Duration = Duration::from_secs(1);
 pub(super) const POLL: Duration = Duration::from_millis(5);
 
-/// What the member's syncs take; `None`: it runs a release that does not say.
+/// Returns how long the member's syncs take, or `None` if it runs a release that does not report that.
 pub fn sync_latency(status: &StatusResponse) -> Option<Duration> {
     status.sync_latency_us.map(Duration::from_micros)
 }
@@ -36,7 +38,7 @@ pub fn sync_latency(status: &StatusResponse) -> Option<Duration> {
 /// The code by which a member reports that its disk is full.
 pub const DISK_FULL: &str = "disk_full";
 
-/// Such a member may store a few more entries, and then stops.
+/// Whether a member reports a full disk. Such a member may store a few more entries, and then stops.
 pub fn is_disk_full(reasons: &[Reason]) -> bool {
     reasons.iter().any(|why| why.code == DISK_FULL)
 }
@@ -61,6 +63,7 @@ pub enum Unfit {
 pub struct UnfitMembers(BTreeMap<String, Unfit>);
 
 impl UnfitMembers {
+    /// Lists the commands that would remove these members, for an error message.
     pub(super) fn removals(&self) -> String {
         let command = |name| format!("'conclave operator raft remove-peer {name}'");
         self.0.keys().map(command).collect::<Vec<_>>().join(", ")
@@ -75,14 +78,17 @@ impl std::fmt::Display for UnfitMembers {
 }
 
 impl Membership {
-    /// Refuses unless a majority of the present voters lives, a majority of `goal`, and every voter that is new in `goal`.
-    /// It waits for no more members than that takes.
+    /// Checks that the voters can safely be changed to `goal`. A majority of the present voters must be
+    /// alive, and a majority of `goal`, and every voter that is new in `goal`. Returns as soon as enough
+    /// members have shown that.
     pub(super) async fn guard(&self, goal: &BTreeSet<u64>) -> Result<(), MembershipError> {
         plant!(MembershipUnguarded => return Ok(()));
         let present = self.voters();
+
+        // Propose an empty transaction for the members to sync. Any later entry proves as much. The proposal
+        // is retried, because a leader takes none until a quorum has answered it.
         let index = self.raft.metrics().borrow_watched().last_log_index.map_or(0, |last| last + 1);
         let (proposer, deadline) = (self.proposer.clone(), Instant::now() + STORE_TIMEOUT);
-        // Any later entry proves as much. A leader takes none until a quorum has answered it.
         tokio::spawn(async move {
             while proposer.propose(Txn::default(), deadline).await == Err(ProposeError::NotTaken)
                 && Instant::now() < deadline
@@ -90,10 +96,12 @@ impl Membership {
                 sleep(POLL).await;
             }
         });
+
         let examine = |node_id: u64| async move {
             if node_id != self.node_id {
                 let status = self.ask(node_id).await.map_err(|why| (node_id, why))?;
-                // Voters with full disks must be able to admit their replacements.
+                // A full disk disqualifies only a new voter, because voters with full disks must be able to
+                // admit their replacements.
                 if is_disk_full(&status.reasons) && !self.voters().contains(&node_id) {
                     return Err((node_id, Unfit::DiskFull));
                 }
@@ -101,6 +109,7 @@ impl Membership {
             self.stores(node_id, Some(index), deadline).await.map(|()| node_id).map_err(|why| (node_id, why))
         };
         let mut examined: FuturesUnordered<_> = present.union(goal).copied().map(examine).collect();
+
         let (mut living, mut unfit) = (BTreeSet::new(), UnfitMembers::default());
         let has_majority =
             |voters: &BTreeSet<u64>, living: &BTreeSet<u64>| (voters & living).len() > voters.len() / 2;
@@ -115,6 +124,8 @@ impl Membership {
                 return Ok(());
             }
         }
+
+        // If this node has lost its leadership meanwhile, report that instead of blaming the members.
         self.lead()?;
         if !can_begin(&living) {
             return Err(MembershipError::NotNow(unfit));
@@ -122,15 +133,16 @@ impl Membership {
         Err(MembershipError::NoMajorityLeft { living: (goal & &living).len(), voters: goal.len(), unfit })
     }
 
-    /// The first of `candidates`, other than this node, that shows that it can lead. Nothing is written, since this node's disk
-    /// may hang.
+    /// Returns the first of `candidates`, other than this node, that shows that it can lead. Nothing is
+    /// written, since this node's disk may hang.
     pub(super) async fn successor(&self, candidates: &BTreeSet<u64>) -> Result<u64, MembershipError> {
         let mut voters = self.members();
         voters.retain(|member| member.node_id != self.node_id && candidates.contains(&member.node_id));
-        // Equals take turns.
+        // Start with the ids above this node's, so that equally fit voters take turns.
         voters.sort_by_key(|member| member.node_id < self.node_id);
         let furthest =
             voters.iter().map(|member| member.last_log_index).max().ok_or(MembershipError::LastVoter)?;
+
         let deadline = Instant::now() + STORE_TIMEOUT;
         let examine = |node_id: u64| async move {
             plant!(SuccessorUnasked => return Ok(node_id));
@@ -143,6 +155,7 @@ impl Membership {
             }
             self.stores(node_id, furthest, deadline).await.map(|()| node_id).map_err(|why| (node_id, why))
         };
+
         let mut examined = FuturesUnordered::new();
         for member in voters {
             examined.push(examine(member.node_id));
@@ -154,10 +167,12 @@ impl Membership {
                 Err((node_id, why)) => unfit.0.extend([(self.name(node_id), why)]),
             }
         }
+
         self.lead()?;
         Err(MembershipError::NoSuccessor(unfit))
     }
 
+    /// Asks a member for its status. Fails if the member does not answer, or its disk hangs.
     async fn ask(&self, node_id: u64) -> Result<StatusResponse, Unfit> {
         let status = self.peers.status(node_id, Instant::now() + STATUS_TIMEOUT).await;
         let status = status.map_err(|_| Unfit::Silent)?;

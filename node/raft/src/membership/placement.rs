@@ -10,12 +10,15 @@ use conclave_storage::types::{ChangeMembers, Node, Suffrage};
 use super::{Member, Membership, MembershipError};
 
 impl Membership {
-    /// Records what these members are meant to be, if the cluster could work that way now. Nobody gains or loses a vote yet.
+    /// Records the suffrages of these members, if the cluster could work with the resulting voters now. No
+    /// member gains or loses a vote yet.
     ///
     /// # Errors
-    /// [`MembershipError::LastVoter`], [`MembershipError::NoSuccessor`], or as every change.
+    /// [`MembershipError::LastVoter`], [`MembershipError::NoSuccessor`], or any error that every change can
+    /// have.
     pub async fn set_suffrages(&self, suffrages: &BTreeMap<u64, Suffrage>) -> Result<(), MembershipError> {
         let _one_at_a_time = self.begin().await?;
+
         let (mut goal, mut changed) = (&self.voters() & &self.meant_voters(), BTreeMap::new());
         for (&node_id, &suffrage) in suffrages {
             let known = self.node(node_id).ok_or(MembershipError::NotMember(node_id))?;
@@ -31,6 +34,8 @@ impl Membership {
         if changed.is_empty() {
             return Ok(());
         }
+
+        // The future voters must work, and one of them must be able to lead if this node loses its vote.
         if goal.is_empty() {
             return Err(MembershipError::LastVoter);
         }
@@ -38,13 +43,15 @@ impl Membership {
         if !goal.contains(&self.node_id) {
             self.successor(&goal).await?;
         }
+
         self.change(ChangeMembers::SetNodes(changed)).await
     }
 
     /// Makes a voter a learner. Does nothing if it is meant to vote.
     ///
     /// # Errors
-    /// [`MembershipError::NotLeader`] also if it is this node, which then has handed over: repeat at the new leader.
+    /// [`MembershipError::NotLeader`] also if `node_id` is this node, which has then handed over: repeat at
+    /// the new leader.
     pub async fn demote(&self, node_id: u64) -> Result<(), MembershipError> {
         let one_at_a_time = self.begin().await?;
         let mut goal = self.voters();
@@ -55,6 +62,7 @@ impl Membership {
             return Err(MembershipError::LastVoter);
         }
         self.guard(&goal).await?;
+
         if node_id == self.node_id {
             drop(one_at_a_time);
             self.transfer_leadership().await?;
@@ -72,19 +80,23 @@ impl Membership {
         if (&voters & &meant).len() <= meant.len() / 2 {
             return Ok(());
         }
+
         let mut due = self.members();
         due.retain(Member::awaits_demotion);
-        // The silent go first, since the majority may need the others until then. The leader goes last: one handover is enough.
+        // Silent voters are demoted first, since the majority may need the others until then. The leader
+        // comes last, so that one handover is enough.
         due.sort_by_key(|member| {
             (member.node_id == self.node_id, member.last_contact.map(std::cmp::Reverse))
         });
+
         for member in due {
             self.demote(member.node_id).await?;
         }
         Ok(())
     }
 
-    /// While this node leads and is none of these, it hands over to one that is as fit as itself.
+    /// Sets the members that should lead. A leader that is not among them hands over to one that is as fit as
+    /// itself.
     pub fn prefer_leaders(&self, node_ids: BTreeSet<u64>) {
         *self.preferred.lock() = node_ids;
     }
@@ -104,13 +116,15 @@ impl Membership {
     }
 }
 
-/// The spare that should take the place of the voter `dead`: one of its zone, or else of the zone with the fewest voters.
+/// Chooses the spare that should replace the voter `dead`: a spare of the same zone, or else of the zone with
+/// the fewest voters.
 ///
-/// Nothing undoes the exchange when the voter returns. So a vote never moves to a zone that the cluster could then not do
-/// without, nor to a second site: a zone with non-voters and no voter.
+/// Nothing undoes the exchange when the voter returns. So a vote never moves to a zone that the cluster could
+/// then not do without. Nor does it move to a second site, which is a zone with non-voters and no voter.
 pub fn spare_for(members: &[Member], dead: u64, healthy: &BTreeSet<u64>) -> Option<u64> {
     let all = |suffrage: Suffrage| members.iter().filter(move |member| member.node.suffrage == suffrage);
     let dead = all(Suffrage::Voter).find(|voter| voter.node_id == dead)?;
+
     let rank = |spare: &Member| {
         let beside = |suffrage| all(suffrage).filter(|other| other.node.zone == spare.node.zone).count();
         let (voters, moves) = (beside(Suffrage::Voter), spare.node.zone != dead.node.zone);
@@ -118,6 +132,7 @@ pub fn spare_for(members: &[Member], dead: u64, healthy: &BTreeSet<u64>) -> Opti
         let stays_minority = 2 * (voters + 1) < all(Suffrage::Voter).count();
         (!moves || stays_minority && !is_second_site).then_some((moves, voters, spare.node_id))
     };
+
     let spares = all(Suffrage::Spare).filter(|spare| healthy.contains(&spare.node_id));
     spares.filter_map(rank).min().map(|(_, _, node_id)| node_id)
 }

@@ -1,18 +1,20 @@
 //! The batches that a leader has accepted from other nodes, so that it appends none twice.
 //!
-//! Memory is enough for that: a batch is valid in one term, and a leader that restarts needs a new term.
+//! Keeping them in memory is enough: a batch is valid in one term, and a leader that restarts needs a new
+//! term.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_proto::log::Txn;
 
-/// For each proposer. A batch that so many have overtaken counts as a duplicate, and its outcome stays unknown.
+/// The number of batches that are remembered for each proposer. A batch that this many later batches have
+/// overtaken counts as a duplicate, and its outcome stays unknown.
 const BATCHES_KEPT: usize = 4096;
 
 #[derive(Default)]
 pub struct DuplicateFilter {
     term: u64,
-    /// By proposer: the numbers of its batches' first transactions.
+    /// For each proposer, the numbers of the first transactions of its batches.
     accepted: BTreeMap<u64, BTreeSet<u64>>,
 }
 
@@ -25,6 +27,7 @@ impl DuplicateFilter {
         if term > self.term {
             *self = Self { term, accepted: BTreeMap::new() };
         }
+
         let numbers = self.accepted.entry(first.proposer).or_default();
         let is_unseen = numbers.insert(first.number);
         let forgotten = if numbers.len() > BATCHES_KEPT { numbers.pop_first() } else { None };

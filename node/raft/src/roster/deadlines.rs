@@ -1,6 +1,7 @@
 //! Deadlines are meant for quick disks and short links. While a majority works, but slowly, they get a grace period.
 //!
-//! It is looked up when a deadline has come, so a request also outlasts a slowness that began after it.
+//! The grace period is looked up only when a deadline has passed, so a request also outlasts a slowness that
+//! began after the request did.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -18,9 +19,9 @@ use crate::timing::peer_health::{SYNC_HUNG, sync_of};
 
 /// A former leader whose sync takes longer is not waited for.
 const STUCK: Duration = Duration::from_secs(1);
-/// Syncs, one after the other, of an election and a write.
+/// The number of consecutive syncs that an election and a write take together.
 const SYNCS: u32 = 10;
-/// The same in calls between nodes.
+/// The number of consecutive calls between nodes that an election and a write take together.
 const CALLS: u32 = 3;
 /// How often a grace period is looked up again while it runs.
 const RECHECK: Duration = Duration::from_millis(250);
@@ -31,12 +32,12 @@ pub struct Deadlines {
     pub(crate) node_id: u64,
     pub(crate) roster: Arc<Roster>,
     pub(crate) disk: Arc<DiskLatency>,
-    /// The operator has set how long requests wait.
+    /// Whether the operator has set how long requests wait. If so, there is no grace period.
     pub(crate) is_fixed: bool,
 }
 
 impl Deadlines {
-    /// As [`timeout_at`], with the grace period.
+    /// Waits as [`timeout_at`] does, but extends the deadline by the grace period.
     pub fn timeout_at<F: Future>(
         &self,
         deadline: Instant,
@@ -51,7 +52,7 @@ impl Deadlines {
         now >= deadline && now >= deadline + self.grace()
     }
 
-    /// Returns when another node leads in the place of `leader`, and that is cut off or waits for its disk.
+    /// Waits until another node has replaced `leader`, and `leader` is cut off or stuck on its disk.
     pub async fn replaced_and_stuck(&self, leader: u64) {
         self.roster.leader_replaced(leader).await;
         let works =
@@ -70,7 +71,8 @@ impl Deadlines {
             })
     }
 
-    /// What syncs take at the quickest majority; zero if none answers.
+    /// Returns the time within which the quickest majority of the voters syncs, or zero if no majority
+    /// answers.
     pub(crate) fn quorum_sync(&self) -> Duration {
         let syncs = self.syncs();
         quorum_time(&self.roster.effective(), |voter| syncs.get(&voter).copied())
@@ -78,13 +80,15 @@ impl Deadlines {
             .min(SYNC_HUNG)
     }
 
-    /// Of this node, and of the members that answer it.
+    /// Returns the sync latencies of this node and of the members that answer it.
     fn syncs(&self) -> BTreeMap<u64, Duration> {
         let mut syncs = self.roster.health.syncs();
         syncs.insert(self.node_id, self.disk.peak());
         syncs
     }
 
+    /// Returns the current grace period. It is zero if no majority answers or this node's disk hangs, because
+    /// waiting longer would not help then.
     fn grace(&self) -> Duration {
         plant!(DeadlinesFixed => return Duration::ZERO);
         let syncs = self.syncs();
@@ -98,7 +102,7 @@ impl Deadlines {
     }
 }
 
-/// Waits until `deadline`, and then for as long as `grace` says.
+/// Awaits `wait` until `deadline`, and beyond it for as long as `grace` allows.
 pub(crate) async fn timeout_with_grace<F: Future>(
     deadline: Instant,
     grace: impl Fn() -> Duration,
@@ -110,6 +114,7 @@ pub(crate) async fn timeout_with_grace<F: Future>(
             Err(elapsed) => elapsed,
             done => return done,
         };
+
         let now = Instant::now();
         until = (deadline + grace()).min(now + RECHECK);
         if until <= now {

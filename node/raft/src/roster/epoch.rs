@@ -21,20 +21,20 @@ const EPOCH_KEY: &str = "conclave-epoch";
 /// Marks the refusal of a call from another epoch.
 const MISMATCH_KEY: &str = "conclave-other-epoch";
 
-/// This node's epoch. It is the first until the stored one has been read.
+/// This node's epoch. Until the stored record has been read, the node is in the cluster's first epoch.
 #[derive(Default)]
 pub struct Epochs {
     state: watch::Sender<EpochState>,
-    /// The node has neither a log nor a vote, and has taken no message of Raft.
+    /// Whether the node has neither a log nor a vote, and has accepted no message of Raft.
     is_blank: AtomicBool,
-    /// Locked while the record changes.
+    /// The path of the epoch's file. Its lock is held while the record changes.
     path: Mutex<PathBuf>,
-    /// A node of another epoch was met, or this node's epoch has changed.
+    /// Notified when a node of another epoch was met, or this node's epoch has changed.
     pub(crate) news: Notify,
 }
 
 impl Epochs {
-    /// `vote`: Raft's, as on disk.
+    /// Loads the epoch from `data_dir`. `vote` is Raft's vote as it is on disk.
     pub(crate) fn open(&self, data_dir: &Path, vote: Option<Vote>) -> io::Result<()> {
         let record = record_at(data_dir)?;
         let is_blank = vote.is_none_or(|vote| vote.leader_id.term == 0) && record.epoch.is_none();
@@ -45,7 +45,7 @@ impl Epochs {
         Ok(())
     }
 
-    /// For a node without data, which only makes calls.
+    /// Sets the epoch in memory only. This is for a node without data, which only makes calls.
     pub fn assume(&self, epoch: Epoch) {
         self.state.send_modify(|state| state.record.epoch = Some(epoch));
     }
@@ -95,7 +95,8 @@ impl Epochs {
         run_blocking(|| self.save_at(&self.path.lock(), change))
     }
 
-    /// Writes the record as it is. A node whose disk is full should not leave its epoch, since it could enter no other.
+    /// Tests the disk by writing the record unchanged. A node whose disk is full should not leave its epoch,
+    /// since it could enter no other.
     pub(crate) fn check_disk(&self) -> io::Result<()> {
         run_blocking(|| durable::write(&self.path.lock(), &encode(&self.state().record)))
     }
@@ -113,7 +114,8 @@ impl Epochs {
         Ok(())
     }
 
-    /// A node that was just admitted belongs to the epoch from which Raft first calls it.
+    /// Adopts the caller's epoch if this node is blank. A node that was just admitted belongs to the epoch
+    /// from which Raft first calls it.
     pub(crate) fn adopt_if_blank(&self, call: &MetadataMap) -> io::Result<()> {
         let is_blank = || self.is_blank.load(Ordering::Acquire);
         let Some(epoch) = of_call(call).filter(|_| is_blank()) else { return Ok(()) };
@@ -144,13 +146,14 @@ impl Epochs {
         if self.state.borrow().admits(theirs) {
             return Ok(());
         }
+
         self.news.notify_one();
         let mut refusal = Status::failed_precondition("the nodes are on different sides of a promotion");
         refusal.metadata_mut().insert(MISMATCH_KEY, MetadataValue::from_static("1"));
         Err(refusal)
     }
 
-    /// Takes note of why a call of this node has failed.
+    /// Triggers a survey if a call of this node was refused because of its epoch.
     pub(crate) fn observe_refusal(&self, status: &Status) {
         if status.metadata().contains_key(MISMATCH_KEY) {
             self.news.notify_one();
@@ -158,7 +161,7 @@ impl Epochs {
     }
 }
 
-/// The epoch of an incoming call. `None`: the caller is in none.
+/// Returns the epoch of an incoming call, or `None` if the caller is in no epoch or its header is invalid.
 pub(crate) fn of_call(call: &MetadataMap) -> Option<Epoch> {
     let Some(label) = call.get(EPOCH_KEY) else { return Some(Epoch::default()) };
     let mut parts = label.to_str().ok()?.splitn(3, '-');
@@ -167,7 +170,8 @@ pub(crate) fn of_call(call: &MetadataMap) -> Option<Epoch> {
         .filter(|epoch| epoch.number <= NUMBER_MAX)
 }
 
-/// The content of the file. It has a checksum, since members believe each other's records: one wrong bit could fence them all.
+/// Encodes the record for its file. A checksum is appended, because members believe each other's records: one
+/// wrong bit could fence them all.
 pub fn encode(record: &EpochRecord) -> Vec<u8> {
     let mut content = record.encode_to_vec();
     content.extend(checksum(&content));
@@ -198,7 +202,8 @@ pub fn departure_at(directory: &Path) -> io::Result<Option<Departure>> {
     Ok(record_at(directory)?.departure)
 }
 
-/// Gives a node that was recovered by the entry `forced` an epoch of its own, if it had stopped between two.
+/// Gives a recovered node an epoch of its own, if it had stopped between two epochs. `forced` is the
+/// membership entry that the recovery has appended.
 pub fn settle_recovery(data_dir: &Path, forced: LogId) -> io::Result<()> {
     let before = record_at(data_dir)?.epoch.unwrap_or_default();
     let epoch = Epoch {
@@ -209,6 +214,7 @@ pub fn settle_recovery(data_dir: &Path, forced: LogId) -> io::Result<()> {
     if epoch.number == before.number {
         return Ok(());
     }
+
     let record = EpochRecord { epoch: Some(epoch), committed: true, ..EpochRecord::default() };
     durable::write(&data_dir.join(EPOCH_FILE), &encode(&record))
 }

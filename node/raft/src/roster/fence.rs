@@ -1,9 +1,11 @@
 //! Fences this node once it was removed from its cluster: it must not serve any requests, not even stale
 //! reads.
 //!
-//! It learns of it in one of two ways: it applies a committed membership without itself, or, because the entry that
-//! removes it may never reach it, members refuse it and name a membership newer than the one it knows. The leader's
-//! refusal is enough; without a leader, a quorum of the voters it last knew must say so.
+//! The node learns of its removal in one of two ways. Either it applies a committed membership without
+//! itself, or members refuse it and name a membership newer than any that it knows. The second way is needed
+//! because the entry that removes the node may never reach it. The leader's refusal is enough; without a
+//! leader, a quorum of the voters that the node last knew must refuse it.
+//!
 //! A fenced node stays fenced across restarts, until it leaves and joins anew ([`Fence::lift`]).
 
 use std::collections::BTreeSet;
@@ -34,8 +36,8 @@ pub struct FenceError {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Record {
-    /// The log index of the first committed membership that had this node. A node that joins replays older ones,
-    /// which do not have it yet: they mean nothing.
+    /// The log index of the first committed membership that included this node. A node that joins replays
+    /// older memberships, and its absence from those is no removal.
     member_since: Option<u64>,
     fenced: bool,
 }
@@ -79,26 +81,31 @@ impl Fence {
         self.state.lock().record.member_since.is_some()
     }
 
-    /// Changes once, from false to true.
+    /// Returns a receiver whose value turns true when this node is fenced.
     pub fn watch(&self) -> watch::Receiver<bool> {
         self.fenced.subscribe()
     }
 
-    /// Fences this node on purpose: it has left.
+    /// Fences this node because it has left its cluster on purpose.
     pub fn fence(&self) {
         self.close(&mut self.state.lock(), "it left");
     }
 
-    /// For a reason that the caller keeps on disk.
+    /// Fences this node without writing the fence file. The caller keeps the reason on disk itself.
     pub(crate) fn fence_in_memory(&self) {
         self.fenced.send_replace(true);
     }
 
-    /// Looks at the newest membership this node knows to be committed. `applied`: the log index up to which it has stored the
-    /// state. A membership that came with a snapshot is known before that is stored, and unknown again after a crash.
+    /// Records when this node becomes a member, and fences it once it is removed.
+    ///
+    /// `committed` is the newest membership that this node knows to be committed, and `applied` is the log
+    /// index up to which it has stored the state. The node counts as a member only once that is stored: a
+    /// membership that came with a snapshot is known before the snapshot is stored, and unknown again after a
+    /// crash.
     pub fn observe_membership(&self, committed: &StoredMembership, applied: u64) {
         let Some(index) = log_index(committed) else { return };
         let present = committed.membership().get_node(&self.node_id).is_some();
+
         let mut state = self.state.lock();
         match (present, state.record.member_since) {
             (true, None) if index > applied => {}
@@ -115,9 +122,10 @@ impl Fence {
         }
     }
 
-    /// Takes note that `peer` refused this node by the membership at `membership_index`.
+    /// Records that `peer` refused this node by the membership at `membership_index`, and fences this node if
+    /// that proves its removal.
     ///
-    /// `known` is the newest committed membership this node knows, `leader` the leader it believes in.
+    /// `known` is the newest committed membership this node knows, and `leader` is the leader it believes in.
     pub fn observe_refusal(
         &self,
         peer: u64,
@@ -129,11 +137,15 @@ impl Fence {
         // A node that has never been a member is merely not added yet.
         let Some(member_since) = state.record.member_since else { return };
         let Some(known_index) = log_index(known) else { return };
-        // The answer to a call that was admitted just before the removal can bring the membership without this node.
+
+        // A refusal counts only if its membership is newer than the known one, or if this node already knows
+        // of its removal. The answer to a call that was admitted just before the removal can bring that
+        // membership.
         let knows_removal = known_index > member_since && !contains(known, self.node_id);
         if membership_index <= known_index && !knows_removal {
             return;
         }
+
         state.refused_by.insert(peer);
         if leader == Some(peer) {
             self.close(&mut state, "the leader says so");
@@ -160,6 +172,7 @@ impl Fence {
         if state.record.fenced {
             return;
         }
+
         tracing::error!(
             node_id = self.node_id,
             reason,
@@ -170,7 +183,8 @@ impl Fence {
         self.fenced.send_replace(true);
     }
 
-    /// Fencing in memory must not depend on the disk: a failure is logged, and peers refuse the node after a restart.
+    /// Writes the fence file. A failure is only logged, because fencing in memory must not depend on the
+    /// disk. After a restart, the peers still refuse a removed node.
     fn save(&self, record: &Record) {
         hit(Point::FenceSave);
         let written = serde_json::to_vec(record)
@@ -183,7 +197,8 @@ impl Fence {
     }
 }
 
-/// Whether the nodes that refused could elect a leader without this node. In a cluster of two, the other one can.
+/// Whether the nodes that refused could elect a leader without this node. In a cluster of two, the other
+/// node's refusal is enough.
 fn quorum_refused(node_id: u64, known: &StoredMembership, refused_by: &BTreeSet<u64>) -> bool {
     let configs = known.membership().get_joint_config();
     !configs.is_empty()

@@ -30,19 +30,22 @@ use crate::roster::progress::LocalProgress;
 use crate::roster::raft_metrics::{MetricsWatch, quorum_age, with_acknowledged};
 
 const INCARNATION_KEY: &str = "conclave-incarnation";
-/// Has the secret from which the start's ID is derived. Only calls carry it, so a copy cannot ask for it.
+/// The header with the secret from which the start's ID is derived. Only calls carry it, never answers, so a
+/// copy of the node cannot ask for it.
 const PROOF_KEY: &str = "conclave-incarnation-proof";
 const REJECTION_KEY: &str = "conclave-rejection";
 const OLDER_COPY: &str = "older-copy";
 const REPLACED_KEY: &str = "replaced-key";
 const DUPLICATE: &str = "duplicate";
-/// The refusal while it is open whether the earlier incarnation still runs.
+/// The error message for a new incarnation while the earlier incarnation's connection is still open.
 pub(crate) const CONTESTED: &str = "another process with this node's identity is still connected";
-/// Both run if the earlier one calls in so many intervals after the new one has. The last calls of a dead process arrive together.
+/// Two incarnations are certain to run at once if the earlier one calls in this many intervals after the new
+/// one has. A single call proves nothing, because the last calls of a dead process arrive together.
 const OVERLAPS: u32 = 3;
 const OVERLAP_INTERVAL: Duration = Duration::from_millis(300);
-/// Rivals that are remembered, and for how long a duplicate is reported.
+/// The most rivals that are remembered.
 const RIVALS_MAX: usize = 32;
+/// How long a duplicate is reported.
 const REPORTED_FOR: Duration = Duration::from_secs(24 * 3_600);
 
 /// Why this node must not take part with its data.
@@ -59,6 +62,7 @@ pub enum Rejection {
 }
 
 impl Rejection {
+    /// Reads the rejection from the headers of a member's answer, if there is one.
     pub(crate) fn in_answer(headers: &HeaderMap) -> Option<Self> {
         match headers.get(REJECTION_KEY)?.to_str().ok()? {
             DUPLICATE => Some(Self::Duplicate),
@@ -72,9 +76,10 @@ impl Rejection {
 #[derive(Debug, Clone, Copy)]
 pub struct Incarnation {
     pub start_id: u64,
-    /// `starts` is 0 for a node without data.
+    /// What the node had on its disk when it started. `starts` is 0 for a node without data.
     pub progress: LocalProgress,
-    /// `false` while it asks whether it may.
+    /// Whether the node takes part in its cluster. This is `false` while it still asks the members whether it
+    /// may.
     pub takes_part: bool,
 }
 
@@ -96,11 +101,12 @@ impl Incarnation {
         })
     }
 
-    /// Why it cannot be the successor of the incarnations that were heard.
+    /// Returns why this incarnation cannot be the successor of the incarnations that were heard before, if it
+    /// cannot.
     fn contradicted_by(self, heard: Heard, record: &RecallResponse) -> Option<String> {
         let is_known = heard.start_id == self.start_id;
         let is_empty = self.progress.starts == 0 && (heard.starts == 0 || !self.takes_part);
-        // An earlier release has kept this record, and may have heard it from this very incarnation.
+        // A record without a start ID was kept by an earlier release, and may describe this very incarnation.
         let may_be_known = heard.start_id == 0 && self.takes_part && heard.starts <= self.progress.starts;
         self.progress.contradicted_by(record).filter(|_| !is_known && !is_empty && !may_be_known)
     }
@@ -110,7 +116,7 @@ impl Incarnation {
 #[derive(Clone)]
 pub struct Origin {
     pub address: IpAddr,
-    /// Lives as long as the connection is open.
+    /// Can be upgraded for as long as the connection is open.
     pub connection: Weak<()>,
 }
 
@@ -121,14 +127,17 @@ pub struct Duplicate {
     pub address: IpAddr,
 }
 
+/// The incarnation that is currently accepted for a member.
 struct Admitted {
     label: HeaderValue,
     start_id: u64,
     calls: u64,
-    /// That of its last call.
+    /// The connection of this incarnation's last call.
     connection: Weak<()>,
 }
 
+/// A process that has called under a member's id while another incarnation was connected, or with a replaced
+/// key.
 struct Rival {
     node_id: u64,
     start_id: u64,
@@ -165,7 +174,8 @@ impl Incarnations {
         *self.own.write() = Some(own.label());
     }
 
-    /// Judges peers by `book` from now on. The future saves those that are admitted, so that no call waits for the disk.
+    /// Judges peers by `book` from now on. The returned future saves admitted incarnations in the background,
+    /// so that no call waits for the disk.
     pub(crate) fn judge_by(self: Arc<Self>, book: Arc<PeerBook>) -> impl Future<Output = ()> {
         self.book.get_or_init(|| book.clone());
         async move {
@@ -176,21 +186,24 @@ impl Incarnations {
         }
     }
 
+    /// Names this node's incarnation in the headers of a call or an answer.
     pub(crate) fn label(&self, headers: &mut HeaderMap) {
         if let Some(own) = &*self.own.read() {
             headers.insert(INCARNATION_KEY, own.clone());
         }
     }
 
+    /// Adds the secret that proves this node's incarnation to the headers of a call.
     pub(crate) fn prove(&self, call: &mut HeaderMap) {
         if let Some(proof) = &*self.proof.read() {
             call.insert(PROOF_KEY, proof.clone());
         }
     }
 
-    /// Notes and refuses a caller that has an earlier key of `node_id`.
+    /// Records a caller that uses an earlier key of `node_id`, and returns its refusal.
     pub(crate) fn refuse_replaced_key(&self, node_id: u64, start_id: u64, address: IpAddr) -> Status {
-        // Beside its original it must not join anew: it would take that one's place at the next restart.
+        // While the original is connected, a copy must not be told to rejoin, because it would take the
+        // original's place at the next restart.
         if let Some(known) = self
             .admitted
             .lock()
@@ -199,6 +212,7 @@ impl Incarnations {
         {
             return contested(self.overlaps(node_id, start_id, address, known.calls));
         }
+
         let mut rivals = self.rivals.lock();
         if !rivals.iter().any(|rival| rival.start_id == start_id && rival.overlaps >= OVERLAPS) {
             tracing::warn!(node_id, %address, "refused a member's key that was replaced");
@@ -211,7 +225,11 @@ impl Incarnations {
         replaced_key()
     }
 
-    /// Checks a call or an answer of `node_id`. `is_stranger`: whether it is no member, which is refused elsewhere.
+    /// Checks the incarnation that a call or an answer of `node_id` names, and refuses duplicates and older
+    /// copies.
+    ///
+    /// `origin` is `None` for an answer. `is_stranger` tells whether the sender is no member. Such a sender
+    /// passes here, because it is refused elsewhere.
     pub(crate) fn admit(
         &self,
         node_id: u64,
@@ -222,6 +240,8 @@ impl Incarnations {
         let (Some(label), Some(book)) = (headers.get(INCARNATION_KEY), self.book.get()) else {
             return Ok(());
         };
+
+        // In the common case, this incarnation is admitted already.
         if let Some(known) = self.admitted.lock().get_mut(&node_id).filter(|known| known.label == label) {
             if let Some(origin) = origin {
                 known.calls += 1;
@@ -232,6 +252,8 @@ impl Incarnations {
         if is_stranger() {
             return Ok(());
         }
+
+        // A new incarnation is refused while the admitted incarnation is still connected.
         let new =
             Incarnation::parse(label).ok_or_else(|| Status::invalid_argument("malformed incarnation"))?;
         let mut admitted = self.admitted.lock();
@@ -244,8 +266,10 @@ impl Incarnations {
             }
             _ => {}
         }
+
+        // Refuse an older copy. What the member has acknowledged to this node counts only while a quorum
+        // follows this node, because a later leader may have had the member truncate those entries.
         let heard = book.heard(node_id);
-        // A successor may have had it truncate what it acknowledged to a leader without a quorum.
         let leading = self
             .metrics
             .get()
@@ -254,6 +278,7 @@ impl Incarnations {
         if let Some(reason) = new.contradicted_by(heard, &record) {
             return Err(refusal(OLDER_COPY, &reason));
         }
+
         if new.takes_part {
             book.hear_start(node_id, new.progress.starts, new.start_id);
             self.unsaved.notify_one();
@@ -266,7 +291,8 @@ impl Incarnations {
         Ok(())
     }
 
-    /// Notes a call of a new incarnation, when the admitted incarnation has made `calls`. Returns whether it is certain that both run.
+    /// Records a call of a new incarnation, at a moment when the admitted incarnation has made `calls` calls.
+    /// Returns whether it is certain that both are running.
     fn overlaps(&self, node_id: u64, start_id: u64, address: IpAddr, calls: u64) -> bool {
         let mut rivals = self.rivals.lock();
         let counted = (Instant::now(), calls);
@@ -275,6 +301,7 @@ impl Incarnations {
             rivals.truncate(RIVALS_MAX);
             return false;
         };
+
         if rival.counted.0.elapsed() >= OVERLAP_INTERVAL && rival.counted.1 != calls {
             rival.counted = counted;
             rival.overlaps += 1;
@@ -304,7 +331,7 @@ impl Incarnations {
         self.admitted.lock().retain(|node_id, _| stays(*node_id));
     }
 
-    /// Ends this node's part in its cluster. The first reason counts.
+    /// Ends this node's part in its cluster. Only the first rejection is kept.
     pub fn reject(&self, rejection: Rejection) {
         self.rejection.send_modify(|first| {
             first.get_or_insert(rejection);
@@ -337,15 +364,18 @@ pub(crate) fn claimed_start(call: &HeaderMap) -> Option<u64> {
     call.get(INCARNATION_KEY)?.to_str().ok()?.split('-').next()?.parse().ok()
 }
 
+/// Derives the ID of the caller's start from the secret in its call.
 pub(crate) fn proven_start(call: &HeaderMap) -> Option<u64> {
     call.get(PROOF_KEY).map(|secret| start_id_of(secret.as_bytes()))
 }
 
-/// Makes the caller stop using its key, and join again.
+/// Returns the refusal that makes the caller stop using its key, and join again.
 pub fn replaced_key() -> Status {
     refusal(REPLACED_KEY, "the key of this node was replaced")
 }
 
+/// Returns the refusal for a new incarnation while the earlier one is connected. It is final only if both are
+/// known to run.
 fn contested(both_run: bool) -> Status {
     if both_run { refusal(DUPLICATE, CONTESTED) } else { Status::unavailable(CONTESTED) }
 }

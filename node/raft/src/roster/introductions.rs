@@ -1,8 +1,10 @@
-//! How a node makes itself known to a member that was away when it joined, though no node runs that both know.
+//! Makes a node known to a member that was away when the node joined, even if no running node is known to
+//! both.
 //!
-//! When that member refuses it by an older membership, its next call carries an *introduction*: the committed membership, signed with
-//! the key of the cluster's CA. Checking one needs no secret, so the member may be sealed. Only an unsealed node can make one, and none
-//! is stored, so the disk of a removed node has none (I10).
+//! When that member refuses the node because of an older membership, the node's next call carries an
+//! *introduction*: the committed membership, signed with the key of the cluster's CA. Checking an
+//! introduction needs no secret, so the member may be sealed. Only an unsealed node can make one, and none is
+//! stored, so the disk of a removed node has none (I10).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -28,12 +30,12 @@ pub struct Introductions {
     /// Members that have refused this node by an older membership.
     outdated: Mutex<BTreeSet<u64>>,
     needed: Notify,
-    /// The headers for the next call to each of them.
+    /// The headers of the introduction for the next call to each outdated member.
     unsent: Mutex<BTreeMap<u64, HeaderMap>>,
 }
 
 impl Roster {
-    /// From now on introductions count, if a CA has signed them that `tls` trusts.
+    /// Accepts introductions from now on, if they are signed by a CA that `tls` trusts.
     pub(crate) fn trust(&self, tls: Arc<LiveTls>) {
         self.introductions.tls.get_or_init(|| tls);
     }
@@ -51,8 +53,10 @@ impl Roster {
         };
         let committed = self.committed();
         let headers = introduction(ca, epoch, &committed)?;
+
         let outdated = std::mem::take(&mut *self.introductions.outdated.lock());
-        // A removed node of an earlier release fences itself only when it is refused by a membership that it does not know.
+        // Only members get an introduction. A removed node of an earlier release fences itself only when it
+        // is refused by a membership that it does not know.
         let members = outdated.into_iter().filter(|node_id| contains(&committed, *node_id));
         *self.introductions.unsent.lock() = members.map(|node_id| (node_id, headers.clone())).collect();
         Ok(())
@@ -74,7 +78,7 @@ impl Roster {
         }
     }
 
-    /// Takes over the membership of the call's introduction, if it has a valid one.
+    /// Adopts the membership in the call's introduction, if the call has a valid introduction.
     pub(crate) fn hear_introduction(&self, call: &HeaderMap) {
         if call.contains_key(SIGNATURE_KEY)
             && let Some(epoch) = self.epochs.active()
@@ -84,6 +88,8 @@ impl Roster {
         }
     }
 
+    /// Returns the membership in the call's introduction, if it is signed for `epoch` and can belong to this
+    /// node's history.
     fn verify(&self, call: &MetadataMap, epoch: Epoch) -> Option<StoredMembership> {
         let tls = self.introductions.tls.get()?;
         let bytes = |key: &'static str| call.get_bin(key)?.to_bytes().ok();
@@ -93,8 +99,11 @@ impl Roster {
         membership_of(call).filter(|membership| is_signed && self.may_have_missed(membership, this_node))
     }
 
-    /// Nodes that `operator recover` has left out have the same CA and epoch, but another history. The recovered node is at first the
-    /// only voter, without which nothing is committed. Then it pins a key that they never hear of.
+    /// Whether `membership` can be a later membership of this node's own history.
+    ///
+    /// Nodes that `operator recover` has left out have the same CA and epoch, but another history. Two checks
+    /// keep their memberships out. At first the recovered node is the only voter, so nothing can be committed
+    /// without it. Later it pins a key that those nodes never hear of, so their pin is older.
     fn may_have_missed(&self, membership: &StoredMembership, this_node: u64) -> bool {
         let known = self.committed();
         let generation = |node: &Node| KeyPin::parse(&node.key_pin).map(|pin| pin.origin.generation);
@@ -107,6 +116,7 @@ impl Roster {
     }
 }
 
+/// Signs `membership`, and returns the headers that carry it and its signature.
 pub(crate) fn introduction(
     ca: &ClusterCa,
     epoch: Epoch,
@@ -120,7 +130,7 @@ pub(crate) fn introduction(
     Ok(headers.into_headers())
 }
 
-/// What is signed.
+/// Returns the bytes that an introduction's signature covers.
 fn statement(epoch: Epoch, membership: &[u8]) -> Vec<u8> {
     [b"membership".as_slice(), epoch.encode_length_delimited_to_vec().as_slice(), membership].concat()
 }

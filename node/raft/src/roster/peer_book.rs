@@ -26,7 +26,7 @@ pub const PEER_BOOK_FILE: &str = "peers.json";
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Heard {
     pub starts: u64,
-    /// Names the last of them; 0 in the book of an earlier release.
+    /// The ID of the node's last start. It is 0 in the book of an earlier release.
     #[serde(default)]
     pub start_id: u64,
     pub applied_index: u64,
@@ -40,7 +40,7 @@ struct Record {
     starts: u64,
     members: BTreeMap<u64, Node>,
     heard: BTreeMap<u64, Heard>,
-    /// Where their names led, for the day when no name server answers.
+    /// The addresses at which the members' host names were reached, in case no name server answers later.
     #[serde(default)]
     reached: BTreeMap<String, IpAddr>,
     /// For how long this node must hold back its vote after a start. Earlier releases read it too, after a downgrade.
@@ -55,7 +55,8 @@ pub struct PeerBook {
     /// Held while the file is written.
     saving: Mutex<()>,
     names: Names,
-    /// At most what is on disk: asked at each message of a leader.
+    /// A lower bound on the promise that a restart would keep. It is atomic because each message of a leader
+    /// reads it.
     promise_ms: AtomicU64,
 }
 
@@ -66,14 +67,16 @@ struct State {
 }
 
 impl PeerBook {
-    /// Opens the book of `node_id`. One that cannot be read is begun anew: the node then seems to have started less often
-    /// than others heard, and rejoins.
+    /// Opens the book of `node_id`. A book that cannot be parsed is replaced by an empty one. The node then
+    /// seems to have started less often than other nodes have heard, and rejoins.
     pub fn open(data_dir: &Path, node_id: u64) -> io::Result<Self> {
         let mut record = read(data_dir)?;
         if record.node_id != node_id {
-            // The node may have joined one that was recovered from older data than it had heard of.
+            // The progress of other nodes is forgotten too, because this node may have joined a node that was
+            // recovered from older data than the book has heard of.
             record = Record { node_id, starts: 0, heard: BTreeMap::new(), ..record };
         }
+
         let names = Names::default();
         names.recall(&record.reached);
         record.promise_ms = record.promise_ms.max(PROMISE_MAX.as_millis() as u64);
@@ -82,11 +85,13 @@ impl PeerBook {
         Ok(Self { path: data_dir.join(PEER_BOOK_FILE), state, saving: Mutex::default(), names, promise_ms })
     }
 
+    /// Returns how long this node must hold back its vote after a start.
     pub fn promise(&self) -> Duration {
         Duration::from_millis(self.promise_ms.load(Ordering::Relaxed))
     }
 
-    /// No leader relies on a longer promise any more; on disk with the next [`PeerBook::flush`].
+    /// Lowers the saved promise to `needed`, once no leader relies on a longer promise. The change reaches
+    /// the disk with the next [`PeerBook::flush`].
     pub fn lower_promise(&self, needed: Duration) {
         let needed_ms = needed.as_millis() as u64;
         let mut state = self.state.lock();
@@ -101,15 +106,17 @@ impl PeerBook {
         promised.as_millis() <= u128::from(self.promise_ms.load(Ordering::Relaxed))
     }
 
-    /// Remembers that this node keeps its vote for so long, before it says so: a restart must not shorten it.
+    /// Saves that this node holds back its vote for `promised`. Call this before the leader is answered,
+    /// because a restart must not shorten a promise.
     ///
     /// # Errors
-    /// The disk's error: then nothing may be promised.
+    /// Returns the disk's error. Nothing may be promised then.
     pub fn note_promise(&self, promised: Duration) -> io::Result<()> {
         let promised_ms = u64::try_from(promised.as_millis()).unwrap_or(u64::MAX);
         if self.covers_promise(promised) {
             return Ok(());
         }
+
         let mut state = self.state.lock();
         state.record.promise_ms = state.record.promise_ms.max(promised_ms);
         self.save(&mut state)?;
@@ -117,12 +124,12 @@ impl PeerBook {
         Ok(())
     }
 
-    /// The addresses of the members' names.
+    /// Returns the resolver for the members' host names, which remembers their addresses.
     pub fn names(&self) -> &Names {
         &self.names
     }
 
-    /// As [`PeerBook::names`], of the node in `data_dir`.
+    /// Reads [`PeerBook::names`] from the book in `data_dir`, without opening the book.
     pub fn names_at(data_dir: &Path) -> io::Result<Names> {
         let names = Names::default();
         names.recall(&read(data_dir)?.reached);
@@ -134,7 +141,7 @@ impl PeerBook {
         read(data_dir).map(|record| record.members)
     }
 
-    /// Counts this start, durably, and says how many there were with it.
+    /// Counts this start durably, and returns the number of starts including it.
     pub fn count_start(&self) -> io::Result<u64> {
         let mut state = self.state.lock();
         state.record.starts += 1;
@@ -147,14 +154,16 @@ impl PeerBook {
         self.state.lock().record.starts
     }
 
-    /// Remembers where the members are. The disk is not needed for it until this node has lost its stored data.
+    /// Saves the members and their addresses. A failure is only logged, because the saved list is not needed
+    /// until this node has lost its stored data.
     pub fn note_members<'a>(&self, members: impl Iterator<Item = (&'a u64, &'a Node)>) {
         let members: BTreeMap<u64, Node> = members.map(|(node_id, node)| (*node_id, node.clone())).collect();
         let mut state = self.state.lock();
         if members.is_empty() || members == state.record.members {
             return;
         }
-        // No id is given twice: the records of nodes that left are of no use any more.
+
+        // No id is given out twice, so the records of nodes that left are of no use any more.
         state.record.heard.retain(|node_id, _| members.contains_key(node_id));
         state.record.members = members;
         if let Err(error) = self.save(&mut state) {
@@ -170,7 +179,8 @@ impl PeerBook {
         self.state.lock().record.heard.get(&peer).copied().unwrap_or_default()
     }
 
-    /// Remembers the start with which `peer` takes part; on disk with the next [`PeerBook::flush`].
+    /// Remembers the start with which `peer` takes part. The change reaches the disk with the next
+    /// [`PeerBook::flush`].
     pub fn hear_start(&self, peer: u64, starts: u64, start_id: u64) {
         let mut state = self.state.lock();
         let heard = state.record.heard.entry(peer).or_default();
@@ -180,7 +190,8 @@ impl PeerBook {
         }
     }
 
-    /// Remembers how far `peer` said that it is; on disk with the next [`PeerBook::flush`].
+    /// Remembers the progress that `peer` has reported. The change reaches the disk with the next
+    /// [`PeerBook::flush`].
     pub fn hear_progress(&self, peer: u64, applied_index: u64, term: u64) {
         let mut state = self.state.lock();
         let heard = state.record.heard.entry(peer).or_default();
@@ -199,6 +210,7 @@ impl PeerBook {
         if !state.unsaved && reached == state.record.reached {
             return;
         }
+
         state.record.reached = reached;
         if let Err(error) = self.save(&mut state) {
             tracing::warn!(
@@ -209,7 +221,8 @@ impl PeerBook {
         }
     }
 
-    /// Only the caller waits for the disk: the book is unlocked meanwhile, and the other tasks of its thread go on.
+    /// Writes the book to disk. Only the caller waits for the disk: the book is unlocked meanwhile, and the
+    /// other tasks of the caller's thread go on.
     fn save(&self, state: &mut MutexGuard<'_, State>) -> io::Result<()> {
         state.unsaved = false;
         let write = || {

@@ -14,7 +14,8 @@ pub struct LocalProgress {
 }
 
 impl LocalProgress {
-    /// The starts of a node without data do not count: its id may be given out again.
+    /// Reads the progress from `storage`. The starts of a node without data count as 0, because its id may be
+    /// given out again.
     pub fn of(storage: &Opened, starts: u64) -> Self {
         let last_index = storage.log.last().map_or(0, |last| last.index());
         Self {
@@ -24,12 +25,13 @@ impl LocalProgress {
                 0
             },
             vote_term: storage.log.vote().map_or(0, |vote| vote.leader_id.term),
-            // A snapshot may have been installed that the log has not been cut to yet.
+            // The state may be ahead of the log, if a snapshot was installed and the log has not been cut to
+            // it yet.
             last_index: last_index.max(storage.reader.applied_index()),
         }
     }
 
-    /// Why a member's record of this node contradicts its local progress, if it does.
+    /// Returns why a member's record of this node contradicts the node's local progress, if it does.
     pub(crate) fn contradicted_by(&self, theirs: &RecallResponse) -> Option<String> {
         let Self { starts, vote_term, last_index } = *self;
         if theirs.starts >= starts {
@@ -47,7 +49,9 @@ impl LocalProgress {
         if theirs.term > vote_term {
             return Some(format!("its last vote is of term {vote_term}, but it was in term {}", theirs.term));
         }
-        // A later leader may have had it replace entries that it acknowledged to this one.
+
+        // Acknowledged entries count only if this node has voted in no later term. A later leader may have
+        // had it replace them.
         if theirs.leader_term >= vote_term && theirs.acknowledged_index > last_index {
             return Some(format!(
                 "its log ends with entry {last_index}, but entry {} was acknowledged to the leader",

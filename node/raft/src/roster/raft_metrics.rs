@@ -11,10 +11,11 @@ use openraft::type_config::alias::WatchReceiverOf;
 use crate::roster::is_quorum;
 use crate::roster::peer_book::Heard;
 
-/// Raft's whole state of the moment.
+/// Watches Raft's full metrics, including the progress of replication.
 pub(crate) type MetricsWatch = WatchReceiverOf<TypeConfig, RaftMetrics>;
 
-/// At a leader: how long ago it sent the newest message that a quorum has answered. `None`: there is none yet.
+/// Returns how long ago this leader sent the newest message that a quorum has answered, or `None` if no
+/// quorum has answered yet. The age is zero for a sole voter.
 pub(crate) fn quorum_age(raft: &RaftMetrics) -> Option<Duration> {
     if is_quorum(&raft.membership_config, |voter| voter == raft.id) {
         return Some(Duration::ZERO);
@@ -22,12 +23,14 @@ pub(crate) fn quorum_age(raft: &RaftMetrics) -> Option<Duration> {
     raft.last_quorum_acked.map(|sent| sent.elapsed())
 }
 
-/// The leader that this node believes in. The vote among the metrics is what is on disk, and lags behind.
+/// Returns the leader that this node believes in. The vote in the metrics is not used, because it shows what
+/// is on disk and so lags behind.
 pub(crate) fn leader_of(raft: &RaftMetrics) -> Option<LeaderId> {
     raft.current_leader.map(|node_id| LeaderId { term: raft.current_term, node_id })
 }
 
-/// Adds what `peer` has acknowledged to this node as its leader.
+/// Returns this node's record of `peer`: what was `heard`, and, if this node leads, what `peer` has
+/// acknowledged to it.
 pub(crate) fn with_acknowledged(heard: Heard, metrics: &MetricsWatch, peer: u64) -> RecallResponse {
     let metrics = metrics.borrow_watched();
     let acknowledged = metrics.replication.as_ref().and_then(|all| all.get(&peer)).copied().flatten();

@@ -18,7 +18,8 @@ pub fn not_a_member(node_id: u64, membership_index: u64) -> Status {
     status
 }
 
-/// The log index of the membership that `status` refuses the caller by, if it is such a refusal.
+/// Returns the log index of the membership by which `status` refuses the caller, or `None` if `status` is not
+/// a `not_a_member` refusal.
 pub fn membership_index(status: &Status) -> Option<u64> {
     let metadata = status.metadata();
     let refused = status.code() == Code::PermissionDenied

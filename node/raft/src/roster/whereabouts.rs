@@ -1,4 +1,4 @@
-//! Where members are that have moved, until the membership says so.
+//! Tracks the addresses of members that have moved, until the membership has their new addresses.
 //!
 //! The membership holds the addresses, and cannot be changed without a leader: after a move of all nodes they
 //! would never meet. So a node that moved reports its address to the others, and each passes on what it has
@@ -20,7 +20,8 @@ const ADDRESS_BYTES_MAX: usize = 512;
 pub struct ReportedAddresses(RwLock<BTreeMap<u64, KnownAddress>>);
 
 impl ReportedAddresses {
-    /// An address that a node reports of itself always counts; of those that others report of it, the one from its latest start.
+    /// Records an address that the node `from` has reported. A node's report of its own address always wins.
+    /// Among the reports of other nodes, the address from the node's latest start wins.
     fn note(&self, address: KnownAddress, from: Option<u64>) {
         let mut reported = self.0.write();
         let known = reported.get(&address.node_id);
@@ -39,13 +40,14 @@ impl ReportedAddresses {
 }
 
 impl Roster {
-    /// Notes where this node is itself.
+    /// Records this node's own address, so that it is reported to the other members.
     pub fn note_own_address(&self, node_id: u64, cluster_addr: &str, starts: u64) {
         let own = KnownAddress { node_id, cluster_addr: cluster_addr.to_owned(), starts };
         self.whereabouts.note(own, Some(node_id));
     }
 
-    /// Notes members' addresses, as the member `from` reports them; `None`: the sender is not proven, and they are worth a try.
+    /// Records the members' addresses that the member `from` reports. `from` is `None` if the sender is not
+    /// authenticated; its addresses are still worth a try.
     pub fn hear_addresses(&self, reported: KnownAddresses, from: Option<u64>, this_node: u64) {
         for address in reported.addresses {
             let is_usable = address.node_id != this_node
@@ -70,8 +72,8 @@ impl Roster {
         KnownAddresses { addresses: committed.membership().nodes().map(of_member).collect() }
     }
 
-    /// The addresses to try for `node_id`: the reported one, and that in the membership. Its certificate
-    /// shows which is right.
+    /// Returns the addresses to try for `node_id`: the reported address, and the address in the membership.
+    /// The node's certificate shows which is right.
     pub fn addresses(&self, node_id: u64) -> Vec<String> {
         let reported = self.whereabouts.of(node_id).map(|reported| reported.cluster_addr);
         let member = self.node(node_id).map(|node| node.cluster_addr);
