@@ -43,21 +43,23 @@ use crate::transport::wire::CALL_MESSAGE_BYTES_MAX;
 use conclave_node_certificates::tls::peer_has_expired;
 use conclave_node_certificates::{Link, LiveTls, PeerIdentity};
 
-/// Open connections of nodes of this cluster at most. A member uses five.
+/// The most open connections from nodes of this cluster. A member uses five.
 const CONNECTIONS_MAX: usize = 512;
-/// Besides those, with replaced keys, or of former members whose certificates have expired: they only come to learn that, or to be readmitted.
+/// The most additional connections from nodes with replaced keys, or from former members with expired
+/// certificates. These nodes connect only to learn that they are refused, or to be readmitted.
 pub(crate) const EXPIRED_CONNECTIONS_MAX: usize = 32;
 /// How long a handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// First and longest pause after `accept` failed.
 const ACCEPT_PAUSE_MIN: Duration = Duration::from_millis(10);
 const ACCEPT_PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Each frame is a write of its own, and an entry is often longer than the default of 16 KiB.
+/// The largest HTTP/2 frame. Each frame is a write of its own, and an entry is often longer than the default
+/// of 16 KiB.
 const FRAME_BYTES_MAX: u32 = 256 * 1024;
 /// Calls at a time on one connection.
 const STREAMS_PER_CONNECTION_MAX: u32 = 1024;
-/// Calls that a peer may start and give up before they are seen. Heartbeats that are late are given up in numbers;
-/// at the default of 20 the connection would be closed for it.
+/// The most calls that a peer may start and cancel before this node has seen them. Late heartbeats are
+/// cancelled in large numbers, and at the default of 20 that would close the connection.
 const RESET_STREAMS_MAX: usize = 1024;
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -75,6 +77,7 @@ pub async fn serve(
     let expired_slots = Arc::new(Semaphore::new(EXPIRED_CONNECTIONS_MAX));
     let handshakes = Handshakes::default();
     let mut pause = ACCEPT_PAUSE_MIN;
+
     loop {
         let accepted = tokio::select! {
             () = stop.cancelled() => return,
@@ -90,6 +93,7 @@ pub async fn serve(
             }
         };
         pause = ACCEPT_PAUSE_MIN;
+
         let handshake = handshakes.begin(address);
         let (tls, services, stop) = (tls.clone(), services.clone(), stop.clone());
         let (raft, calls) = (raft.clone(), calls.clone());
@@ -102,6 +106,7 @@ pub async fn serve(
             let key =
                 certificate.map(|certificate| KeyCheck::new(caller, certificate, services.roster.clone()));
             let Some(Ok(key)) = key else { return };
+
             let has_expired = peer_has_expired(stream.get_ref().1);
             let slots = match has_expired.then(|| services.roster.access(caller.node_id)) {
                 _ if key.is_replaced() => expired_slots,
@@ -113,11 +118,14 @@ pub async fn serve(
                     return;
                 }
             };
-            // Only after the handshake, so that unauthenticated connections cannot use up the members' slots.
+
+            // The slot is taken only after the handshake, so that unauthenticated connections cannot use up
+            // the members' slots.
             let Ok(slot) = slots.try_acquire_owned() else {
                 tracing::warn!(%address, "the cluster port has too many connections");
                 return;
             };
+
             let runtime = match link {
                 Link::Raft => raft,
                 Link::Calls => calls,
@@ -147,6 +155,7 @@ async fn admit(
             return None;
         }
     };
+
     match done {
         Ok(Ok(admitted)) => admitted,
         Ok(Err(reason)) => {
@@ -163,7 +172,8 @@ async fn admit(
     }
 }
 
-/// Nothing: the caller only looked whether a process listens, or this node has no key yet.
+/// Performs the TLS handshake and identifies the caller. Returns `None` if the caller only probed whether a
+/// process listens, or if this node has no key yet.
 async fn handshake(
     tls: &LiveTls,
     stream: TcpStream,
@@ -172,17 +182,19 @@ async fn handshake(
     if matches!(stream.peek(&mut [0]).await, Ok(0)) || tls.lacks_peer_key() {
         return Ok(None);
     }
+
     let own = tls.peer().map_err(|error| error.to_string())?;
     let config = tls.cluster_server().map_err(|error| error.to_string())?;
     stream.set_nodelay(true).map_err(|error| error.to_string())?;
     let stream =
         TlsAcceptor::from(config).accept(buffered(stream)).await.map_err(|error| error.to_string())?;
+
     let (_, session) = stream.get_ref();
     let link = Link::negotiated(session.alpn_protocol()).ok_or("it negotiated no known protocol")?;
     let certificate =
         session.peer_certificates().and_then(|chain| chain.first()).ok_or("it shows no certificate")?;
     let peer = PeerIdentity::from_certificate(certificate).map_err(|error| error.to_string())?;
-    // The authority is the cluster's own, so this says the same twice: on purpose.
+    // Only the cluster's own CA is trusted, so this check is redundant on purpose.
     if peer.cluster_id != own.cluster_id {
         return Err("it belongs to another cluster".into());
     }
@@ -190,8 +202,11 @@ async fn handshake(
 }
 
 async fn serve_connection(stream: TlsStream<Socket>, caller: Caller, key: &KeyCheck, services: Services) {
+    // `open` lives as long as the connection, which lets `Incarnations` see whether the caller is still
+    // connected.
     let open = Arc::new(());
     let origin = Origin { address: caller.address.ip().to_canonical(), connection: Arc::downgrade(&open) };
+
     let served = http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
         .keep_alive_interval(KEEPALIVE_INTERVAL)
@@ -215,7 +230,7 @@ async fn serve_connection(stream: TlsStream<Socket>, caller: Caller, key: &KeyCh
     }
 }
 
-/// The gRPC services, by the first segment of a call's path.
+/// The gRPC services of the cluster port. The first segment of a call's path selects the service.
 #[derive(Clone)]
 pub struct Services {
     raft: RaftServer<PeerService>,
@@ -235,8 +250,8 @@ impl Services {
         Self { raft, cluster, roster }
     }
 
-    /// Answers a call as one of `node_id`, without authenticating it: only for transports that outsiders
-    /// cannot reach.
+    /// Answers a call as if `node_id` had made it, without authenticating the caller. Use this only for
+    /// transports that outsiders cannot reach.
     pub async fn answer(self, node_id: u64, request: Request<Body>) -> Response<Body> {
         let address = SocketAddr::from(([0, 0, 0, 0], 0));
         let Ok(response) = self.dispatch(request, Caller { node_id, address }, None).await;
@@ -255,6 +270,7 @@ impl Services {
     {
         request.extensions_mut().insert(caller);
         self.roster.hear_introduction(request.headers());
+
         let admitted = self.roster.admit_incarnation(caller.node_id, request.headers(), origin);
         let mut response = match admitted.map(|()| request.uri().path().split('/').nth(1)) {
             Ok(Some(RAFT_SERVICE)) => self.raft.call(request).await?,
@@ -262,6 +278,7 @@ impl Services {
             Ok(_) => Status::unimplemented("there is no such service").into_http(),
             Err(refusal) => refusal.into_http(),
         };
+
         self.roster.incarnations.label(response.headers_mut());
         Ok(response)
     }

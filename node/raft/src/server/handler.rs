@@ -19,10 +19,12 @@ use tonic::Status;
 /// elsewhere; any other means that it may have been done (see [`crate::PeerError`]).
 #[tonic::async_trait]
 pub trait ClusterHandler: Send + Sync + 'static {
-    /// A sealed node is no good as a leader.
+    /// Whether this node is sealed. Answers to pings report that, because a sealed node is a poor choice as a
+    /// leader.
     fn is_sealed(&self) -> bool;
 
-    /// [`crate::ReadIndexService::answer_read_index`] is the whole answer.
+    /// Returns the read index for a follower. [`crate::ReadIndexService::answer_read_index`] is the whole
+    /// answer.
     async fn read_index(&self) -> Result<ReadIndexResponse, Status>;
 
     async fn forward(&self, peer: u64, request: ForwardRequest) -> Result<ForwardResponse, Status>;
@@ -45,14 +47,15 @@ pub trait ClusterHandler: Send + Sync + 'static {
         request: UpdateAddressRequest,
     ) -> Result<UpdateAddressResponse, Status>;
 
-    /// Asks the leader whether this node is still a member: its refusal fences the node. No caller is believed.
+    /// Has this node ask the leader whether it is still a member. Only the leader's refusal fences the node:
+    /// the caller's word is not believed.
     async fn check_membership(
         &self,
         peer: u64,
         request: CheckMembershipRequest,
     ) -> Result<CheckMembershipResponse, Status>;
 
-    /// Takes in what clients did at a node, if this node leads.
+    /// Accepts another node's report of its clients' activity, if this node leads.
     async fn report_activity(
         &self,
         peer: u64,
@@ -62,6 +65,7 @@ pub trait ClusterHandler: Send + Sync + 'static {
     /// Answers a question that only this node can answer.
     async fn ask(&self, peer: u64, request: AskRequest) -> Result<AskResponse, Status>;
 
-    /// Takes back a node that lost its stored data, if this node leads. `peer` may be no member: the handler decides.
+    /// Readmits a node that lost its stored data, if this node leads. `peer` need not be a member: the
+    /// handler decides.
     async fn rejoin(&self, peer: u64, request: RejoinRequest) -> Result<RejoinResponse, Status>;
 }

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 /// Unfinished handshakes at most.
 const HANDSHAKES_MAX: usize = 256;
-/// Those of one address. Several members may share one.
+/// The most unfinished handshakes from one source address. Several members may share an address.
 const HANDSHAKES_PER_SOURCE_MAX: usize = 64;
 
 /// All unfinished handshakes, the oldest first. Cheap to clone.
@@ -34,11 +34,12 @@ pub struct Handshake {
 }
 
 impl Handshakes {
-    /// Notes a new connection, for which an older one may have to go.
+    /// Registers a new connection. If a limit is reached, an older handshake is pushed out.
     pub fn begin(&self, address: SocketAddr) -> Handshake {
-        // One host has 2^64 addresses of version 6.
+        // Sources are networks, because one host can have 2^64 IPv6 addresses.
         let source = network_of(address.ip());
         let mut waiting = self.waiting.lock();
+
         let of_source = waiting.iter().filter(|waiting| waiting.source == source).count();
         let oldest = if of_source >= HANDSHAKES_PER_SOURCE_MAX {
             waiting.iter().position(|waiting| waiting.source == source)
@@ -48,6 +49,7 @@ impl Handshakes {
         if let Some(oldest) = oldest.and_then(|oldest| waiting.remove(oldest)) {
             oldest.pushed_out.cancel();
         }
+
         let pushed_out = CancellationToken::new();
         waiting.push_back(Waiting { source, pushed_out: pushed_out.clone() });
         Handshake { all: self.clone(), pushed_out }
@@ -55,7 +57,7 @@ impl Handshakes {
 }
 
 impl Handshake {
-    /// Resolves when this one has to make room.
+    /// Waits until this handshake has to make room for a newer one.
     pub async fn pushed_out(&self) {
         self.pushed_out.cancelled().await;
     }

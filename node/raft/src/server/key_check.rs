@@ -1,4 +1,4 @@
-//! Holds a connection of the cluster port to its caller's pinned key, for as long as it is open (I10).
+//! Checks a connection of the cluster port against its caller's pinned key, for as long as it is open (I10).
 
 use std::sync::{Arc, OnceLock};
 
@@ -16,7 +16,7 @@ pub struct KeyCheck {
     certificate: CertificateDer<'static>,
     key: KeyPin,
     roster: Arc<Roster>,
-    /// The start that the first call has proven, and whether that call was admitted.
+    /// The start ID that the connection's first call has proven, and whether that call was admitted.
     first_call: OnceLock<(Option<u64>, bool)>,
 }
 
@@ -33,6 +33,8 @@ impl KeyCheck {
         self.roster.key_pin(self.caller.node_id).is_some_and(|pin| pin.supersedes(&self.key))
     }
 
+    /// Refuses a call unless the caller's key was current at the connection's first call, and the call names
+    /// the start that the first call has proven.
     pub fn admit(&self, call: &HeaderMap) -> Result<(), Status> {
         let &(start_id, is_admitted) = self.first_call.get_or_init(|| {
             let start_id = proven_start(call);
@@ -41,6 +43,7 @@ impl KeyCheck {
         if is_admitted && (start_id.is_none() || start_id == claimed_start(call)) {
             return Ok(());
         }
+
         let Caller { node_id, address } = self.caller;
         Err(self.roster.incarnations.refuse_replaced_key(
             node_id,
@@ -64,7 +67,9 @@ impl KeyCheck {
         }
     }
 
-    /// `is_trusted`: whether the CA of the certificate still is.
+    /// Whether the caller may still use this connection's key. The start that pinned the node's key always
+    /// may. Another start may if the key is not superseded and `is_trusted` says that the certificate's CA is
+    /// still trusted.
     fn is_current(&self, start_id: Option<u64>, is_trusted: impl FnOnce() -> bool) -> bool {
         // Earlier releases prove no start, and have no pin.
         let Some(pin) = self.roster.key_pin(self.caller.node_id) else { return true };

@@ -46,17 +46,19 @@ use crate::timing::silence::Silence;
 use crate::transport::rollback_check::StartupGate;
 use crate::transport::{rollback_check, transfer, wire};
 
-/// Elections that may have been held while a node was away: at one each 100 ms it would have been for 13 years.
+/// The most elections that may have been held while a node was away. At one election every 100 ms, this
+/// covers 13 years.
 const TERMS_AHEAD_MAX: u64 = 1 << 32;
 
-/// The node at the other end of a connection, by its certificate. In the extensions of every request.
+/// The node at the other end of a connection, as its certificate identifies it. Every request has this in its
+/// extensions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Caller {
     pub node_id: u64,
     pub address: SocketAddr,
 }
 
-/// Both services of one node.
+/// Implements both gRPC services of the cluster port, `Raft` and `Cluster`.
 #[derive(Clone)]
 pub struct PeerService {
     pub node_id: u64,
@@ -74,23 +76,26 @@ pub struct PeerService {
 }
 
 impl PeerService {
-    /// The caller's node id, if it may speak Raft with this node.
+    /// Returns the caller's node id, if it may send Raft messages to this node.
     fn raft_caller<T>(&self, request: &Request<T>) -> Result<u64, Status> {
         let node_id = caller(request)?;
         self.takes_part()?;
+
         let epochs = &self.roster.epochs;
-        // The node that founds a cluster has started blank too.
+        // Only a node that knows no membership adopts an epoch, because the node that founds a cluster has
+        // started blank too.
         if self.roster.access(node_id) == Access::NothingKnown {
             epochs
                 .adopt_if_blank(request.metadata())
                 .map_err(|error| Status::unavailable(error.to_string()))?;
         }
+
         epochs.admit(epoch::of_call(request.metadata()))?;
         admit(&self.roster, node_id)?;
         Ok(node_id)
     }
 
-    /// Checks a candidate's message.
+    /// Checks and decodes a candidate's request for a vote or a pre-vote.
     fn candidacy(&self, request: &Request<VoteRequest>) -> Result<types::VoteRequest, Status> {
         let caller = self.raft_caller(request)?;
         check_vote(&self.roster, request.get_ref().vote.as_ref(), caller)?;
@@ -115,15 +120,17 @@ impl PeerService {
         let lease = Duration::from_millis(message.read_lease_ms().into());
         let request = wire::append_from_proto(message).map_err(malformed)?;
         self.check_history(&request)?;
+
         let leader = request.vote.leader_id;
-        // Raft refuses the messages of deposed leaders.
+        // A deposed leader gets no promise, because Raft refuses its messages.
         if leader.term >= self.roster.term() {
             self.silence.hear(leader);
             let promised = self.leadership.with(|machine| {
                 machine.promise.renew(leader_id(leader), lease);
                 machine.promise.after_restart()
             });
-            // Only a leader of an earlier release makes this wait for the disk, and that wait is not its silence.
+            // Only a leader of an earlier release makes the promise wait for the disk. That wait must not
+            // count as the leader's silence.
             let _saving = (!self.book.covers_promise(promised)).then(|| self.silence.owe_answer());
             self.book
                 .note_promise(promised)
@@ -132,28 +139,33 @@ impl PeerService {
         Ok(request)
     }
 
-    /// Ends this node's part if the current leader lacks an entry that it has applied.
+    /// Rejects this node as diverged if the current leader lacks an entry that this node has applied.
     fn check_history(&self, request: &AppendEntriesRequest) -> Result<(), Status> {
         let applied = self.raft.metrics().borrow_watched().last_applied;
         let Some(reason) = applied.and_then(|applied| divergence::find(request, applied)) else {
             return Ok(());
         };
-        // Read second, so that it is at least the vote under which that entry was committed.
+
+        // A deposed leader may lack the entry. The vote is read after `applied`, so that it is at least the
+        // vote under which that entry was committed.
         let vote = self.reader.latest_vote();
         let leader = request.vote.leader_id;
         if !vote.is_for(leader) && leader.term <= vote.term() {
             return Ok(());
         }
+
         let rejection = Rejection::Diverged(reason);
         self.roster.incarnations.reject(rejection.clone());
         Err(Status::failed_precondition(rejection.to_string()))
     }
 
+    /// Adds the cluster's time and this node's wall clock to the answer for a candidate.
     fn with_time(&self, answer: VoteResponse) -> VoteResponse {
         VoteResponse { time_ms: self.clock.led_ms().unwrap_or(0), wall_ms: self.clock.wall_ms(), ..answer }
     }
 
-    /// The caller's node id, if it may ask this node for anything else.
+    /// Returns the caller's node id, if it is a member in this node's epoch and may make calls other than
+    /// Raft's.
     fn member<T>(&self, request: &Request<T>) -> Result<u64, Status> {
         let node_id = caller(request)?;
         self.takes_part()?;
@@ -162,7 +174,8 @@ impl PeerService {
         Ok(node_id)
     }
 
-    /// The node id of a member that may be in another epoch. A refusal names no index then, which would be of another log than the caller's.
+    /// Returns the caller's node id, if it is a member, whatever its epoch. A non-member of another epoch is
+    /// refused for its epoch, because a membership's index would refer to another log than the caller's.
     fn member_of_any_epoch<T>(&self, request: &Request<T>) -> Result<u64, Status> {
         let node_id = caller(request)?;
         if let Err(refusal) = self.check_member(node_id) {
@@ -182,13 +195,13 @@ impl PeerService {
 }
 
 fn caller<T>(request: &Request<T>) -> Result<u64, Status> {
-    // The server puts it there for every connection; without it nothing is known of the caller.
+    // The server adds this extension to every request. Without it, nothing is known of the caller.
     let caller = request.extensions().get::<Caller>();
     caller.map(|caller| caller.node_id).ok_or_else(|| Status::unauthenticated("no certificate"))
 }
 
-/// A node that was just added has no membership until the leader's first append: it then takes any node of this
-/// cluster, which is what its certificate proves.
+/// Refuses a sender of Raft messages that is no member. A node that was just added has no membership until
+/// the leader's first append, so it accepts any node whose certificate shows that it belongs to this cluster.
 fn admit(roster: &Roster, node_id: u64) -> Result<(), Status> {
     match roster.access(node_id) {
         Access::Member | Access::NothingKnown => Ok(()),
@@ -196,8 +209,10 @@ fn admit(roster: &Roster, node_id: u64) -> Result<(), Status> {
     }
 }
 
-/// Refuses a message that one node sends in another's name, or of a term that no elections lead to: a node that believed in
-/// one would spread it, and there would soon be no later one to elect a leader in.
+/// Refuses a message whose vote is missing, is in another node's name, or has a term of another epoch.
+///
+/// Also refuses a term that is too high for elections to have reached. A node that believed such a term would
+/// spread it, and soon no later term would be left to elect a leader in.
 pub(crate) fn check_vote(roster: &Roster, vote: Option<&log::Vote>, caller: u64) -> Result<(), Status> {
     let own_term = roster.term().max(epoch::first_term(roster.epochs.current().number));
     match vote {
@@ -230,16 +245,22 @@ impl RaftRpc for PeerService {
         request: Request<Streaming<AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
         let caller = self.raft_caller(&request)?;
+
         // Why the input ended. It is sent to the caller after the answers to earlier messages.
         let failure = Arc::new(Mutex::new(None));
+        // Set while a heartbeat waits for its answer, so that the wait does not count as the leader's
+        // silence.
         let owed = Arc::new(Mutex::new(None));
         let input = {
             let (service, failure, owed) = (self.clone(), failure.clone(), owed.clone());
-            // Ends at the first message that is not good: skipping one would leave a gap in the log.
+            // The input ends at the first invalid message, because skipping a message would leave a gap in
+            // the log.
             request.into_inner().scan(true, move |is_first, message| {
                 let checked = message.and_then(|message| service.hear(caller, message));
                 let next = checked.map_err(|status| *failure.lock() = Some(status)).ok();
-                // Each heartbeat has a stream of its own.
+
+                // Each heartbeat has a stream of its own, so only a stream's first message can be a
+                // heartbeat.
                 let silence = &service.silence;
                 let is_heartbeat = |request: &AppendEntriesRequest| {
                     request.entries.is_empty() && silence.leader() == Some(request.vote.leader_id)
@@ -250,19 +271,23 @@ impl RaftRpc for PeerService {
                 futures::future::ready(next)
             })
         };
+
         let answers = self.raft.stream_append(input).map(move |result| {
             owed.lock().take();
             result.map(|result| wire::append_result_to_proto(&result)).map_err(stopped)
         });
         let last = futures::stream::once(async move { failure.lock().take().map(Err) })
             .filter_map(futures::future::ready);
-        // At once, before the first message: the caller's stream opens only with this answer.
+
+        // Respond before the first message has arrived, because the caller's stream opens only with this
+        // response.
         Ok(Response::new(answers.chain(last).boxed()))
     }
 
     async fn vote(&self, request: Request<VoteRequest>) -> Result<Response<VoteResponse>, Status> {
         let message = self.candidacy(&request)?;
         let answer = leadership::vote(&self.raft, message).await.map_err(stopped)?;
+        // A granted vote must not leave this node while an earlier leader may still rely on its promise.
         if answer.vote_granted {
             self.leadership.hold_vote(answer.vote.leader_id).await;
         }
@@ -306,6 +331,7 @@ impl RaftRpc for PeerService {
             admit(&roster, caller)?;
             vote.map_or(Ok(()), |vote| check_vote(&roster, Some(vote), caller))
         };
+
         let (inbox, raft) = (self.inbox.clone(), self.raft.clone());
         let answer = transfer::receive(request.into_inner(), allowed, inbox, raft).await?;
         Ok(Response::new(SnapshotResponse { vote: Some(vote_to_proto(&answer.vote)) }))
@@ -318,6 +344,7 @@ impl RaftRpc for PeerService {
         let caller = self.raft_caller(&request)?;
         check_vote(&self.roster, request.get_ref().from_leader.as_ref(), caller)?;
         let message = wire::transfer_from_proto(request.get_ref()).map_err(malformed)?;
+
         self.silence.hear_handover(message.from_leader().leader_id);
         self.leadership.release_promise(message.from_leader().leader_id);
         let answer = self.raft.handle_transfer_leader(message).await.map_err(stopped)?;
@@ -335,7 +362,7 @@ impl Cluster for PeerService {
     ) -> Result<Response<Self::ReadIndexStream>, Status> {
         let peer = self.member(&request)?;
         let (service, theirs) = (self.clone(), epoch::of_call(request.metadata()));
-        // The first answer that is a refusal ends the stream.
+        // The first refusal ends the stream.
         let answers = request.into_inner().then(move |question| {
             let service = service.clone();
             async move {
@@ -421,12 +448,16 @@ impl Cluster for PeerService {
         Ok(Response::new(self.handler.ask(peer, request.into_inner()).await?))
     }
 
-    /// Answered also before this node takes part: all of a cluster may start at once. And across epochs: an older copy of a node
-    /// may be from before a promotion.
+    /// Tells a member that has just started what this node remembers of it.
+    ///
+    /// The call is answered even before this node takes part, because all nodes of a cluster may start at
+    /// once. It is also answered across epochs, because an older copy of a node may be from before a
+    /// promotion.
     async fn recall(&self, request: Request<RecallRequest>) -> Result<Response<RecallResponse>, Status> {
         let caller = self.member_of_any_epoch(&request)?;
         let known = rollback_check::answer(&self.book, &self.raft.metrics(), caller, *request.get_ref());
-        // An earlier release names its start only here.
+
+        // A node of an earlier release names its start only in this call.
         let RecallRequest { starts, start_id } = *request.get_ref();
         if !incarnation::is_named(request.metadata()) && starts > known.starts {
             self.book.hear_start(caller, starts, start_id);
@@ -435,7 +466,8 @@ impl Cluster for PeerService {
         Ok(Response::new(known))
     }
 
-    /// Answered also before this node takes part: one that starts looks for the others first.
+    /// Exchanges the members' addresses. The call is answered even before this node takes part, because a
+    /// node that starts looks for the others first.
     async fn exchange_addresses(
         &self,
         request: Request<KnownAddresses>,
@@ -455,7 +487,8 @@ impl Cluster for PeerService {
         Ok(Response::new(self.handler.rejoin(caller, request.into_inner()).await?))
     }
 
-    /// Answered also before this node takes part, and to former members: they must learn that they are left behind.
+    /// Exchanges standings, but believes only those of members. The call is answered even before this node
+    /// takes part, and also to former members, which must learn that they are left behind.
     async fn exchange_standings(&self, request: Request<Standing>) -> Result<Response<Standing>, Status> {
         if self.roster.access(caller(&request)?) == Access::Member {
             self.promotions.hear(request.into_inner()).await;

@@ -11,8 +11,8 @@ pub struct Agreement {
     pub clocks: usize,
 }
 
-/// The time that most of `members` agree on, by the `clocks` that are known. It is the middle one of those that are closest
-/// together.
+/// Returns the time that a majority of `members` agrees on, judging by the known `clocks`. It is the median
+/// of the majority whose clocks are closest together.
 pub fn agreement(mut clocks: Vec<u64>, members: usize) -> Option<Agreement> {
     clocks.sort_unstable();
     let majority = members / 2 + 1;

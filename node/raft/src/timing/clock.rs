@@ -4,10 +4,12 @@
 //! operator sets and that also counts while the machine is suspended. So a new leader continues from the old
 //! leader's time, whatever its own wall clock says. Time never runs backwards here.
 //!
-//! The right time is the one that the wall clocks of most members agree on ([`Agreement`]). Time that is behind it is set; time
-//! that is ahead of it runs slower until it is not. Until a node knows of an agreement it goes by the earliest clock it has heard
-//! of: an error of that kind mends itself, while time that was pushed ahead expires records too early. Timestamps of others, such
-//! as those in the tokens of an identity provider, are judged by the agreed time itself ([`ClusterClock::agreed_ms`]).
+//! The right time is the time that the wall clocks of most members agree on ([`Agreement`]). If the cluster's
+//! time is behind it, it is set forward. If it is ahead, it runs slower until it is right. Until a node knows
+//! of an agreement, it goes by the earliest clock that it has heard of: a time that is too early corrects
+//! itself, while a time that is too late expires records too early. Timestamps of other systems, such as
+//! those in the tokens of an identity provider, are judged by the agreed time itself
+//! ([`ClusterClock::agreed_ms`]).
 //!
 //! All clocks may be wrong together. So a jump of hours is ignored for some minutes, and one beyond the [`JumpLimit`] is followed
 //! only by [`ClusterClock::accept_jump`].
@@ -24,21 +26,24 @@ use tokio::time::Instant;
 
 use crate::timing::agreement::{Agreement, agreement};
 
-/// Unix milliseconds of the wall clock; given from outside, so that tests choose it.
+/// Returns the wall clock in Unix milliseconds. It is injected, so that tests can choose the time.
 pub type WallClock = Arc<dyn Fn() -> u64 + Send + Sync>;
 
 /// The time since some moment, on a clock that is never set.
 pub type SteadyClock = Arc<dyn Fn() -> Duration + Send + Sync>;
 
-/// How far the cluster's time may be from the agreed one: nothing is done about less.
+/// How far the cluster's time may differ from the agreed time without being corrected.
 pub const SLACK_MS: u64 = 1_000;
-/// Time that is ahead runs at this many hundredths of its speed. An hour then lasts 75 minutes at most.
+/// The speed of the cluster's time while it is ahead, in percent. An hour then lasts 75 minutes at most.
 const SLOWED: u64 = 80;
-/// How long clocks must have agreed before time is set forward by them: expired records stay expired. A clock that is not
-/// compared with others may have been set by mistake.
+/// How long several clocks must have agreed before the time is set forward to them. A mistake could not be
+/// undone, because expired records stay expired.
 const STEADY_TOGETHER: Duration = Duration::from_secs(10);
+/// How long a single clock must have been steady before the time is set forward to it. A clock that is not
+/// compared with others may have been set by mistake.
 const STEADY_ALONE: Duration = Duration::from_secs(300);
-/// A larger jump of running clocks is ignored for [`STEADY_ALONE`], however many agree.
+/// If running clocks jump ahead by more than this, the jump is ignored for [`STEADY_ALONE`], however many
+/// clocks agree.
 const SUDDEN_MS: u64 = 30 * 60 * 1_000;
 /// For how long a member's clock counts after it was heard.
 const HEARD_AGE_MAX: Duration = Duration::from_secs(60);
@@ -48,7 +53,7 @@ pub fn system_clock() -> WallClock {
     Arc::new(wall_clock_ms)
 }
 
-/// The system's clock that goes on while the machine is suspended; the runtime's does not.
+/// Returns the system's boot clock. Unlike the runtime's clock, it goes on while the host is suspended.
 pub fn boot_clock() -> SteadyClock {
     Arc::new(|| {
         let time = clock_gettime(ClockId::Boottime);
@@ -57,17 +62,17 @@ pub fn boot_clock() -> SteadyClock {
     })
 }
 
-/// The runtime's own, which a simulation may run.
+/// Returns the runtime's own clock, which a simulation can control.
 pub fn runtime_clock() -> SteadyClock {
     let began = Instant::now();
     Arc::new(move || began.elapsed())
 }
 
-/// How far the cluster's time follows the clocks by itself.
+/// The largest jump of the clocks that the cluster's time follows by itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct JumpLimit {
     pub max_ms: u64,
-    /// Also from the state's time to that of a cold start.
+    /// Whether the limit also applies at a cold start, to the gap between the state's time and the clocks.
     pub applies_at_start: bool,
 }
 
@@ -76,7 +81,8 @@ pub struct ClusterClock {
     wall: WallClock,
     steady: SteadyClock,
     state: Mutex<State>,
-    /// Spares requests the lock: the last comparison found no jump beyond the limit.
+    /// Whether the last comparison found no jump beyond the limit. Requests read this instead of taking the
+    /// lock.
     is_within_limit: AtomicBool,
 }
 
@@ -87,22 +93,23 @@ struct State {
     limit: Option<JumpLimit>,
     /// When the clocks were last no more than [`SUDDEN_MS`] ahead.
     near_at: Option<Duration>,
-    /// The time of the clocks, while it is ignored.
+    /// The time that the clocks agree on, while their sudden jump is ignored.
     ignored: Option<Moment>,
     /// The wall clocks of other members, as they were heard.
     heard: BTreeMap<u64, Moment>,
 }
 
+/// The point from which the cluster's time runs on.
 #[derive(Clone, Copy, Default)]
 struct Anchor {
     from: Moment,
     /// Whether the time came from a leader of this run, and not from this node's wall clock or disk.
     led: bool,
-    /// It was ahead of the agreed time.
+    /// Whether the time runs slower, because it was ahead of the agreed time.
     slowed: bool,
 }
 
-/// A time that is known of a moment, Unix milliseconds.
+/// A time in Unix milliseconds, and the steady clock's reading at that time.
 #[derive(Clone, Copy, Default)]
 struct Moment {
     time_ms: u64,
@@ -111,7 +118,7 @@ struct Moment {
 
 struct Agreed {
     from: Moment,
-    /// Since when clocks have agreed on it.
+    /// The steady clock's reading when the clocks began to agree on this time.
     since: Duration,
 }
 
@@ -138,9 +145,9 @@ impl ClusterClock {
         (self.wall)()
     }
 
-    /// Takes note of the time that the leader says it is now. Unix milliseconds.
+    /// Records the cluster's current time as a leader reports it, in Unix milliseconds.
     ///
-    /// Not for the times of replicated entries: those may be hours old when a node catches up.
+    /// Do not pass the times of replicated entries, which may be hours old when a node catches up.
     pub fn observe(&self, time_ms: u64) {
         let mut state = self.state.lock();
         let now = (self.steady)();
@@ -148,27 +155,32 @@ impl ClusterClock {
             state.anchor.from = Moment { time_ms, at: now };
         }
         state.anchor.led = true;
+
+        // If the leader's time has come near the ignored clocks, their jump is no longer ignored.
         if let Some(from) = state.ignored.take_if(|clocks| clocks.time_at(now) <= time_ms + SUDDEN_MS) {
             state.agreed = Some(Agreed { from, since: now });
         }
     }
 
-    /// Records another member's wall clock, from an answer that has just arrived. 0: it reported none.
+    /// Records another member's wall clock from an answer that has just arrived. 0 means that the member
+    /// reported no clock.
     ///
-    /// Nothing is added for the way back. The request may have taken nearly all of a slow round trip, and only a time that is
-    /// too early mends itself.
+    /// Nothing is added for the answer's way back. The request may have taken nearly all of a slow round
+    /// trip, and only a time that is too early corrects itself.
     pub fn hear(&self, node_id: u64, wall_ms: u64) {
         if wall_ms > 0 {
             self.state.lock().heard.insert(node_id, Moment { time_ms: wall_ms, at: (self.steady)() });
         }
     }
 
-    /// Compares the clocks of these members, of which this node is `own`, and goes by the time that most of them agree on.
-    /// `None`: they do not, or too few are known.
+    /// Compares the wall clocks of `members`, and steers the cluster's time towards the time that most of
+    /// them agree on. `own` is this node's id. Returns `None` if the clocks do not agree, or too few are
+    /// known.
     pub fn compare(&self, own: u64, members: &[u64]) -> Option<Offsets> {
         let mut state = self.state.lock();
         let now = (self.steady)();
         let wall_ms = (self.wall)();
+
         state.heard.retain(|node_id, heard| {
             members.contains(node_id) && now.saturating_sub(heard.at) < HEARD_AGE_MAX
         });
@@ -176,23 +188,29 @@ impl ClusterClock {
         let own_ms = members.contains(&own).then_some(wall_ms);
         let clocks = others.map(|(_, heard)| heard.time_at(now)).chain(own_ms).collect();
         let Agreement { time_ms, clocks } = agreement(clocks, members.len())?;
+
         state.agree(time_ms, clocks > 1, now);
         let is_within_limit = state.anchor.led && !state.exceeds_limit(state.time_ms(now), time_ms);
         self.is_within_limit.store(is_within_limit, Ordering::Relaxed);
+
         let ahead = |time_ms: u64, of_ms: u64| time_ms.cast_signed().wrapping_sub(of_ms.cast_signed());
         // A node that has not heard from a leader yet does not know the cluster's time.
         let cluster_ms = if state.anchor.led { ahead(state.time_ms(now), time_ms) } else { 0 };
         Some(Offsets { wall_ms: ahead(wall_ms, time_ms), cluster_ms })
     }
 
-    /// The cluster's time, in Unix milliseconds, if this node has it from a leader of its run.
+    /// Returns the cluster's time in Unix milliseconds, if this node has had it from a leader since it
+    /// started.
     pub fn led_ms(&self) -> Option<u64> {
         let state = self.state.lock();
         state.anchor.led.then(|| state.time_ms((self.steady)()))
     }
 
-    /// The time that most members' wall clocks agree on, Unix milliseconds: for timestamps of others. `cluster_ms`, the cluster's
-    /// time, if no agreement is known.
+    /// Returns the time that most members' wall clocks agree on, in Unix milliseconds, for checking
+    /// timestamps that other systems have set.
+    ///
+    /// If no agreement is known, returns the cluster's time `cluster_ms`, or the earliest known clock if even
+    /// that is ahead by more than the jump limit.
     pub fn agreed_ms(&self, cluster_ms: u64) -> u64 {
         let state = self.state.lock();
         let now = (self.steady)();
@@ -213,7 +231,8 @@ impl ClusterClock {
         self.state.lock().exceeds_limit(cluster_ms, agreed_ms).then(|| agreed_ms - cluster_ms)
     }
 
-    /// How far the clocks are ahead, if that is beyond the limit, or still ignored.
+    /// Returns how far the clocks are ahead of the cluster's time, if their jump is beyond the limit or is
+    /// still ignored.
     pub fn unaccepted_jump_ms(&self, state_ms: u64) -> Option<u64> {
         let ignored = self.state.lock().ignored;
         let ahead_ms =
@@ -221,29 +240,35 @@ impl ClusterClock {
         ahead_ms.filter(|ahead_ms| *ahead_ms > SUDDEN_MS).or_else(|| self.excessive_jump_ms(state_ms))
     }
 
-    /// At the leader: sets the cluster's time forward to the clocks, if they have jumped. Returns by how much.
+    /// Sets the cluster's time forward to the clocks if they have jumped, and returns by how much. Call this
+    /// at the leader.
     pub fn accept_jump(&self, state_ms: u64) -> u64 {
         let cluster_ms = self.now_ms(state_ms);
         let Some(ahead_ms) = self.unaccepted_jump_ms(state_ms) else { return 0 };
-        // The clocks may have been set right since they were last compared.
+        // Go no further than this node's wall clock, because the clocks may have been corrected since they
+        // were last compared.
         let time_ms = (cluster_ms + ahead_ms).min(self.wall_ms());
         self.observe(time_ms);
         time_ms.saturating_sub(cluster_ms)
     }
 
-    /// The cluster's time as far as this node knows, in Unix milliseconds; its state stands at `state_ms`.
+    /// Returns the cluster's time as far as this node knows, in Unix milliseconds. `state_ms` is the time of
+    /// the node's applied state.
     pub fn now_ms(&self, state_ms: u64) -> u64 {
         self.read(&self.state.lock(), state_ms, (self.steady)())
     }
 
-    /// The cluster's time, decided by a proven leader whose state stands at `state_ms`. Unix milliseconds.
+    /// Decides the cluster's time as a proven leader, and returns it in Unix milliseconds. `state_ms` is the
+    /// time of the leader's applied state.
     ///
-    /// From the first call on the time only runs on: the wall clock may be set while this node leads.
+    /// From the first call on, the time advances by the steady clock, because the wall clock may be set while
+    /// this node leads.
     pub fn lead_ms(&self, state_ms: u64) -> u64 {
         let mut state = self.state.lock();
         let now = (self.steady)();
         let time_ms = self.read(&state, state_ms, now);
-        // Moving the anchor drops the fraction of a millisecond: done at each call, the time would stand still.
+        // The anchor moves only if the time has jumped. Each move drops the fraction of a millisecond, so
+        // with a move at each call the time would stand still.
         if time_ms > state.time_ms(now) {
             state.anchor.from = Moment { time_ms, at: now };
         }
@@ -256,6 +281,8 @@ impl ClusterClock {
         if state.anchor.led {
             return time_ms;
         }
+
+        // No leader has given the time yet, so only the wall clocks know how long the node was stopped.
         let guess_ms = state.guess(now, (self.wall)());
         let is_limited = state.limit.is_some_and(|limit| limit.applies_at_start);
         if is_limited && state.exceeds_limit(time_ms, guess_ms) { time_ms } else { time_ms.max(guess_ms) }
@@ -263,6 +290,8 @@ impl ClusterClock {
 }
 
 impl State {
+    /// Returns the cluster's time at the steady time `now`. Slowed time does not lose more than its lead over
+    /// the agreed time.
     fn time_ms(&self, now: Duration) -> u64 {
         let Anchor { from, slowed, .. } = self.anchor;
         let at_speed = from.time_at(now);
@@ -275,7 +304,8 @@ impl State {
         }
     }
 
-    /// The time before any leader was heard: the one that most members agree on, or else the earliest clock.
+    /// Guesses the time before any leader was heard: the time that most members agree on, or else the
+    /// earliest clock.
     fn guess(&self, now: Duration, wall_ms: u64) -> u64 {
         let earliest = self.heard.values().map(|heard| heard.time_at(now)).chain([wall_ms]).min();
         self.agreed.as_ref().map(|agreed| agreed.from.time_at(now)).or(earliest).unwrap_or(wall_ms)
@@ -285,8 +315,13 @@ impl State {
         self.limit.is_some_and(|limit| clocks_ms.saturating_sub(cluster_ms) > limit.max_ms)
     }
 
+    /// Records the agreed time, and corrects the cluster's time by it. `together` says whether more than one
+    /// clock has agreed.
     fn agree(&mut self, agreed_ms: u64, together: bool, now: Duration) {
         let time_ms = self.time_ms(now);
+
+        // If there is a jump limit, a sudden jump is ignored until `STEADY_ALONE` after the clocks were last
+        // near.
         let ignored_since = self.ignored.take().and(self.near_at);
         if self.anchor.led && agreed_ms <= time_ms + SUDDEN_MS {
             self.near_at = Some(now);
@@ -295,6 +330,8 @@ impl State {
             self.ignored = Some(Moment { time_ms: agreed_ms, at: now });
             return;
         }
+
+        // An agreement keeps its age for as long as the clocks run on steadily.
         let same = |agreed: &&Agreed| agreed.from.time_at(now).abs_diff(agreed_ms) <= SLACK_MS;
         let since =
             self.agreed.as_ref().filter(same).map(|agreed| agreed.since).or(ignored_since).unwrap_or(now);
@@ -302,6 +339,9 @@ impl State {
         if !self.anchor.led {
             return;
         }
+
+        // Slow the time down while it is ahead. If it is behind, set it forward once the agreement is old
+        // enough.
         let needed = if together { STEADY_TOGETHER } else { STEADY_ALONE };
         if time_ms > agreed_ms + if self.anchor.slowed { 0 } else { SLACK_MS } {
             self.anchor = Anchor { from: Moment { time_ms, at: now }, led: true, slowed: true };

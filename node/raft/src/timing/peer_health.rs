@@ -1,6 +1,6 @@
 //! What this node has measured of the links to the other members, and what they report of themselves (`ping.rs`).
 //!
-//! Timeouts and the choice of a leader follow from it. Nothing's safety rests on a measurement.
+//! Timeouts and the choice of a leader follow from these measurements. Safety never depends on them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,9 +12,9 @@ use conclave_storage::types::LeaderId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// No link counts as longer, so that no timeout grows without a bound.
+/// Round trips are capped at this, so that no timeout grows without a bound.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
-/// A shorter round trip lengthens no timeout.
+/// Round trips below this count as zero, and lengthen no timeout.
 const ROUND_TRIP_MIN: Duration = Duration::from_millis(15);
 /// Round trips that a call may take: two to connect, its own, and those of a proof at the other end.
 const ROUND_TRIPS_OF_A_CALL: u32 = 6;
@@ -22,15 +22,17 @@ const ROUND_TRIPS_OF_A_CALL: u32 = 6;
 pub const PING_INTERVAL: Duration = Duration::from_millis(250);
 /// How late an answer to a ping may be before it is overdue.
 const PING_SLACK: Duration = Duration::from_millis(50);
-/// A member is far away only if so many pings in a row were slow.
+/// A member counts as far away only if this many pings in a row were slow.
 const PINGS_KEPT: usize = 8;
-/// A member is reached for so long after an answer, and two round trips.
+/// How long a member counts as reached after an answer, in addition to two round trips.
 const REACHED_FOR: Duration = Duration::from_millis(750);
-/// Measurements count for so long.
+/// How long a measurement stays valid.
 const MEMORY: Duration = Duration::from_secs(3);
-/// A slow ping lengthens deadlines for so long: the wait of a request that it met, and the time that TCP needs to recover.
+/// How long a slow ping lengthens deadlines. This covers the wait of a request that met the same congestion,
+/// and the time that TCP needs to recover.
 const SLOW_PING_MEMORY: Duration = Duration::from_secs(8);
-/// A leader that has handed over for its delay reports that for so long. The delay may end with its load, and begin at its successor.
+/// How long a leader that has handed over because of its delay goes on reporting that delay. The delay may
+/// end with the leader's load, and appear at its successor.
 const HANDOVER_DELAY_MEMORY: Duration = Duration::from_secs(60);
 /// A disk that takes longer for a sync is not slow but hung, and not waited for.
 pub const SYNC_HUNG: Duration = Duration::from_secs(5);
@@ -40,7 +42,7 @@ pub const SYNC_HUNG: Duration = Duration::from_secs(5);
 pub struct PeerHealth {
     /// By node id.
     peers: Mutex<BTreeMap<u64, Peer>>,
-    /// Of all members, this one too.
+    /// The recent slow syncs of all members, including this node.
     slow_syncs: RecentMax,
     slow_pings: RecentMax,
     /// The members whose links play no part in elections and commits.
@@ -68,10 +70,11 @@ impl RecentMax {
 }
 
 struct Peer {
-    /// The newest first; zero where there is none yet.
+    /// The last round trips, newest first. Slots without a measurement are zero.
     round_trips: [Duration; PINGS_KEPT],
     answered: Instant,
-    /// `None`: it is of an earlier release, or has only shaken hands so far.
+    /// The member's last report. `None` if it runs an earlier release, or has only completed a handshake so
+    /// far.
     report: Option<PingResponse>,
     has_answered_ping: bool,
 }
@@ -83,7 +86,8 @@ impl Peer {
         Self { round_trips, answered: Instant::now(), report: None, has_answered_ping: false }
     }
 
-    /// The median of the last three, so that one pause at either end is no long link.
+    /// Returns the median of the last three round trips, so that one pause at either end does not look like a
+    /// long link.
     fn round_trip(&self) -> Duration {
         let [first, second, third, ..] = self.round_trips;
         let mut sorted = [first, second, third];
@@ -100,6 +104,7 @@ impl Peer {
     }
 }
 
+/// Returns zero for a short round trip, and otherwise the round trip, capped at `ROUND_TRIP_MAX`.
 fn if_long(round_trip: Duration) -> Duration {
     plant!(LinksUnmeasured => return Duration::ZERO);
     if round_trip < ROUND_TRIP_MIN { Duration::ZERO } else { round_trip.min(ROUND_TRIP_MAX) }
@@ -117,35 +122,38 @@ impl PeerHealth {
         (peer.round_trips[0], peer.answered, peer.report) = (round_trip, Instant::now(), report);
     }
 
-    /// Forgets the other nodes, once they have fallen silent.
+    /// Forgets the nodes for which `stays` is false, once they have fallen silent.
     pub(crate) fn retain(&self, stays: impl Fn(u64) -> bool) {
         self.peers.lock().retain(|node_id, peer| stays(*node_id) || peer.is_recent());
     }
 
-    /// Records what a sync of any member takes.
+    /// Records how long a sync of any member took, if it was slow but did not hang.
     pub fn record_sync(&self, sync: Duration) {
         if (DiskLatency::NOTICEABLE..SYNC_HUNG).contains(&sync) {
             self.slow_syncs.record(sync, MEMORY);
         }
     }
 
-    /// Zero if no disk was slow lately. It outlasts the slowness, because a disk that has recovered still has a backlog.
+    /// Returns the slowest recent sync of any member, or zero if no disk was slow lately. The value outlasts
+    /// the slowness, because a disk that has recovered still has a backlog.
     pub fn slowest_sync(&self) -> Duration {
         self.slow_syncs.max()
     }
 
-    /// A first estimate, for the calls of a node that has just started: TCP and TLS take one round trip each.
+    /// Estimates a first round trip from a handshake, for the calls of a node that has just started. TCP and
+    /// TLS take one round trip each.
     pub fn hear_handshake(&self, node_id: u64, took: Duration) {
         self.peers.lock().entry(node_id).or_insert_with(|| Peer::new(took / 2));
     }
 
-    /// Zero for a short link, and for one that was never measured.
+    /// Returns the current round trip to a member. It is zero for a short link, and for a link that was never
+    /// measured.
     pub fn round_trip(&self, node_id: u64) -> Duration {
         self.peers.lock().get(&node_id).map(Peer::round_trip).unwrap_or_default()
     }
 
-    /// The quickest of the last round trips to a member, which a busy moment does not lengthen. Zero for a short link. `None`: it has
-    /// not answered lately.
+    /// Returns the quickest of the last round trips to a member, which a busy moment does not lengthen. It is
+    /// zero for a short link, and `None` if the member has not answered lately.
     pub fn distance(&self, node_id: u64) -> Option<Duration> {
         self.peers.lock().get(&node_id).filter(|peer| peer.is_recent()).map(Peer::distance)
     }
@@ -168,6 +176,8 @@ impl PeerHealth {
         *self.delay.lock() = delay;
     }
 
+    /// Keeps reporting the current delay for `HANDOVER_DELAY_MEMORY`. A leader calls this when it hands over
+    /// because of its delay.
     pub fn remember_delay(&self) {
         self.delays_at_handovers.record(self.delay(), HANDOVER_DELAY_MEMORY);
     }
@@ -180,7 +190,8 @@ impl PeerHealth {
         *self.non_voters.lock() = non_voters;
     }
 
-    /// Whether a member's last answer had a report, as none of an earlier release has. `None`: it has answered no ping, as while it joins.
+    /// Whether a member's last answer to a ping had a report, which earlier releases do not send. Returns
+    /// `None` if the member has answered no ping, as while it joins.
     pub fn reports(&self, node_id: u64) -> Option<bool> {
         self.peers
             .lock()
@@ -189,7 +200,8 @@ impl PeerHealth {
             .map(|peer| peer.report.is_some())
     }
 
-    /// Whether a proposal may be sent to this leader twice. One of an earlier release would append it twice.
+    /// Whether a proposal may be sent to this leader twice. A leader of an earlier release would append it
+    /// twice.
     pub fn deduplicates(&self, leader: LeaderId) -> bool {
         let peers = self.peers.lock();
         let report = peers.get(&leader.node_id).and_then(|peer| peer.report.as_ref());
@@ -202,7 +214,7 @@ impl PeerHealth {
         self.peers.lock().get(&node_id).is_some_and(is_late)
     }
 
-    /// Of the links to voters that have worked lately.
+    /// Returns the longest round trip to a voter that has answered lately.
     pub fn longest_round_trip(&self) -> Duration {
         let non_voters = self.non_voters.lock();
         self.longest_of(|node_id| !non_voters.contains(&node_id))
@@ -213,12 +225,14 @@ impl PeerHealth {
         self.longest_round_trip() * ROUND_TRIPS_OF_A_CALL
     }
 
-    /// The same for any member. For how long an answer may take, never for when to act.
+    /// How much longer a call to any member, voter or not, may take than over a short link. Use this for how
+    /// long an answer may take, never for when to act.
     pub fn member_call_grace(&self) -> Duration {
         self.longest_of(|_| true) * ROUND_TRIPS_OF_A_CALL
     }
 
-    /// The same by the slowest ping of the last seconds, for a request that has waited through a congestion.
+    /// Returns `member_call_grace`, or more if a ping of the last seconds was slower. This is for a request
+    /// that has waited through a congestion.
     pub fn peak_call_grace(&self) -> Duration {
         self.member_call_grace().max(self.slow_pings.max() * ROUND_TRIPS_OF_A_CALL)
     }
@@ -229,7 +243,7 @@ impl PeerHealth {
         counted.map(|(_, peer)| peer.round_trip()).max().unwrap_or_default()
     }
 
-    /// The members that have answered lately, with what their syncs take.
+    /// Returns the sync latencies of the members that have answered lately.
     pub fn syncs(&self) -> BTreeMap<u64, Duration> {
         let sync = |peer: &Peer| peer.report.as_ref().map(sync_of).unwrap_or_default();
         self.peers

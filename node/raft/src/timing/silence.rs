@@ -1,7 +1,8 @@
 //! Decides when the leader counts as lost. This is about availability only: safety rests on [`conclave_consensus::Promise`].
 //!
-//! The leader may be silent for some times the longest pause between its past messages, which holds the heartbeats' interval, the
-//! link, and the waiting for a processor at both ends. Only evidence makes it shorter: the leader's machine says that no process listens.
+//! The leader may be silent for a multiple of the longest pause between its past messages. That pause
+//! includes the heartbeat interval, the link, and the wait for a processor at both ends. Only evidence
+//! shortens the wait: the leader's host says that no process listens.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,20 +16,21 @@ use crate::timing::peer_health::PeerHealth;
 
 /// A leader may be silent for this many times its longest pause.
 const PAUSES: u32 = 2;
-/// Any leader may be silent for so long, beside its round trips.
+/// The silence that any leader is allowed, in addition to its round trips.
 const SILENCE_MIN: Duration = Duration::from_millis(300);
-/// No leader may be silent for longer, beside its round trips, however irregular it was.
+/// The longest silence that a leader is allowed, in addition to its round trips, however irregular it was.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
-/// A heartbeat waits for the answer to the one before, and may have to be sent twice.
+/// Round trips that are added to the allowed silence. A heartbeat waits for the answer to the previous
+/// heartbeat, and may have to be sent twice.
 const ROUND_TRIPS: u32 = 2;
-/// Pauses are remembered for once to twice as long.
+/// Pauses are remembered for at least this long, and up to twice as long.
 const MEMORY: Duration = Duration::from_secs(120);
 /// After this much silence, check whether the leader's port still accepts connections.
 const DOUBT: Duration = Duration::from_millis(120);
 /// A timer that is later than this shows that this node itself was starved: queued messages are handled
 /// first.
 const LATE: Duration = Duration::from_millis(20);
-/// How long that may take.
+/// How long handling the queued messages may take.
 const CATCHING_UP: Duration = Duration::from_millis(50);
 
 /// The messages that this node has heard of its leader.
@@ -54,7 +56,7 @@ struct Heard {
 struct Message {
     leader: LeaderId,
     at: Instant,
-    /// No process listened at its address since.
+    /// Whether the leader's port has refused a connection since this message.
     gone: bool,
 }
 
@@ -84,12 +86,12 @@ impl Silence {
         Self { fixed, health, heard: Mutex::default() }
     }
 
-    /// Records a leader's message.
+    /// Records a message from `leader`.
     pub fn hear(&self, leader: LeaderId) {
         let now = Instant::now();
         let mut heard = self.heard.lock();
         match heard.last {
-            // It was deposed, and does not know yet.
+            // The sender was deposed, and does not know that yet.
             Some(last) if last.leader > leader => return,
             Some(last) if last.leader == leader => heard.note_pause(now - last.at, now),
             _ => {}
@@ -101,6 +103,7 @@ impl Silence {
         self.heard.lock().handing_over = Some(leader);
     }
 
+    /// Stops counting the leader's silence until the returned guard is dropped.
     pub fn owe_answer(self: &Arc<Self>) -> Unanswered {
         self.heard.lock().unanswered += 1;
         Unanswered(Arc::clone(self))
@@ -111,25 +114,27 @@ impl Silence {
         self.heard.lock().last.map(|last| last.leader)
     }
 
-    /// Whether this node would do without that leader.
+    /// Whether the leader that was heard last counts as lost. This is also true if no leader was heard.
     pub fn is_over(&self) -> bool {
         self.ends() <= Instant::now()
     }
 
-    /// When the leader counts as lost, if it goes on to be silent.
+    /// Returns when the leader counts as lost if it stays silent.
     fn ends(&self) -> Instant {
         let heard = self.heard.lock();
         let Some(last) = heard.last.filter(|last| !last.gone) else { return Instant::now() };
         let since = if heard.unanswered > 0 { Instant::now() } else { last.at };
         since
             + match self.fixed {
-                // The successor has the time until another node's turn.
+                // A leader that hands over is given up quickly. Its successor still has the time until
+                // another node's turn.
                 Some(_) if heard.handing_over == Some(last.leader) => CATCHING_UP,
                 Some(fixed) => fixed,
                 None => self.patience(&heard, last.leader),
             }
     }
 
+    /// Returns how long `leader` may be silent, judging by its past pauses and its link.
     fn patience(&self, heard: &Heard, leader: LeaderId) -> Duration {
         plant!(SuspicionFixed => return SILENCE_MIN);
         let link = self.health.round_trip(leader.node_id) * ROUND_TRIPS;
@@ -137,15 +142,17 @@ impl Silence {
         (longest * PAUSES).clamp(SILENCE_MIN + link, SILENCE_MAX + link)
     }
 
-    /// Returns when this node would do without the leader that it heard last.
-    /// `is_refused`: whether that node's machine says that no process listens.
+    /// Waits until the leader that was heard last counts as lost. `is_refused` tells whether a node's host
+    /// says that no process listens.
     pub async fn lost<F: Future<Output = bool>>(&self, is_refused: impl Fn(u64) -> F) {
         while !self.is_over() {
             let next_look = self.look_for_process(&is_refused).await.min(self.ends());
             sleep_until(next_look).await;
+
             let late = next_look.elapsed();
             if late > LATE && self.is_over() && self.heard.lock().last.is_some_and(|last| !last.gone) {
-                // As if a heartbeat had been so late: the leader may wait for its processor as long.
+                // This node was starved. Record that like a late heartbeat, because the leader may have to
+                // wait as long for its processor.
                 self.heard.lock().note_pause(CATCHING_UP + late, Instant::now());
                 sleep(CATCHING_UP).await;
             }
@@ -160,6 +167,7 @@ impl Silence {
         if Instant::now() < overdue {
             return overdue;
         }
+
         let gone = is_refused(last.leader.node_id).await;
         if let Some(newest) = self.heard.lock().last.as_mut().filter(|newest| newest.at == last.at) {
             newest.gone = gone;

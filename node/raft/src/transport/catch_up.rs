@@ -16,22 +16,23 @@ use tokio::time::Instant;
 use crate::transport::log_bound::{index, kept_for_members};
 
 const INTERVAL: Duration = Duration::from_millis(500);
-/// How long a link may stay broken.
+/// How long a catch-up may make no progress, as over a broken link, before its snapshot is released.
 const STALLED_MAX: Duration = Duration::from_secs(15 * 60);
-/// A member that lacks no more entries has caught up.
+/// A member has caught up when it lacks at most this many entries.
 const LAG_ENTRIES_MAX: u64 = 1024;
 
-/// By member. Cheap to clone.
+/// The progress and the held snapshot of each member that is catching up, by node id. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct CatchUps(Arc<Mutex<BTreeMap<u64, (Progress, SnapshotHold)>>>);
 
 struct Progress {
     /// The snapshot's last entry.
     snapshot: Option<u64>,
-    /// The furthest file and offset: attempts that fail at the same place are no progress.
+    /// The furthest file and offset that were sent. Attempts that fail at the same place are no progress.
     sent: (u32, u64),
     /// The member's last entry.
     matched: Option<u64>,
+    /// When `sent` or `matched` last advanced.
     advanced: Instant,
 }
 
@@ -44,7 +45,8 @@ impl Progress {
         self.advanced.elapsed() > STALLED_MAX
     }
 
-    /// Takes note of the last entries of the member and the leader.
+    /// Records the member's last entry `matched`, and returns whether the member has caught up with the
+    /// leader's entry `last`, or has stalled.
     fn is_over(&mut self, matched: Option<u64>, last: u64) -> bool {
         if matched > self.matched {
             (self.matched, self.advanced) = (matched, Instant::now());
@@ -55,7 +57,8 @@ impl Progress {
 }
 
 impl CatchUps {
-    /// Call it only for a member that has just answered: Raft also tries to send to one that is gone for good.
+    /// Holds `snapshot`, and the log after it, for `member`. Call this only for a member that has just
+    /// answered, because Raft also tries to send to a member that is gone for good.
     pub fn begin(&self, member: u64, snapshot: &SnapshotData) {
         let (last, mut all) = (index(snapshot.meta().last_log_id), self.0.lock());
         if all.get(&member).is_none_or(|(progress, _)| progress.snapshot != last) {
@@ -72,7 +75,8 @@ impl CatchUps {
         }
     }
 
-    /// Releases what is no longer needed, at the sender and at the receiver.
+    /// Periodically releases the snapshots that are no longer needed, both those held for sending and those
+    /// partly received.
     pub async fn run(self, raft: Raft, reader: StateReader, inbox: SnapshotInbox) {
         loop {
             tokio::time::sleep(INTERVAL).await;
@@ -80,7 +84,9 @@ impl CatchUps {
             if self.0.lock().is_empty() {
                 continue;
             }
-            // Twice, because the log may have had that much for the member when the snapshot was made.
+
+            // The limit is doubled, because the log may already have kept the full amount for the member when
+            // the snapshot was made.
             let is_too_long = reader.log_size().bytes() > 2 * kept_for_members(reader.state_files_bytes());
             let ended = self.take_ended(&raft, is_too_long);
             let is_stalled = ended.iter().any(|(progress, _)| progress.is_stalled());
@@ -88,6 +94,7 @@ impl CatchUps {
                 // The last user of a snapshot removes its files.
                 let _stopping = conclave_storage::blocking(move || drop(ended)).await;
             }
+
             if is_too_long {
                 tracing::warn!(
                     "the cluster writes faster than a member catches up, so that member will need another \
@@ -95,18 +102,19 @@ impl CatchUps {
                 );
             }
             if is_too_long || is_stalled {
-                // At once, before the next attempt to send holds the old one again.
+                // Make a new snapshot at once, before the next attempt to send holds the old snapshot again.
                 let _stopping = raft.trigger().snapshot().await;
             }
         }
     }
 
+    /// Removes and returns the catch-ups that are over, which is all of them if the log `is_too_long`.
     fn take_ended(&self, raft: &Raft, is_too_long: bool) -> Vec<(Progress, SnapshotHold)> {
         let metrics = raft.metrics().borrow_watched().clone();
         let last = metrics.last_log_index.unwrap_or(0);
         let mut all = self.0.lock();
         let ended = all.extract_if(.., |member, (progress, _)| {
-            // There is none if the member was removed, or another node leads.
+            // Raft has no progress for the member if it was removed, or if another node leads.
             let matched = metrics.replication.as_ref().and_then(|members| members.get(member));
             is_too_long || matched.is_none_or(|matched| progress.is_over(index(*matched), last))
         });

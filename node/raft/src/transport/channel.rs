@@ -20,7 +20,7 @@ pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 pub enum Purpose {
     /// Log entries.
     Replication,
-    /// Also the other small messages that must not wait: votes, handovers and pings.
+    /// Heartbeats, and the other small messages that must not wait: votes, handovers and pings.
     Heartbeat,
     Snapshot,
     /// The read index.
@@ -44,8 +44,8 @@ impl Purpose {
 
 /// Brings gRPC calls from one node to another. Node ids take the place of addresses and certificates.
 pub trait Transport: Send + Sync {
-    /// Makes a call; it is given up when the future, or the body of its answer, is dropped. A [`crate::transport::dial::DialError`]
-    /// says that the other node has seen nothing of it.
+    /// Makes a call, which is cancelled when the future or the body of its answer is dropped. A
+    /// [`crate::transport::dial::DialError`] means that the other node has seen nothing of the call.
     fn call(
         &self,
         node_id: u64,
@@ -90,6 +90,7 @@ impl Service<Request<Body>> for PeerChannel {
         roster.incarnations.label(request.headers_mut());
         roster.incarnations.prove(request.headers_mut());
         roster.attach_introduction(node_id, request.headers_mut());
+
         let call = match &mut self.carrier {
             Carrier::Tls(channel) => channel.call(request).map_err(BoxError::from).left_future(),
             Carrier::Given { transport, purpose } => {
@@ -99,11 +100,15 @@ impl Service<Request<Body>> for PeerChannel {
         Box::pin(async move {
             let response = call.await?;
             roster.observe_answer(node_id, response.headers());
-            // Not passed on as a status, which would say that the peer has done nothing.
+
+            // The refusal becomes a plain error, because a status would tell the caller that the peer has
+            // done nothing.
             let admitted = roster.admit_incarnation(node_id, response.headers(), None);
             admitted.map_err(|refusal| {
                 format!("the node is a copy, or was recovered from older data: {}", refusal.message())
             })?;
+
+            // A rejection of this node is not believed if it comes from a node that is known to be no member.
             if let Some(rejection) = Rejection::in_answer(response.headers())
                 && !matches!(roster.access(node_id), Access::Refused { .. })
             {

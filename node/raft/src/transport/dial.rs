@@ -37,7 +37,8 @@ const REFUSAL_TIMEOUT: Duration = Duration::from_millis(50);
 /// packets are dropped, is noticed after both.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
-/// On a narrow link, the probe waits behind a whole window of chunks.
+/// The longer keepalive timeout of snapshot connections. On a narrow link, the probe waits behind a whole
+/// window of chunks.
 const SNAPSHOT_KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Bytes that may be under way unacknowledged, per stream and per connection.
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
@@ -54,7 +55,7 @@ pub(crate) fn buffered(stream: TcpStream) -> Socket {
     BufReader::with_capacity(READ_BYTES, stream)
 }
 
-/// No connection could be made: nothing was sent.
+/// No connection could be made, so nothing was sent.
 #[derive(Debug, thiserror::Error)]
 #[error("node {node_id} cannot be reached: {source}")]
 pub struct DialError {
@@ -83,8 +84,9 @@ enum Connectivity {
 struct Tls {
     live: Arc<LiveTls>,
     names: Names,
-    /// Where connections are driven.
+    /// The runtime that drives Raft's connections.
     raft: Handle,
+    /// The runtime that drives the connections for the read index and for other calls.
     calls: Handle,
     closed: CancellationToken,
     _closes_on_drop: DropGuard,
@@ -110,7 +112,7 @@ impl Dialer {
         Self::of(Connectivity::Tls(tls), roster)
     }
 
-    /// Reaches other nodes by other means.
+    /// Creates a dialer that reaches other nodes through `transport` instead of TLS, as in a simulation.
     pub fn over(transport: Arc<dyn Transport>, roster: Arc<Roster>) -> Self {
         Self::of(Connectivity::Given(transport), roster)
     }
@@ -144,8 +146,9 @@ impl Dialer {
         self.inner.roster.retain(is_member);
     }
 
-    /// Whether no process listens at any address of the node: its process has ended. One that merely waits for a
-    /// processor is answered for by its system. No answer within `REFUSAL_TIMEOUT` is no refusal.
+    /// Whether all addresses of the node refuse connections, which shows that its process has ended. If the
+    /// process merely waits for a processor, its system still accepts connections. No answer within
+    /// `REFUSAL_TIMEOUT` does not count as a refusal.
     pub async fn is_refused(&self, node_id: u64) -> bool {
         let tls = match &self.inner.connectivity {
             Connectivity::Tls(tls) => tls,
@@ -154,6 +157,7 @@ impl Dialer {
                     == Ok(true);
             }
         };
+
         let addresses = self.inner.roster.addresses(node_id);
         let asked = addresses.iter().map(|address| tls.names.is_refused(address, REFUSAL_TIMEOUT));
         let refused = futures::future::join_all(asked).await;
@@ -167,7 +171,9 @@ impl Dialer {
                 return Carrier::Given { transport: Arc::clone(transport), purpose };
             }
         };
-        // Weak: the channel's task must not keep alive the map that keeps the channel.
+
+        // The reference is weak, because the channel's task must not keep alive the map that keeps the
+        // channel.
         let weak = Arc::downgrade(&self.inner);
         let connector = tower::service_fn(move |_origin: http::Uri| {
             let inner = weak.upgrade();
@@ -181,6 +187,7 @@ impl Dialer {
                 connected.map(TokioIo::new).map_err(|source| DialError { node_id, source })
             }
         });
+
         let timeout =
             if purpose == Purpose::Snapshot { SNAPSHOT_KEEPALIVE_TIMEOUT } else { KEEPALIVE_TIMEOUT };
         let endpoint = Endpoint::from_static(ORIGIN)
@@ -189,6 +196,7 @@ impl Dialer {
             .keep_alive_while_idle(true)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
+
         // The channel's tasks run where its callers do, whichever of them asks for it first.
         let runtime = match purpose {
             Purpose::Calls | Purpose::ReadIndex => &tls.calls,
@@ -199,17 +207,22 @@ impl Dialer {
     }
 }
 
+/// Connects to `node_id` at the first of its addresses that completes a handshake, and checks that its key is
+/// current.
 async fn connect(tls: &Tls, roster: &Roster, node_id: u64, link: Link) -> io::Result<TlsStream<Socket>> {
     tls.live.cluster_server().map_err(io::Error::other)?;
     let addresses = roster.addresses(node_id);
     if addresses.is_empty() {
         return Err(io::Error::other("its address is not known"));
     }
-    // There are two for a node that moved, or only says so. Neither waits for the other: the old one may be silent.
+
+    // A node that has moved, or is said to have, has two addresses. Both are tried at once, because the old
+    // address may be silent.
     let attempts =
         addresses.iter().map(|address| Box::pin(handshake(&tls.live, &tls.names, node_id, address, link)));
     let began = tokio::time::Instant::now();
     let (stream, _others) = select_ok(attempts).await?;
+
     if peer_has_expired(stream.get_ref().1) && roster.access(node_id) != Access::Member {
         return Err(io::Error::other(
             "its certificate has expired by this node's clock, and it is not known as a member",
@@ -219,6 +232,7 @@ async fn connect(tls: &Tls, roster: &Roster, node_id: u64, link: Link) -> io::Re
     if roster.key_pin(node_id).is_some_and(|pin| key.is_none_or(|key| pin.supersedes(&key))) {
         return Err(io::Error::other("it has a key that was replaced, so it is an older copy"));
     }
+
     roster.health.hear_handshake(node_id, began.elapsed());
     Ok(stream)
 }

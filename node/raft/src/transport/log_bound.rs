@@ -11,18 +11,20 @@ use conclave_storage::types::{LogId, RaftMetrics};
 use conclave_storage::{LogSize, Raft, StateReader};
 use openraft::async_runtime::WatchReceiver as _;
 
-/// How often the size is looked at.
+/// How often the log's size is checked.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// The part of the state's size that stays of the log, if that is more than the least.
+/// The log keeps the state's size divided by this number, if that is more than the configured minimum.
 const PART_OF_STATE: u64 = 4;
-/// The log that a leader keeps for members that are behind, in bytes, or as much as the state has if that is more. Those
-/// that are further behind get a snapshot.
+/// The bytes of log that a leader keeps for members that are behind, unless the state is larger: then it
+/// keeps the state's size. Members that are further behind get a snapshot.
 const KEPT_FOR_MEMBERS_BYTES: u64 = 256 * 1024 * 1024;
 
-/// Shortens the log to its newest entries whenever it has twice as many bytes as are kept: `kept_bytes_min` at least.
+/// Purges the log down to its newest entries whenever it has twice as many bytes as are to be kept. At least
+/// `kept_bytes_min` bytes are kept.
 pub async fn run(raft: Raft, reader: StateReader, kept_bytes_min: u64) {
     loop {
         tokio::time::sleep(INTERVAL).await;
+
         let log_bytes = reader.log_size().bytes();
         if log_bytes < kept_bytes_min.saturating_mul(2) {
             continue;
@@ -32,10 +34,13 @@ pub async fn run(raft: Raft, reader: StateReader, kept_bytes_min: u64) {
         if log_bytes < kept_bytes.saturating_mul(2) {
             continue;
         }
+
         let metrics = raft.metrics().borrow_watched().clone();
         let Some(upto) = purgeable(reader.log_size(), &metrics, kept_bytes, state_bytes) else { continue };
         let on_disk = index(metrics.snapshot);
-        // Both at a time: under a load that writes more than is kept between two looks, no snapshot ever reaches `upto`.
+
+        // Purge what the last snapshot covers, and ask for a new snapshot in the same round. Under a load
+        // that writes more than is kept between two checks, no snapshot ever reaches `upto`.
         let purge = on_disk.min(Some(upto)).filter(|covered| index(metrics.purged) < Some(*covered));
         if let Some(covered) = purge
             && raft.trigger().purge_log(covered).await.is_err()
@@ -48,7 +53,8 @@ pub async fn run(raft: Raft, reader: StateReader, kept_bytes_min: u64) {
     }
 }
 
-/// The entry up to which no member needs the log.
+/// Returns the index up to which the log may be purged. The newest `kept_bytes` stay, and so do the entries
+/// that a member still needs, up to `kept_for_members`.
 fn purgeable(size: &LogSize, metrics: &RaftMetrics, kept_bytes: u64, state_bytes: u64) -> Option<u64> {
     let old = size.last_before_newest(kept_bytes)?;
     // Only a leader knows how far the others are.

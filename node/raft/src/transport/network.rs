@@ -1,9 +1,8 @@
 //! Raft's outgoing messages: openraft's network traits over the peers' gRPC service.
 //!
-//! Every call has a deadline, a generous one: a late answer still counts.
-//! Appends are pipelined over one stream a peer and answered in order; a stream whose
-//! peer stops answering is given up, so that Raft starts again. A refusal because this node is not a member any more
-//! goes to the fence.
+//! Every call has a generous deadline, because a late answer still counts. Appends are pipelined over one
+//! stream for each peer, and answered in order. A stream whose peer stops answering is closed, so that Raft
+//! starts again. If a peer refuses this node as no longer a member, the refusal is passed to the fence.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -43,16 +42,17 @@ use crate::transport::{transfer, wire};
 pub const APPEND_MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// How long opening an append stream may take, connection included.
 const APPEND_SETUP_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a peer may leave a message unanswered: longer than the syncs that it may wait for. A dead connection is noticed sooner.
+/// How long a peer may leave a message unanswered. This is longer than the syncs that the peer may wait for.
+/// A dead connection is noticed sooner.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 /// Pauses after a snapshot that the peer could not store.
 const SNAPSHOT_PAUSE_MIN: Duration = Duration::from_millis(100);
 const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(15);
-/// Unanswered appends of one stream. openraft takes in 64 for each sync, so a slow disk keeps up only if further entries wait here,
-/// where they are joined into fewer messages.
+/// The most unanswered appends on one stream. openraft accepts 64 for each sync, so a slow disk keeps up only
+/// if further entries wait at the leader, where they are joined into fewer messages.
 const UNANSWERED_MAX: u32 = 60;
-/// For each unanswered append beyond so many, the next waits this much longer. So the window lasts through two slow syncs, and that
-/// follower goes on hearing of commits.
+/// For each unanswered append beyond this number, the next append waits one `PACE` longer. So the window
+/// lasts through two slow syncs, and the slow follower goes on hearing of commits.
 const UNPACED_MAX: u32 = 16;
 const PACE: Duration = Duration::from_millis(5);
 
@@ -118,7 +118,7 @@ pub struct PeerClient {
     network: Network,
     target: u64,
     client: RaftClient<PeerChannel>,
-    /// After the last snapshot that the peer could not store.
+    /// The pause after the last snapshot that the peer could not store. It doubles with each such failure.
     snapshot_pause: Duration,
 }
 
@@ -137,6 +137,8 @@ impl PeerClient {
         }
     }
 
+    /// Converts the status of a failed call into Raft's error, and tells the fence if this node was refused
+    /// as no member.
     fn error(&self, status: &Status) -> RpcError {
         if let Some(membership_index) = refusal::membership_index(status) {
             let roster = self.network.dialer.roster();
@@ -147,9 +149,10 @@ impl PeerClient {
                 roster.leader(),
             );
         }
+
         let text = describe(status);
-        // Raft repeats a network error at once and backs off from a peer that is unreachable: a connection that broke
-        // is worth one repetition, everything else is not.
+        // Raft retries at once after a network error, and backs off from an unreachable peer. Only a broken
+        // connection is worth an immediate retry.
         match status.code() {
             Code::Unavailable | Code::Unknown | Code::Cancelled if !is_dial_error(status) => {
                 NetworkError::from_string(text).into()
@@ -162,8 +165,9 @@ impl PeerClient {
         openraft::errors::Timeout { action, id: self.network.node_id, target: self.target, timeout }.into()
     }
 
-    /// A node that restarted and is elected before it has heard of a leader has only its wall clock, which may be wrong.
-    /// The nodes that elect it know better.
+    /// Records the cluster's time and the wall clock from a voter's answer. A node that restarts, and is
+    /// elected before it has heard a leader, would otherwise have only its own wall clock, which may be
+    /// wrong.
     fn hear_time(&self, response: &peer::VoteResponse) {
         if response.time_ms > 0 {
             self.network.clock.observe(response.time_ms);
@@ -171,11 +175,13 @@ impl PeerClient {
         self.network.clock.hear(self.target, response.wall_ms);
     }
 
-    /// The connection that is always open, and on which nothing waits behind log entries.
+    /// Returns a client on the heartbeat connection, which is always open, and on which nothing waits behind
+    /// log entries.
     fn urgent(&self) -> RaftClient<PeerChannel> {
         self.network.client(self.target, Purpose::Heartbeat).client
     }
 
+    /// Asks the peer what it has from earlier attempts, and sends it the rest of the snapshot.
     async fn send_snapshot(
         &mut self,
         vote: &Vote,
@@ -184,7 +190,7 @@ impl PeerClient {
     ) -> Result<peer::SnapshotResponse, RpcError> {
         let ask = async {
             match self.urgent().snapshot_progress(peer::SnapshotProgressRequest {}).await {
-                // An earlier release keeps nothing.
+                // An earlier release keeps no part of an interrupted snapshot.
                 Err(status) if status.code() == Code::Unimplemented => {
                     Ok(tonic::Response::new(peer::SnapshotProgressResponse::default()))
                 }
@@ -192,6 +198,7 @@ impl PeerClient {
             }
         };
         let progress = self.call(RPCTypes::InstallSnapshot, &RPCOption::new(ANSWER_TIMEOUT), ask).await?;
+
         let (catch_ups, member) = (self.network.catch_ups.clone(), self.target);
         catch_ups.begin(member, &snapshot);
         let parts = transfer::parts(vote, snapshot, progress, catch_ups, member);
@@ -200,7 +207,9 @@ impl PeerClient {
             Ok(answer) => return Ok(answer.into_inner()),
             Err(status) => status,
         };
-        // Raft would log nothing, and send it all again within half a second.
+
+        // Log and pause here, because Raft would log nothing, and send the whole snapshot again within half a
+        // second.
         if status.code() == transfer::NOT_STORED {
             tracing::warn!(node_id = member, error = status.message(), "a member does not take a snapshot");
             self.snapshot_pause = (2 * self.snapshot_pause).clamp(SNAPSHOT_PAUSE_MIN, SNAPSHOT_PAUSE_MAX);
@@ -209,7 +218,8 @@ impl PeerClient {
         Err(self.error(&status))
     }
 
-    /// A peer may leave the epoch while it answers. Raft must not take over the term that it has then.
+    /// Refuses an answer whose vote belongs to a later epoch. A peer may leave the epoch while it answers,
+    /// and Raft must not adopt the peer's new term.
     fn check_epoch(&self, vote: Option<&log::Vote>) -> Result<(), RpcError> {
         plant!(EpochsMixed => return Ok(()));
         let own = self.network.dialer.roster().epochs.current().number;
@@ -232,7 +242,7 @@ impl PeerClient {
 }
 
 impl NetBackoff<TypeConfig> for PeerClient {
-    /// None: as configured.
+    /// Returns `None`, so that Raft uses the backoff of its configuration.
     fn backoff(&self) -> Option<Backoff> {
         None
     }
@@ -242,6 +252,7 @@ impl NetVote<TypeConfig> for PeerClient {
     async fn vote(&mut self, request: VoteRequest, option: RPCOption) -> Result<VoteResponse, RpcError> {
         // This node has voted for itself, which must not count while the last leader may read.
         self.network.leadership.hold_vote(request.vote.leader_id).await;
+
         let mut client = self.urgent();
         let call = client.vote(wire::vote_request_to_proto(&request));
         let response = self.call(RPCTypes::Vote, &option, call).await?;
@@ -282,7 +293,8 @@ impl NetSnapshot<TypeConfig> for PeerClient {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse, StreamingError> {
-        // Raft takes the answer for that to a heartbeat, but it promises nothing. So it is held back until it can prove no lease.
+        // Raft treats the answer to a snapshot like the answer to a heartbeat, but the peer promises nothing
+        // with it. So the answer is held back until it is too old to prove a lease.
         let leadership = &self.network.leadership;
         let lease_over =
             tokio::time::sleep(leadership.timer_for(leadership.with(|machine| machine.lease.stated())));
@@ -291,6 +303,7 @@ impl NetSnapshot<TypeConfig> for PeerClient {
             answered = self.send_snapshot(&vote, snapshot.snapshot, &option) => answered?,
         };
         lease_over.await;
+
         self.check_epoch(answered.vote.as_ref())?;
         let vote = wire::required_vote(answered.vote.as_ref(), "snapshot_response.vote");
         Ok(SnapshotResponse::new(vote.map_err(Self::malformed)?))
@@ -314,6 +327,7 @@ impl NetStreamAppend<TypeConfig> for PeerClient {
             let lease_ms = leadership.with(|machine| machine.lease.stated()).as_millis() as u32;
             peer::AppendRequest { read_lease_ms: Some(lease_ms), ..wire::append_to_proto(request) }
         }));
+
         Box::pin(async move {
             let mut client = self.client.clone();
             let opened = tokio::time::timeout(APPEND_SETUP_TIMEOUT, client.append(requests)).await;
@@ -322,6 +336,7 @@ impl NetStreamAppend<TypeConfig> for PeerClient {
                 Ok(Err(status)) => return Err(self.error(&status)),
                 Err(_) => return Err(self.timeout(RPCTypes::AppendEntries, APPEND_SETUP_TIMEOUT)),
             };
+
             let session = AppendSession { peer: &*self, answers, unanswered };
             let answers: AppendAnswers<'s> =
                 futures::stream::unfold(Some(session), |session| async move { session?.next().await })
@@ -331,7 +346,8 @@ impl NetStreamAppend<TypeConfig> for PeerClient {
     }
 }
 
-/// Counts the requests, and takes the next only while few enough are unanswered.
+/// Applies backpressure to `requests`: counts each in `unanswered`, and yields the next only while few enough
+/// are unanswered.
 fn limited<S: Stream + Unpin>(requests: S, unanswered: watch::Sender<u32>) -> impl Stream<Item = S::Item> {
     futures::stream::unfold((requests, unanswered), |(mut requests, unanswered)| async move {
         let count = *unanswered.borrow();
@@ -341,6 +357,7 @@ fn limited<S: Stream + Unpin>(requests: S, unanswered: watch::Sender<u32>) -> im
             drop(tokio::time::timeout(PACE * (count - UNPACED_MAX), caught_up).await);
             answers.wait_for(|count| *count < UNANSWERED_MAX).await.ok()?;
         }
+
         let request = requests.next().await?;
         unanswered.send_modify(|count| *count += 1);
         Some((request, (requests, unanswered)))
@@ -355,7 +372,7 @@ struct AppendSession<'s> {
 }
 
 impl Drop for AppendSession<'_> {
-    /// Lets the stream of requests find its end.
+    /// Wakes the stream of requests if it waits for answers, so that it can end.
     fn drop(&mut self) {
         self.unanswered.send_replace(0);
     }
@@ -397,12 +414,14 @@ pub(crate) fn is_dial_error(status: &Status) -> bool {
     false
 }
 
-/// The status with its first cause; a transport error alone says only that there was one.
+/// Formats a status with its root cause, because a transport error's own message says only that there was an
+/// error.
 pub(crate) fn describe(status: &Status) -> String {
     let mut first_cause: &dyn std::error::Error = status;
     while let Some(source) = first_cause.source() {
         first_cause = source;
     }
+
     let (message, cause) = (status.message(), first_cause.to_string());
     if std::error::Error::source(status).is_none() || message.contains(&cause) {
         format!("{:?}: {message}", status.code())

@@ -1,7 +1,8 @@
 //! Requests to other nodes that are not Raft: forwarding, unsealing, certificates, status, the read index.
 //!
-//! Every call has a deadline, which long links extend, and every failure says whether the peer may have acted: a caller must never
-//! blindly repeat a request that may have been carried out. An uncertain one counts as "may have".
+//! Every call has a deadline, which long links extend. Every failure says whether the peer may have acted,
+//! because a caller must never blindly repeat a request that may have been carried out. In case of doubt, the
+//! peer may have acted.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -57,7 +58,7 @@ impl Peers {
         Self { dialer, fence }
     }
 
-    /// Has a client's request run by the leader.
+    /// Forwards a client's request to the leader.
     pub async fn forward(
         &self,
         node_id: u64,
@@ -81,7 +82,8 @@ impl Peers {
         Ok(self.answer(node_id, deadline, client.propose(request)).await?.into_inner())
     }
 
-    /// The status of a node, as it reports it itself. The membership it knows comes along, and is taken over if it is newer.
+    /// Asks a node for its status. The answer also carries the node's committed membership, which is adopted
+    /// if it is newer.
     pub async fn status(&self, node_id: u64, deadline: Instant) -> Result<StatusResponse, PeerError> {
         let mut client = self.client(node_id, Purpose::Calls);
         let epoch = self.dialer.roster().epochs.current();
@@ -92,7 +94,8 @@ impl Peers {
         Ok(response.into_inner())
     }
 
-    /// `None`: the node has answered, but is of an earlier release, which reports nothing.
+    /// Pings a node and returns its report, or `None` if it has answered but runs an earlier release, which
+    /// reports nothing.
     pub async fn ping(&self, node_id: u64, deadline: Instant) -> Result<Option<PingResponse>, PeerError> {
         let mut client = self.client(node_id, Purpose::Heartbeat);
         let call = async {
@@ -135,7 +138,7 @@ impl Peers {
         Ok(self.answer(node_id, deadline, client.update_address(request)).await?.into_inner())
     }
 
-    /// Has a node make sure that it is still a member, wherever `address` says that it was.
+    /// Asks a node to check whether it is still a member. `address` is the node's last known record.
     pub async fn check_membership(
         &self,
         node_id: u64,
@@ -199,7 +202,7 @@ impl Peers {
         Ok(self.answer(node_id, deadline, client.exchange_addresses(known)).await?.into_inner())
     }
 
-    /// Asks to be taken back: see `rejoin`.
+    /// Asks a member to readmit this node, which has lost its stored data.
     pub async fn rejoin(
         &self,
         node_id: u64,
@@ -217,7 +220,8 @@ impl Peers {
         deadline: Instant,
     ) -> Result<Standing, PeerError> {
         let mut client = self.client(node_id, Purpose::Calls);
-        // Without grace: a survey always waits for the nodes that are gone.
+        // The deadline gets no grace period, because a survey always waits in full for the nodes that are
+        // gone.
         let answered = tokio::time::timeout_at(deadline, client.exchange_standings(own)).await;
         Ok(self.judge(node_id, answered)?.into_inner())
     }
@@ -238,6 +242,7 @@ impl Peers {
             .max_encoding_message_size(CALL_MESSAGE_BYTES_MAX)
     }
 
+    /// Awaits `call` until `deadline`, plus the grace for long links, and classifies a failure.
     async fn answer<T>(
         &self,
         node_id: u64,
@@ -248,12 +253,15 @@ impl Peers {
         self.judge(node_id, timeout_with_grace(deadline, grace, call).await)
     }
 
+    /// Converts a call's failure into a `PeerError`. Refusals for this node's epoch or membership are also
+    /// passed to the epoch and the fence.
     fn judge<T>(&self, node_id: u64, answered: Result<Result<T, Status>, Elapsed>) -> Result<T, PeerError> {
         let status = match answered {
             Ok(Ok(response)) => return Ok(response),
             Ok(Err(status)) => status,
             Err(_) => return Err(PeerError::Unknown("no answer within the deadline".into())),
         };
+
         self.dialer.roster().epochs.observe_refusal(&status);
         if let Some(membership_index) = refusal::membership_index(&status) {
             let roster = self.dialer.roster();
@@ -280,22 +288,25 @@ impl ReadIndexChannel {
         Self { peers, open: None }
     }
 
-    /// The read index of `node_id`, which must be the leader.
+    /// Asks `node_id`, which must be the leader, for its read index.
     pub async fn ask(
         &mut self,
         node_id: u64,
         question: ReadIndexRequest,
         deadline: Instant,
     ) -> Result<ReadIndexResponse, PeerError> {
-        // Taken, and put back only with its answer: an answer that came late must never pass for that to a later question.
+        // The stream is taken out, and put back only once it has answered, so that a late answer can never be
+        // mistaken for the answer to a later question.
         if let Some(mut line) = self.open.take().filter(|line| line.node_id == node_id) {
             line.questions.try_send(question).ok();
-            // A line that broke while no question was open is no answer; the question has no effect and can be put again.
+            // The stream may have broken while it was idle. The question has no effect, so after a failure it
+            // is asked again on a new stream.
             if let Ok(answer) = self.peers.answer(node_id, deadline, line.next()).await {
                 self.open = Some(line);
                 return Ok(answer);
             }
         }
+
         let (answer, line) =
             self.peers.answer(node_id, deadline, self.open_with_question(node_id, question)).await?;
         self.open = Some(line);
@@ -308,7 +319,7 @@ impl ReadIndexChannel {
         question: ReadIndexRequest,
     ) -> Result<(ReadIndexResponse, OpenChannel), Status> {
         let (questions, outgoing) = mpsc::channel(1);
-        // Waiting already, so that it travels with the call.
+        // The question is queued first, so that it travels with the call that opens the stream.
         questions.try_send(question).ok();
         let mut client = self.peers.client(node_id, Purpose::ReadIndex);
         let answers = client.read_index(ReceiverStream::new(outgoing)).await?.into_inner();
@@ -323,12 +334,15 @@ impl OpenChannel {
     }
 }
 
+/// Decides from a failed call's status whether the peer may have acted.
 fn classify(status: &Status) -> PeerError {
     let text = describe(status);
     if is_dial_error(status) {
         return PeerError::NotSent(text);
     }
-    // A status that this side made of a broken connection has a cause; one that the peer sent has none.
+
+    // A status that this node made from a broken connection has a source error. A status that the peer sent
+    // has none.
     let came_from_peer = std::error::Error::source(status).is_none();
     let means_not_done = matches!(
         status.code(),

@@ -24,17 +24,20 @@ use crate::roster::peer_book::PeerBook;
 use crate::roster::raft_metrics::{MetricsWatch, with_acknowledged};
 use crate::transport::peers::{PeerError, Peers};
 
-/// How long the others may take. All of a cluster may start at once, and some of it be gone.
+/// How long the other members may take to answer. All nodes of a cluster may start at once, and some may be
+/// gone.
 pub const ROLLBACK_CHECK_WAIT: Duration = Duration::from_secs(1);
 /// Pause before a member that does not answer is asked again.
 const ROLLBACK_CHECK_PAUSE: Duration = Duration::from_millis(25);
 
-/// Asks all others at once. Returns why this node must not take part, if anybody knows. `patience`: how long the first answer
-/// may take; the others have [`ROLLBACK_CHECK_WAIT`] from then on.
+/// Asks all `others` at once, and returns why this node must not take part, if any of them knows a reason.
+/// `patience` is how long the first answer may take. The remaining members have [`ROLLBACK_CHECK_WAIT`] from
+/// then on.
 pub async fn ask(peers: &Peers, own: Incarnation, others: Vec<u64>, patience: Duration) -> Option<Rejection> {
     let deadline = Mutex::new(Instant::now() + patience);
     let deadline = &deadline;
     let request = RecallRequest { starts: own.progress.starts, start_id: own.start_id };
+
     let asked = others.into_iter().map(|node_id| async move {
         loop {
             let asked_until = (Instant::now() + ROLLBACK_CHECK_WAIT).min(*deadline.lock());
@@ -44,7 +47,8 @@ pub async fn ask(peers: &Peers, own: Incarnation, others: Vec<u64>, patience: Du
                     *deadline = (Instant::now() + ROLLBACK_CHECK_WAIT).min(*deadline);
                     return own.progress.contradicted_by(&theirs);
                 }
-                // The member will soon know whether that process has ended.
+                // An earlier process of this node still seems connected. Keep asking, because the member will
+                // soon know whether that process has ended.
                 Err(PeerError::Refused(reason)) if reason.contains(CONTESTED) => {
                     *deadline.lock() = Instant::now() + ROLLBACK_CHECK_WAIT;
                     tokio::time::sleep(ROLLBACK_CHECK_PAUSE).await;
@@ -57,10 +61,11 @@ pub async fn ask(peers: &Peers, own: Incarnation, others: Vec<u64>, patience: Du
             }
         }
     });
+
     join_all(asked).await.into_iter().flatten().next().map(Rejection::OlderCopy)
 }
 
-/// This node's record of `peer`, which has just started.
+/// Returns this node's record of `peer`, which has just started.
 pub(crate) fn answer(
     book: &PeerBook,
     metrics: &MetricsWatch,
@@ -68,14 +73,15 @@ pub(crate) fn answer(
     request: RecallRequest,
 ) -> RecallResponse {
     let mut heard = book.heard(peer);
-    // It asks again, because the first answer was lost.
+    // The peer asks again because the first answer was lost. Its present start must not count against it.
     if heard.start_id == request.start_id {
         heard.starts = heard.starts.saturating_sub(1);
     }
     with_acknowledged(heard, metrics, peer)
 }
 
-/// Whether this node takes part: it votes, acknowledges and answers only once the others were asked.
+/// Opens when this node takes part. The node votes, acknowledges and answers only once it has asked the other
+/// members about its data.
 #[derive(Clone)]
 pub struct StartupGate {
     open: Arc<AtomicBool>,

@@ -22,21 +22,25 @@ use crate::options::SNAPSHOT_TRANSFER_MS_MAX;
 use crate::transport::catch_up::CatchUps;
 use crate::transport::wire;
 
-/// The receiver could not store the snapshot.
+/// The status code by which the receiver says that it could not store the snapshot.
 pub const NOT_STORED: Code = Code::FailedPrecondition;
-/// Bytes of a file in one message. On a narrow link, one must arrive before the receiver takes the connection for dead.
+/// Bytes of a file in one message. On a narrow link, a chunk must arrive before the receiver takes the
+/// connection for dead.
 const CHUNK_BYTES: usize = 128 * 1024;
 /// Chunks in memory between the disk and the network.
 const CHUNKS_AHEAD: usize = 16;
-/// How long a sender may pause between two parts before the receiver gives up, so that another can be received.
+/// How long a sender may pause between two parts before the receiver gives up, so that another snapshot can
+/// be received.
 const PART_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long it may take until the first: the sender reads all of its state for the checksums.
+/// How long the receiver waits for the header. The sender first reads all of its state to compute the
+/// checksums.
 const HEADER_TIMEOUT: Duration = Duration::from_millis(SNAPSHOT_TRANSFER_MS_MAX);
 
-/// What the receiver lacks of the snapshot, as messages. Ends early, without its last chunks, if the disk fails: the receiver then refuses it.
+/// Returns the parts of the snapshot that the receiver lacks, as a stream of messages. If the disk fails, the
+/// stream ends without its last chunks, and the receiver refuses the snapshot.
 ///
-/// Nothing is read before the first message is asked for, which takes a connection: Raft tries again and again to send to a
-/// member that is away.
+/// Nothing is read until the first message is polled, which needs a connection. This matters because Raft
+/// tries again and again to send to a member that is away.
 pub fn parts(
     vote: &Vote,
     snapshot: SnapshotData,
@@ -51,6 +55,7 @@ pub fn parts(
     })
 }
 
+/// Spawns a task that reads the snapshot from disk, and returns the stream of its header and chunks.
 fn read(
     vote: log::Vote,
     snapshot: SnapshotData,
@@ -68,6 +73,8 @@ fn read(
             }
             Err(_) => return,
         };
+
+        // Each file resumes where an earlier attempt has left it.
         let meta = snapshot_meta_to_proto(snapshot.meta(), snapshot.id());
         let offset = |file: &SnapshotFile| {
             let received = progress.received.get(&snapshot_file_id(file)).copied();
@@ -78,6 +85,7 @@ fn read(
         if sender.send(SnapshotPart { part: Some(Part::Header(header)) }).await.is_err() {
             return;
         }
+
         let mut chunks = snapshot.chunks_from(offsets, CHUNK_BYTES);
         loop {
             let read = conclave_storage::blocking(move || (chunks.next(), chunks)).await;
@@ -91,6 +99,7 @@ fn read(
                 }
                 None => return,
             };
+
             let part = FileChunk { file: chunk.file, offset: chunk.offset, data: chunk.data };
             if sender.send(SnapshotPart { part: Some(Part::Chunk(part)) }).await.is_err() {
                 // The receiver or Raft gave up.
@@ -101,16 +110,18 @@ fn read(
     ReceiverStream::new(receiver)
 }
 
-/// What has arrived here in earlier attempts.
+/// Reports how much of each snapshot file has arrived at this node in earlier attempts.
 pub async fn progress(inbox: SnapshotInbox) -> Result<SnapshotProgressResponse, Status> {
-    // A refusal is no fault: the attempt before may not have ended here yet.
+    // The inbox may refuse because the previous attempt has not ended here yet. That is no storage fault, so
+    // it is not reported as `NOT_STORED`.
     let received = blocking(move || Ok(inbox.received())).await?;
     Ok(SnapshotProgressResponse { received: received.map_err(|error| Status::aborted(error.to_string()))? })
 }
 
-/// Receives a snapshot from `sender` and installs it.
+/// Receives a snapshot from the stream `parts` and installs it.
 ///
-/// `allowed` is asked about the leader's vote, and before each further part: a sender that is removed meanwhile is cut off.
+/// `allowed` is called with the leader's vote, and again before each further part, so that a sender that is
+/// removed meanwhile is cut off.
 pub async fn receive(
     mut parts: Streaming<SnapshotPart>,
     allowed: impl Fn(Option<&log::Vote>) -> Result<(), Status>,
@@ -124,6 +135,7 @@ pub async fn receive(
     };
     let vote = wire::required_vote(header.vote.as_ref(), "snapshot.vote").map_err(invalid)?;
     allowed(header.vote.as_ref())?;
+
     let meta = header.meta.ok_or_else(|| Status::invalid_argument("the snapshot has no metadata"))?;
     let bytes = header.files.iter().map(|file| file.bytes).fold(0, u64::saturating_add);
     let bytes_present = header.offsets.iter().copied().fold(0, u64::saturating_add);
@@ -145,6 +157,7 @@ pub async fn receive(
         }
         Ok(())
     };
+
     let fed = feeding.await;
     if fed.is_ok() {
         let _writer_refused_before = pieces.send(Piece::End).await;
@@ -153,7 +166,9 @@ pub async fn receive(
     let written = writing.await.map_err(|_| Status::internal("writing the snapshot failed"))?;
     fed?;
     let snapshot = written?.ok_or_else(|| Status::cancelled("the snapshot ended early"))?;
-    // Verifying what was here before can take minutes, and no part need follow it.
+
+    // Check the sender once more. Verifying the data of earlier attempts can take minutes, and no part need
+    // follow it.
     allowed(None)?;
     raft.install_full_snapshot(vote, snapshot.into_snapshot())
         .await
@@ -162,11 +177,12 @@ pub async fn receive(
 
 enum Piece {
     Chunk(FileChunk),
-    /// The sender closed the stream in order.
+    /// The sender closed the stream normally.
     End,
 }
 
-/// Writes until the end. `None`: the sender went away before it; the written part stays for its next attempt.
+/// Writes the queued chunks, and returns the finished snapshot. Returns `None` if the sender went away before
+/// the end; the written part then stays for its next attempt.
 async fn write_all(
     mut writer: SnapshotWriter,
     mut queue: mpsc::Receiver<Piece>,

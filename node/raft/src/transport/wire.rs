@@ -20,7 +20,7 @@ pub fn append_to_proto(request: AppendEntriesRequest) -> peer::AppendRequest {
         prev_log_id: request.prev_log_id.as_ref().map(log_id_to_proto),
         entries: request.entries.iter().map(entry_to_proto).collect(),
         leader_commit: request.leader_commit.as_ref().map(log_id_to_proto),
-        // No part of Raft: the sender adds it.
+        // The lease is no part of Raft's message. The sender adds it.
         read_lease_ms: None,
     }
 }
@@ -72,7 +72,8 @@ pub fn vote_request_to_proto(request: &VoteRequest) -> peer::VoteRequest {
     }
 }
 
-/// The claim of a handover is left out: see `promise.rs` in `conclave-consensus`.
+/// Decodes a vote request, and drops its claim of a handover, which may be from an earlier handover. See
+/// `promise.rs` in `conclave-consensus`.
 pub fn vote_request_from_proto(request: &peer::VoteRequest) -> Result<VoteRequest, ConvertError> {
     let vote = required_vote(request.vote.as_ref(), "vote_request.vote")?;
     Ok(VoteRequest::new(vote, request.last_log_id.as_ref().map(log_id_from_proto)))
@@ -83,7 +84,7 @@ pub fn vote_response_to_proto(response: &VoteResponse) -> peer::VoteResponse {
         vote: Some(vote_to_proto(&response.vote)),
         vote_granted: response.vote_granted,
         last_log_id: response.last_log_id.as_ref().map(log_id_to_proto),
-        // No part of Raft: the answering node adds it.
+        // The times are no part of Raft's message. The answering node adds them.
         time_ms: 0,
         wall_ms: 0,
     }
@@ -122,7 +123,8 @@ pub fn transfer_response_to_proto(response: &TransferLeaderResponse) -> peer::Tr
     peer::TransferLeaderResponse { refusal }
 }
 
-/// `request` is the question: the answer does not repeat it.
+/// Decodes the answer to a handover. The expected values come from `request`, because the answer does not
+/// repeat them.
 pub fn transfer_response_from_proto(
     request: &TransferLeaderRequest,
     response: peer::TransferLeaderResponse,
