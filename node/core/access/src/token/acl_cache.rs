@@ -21,7 +21,7 @@ const REFUSED_MS: u64 = 10_000;
 
 /// Recently used ACLs and policies.
 pub struct AclCache {
-    /// By the names of the token's own policies, and the id of its entity.
+    /// Keyed by the names of the token's own policies and the ID of its entity.
     acls: Cache<(Vec<String>, String), Arc<Compiled>>,
     policies: Cache<String, Parsed>,
 }
@@ -41,14 +41,16 @@ struct Compiled {
     epoch: u64,
     /// The resolved entity that it was compiled for: another revision of the entity may differ.
     resolved: Option<Arc<ResolvedEntity>>,
-    /// It lacks the rules that have expired by clocks that may be set back.
+    /// The ACL was compiled while a clock jump was pending. It lacks the rules that have expired by the
+    /// jumped clocks, which may still be set back.
     is_of_clock_jump: bool,
-    /// The ACL, or the error message and until when it is cached: compiling again would cost as
-    /// much.
+    /// The ACL, or the error message and the time until which that is cached. Errors are cached because
+    /// compiling again would cost as much as the first time.
     acl: Result<Arc<Acl>, (String, u64)>,
 }
 
 impl Compiled {
+    /// Whether this entry is still valid: the policies and the entity are unchanged, and nothing has expired.
     fn holds(&self, epoch: u64, resolved: Option<&Arc<ResolvedEntity>>, now_ms: u64) -> bool {
         let ends_ms = match &self.acl {
             Ok(acl) => acl.expires_ms(),
@@ -75,7 +77,8 @@ impl AclCache {
         Self { acls: Cache::new(capacity), policies: Cache::new(capacity) }
     }
 
-    /// The rights of the token, and the precondition that no policy has changed since.
+    /// Returns the ACL for a token's `own` policies and its entity, and the precondition that no policy has
+    /// changed since.
     pub fn acl(
         &self,
         view: &dyn View,
@@ -87,6 +90,7 @@ impl AclCache {
         let epoch_key = policies::epoch_key();
         let epoch = view.stamp(&epoch_key)?.map_or(0, |stamp| stamp.revision);
         let precondition = Precondition { key: epoch_key.into(), revision: epoch };
+
         let key = Holder(own, resolved.map_or("", |resolved| &resolved.entity.id));
         let jump = view.clock_jump();
         let now_ms = now_ms.saturating_add(jump.ahead_ms);
@@ -96,6 +100,7 @@ impl AclCache {
         {
             return Ok((cached.acl()?, precondition));
         }
+
         let held = held(view, barrier, own, resolved.map(Arc::as_ref), |name| {
             self.policy(view, barrier, epoch, name)
         })?;
@@ -103,6 +108,7 @@ impl AclCache {
             Err(Error::Invalid(why)) => Err((why, now_ms.saturating_add(REFUSED_MS))),
             acl => Ok(Arc::new(acl?)),
         };
+
         let compiled = Arc::new(Compiled {
             epoch,
             resolved: resolved.cloned(),
@@ -113,6 +119,7 @@ impl AclCache {
         Ok((compiled.acl()?, precondition))
     }
 
+    /// Returns the parsed policy with this name, from the cache if no policy has changed since it was parsed.
     fn policy(
         &self,
         view: &dyn View,
@@ -131,7 +138,7 @@ impl AclCache {
     }
 }
 
-/// The rights of the token; `None`: its entity is disabled or deleted.
+/// Compiles a token's ACL without the cache. Returns `None` if the token's entity is disabled or deleted.
 pub fn acl_of(
     view: &dyn View,
     barrier: &Barrier,
@@ -148,6 +155,7 @@ pub fn acl_of(
     if entry.is_root() {
         return Ok(Some(Arc::new(Acl::root())));
     }
+
     let held =
         held(view, barrier, &entry.policies, resolved.as_ref(), |name| policies::named(view, barrier, name))?;
     let now_ms = now_ms.saturating_add(view.clock_jump().ahead_ms);
@@ -158,13 +166,16 @@ pub fn acl_of(
 /// would be refused at each use.
 ///
 /// # Errors
-/// [`Error::Invalid`]: they have more, or an import has held the caller back.
+/// [`Error::Invalid`]: the policies have too many rules, or an import has held the caller back.
 pub fn check_rules(ctx: &Context<'_>, own: &[String], further: &[String]) -> Result<(), Error> {
     refuse_held_back(own, further)?;
+
+    // A few policies cannot exceed the limit together, so they need not be loaded.
     let names: BTreeSet<_> = own.iter().chain(further).collect();
     if names.len() * RULES_MAX <= CALLER_RULES_MAX {
         return Ok(());
     }
+
     let mut rules = 0;
     for name in names {
         rules += policies::named(ctx.view, ctx.barrier, name)?.map_or(0, |named| named.policy.size());
@@ -193,7 +204,7 @@ pub fn names(own: &[String], resolved: Option<&ResolvedEntity>) -> Vec<String> {
     own.iter().chain(further).collect::<BTreeSet<_>>().into_iter().cloned().collect()
 }
 
-/// All policies of a token. One that does not exist grants nothing.
+/// Loads all policies of a token, including its entity's time-limited ones. A missing policy is skipped.
 fn held(
     view: &dyn View,
     barrier: &Barrier,

@@ -26,7 +26,7 @@ pub struct Member {
 
 /// All ancestors of a token, each of which is valid.
 pub struct Ancestry {
-    /// Require that their records are unchanged.
+    /// Preconditions that the ancestors' records are unchanged.
     pub preconditions: Vec<Precondition>,
     /// The parent was revoked, and the token lives on as an orphan.
     pub is_released: bool,
@@ -38,8 +38,8 @@ impl Member {
     }
 }
 
-/// Collects the ancestors of a token, from its `parent` on; `None`: one of them is no longer valid.
-/// `find` returns a token's record, if there is one and it has not expired.
+/// Collects the ancestors of a token, starting at its `parent`. Returns `None` if one of them is no longer
+/// valid. `find` returns a token's record, if there is one and it has not expired.
 pub fn follow(
     parent: Option<Mac>,
     mut find: impl FnMut(Mac) -> Result<Option<Arc<Member>>, Error>,
@@ -51,6 +51,8 @@ pub fn follow(
             return Err(Error::Corrupt("a token has more ancestors than the limit allows".to_owned()));
         }
         let Some(ancestor) = find(mac)? else { return Ok(None) };
+        // A released record ends the chain. The token itself is an orphan only if that record is its
+        // parent's.
         if ancestor.entry.released {
             ancestry.is_released = ancestry.preconditions.is_empty();
             ancestry.preconditions.push(ancestor.precondition());
@@ -65,7 +67,7 @@ pub fn follow(
 /// Decodes a hash from a record.
 ///
 /// # Errors
-/// [`Error::Corrupt`]: it is not a hash in hex.
+/// [`Error::Corrupt`]: the text is not a hash in hex.
 pub fn mac_of(hash: &str) -> Result<Mac, Error> {
     let mut mac = Mac::default();
     hex::decode_to_slice(hash, &mut mac).map_err(|_| stored::unknown())?;

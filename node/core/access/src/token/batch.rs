@@ -63,7 +63,7 @@ pub fn is_batch(token: &str) -> bool {
 /// Creates the text of a batch token. The token must have a TTL.
 ///
 /// # Errors
-/// [`Error::Invalid`]: it would be longer than [`BATCH_TOKEN_BYTES_MAX`].
+/// [`Error::Invalid`]: the token would be longer than [`BATCH_TOKEN_BYTES_MAX`].
 pub fn seal(barrier: &Barrier, entry: &TokenEntry, rng: &mut dyn CryptoRng) -> Result<Secret<String>, Error> {
     debug_assert!(entry.ttl_ms > 0 && entry.kind == TokenKind::Batch);
     let claims = Claims {
@@ -80,6 +80,7 @@ pub fn seal(barrier: &Barrier, entry: &TokenEntry, rng: &mut dyn CryptoRng) -> R
         entity_id: entry.entity_id.clone(),
         maker: entry.maker.through(""),
     };
+
     let payload = Zeroizing::new(serde_json::to_vec(&claims).expect("text and numbers always become JSON"));
     let token =
         format!("{BATCH_PREFIX}{}", BASE64.encode(barrier.seal_carried(Carried::BatchToken, &payload, rng)));
@@ -92,28 +93,32 @@ pub fn seal(barrier: &Barrier, entry: &TokenEntry, rng: &mut dyn CryptoRng) -> R
     Ok(Secret::new(token))
 }
 
-/// The content of a batch token, and when it expires (Unix milliseconds of the cluster's time);
-/// `None`: it was not created in this cluster, or has expired at `now_ms`. Its ancestors are not
-/// checked.
+/// Decrypts a batch token, and returns its content and its expiry (Unix milliseconds of the cluster's time).
+/// Returns `None` if the token was not created in this cluster, or has expired at `now_ms`. Its ancestors are
+/// not checked.
 ///
 /// # Errors
-/// [`Error::Corrupt`]: it was created by a later release.
+/// [`Error::Corrupt`]: the token was created by a later release.
 pub fn open(barrier: &Barrier, token: &str, now_ms: u64) -> Result<Option<(TokenEntry, u64)>, Error> {
     if token.len() > BATCH_TOKEN_BYTES_MAX {
         return Ok(None);
     }
+
     let sealed = token.strip_prefix(BATCH_PREFIX).and_then(|text| BASE64.decode(text).ok());
     let Some(payload) = sealed.and_then(|sealed| barrier.open_carried(Carried::BatchToken, &sealed)) else {
         return Ok(None);
     };
+
     let claims: Claims = serde_json::from_slice(&payload).map_err(|_| stored::unknown())?;
     if claims.version != VERSION {
         return Err(stored::unknown());
     }
+
     let expires_at_ms = claims.created_ms.saturating_add(claims.ttl_ms);
     if expires_at_ms <= now_ms {
         return Ok(None);
     }
+
     let entry = TokenEntry {
         kind: TokenKind::Batch,
         ttl_ms: claims.ttl_ms,

@@ -46,12 +46,14 @@ pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, hash: &str) -> Result<(), Error
     put_job(ctx, txn, &Job { hash: hash.to_owned(), mount: None, from: String::new() })
 }
 
-/// Ends the descendants and leases of a token that has expired. If it was renewed, they wait for its new expiry.
+/// Ends the descendants and leases of a token that has expired. If the token was renewed meanwhile, this work
+/// is scheduled again for its new expiry.
 pub fn fall_due(ctx: &mut Context<'_>, entry: &due::Entry, hash: &str) -> Result<Txn, Error> {
     let (key, mut txn) = (store::token_key(ctx.barrier, hash), Txn::default());
     let found = store::load(ctx.view, ctx.barrier, &key, ctx.now_ms)?;
     txn.require(key, found.as_ref().map_or(0, |found| found.revision));
     txn.delete(entry.key.clone());
+
     match found {
         Some(found) => {
             if has_children(ctx.view, ctx.barrier, hash)?
@@ -91,6 +93,7 @@ pub fn make_room(ctx: &mut Context<'_>, txn: &mut Txn, hash: &str) -> Result<(),
     if store::load(ctx.view, ctx.barrier, &store::token_key(ctx.barrier, hash), ctx.now_ms)?.is_some() {
         return Err(Error::invalid("cannot create a token with a duplicate ID"));
     }
+
     let late = || {
         Error::invalid(
             "the child tokens of an earlier token with this ID are being deleted: try again in a moment",
@@ -99,6 +102,7 @@ pub fn make_room(ctx: &mut Context<'_>, txn: &mut Txn, hash: &str) -> Result<(),
     if ctx.view.stamp(&ctx.barrier.key(Kind::TokenClearing, [hash]))?.is_some() {
         return Err(late());
     }
+
     let prefix = ctx.barrier.key(Kind::TokenChild, [hash]);
     let piece = piece(ctx, &prefix, "")?;
     if piece.next.is_some() {
@@ -112,12 +116,14 @@ pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
     job_queue::next_batch(ctx, Kind::TokenClearing, clear)
 }
 
+/// Deletes one batch of a job's tokens, and then saves the job's position or deletes the finished job.
 fn clear(ctx: &mut Context<'_>, txn: &mut Txn, job_key: &[u8], job: Job) -> Result<bool, Error> {
     let prefix = match &job.mount {
         None => ctx.barrier.key(Kind::TokenChild, [job.hash.as_str()]),
         Some(path) => lease::key(ctx.barrier, path),
     };
     let piece = piece(ctx, &prefix, &job.from)?;
+
     clear_children(ctx, txn, &job.hash, &piece.index)?;
     match piece.next {
         Some(next) => put_job(ctx, txn, &Job { from: hex::encode(next), ..job })?,
@@ -149,10 +155,11 @@ fn clear_children(
     Ok(())
 }
 
-/// The next index records below `prefix`, with the hashes of their tokens.
+/// Reads the next batch of index records below `prefix`, with the hashes of their tokens.
 fn piece(ctx: &Context<'_>, prefix: &[u8], from: &str) -> Result<Piece, Error> {
     let from = hex::decode(from).map_err(|_| stored::unknown())?;
     let from = Some(from.as_slice()).filter(|from| !from.is_empty());
+
     let mut index = Vec::new();
     let next = scan(ctx.view, prefix, from, |key, record| {
         if index.len() == BATCH {

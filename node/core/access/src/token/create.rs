@@ -27,7 +27,7 @@ const META_ENTRIES_MAX: usize = 64;
 const META_BYTES_MAX: usize = 16 * 1024;
 /// Minimum length of a token ID that the caller chooses, in bytes.
 const OWN_ID_BYTES_MIN: usize = 8;
-/// Policies of a token at most.
+/// Maximum number of policies of a token.
 const POLICIES_MAX: usize = 256;
 
 const MS_PER_S: u64 = 1_000;
@@ -69,7 +69,7 @@ pub struct Creator<'a> {
 pub struct Created {
     pub token: Secret<String>,
     pub entry: TokenEntry,
-    /// 0: it never expires.
+    /// The token's lifetime; 0: it never expires.
     pub lasts_ms: u64,
     /// The policies that the token has from its entity, in addition to its own.
     pub identity_policies: Vec<String>,
@@ -91,6 +91,7 @@ impl Creation {
             given => given,
         };
         check_meta(&request.meta)?;
+
         Ok(Self {
             id: request.id.filter(|id| !id.is_empty()).map(|id| own_id(&id)).transpose()?,
             kind,
@@ -127,6 +128,7 @@ impl Creation {
             ));
             lesser_ms
         };
+
         self.explicit_max_ttl_ms =
             limit("Explicit max TTL", self.explicit_max_ttl_ms, role.explicit_max_ttl_ms);
         self.period_ms = limit("Period", self.period_ms, role.period_ms);
@@ -166,6 +168,9 @@ impl Creation {
 pub fn plan_create(ctx: &mut Context<'_>, asked: Creation, maker: Creator<'_>) -> Result<Created, Error> {
     let Creator { caller, may_sudo, path, role, mount } = maker;
     check_maker(&asked, maker)?;
+
+    // Apply the role's limits. The settings for a batch token are checked both as requested and as the role
+    // has changed them.
     let mut warnings = Vec::new();
     let limits = role.map(|role| &role.value);
     let is_batch =
@@ -185,6 +190,7 @@ pub fn plan_create(ctx: &mut Context<'_>, asked: Creation, maker: Creator<'_>) -
     if !creation.no_parent && caller.ancestors >= ANCESTORS_MAX {
         return Err(Error::invalid(format!("a token has at most {ANCESTORS_MAX} ancestors")));
     }
+
     let policies = Grant {
         asked: &creation.policies,
         no_default_policy: creation.no_default_policy,
@@ -197,13 +203,17 @@ pub fn plan_create(ctx: &mut Context<'_>, asked: Creation, maker: Creator<'_>) -
     if is_batch && is_root {
         return Err(Error::invalid("batch tokens cannot be root tokens"));
     }
+
     let lasts_ms = lasts_ms(ctx, &creation, maker, is_root, &mut warnings)?;
+
+    // The token is created only if the mount and the role are unchanged.
     let mut txn = mount.guarded_txn(ctx);
     if let Some(role) = role {
         txn.require(role::key(ctx.barrier, &role.value.name), role.revision);
     }
     let (entity_id, identity_policies) = owner(ctx, &mut txn, &creation, maker)?;
     acl_cache::check_rules(ctx, &policies, &identity_policies)?;
+
     let bound_cidrs = match limits {
         Some(role) => role.bound_cidrs.clone(),
         None if creation.no_parent => Vec::new(),
@@ -225,6 +235,7 @@ pub fn plan_create(ctx: &mut Context<'_>, asked: Creation, maker: Creator<'_>) -
         bound_cidrs,
         ..TokenEntry::new(String::new(), policies, &path_of(path, limits), ctx.now_ms)
     };
+
     let token = if is_batch {
         entry.kind = TokenKind::Batch;
         batch::seal(ctx.barrier, &entry, ctx.rng)?
@@ -265,8 +276,9 @@ fn check_maker(asked: &Creation, maker: Creator<'_>) -> Result<(), Error> {
     Ok(())
 }
 
-/// The new token's entity, and the policies from it: the entity of `entity_alias`, if the role
-/// allows that alias; else the parent's entity, unless the token is an orphan.
+/// Returns the ID of the new token's entity, and that entity's policies. If the request has an
+/// `entity_alias`, which the role must allow, the entity is that alias's. Otherwise it is the parent's
+/// entity, unless the token is an orphan.
 fn owner(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -279,12 +291,14 @@ fn owner(
             (resolved.entity.id.clone(), resolved.policies.clone())
         }));
     };
+
     let Some(role) = maker.role else {
         return Err(Error::invalid("'entity_alias' is only allowed in combination with token role"));
     };
     if !role.value.allows_alias(alias) {
         return Err(Error::invalid("invalid 'entity_alias' value"));
     }
+
     let accessor = token_accessor(ctx.barrier);
     let login = LoginAlias {
         mount_accessor: &accessor,
@@ -308,7 +322,7 @@ fn path_of(path: &str, role: Option<&Role>) -> String {
     }
 }
 
-/// The initial lifetime of the token; 0: it never expires.
+/// Returns the initial lifetime of the token; 0: it never expires.
 fn lasts_ms(
     ctx: &Context<'_>,
     creation: &Creation,
@@ -320,6 +334,7 @@ fn lasts_ms(
         0 => (creation.ttl_ms, "TTL"),
         period_ms => (period_ms, "period"),
     };
+
     if is_root && asked_ms == 0 && creation.explicit_max_ttl_ms == 0 {
         return if maker.caller.expires_at_ms == 0 {
             Ok(0)
@@ -327,6 +342,7 @@ fn lasts_ms(
             Err(Error::invalid("expiring root tokens cannot create non-expiring root tokens"))
         };
     }
+
     let mut longest_ms = maker.mount.effective_max_lease_s() * MS_PER_S;
     let default_ms = longest_ms.min(maker.mount.effective_default_lease_s() * MS_PER_S);
     let mut lasts_ms = if asked_ms > 0 { asked_ms } else { default_ms };
@@ -351,6 +367,7 @@ pub(crate) fn capped(what: &str, asked_ms: u64, longest_ms: u64) -> String {
     )
 }
 
+/// Validates a token ID that the caller has chosen.
 fn own_id(id: &str) -> Result<Secret<String>, Error> {
     if id.starts_with("s.") {
         return Err(Error::invalid("custom token ID cannot have the 's.' prefix"));
@@ -368,6 +385,7 @@ fn own_id(id: &str) -> Result<Secret<String>, Error> {
     Ok(Secret::new(id.to_owned()))
 }
 
+/// Normalizes the requested policy names, and checks that they can be assigned.
 pub(crate) fn policies(asked: Vec<String>) -> Result<Vec<String>, Error> {
     if asked.len() > POLICIES_MAX {
         return Err(Error::invalid(format!("a token has at most {POLICIES_MAX} policies")));
@@ -390,8 +408,8 @@ fn check_meta(meta: &BTreeMap<String, String>) -> Result<(), Error> {
     Ok(())
 }
 
-/// `token`, followed by the requested name, in which other characters than letters and digits
-/// become `-`.
+/// Returns the display name: `token`, followed by the requested name with `-` in place of each character that
+/// is not an ASCII letter or digit.
 fn display_name(asked: &str) -> Result<String, Error> {
     if asked.len() > DISPLAY_NAME_BYTES_MAX {
         return Err(Error::invalid(format!("a display name has at most {DISPLAY_NAME_BYTES_MAX} bytes")));

@@ -23,7 +23,8 @@ pub const TOKEN: CredentialType = CredentialType {
     tracking: Tracking::Stored { each, find: |ctx, _, text, visit| find(ctx, text, is_plain, visit), end },
 };
 
-/// Only its text shows such a token. Those of a holder end with the entity, and those of a maker by a [`revocation`].
+/// Batch tokens have no record, so they cannot be listed and are found only by their text. A holder's batch
+/// tokens end with the entity, and a maker's by a [`revocation`].
 pub const BATCH_TOKEN: CredentialType = CredentialType {
     name: "batch-token",
     issued_at: CREATED_AT,
@@ -44,7 +45,8 @@ pub const WRAPPING_TOKEN: CredentialType = CredentialType {
     },
 };
 
-/// The token of an access key counts as that key.
+/// Whether this is an ordinary service token. Wrapping tokens have their own credential type, and the token
+/// of an access key counts as that key.
 fn is_plain(entry: &TokenEntry) -> bool {
     entry.kind == TokenKind::Service && !entry.is_wrapping() && entry.path != ACCESS_KEY_PATH
 }
@@ -79,14 +81,16 @@ fn each(ctx: &Context<'_>, _: &Mount, selection: &Selection, visit: Visit<'_>) -
     .map(drop)
 }
 
-/// The token with this hash, if it is one of those root tokens that [`TOKEN`] does not list.
+/// Returns the token with this hash if it is one of the root tokens that no caller has made, which [`TOKEN`]
+/// does not list.
 pub fn root_token(ctx: &Context<'_>, hash: &str) -> Result<Option<Credential>, Error> {
     let found =
         store::find(ctx.view, ctx.barrier, hash, ctx.now_ms)?.filter(|found| found.entry.path == ROOT_PATH);
     Ok(found.map(|found| describe(hash, &found.entry, found.expires_at_ms)))
 }
 
-/// By their cubbyholes, of which there are far fewer than tokens.
+/// Visits all wrapping tokens. They are found by scanning the cubbyholes, of which there are far fewer than
+/// tokens.
 fn each_wrapping(ctx: &Context<'_>, _: &Mount, _: &Selection, visit: Visit<'_>) -> Result<(), Error> {
     scan(ctx.view, &plain_key(Kind::Cubbyhole), None, |key, record| {
         let hash = ctx.barrier.open(key, &record.sealed)?.path;
@@ -99,6 +103,7 @@ fn each_wrapping(ctx: &Context<'_>, _: &Mount, _: &Selection, visit: Visit<'_>) 
     .map(drop)
 }
 
+/// Visits the token that has `text` as its text or its accessor, if `is_meant` accepts it.
 fn find(
     ctx: &Context<'_>,
     text: &str,

@@ -20,7 +20,7 @@ pub fn key(barrier: &Barrier, hash: &str) -> Vec<u8> {
     barrier.key(Kind::Cubbyhole, [hash])
 }
 
-/// The cubbyhole of the token with this hash. It is not checked whether the token is valid.
+/// Loads the cubbyhole of the token with this hash, without checking that the token is valid.
 pub fn load(ctx: &Context<'_>, hash: &str) -> Result<Option<Stored<CubbyholeContents>>, Error> {
     stored::load(ctx.view, ctx.barrier, &key(ctx.barrier, hash), ctx.now_ms)
 }

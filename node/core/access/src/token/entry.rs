@@ -19,10 +19,10 @@ const VERSION: u32 = 1;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TokenKind {
-    /// It has a record, until it is revoked or expires.
+    /// A service token has a record, until it is revoked or expires.
     #[default]
     Service,
-    /// It has no record: its text contains its properties. It is valid until it expires or its
+    /// A batch token has no record: its text contains its properties. It is valid until it expires or its
     /// parent ends.
     Batch,
 }
@@ -81,13 +81,13 @@ pub struct TokenEntry {
     pub parent: Option<String>,
     #[serde(rename = "m", default, skip_serializing_if = "is_default")]
     pub meta: BTreeMap<String, String>,
-    /// The token role that it was created with; empty: none.
+    /// The token role that the token was created with; empty: none.
     #[serde(rename = "r", default, skip_serializing_if = "is_default")]
     pub role: String,
     /// The holder's entity; empty: none.
     #[serde(rename = "e", default, skip_serializing_if = "is_default")]
     pub entity_id: String,
-    /// Networks that it can be used from; empty: any.
+    /// Networks that the token can be used from; empty: any.
     #[serde(rename = "b", default, skip_serializing_if = "is_default")]
     pub bound_cidrs: Vec<IpNet>,
     /// As `explicit_max_ttl_ms`, but without effect on periodic tokens; 0: the mount's limit
@@ -106,10 +106,12 @@ pub struct TokenEntry {
     /// For a login: the maker of the credential that it presented.
     #[serde(rename = "y", default, skip_serializing_if = "Maker::is_unknown")]
     pub maker: Maker,
-    /// For a wrapping token: the entity that asked for the answer. Unlike `entity_id`, it gives no rights.
+    /// For a wrapping token: the entity that asked for the wrapped response. Unlike `entity_id`, it gives no
+    /// rights.
     #[serde(rename = "h", default, skip_serializing_if = "is_default")]
     pub wrapped_for: String,
-    /// For a login: the GitHub token or LDAP password with which a renewal asks again. No answer shows it.
+    /// For a login: the GitHub token or LDAP password with which a renewal authenticates again. No response
+    /// shows it.
     #[serde(rename = "ls", default, skip_serializing_if = "is_default")]
     pub login_secret: String,
     #[serde(rename = "i", default, skip_serializing_if = "is_default")]
@@ -132,10 +134,10 @@ pub struct TokenEntry {
 pub struct Imported {
     #[serde(rename = "a")]
     pub accessor: String,
-    /// The last segment of its lease's ID.
+    /// The last segment of the token's lease ID.
     #[serde(rename = "l")]
     pub lease_name: String,
-    /// That server has signed the token's long form with it; empty: there is no such form.
+    /// The key with which that server has signed the token's long form; empty: there is no such form.
     #[serde(rename = "k", default, skip_serializing_if = "is_default")]
     pub envelope_key: String,
 }
@@ -161,8 +163,9 @@ pub struct LoginOrigin {
     pub principal: String,
 }
 
+/// Returns the public ID of a batch token: the beginning of its hash.
 pub(super) fn batch_id(hash: &str) -> &str {
-    /// As many as an accessor has.
+    /// The length of an accessor.
     const CHARACTERS: usize = 24;
     hash.get(..CHARACTERS).unwrap_or(hash)
 }
@@ -241,12 +244,14 @@ impl TokenEntry {
         self.kind == TokenKind::Service && !self.released && self.path != ROOT_PATH
     }
 
-    /// The accessor. A batch token has none, and is known by the beginning of its hash.
+    /// Returns the token's accessor. A batch token has none, and is known by the beginning of its hash
+    /// instead.
     pub fn public_id<'a>(&'a self, hash: &'a str) -> &'a str {
         if self.kind == TokenKind::Batch { batch_id(hash) } else { &self.accessor }
     }
 
-    /// The holder as engines know them. Nothing is stored of a batch token: its leases end with the token that made it.
+    /// Describes the token's holder for secrets engines. A batch token has no record, so the leases that it
+    /// requests belong to its parent and end with that.
     pub fn requester<'a>(&'a self, hash: &'a str, expires_at_ms: u64) -> Requester<'a> {
         let is_batch = self.kind == TokenKind::Batch;
         Requester {

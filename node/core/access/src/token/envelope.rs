@@ -1,4 +1,5 @@
-//! The long forms in which Vault hands out tokens. It stores only the token inside, and so does an import.
+//! Parses the long forms in which Vault hands out tokens. Vault stores only the token inside such an
+//! envelope, and so does an import.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
@@ -15,7 +16,7 @@ const BYTES: std::ops::RangeInclusive<usize> = 64..=1024;
 
 pub struct Envelope {
     token: Zeroizing<String>,
-    /// The signed bytes and their HMAC; `None`: it is a wrapping token as a JWT.
+    /// The signed bytes and their HMAC; `None`: the envelope is a wrapping token in the form of a JWT.
     signature: Option<(Zeroizing<Vec<u8>>, Vec<u8>)>,
 }
 
@@ -41,16 +42,19 @@ struct Claims {
 }
 
 impl Envelope {
-    /// `None`: the text is none, and so stands for itself.
+    /// Parses an envelope. Returns `None` if the text is not one, and so is the token itself.
     pub fn open(text: &str) -> Option<Self> {
         if !BYTES.contains(&text.len()) {
             return None;
         }
+
         let decode = |text: &str| BASE64.decode(text).ok().map(Zeroizing::new);
+        // A JWT begins with `{"` in base64.
         if text.starts_with("eyJ") {
             let claims: Claims = serde_json::from_slice(&decode(text.split('.').nth(1)?)?).ok()?;
             return Some(Self { token: claims.jti.into(), signature: None });
         }
+
         let signed = Signed::decode(decode(text.strip_prefix("hvs.")?)?.as_slice()).ok()?;
         let content = Zeroizing::new(signed.content);
         let token = Content::decode(content.as_slice()).ok()?.token.into();
@@ -61,7 +65,8 @@ impl Envelope {
         &self.token
     }
 
-    /// Whether the token inside can have this envelope. A JWT's signature is not checked: its `jti` alone would unwrap the answer.
+    /// Whether this envelope is valid for the token inside, whose record is `entry`. A JWT's signature is not
+    /// checked, because its `jti` alone would unwrap the response.
     pub fn fits(&self, entry: &TokenEntry) -> bool {
         let Some(imported) = &entry.imported else { return false };
         let Some((content, mac)) = &self.signature else { return entry.is_wrapping() };

@@ -31,6 +31,7 @@ impl Grant<'_> {
         if self.no_default_policy {
             policies.remove(name::DEFAULT);
         }
+
         if let Some(policy) = policies.iter().find(|policy| !name::is_assignable(policy)) {
             return Err(Error::invalid(format!("cannot assign policy {policy:?}")));
         }
@@ -47,7 +48,7 @@ impl Grant<'_> {
         self.asked.iter().cloned().collect()
     }
 
-    /// The creator's policies or a subset of them; any policies, for a creator with `sudo`.
+    /// Grants the creator's policies or a subset of them. A creator with `sudo` may grant any policies.
     fn by_right(&self) -> Result<BTreeSet<String>, Error> {
         let own: BTreeSet<&str> = self.maker.entry.policies.iter().map(String::as_str).collect();
         let may_all = self.may_sudo || self.maker.entry.is_root();
@@ -55,12 +56,14 @@ impl Grant<'_> {
         if policies.is_empty() {
             policies = own.iter().map(|policy| (*policy).to_owned()).collect();
         }
+
         if policies.contains(name::ROOT) && !self.maker.entry.is_root() {
             return Err(Error::invalid("root tokens may not be created without parent token being root"));
         }
         if !may_all && !policies.iter().all(|policy| own.contains(policy.as_str())) {
             return Err(Error::invalid("child policies must be subset of parent"));
         }
+
         let role_refuses = self.role.is_some_and(|role| role.no_default_policy);
         // A creator without `default` must not be able to grant it by leaving it out of the
         // request.
@@ -81,6 +84,7 @@ impl Grant<'_> {
                 policies.insert(name::DEFAULT.to_owned());
             }
         };
+
         let mut policies = self.asked();
         if role.limits_policies() {
             let mut allowed: BTreeSet<String> = role.allowed_policies.iter().cloned().collect();
@@ -105,6 +109,7 @@ impl Grant<'_> {
             }
             with_default(&mut policies);
         }
+
         if let Some(policy) = policies.iter().find(|policy| role.disallows(policy)) {
             return Err(Error::invalid(format!("token policy {policy:?} is disallowed by this role")));
         }

@@ -29,11 +29,11 @@ use crate::policy::Identity;
 
 /// Longest service token, in bytes.
 pub const TOKEN_BYTES_MAX: usize = 256;
-/// Of caches that have no share of a budget.
+/// Capacity of caches that are not sized from a memory budget.
 const CAPACITY_DEFAULT: usize = 10_000;
 
-/// Caches the contents of recently used records. It has no tokens, only keyed hashes; still, drop
-/// it with the keys.
+/// Caches the contents of recently used records. The caches hold no tokens, only keyed hashes, but must still
+/// be dropped with the barrier's keys.
 pub struct TokenCaches {
     tokens: Cache<Mac, Arc<Member>>,
     entities: Arc<EntityCache>,
@@ -47,7 +47,7 @@ impl Default for TokenCaches {
 }
 
 impl TokenCaches {
-    /// For `capacity` tokens and entities, and fewer ACLs, which are larger.
+    /// Creates caches for `capacity` tokens and entities, and for fewer ACLs, which are larger.
     pub fn new(capacity: usize) -> Self {
         Self {
             tokens: Cache::new(capacity),
@@ -56,7 +56,8 @@ impl TokenCaches {
         }
     }
 
-    /// Caches with tokens of their own, and the same entities and ACLs: those are large, and slow to make.
+    /// Creates caches that have their own tokens, but share the entities and ACLs with `self`, because those
+    /// are large and slow to build.
     #[must_use]
     pub fn sharing_rights(&self) -> Self {
         let (entities, acls) = (Arc::clone(&self.entities), Arc::clone(&self.acls));
@@ -78,8 +79,8 @@ pub struct Identified {
     pub ancestors: usize,
     /// The caller's entity, if the token has one.
     pub resolved: Option<Arc<ResolvedEntity>>,
-    /// Require that the token, its ancestors, its entity and all policies are unchanged. Every
-    /// transaction that depends on them has these preconditions.
+    /// Preconditions that the token, its ancestors, its entity and all policies are unchanged. Every
+    /// transaction that depends on these records includes them.
     pub preconditions: Vec<Precondition>,
 }
 
@@ -100,7 +101,7 @@ impl Identified {
         self.entry.requester(hash, self.expires_at_ms)
     }
 
-    /// The caller as the maker of a credential.
+    /// Describes the caller as the maker of a credential.
     pub fn maker(&self) -> Maker {
         self.requester(&self.hash()).maker()
     }
@@ -130,6 +131,8 @@ pub fn identify(
     if token.is_empty() || (token.len() > longest && envelope.is_none()) {
         return Err(Error::Denied);
     }
+
+    // Read the token's properties: a batch token's from its text, a service token's from its record.
     let mac = barrier.token_mac(envelope.as_ref().map_or(token, Envelope::token).as_bytes());
     let mut preconditions = Vec::with_capacity(4);
     let (entry, parent, expires_at_ms) = if batch::is_batch(token) {
@@ -145,17 +148,22 @@ pub fn identify(
         preconditions.push(member.precondition());
         (Arc::clone(&member.entry), member.parent, stamp.expires_at_ms)
     };
+
     if entry.released || !is_bound_to(&entry, from) || envelope.is_some_and(|envelope| !envelope.fits(&entry))
     {
         return Err(Error::Denied);
     }
-    // Disabling the entity of a certificate's holder does not stop its logins, so one may slip past an offboarding.
+
+    // Disabling the entity of a certificate's holder does not stop logins with the certificate, so a login
+    // may slip past an offboarding. Such tokens are therefore checked against the revocations at each use.
     if !entry.certificate_key.is_empty()
         && (revocation::covers(view, barrier, &[], &entry.maker, entry.created_ms)?
             || is_token_covered(view, barrier, &entry.certificate_status, entry.created_ms)?)
     {
         return Err(Error::Denied);
     }
+
+    // The token is valid only while its ancestors and its entity are.
     let find = |mac| Ok(open(view, barrier, caches, now_ms, mac)?.map(|(member, _)| member));
     let ancestry = ancestry::follow(parent, find)?.ok_or(Error::Denied)?;
     let ancestors = ancestry.preconditions.len();
@@ -164,6 +172,7 @@ pub fn identify(
     if let Some(resolved) = &resolved {
         preconditions.extend(resolved.preconditions.iter().cloned());
     }
+
     let identity = if entry.is_root() {
         Identity::root()
     } else {
@@ -183,7 +192,7 @@ pub fn identify(
     })
 }
 
-/// The token's entity. A token whose entity is deleted or disabled is refused.
+/// Resolves the token's entity, if it has one. A token whose entity is deleted or disabled is refused.
 fn resolved(
     view: &dyn View,
     barrier: &Barrier,
@@ -200,6 +209,8 @@ fn resolved(
         .ok_or(Error::Denied)
 }
 
+/// Returns the record of the token with this hash, unless it is missing or has expired. The record is
+/// decrypted only if the cache lacks its current revision.
 fn open(
     view: &dyn View,
     barrier: &Barrier,
@@ -212,6 +223,7 @@ fn open(
         Some(cached) => cached.key.clone(),
         None => token_key(barrier, &hex::encode(mac)).into(),
     };
+
     let is_valid = |stamp: &Stamp| {
         !has_expired(stamp.expires_at_ms, view.clock_jump().time_for_record(stamp.revision, now_ms))
     };
@@ -224,6 +236,7 @@ fn open(
         }
         return Ok(None);
     };
+
     if let Some(cached) = cached.filter(|cached| cached.revision == stamp.revision) {
         return Ok(Some((cached, stamp)));
     }

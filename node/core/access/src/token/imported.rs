@@ -1,12 +1,12 @@
-//! The accessors of imported tokens, which do not follow from their hashes.
+//! Indexes the accessors of imported tokens, which cannot be derived from the tokens' hashes.
 //!
 //! ```text
 //! ImportedAccessor [accessor]   the hash; a revocation deletes it
 //! ImportedToken    [hash]       the accessor, by which `leaked` and alerts know a token that has ended
 //! ```
 //!
-//! Both outlive the token's expiry. So a later import can tell a token that was revoked here from one that has only expired here,
-//! while the other server renewed it.
+//! Both records outlive the token's expiry. So a later import can tell a token that was revoked here from one
+//! that has only expired here, while the other server renewed it.
 
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::restore::rolled_back_key;
@@ -31,18 +31,20 @@ pub(super) fn put(
     stored::put(ctx, txn, &barrier.key(Kind::ImportedToken, [hash]), "", &accessor, until_ms)
 }
 
-/// `None`: no token with this hash was imported.
+/// Returns the accessor of the imported token with this hash; `None`: no such token was imported.
 pub fn accessor(view: &dyn View, barrier: &Barrier, hash: &str) -> Result<Option<String>, Error> {
     Ok(stored::load(view, barrier, &barrier.key(Kind::ImportedToken, [hash]), 0)?.map(|found| found.value))
 }
 
-/// The hash of an imported token that was not revoked. It may have expired, or a restore may have removed it.
+/// Returns the hash of the imported token with this accessor, unless the token was revoked. It may have
+/// expired, or a restore may have removed it.
 pub fn hash(view: &dyn View, barrier: &Barrier, accessor: &str) -> Result<Option<String>, Error> {
     let key = accessor_key(barrier, accessor);
     if let Some(record) = view.get(&key)? {
         return Ok(Some(barrier.open(&key, &record.sealed)?.path));
     }
-    // A note may have no content.
+
+    // A restore that removes the record leaves a note, which may have no content.
     Ok(view.get(&rolled_back_key(&key))?.and_then(|note| Some(barrier.open(&key, &note.sealed).ok()?.path)))
 }
 

@@ -1,8 +1,8 @@
 //! The lease of a token: an entry in the index of leases, which is written, extended and deleted in the token's own transactions.
 //!
-//! It has no state of its own. Its ID names the token (`PATH/h` and the token's keyed hash), and the token's record says whether it
-//! is valid. So nothing has to be kept in memory, and nothing is loaded when leadership changes. The lease of an imported token
-//! keeps its old ID, and has the hash in its record.
+//! A lease has no state of its own. Its ID names the token (`PATH/h` and the token's keyed hash), and the
+//! token's record says whether the lease is valid. So nothing has to be kept in memory, and nothing is loaded
+//! when leadership changes. The lease of an imported token keeps its old ID, and has the hash in its record.
 
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::lease::quota;
@@ -21,7 +21,7 @@ struct Lease {
     hash: Option<String>,
 }
 
-/// The hash of the token whose lease has this ID; `None`: it is no token's.
+/// Returns the hash of the token whose lease has this ID; `None`: the lease does not belong to a token.
 pub fn hash_of(view: &dyn View, barrier: &Barrier, id: &str) -> Result<Option<String>, Error> {
     if let Some(hash) = hash_in(id) {
         return Ok(Some(hash.to_owned()));
@@ -44,7 +44,8 @@ pub fn id_of(entry: &TokenEntry, hash: &str) -> String {
     id
 }
 
-/// The key under which the lease of a login is counted for its role; `None`: it is not from a login.
+/// Returns the key under which a login's lease is counted for its role; `None`: the token is not from a
+/// login.
 pub fn role_key(barrier: &Barrier, hash: &str, entry: &TokenEntry) -> Option<Vec<u8>> {
     let origin = entry.login.as_ref()?;
     Some(barrier.key(Kind::LeaseOfRole, [&origin.mount_uuid, &origin.subject, hash]))
@@ -114,7 +115,7 @@ pub fn delete(barrier: &Barrier, txn: &mut Txn, hash: &str, entry: &TokenEntry) 
 /// Requires that the quota allows one more lease, for a new token.
 ///
 /// # Errors
-/// [`Error::LeaseQuota`]: it does not. [`Error::Corrupt`], [`Error::View`].
+/// [`Error::LeaseQuota`]: the quota is used up. [`Error::Corrupt`], [`Error::View`].
 pub fn admit(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -125,13 +126,17 @@ pub fn admit(
     if !entry.has_lease() {
         return Ok(());
     }
+
     let role = entry.login.as_ref().map(|origin| origin.subject.as_str());
     let quotas = quota::required(ctx, txn)?;
+
+    // Leases are counted by role only where a quota for that role applies.
     if let Some(key) = role_key(ctx.barrier, hash, entry)
         && quotas.rules().iter().any(|rule| !rule.role.is_empty() && rule.fits(&entry.path, role))
     {
         put_for_role(ctx, txn, &key, expires_at_ms)?;
     }
+
     let Some(rule) = quotas.rules().iter().find(|rule| rule.fits(&entry.path, role)) else { return Ok(()) };
     let mount_uuid = entry.login.as_ref().map(|origin| origin.mount_uuid.as_str()).unwrap_or_default();
     quota::limit(ctx, txn, rule, mount_uuid, &entry.path)

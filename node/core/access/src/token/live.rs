@@ -13,34 +13,37 @@ use super::ancestry::ANCESTORS_MAX;
 use super::entry::{LoginOrigin, TokenEntry};
 use super::{shared, store};
 
-/// Shared records and parents that a walk remembers.
+/// Maximum number of shared records, and of parents, that a walk caches.
 const REMEMBERED_MAX: usize = 20_000;
 
-/// The path that creates the token of an access key, and what its display name has before the key's ID.
+/// The path that creates the token of an access key.
 pub const ACCESS_KEY_PATH: &str = "sys/access-keys";
+/// The display name of such a token is this prefix, followed by the key's ID.
 pub const ACCESS_KEY_PREFIX: &str = "access-key-";
 
 /// A token whose ancestors are all valid. Its entity is not checked.
 pub struct LiveToken {
     pub hash: String,
-    /// Without its accessor.
+    /// The token's record, with the accessor left empty.
     pub entry: TokenEntry,
-    /// 0: never.
+    /// When the token expires; 0: never.
     pub expires_at_ms: u64,
     pub lineage: Lineage,
 }
 
-/// Where a token comes from: by its own record, or by that of its nearest ancestor that says so.
+/// Where a token comes from. Each field is taken from the token's own record, or else from the nearest
+/// ancestor that has it.
 #[derive(Clone, Default)]
 pub struct Lineage {
     pub login: Option<Arc<LoginOrigin>>,
-    /// Empty: none.
+    /// The name of a token role; empty: none.
     pub token_role: String,
     /// The ID of an access key; empty: none.
     pub access_key: String,
 }
 
 impl Lineage {
+    /// Returns the lineage of the child `entry`, whose own fields take precedence over the inherited ones.
     fn passed_to(self, entry: &TokenEntry) -> Self {
         let is_of_key = entry.path == ACCESS_KEY_PATH;
         let access_key = entry.display_name.strip_prefix(ACCESS_KEY_PREFIX).filter(|_| is_of_key);
@@ -52,7 +55,8 @@ impl Lineage {
     }
 }
 
-/// Calls `visit` with the tokens from the key `from` on, in an arbitrary order, until it breaks. Returns the key at which it did.
+/// Calls `visit` with each valid token from the key `from` on, in an arbitrary order, until `visit` breaks.
+/// Returns the key at which it broke.
 pub fn each(
     ctx: &Context<'_>,
     from: Option<&[u8]>,
@@ -63,9 +67,11 @@ pub fn each(
         if stored::has_expired(record.expires_at_ms, ctx.now_ms) {
             return Ok(ControlFlow::Continue(()));
         }
+
         let opened = ctx.barrier.open(key, &record.sealed)?;
         let own = serde_json::from_slice(&opened.payload).ok().filter(TokenEntry::is_known_version);
         let entry = walk.join(own.ok_or_else(stored::unknown)?)?;
+
         match walk.lineage(&entry, 0)? {
             Some(lineage) if !entry.released => {
                 visit(LiveToken { hash: opened.path, entry, expires_at_ms: record.expires_at_ms, lineage })
@@ -75,8 +81,9 @@ pub fn each(
     })
 }
 
-/// As [`each`], for the tokens that a restore has removed as newer than its backup, with the keys of their notes. A `from` of
-/// [`each`] stands for the beginning.
+/// Like [`each`], but visits the tokens that a restore has removed because they were newer than its backup.
+/// `visit` also gets the key of the note that the restore left. If `from` is a key that [`each`] returned,
+/// the walk starts at the beginning.
 pub fn each_rolled_back(
     ctx: &Context<'_>,
     from: Option<&[u8]>,
@@ -90,7 +97,7 @@ pub fn each_rolled_back(
             && let Ok(own) = serde_json::from_slice(&opened.payload)
             && let Ok(entry) = walk.join(own)
         {
-            // If its parent was removed too, it ends with that.
+            // If the token's parent was removed too, nothing is inherited: the token ends with that parent.
             let lineage = walk.lineage(&entry, 0)?.unwrap_or_else(|| Lineage::default().passed_to(&entry));
             return Ok(visit(
                 key,
@@ -101,10 +108,12 @@ pub fn each_rolled_back(
     })
 }
 
+/// Returns the lineage of one token.
+///
 /// # Errors
 /// [`Error::Denied`]: an ancestor is not valid.
 pub(super) fn lineage_of(ctx: &Context<'_>, entry: &TokenEntry) -> Result<Lineage, Error> {
-    // The parent of a login's token is its mount root, which says nothing.
+    // The parent of a login's token is its mount root, which adds nothing to the lineage.
     if entry.login.is_some() {
         return Ok(Lineage::default().passed_to(entry));
     }
@@ -114,11 +123,12 @@ pub(super) fn lineage_of(ctx: &Context<'_>, entry: &TokenEntry) -> Result<Lineag
 struct Walk<'a, 'c> {
     ctx: &'a Context<'c>,
     shared: HashMap<String, TokenEntry>,
-    /// By hash; `None`: it is not valid.
+    /// The lineages of parents, by their hashes; `None`: that parent is not valid.
     parents: HashMap<String, Option<Lineage>>,
 }
 
 impl Walk<'_, '_> {
+    /// Joins a token's own record with its shared record, which is cached for the walk.
     fn join(&mut self, own: TokenEntry) -> Result<TokenEntry, Error> {
         if own.shared.is_empty() {
             return Ok(own);
@@ -131,12 +141,13 @@ impl Walk<'_, '_> {
         Ok(shared::joined(common, own))
     }
 
-    /// `None`: an ancestor is not valid.
+    /// Returns the lineage of a token; `None`: an ancestor is not valid.
     fn lineage(&mut self, entry: &TokenEntry, depth: usize) -> Result<Option<Lineage>, Error> {
         let Some(parent) = &entry.parent else { return Ok(Some(Lineage::default().passed_to(entry))) };
         if depth > ANCESTORS_MAX {
             return Err(Error::Corrupt("a token has more ancestors than the limit allows".to_owned()));
         }
+
         let inherited = match self.parents.get(parent) {
             Some(known) => known.clone(),
             None => {
@@ -153,6 +164,7 @@ impl Walk<'_, '_> {
     }
 }
 
+/// Caches `value` and returns it. A full cache is emptied first.
 fn remember<T: Clone>(known: &mut HashMap<String, T>, name: &str, value: T) -> T {
     if known.len() >= REMEMBERED_MAX {
         known.clear();

@@ -62,8 +62,8 @@ pub struct LookupData<'a> {
 }
 
 impl<'a> LookupData<'a> {
-    /// `now_ms`: the cluster's time, Unix milliseconds. `identity_policies`: the policies of its
-    /// entity.
+    /// Builds the lookup data of a token. `now_ms` is the cluster's time in Unix milliseconds, and
+    /// `identity_policies` are the policies of the token's entity.
     pub fn of(
         entry: &'a TokenEntry,
         id: &'a str,
@@ -105,7 +105,7 @@ impl<'a> LookupData<'a> {
         }
     }
 
-    /// The data for a lookup by the token itself, which counts as a use. -1 means that no uses are
+    /// Adjusts `num_uses` for a lookup by the token itself, which counts as a use. -1 means that no uses are
     /// left, since 0 means that there is no limit.
     pub fn after_this_use(self) -> Self {
         let num_uses = match self.num_uses {
@@ -145,7 +145,7 @@ pub struct AuthBlock<'a> {
 pub struct AuditDetails {
     pub entity_created: bool,
     pub no_default_policy: bool,
-    /// Of a token that is renewed.
+    /// When the token was first issued. Set only for renewals.
     pub token_issue_time: String,
 }
 

@@ -67,18 +67,18 @@ impl Method {
     pub fn takes_metadata_from_proof(self, meta: &BTreeMap<String, String>) -> bool {
         match self {
             Self::Aws | Self::Cert | Self::Jwt | Self::Oidc | Self::Gcp | Self::Azure | Self::Ldap => true,
-            // More than the role's name: metadata of the secret ID.
+            // Any entry beyond the role's name is metadata of the secret ID.
             Self::AppRole => meta.len() > 1,
             Self::Userpass | Self::Kubernetes | Self::Github => false,
         }
     }
 
-    /// The method of a mount; `None`: it is not an auth mount.
+    /// Returns the login method of a mount; `None`: it is not an auth mount.
     pub fn of(mount: &Mount) -> Option<Self> {
         if mount.is_auth() { Self::named(mount.engine_type()) } else { None }
     }
 
-    /// The storage format since which releases know the method; `None`: all do.
+    /// Returns the first storage format whose releases know the method; `None`: all releases do.
     pub fn since_format(self) -> Option<u32> {
         match self {
             Self::Gcp | Self::Azure => Some(7),
@@ -97,7 +97,8 @@ impl Method {
         self != Self::Userpass && !self.maps_groups()
     }
 
-    /// Whether another system has the users and their groups, and the mount only gives them policies. A user needs no record here.
+    /// Whether another system keeps the users and their groups, and the mount only maps them to policies.
+    /// Such a user needs no record here.
     pub fn maps_groups(self) -> bool {
         matches!(self, Self::Ldap | Self::Github)
     }

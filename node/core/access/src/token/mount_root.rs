@@ -10,7 +10,7 @@ use conclave_proto::secret::Secret;
 use super::entry::{TokenEntry, TokenKind};
 use super::{batch, clear, store, text};
 
-/// Not the beginning of a token: no header can contain the first byte.
+/// No token can begin with this prefix, because no header can contain its first byte.
 const PREFIX: &str = "\0mount/";
 
 /// The hash of the mount root with this `root_id` (`Mount::token_root_id`).

@@ -1,4 +1,4 @@
-//! Who the holder of a token is to policies in IAM's language.
+//! Describes the holder of a token in the terms that policies in IAM's language use.
 
 use std::sync::Arc;
 
@@ -12,7 +12,8 @@ use crate::policy::iam::binding::{self, CLUSTER, Name};
 use crate::policy::iam::{Origin, Profile};
 use crate::policy::{Acl, Caller, name};
 
-/// The holder of a token with the rights of `acl`.
+/// Builds the `Caller` for a token's holder, with the rights of `acl` and all names that statements can
+/// match.
 pub fn caller_of(
     ctx: &Context<'_>,
     mounts: &MountTable,
@@ -22,7 +23,7 @@ pub fn caller_of(
 ) -> Result<Caller, Error> {
     let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
     let mut builder = Builder::new(ctx, mounts, &settings, resolved, origin)?;
-    // A token has the names of its ancestors, so that nobody leaves a denial behind by creating a child.
+    // A token has the names of its ancestors too, so that nobody escapes a denial by creating a child token.
     builder.add_lineage(&live::lineage_of(ctx, entry)?)?;
     let mut profile = builder.profile;
     if entry.policies.iter().any(|policy| policy == name::RESPONSE_WRAPPING) {
@@ -51,6 +52,8 @@ impl<'a, 'c> Builder<'a, 'c> {
         let resolved = resolved.filter(|resolved| resolved.subject.entity.is_some());
         let mut profile =
             Profile::new(resolved.and_then(|resolved| resolved.subject.entity.as_ref()), origin);
+
+        // Former names matter only to resource policies, so a cluster without any skips these reads.
         let has_bindings = binding::is_in_use(mounts);
         if has_bindings {
             profile.former_accounts =
@@ -96,6 +99,9 @@ impl<'a, 'c> Builder<'a, 'c> {
             self.profile.add_name(kind, &format!("{}{subject}", mount.own_path()), true);
         }
         self.profile.add_name(kind, subject, mount.is_some_and(|mount| needs_no_path(mount.own_path())));
+
+        // For resource policies, also claim the name below each path that the mount has had, for the
+        // generations in which the mount had that path.
         let Some(mount) = mount.filter(|_| self.has_bindings) else { return Ok(()) };
         let own = Name::Subject(format!("{}/{subject}", mount.uuid())).tenure(self.ctx)?;
         let mut paths = binding::former_names(self.ctx, mount.uuid())?;

@@ -42,6 +42,7 @@ pub fn plan_renew(
     if token.is_overdue(ctx) {
         return Err(Error::invalid("the token has expired by the nodes' clocks"));
     }
+
     let mount = issuing_mount(mounts, entry);
     let mount_max_ms = mount.effective_max_lease_s() * MS_PER_S;
     let mut warnings = Vec::new();
@@ -59,6 +60,8 @@ pub fn plan_renew(
     if planted::is(Bug::RenewalAdded) {
         ends_ms = token.expires_at_ms.saturating_add(asked_ms);
     }
+
+    // Cap the new expiry. Only the explicit maximum limits a periodic token.
     let mut latest_ms = entry.ends_at_latest_ms();
     if entry.period_ms == 0 {
         let own_ms = if entry.max_ttl_ms > 0 { entry.max_ttl_ms } else { mount_max_ms };
@@ -76,11 +79,13 @@ pub fn plan_renew(
         warnings.push(capped("TTL", asked_ms, latest_ms - ctx.now_ms));
         ends_ms = latest_ms;
     }
+
     let renewed = TokenEntry { renewed_ms: ctx.now_ms, renewed_for_ms: asked_ms, ..(**entry).clone() };
     let mut txn = mount.guarded_txn(ctx);
     txn.preconditions.extend(token.preconditions.iter().cloned());
     store::put_again(ctx, &mut txn, &token.hash, &renewed, ends_ms)?;
     store::put_index(ctx, &mut txn, &token.hash, &renewed, ends_ms)?;
+    // Descendants and leases may now outlast the token.
     if ends_ms < token.expires_at_ms {
         store::schedule_expiry(ctx, &mut txn, &token.hash, &renewed, ends_ms)?;
     }
@@ -89,7 +94,7 @@ pub fn plan_renew(
     Ok(Renewed { entry: renewed, lasts_ms: ends_ms - ctx.now_ms, warnings, txn })
 }
 
-/// The mount that issued a token: that of its login, or `auth/token/`.
+/// Returns the mount that issued a token: the mount of its login, or else `auth/token/`.
 pub(crate) fn issuing_mount<'t>(mounts: &'t MountTable, entry: &TokenEntry) -> &'t Mount {
     let login = entry.login.as_ref();
     let mount = login.and_then(|login| mounts.iter().find(|mount| mount.uuid() == login.mount_uuid));

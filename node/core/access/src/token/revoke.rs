@@ -8,16 +8,17 @@ use super::entry::{TokenEntry, TokenKind};
 use super::store::{self, StoredToken};
 use super::{clear, imported, replaced};
 
-/// How long the record stays that replaces a token whose children live on, if no child is known. It
-/// must outlive tokens that are created at the same moment, and batch tokens, which have no record:
-/// ten years.
+/// Lifetime of the record that replaces a token revoked without its children, if no child is known: ten
+/// years. The record must outlive children that are created at the same moment, and batch tokens, which have
+/// no record.
 const RELEASED_MS: u64 = 10 * 365 * 24 * 3_600 * 1_000;
 
 /// Revokes a token, even if it is renewed or used meanwhile. Its descendants become invalid at the
 /// same moment; their records are deleted later.
 ///
 /// # Errors
-/// [`Error::Invalid`]: it is a batch token. The active key has reached its limit of encryptions.
+/// [`Error::Invalid`]: the token is a batch token. Also fails if the active key has reached its limit of
+/// encryptions.
 pub fn plan_revoke(ctx: &mut Context<'_>, token: &StoredToken) -> Result<Txn, Error> {
     check_kind(token)?;
     let mut txn = Txn::default();
@@ -25,7 +26,8 @@ pub fn plan_revoke(ctx: &mut Context<'_>, token: &StoredToken) -> Result<Txn, Er
     Ok(txn)
 }
 
-/// Revokes a token only if its record is unchanged: of several such transactions, one is committed.
+/// Revokes a token only if its record is unchanged, so that only one of several such transactions is
+/// committed.
 pub fn plan_revoke_once(ctx: &mut Context<'_>, token: &StoredToken) -> Result<Txn, Error> {
     let mut txn = plan_revoke(ctx, token)?;
     txn.preconditions.extend(token.preconditions.first().cloned());
@@ -54,11 +56,14 @@ pub fn end_all<'a>(
 pub fn end_invalid(ctx: &mut Context<'_>, accessor: &str) -> Result<Txn, Error> {
     let (view, barrier, mut txn) = (ctx.view, ctx.barrier, Txn::default());
     restore::end_rolled_back(view, &mut txn, &store::key_at(barrier, accessor))?;
+
+    // The rest concerns imported tokens, whose accessors have an index of their own.
     let Some(hash) = imported::hash(view, barrier, accessor)? else { return Ok(txn) };
     let (key, accessor_key) = (store::token_key(barrier, &hash), imported::accessor_key(barrier, accessor));
     restore::end_rolled_back(view, &mut txn, &key)?;
     restore::end_rolled_back(view, &mut txn, &accessor_key)?;
     txn.delete(accessor_key);
+
     match store::load(view, barrier, &key, ctx.now_ms)? {
         Some(found) if found.value.accessor == accessor => {
             end_all(ctx, &mut txn, [(hash.as_str(), &found.value)])?
@@ -78,15 +83,18 @@ pub fn end_invalid(ctx: &mut Context<'_>, accessor: &str) -> Result<Txn, Error> 
 /// valid again.
 ///
 /// # Errors
-/// [`Error::Invalid`]: it is a batch token. The active key has reached its limit of encryptions.
+/// [`Error::Invalid`]: the token is a batch token. Also fails if the active key has reached its limit of
+/// encryptions.
 pub fn plan_revoke_orphan(ctx: &mut Context<'_>, token: &StoredToken) -> Result<Txn, Error> {
     check_kind(token)?;
     let mut txn = Txn::default();
     txn.preconditions.extend(token.preconditions.first().cloned());
+
     let ends_ms = match clear::has_children(ctx.view, ctx.barrier, &token.hash)? {
         true => 0,
         false => ctx.now_ms.saturating_add(RELEASED_MS),
     };
+
     store::delete_index(ctx.barrier, &mut txn, &token.hash, &token.entry);
     store::put_again(ctx, &mut txn, &token.hash, &TokenEntry::released(ctx.now_ms), ends_ms)?;
     secret::end_all_of(ctx, &mut txn, &token.hash)?;
@@ -94,7 +102,7 @@ pub fn plan_revoke_orphan(ctx: &mut Context<'_>, token: &StoredToken) -> Result<
     Ok(txn)
 }
 
-/// Batch tokens have no record that could be deleted.
+/// Refuses batch tokens, which have no record that could be deleted.
 fn check_kind(token: &StoredToken) -> Result<(), Error> {
     match token.entry.kind {
         TokenKind::Service => Ok(()),

@@ -139,11 +139,11 @@ fn shown_if(by_old_name: bool, ms: u64) -> u64 {
     if by_old_name { ms / MS_PER_S } else { 0 }
 }
 
-/// Creates a role, or changes the fields of one that the body has. `mount` is `auth/token/`, whose
-/// maximum TTL applies to all roles.
+/// Creates a role, or changes those fields of an existing role that the body has. `mount` is `auth/token/`,
+/// whose maximum TTL applies to all roles.
 ///
 /// # Errors
-/// [`Error::Invalid`], naming the field. [`Error::NotFound`]: it is not a valid role name.
+/// [`Error::Invalid`], naming the field. [`Error::NotFound`]: `named` is not a valid role name.
 pub fn write(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -153,9 +153,11 @@ pub fn write(
     if !role::is_name(named) {
         return Err(Error::NotFound);
     }
+
     let before = role::load(ctx.view, ctx.barrier, named)?;
     let revision = before.as_ref().map_or(0, |before| before.revision);
     let mut role = before.map_or_else(|| Role::new(named), |before| before.value);
+
     let request = TokenRoleRequest::parse(body)?;
     change_lists(&mut role, &request)?;
     change_limits(&mut role, &request)?;
@@ -190,6 +192,7 @@ pub fn write(
         };
     }
     check_kind(&role)?;
+
     let mut reply = Reply::no_content();
     let max_s = mount.effective_max_lease_s();
     if role.explicit_max_ttl_ms > max_s * MS_PER_S {
@@ -214,6 +217,7 @@ fn change_lists(role: &mut Role, request: &TokenRoleRequest) -> Result<(), Error
             list.dedup();
         }
     }
+
     for (field, given, list) in [
         ("allowed_policies_glob", &request.allowed_policies_glob, &mut role.allowed_policies_glob),
         ("disallowed_policies_glob", &request.disallowed_policies_glob, &mut role.disallowed_policies_glob),

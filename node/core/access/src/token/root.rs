@@ -1,4 +1,5 @@
-//! Root tokens: only `init`, the holders of key shares, and those of a node's data and seal can create them.
+//! Root tokens that have no creator. They come only from `init`, from the holders of key shares, or from
+//! somebody who has a node's data and its seal.
 
 use conclave_kernel::{Context, Error};
 use conclave_proto::log::Txn;
@@ -26,13 +27,14 @@ pub fn plan_root_token(ctx: &mut Context<'_>, fixed: Option<&str>) -> Result<(Se
     plan(ctx, token, name::ROOT, 0)
 }
 
-/// Creates a root token that ends after `ttl_ms`, and that audit records tell from others by its name.
+/// Creates a root token that expires after `ttl_ms`. Its display name sets it apart from other root tokens in
+/// audit records.
 pub fn plan_recovered_root_token(ctx: &mut Context<'_>, ttl_ms: u64) -> Result<(Secret<String>, Txn), Error> {
     let token = text::service(ctx.rng);
     plan(ctx, token, "recovered-root", ttl_ms)
 }
 
-/// `ttl_ms`: 0 for one that never expires.
+/// Writes the record of a root token. If `ttl_ms` is 0, the token never expires.
 fn plan(
     ctx: &mut Context<'_>,
     token: Secret<String>,

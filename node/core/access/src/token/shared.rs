@@ -17,11 +17,10 @@ use conclave_proto::log::Txn;
 
 use super::entry::TokenEntry;
 
-/// Not the beginning of a token: no header can contain the first byte.
+/// No token can begin with this prefix, because no header can contain its first byte.
 const PREFIX: &[u8] = b"\0shared/";
-/// How much longer a shared record lasts than the token that it is written for, in milliseconds, or
-/// twice as long as the token if that is longer. So most logins find a record that they need not
-/// extend.
+/// A shared record outlasts the token that it is written for by the token's own lifetime, and at least by
+/// this many milliseconds. So most logins find a record that they need not extend.
 const BEYOND_MS_MIN: u64 = 3_600_000;
 
 /// Splits a token's record into its own part, which is returned, and the shared one, which is
@@ -33,6 +32,7 @@ pub fn split(
     expires_at_ms: u64,
 ) -> Result<TokenEntry, Error> {
     let Some(login) = &entry.login else { return Ok(entry.clone()) };
+
     let nothing = TokenEntry::new(String::new(), Vec::new(), "", 0);
     let mut common = with_own(entry.clone(), &nothing);
     let (meta, display_name) = if login.method.takes_metadata_from_proof(&common.meta) {
@@ -40,17 +40,20 @@ pub fn split(
     } else {
         Default::default()
     };
+
     let content = serde_json::to_vec(&common).expect("text and numbers always become JSON");
     let name = ctx.barrier.token_hash(&[PREFIX, &content].concat());
     let key = ctx.barrier.key(Kind::TokenShared, [name.as_str()]);
     let stamp = ctx.view.stamp(&key)?;
     txn.require(key.clone(), stamp.map_or(0, |stamp| stamp.revision));
+
     let lasts = |until_ms: u64| until_ms == 0 || (expires_at_ms != 0 && expires_at_ms < until_ms);
     if !stamp.is_some_and(|stamp| lasts(stamp.expires_at_ms)) {
         let beyond_ms = expires_at_ms.saturating_sub(ctx.now_ms).max(BEYOND_MS_MIN);
         let until_ms = if expires_at_ms == 0 { 0 } else { expires_at_ms.saturating_add(beyond_ms) };
         stored::put(ctx, txn, &key, "", &common, until_ms)?;
     }
+
     Ok(with_own(TokenEntry { shared: name, meta, display_name, ..nothing }, entry))
 }
 
@@ -74,7 +77,7 @@ pub fn joined(common: TokenEntry, own: TokenEntry) -> TokenEntry {
     whole
 }
 
-/// `entry` with the fields of `own` that are never shared.
+/// Returns `entry` with the fields that are never shared taken from `own`.
 fn with_own(entry: TokenEntry, own: &TokenEntry) -> TokenEntry {
     TokenEntry {
         created_ms: own.created_ms,

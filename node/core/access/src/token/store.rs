@@ -22,15 +22,15 @@ pub struct StoredToken {
     pub entry: Arc<TokenEntry>,
     /// Unix milliseconds of the cluster's time at which it expires; 0: never.
     pub expires_at_ms: u64,
-    /// Require that the token and its ancestors are unchanged: the token's own first, if it has a
-    /// record.
+    /// Preconditions that the token and its ancestors are unchanged. The token's own comes first, if the
+    /// token has a record.
     pub preconditions: Vec<Precondition>,
-    /// Its parent was revoked, and it lives on as an orphan.
+    /// The token's parent was revoked, and the token lives on as an orphan.
     pub is_released: bool,
 }
 
 impl StoredToken {
-    /// As [`Context::is_overdue`], of a service token.
+    /// Whether this service token has expired, also by clocks that have jumped: see [`Context::is_overdue`].
     pub fn is_overdue(&self, ctx: &Context<'_>) -> bool {
         self.preconditions.first().is_some_and(|own| ctx.is_overdue(own.revision, self.expires_at_ms))
     }
@@ -48,22 +48,23 @@ impl StoredToken {
 #[derive(Serialize, Deserialize)]
 struct Child {}
 
-/// The accessor of the token with this hash, if this cluster has issued it.
+/// Derives the accessor from a token's hash. Imported tokens have other accessors.
 pub fn accessor_of(barrier: &Barrier, hash: &str) -> String {
     text::accessor(&barrier.accessor_mac(hash))
 }
 
-/// The accessor of any token, for a record that was read without it.
+/// Returns the accessor of any token, imported or not, whose record was read without the accessor.
 pub fn accessor_in(barrier: &Barrier, hash: &str, entry: &TokenEntry) -> String {
     entry.imported.as_ref().map_or_else(|| accessor_of(barrier, hash), |imported| imported.accessor.clone())
 }
 
-/// The keyed hash of a token in any of its forms.
+/// Returns the keyed hash of a token, which may be given in one of Vault's long forms.
 pub fn hash_of(barrier: &Barrier, token: &str) -> String {
     barrier.token_hash(Envelope::open(token).as_ref().map_or(token, Envelope::token).as_bytes())
 }
 
-/// As [`TokenEntry::public_id`], from the text alone: so also for a token that has ended.
+/// Returns the same ID as [`TokenEntry::public_id`], but from the token's text alone, so that it also works
+/// for a token that has ended.
 pub fn public_id(view: &dyn View, barrier: &Barrier, token: &str) -> Result<String, Error> {
     let hash = hash_of(barrier, token);
     if batch::is_batch(token) {
@@ -84,7 +85,7 @@ pub fn child_key(barrier: &Barrier, parent: &str, hash: &str) -> Vec<u8> {
     barrier.key(Kind::TokenChild, [parent, hash])
 }
 
-/// A token's record. Its ancestors are not checked.
+/// Loads a token's record. Its ancestors are not checked.
 pub fn load(
     view: &dyn View,
     barrier: &Barrier,
@@ -94,7 +95,7 @@ pub fn load(
     Ok(load_named(view, barrier, key, now_ms)?.map(|(_, found)| found))
 }
 
-/// As [`load`], with the token's hash.
+/// Like [`load`], but also returns the token's hash.
 fn load_named(
     view: &dyn View,
     barrier: &Barrier,
@@ -107,6 +108,7 @@ fn load_named(
     if !found.value.is_known_version() {
         return Err(stored::unknown());
     }
+
     found.value = shared::join(view, barrier, found.value)?;
     if !found.value.released {
         found.value.accessor = accessor_in(barrier, &hash, &found.value);
@@ -114,7 +116,7 @@ fn load_named(
     Ok(Some((hash, found)))
 }
 
-/// The token's record at `key` as a member of an ancestry, and when it expires.
+/// Loads the token's record at `key` as a member of an ancestry, and returns it with its expiry time.
 pub fn member(
     view: &dyn View,
     barrier: &Barrier,
@@ -141,6 +143,7 @@ pub fn find_token(
             found.filter(|found| Envelope::open(token).is_none_or(|envelope| envelope.fits(&found.entry)))
         );
     }
+
     let Some((entry, expires_at_ms)) = batch::open(barrier, token, now_ms)? else { return Ok(None) };
     if batch::is_revoked(view, barrier, &hash, &entry)? {
         return Ok(None);
@@ -202,7 +205,7 @@ pub fn find_by_accessor(
 /// Writes a new token and its index records.
 ///
 /// # Errors
-/// [`Error::LeaseQuota`]: a quota allows no more leases. As [`stored::put`].
+/// [`Error::LeaseQuota`]: a quota allows no more leases. Otherwise as for [`stored::put`].
 pub fn put_new(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -240,19 +243,23 @@ pub fn put_index(
     if let Some(parent) = entry.listed_below() {
         let key = child_key(ctx.barrier, parent, hash);
         stored::put(ctx, txn, &key, hash, &Child {}, expires_at_ms)?;
+
+        // A child that outlasts its parent must be deleted when the parent expires.
         if let Some(found) = load(ctx.view, ctx.barrier, &token_key(ctx.barrier, parent), ctx.now_ms)?
             && (expires_at_ms == 0 || expires_at_ms > found.expires_at_ms)
         {
             schedule_expiry(ctx, txn, parent, &found.value, found.expires_at_ms)?;
         }
     }
+
     if let Some(kept) = &entry.imported {
         imported::put(ctx, txn, hash, &kept.accessor, expires_at_ms)?;
     }
     super::lease::put(ctx, txn, hash, entry, expires_at_ms)
 }
 
-/// Has the leader look at a token when it expires, since descendants or leases would outlast it.
+/// Schedules due work for the time at which a token expires, to end the descendants and leases that would
+/// outlast it.
 pub(super) fn schedule_expiry(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -260,7 +267,7 @@ pub(super) fn schedule_expiry(
     entry: &TokenEntry,
     expires_at_ms: u64,
 ) -> Result<(), Error> {
-    // A later import may show that the other server has renewed it.
+    // An imported token is skipped, because a later import may show that the other server has renewed it.
     if expires_at_ms == 0
         || entry.released
         || entry.imported.is_some()
@@ -283,6 +290,7 @@ pub fn delete_index(barrier: &Barrier, txn: &mut Txn, hash: &str, entry: &TokenE
     // Drop data that the token's last use writes to its cubbyhole in the same transaction.
     txn.writes.retain(|write| write.key != kept);
     txn.delete(kept);
+
     if let Some(parent) = entry.listed_below() {
         txn.delete(child_key(barrier, parent, hash));
     }

@@ -13,7 +13,7 @@ use zeroize::Zeroizing;
 const RANDOM_CHARACTERS: usize = 43;
 /// Base62 characters of the checksum, which has 32 bits.
 const CHECKSUM_CHARACTERS: usize = 6;
-/// Base62 characters of an accessor, each a little uneven: 136 bits at least.
+/// Base62 characters of an accessor. They are not quite uniformly distributed, but hold at least 136 bits.
 const ACCESSOR_CHARACTERS: usize = 24;
 
 /// The prefix of service tokens.
@@ -22,12 +22,12 @@ pub const SERVICE_PREFIX: &str = "s.";
 /// Characters of a service token.
 pub const TOKEN_CHARACTERS: usize = SERVICE_PREFIX.len() + RANDOM_CHARACTERS + CHECKSUM_CHARACTERS;
 
-/// A one-time password, to XOR a service token with.
+/// Generates a one-time password to XOR a service token with.
 pub fn one_time_password(rng: &mut dyn CryptoRng) -> String {
     base62::random(TOKEN_CHARACTERS, rng)
 }
 
-/// A new service token.
+/// Generates a new service token.
 pub fn service(rng: &mut dyn CryptoRng) -> Secret<String> {
     let mut token = Zeroizing::new(String::with_capacity(TOKEN_CHARACTERS));
     token.push_str(SERVICE_PREFIX);
@@ -37,12 +37,12 @@ pub fn service(rng: &mut dyn CryptoRng) -> Secret<String> {
     Secret::new(std::mem::take(&mut *token))
 }
 
-/// An accessor, from a hash that cannot be computed without the cluster's keys.
+/// Encodes an accessor from a hash that cannot be computed without the cluster's keys.
 pub fn accessor(mac: &[u8; 32]) -> String {
     mac.iter().take(ACCESSOR_CHARACTERS).map(|byte| char::from(ALPHABET[usize::from(byte % 62)])).collect()
 }
 
-/// CRC-32 in base62, with leading zeros.
+/// Returns the CRC-32 of `body` in base62, with leading zeros.
 fn checksum(body: &str) -> String {
     let mut rest = crc32fast::hash(body.as_bytes());
     let mut characters = [b'0'; CHECKSUM_CHARACTERS];

@@ -50,6 +50,7 @@ pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
     };
     let mut txn = Txn::default();
     txn.require(progress_key.clone(), progress.revision);
+
     let mut from = hex::decode(&progress.value.from).map_err(|_| stored::unknown())?;
     let tokens = plain_key(Kind::Token);
     for _ in 0..BATCH {
@@ -65,6 +66,7 @@ pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
         let hash = ctx.barrier.open(&key, &record.sealed)?.path;
         check(ctx, &mut txn, key.into(), &hash)?;
     }
+
     put(ctx, &mut txn, &from)?;
     Ok(Some(txn))
 }
@@ -74,6 +76,7 @@ fn check(ctx: &mut Context<'_>, txn: &mut Txn, key: Bytes, hash: &str) -> Result
     let Some((member, expires_at_ms)) = store::member(ctx.view, ctx.barrier, key.clone(), ctx.now_ms)? else {
         return Ok(());
     };
+
     let entry: &TokenEntry = &member.entry;
     let is_needed = if entry.is_mount_root {
         true
@@ -82,6 +85,7 @@ fn check(ctx: &mut Context<'_>, txn: &mut Txn, key: Bytes, hash: &str) -> Result
     } else {
         store::find(ctx.view, ctx.barrier, hash, ctx.now_ms)?.is_some()
     };
+
     if !is_needed {
         txn.require(key.clone(), member.revision);
         store::delete(ctx.barrier, txn, hash, entry);
