@@ -1,5 +1,5 @@
-//! What the cluster knows about its own X.509 certificates. PKI mounts write it and certificate logins read it. It belongs to the
-//! cluster, so a revocation outlives its mount.
+//! The status of the cluster's own X.509 certificates. PKI mounts write these records, and certificate logins
+//! read them. They belong to the cluster, so a revocation outlives its mount.
 //!
 //! ```text
 //! CertificateStatus ["revoked", fingerprint]           when a certificate was revoked
@@ -8,7 +8,8 @@
 //!                   ["issuers", scope, fingerprint]    an issuer that was made in this cluster
 //! ```
 //!
-//! Issuing writes none of these. Instead, the serial number says who got a certificate, in a form that only the cluster can read.
+//! Issuing a certificate writes none of these records. Instead, the serial number says who got the
+//! certificate, in a form that only the cluster can read.
 
 use std::ops::ControlFlow;
 
@@ -26,7 +27,8 @@ const REVOKED: &str = "revoked";
 const WITHDRAWN: &str = "withdrawn";
 const ISSUERS: &str = "issuers";
 
-/// A serial number has random bytes, and then a tag each for the entity and for the credential that asked for it.
+/// A serial number consists of random bytes, a tag for the entity, and a tag for the credential that
+/// requested the certificate.
 pub const SERIAL_BYTES: usize = 20;
 const RANDOM_BYTES: usize = 9;
 const ENTITY_TAG_BYTES: usize = 6;
@@ -36,7 +38,8 @@ const ENTITY_TAG_BYTES: usize = 6;
 pub struct Authority {
     #[serde(with = "hex")]
     pub certificate: Vec<u8>,
-    /// If it is the renewal of an earlier certificate: that of the parent which has signed both. Else empty.
+    /// If this certificate renews an earlier one: the certificate of the parent that has signed both.
+    /// Otherwise empty.
     #[serde(with = "hex")]
     pub renewed_by: Vec<u8>,
 }
@@ -45,8 +48,9 @@ fn digest(parts: &[&[u8]]) -> String {
     hex::encode(&Sha2_256.digest(&parts.concat())[..16])
 }
 
-/// Names a certificate by its signed content and its signature: anybody can sign the same content with a key of their own. The `s`
-/// of an ECDSA signature is left out, because anybody can negate it.
+/// Returns an ID for a certificate, from its signed content and its signature. The signature is included
+/// because anybody can sign the same content with a key of their own. The `s` of an ECDSA signature is left
+/// out, because anybody can negate it.
 pub fn fingerprint(content: &[u8], signature: &[u8]) -> String {
     const ECDSA_BYTES_MAX: usize = 141;
     let fixed = match signature {
@@ -60,17 +64,18 @@ pub fn fingerprint(content: &[u8], signature: &[u8]) -> String {
     digest(&[content, fixed.unwrap_or(signature)])
 }
 
-/// Names a subject and its key, both in DER. To verifiers, all certificates with these two are one issuer.
+/// Returns an ID for a subject and its key, both in DER. To verifiers, all certificates with the same subject
+/// and key are one issuer.
 pub fn scope(subject: &[u8], public_key: &[u8]) -> String {
     digest(&[subject, public_key])
 }
 
-/// Names a distinguished name in DER.
+/// Returns an ID for a distinguished name in DER.
 pub fn name(der: &[u8]) -> String {
     digest(&[der])
 }
 
-/// Whether all members know these records. Until then, none is written.
+/// Whether all members of the cluster know these records. Until they do, none is written.
 pub fn is_kept(ctx: &Context<'_>) -> bool {
     ctx.view.format() >= format::HISTORY
 }
@@ -90,13 +95,15 @@ fn put(
     if is_kept(ctx) { stored::put(ctx, txn, &key, segments[0], value, expires_at_ms) } else { Ok(()) }
 }
 
-/// Whether a record exists, which `guard` then requires: a login may be planned on a state that lags.
+/// Returns whether a record exists, and makes `guard` require that it is unchanged, because a login may be
+/// planned on a state that lags.
 fn exists(ctx: &Context<'_>, guard: &mut Txn, key: &[u8]) -> Result<bool, Error> {
     let stamp = ctx.view.stamp(key)?;
     guard.require(key.to_vec(), stamp.map_or(0, |stamp| stamp.revision));
     Ok(stamp.is_some())
 }
 
+/// Loads all records below `prefix`, except the record at the prefix itself.
 fn below<T: DeserializeOwned>(
     view: &dyn View,
     barrier: &Barrier,
@@ -123,7 +130,7 @@ pub fn put_revoked(
     put(ctx, txn, &[REVOKED, fingerprint], &revoked_ms, expires_at_ms)
 }
 
-/// Unix milliseconds; `None`: it is not revoked.
+/// Returns when a certificate was revoked, in Unix milliseconds; `None`: it is not revoked.
 pub fn revoked_ms(ctx: &Context<'_>, guard: &mut Txn, fingerprint: &str) -> Result<Option<u64>, Error> {
     let key = key(ctx, &[REVOKED, fingerprint]);
     let found = stored::load(ctx.view, ctx.barrier, &key, 0)?;
@@ -143,7 +150,8 @@ pub fn put_withdrawn(
     put(ctx, txn, &[WITHDRAWN, name, fingerprint], authority, expires_at_ms)
 }
 
-/// The withdrawn authorities of a [`name`]. Others may have the same, so only a signature says which one is meant.
+/// Returns the withdrawn authorities with this [`name`]. Other authorities may have the same name, so only a
+/// signature says which one is meant.
 pub fn withdrawn(ctx: &Context<'_>, guard: &mut Txn, name: &str) -> Result<Vec<Authority>, Error> {
     let key = key(ctx, &[WITHDRAWN, name]);
     if exists(ctx, guard, &key)? { below(ctx.view, ctx.barrier, &key, ctx.now_ms) } else { Ok(Vec::new()) }
@@ -168,13 +176,13 @@ pub fn issuers(ctx: &Context<'_>, scope: &str) -> Result<Vec<Authority>, Error> 
 /// Masks or unmasks the tags, so that nobody else can tell which certificates one person got.
 fn toggle_mask(barrier: &Barrier, serial: &mut [u8; SERIAL_BYTES]) {
     let (random, tags) = serial.split_at_mut(RANDOM_BYTES);
-    // No token begins with a zero.
+    // The zero byte keeps this hash apart from those of tokens, none of which begins with it.
     let mask = barrier.token_mac(&[b"\0serial/".as_slice(), random].concat());
     tags.iter_mut().zip(mask).for_each(|(byte, mask)| *byte ^= mask);
 }
 
-/// Writes the tags into a random serial number. Each is the beginning of the key that a [`Revocation`] would have.
-/// `is_held`: the certificate ends with the maker's entity.
+/// Writes the tags into a random serial number. Each tag is the beginning of the key that a [`Revocation`] of
+/// the entity or the credential would have. If `is_held`, the certificate ends with the maker's entity.
 pub fn tag_serial(ctx: &Context<'_>, serial: &mut [u8; SERIAL_BYTES], maker: &Maker, is_held: bool) {
     serial[RANDOM_BYTES - 1] = (serial[RANDOM_BYTES - 1] & !1) | u8::from(is_held);
     let (of_entity, of_credential) = serial[RANDOM_BYTES..].split_at_mut(ENTITY_TAG_BYTES);
@@ -196,8 +204,9 @@ pub fn is_serial_covered(ctx: &Context<'_>, guard: &mut Txn, serial: &[u8]) -> R
         && has_revoked_tag(ctx.view, ctx.barrier, serial)?)
 }
 
-/// The same for the token of a certificate login, whose first name is the serial number in hex. Its login has looked at the
-/// revocations before `issued_ms`.
+/// Whether a revocation covers the holder or the maker of the certificate with which a token has logged in.
+/// The first of `names` is the serial number in hex. The login has already checked the revocations from
+/// before `issued_ms`.
 pub fn is_token_covered(
     view: &dyn View,
     barrier: &Barrier,

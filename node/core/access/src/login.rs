@@ -56,7 +56,7 @@ pub struct TokenTerms {
     /// Marks the codes and states of the login as used. These writes are committed even if the
     /// login is refused because a second factor is missing or wrong.
     pub spent: Txn,
-    /// The index of the first of the transaction's preconditions that are the method's own.
+    /// The index in the transaction's preconditions at which the login method's own preconditions begin.
     pub own_from: usize,
 }
 
@@ -72,6 +72,8 @@ pub fn plan_login(
     accepted: Accepted<'_>,
 ) -> Result<AcceptedLogin, Error> {
     let params = accepted.params;
+
+    // The token is bound to the networks that both the settings and the method allow.
     let is_bound = !accepted.bound_cidrs.is_empty() || !params.bound_cidrs.is_empty();
     let mut bound_cidrs = match accepted.bound_cidrs {
         [] => params.bound_cidrs.clone(),
@@ -84,6 +86,7 @@ pub fn plan_login(
         let from = accepted.from.ok_or(Error::Denied)?;
         bound_cidrs = vec![IpNet::from(from.to_canonical())];
     }
+
     let policies = policies_of(params)?;
     let mut warnings = Vec::new();
     let Lifetimes { ttl_ms, max_ttl_ms, period_ms } = lifetimes(params, mount, &mut warnings);
@@ -91,6 +94,7 @@ pub fn plan_login(
     if kind == TokenKind::Batch {
         params.check_batch()?;
     }
+
     let mut entry = TokenEntry {
         kind,
         ttl_ms,
@@ -106,10 +110,12 @@ pub fn plan_login(
         parent: Some(mount_root::hash(ctx.barrier, mount.token_root_id())),
         ..TokenEntry::new(String::new(), policies, accepted.path, ctx.now_ms)
     };
+
     let mut txn = mount.guarded_txn(ctx);
     let reports_groups = accepted.groups.is_some();
     let (who, is_new) = entity_of(ctx, &mut txn, &entry, params, accepted.alias_meta, accepted.groups)?;
     entry.entity_id = who.entity.id.clone();
+
     let own_from = txn.preconditions.len();
     let token = Box::new(TokenTerms {
         entry,
@@ -127,14 +133,17 @@ pub fn plan_login(
 pub(crate) fn issue(ctx: &mut Context<'_>, mut plan: Plan, terms: TokenTerms) -> Result<PlanOutcome, Error> {
     let TokenTerms { mut entry, who, is_new, reports_groups, warnings, .. } = terms;
     match check_rules(ctx, &entry.policies, &who.policies) {
-        // The groups are proven, and what they deny must hold for the person's other logins and tokens.
+        // The login has proven the groups, so they are committed although it is refused: what they deny must
+        // hold for the person's other logins and tokens.
         Err(refusal @ Error::Invalid(_)) if reports_groups && !is_new => {
             return Ok(PlanOutcome::Denied(plan.txn, refusal));
         }
         checked => checked?,
     }
+
     let ends_ms = ctx.now_ms.saturating_add(entry.ttl_ms);
     let token = mount_root::issue(ctx, &mut plan.txn, &mut entry, ends_ms)?;
+
     let auth = AuthBlock::of(&entry, token.expose(), true, entry.ttl_ms, &who.policies);
     let no_default_policy = !entry.policies.iter().any(|policy| policy == name::DEFAULT);
     let details = AuditDetails { entity_created: is_new, no_default_policy, ..AuditDetails::default() };
@@ -143,7 +152,7 @@ pub(crate) fn issue(ctx: &mut Context<'_>, mut plan: Plan, terms: TokenTerms) ->
     Ok(PlanOutcome::Ready(plan))
 }
 
-/// The entity of the login's alias after the login, and whether the login creates it.
+/// Returns the entity of the login's alias as it will be after the login, and whether the login creates it.
 fn entity_of(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -181,7 +190,7 @@ pub fn policies_of(params: &TokenParams) -> Result<Vec<String>, Error> {
     Ok(policies)
 }
 
-/// The mount's name, followed by the caller's.
+/// Returns the token's display name: the mount's name, followed by the caller's.
 fn display_name(mount: &Mount, name: &str) -> String {
     let mount = mount.own_path().trim_end_matches('/').replace('/', "-");
     if name.is_empty() { mount } else { format!("{mount}-{name}") }
@@ -193,11 +202,11 @@ pub(crate) struct Lifetimes {
     pub ttl_ms: u64,
     /// Counted from the token's creation.
     pub max_ttl_ms: u64,
-    /// 0: it is not periodic.
+    /// The renewal period; 0: the token is not periodic.
     pub period_ms: u64,
 }
 
-/// The lifetimes by the settings of a user or role, within the limits of the mount.
+/// Computes a token's lifetimes from the settings of its user or role, within the limits of the mount.
 pub(crate) fn lifetimes(params: &TokenParams, mount: &Mount, warnings: &mut Vec<String>) -> Lifetimes {
     let mount_max_s = mount.effective_max_lease_s();
     let max_ttl_s = if params.max_ttl_s == 0 { mount_max_s } else { params.max_ttl_s.min(mount_max_s) };
@@ -223,6 +232,7 @@ fn lasts_s(params: &TokenParams, mount: &Mount, warnings: &mut Vec<String>) -> u
         }
         return lasts_s;
     }
+
     let longest_s = at_most(at_most(mount_max_s, params.max_ttl_s), params.explicit_max_ttl_s);
     let asked_s = match params.ttl_s {
         0 => mount.effective_default_lease_s().min(mount_max_s),
@@ -234,7 +244,7 @@ fn lasts_s(params: &TokenParams, mount: &Mount, warnings: &mut Vec<String>) -> u
     asked_s.min(longest_s)
 }
 
-/// A limit of 0 means no limit.
+/// Caps `seconds` at `limit_s`. A limit of 0 means no limit.
 fn at_most(seconds: u64, limit_s: u64) -> u64 {
     if limit_s == 0 { seconds } else { seconds.min(limit_s) }
 }

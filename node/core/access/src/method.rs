@@ -26,10 +26,11 @@ pub trait LoginMethod: Sync {
 
     fn endpoints(&self) -> &'static [Endpoint];
 
-    /// One row for each kind of its records that a backup contains.
+    /// Returns one row for each kind of the method's records that a backup contains.
     fn record_types(&self) -> &'static [RecordType];
 
-    /// What it hands out to log in with. The tokens of its logins are not among them.
+    /// Returns the types of credentials that the method issues for logging in. The tokens of its logins are
+    /// not among them.
     fn credential_types(&self) -> &'static [CredentialType];
 
     /// The folder below the mount that has its users or roles.
@@ -37,7 +38,7 @@ pub trait LoginMethod: Sync {
         "role"
     }
 
-    /// The folder that has the policies of another system's groups.
+    /// The folder below the mount that maps another system's groups to policies, if there is one.
     fn group_folder(&self) -> Option<&'static str> {
         None
     }
@@ -65,6 +66,8 @@ pub trait LoginMethod: Sync {
         Ok(false)
     }
 
+    /// Returns the current settings by which the token of a login is renewed.
+    ///
     /// # Errors
     /// [`Error::Invalid`]: the token's user or role no longer exists, or has changed.
     fn renewal_terms(
@@ -86,8 +89,9 @@ pub trait LoginMethod: Sync {
         Ok(Vec::new())
     }
 
-    /// Asks the system that has the token's user for their groups, and fails unless a login would give the token's policies now.
-    /// Adds what that depends on to `txn`. `None`: renewals ask nobody.
+    /// Asks the external system for the current groups of the token's user, and fails unless a login would
+    /// still give the token's policies. Adds the records that this depends on to `txn`. Returns `None` if the
+    /// method's renewals ask no other system.
     fn groups_at_renewal(
         &self,
         _ctx: &Context<'_>,
@@ -99,8 +103,8 @@ pub trait LoginMethod: Sync {
         Ok(None)
     }
 
-    /// Completes a token that Vault or OpenBao has issued with what its renewals need. `internal` is what that server's method kept
-    /// for renewals.
+    /// Adds the data that renewals need to a token that Vault or OpenBao has issued. `internal` is the data
+    /// that the login method of that server kept for renewals.
     ///
     /// # Errors
     /// [`Error::Invalid`]: the token must not be imported.
@@ -120,9 +124,10 @@ pub struct LoginSubject {
     pub name: String,
     pub is_group: bool,
     pub params: TokenParams,
-    /// The name and the metadata of the alias that all its logins have; `None`: they depend on who logs in.
+    /// The name and metadata of the alias that all logins of this user or role share; `None`: they depend on
+    /// who logs in.
     pub alias: Option<(String, BTreeMap<String, String>)>,
-    /// When the last of the certificates ends that it trusts, in Unix milliseconds.
+    /// When the last of the certificates that the role trusts expires, in Unix milliseconds.
     pub trusted_until_ms: Option<u64>,
 }
 
@@ -162,7 +167,8 @@ impl dyn LoginMethod {
         endpoint::route(self.endpoints(), ctx, mount, request)
     }
 
-    /// As [`LoginMethod::role_of`], in the spelling of [`LoginOrigin::subject`]: rate limits count logins by it.
+    /// Returns the result of [`LoginMethod::role_of`] in the spelling of [`LoginOrigin::subject`]. Rate
+    /// limits count logins by that name.
     pub fn subject_of(
         &self,
         ctx: &Context<'_>,
@@ -182,7 +188,7 @@ impl LoginMethods {
         self.0.iter().copied()
     }
 
-    /// `None`: it is not an auth mount.
+    /// Returns the login method of a mount; `None`: it is not an auth mount.
     pub fn of(self, mount: &Mount) -> Option<&'static dyn LoginMethod> {
         self.of_kind(Method::of(mount)?)
     }
@@ -191,8 +197,8 @@ impl LoginMethods {
         self.iter().find(|method| method.kind() == kind)
     }
 
-    /// The preconditions for renewing a token with these certificates, and the settings that the renewal goes by. A token that
-    /// does not come from a login has none.
+    /// Checks that a client with these certificates may renew a token. Returns the preconditions of the
+    /// renewal, and the settings that apply to it. A token that does not come from a login has neither.
     pub fn may_renew(
         self,
         ctx: &Context<'_>,
@@ -216,11 +222,11 @@ pub struct RenewalTerms {
     pub params: TokenParams,
 }
 
-/// The name of a user or role as it is stored: in lower case, and without characters that can be
+/// Returns the name of a user or role as it is stored: in lower case, and without characters that can be
 /// confused with others.
 ///
 /// # Errors
-/// [`Error::NotFound`]: no user or role can have it.
+/// [`Error::NotFound`]: no user or role can have this name.
 pub fn subject(name: &str) -> Result<String, Error> {
     /// Longest name, in bytes.
     const NAME_BYTES_MAX: usize = 256;

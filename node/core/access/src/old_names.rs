@@ -45,7 +45,7 @@ pub struct AllOldFields {
     num_uses: Deferred<i64>,
 }
 
-/// The deprecated names that a client used. Answers have them beside the current ones.
+/// The deprecated names that a client used. Responses have them beside the current ones.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct OldNames(Vec<String>);
@@ -54,7 +54,7 @@ impl OldNames {
     /// All deprecated names; not every method has had each.
     pub const ALL: [&str; 6] = fields::DEPRECATED_TOKEN_NAMES;
 
-    /// Sets the `params` that `body` has, also under the deprecated `names` of the method. The
+    /// Updates `params` from `body`, which may use the current names or the method's deprecated `names`. The
     /// current names take precedence.
     pub fn apply(
         &mut self,
@@ -64,6 +64,7 @@ impl OldNames {
     ) -> Result<(), Error> {
         let given = TokenRequest::parse(body)?;
         let AllOldFields { ttls, period, cidrs, num_uses } = AllOldFields::parse(body)?;
+
         for old in names.iter().copied() {
             // A name counts as used even if its value is `null`.
             let has_new = body.contains_key(&format!("token_{old}"));
@@ -74,6 +75,7 @@ impl OldNames {
             if has_old {
                 self.0.push(old.to_owned());
             }
+
             if has_new || !has_old {
                 continue;
             }
@@ -92,10 +94,11 @@ impl OldNames {
                 _ => params.period_s = lifetime_s(period.period.get()?, old)?,
             }
         }
+
         params.apply(given)
     }
 
-    /// The `params` under their current names, and under the deprecated ones that were used.
+    /// Returns the `params` under their current names, and also under the deprecated names that were used.
     pub fn show(&self, params: &TokenParams) -> TokenSettings {
         let mut shown = params.show();
         for name in &self.0 {

@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 use crate::identity::login::check_metadata;
 use crate::policy::name::{self, Spellings};
 
-/// Policies of a login at most.
+/// Maximum number of policies of a login.
 const POLICIES_MAX: usize = 256;
-/// Networks of a list at most.
+/// Maximum number of networks in one list.
 const CIDRS_MAX: usize = 256;
 /// Longest lifetime, in seconds: a century, so that no sum of times overflows.
 const DURATION_S_MAX: i64 = 100 * 366 * 24 * 3_600;
@@ -22,7 +22,7 @@ const DURATION_S_MAX: i64 = 100 * 366 * 24 * 3_600;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TokenParams {
-    /// The custom metadata of the aliases that its logins create.
+    /// The custom metadata of the aliases that logins of this user or role create.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub alias_metadata: BTreeMap<String, String>,
     pub bound_cidrs: Vec<IpNet>,
@@ -179,6 +179,7 @@ impl TokenParams {
                 Error::invalid("invalid 'token_type' value: it must be \"service\", \"batch\" or \"default\"")
             })?;
         }
+
         if self.kind == ConfiguredTokenKind::Batch {
             self.check_batch()?;
         }
@@ -208,7 +209,7 @@ impl TokenParams {
         Ok(())
     }
 
-    /// Under the current names only.
+    /// Returns the settings for a response, under their current names only.
     pub fn show(&self) -> TokenSettings {
         TokenSettings {
             alias_metadata: self.alias_metadata.clone(),
@@ -235,7 +236,7 @@ impl TokenParams {
     }
 }
 
-/// The names of policies, normalized, sorted and without duplicates.
+/// Returns the given policy names normalized, sorted and without duplicates.
 ///
 /// # Errors
 /// [`Error::Invalid`]: there are too many, or one is not a valid name.
@@ -303,8 +304,10 @@ pub fn common(nets: &[IpNet], others: &[IpNet]) -> Vec<IpNet> {
     nets.iter().flat_map(|net| others.iter().filter_map(move |other| of_both(net, other))).collect()
 }
 
+/// Validates a lifetime in seconds. `field` names it in the error message.
+///
 /// # Errors
-/// [`Error::Invalid`]: it is negative, or longer than a century.
+/// [`Error::Invalid`]: the lifetime is negative, or longer than a century.
 pub fn lifetime_s(seconds: i64, field: &str) -> Result<u64, Error> {
     let fits = u64::try_from(seconds).ok().filter(|_| seconds <= DURATION_S_MAX);
     fits.ok_or_else(|| {

@@ -25,7 +25,7 @@ fn is_for_people(mount: &Mount) -> bool {
         .is_some_and(|method| !method.has_roles() || matches!(method, Method::Oidc | Method::Jwt))
 }
 
-/// The settings of a user with a password.
+/// Loads the token settings of a userpass user; `None`: the mount has no such user.
 fn user(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<TokenParams>, Error> {
     #[derive(Deserialize)]
     struct User {
@@ -35,7 +35,8 @@ fn user(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<TokenPara
     Ok(stored::load::<User>(ctx.view, ctx.barrier, &key, 0)?.map(|found| found.value.params))
 }
 
-/// All whom `typed` stands for: the ID or name of an entity, a login name, or `MOUNT/NAME`. Each is under a text that means only them.
+/// Returns everybody whom `typed` may mean. It can be the ID or name of an entity, a login name, or
+/// `MOUNT/NAME`. Each match is keyed by a text that means only that person.
 pub fn matches<'a>(
     ctx: &Context<'_>,
     mounts: &'a MountTable,
@@ -45,6 +46,7 @@ pub fn matches<'a>(
     if let Some(found) = identity::entity(ctx, name::checked(typed)?)? {
         return Ok(BTreeMap::from([known(found.value)]));
     }
+
     let mut all = BTreeMap::new();
     all.extend(identity::entity_by_name(ctx, typed)?.map(|found| known(found.value)));
     for mount in mounts.iter().filter(|mount| is_for_people(mount)) {
@@ -61,7 +63,7 @@ pub fn matches<'a>(
     Ok(all)
 }
 
-/// The one whom `typed` stands for.
+/// Returns the one person whom `typed` means. Fails if there are several, or none.
 pub fn find<'a>(ctx: &Context<'_>, mounts: &'a MountTable, typed: &str) -> Result<Match<'a>, Error> {
     let mut all = matches(ctx, mounts, typed)?;
     if all.len() > 1 {
@@ -78,7 +80,8 @@ pub fn find<'a>(ctx: &Context<'_>, mounts: &'a MountTable, typed: &str) -> Resul
     })
 }
 
-/// As [`find`]. Somebody without an entity gets the one that their first login would make.
+/// Like [`find`], but returns an entity. A person without one gets the entity that their first login would
+/// create.
 pub fn find_or_create(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -108,7 +111,7 @@ pub fn create(
     Ok(entity)
 }
 
-/// `identity/person`.
+/// Handles `identity/person`.
 pub fn handle(ctx: &mut Context<'_>, mounts: &MountTable, body: &Map<String, Value>) -> Result<Plan, Error> {
     let PersonRequest { name: typed, create } = PersonRequest::parse(body)?;
     let mut txn = Txn::default();
@@ -122,7 +125,8 @@ pub fn handle(ctx: &mut Context<'_>, mounts: &MountTable, body: &Map<String, Val
     Ok(Plan { txn, reply })
 }
 
-/// An entity that a login has made has a random name, so the login's stands for it.
+/// Returns the name to show for an entity. An entity that a login has created has a random name, so the name
+/// of its first alias is shown instead.
 pub fn display_name(entity: &Entity) -> &str {
     entity
         .aliases

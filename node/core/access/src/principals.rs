@@ -1,7 +1,7 @@
-//! Keeps statements in IAM's language tied to what they name: notes the names that pass to other holders, and finds the
-//! statements that match nothing. `policy/iam/binding.rs` explains generations.
+//! Keeps statements in IAM's language tied to the principals that they name: records the names that pass to
+//! other holders, and finds the statements that match nothing. `policy/iam/binding.rs` explains generations.
 //!
-//! Changes are found in the transaction, so this holds for every route.
+//! Changes are detected in the transaction's writes, so this covers every route.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,15 +23,16 @@ use crate::policy::{Acl, Right, store};
 use crate::review::preview::Preview;
 use crate::token::{Method, role};
 
-/// A restore must not give a leaver's name back to the policies that named them.
+/// A restore keeps these records, because it must not bind a released name to the policies that named its
+/// former holder.
 pub const RECORDS: RecordType =
     RecordType::new(Kind::PrincipalName, "generations of names", Class::Derived(Merge::Union));
 
-/// Former names of one holder, and former holders of one name, that are kept.
+/// Maximum number of former names that are kept for one holder, and of former holders for one name.
 const FORMER_MAX: usize = 64;
 const WARNINGS_MAX: usize = 10;
 
-/// Names, each with the ID of its holder. That is empty for users and roles, which cannot be renamed.
+/// Names, each with the ID of its holder. The ID is empty for users and roles, which cannot be renamed.
 type Held = BTreeSet<(Name, String)>;
 
 fn subject_kind(method: Method) -> Kind {
@@ -48,9 +49,10 @@ fn subject_kind(method: Method) -> Kind {
     }
 }
 
-/// Adds the records of the names that `txn` releases or takes. Returns warnings for the holder of `acl`.
+/// Adds to `txn` the records of the names that it releases or takes. Returns warnings for the caller, whose
+/// rights are `acl`.
 ///
-/// `is_undo`: the users and roles that it creates are those that were deleted.
+/// If `is_undo`, the users and roles that `txn` creates are deleted ones that come back, not new holders.
 pub fn follow(
     ctx: &mut Context<'_>,
     acl: &Acl,
@@ -63,6 +65,8 @@ pub fn follow(
     if !may_rename && !touches(Kind::TokenRole) && !Method::ALL.map(subject_kind).into_iter().any(touches) {
         return Ok(Vec::new());
     }
+
+    // Compare the names that are held before and after the transaction.
     let Context { view, barrier, now_ms, agreed_ms, .. } = *ctx;
     let preview = Preview::new(view, &txn.writes, None);
     let (before, regions_before) = (held(ctx, &txn.writes)?, may_rename.then(|| regions(ctx)).transpose()?);
@@ -77,6 +81,8 @@ pub fn follow(
             released.push((name, holder));
         }
     }
+
+    // Warn about statements that match something now, but will not after the transaction.
     let mut warnings = Vec::new();
     let regions_differ = may_rename.then(|| regions(&later)).transpose()? != regions_before;
     if is_renamed || regions_differ {
@@ -88,6 +94,8 @@ pub fn follow(
             matches(ctx)?.into_iter().filter(|found| !matched.contains(found) && !is_disabled(&found.target));
         warnings = unmatched_warnings(acl, mounts, lost);
     }
+
+    // Only resource policies are bound to generations.
     if !binding::is_in_use(mounts) {
         return Ok(warnings);
     }
@@ -103,13 +111,14 @@ pub fn follow(
         warnings.extend((!released.is_empty()).then(|| warning.to_owned()));
         return Ok(warnings);
     }
+
     let taken = after.difference(&before).filter(|(_, holder)| !is_undo || !holder.is_empty());
     warnings.extend(note(ctx, txn, &released, taken)?);
     Ok(warnings)
 }
 
-/// Begins new generations for the names of a new user and their entity, so that no earlier resource policy means them, not even one
-/// that was written for somebody who did not exist yet.
+/// Begins new generations for the names of a new user and their entity, so that no earlier resource policy
+/// applies to them, not even one that was written for somebody who did not exist yet.
 pub fn detach_names(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -129,7 +138,8 @@ pub fn detach_names(
     Ok(())
 }
 
-/// Writes the generations. Returns a warning if a name has passed to somebody else.
+/// Writes the generations of the names that are released or taken. Returns a warning if a name has passed to
+/// somebody else.
 fn note<'n>(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -137,6 +147,7 @@ fn note<'n>(
     taken: impl Iterator<Item = &'n (Name, String)>,
 ) -> Result<Option<String>, Error> {
     let (mut changed, mut warning) = (BTreeMap::new(), None);
+
     for &(name, holder) in released {
         let mut generations = name.generations(ctx)?;
         if !holder.is_empty() {
@@ -153,6 +164,7 @@ fn note<'n>(
         generations.releases = generations.releases.saturating_add(1);
         changed.insert(name.key(), generations);
     }
+
     for (name, holder) in taken {
         let mut generations = changed.remove(&name.key()).map_or_else(|| name.generations(ctx), Ok)?;
         if generations.since == generations.releases {
@@ -168,10 +180,12 @@ fn note<'n>(
         generations.since = generations.releases;
         changed.insert(name.key(), generations);
     }
+
     changed.iter().try_for_each(|(path, generations)| put(ctx, txn, path, generations))?;
     Ok(warning)
 }
 
+/// Requires that the record at `path` is unchanged, and returns its key.
 fn require(ctx: &Context<'_>, txn: &mut Txn, path: &str) -> Result<Vec<u8>, Error> {
     let key = binding::record_key(ctx, path);
     txn.require(key.clone(), ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision));
@@ -183,7 +197,7 @@ fn put(ctx: &mut Context<'_>, txn: &mut Txn, path: &str, value: &impl Serialize)
     stored::put(ctx, txn, &key, path, value, 0)
 }
 
-/// The names that the records of these writes have in the view.
+/// Returns the names that the records at the keys of `writes` hold in the view of `ctx`.
 fn held(ctx: &Context<'_>, writes: &[Write]) -> Result<Held, Error> {
     let mut held = Held::new();
     for write in writes {
@@ -224,7 +238,7 @@ fn holder_exists(ctx: &Context<'_>, holder: &str) -> Result<bool, Error> {
         || by_uuid(&MountTable::load(ctx.view, ctx.barrier)?, holder).is_some())
 }
 
-/// The account, and the regions of mounts by their uuids.
+/// Returns the cluster's account ID, and the region of each mount by the mount's UUID.
 fn regions(ctx: &Context<'_>) -> Result<(String, BTreeMap<String, String>), Error> {
     let (settings, mounts) =
         (CloudApis::load(ctx.view, ctx.barrier)?.value, MountTable::load(ctx.view, ctx.barrier)?);
@@ -236,7 +250,7 @@ fn regions(ctx: &Context<'_>) -> Result<(String, BTreeMap<String, String>), Erro
 /// A statement of a caller's policy, and one thing that it matches.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Match {
-    /// First, so that denials are named first.
+    /// The first field, so that denials are sorted first and named first in warnings.
     allows: bool,
     policy: String,
     statement: usize,
@@ -244,6 +258,7 @@ struct Match {
     target: String,
 }
 
+/// Returns the mounts and principals that each statement of the callers' policies matches.
 fn matches(ctx: &Context<'_>) -> Result<BTreeSet<Match>, Error> {
     let (settings, mounts) =
         (CloudApis::load(ctx.view, ctx.barrier)?.value, MountTable::load(ctx.view, ctx.barrier)?);
@@ -268,6 +283,7 @@ fn matches(ctx: &Context<'_>) -> Result<BTreeSet<Match>, Error> {
     Ok(all)
 }
 
+/// Describes the matches that are lost. A caller who may not list policies gets only their number.
 fn unmatched_warnings(acl: &Acl, mounts: &MountTable, mut lost: impl Iterator<Item = Match>) -> Vec<String> {
     let may_list = acl.could(&Right::new(Operation::List, "sys/policies/acl/"));
     let warning = |Match { allows, policy, statement, target }| {
@@ -278,6 +294,7 @@ fn unmatched_warnings(acl: &Acl, mounts: &MountTable, mut lost: impl Iterator<It
             "Statement {statement} ({effect}) of the policy {policy} no longer matches {target}: correct that policy"
         )
     };
+
     let mut warnings: Vec<_> =
         lost.by_ref().take(if may_list { WARNINGS_MAX } else { 0 }).map(warning).collect();
     let others: BTreeSet<_> = lost.map(|found| (found.policy, found.statement)).collect();
@@ -290,7 +307,8 @@ fn unmatched_warnings(acl: &Acl, mounts: &MountTable, mut lost: impl Iterator<It
     warnings
 }
 
-/// The path of the login mount, without `auth/`, and the user or role that a principal may stand for.
+/// Splits a principal's name into the path of a login mount, without `auth/`, and the user or role that the
+/// principal may mean.
 fn login_of<'a>(settings: &'a CloudApis, kind: &str, name: &'a str) -> Option<(&'a str, &'a str)> {
     match name.rfind('/') {
         Some(slash) => Some(name.split_at(slash + 1)),
@@ -298,8 +316,9 @@ fn login_of<'a>(settings: &'a CloudApis, kind: &str, name: &'a str) -> Option<(&
     }
 }
 
-/// Binds the names in a resource policy that replaces the text `earlier`, which may be empty. A name that both have keeps its holder
-/// until somebody else has taken it, so that editing a policy does not open it to a leaver's successor.
+/// Binds the names in a resource policy that replaces the text `earlier`, which may be empty. A name that is
+/// in both policies stays bound to its former holder until somebody else has taken it, so that editing a
+/// policy does not open it to a future holder of the name.
 pub fn bind(
     ctx: &Context<'_>,
     earlier: &str,
@@ -311,6 +330,7 @@ pub fn bind(
     let kept =
         Document::parse(earlier, Attachment::Secret).map(|earlier| names_in(&settings, &mounts, &earlier));
     let kept = kept.unwrap_or_default();
+
     for name in names_in(&settings, &mounts, document) {
         let releases = name.generations(ctx)?.releases;
         if releases > 0 && !(kept.contains(&name) && name.tenure(ctx)?.is_meant_by(bindings)) {
@@ -338,7 +358,8 @@ fn names_in(settings: &CloudApis, mounts: &MountTable, document: &Document) -> V
     names
 }
 
-/// Whether there is somebody whom a principal such as `user/kim` means. Without `bindings` it goes by the name alone.
+/// Whether a principal such as `user/kim` means anybody. Without `bindings`, only the name is compared, not
+/// its generation.
 fn exists(
     ctx: &Context<'_>,
     mounts: &MountTable,
@@ -356,6 +377,7 @@ fn exists(
         Ok(found.map(|(holder, _)| holder))
     };
     let is_stored = |key: Vec<u8>| Ok::<_, Error>(ctx.view.stamp(&key)?.is_some());
+
     let is_found = if kind == "role" {
         is_stored(role::key(ctx.barrier, text))? && is_meant(&Name::TokenRole(text.to_owned()))?
     } else {
@@ -368,6 +390,7 @@ fn exists(
     if is_found {
         return Ok(true);
     }
+
     // Without a path, a name may be that of a user or role of any mount.
     let (path, subject) = text.split_at(text.rfind('/').map_or(0, |slash| slash + 1));
     let (mount_name, subject) = (Name::Mount(path.to_owned()), subject.to_lowercase());
@@ -390,7 +413,7 @@ fn exists(
     Ok(false)
 }
 
-/// What the resource policy of a secret in `mount` names.
+/// Returns the resources and principals that the resource policy of a secret in `mount` refers to.
 pub fn secret_references(
     ctx: &Context<'_>,
     mounts: &MountTable,
@@ -402,7 +425,8 @@ pub fn secret_references(
     references(ctx, mounts, &document, Some((mount, bindings)))
 }
 
-/// What the record of a caller's policy names.
+/// Returns the resources and principals that a caller's stored policy refers to, each with the policy's API
+/// path.
 pub fn policy_references(
     ctx: &Context<'_>,
     mounts: &MountTable,

@@ -16,7 +16,7 @@ use crate::policy::iam::{Action, Origin};
 use crate::policy::{Access, Caller, Explanation, NO_PARAMETERS, OwnRoute, Scope};
 use crate::token;
 
-/// Paths of one request at most.
+/// Maximum number of paths in one request.
 const PATHS_MAX: usize = 1_000;
 
 /// The requests about rights.
@@ -35,11 +35,11 @@ pub struct PathProperties {
     /// The API path that the given one stands for, if they differ.
     pub api_path: Option<String>,
     pub root_protected: bool,
-    /// As [`Access::canonical_path`].
+    /// See [`Access::canonical_path`].
     pub canonical_path: Option<String>,
     /// A write needs `create` if nothing is stored there yet.
     pub distinguishes_create: bool,
-    /// It needs no token, so policies have no say.
+    /// The path needs no token, so policies do not apply.
     pub is_open: bool,
 }
 
@@ -49,14 +49,14 @@ pub type ScopeResolver<'a> = &'a dyn Fn(&Caller, &Access<'_>, Option<Action>) ->
 /// Returns the secrets that the references of the secret at an API path lead to.
 pub type TargetResolver<'a> = &'a dyn Fn(&str) -> Result<Vec<TargetRead>, Error>;
 
-/// Translates an action of AWS on a secret, with the members of its request.
+/// Translates an AWS action on a secret, with the fields of its request, into a request of Vault's API.
 pub type ActionResolver<'a> = &'a dyn Fn(Action, &str, &Map<String, Value>) -> Result<Equivalent, Error>;
 
 /// The request of Vault's API that an action of AWS stands for.
 pub struct Equivalent {
     pub operation: Operation,
     pub path: String,
-    /// As [`Access::parameters`].
+    /// See [`Access::parameters`].
     pub parameters: Option<&'static Map<String, Value>>,
 }
 
@@ -100,6 +100,7 @@ pub fn handle(
     }
 }
 
+/// Builds the `Caller` for the holder of the token that a request asks about.
 fn holder(ctx: &Context<'_>, paths: Paths<'_>, found: &token::StoredToken) -> Result<Caller, Error> {
     let acl = token::acl_of(ctx.view, ctx.barrier, ctx.now_ms, &found.entry)?;
     let acl = acl.ok_or_else(|| Error::invalid("invalid token"))?;
@@ -121,6 +122,7 @@ fn capabilities(caller: &Caller, question: CapabilitiesRequest, known: Paths<'_>
     if paths.len() > PATHS_MAX {
         return Err(Error::invalid(format!("a request can name at most {PATHS_MAX} paths")));
     }
+
     let mut data = CapabilitiesByPath::new();
     for path in &paths {
         let own_route = OwnRoute::below_mount(known.mounts, path.trim_start_matches('/'), None);
@@ -148,6 +150,8 @@ fn explain(
     if path.is_empty() {
         return Err(Error::invalid("path must be supplied"));
     }
+
+    // The operation is one of Vault's, or an AWS action that stands for one.
     let parameters = parameters.unwrap_or(&NO_PARAMETERS);
     let action = Action::find(&asked);
     let equivalent = action.map(|action| (paths.equivalent)(action, path, parameters)).transpose()?;
@@ -165,6 +169,8 @@ fn explain(
             )
         })?,
     };
+
+    // Describe the request as policies would see it.
     let PathProperties { api_path, root_protected, canonical_path, distinguishes_create, is_open } =
         (paths.place_of)(operation, path);
     let api_path = equivalent.as_ref().map(|request| request.path.clone()).or(api_path);
@@ -181,6 +187,7 @@ fn explain(
         wrap_ttl_s: u64::try_from(wrap_ttl).ok().filter(|seconds| *seconds > 0 && action.is_none()),
         list_limit: limit.as_deref(),
     };
+
     let explain_for = |caller: &Caller| {
         if is_open && action.is_none() {
             return Ok(open_path());
@@ -191,18 +198,21 @@ fn explain(
             let parameters = equivalent.as_ref().map_or(access.parameters, |request| request.parameters);
             Ok::<_, Error>(caller.explain(&Access { parameters, ..access }, &scope))
         };
+
         let first = explain(access)?;
+        // A read that is not raw also follows the secret's references, which must be allowed too.
         if first.allowed
             && operation == Operation::Read
             && lenient::boolean(parameters, "raw") != Ok(Some(true))
         {
             return Ok(refused_target(caller, access.path, paths)?.unwrap_or(first));
         }
-        // The answer must not reveal whether the path exists, so both create and update must be
-        // allowed.
+
+        // The response must not reveal whether the path exists, so both create and update must be allowed.
         let further = first.allowed && asked == "write" && distinguishes_create;
         if further { explain(Access { creates: true, ..access }) } else { Ok(first) }
     };
+
     let mut explanation = match accessor.filter(|accessor| !accessor.is_empty()) {
         None => explain_for(caller)?,
         Some(_) if !caller.acl().may_sudo("sys/policies/explain") => return Err(Error::Denied),
@@ -211,11 +221,13 @@ fn explain(
             explain_for(&holder(ctx, paths, &found.ok_or_else(|| Error::invalid("invalid accessor"))?)?)?
         }
     };
+
     note_approval(&mut explanation, &access, paths.mounts);
     Ok(Reply::of(&Explanation { path: api_path, ..explanation }).into())
 }
 
-/// Only for those whom policies allow the change: others must not learn of the folder.
+/// Adds a note to the explanation if the change needs approval. Only callers whom policies allow the change
+/// get the note, because others must not learn of the folder.
 fn note_approval(explanation: &mut Explanation, access: &Access<'_>, mounts: &MountTable) {
     if explanation.allowed
         && access.operation.changes()

@@ -63,9 +63,9 @@ pub struct Caller<'a> {
     pub path: &'a str,
     /// The role's name in the path.
     pub captured: &'a str,
-    /// Their settings limit the lifetimes of tokens.
+    /// The mounts, whose settings limit the lifetimes of tokens.
     pub mounts: &'a MountTable,
-    /// They decide about renewals of the tokens of their logins.
+    /// The login methods, which decide about renewals of the tokens that they have issued.
     pub methods: LoginMethods,
     /// The client's certificates from the TLS handshake; `None`: there were none.
     pub certificates: Option<&'a [Bytes]>,
@@ -139,6 +139,7 @@ fn create(
     let Caller { identified, path, mounts, .. } = *caller;
     let maker = Creator { caller: identified, may_sudo, path, role, mount: mounts.token_mount() };
     let created = plan_create(ctx, creation, maker)?;
+
     let mut warnings = created.warnings;
     for policy in &created.entry.policies {
         if policies::text(ctx.view, ctx.barrier, ctx.now_ms, policy)?.is_none() {
@@ -146,6 +147,7 @@ fn create(
         }
     }
     warnings.extend(fields::body_warnings(body, &[TokenCreateRequest::FIELDS]));
+
     let entry = &created.entry;
     let token = created.token.expose();
     let auth =
@@ -200,6 +202,8 @@ fn renew(
     renew_found(ctx, caller, &found, token, body)
 }
 
+/// Renews a token that was looked up. `token` is its text for the response, or empty in a renewal by
+/// accessor.
 fn renew_found(
     ctx: &mut Context<'_>,
     caller: &Caller<'_>,
@@ -210,6 +214,7 @@ fn renew_found(
     let mut increment_ms = TokenRenewRequest::parse(body)?.increment.get()?.saturating_mul(MS_PER_S);
     let (held, params) =
         caller.methods.may_renew(ctx, &found.entry, caller.certificates, caller.responses)?;
+
     let mut found = found.clone();
     let entry = Arc::make_mut(&mut found.entry);
     if let Some(params) = params {
@@ -221,6 +226,9 @@ fn renew_found(
             increment_ms = lifetimes.ttl_ms;
         }
     }
+
+    // A token that renews itself spends one use. It is counted here, since `plan_use` skips a token that the
+    // transaction writes.
     let is_own = caller.identified.hash() == found.hash;
     let uses_left = entry.uses_left;
     if is_own {
@@ -232,6 +240,8 @@ fn renew_found(
         renewed.txn = Txn::default();
     }
     renewed.txn.preconditions.extend(held);
+
+    // Methods that ask another system refresh the entity's groups, which may change its policies.
     let mut policies = identity_policies(ctx, &found)?;
     if let Some(origin) = &found.entry.login
         && let Some(method) = caller.methods.of_kind(origin.method)
@@ -248,6 +258,7 @@ fn renew_found(
     {
         policies = ResolvedEntity::after_login(ctx.view, ctx.barrier, entity)?.policies;
     }
+
     let auth = AuthBlock::of(&renewed.entry, token, found.is_orphan(), renewed.lasts_ms, &policies);
     let mut reply = Reply { warnings: renewed.warnings, ..Reply::empty(200) };
     let token_issue_time = time_text(renewed.entry.created_ms / MS_PER_S * MS_PER_S);
@@ -309,12 +320,14 @@ pub fn plan_use(ctx: &mut Context<'_>, caller: &Identified, txn: &mut Txn) -> Re
     if uses_left == 0 {
         return Ok(());
     }
+
     let hash = caller.hash();
     let key = store::token_key(ctx.barrier, &hash);
     // The request has revoked or renewed the token itself, which counts as its use.
     if txn.writes.iter().any(|write| write.key == key) {
         return Ok(());
     }
+
     if uses_left == 1 {
         store::delete(ctx.barrier, txn, &hash, &caller.entry);
         return crate::token::clear::put(ctx, txn, &hash);

@@ -1,4 +1,5 @@
-//! `sys/import/tokens`: takes over a live token of Vault or OpenBao, or what has become of it there since the last import.
+//! `sys/import/tokens`: imports a live token of Vault or OpenBao, or the changes to it there since the last
+//! import.
 
 use std::collections::BTreeMap;
 
@@ -28,11 +29,11 @@ use crate::wrapping;
 
 const CREATE_PATH: &str = "auth/token/create";
 
-/// An item's fields. Those that are not explained are as in [`TokenEntry`].
+/// The fields of one token in an import. Fields without a comment mean the same as in [`TokenEntry`].
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Foreign {
-    /// Without its envelope, as `parent` is.
+    /// The token without its envelope. The same holds for `parent`.
     token: Zeroizing<String>,
     parent: Zeroizing<String>,
     accessor: String,
@@ -56,7 +57,7 @@ struct Foreign {
     explicit_max_ttl_ms: u64,
     period_ms: u64,
     login: Option<ForeignLogin>,
-    /// By path, each as JSON text.
+    /// The cubbyhole's entries by path, each as JSON text.
     cubbyhole: BTreeMap<String, Zeroizing<String>>,
 }
 
@@ -68,7 +69,7 @@ struct ForeignLogin {
     internal_data: Map<String, Value>,
 }
 
-/// Who imports tokens, and where to.
+/// The caller who imports tokens, and the mounts and login methods that the tokens are attached to.
 #[derive(Clone, Copy)]
 pub struct TokenImport<'a> {
     pub caller: &'a Identified,
@@ -77,8 +78,11 @@ pub struct TokenImport<'a> {
 }
 
 impl TokenImport<'_> {
+    /// Plans the import of one token.
+    ///
     /// # Errors
-    /// [`Error::Invalid`]: the token stays out. [`Error::Refused`]: the caller could not create such a token.
+    /// [`Error::Invalid`]: the token cannot be imported. [`Error::Refused`]: the caller could not create such
+    /// a token.
     pub fn plan(self, ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result<Outcome, Error> {
         let mut given = Foreign::deserialize(item.fields).map_err(|_| foreign::malformed())?;
         foreign::to_cluster_time(
@@ -89,7 +93,11 @@ impl TokenImport<'_> {
         entry.bound_cidrs = lenient::networks(item.fields, "bound_cidrs")?.unwrap_or_default();
         self.check_rights(&entry, given.login.is_some())?;
         let contents = given.cubbyhole(&entry)?;
+        // The next import compares with this mark, to see which uses and cubbyhole changes happened at the
+        // other server.
         let mark = format!("{} {}", given.num_uses, fingerprint(ctx, &contents));
+
+        // A token that already has a record here is updated.
         let Context { view, barrier, now_ms, .. } = *ctx;
         let hash = barrier.token_hash(given.token.as_bytes());
         if let Some(here) = store::load(view, barrier, &store::token_key(barrier, &hash), now_ms)? {
@@ -100,14 +108,17 @@ impl TokenImport<'_> {
             let lives = update(ctx, txn, item, &given, &here, entry.policies, contents)?;
             return Ok(if lives { Outcome::Brought(mark) } else { Outcome::Ended });
         }
+
+        // A token that was revoked or used up here must not come back.
         let was_here = item.is_known
             || imported::accessor(view, barrier, &hash)?.is_some_and(|known| known == given.accessor);
         let indexed = imported::hash(view, barrier, &given.accessor)?;
-        // The count of its uses here has expired with it.
+        // The token's count of uses here has expired with its record, so it may have been used up.
         let may_be_used_up = item.is_known && given.num_uses > 0;
         if (was_here && indexed.is_none()) || may_be_used_up || given.expires_ms <= now_ms {
             return Ok(Outcome::Ended);
         }
+
         if indexed.is_some_and(|other| other != hash)
             || foreign::revision(ctx, txn, store::key_at(barrier, &given.accessor))? != 0
             || foreign::revision(ctx, txn, record::key(barrier, &given.lease_id))? != 0
@@ -117,10 +128,12 @@ impl TokenImport<'_> {
             ));
         }
         foreign::revision(ctx, txn, imported::accessor_key(barrier, &given.accessor))?;
+
         entry.maker = self.caller.maker();
         if !admits_entity(ctx, txn, &entry)? || !self.attach(ctx, txn, &given, &mut entry)? {
             return Ok(Outcome::Ended);
         }
+
         // A token of this cluster may have had the same custom ID.
         if !was_here && !given.token.contains('.') {
             clear::make_room(ctx, txn, &hash)?;
@@ -134,11 +147,12 @@ impl TokenImport<'_> {
         Ok(Outcome::Brought(mark))
     }
 
-    /// With these rights, the caller could get such a token by other routes too.
+    /// Checks that the caller has rights with which they could get such a token by other routes too.
     fn check_rights(self, entry: &TokenEntry, is_login: bool) -> Result<(), Error> {
         if self.caller.entry.kind == TokenKind::Batch || self.caller.entry.uses_left > 0 {
             return Err(Error::refused("batch tokens and tokens with limited uses cannot import tokens"));
         }
+
         let acl = self.caller.identity.acl();
         acl.require(&Right::new(Write, CREATE_PATH).with_sudo(true))?;
         if !entry.entity_id.is_empty() {
@@ -194,11 +208,13 @@ impl TokenImport<'_> {
                     }
                 };
             };
+
             if parent.preconditions.len() > ANCESTORS_MAX {
                 return Err(Error::invalid(format!(
                     "it has more than {ANCESTORS_MAX} ancestors: create a new token"
                 )));
             }
+
             entry.maker = parent.entry.requester(&hash, 0).maker();
             entry.parent = Some(hash);
             txn.preconditions.extend(parent.preconditions);
@@ -208,11 +224,11 @@ impl TokenImport<'_> {
 }
 
 impl Foreign {
-    /// The token's record, as far as it follows from these fields alone.
+    /// Validates these fields, and builds the token's record as far as it follows from them alone.
     fn entry(&self, now_ms: u64) -> Result<TokenEntry, Error> {
         let is_usable =
             |text: &str| (1..=TOKEN_BYTES_MAX).contains(&text.len()) && !text.contains(char::is_control);
-        // In the cluster's own form, a token that was revoked could come back.
+        // Refuse texts in the form of this cluster's own tokens, by which a revoked token could come back.
         let has_foreign_form = match self.token.split_once('.') {
             Some(("s" | "hvs", _)) => self.token.len() < TOKEN_CHARACTERS,
             Some(("b" | "hvb", _)) => false,
@@ -221,6 +237,7 @@ impl Foreign {
         if !is_usable(&self.token) || !is_usable(&self.accessor) || !has_foreign_form {
             return Err(Error::invalid("this is no service token of Vault or OpenBao with its accessor"));
         }
+
         foreign::check_times(&[self.expires_ms, self.ttl_ms, self.renewed_for_ms, self.period_ms])?;
         let (path, lease_name) = foreign::split_id(&self.lease_id)?;
         let is_wrapping = self.policies == [name::RESPONSE_WRAPPING];
@@ -246,9 +263,10 @@ impl Foreign {
                 lease_name: lease_name.to_owned(),
                 envelope_key: self.envelope_key.clone(),
             })),
-            // Revocations spare what is dated after them.
+            // A future date is capped, because revocations spare credentials that are dated after them.
             ..TokenEntry::new(self.accessor.clone(), policies, path, self.created_ms.min(now_ms))
         };
+
         if entry.is_root() {
             return Err(Error::invalid("root tokens are not imported: use this cluster's own"));
         }
@@ -278,7 +296,8 @@ impl Foreign {
     }
 }
 
-/// False if the holder was offboarded here. The token of a disabled entity is taken: it works once that is enabled, as it would there.
+/// Checks a token's entity and policies, and returns false if the holder was offboarded here. The token of a
+/// disabled entity is accepted: it works once the entity is enabled, as it would at the other server.
 fn admits_entity(ctx: &Context<'_>, txn: &mut Txn, entry: &TokenEntry) -> Result<bool, Error> {
     if entry.entity_id.is_empty() {
         return token::check_rules(ctx, &entry.policies, &[]).map(|()| true);
@@ -286,6 +305,7 @@ fn admits_entity(ctx: &Context<'_>, txn: &mut Txn, entry: &TokenEntry) -> Result
     if revocation::load(ctx.view, ctx.barrier, &entry.entity_id)?.is_some() {
         return Ok(false);
     }
+
     let resolved = ResolvedEntity::load(ctx.view, ctx.barrier, &entry.entity_id)?.ok_or_else(|| {
         Error::invalid("its entity is not here: import that, or have its holder log in again")
     })?;
@@ -308,14 +328,21 @@ fn update(
     let hash = here.hash.as_str();
     let mut entry = (*here.entry).clone();
     let mut expires_ms = here.expires_at_ms;
-    // In a namespace, the name of a policy is qualified while there is no such policy.
+
+    // The policies can change between imports: in a namespace, a policy's name is qualified while there is no
+    // such policy.
     entry.policies = policies;
+
+    // The later renewal wins.
     if given.renewed_ms >= entry.renewed_ms {
         (entry.renewed_ms, entry.renewed_for_ms) = (given.renewed_ms.min(ctx.now_ms), given.renewed_for_ms);
         (entry.period_ms, entry.explicit_max_ttl_ms) = (given.period_ms, given.explicit_max_ttl_ms);
-        // If that is past, the token expires as it is written: a later import may show that it was renewed in time.
+        // If that time is past, the token expires as it is written. It is not revoked, since a later import
+        // may show that it was renewed in time.
         expires_ms = given.expires_ms.max(1);
     }
+
+    // Uses at both servers count.
     if entry.uses_left > 0 {
         let used_there = uses_before.parse().unwrap_or(entry.uses_left).saturating_sub(given.num_uses);
         entry.uses_left = entry.uses_left.saturating_sub(used_there);
@@ -323,14 +350,20 @@ fn update(
             return token::end_all(ctx, txn, [(hash, &entry)]).map(|()| false);
         }
     }
+
+    // The token may have become an orphan at the other server.
     if let Some(parent) = here.entry.listed_below().filter(|_| given.parent.is_empty()) {
         txn.delete(store::child_key(ctx.barrier, parent, hash));
         entry.parent = None;
     }
+
     txn.preconditions.extend(here.preconditions.iter().cloned());
     store::put_again(ctx, txn, hash, &entry, expires_ms)?;
     store::put_index(ctx, txn, hash, &entry, expires_ms)?;
     token::lease::prolong_for_role(ctx, txn, hash, &entry, expires_ms)?;
+
+    // A cubbyhole that is unchanged here is replaced. If both sides have changed it, the entries here take
+    // precedence.
     let (mut kept, revision) =
         cubbyhole::load(ctx, hash)?.map(|found| (found.value, found.revision)).unwrap_or_default();
     if fingerprint(ctx, &kept) == contents_before {
@@ -346,7 +379,8 @@ fn update(
     Ok(true)
 }
 
-/// Empty for an empty cubbyhole, as nearly all are.
+/// Returns a keyed hash of a cubbyhole's contents, or an empty text if the cubbyhole is empty, as nearly all
+/// are.
 fn fingerprint(ctx: &Context<'_>, contents: &CubbyholeContents) -> String {
     if contents.entries.is_empty() {
         return String::new();

@@ -64,7 +64,7 @@ impl Info {
 /// The parts of a response, as they are stored.
 #[derive(Serialize, Deserialize)]
 struct Response {
-    /// Vault stores none.
+    /// Vault stores no status, so imported responses get the default.
     #[serde(default = "ok")]
     status: u16,
     lease_duration: u64,
@@ -88,8 +88,9 @@ pub(crate) fn adopt(entry: &TokenEntry, kept: &mut CubbyholeContents) -> Result<
     if response.is_none_or(|text| serde_json::from_str::<Response>(text).is_err()) {
         return Err(Error::invalid("its wrapped answer cannot be read: ask for the answer again"));
     }
+
     let info = Info {
-        // After a rewrap, it is not the token's own path.
+        // After a rewrap, the creation path differs from the token's own path.
         creation_path: field(INFO, "creation_path").and_then(Value::as_str).unwrap_or(&entry.path).to_owned(),
         creation_ms: field(INFO, "creation_time").and_then(fields::moment_ms_of).unwrap_or(entry.created_ms),
         creation_ttl_s: entry.ttl_ms / MS_PER_S,
@@ -115,6 +116,7 @@ pub fn wrap(
     if reply.wrap_info.is_some() || (reply.data.is_none() && reply.auth.is_none()) {
         return Ok(());
     }
+
     let part = |text: &Option<Zeroizing<Vec<u8>>>| match text {
         Some(text) => {
             serde_json::from_slice(text).map_err(|_| Error::Corrupt("a response is not JSON".to_owned()))
@@ -130,6 +132,7 @@ pub fn wrap(
         warnings: (!reply.warnings.is_empty()).then(|| reply.warnings.clone()),
         auth: part(&reply.auth)?,
     };
+
     // The accessor of a token, or of an AppRole secret ID.
     let of_secret_id = || response.data.get("secret_id_accessor").filter(|_| path.starts_with("auth/"));
     let wrapped_accessor = response.auth.get("accessor").or_else(of_secret_id);
@@ -137,6 +140,7 @@ pub fn wrap(
     let of_login = || response.auth["entity_id"].as_str().unwrap_or_default().to_owned();
     let holder = caller.map_or_else(of_login, |caller| caller.entry.entity_id.clone());
     let maker = caller.map(Identified::maker).unwrap_or_default();
+
     let response = serde_json::to_string(&response).expect("text and numbers always become JSON");
     let info = Info {
         creation_path: path.to_owned(),
@@ -144,6 +148,8 @@ pub fn wrap(
         creation_ttl_s: ttl_s,
         wrapped_accessor,
     };
+
+    // Replace the reply, but keep its audit details and the header that names the targets of references.
     let granted = plan.reply.granted.take();
     let headers = plan.reply.headers.extract_if(.., |(name, _)| name == TARGETS_HEADER).collect();
     plan.reply =
@@ -168,6 +174,7 @@ fn put(
         holder,
         maker,
     )?;
+
     let mut kept = CubbyholeContents::default();
     kept.entries.insert(RESPONSE.to_owned(), Map::from_iter([(RESPONSE.to_owned(), response.into())]));
     info.keep_in(&mut kept);
@@ -175,6 +182,7 @@ fn put(
         Error::TooLarge(_) => Error::TooLarge("the response is too large to wrap".to_owned()),
         other => other,
     })?;
+
     let wrap_info = WrapInfo {
         token: Zeroizing::new(made.token.expose().to_owned()),
         accessor: made.accessor,
@@ -206,6 +214,7 @@ pub fn handle(
             false => Err(Error::invalid("endpoint requires response wrapping to be used")),
         };
     }
+
     // Without the field, the caller's own token is meant; an empty field is a mistake.
     if body.get("token").and_then(Value::as_str) == Some("") {
         return Err(Error::Denied);
@@ -213,6 +222,7 @@ pub fn handle(
     let named = TokenOrOwnRequest::parse(body)?.token.filter(|token| !token.is_empty());
     let token = named.as_deref().map_or(own, String::as_str);
     let (found, wrapped) = find(ctx, token)?.ok_or_else(not_valid)?;
+
     match request {
         WrappingRequest::Unwrap => {
             let mut txn = token::plan_revoke_once(ctx, &found)?;
@@ -244,6 +254,7 @@ pub fn not_valid() -> Error {
     Error::invalid("wrapping token is not valid or does not exist")
 }
 
+/// Finds a valid wrapping token, with the response that it holds.
 fn find(ctx: &Context<'_>, token: &str) -> Result<Option<(StoredToken, Wrapped)>, Error> {
     if token.is_empty() || token.len() > token::BATCH_TOKEN_BYTES_MAX {
         return Ok(None);
@@ -252,6 +263,7 @@ fn find(ctx: &Context<'_>, token: &str) -> Result<Option<(StoredToken, Wrapped)>
     let Some(found) = found.filter(|found| found.entry.is_wrapping() && !found.is_overdue(ctx)) else {
         return Ok(None);
     };
+
     let Some(mut kept) = cubbyhole::load(ctx, &found.hash)? else { return Ok(None) };
     let mut take = |name: &str| kept.value.entries.remove(name);
     let response = take(RESPONSE).and_then(|mut entry| entry.remove(RESPONSE));
