@@ -31,7 +31,7 @@ impl Action {
         NAMED.iter().find(|(_, known)| *known == name).map(|(action, _)| *action)
     }
 
-    /// `None`: the operation is not one of AWS.
+    /// Returns the action of a cloud operation; `None`: the operation is not one of AWS's.
     pub fn from_operation(operation: CloudOperation) -> Option<Self> {
         NAMED.iter().map(|(action, _)| *action).find(|action| action.operation() == operation)
     }
@@ -54,7 +54,7 @@ pub struct Actions(u32);
 impl Actions {
     pub const NONE: Self = Self(0);
     pub const ALL: Self = Self((1 << NAMED.len()) - 1);
-    /// Those that are about no secret, so that only the `Resource` `*` matches.
+    /// The actions that are about no particular secret, so that only the `Resource` `*` matches them.
     pub(super) const WITHOUT_RESOURCE: Self =
         Self::of(&[Action::ListSecrets, Action::GetRandomPassword, Action::BatchGetSecretValue]);
 
@@ -84,6 +84,7 @@ impl Actions {
         self.meets(Self::of(&[action]))
     }
 
+    /// Whether both sets have an action in common.
     pub fn meets(self, other: Self) -> bool {
         self.0 & other.0 != 0
     }
@@ -92,7 +93,7 @@ impl Actions {
         NAMED.iter().map(|(action, _)| *action).filter(move |action| self.has(*action))
     }
 
-    /// Whether it has all those of Secrets Manager.
+    /// Whether the set has all actions of Secrets Manager.
     pub(super) fn has_all_of_secrets(self) -> bool {
         self.with(Self::of(&[Action::InvokeFunction])) == Self::ALL
     }

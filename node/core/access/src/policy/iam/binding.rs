@@ -1,4 +1,4 @@
-//! Binds the names in a resource policy to those who had them when it was written.
+//! Binds the names in a resource policy to the principals who had them when the policy was written.
 //!
 //! Users and roles have no ID of their own, and a policy may name somebody who does not exist yet. So a principal's ID is its name
 //! with a *generation*: the number of times that the name was released before. A policy stores the generations of its names, and each
@@ -33,9 +33,10 @@ pub(crate) enum Name {
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Generations {
     pub releases: u32,
-    /// The first generation of its latest holder.
+    /// The first generation of the name's latest holder.
     pub since: u32,
-    /// The entities and mounts that have released it, each with its generations.
+    /// The entities and mounts that have released the name, each with the generations in which it held the
+    /// name.
     pub holders: FormerNames,
 }
 
@@ -59,7 +60,7 @@ impl Name {
         text
     }
 
-    /// It is stored.
+    /// Returns the name's key in bindings and records. Keys are stored, so their form must not change.
     pub(crate) fn key(&self) -> String {
         match self {
             Self::Account(id) => format!("account/{id}"),
@@ -75,7 +76,7 @@ impl Name {
         Ok(found.map(|found| found.value).unwrap_or_default())
     }
 
-    /// That of its latest holder.
+    /// Returns the tenure of the name's latest holder.
     pub(crate) fn tenure(&self, ctx: &Context<'_>) -> Result<Tenure, Error> {
         Ok(self.during(self.generations(ctx)?.since..=u32::MAX))
     }
@@ -86,16 +87,18 @@ impl Name {
 }
 
 impl Tenure {
+    /// Whether a policy with these bindings means the holder of this tenure.
     pub(crate) fn is_meant_by(&self, bindings: &Bindings) -> bool {
         self.generations.contains(bindings.get(&self.key).unwrap_or(&0))
     }
 
+    /// Whether the tenure excludes any generation.
     pub(super) fn is_limited(&self) -> bool {
         self.generations != (0..=u32::MAX)
     }
 }
 
-/// `path` is a [`Name::key`], or the ID of a holder.
+/// Returns the key of the record at `path`, which is a [`Name::key`] or the ID of a holder.
 pub(crate) fn record_key(ctx: &Context<'_>, path: &str) -> Vec<u8> {
     ctx.barrier.key(Kind::PrincipalName, [path])
 }
@@ -105,7 +108,8 @@ pub(crate) fn former_names(ctx: &Context<'_>, holder: &str) -> Result<FormerName
     Ok(found.map(|found| found.value).unwrap_or_default())
 }
 
-/// A cluster without resource policies neither writes nor reads these records.
+/// Whether any mount, including those in the trash, has resource policies. A cluster without them neither
+/// writes nor reads these records.
 pub(crate) fn is_in_use(mounts: &MountTable) -> bool {
     let trashed = mounts.trashed.iter().map(|trashed| &trashed.record);
     mounts.iter().map(|mount| &mount.record).chain(trashed).any(|record| record.has_resource_policies)

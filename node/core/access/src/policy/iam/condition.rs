@@ -16,7 +16,7 @@ use super::truth::Truth;
 pub(super) struct Condition {
     key: Key,
     operator: Operator,
-    /// It is enough that one of them fits.
+    /// The values to compare with. One match is enough.
     operands: Vec<Operand>,
 }
 
@@ -61,7 +61,7 @@ enum Operand {
     Text(Text),
     Arn(ArnPattern),
     Bool(bool),
-    /// Of a date: Unix milliseconds.
+    /// A number, or a date in Unix milliseconds.
     Number(i64),
     Network(IpNet),
 }
@@ -79,6 +79,7 @@ pub(super) fn parse(block: &Value) -> Result<Vec<Condition>, String> {
             if !operator.test.compares(&key) {
                 return Err(format!("{name} cannot compare the condition key{shown}"));
             }
+
             let values = values.as_array().map_or(std::slice::from_ref(values), Vec::as_slice);
             let operands = values.iter().map(|value| operator.test.operand(value));
             let operands =
@@ -183,23 +184,28 @@ impl Test {
     }
 }
 
-/// A day, a time by RFC 3339, or seconds since 1970.
+/// Parses a day, a time in RFC 3339, or seconds since 1970, into Unix milliseconds.
 fn moment_ms(text: &str) -> Option<i64> {
     let read = |text: String| fields::moment_ms_of(&Value::String(text));
     read(text.to_owned()).or_else(|| read(format!("{text}T00:00:00Z")))?.try_into().ok()
 }
 
 impl Condition {
+    /// Evaluates the condition. The result is `Maybe` if it depends on facts that are not known.
     pub(super) fn holds(&self, lookup: Lookup<'_>) -> Truth {
         let Operator { test, is_negated, if_exists, qualifier } = self.operator;
         let Some(values) = lookup(&self.key) else { return Truth::Maybe };
         if test == Test::Null {
             return self.operands.contains(&Operand::Bool(values.is_empty())).into();
         }
+
+        // The key is absent. Then `IfExists`, `ForAllValues`, and a negated operator without a qualifier
+        // hold.
         if values.is_empty() {
             let holds = qualifier.map_or(is_negated, |qualifier| qualifier == Qualifier::ForAllValues);
             return (holds || if_exists).into();
         }
+
         let each = values.iter().map(|(value, is_real)| {
             let fits = Truth::any(self.operands.iter().map(|operand| operand.fits(test, value, lookup)));
             fits.min(*is_real).negated_if(is_negated)
@@ -211,7 +217,7 @@ impl Condition {
         }
     }
 
-    /// The callers that it spells out. The account of a user name is empty.
+    /// Returns the principals that the condition spells out. For a user name, the account is empty.
     pub(super) fn principals(&self) -> impl Iterator<Item = Principal> {
         self.operands.iter().filter_map(|operand| match (&self.key, operand) {
             (Key::PrincipalArn, Operand::Arn(arn)) => Principal::parse(&arn.written),
@@ -223,7 +229,7 @@ impl Condition {
         })
     }
 
-    /// Whether it is met only by callers of other accounts than this one.
+    /// Whether the condition is met only by callers of accounts other than `own`.
     pub(super) fn excludes_account(&self, own: &str) -> bool {
         let is_foreign = |principal: &Principal| matches!(principal, Principal::Named { account, .. } if !account.is_empty() && account != own);
         !self.operator.is_negated && self.principals().filter(is_foreign).count() == self.operands.len()
@@ -233,7 +239,8 @@ impl Condition {
         self.operator.is_negated
     }
 
-    /// Whether it holds only for callers that it names, so that a statement for everybody is not public.
+    /// Whether the condition holds only for callers that it names, so that a statement for everybody is not
+    /// public.
     pub(super) fn narrows_callers(&self) -> bool {
         let Operator { test, is_negated, if_exists, qualifier } = self.operator;
         let is_fixed = |operand: &Operand| match operand {
@@ -241,12 +248,13 @@ impl Condition {
             Operand::Arn(arn) => {
                 arn.fields.as_ref().is_some_and(|fields| fields.iter().all(|field| field.literal().is_some()))
             }
-            // AWS's bounds.
+            // AWS counts wider networks than these as public.
             Operand::Network(IpNet::V4(network)) => network.prefix_len() >= 8,
             Operand::Network(IpNet::V6(network)) => network.prefix_len() >= 32,
             Operand::Bool(_) | Operand::Number(_) => false,
         };
-        // The account is that of every token, so it narrows nothing.
+
+        // Every token has the same account, so a condition on the account narrows nothing.
         matches!(self.key, Key::PrincipalArn | Key::UserName | Key::UserId | Key::SourceIp)
             && !(test == Test::Null || is_negated || if_exists || qualifier == Some(Qualifier::ForAllValues))
             && self.operands.iter().all(is_fixed)

@@ -10,12 +10,13 @@ use super::key::{ROTATOR_KEY, repeated};
 use super::principal::Principal;
 use super::text::{ArnPattern, Text};
 
-/// Longest document, in bytes: AWS's bound for a resource policy, and twice that for others without their blanks.
+/// Longest document, in bytes. This is AWS's limit for a resource policy, and twice its limit for other
+/// policies, which it counts without whitespace.
 const BYTES_MAX: usize = 20_480;
-/// Statements that one refusal names.
+/// Maximum number of faults that one error message names.
 const FAULTS_MAX: usize = 16;
 const VERSION: &str = "2012-10-17";
-/// In which `${` has no meaning.
+/// The older version of the language, in which `${` has no meaning.
 const OLD_VERSION: &str = "2008-10-17";
 
 const STATEMENT_ELEMENTS: [&str; 8] =
@@ -33,7 +34,7 @@ pub struct Document {
     pub statements: Vec<Statement>,
     /// A warning for each statement that is about other services, wholly or in part.
     pub(super) ignored: Vec<String>,
-    /// It may ask for a secret's rotator, which costs a read.
+    /// The document mentions the condition key for a secret's rotator, whose value costs a further read.
     pub names_rotator: bool,
 }
 
@@ -45,22 +46,24 @@ pub enum Effect {
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Statement {
-    /// Counted from 1.
+    /// The statement's position in its document, counted from 1.
     pub number: usize,
     pub sid: Option<String>,
     pub effect: Effect,
     pub actions: Actions,
-    /// Those of `actions` that are named without a wildcard.
+    /// The subset of `actions` that is named without a wildcard.
     pub(super) spelled_out: Actions,
     /// Empty in a caller's policy.
     pub(super) principals: Vec<Principal>,
     pub(super) resources: Vec<ArnPattern>,
-    /// `NotResource`.
+    /// The statement has `NotResource`, so it applies to all but `resources`.
     pub(super) excludes_resources: bool,
     pub(super) conditions: Vec<Condition>,
 }
 
 impl Document {
+    /// Parses the policy of a caller or of a secret.
+    ///
     /// # Errors
     /// A message for the author.
     pub fn parse(text: &str, attachment: Attachment) -> Result<Self, String> {
@@ -77,6 +80,7 @@ impl Document {
         if elements.get("Id").is_some_and(|id| !id.is_string()) {
             return Err("Id must be a string".to_owned());
         }
+
         let listed = elements.get("Statement").map(one_or_more).filter(|listed| !listed.is_empty());
         let (mut statements, mut ignored, mut faults) = (Vec::new(), Vec::new(), Vec::new());
         let mut names_rotator = false;
@@ -94,7 +98,9 @@ impl Document {
         if names_rotator && attachment == Attachment::Secret {
             faults.push("AllowRotationLambdaArn belongs into the policy of the function's role".to_owned());
         }
-        // Policies from AWS are about many services, and their author should not find that out one at a time.
+
+        // All faults are reported together: policies from AWS are about many services, and their author
+        // should not have to find the faults one at a time.
         faults.truncate(FAULTS_MAX);
         if faults.is_empty() {
             Ok(Self { statements, ignored, names_rotator })
@@ -103,7 +109,7 @@ impl Document {
         }
     }
 
-    /// The first storage format whose releases can read it.
+    /// Returns the first storage format whose releases can read the document.
     pub fn since_format(&self) -> u32 {
         const IAM: u32 = 7;
         if self.names_rotator || !self.ignored.is_empty() { format::HISTORY } else { IAM }
@@ -111,7 +117,8 @@ impl Document {
 }
 
 impl Statement {
-    /// `None`: it is only about other services.
+    /// Parses one statement. Returns `None` if it is only about other services. Adds a warning to `ignored`
+    /// if any part of it is.
     fn parse(
         statement: &Value,
         number: usize,
@@ -123,6 +130,7 @@ impl Statement {
             return Err("NotPrincipal is not supported: use \"Principal\": \"*\" with ArnNotEquals on aws:PrincipalArn".into());
         }
         only_known(elements, &STATEMENT_ELEMENTS)?;
+
         let sid = match elements.get("Sid") {
             None => None,
             Some(Value::String(sid)) if !sid.chars().any(char::is_control) => {
@@ -146,10 +154,13 @@ impl Statement {
                 );
             }
         };
+
+        // Leave out the actions and resources of other services.
         let (mut names, mut resources) = (either(elements, "Action")?, either(elements, "Resource")?);
         let guards_keys = effect == Effect::Deny && foreign::reaches_keys(&names, &resources);
         let other_action = names.0.iter().copied().find(|name| foreign::is_action(name));
-        // A secret's policy is about that secret alone, and its API has no warnings.
+        // In a secret's policy they are errors instead: it is about that secret alone, and its API has no
+        // warnings.
         let has_foreign = attachment == Attachment::Caller
             && (other_action.is_some() || resources.0.iter().copied().any(foreign::is_resource));
         if has_foreign {
@@ -157,6 +168,9 @@ impl Statement {
             resources.0.retain(|resource| !foreign::is_resource(resource));
         }
         let ((actions, spelled_out), (resources, excludes_resources)) = (actions(names)?, resources);
+
+        // In AWS a denial of KMS keys guards secrets. It can be left out only if the rest of the statement
+        // denies all secrets anyway.
         if has_foreign {
             // A condition on tags, or on a key of Secrets Manager, holds differently for keys and for secrets.
             let condition =
@@ -168,6 +182,7 @@ impl Statement {
             if guards_keys && !denies_as_much {
                 return Err(foreign::GUARDS_SECRETS.to_owned());
             }
+
             let example = other_action.map(repeated).filter(|name| !name.is_empty());
             let example = example.map(|name| format!(", such as{name},")).unwrap_or_default();
             ignored.push(format!(
@@ -177,6 +192,7 @@ impl Statement {
                 return Ok(None);
             }
         }
+
         let resources = resources.into_iter().map(resource).collect::<Result<_, _>>()?;
         let conditions = elements.get("Condition").map(condition::parse).transpose()?.unwrap_or_default();
         Ok(Some(Self {
@@ -196,13 +212,13 @@ impl Statement {
         !self.conditions.is_empty()
     }
 
-    /// Its resources as they are written.
+    /// Returns the statement's resources as they are written.
     pub fn resources_text(&self) -> String {
         let written: Vec<&str> = self.resources.iter().map(|resource| resource.written.as_str()).collect();
         format!("{}{}", if self.excludes_resources { "all but " } else { "" }, written.join(", "))
     }
 
-    /// Whether both say the same, wherever they stand.
+    /// Whether both statements say the same, apart from their numbers and `Sid`s.
     pub fn is_like(&self, other: &Self) -> bool {
         *self == Self { number: self.number, sid: self.sid.clone(), ..other.clone() }
     }
@@ -221,7 +237,7 @@ fn one_or_more(value: &Value) -> &[Value] {
     value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
 }
 
-/// The texts of the element `name` or of its negation, and whether it is the latter.
+/// Returns the texts of the element `name` or of its negation, and whether it is the negation.
 fn either<'a>(elements: &'a Map<String, Value>, name: &str) -> Result<Element<'a>, String> {
     let (value, is_negated) = match (elements.get(name), elements.get(&format!("Not{name}"))) {
         (Some(value), None) => (value, false),
@@ -233,7 +249,7 @@ fn either<'a>(elements: &'a Map<String, Value>, name: &str) -> Result<Element<'a
     Ok((texts.ok_or_else(|| format!("{name} must be a string, or a list of at least one"))?, is_negated))
 }
 
-/// The actions that a statement is about, and those of them that it spells out.
+/// Returns the actions that a statement applies to, and the subset that it names without a wildcard.
 fn actions((names, is_negated): Element<'_>) -> Result<(Actions, Actions), String> {
     let (mut all, mut spelled_out) = (Actions::NONE, Actions::NONE);
     for name in names {
@@ -251,6 +267,7 @@ fn actions((names, is_negated): Element<'_>) -> Result<(Actions, Actions), Strin
             };
             return Err(format!("the action{} is not supported: {advice}", repeated(name)));
         }
+
         all = all.with(found);
         if !name.contains(['*', '?']) {
             spelled_out = spelled_out.with(found);

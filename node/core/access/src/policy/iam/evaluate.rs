@@ -1,4 +1,5 @@
-//! Evaluates a caller's policies and that of a secret: any statement that denies wins, and else one must allow each action.
+//! Evaluates a caller's policies and a secret's policy. Any statement that denies wins. Otherwise each action
+//! must be allowed by some statement.
 
 use std::sync::Arc;
 
@@ -7,7 +8,7 @@ use super::document::{Document, Effect, Statement};
 use super::question::{Asker, Question};
 use super::truth::Truth;
 
-/// In place of a policy's name, for the policy of a secret.
+/// Stands for a secret's policy where a policy's name is expected.
 pub const RESOURCE_POLICY: &str = "(resource policy)";
 
 /// A caller's policy in IAM's language.
@@ -20,14 +21,14 @@ pub struct Attached {
 /// A statement that applies to a request, or may.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Cited<'a> {
-    /// `None`: the secret's.
+    /// The name of the caller's policy; `None`: the statement is in the secret's policy.
     pub policy: Option<&'a Arc<str>>,
     pub statement: &'a Statement,
     pub applies: Truth,
 }
 
 impl Cited<'_> {
-    /// Whether it denies, in a policy of the caller.
+    /// Whether the statement is a denial in one of the caller's policies.
     pub fn is_own_denial(&self) -> bool {
         self.policy.is_some() && self.statement.effect == Effect::Deny
     }
@@ -51,6 +52,7 @@ pub fn evaluate<'a>(policies: &'a [Attached], asker: Asker<'_>, question: &'a Qu
             }
         }
     }
+
     let strongest = |effect, actions| {
         let fits =
             |cited: &&Cited<'_>| cited.statement.effect == effect && cited.statement.actions.meets(actions);
@@ -65,7 +67,7 @@ pub fn evaluate<'a>(policies: &'a [Attached], asker: Asker<'_>, question: &'a Qu
 }
 
 impl Statement {
-    /// Whether it applies to the question, if the resource had this ARN.
+    /// Whether the statement would apply to the question if the resource had this ARN.
     pub(super) fn applies(&self, asker: Asker<'_>, question: &Question, arn: Option<&str>) -> Truth {
         let denies = self.effect == Effect::Deny;
         let is_relevant = match denies {
@@ -75,11 +77,14 @@ impl Statement {
         if !is_relevant {
             return Truth::No;
         }
+
+        // A resource policy sees the caller under the names that were theirs when it was written.
         let is_of_secret = !self.principals.is_empty();
         let bound = (is_of_secret && !asker.0.claims.is_empty())
             .then(|| asker.0.bound(&self.principal_names(), &question.resource.bindings, denies));
         let asker = (bound.as_ref().unwrap_or(asker.0), asker.1);
         let lookup = |key: &_| question.values(asker, key);
+
         // A secret's own denial was about this secret when it was attached, and stays so under another name.
         let resource = match denies && is_of_secret {
             true => Truth::Yes,
@@ -89,6 +94,7 @@ impl Statement {
         if resource == Truth::No {
             return Truth::No;
         }
+
         let account = &question.resource.account;
         let principals = self.principals.iter().map(|principal| principal.matches(asker.0, account, denies));
         let principal = principals.max().unwrap_or(Truth::Yes);

@@ -1,8 +1,9 @@
-//! The parts of a caller's statement that are about other services of AWS. They are left out, unless that would allow more.
+//! Recognizes the parts of a caller's statement that are about other services of AWS. Such parts are left
+//! out, unless that would allow more.
 
 use super::text::Text;
 
-/// Secrets Manager calls these in the caller's name, so in AWS a `Deny` of one guards secrets.
+/// Secrets Manager calls these actions on the caller's behalf, so in AWS a `Deny` of one guards secrets.
 const KEY_ACTIONS: [&str; 6] = [
     "kms:decrypt",
     "kms:encrypt",
@@ -19,7 +20,8 @@ pub(super) const GUARDS_SECRETS: &str = "it denies the use of KMS keys, which in
 /// The texts of an element, and whether it is `NotAction` or `NotResource`.
 pub(super) type Element<'a> = (Vec<&'a str>, bool);
 
-/// No other service has such a word in its name, so that is a misspelling of ours.
+/// Whether `name` can be that of another AWS service. None has "secret" or "smanager" in its name, so such a
+/// name is a misspelling of `secretsmanager`.
 fn is_other_service(name: &str) -> bool {
     !name.is_empty()
         && !["secret", "smanager"].iter().any(|word| name.contains(word))
@@ -30,6 +32,7 @@ fn covers(pattern: &str, lower_case: &str) -> bool {
     Text::parse(&pattern.to_ascii_lowercase(), true).is_ok_and(|pattern| pattern.may_match(lower_case))
 }
 
+/// Whether this is an action of another service.
 pub(super) fn is_action(name: &str) -> bool {
     let (service, own) = name.split_once(':').unwrap_or_default();
     is_other_service(&service.to_ascii_lowercase())
@@ -44,11 +47,12 @@ fn service_of(resource: &str) -> Option<&str> {
     Some(rest.split_once(':').filter(|_| !partition.contains('$'))?.0)
 }
 
+/// Whether this is the ARN of another service's resource.
 pub(super) fn is_resource(resource: &str) -> bool {
     service_of(resource).is_some_and(|service| service != "lambda" && is_other_service(service))
 }
 
-/// Whether a statement with these elements can be about the use of a secret's key.
+/// Whether a statement with these elements can apply to the use of a secret's KMS key.
 pub(super) fn reaches_keys(
     (actions, but_actions): &Element<'_>,
     (resources, but_resources): &Element<'_>,

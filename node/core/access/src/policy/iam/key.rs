@@ -2,7 +2,7 @@
 
 use super::truth::Truth;
 
-/// The values of a key, each with whether it really is one; `None`: they are not known. Empty: the key is absent.
+/// The values of a key, each with how certain it is; `None`: they are not known. Empty: the key is absent.
 pub(super) type Values = Option<Vec<(String, Truth)>>;
 
 pub(super) const ROTATOR_KEY: &str = "secretsmanager:resource/allowrotationlambdaarn";
@@ -10,7 +10,7 @@ pub(super) const ROTATOR_KEY: &str = "secretsmanager:resource/allowrotationlambd
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Key {
     PrincipalArn,
-    /// Of the caller and of the secret: a cluster is one account.
+    /// The account of the caller and of the secret: a cluster is one account.
     Account,
     UserName,
     UserId,
@@ -57,7 +57,7 @@ pub(super) enum Type {
 }
 
 impl Key {
-    /// The names of keys have no case, nor have those of tags in them.
+    /// Parses the name of a key. Case is ignored, also in the name of a tag.
     pub(super) fn parse(name: &str) -> Option<Self> {
         let name = name.to_lowercase();
         if name == ROTATOR_KEY {
@@ -73,6 +73,7 @@ impl Key {
             // Nothing is expanded in a key, so such a tag would silently be absent.
             return (!tag.is_empty() && !tag.contains(['*', '?', '$'])).then(|| key(tag.to_owned()));
         }
+
         Some(match name.as_str() {
             "aws:principalarn" => Self::PrincipalArn,
             "aws:principalaccount" | "aws:resourceaccount" => Self::Account,
@@ -123,13 +124,14 @@ impl Key {
         }
     }
 
-    /// Whether its values are several things. Those of other keys are several names of one thing.
+    /// Whether the key's values are several things. The values of other keys are several names of one thing.
     pub(super) fn is_set(&self) -> bool {
         matches!(self, Self::Parameter(Parameter::TagKeys | Parameter::AddReplicaRegions))
     }
 }
 
-/// A name from a document for its author, if it looks like one: a misplaced secret must not come back in an error.
+/// Quotes a name from a document for an error message, with a leading space. Returns an empty text unless it
+/// looks like a name, because a misplaced secret must not come back in an error.
 pub(super) fn repeated(name: &str) -> String {
     const BYTES_MAX: usize = 64;
     let (service, own) = name.split_once(':').unwrap_or(("", name));

@@ -15,19 +15,19 @@ use super::truth::Truth;
 
 const ABOUT_SUFFIX: &str = "the ARN of a secret ends in a suffix, a hyphen and six characters";
 
-/// A reason to think twice about a secret's policy.
+/// A probable mistake in a secret's policy.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Finding {
-    /// It allows something to everybody.
+    /// A statement allows something to everybody.
     Public(String),
     /// A statement that allows is about another resource, and so has no effect.
     IdleAllow(String),
-    /// The same of one that denies.
+    /// A statement that denies is about another resource.
     IdleDeny(String),
 }
 
 impl Document {
-    /// Warnings about a caller's policy. `exists` says whether a mount has a secret of this name.
+    /// Returns warnings about a caller's policy. `exists` says whether a mount has a secret of a given name.
     pub fn lint(&self, settings: &CloudApis, exists: &dyn Fn(&str, &str) -> bool) -> Vec<String> {
         let mut warnings = self.ignored.clone();
         for statement in &self.statements {
@@ -38,6 +38,7 @@ impl Document {
                     warn(format!("the Resource {:?} {why}", resource.written));
                 }
             }
+
             let is_for_all = statement.resources.iter().any(|resource| resource.fields.is_none());
             let idle = statement.spelled_out.iter().filter(|action| Actions::WITHOUT_RESOURCE.has(*action));
             if statement.effect == Effect::Allow && is_for_all == statement.excludes_resources {
@@ -49,7 +50,7 @@ impl Document {
         warnings
     }
 
-    /// The findings about the policy of the secret with this ARN; `None`: of any secret.
+    /// Checks the document as the policy of the secret with this ARN, or of any secret if `arn` is `None`.
     pub fn findings(&self, arn: Option<&str>) -> Vec<Finding> {
         let mut findings = Vec::new();
         for statement in &self.statements {
@@ -62,6 +63,7 @@ impl Document {
                     "statement {number} allows access to everybody who has a token"
                 )));
             }
+
             let lacks_suffix = match arn {
                 Some(arn) if statement.names(arn) => continue,
                 Some(arn) => statement.names(without_suffix(arn)),
@@ -81,7 +83,7 @@ impl Document {
 }
 
 impl Statement {
-    /// The principals that it spells out, also in conditions, such as `user/kim`.
+    /// Returns the principals that the statement spells out, also in conditions, such as `user/kim`.
     pub(crate) fn principal_names(&self) -> Vec<String> {
         let all =
             self.principals.iter().cloned().chain(self.conditions.iter().flat_map(Condition::principals));
@@ -96,7 +98,8 @@ impl Statement {
         self.may_name(&|_, _| true)
     }
 
-    /// Whether it can apply to any secret of a mount, by the region and the account in their ARNs.
+    /// Whether the statement can apply to any secret of a mount, judged by the region and the account in
+    /// their ARNs.
     pub(crate) fn reaches(&self, settings: &CloudApis, mount: &Mount) -> bool {
         let (region, account) =
             (settings.region_of(mount.path()).unwrap_or_default(), &settings.aws_account_id);
@@ -110,6 +113,7 @@ impl Statement {
             (!condition.is_negated() && condition.holds(&lookup) == Truth::No)
                 || (self.principals.is_empty() && condition.excludes_account(account))
         };
+
         mount.is_kv()
             && (self.effect == Effect::Deny || !region.is_empty())
             && self.may_name(&|own_region, own_account| {
@@ -118,7 +122,7 @@ impl Statement {
             && !self.conditions.iter().any(fails)
     }
 
-    /// Whether it can name a secret whose region and account fit.
+    /// Whether the statement's resources can include a secret whose region and account satisfy `fits`.
     fn may_name(&self, fits: &dyn Fn(&Text, &Text) -> bool) -> bool {
         self.excludes_resources
             || self.resources.iter().any(|resource| {
@@ -128,7 +132,7 @@ impl Statement {
             })
     }
 
-    /// Whether its resources include this one, for every caller.
+    /// Whether the statement's resources include this ARN, for every caller.
     fn names(&self, arn: &str) -> bool {
         let named = Truth::any(self.resources.iter().map(|resource| resource.matches(Some(arn), &|_| None)));
         named.negated_if(self.excludes_resources) == Truth::Yes
@@ -139,6 +143,7 @@ fn lacks_suffix(resource: &ArnPattern) -> bool {
     matches!(resource.fields.as_deref(), Some([.., name]) if name.may_begin_with("secret:") && !name.allows_for_suffix())
 }
 
+/// Explains why a resource matches no secret of this cluster; `None`: it may match one.
 fn never_matches(
     resource: &ArnPattern,
     settings: &CloudApis,
@@ -148,12 +153,14 @@ fn never_matches(
     if !service.may_match("secretsmanager") {
         return None;
     }
+
     let regions = || std::iter::once(&settings.aws_region).chain(settings.aws_regions.keys());
     let mut mounts =
         regions().filter(|own| region.may_match(own)).filter_map(|own| settings.mount_of(own)).peekable();
     let has_region = mounts.peek().is_some();
     // A name such as `db-backup` looks as if it had a suffix.
     let whole_name = name.literal().and_then(|name| name.strip_prefix("secret:"));
+
     let mut reasons = Vec::new();
     if lacks_suffix(resource) || whole_name.is_some_and(|name| mounts.any(|mount| exists(mount, name))) {
         reasons.push(format!("{ABOUT_SUFFIX}, which is missing here: append -??????"));
@@ -180,7 +187,8 @@ fn without_suffix(arn: &str) -> &str {
     arn.get(..arn.len().saturating_sub(SUFFIX_CHARS + 1)).unwrap_or(arn)
 }
 
-/// Names a statement with this effect that would apply, if the secret's ARN had no suffix.
+/// Returns a hint about a statement with this effect that does not apply only because its resource lacks the
+/// suffix of the secret's ARN.
 pub fn suffix_hint(
     policies: &[Attached],
     asker: Asker<'_>,

@@ -22,15 +22,17 @@ const ACCOUNT_DIGITS: usize = 12;
 /// The facts about a caller. By default none is known.
 #[derive(Debug, Clone, Default)]
 pub struct Profile {
-    /// The last fields of its ARNs, each with whether it certainly means this caller.
+    /// The last field of each of the caller's ARNs, with whether it certainly means this caller; `None`: not
+    /// known.
     pub(super) names: Option<Vec<(String, Truth)>>,
-    /// `Some(None)`: it has none.
+    /// The caller's entity. `None`: it is not known. `Some(None)`: the caller has none.
     pub(super) entity: Option<Option<Arc<Entity>>>,
     pub(super) origin: Origin,
-    /// It is there for one purpose, as a wrapping token is, and no statement for everybody allows it anything.
+    /// The caller's token has a single purpose, as a wrapping token does. Statements for everybody allow it
+    /// nothing.
     pub(super) is_restricted: bool,
-    /// Its names that have had several holders, and those that it had earlier. Each is its own in the policies that mean all these
-    /// tenures.
+    /// The caller's names that have had several holders, and the caller's former names. Such a name means
+    /// this caller only in policies whose bindings fit all of its tenures.
     pub(super) claims: Vec<(String, Vec<Tenure>)>,
     /// The values of `aws:username`, if bindings make them differ from the entity's name.
     pub(super) user_names: Option<Vec<(String, Truth)>>,
@@ -52,7 +54,8 @@ impl Profile {
         Self { names: Some(names), entity: Some(entity.cloned().map(Arc::new)), origin, ..Self::default() }
     }
 
-    /// For a role or group, whose tokens have entities that are not known yet.
+    /// Marks the entity as unknown: for a role or group, whose tokens will have entities that are not known
+    /// yet.
     pub(crate) fn forget_entity(&mut self) {
         self.entity = None;
     }
@@ -61,7 +64,7 @@ impl Profile {
         self.is_restricted = true;
     }
 
-    /// `kind` is `user` or `role`.
+    /// Adds a name of the caller. `kind` is `user` or `role`.
     pub(crate) fn add_name(&mut self, kind: &str, name: &str, is_certain: bool) {
         let certainty = if is_certain { Truth::Yes } else { Truth::Maybe };
         self.names.get_or_insert_default().push((format!("{kind}/{name}"), certainty));
@@ -73,13 +76,16 @@ impl Profile {
         }
     }
 
-    /// The caller as one statement of a resource policy sees them, which spells out the names in `spelled`. A denial also holds for
-    /// the later holders of a name.
+    /// Returns the profile as one statement of a resource policy sees it. `spelled` has the names that the
+    /// statement spells out. A denial also holds for the later holders of a name.
     pub(super) fn bound(&self, spelled: &[String], bindings: &Bindings, denies: bool) -> Self {
         let mut names = self.names.clone().unwrap_or_default();
         let entity = self.entity.iter().flatten();
         let mut user_names: Vec<_> =
             entity.map(|entity| (format!("user/{}", entity.name), Truth::Yes)).collect();
+
+        // Sort the claimed names into those that the policy binds to this caller, and those that it binds to
+        // another holder.
         let is_spelled = |name: &str| spelled.iter().any(|other| other.to_lowercase() == name.to_lowercase());
         let claims = self.claims.iter().filter(|(name, _)| is_spelled(name));
         let (own, others): (Vec<_>, Vec<_>) =
@@ -93,13 +99,14 @@ impl Profile {
             list.extend(own.iter().map(|(name, _)| (name.clone(), Truth::Yes)));
             list.dedup();
         }
+
         let bare =
             |(name, certainty): (String, Truth)| Some((name.strip_prefix("user/")?.to_owned(), certainty));
         let user_names = self.entity.is_some().then(|| user_names.into_iter().filter_map(bare).collect());
         Self { names: Some(names), user_names, ..self.clone() }
     }
 
-    /// Equal for callers that no statement can tell apart.
+    /// Returns a text that is equal for callers whom no statement can tell apart.
     pub(crate) fn fingerprint(&self) -> String {
         format!("{:?} {} {}", self.names, self.entity.is_some(), self.is_restricted)
     }
@@ -139,6 +146,7 @@ impl Principal {
         if is_account(text) {
             return Some(Self::Account(text.to_owned()));
         }
+
         let (service, rest) = text.strip_prefix("arn:aws:")?.split_once("::")?;
         let (account, name) = rest.split_once(':').filter(|(account, _)| is_account(account))?;
         let account = account.to_owned();
@@ -153,7 +161,8 @@ impl Principal {
         Some(Self::Named { account, name })
     }
 
-    /// To allow an account leaves the decision to its callers' own policies, as in AWS.
+    /// Whether this principal means the caller. As in AWS, a principal that is a whole account can deny, but
+    /// allows nothing by itself: that is left to the callers' own policies.
     pub(super) fn matches(&self, profile: &Profile, own_account: &str, denies: bool) -> Truth {
         let is_own = |account: &String| account == own_account || profile.former_accounts.contains(account);
         match (self, &profile.names) {

@@ -16,13 +16,15 @@ pub type Asker<'a> = (&'a Profile, u64);
 
 #[derive(Clone, Default)]
 pub struct Question {
-    /// Statements must allow all of them, unless the ACL allows the request. Empty: only the ACL can allow it.
+    /// The actions that statements must all allow, unless the ACL allows the request. Empty: only the ACL can
+    /// allow it.
     pub needs: Actions,
-    /// Further actions that do something of the same: to deny one denies the request.
+    /// Further actions whose effects overlap with the request's. A denial of one of them denies the request.
     pub denied_with: Actions,
-    /// The ACL allows it only with `sudo`.
+    /// The ACL allows the request only with `sudo`.
     pub needs_sudo: bool,
-    /// Further paths of the API at which a rule that denies keeps statements from allowing it.
+    /// Further API paths that concern the request. If a rule denies one of them, statements cannot allow the
+    /// request.
     pub related_paths: Vec<String>,
     pub resource: Resource,
     pub facts: Facts,
@@ -32,22 +34,23 @@ pub struct Question {
 pub struct Resource {
     /// `None`: the action is about no resource.
     pub arn: Option<String>,
-    /// Empty: its mount has none, and then no statement allows anything there.
+    /// The region of the secret's mount. Empty: the mount has none, and then no statement allows anything
+    /// there.
     pub region: String,
     pub account: String,
     pub tags: BTreeMap<String, String>,
-    /// Empty: it has none. `None`: it was not looked up.
+    /// The ARN of the secret's rotator. Empty: it has none. `None`: it was not looked up.
     pub rotator_arn: Option<String>,
     pub policy: Option<Document>,
     pub bindings: Bindings,
-    /// Its policy, or what else statements ask about it, cannot be read: then everything is denied.
+    /// The secret's policy, or another fact that statements need, cannot be read. Then everything is denied.
     pub is_unreadable: bool,
 }
 
 /// The fields of a request that conditions can ask for. By default it has none.
 #[derive(Clone, Default)]
 pub struct Facts {
-    /// Those that were not set are not known, rather than absent.
+    /// Parameters that were not set count as unknown, rather than as absent.
     is_open: bool,
     parameters: Vec<(Parameter, Option<Vec<String>>)>,
     pub tags: Vec<(String, String)>,
@@ -59,7 +62,7 @@ impl Facts {
         Self { is_open: true, has_unknown_tags: true, ..Self::default() }
     }
 
-    /// `None`: its values are not known.
+    /// Sets the values of a parameter; `None`: they are not known.
     pub fn set(&mut self, parameter: Parameter, values: Option<Vec<String>>) {
         self.parameters.retain(|(other, _)| *other != parameter);
         self.parameters.push((parameter, values));
@@ -67,6 +70,7 @@ impl Facts {
 }
 
 impl Question {
+    /// Returns the values of a condition key for this request and caller; `None`: they are not known.
     pub(super) fn values(&self, (profile, now_ms): Asker<'_>, key: &Key) -> Values {
         let Self { resource, facts, .. } = self;
         let entity = || profile.entity.as_ref().map(Option::as_deref);
@@ -109,7 +113,8 @@ impl Question {
     }
 }
 
-/// Tags whose names differ only in case may contradict each other: then the value is not known.
+/// Returns the value of the tag with this name in any case. Tags whose names differ only in case may
+/// contradict each other: then the value is not known, and the result is `None`.
 fn tag<'a>(lower_case: &str, tags: impl Iterator<Item = (&'a String, &'a String)>) -> Option<Vec<String>> {
     let found = tags.filter(|(name, _)| name.to_lowercase() == lower_case);
     let mut values: Vec<String> = found.map(|(_, value)| value.clone()).collect();

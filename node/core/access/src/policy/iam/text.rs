@@ -20,12 +20,12 @@ enum Token {
     One,
     /// `*`
     Any,
-    /// With its default.
+    /// A policy variable, with its default value.
     Variable(Key, Option<String>),
 }
 
 impl Text {
-    /// Without `has_wildcards`, `*` and `?` stand for themselves.
+    /// Parses a text with policy variables. Without `has_wildcards`, `*` and `?` stand for themselves.
     pub(super) fn parse(text: &str, has_wildcards: bool) -> Result<Self, String> {
         let (mut tokens, mut rest) = (Vec::new(), text);
         while let Some(next) = rest.chars().next() {
@@ -48,7 +48,7 @@ impl Text {
         Ok(Self(tokens))
     }
 
-    /// The one text that it matches, if it has no wildcard and no variable.
+    /// Returns the only text that this pattern matches, if it has no wildcard and no variable.
     pub(super) fn literal(&self) -> Option<&str> {
         match &self.0[..] {
             [] => Some(""),
@@ -57,7 +57,8 @@ impl Text {
         }
     }
 
-    /// A variable without a value may stand for anything.
+    /// Whether this pattern matches `text`. A variable without a value may stand for anything, so the result
+    /// is then `Maybe` at best.
     pub(super) fn matches(&self, text: &str, lookup: Lookup<'_>) -> Truth {
         self.resolved(lookup, |tokens| matches(tokens, text))
     }
@@ -76,7 +77,7 @@ impl Text {
         self.matches(text, &|_| None) != Truth::No
     }
 
-    /// Whether a text that it matches can begin with `head`.
+    /// Whether this pattern can match a text that begins with `head`.
     pub(super) fn may_begin_with(&self, head: &str) -> bool {
         match &self.0[..] {
             [] => false,
@@ -86,7 +87,7 @@ impl Text {
         }
     }
 
-    /// Whether its end leaves room for the suffix of a secret's ARN.
+    /// Whether the end of this pattern leaves room for the suffix of a secret's ARN.
     pub(super) fn allows_for_suffix(&self) -> bool {
         let (mut behind, mut is_spelled) = (0, false);
         for token in self.0.iter().rev() {
@@ -109,10 +110,12 @@ impl Text {
         false
     }
 
+    /// Replaces the variables with their values, and calls `matches` with the resulting tokens.
     fn resolved(&self, lookup: Lookup<'_>, matches: impl Fn(&[Token]) -> bool) -> Truth {
         if !self.0.iter().any(|token| matches!(token, Token::Variable(..))) {
             return matches(&self.0).into();
         }
+
         let mut at_best = Truth::Yes;
         let resolve = |token: &Token| {
             let Token::Variable(key, default) = token else { return token.clone() };
@@ -129,7 +132,7 @@ impl Text {
     }
 }
 
-/// What stands between `${` and `}`.
+/// Parses the text between `${` and `}`.
 fn variable(inside: &str) -> Result<Token, String> {
     if matches!(inside, "*" | "?" | "$") {
         return Ok(Token::Literal(inside.to_owned()));
@@ -148,7 +151,8 @@ fn variable(inside: &str) -> Result<Token, String> {
     ))
 }
 
-/// After a mismatch only the last `*` takes more, so the work is at most the product of both lengths.
+/// Whether `tokens` match `text`. After a mismatch only the last `*` takes more characters, so the work is at
+/// most the product of both lengths.
 fn matches(tokens: &[Token], text: &str) -> bool {
     let after_one = |text: &str| text.chars().next().map(char::len_utf8);
     let (mut at, mut rest, mut retry) = (0, text, None);
@@ -179,12 +183,13 @@ fn matches(tokens: &[Token], text: &str) -> bool {
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct ArnPattern {
     pub(super) written: String,
-    /// `None`: `*`.
+    /// The ARN's fields; `None`: the pattern is `*`.
     pub(super) fields: Option<Box<[Text; ARN_FIELDS]>>,
 }
 
-/// As in AWS, a `*` at the end of the region or the account also stands for the fields up to the secret's name:
-/// `arn:aws:secretsmanager:*:*:db-*` is about `secret:db-*`. This adds those fields. No `*` of them reaches into the name.
+/// Adds the fields that a short ARN leaves out. As in AWS, a `*` at the end of the region or the account also
+/// stands for the fields up to the secret's name: `arn:aws:secretsmanager:*:*:db-*` is about `secret:db-*`.
+/// No `*` in those fields matches any part of the name.
 fn spell_out(fields: &mut Vec<String>) -> Result<(), String> {
     let is_account =
         |text: &str| text.starts_with("${") || text.bytes().all(|byte| b"0123456789*?".contains(&byte));
@@ -200,6 +205,7 @@ fn spell_out(fields: &mut Vec<String>) -> Result<(), String> {
         fields.truncate(ARN_FIELDS - 2);
         fields.extend(["*".to_owned(), name]);
     }
+
     if let [_, _, service, _, account, name] = &mut fields[..]
         && service == "secretsmanager"
         && account.ends_with('*')
@@ -219,6 +225,8 @@ impl ArnPattern {
         if !text.starts_with("arn:") || text.chars().any(char::is_control) {
             return Err(NO_ARN.to_owned());
         }
+
+        // A colon inside a variable does not end a field.
         let mut in_variable = false;
         let ends_field = |character| {
             in_variable = character == '{' || (in_variable && character != '}');
@@ -226,15 +234,16 @@ impl ArnPattern {
         };
         let mut fields: Vec<String> = text.splitn(ARN_FIELDS, ends_field).map(str::to_owned).collect();
         spell_out(&mut fields)?;
-        // As in AWS, `arn:aws:secretsmanager:*` stands for all that begins so.
+        // As in AWS, `arn:aws:secretsmanager:*` stands for all ARNs with that prefix.
         if text.ends_with('*') {
             fields.resize(ARN_FIELDS, "*".to_owned());
         }
+
         let fields = fields.iter().map(|field| Text::parse(field, true)).collect::<Result<Vec<_>, _>>()?;
         Ok(Self { written: text.to_owned(), fields: Some(fields.try_into().map_err(|_| NO_ARN)?) })
     }
 
-    /// `arn` is `None` for an action that is about no resource.
+    /// Whether this pattern matches `arn`, which is `None` for an action that is about no resource.
     pub(super) fn matches(&self, arn: Option<&str>, lookup: Lookup<'_>) -> Truth {
         let Some(fields) = &self.fields else { return Truth::Yes };
         let mut parts = arn.into_iter().flat_map(|arn| arn.splitn(ARN_FIELDS, ':'));
