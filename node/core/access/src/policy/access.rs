@@ -18,19 +18,20 @@ pub struct Access<'a> {
     pub path: &'a str,
     /// The path with its names as they are stored, if they differ: `Admin` is the policy `admin`.
     pub canonical_path: Option<&'a str>,
-    /// If the path is below a mount. Built-in paths need no lookup.
+    /// The request's route, if it is one of Conclave's own below a mount. For built-in paths the ACL looks it
+    /// up itself.
     pub own_route: Option<&'a OwnRoute>,
     /// For a write: nothing exists there yet, so that `create` is needed and not `update`. Always false for
     /// endpoints that do not distinguish the two.
     pub creates: bool,
     /// The route is one of those that need `sudo` as well.
     pub root_protected: bool,
-    /// The fields of the body; of a read, the query's. Upper and lower case as they came. `None`: they are not known, or not in
-    /// Vault's terms. Such a request meets no condition on parameters or wrapping.
+    /// The fields of the body, or of the query for a read, in the case that they were sent in. `None`: they
+    /// are not known, or not in Vault's terms. Such a request meets no condition on parameters or wrapping.
     pub parameters: Option<&'a Map<String, Value>>,
-    /// For how long the answer is to be wrapped, in seconds; `None`: not at all.
+    /// The TTL for wrapping the response, in seconds; `None`: the response is not wrapped.
     pub wrap_ttl_s: Option<u64>,
-    /// The query's `limit`, of a list.
+    /// The query parameter `limit` of a list request.
     pub list_limit: Option<&'a str>,
 }
 
@@ -55,7 +56,7 @@ impl<'a> Access<'a> {
     }
 }
 
-/// Why not. Names parameters, and never a value of the request.
+/// Why a rule refuses a request. A reason may name a parameter, but never holds a value of the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reason<'a> {
     NoRule,

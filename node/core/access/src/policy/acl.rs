@@ -1,11 +1,12 @@
-//! All policies of one caller, compiled: from a path to the one rule that decides it.
+//! Compiles all policies of one caller into an ACL, which finds the one rule that decides about a path.
 //!
-//! A rule without wildcards for exactly this path decides. Otherwise the matching patterns are
-//! compared, and the first difference decides which comes first: the later first wildcard; no `*`
-//! at the end; fewer `+`; the longer; the greater by its bytes. The first wildcard stands where the
-//! pattern's literal head ends, so patterns are kept by head, in byte order, and the heads that a
-//! path begins with are visited from the longest to the shortest: each is found from the one before
-//! it. The same pattern in several policies is one rule that unites them.
+//! A rule without wildcards for exactly this path decides. Otherwise the matching patterns are compared, and
+//! the first of these criteria that differs picks the winner: its first wildcard comes later; it has no `*`
+//! at the end; it has fewer `+`; it is longer; its bytes are greater.
+//!
+//! A pattern's *head* is its literal text before the first wildcard. Patterns are stored by head, in byte
+//! order. The heads that a path begins with are visited from the longest to the shortest, each linking to the
+//! next. The same pattern in several policies becomes one rule that unites them.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -22,12 +23,12 @@ use super::parse::{Policy, Rule};
 use super::pattern::{self, Pattern};
 use super::template::Subject;
 
-/// Policies of one caller at most.
+/// Maximum number of policies of one caller.
 pub const POLICIES_MAX: usize = 1_000;
-/// Rules of one caller at most, over all policies.
+/// Maximum number of rules of one caller, over all policies.
 pub const CALLER_RULES_MAX: usize = 50_000;
 
-/// A policy in force: what compilation needs of one that is stored.
+/// A parsed policy with its name and expiry: the input of compilation.
 #[derive(Debug, Clone)]
 pub struct Named {
     pub name: Arc<str>,
@@ -41,8 +42,9 @@ pub struct Named {
 pub struct Acl {
     is_root: bool,
     grants: Vec<Grant>,
+    /// Indexes into `grants`, by the paths of patterns without wildcards.
     exact: HashMap<Box<str>, u32>,
-    /// In byte order.
+    /// The heads of the patterns with wildcards, in byte order.
     heads: Vec<Head>,
     /// The rules that have no effect because a template has no value, for explanations.
     void: Vec<Source>,
@@ -55,9 +57,9 @@ pub struct Acl {
 #[derive(Debug)]
 struct Head {
     text: Box<str>,
-    /// The longest other head that this one begins with.
+    /// The index of the longest other head that this one begins with.
     shorter: Option<u32>,
-    /// By descending priority.
+    /// Indexes of the grants whose patterns have this head, by descending priority.
     grants: Vec<u32>,
 }
 
@@ -68,7 +70,7 @@ pub struct Grant {
     pub capabilities: Capabilities,
     pub constraints: Constraints,
     pub sources: Vec<Source>,
-    /// [`Policy::only_paths`].
+    /// The paths to which the grant is confined: see [`Policy::only_paths`].
     pub only_paths: Option<Arc<[Pattern]>>,
 }
 
@@ -76,7 +78,7 @@ pub struct Grant {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Source {
     pub policy: Arc<str>,
-    /// As written, with its templates.
+    /// The rule's path as written, with its templates.
     pub path: String,
     /// The line of the rule; 0: it is not known.
     pub line: u32,
@@ -85,7 +87,8 @@ pub struct Source {
 }
 
 impl Grant {
-    /// Whether `is_meant` holds for a part of the paths to which it is confined.
+    /// Whether `is_meant` holds for any pattern to which the grant is confined. True for a grant that is not
+    /// confined.
     pub(super) fn extends_to(&self, is_meant: impl Fn(&Pattern) -> bool) -> bool {
         self.only_paths.as_ref().is_none_or(|only| only.iter().any(is_meant))
     }
@@ -99,7 +102,7 @@ impl Grant {
         }
     }
 
-    /// Whether it decides where another matches too.
+    /// Whether this grant decides about a path that `other` matches too.
     pub(crate) fn outranks(&self, other: &Self) -> bool {
         let rank = |pattern: &Pattern| (pattern.is_exact(), pattern.head().len(), priority(pattern));
         rank(&self.pattern) > rank(&other.pattern)
@@ -107,7 +110,7 @@ impl Grant {
 }
 
 impl Acl {
-    /// Root: everything is allowed.
+    /// Returns the ACL of root, which allows everything.
     pub fn root() -> Self {
         Self { is_root: true, ..Self::default() }
     }
@@ -130,6 +133,7 @@ impl Acl {
         if policies.len() > POLICIES_MAX {
             return Err(Error::invalid(format!("a caller has at most {POLICIES_MAX} policies")));
         }
+
         let mut compiler = Compiler { acl: Self::default(), known: HashMap::new(), rules: 0 };
         for named in policies {
             compiler.add(named, subject, now_ms)?;
@@ -141,8 +145,8 @@ impl Acl {
         self.is_root
     }
 
-    /// When the first of its rules expires, so that it must be compiled again, in Unix milliseconds
-    /// of the cluster's time.
+    /// Returns when the first rule expires, in Unix milliseconds of the cluster's time. The ACL must then be
+    /// compiled again.
     pub fn expires_ms(&self) -> Option<u64> {
         self.expires_ms
     }
@@ -165,14 +169,15 @@ impl Acl {
         !self.attached.is_empty()
     }
 
-    /// Whether a rule denies `path`, also one that a more specific rule outranks: that makes an exception only for what it grants.
+    /// Whether any rule denies `path`. A denial that a more specific rule outranks counts too, because that
+    /// rule makes an exception only for what it grants itself.
     pub fn denies(&self, path: &str, operation: Operation) -> bool {
         let mut matching = self.find(path, operation).into_iter().chain(self.matching(path));
         matching.any(|grant| grant.capabilities.denies())
     }
 
-    /// The rule that decides about `access`. If names are stored in another spelling than they were
-    /// sent in, it is the more specific of the rules for both spellings, so that no spelling
+    /// Returns the rule that decides about `access`. If the path's names are stored in another spelling than
+    /// they were sent in, the more specific of the rules for both spellings decides, so that no spelling
     /// bypasses a rule.
     pub fn deciding(&self, access: &Access<'_>) -> Option<&Grant> {
         let canonical = access.canonical_path.and_then(|path| self.find(path, access.operation));
@@ -180,15 +185,19 @@ impl Acl {
         Some(self.restriction(access, grant).unwrap_or(grant))
     }
 
-    /// The rule for a counterpart of the route that decides in the place of `grant`: it denies, or takes a change away from that grant.
+    /// Returns the rule that overrides `grant` for one of Conclave's own routes, if there is one. That is a
+    /// rule for a counterpart of the route which denies, or which withholds a change that `grant` would allow
+    /// at the counterpart.
     pub(super) fn restriction(&self, access: &Access<'_>, grant: &Grant) -> Option<&Grant> {
         // A rule without wildcards names its route.
         if grant.pattern.is_exact() {
             return None;
         }
+
         let built_in = if access.own_route.is_none() { OwnRoute::built_in(access.path) } else { None };
         let route =
             access.own_route.or(built_in.as_ref()).filter(|route| !route.is_named_by(&grant.pattern))?;
+
         route.counterparts.iter().find_map(|path| {
             let rule =
                 self.find(path, if path.ends_with('/') { Operation::List } else { Operation::Read })?;
@@ -199,9 +208,9 @@ impl Acl {
         })
     }
 
-    /// The rule that decides about `path`. Lists go by the path with a slash at its end, and then
-    /// by that without: a caller who may list `a/b` may list `a/b/`, unless a rule for the latter
-    /// says otherwise.
+    /// Returns the rule that decides about `path`. For lists, the path with a trailing slash is looked up
+    /// first, and then the path without: a caller who may list `a/b` may list `a/b/`, unless a rule for the
+    /// latter says otherwise.
     pub fn find(&self, path: &str, operation: Operation) -> Option<&Grant> {
         if !matches!(operation, Operation::List | Operation::Scan) {
             return match path.strip_suffix('/') {
@@ -209,6 +218,7 @@ impl Acl {
                 None => self.exact(path).or_else(|| self.wild(path)),
             };
         }
+
         let bare = path.strip_suffix('/').unwrap_or(path);
         let slashed;
         let prefix = if bare.len() < path.len() {
@@ -226,13 +236,14 @@ impl Acl {
         })
     }
 
-    /// The rule that decides about `path`, which is `bare` and a slash, of all but lists. The slash
-    /// changes nothing about what is reached, so the rule for the path without it decides, unless a
-    /// more specific one denies the path as it was sent.
+    /// Returns the rule that decides about `path`, which is `bare` with a trailing slash, for operations
+    /// other than lists. The slash does not change what is reached, so the rule for `bare` decides, unless a
+    /// more specific rule denies the path as it was sent.
     fn find_slashed(&self, path: &str, bare: &str) -> Option<&Grant> {
         let named = self.exact(bare).or_else(|| self.exact(path)).or_else(|| self.wild(bare));
-        // `sys/mounts/kv/*` begins with the mount itself.
+        // `sys/mounts/kv/*` also matches the mount itself, written as `sys/mounts/kv/`.
         let named = named.or_else(|| self.wild(path).filter(|_| pattern::is_named_with_slash(path)));
+
         let sent = self.exact(path).or_else(|| self.wild(path));
         let denied =
             sent.filter(|sent| sent.capabilities.denies() && named.is_none_or(|named| sent.outranks(named)));
@@ -247,10 +258,11 @@ impl Acl {
         self.matching(path).next()
     }
 
-    /// All rules with wildcards that match, by descending priority.
+    /// Returns all rules with wildcards that match `path`, by descending priority.
     pub fn matching<'a>(&'a self, path: &str) -> impl Iterator<Item = &'a Grant> {
-        // In byte order a path stands behind each of its beginnings, and everything in between has
-        // that beginning too.
+        // In byte order a path comes after each of its prefixes, and every text in between has that prefix
+        // too. So all heads that the path begins with are on the chain of the last head that is not greater
+        // than the path.
         let last = self.heads.partition_point(|head| *head.text <= *path).checked_sub(1);
         let chain = std::iter::successors(last, |&at| self.heads[at].shorter.map(|shorter| shorter as usize));
         chain
@@ -264,7 +276,7 @@ impl Acl {
     }
 }
 
-/// The more specific one of the rules for two spellings of a path.
+/// Returns the more specific of the rules for two spellings of a path.
 fn foremost<'a>(canonical: Option<&'a Grant>, sent: Option<&'a Grant>) -> Option<&'a Grant> {
     match (canonical, sent) {
         (Some(canonical), Some(sent)) if sent.outranks(canonical) => Some(sent),
@@ -286,10 +298,12 @@ impl Compiler {
         if !self.counts(named.expires_ms, now_ms) {
             return Ok(());
         }
+
         self.rules += named.policy.size();
         if self.rules > CALLER_RULES_MAX {
             return Err(Error::invalid(format!("a caller has at most {CALLER_RULES_MAX} rules")));
         }
+
         if let Some(document) = &named.policy.document {
             self.acl
                 .attached
@@ -303,7 +317,8 @@ impl Compiler {
         Ok(())
     }
 
-    /// Whether something still holds; if so, when it ends.
+    /// Whether a policy or rule with this expiry is still in force. If so, the ACL's own expiry is lowered to
+    /// it.
     fn counts(&mut self, expires_ms: Option<u64>, now_ms: u64) -> bool {
         let Some(expires_ms) = expires_ms else { return true };
         if expires_ms <= now_ms {
@@ -314,6 +329,8 @@ impl Compiler {
     }
 
     fn add_rule(&mut self, named: &Named, rule: &Rule, subject: &Subject) {
+        // `only_paths` confines what a policy grants, but not what it denies. A confined policy grants no
+        // `sudo`.
         let only_paths = named.policy.only_paths.clone().filter(|_| !rule.capabilities.denies());
         let is_granted = |capability: &Capability| only_paths.is_none() || *capability != Capability::Sudo;
         let source = Source {
@@ -323,14 +340,17 @@ impl Compiler {
             capabilities: rule.capabilities.iter().filter(is_granted).collect(),
             comment: rule.comment.clone(),
         };
+
         let Ok(pattern) = rule.path.resolve(subject, rule.capabilities.denies()) else {
             self.acl.void.push(source);
             return;
         };
+
         // A rule that denies a name denies it in every spelling.
         if let Some(canonical) = pattern.canonical().filter(|_| rule.capabilities.denies()) {
             self.unite((canonical, None), rule, source.clone());
         }
+
         if !pattern.is_exact() {
             self.unite((pattern, only_paths), rule, source);
         } else if only_paths.is_none_or(|all| all.iter().any(|only| only.matches(&pattern.stem()))) {
@@ -338,7 +358,7 @@ impl Compiler {
         }
     }
 
-    /// Adds a rule to what others say for the same pattern.
+    /// Merges a rule into the grant for the same pattern, or adds a new grant.
     fn unite(&mut self, key: GrantKey, rule: &Rule, source: Source) {
         let Some(&at) = self.known.get(&key) else {
             let at = u32::try_from(self.acl.grants.len()).expect("the number of rules is bounded");
@@ -353,15 +373,18 @@ impl Compiler {
             });
             return;
         };
+
         let grant = &mut self.acl.grants[at as usize];
         grant.add_rights(source.capabilities, &rule.constraints);
         grant.sources.push(source);
     }
 
+    /// Builds the indexes by which the ACL finds the grants for a path.
     fn finish(mut self) -> Acl {
         let mut heads: HashMap<String, Vec<u32>> = HashMap::new();
         for ((pattern, only_paths), &at) in &self.known {
-            // A confined grant comes before the general one of its pattern, so it must include that.
+            // A confined grant is found before the general grant for the same pattern, so it must include the
+            // general one's rights.
             if only_paths.is_some()
                 && let Some(&general) = self.known.get(&(pattern.clone(), None))
                 && let Ok([confined, general]) =
@@ -376,6 +399,7 @@ impl Compiler {
                 heads.entry(pattern.head()).or_default().push(at);
             }
         }
+
         let grants = &self.acl.grants;
         let mut heads: Vec<Head> = heads
             .into_iter()
@@ -388,7 +412,9 @@ impl Compiler {
             })
             .collect();
         heads.sort_unstable_by(|left, right| left.text.cmp(&right.text));
-        // The heads that the current one begins with, the longest last.
+
+        // Link each head to the next shorter one. `open` has the heads that the current one begins with, the
+        // longest last.
         let mut open: Vec<u32> = Vec::new();
         for at in 0..heads.len() {
             while open.last().is_some_and(|&last| !heads[at].text.starts_with(&*heads[last as usize].text)) {
@@ -402,7 +428,7 @@ impl Compiler {
     }
 }
 
-/// Among patterns with the same head: the greater comes first.
+/// Returns the sort key among patterns with the same head. The pattern with the greater key takes precedence.
 fn priority(pattern: &Pattern) -> (bool, std::cmp::Reverse<usize>, usize, String) {
     let stem = pattern.stem();
     (!pattern.is_glob(), std::cmp::Reverse(pattern.wildcards()), stem.len(), stem)

@@ -22,7 +22,7 @@ pub enum PolicyRequest {
     Delete,
 }
 
-/// The field for the policy's text in requests and answers.
+/// Which of the two APIs is used. They differ in the field that has the policy's text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Form {
     /// `sys/policies/acl`: `policy`.
@@ -54,7 +54,7 @@ pub struct LegacyPolicyList {
     policies: Vec<String>,
 }
 
-/// Plans what was asked of the policy `named`. `below_mount`: as for [`lint::lint`].
+/// Plans a request about the policy `named`. For `below_mount`, see [`lint::lint`].
 pub fn handle(
     ctx: &mut Context<'_>,
     request: PolicyRequest,
@@ -85,12 +85,14 @@ pub fn handle(
             let (text, mut warnings) = text_in(form, body)?;
             let terms = Terms::of(body, ctx.now_ms)?;
             let (policy, txn) = store::plan_write(ctx, &named, &text, &terms)?;
+
             warnings.extend(lint::lint(&policy, below_mount, ctx.now_ms));
             if terms.expires_at_ms > 0 && policy.has_denials() {
                 let message = "when this policy expires, its denials end, too: other policies may then allow \
                                what it denies";
                 warnings.push(message.to_owned());
             }
+
             let status = if warnings.is_empty() { 204 } else { 200 };
             Ok(Plan { txn, reply: Reply { warnings, ..Reply::empty(status) } })
         }
@@ -103,7 +105,7 @@ pub fn handle(
     }
 }
 
-/// The answer to a read.
+/// Builds the response to a read of a policy.
 pub fn show(form: Form, named: &str, stored: store::PolicyDetails) -> Reply {
     let info = AclPolicyInfo {
         name: named.to_owned(),
@@ -130,7 +132,7 @@ pub fn written(form: Form, body: &Map<String, Value>) -> Option<super::Policy> {
     super::Policy::parse(&text_in(form, body).ok()?.0).ok()
 }
 
-/// The policy's text, which may be in base64, and warnings for the client.
+/// Returns the policy's text from a request, decoded if it is in base64, and warnings for the client.
 pub(crate) fn text_in(form: Form, body: &Map<String, Value>) -> Result<(String, Vec<String>), Error> {
     let mut warnings = Vec::new();
     let text = match form {
@@ -151,7 +153,7 @@ pub(crate) fn text_in(form: Form, body: &Map<String, Value>) -> Result<(String, 
     Ok((decoded(text), warnings))
 }
 
-/// A text that may come in base64.
+/// Decodes a text if it is in base64, and normalizes its line ends.
 pub(super) fn decoded(text: String) -> String {
     let decoded = BASE64.decode(text.trim()).ok().and_then(|bytes| String::from_utf8(bytes).ok());
     with_line_ends(decoded.unwrap_or(text))

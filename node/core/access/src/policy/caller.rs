@@ -1,4 +1,4 @@
-//! A caller's policies, with the facts that statements in IAM's language can ask about them.
+//! A caller's policies, with the facts about the caller that statements in IAM's language can test.
 
 use std::sync::Arc;
 
@@ -19,7 +19,8 @@ use super::verdict::{self, Verdict};
 pub struct Caller {
     pub(super) acl: Arc<Acl>,
     profile: Profile,
-    /// With the time of the request. `None`: nothing was looked up for statements, since none was expected.
+    /// The settings of the cloud APIs, and the time of the request. `None`: nothing was looked up for
+    /// statements, since none was expected to apply.
     setting: Option<(Arc<CloudApis>, u64)>,
 }
 
@@ -30,7 +31,8 @@ impl From<Acl> for Caller {
 }
 
 impl Caller {
-    /// Costs nothing to make. It is denied whatever a statement would have to decide.
+    /// Creates a caller from an ACL alone, without any lookup. Such a caller is denied whatever a statement
+    /// would have to decide.
     pub fn of_acl(acl: Arc<Acl>) -> Self {
         Self { acl, profile: Profile::default(), setting: None }
     }
@@ -47,7 +49,8 @@ impl Caller {
         self.acl.is_root()
     }
 
-    /// Whether statements have a say about a secret, or in a mount: the caller's own, or resource policies.
+    /// Whether statements must be evaluated for a secret or a mount, because the caller has some or because
+    /// there is a resource policy.
     pub fn is_judged(&self, has_resource_policy: bool) -> bool {
         !self.is_root() && (has_resource_policy || self.acl.has_statements())
     }
@@ -60,17 +63,18 @@ impl Caller {
         self.setting.as_ref().map(|(_, now_ms)| (&self.profile, *now_ms))
     }
 
-    /// `scope` is that of the access's path.
+    /// Decides whether the caller is allowed `access`. `scope` must be the scope of the access's path.
     pub fn decide<'a>(&'a self, access: &Access<'a>, scope: &'a Scope) -> Verdict<'a> {
         verdict::decide(&self.acl, self.asker(), access, scope)
     }
 
-    /// Demands a right without conditions, with a refusal that names it.
+    /// Requires that the caller has a right without conditions. The error names the right.
     pub fn require(&self, right: &Right, scope: &Scope) -> Result<(), Error> {
         right.require(&self.decide(&right.access(), scope), scope)
     }
 
-    /// As [`Acl::capabilities`], with what statements add and take away. As in Vault, conditions take none away.
+    /// Returns the result of [`Acl::capabilities`], with the capabilities that statements add or take away.
+    /// As in Vault, conditions take none away.
     pub fn capabilities(
         &self,
         path: &str,
@@ -93,6 +97,7 @@ impl Caller {
             let name = access.needed().name();
             let scope = scope(&access)?;
             let verdict = self.decide(&access, &scope);
+
             let restriction =
                 self.acl.find(access.path, operation).and_then(|grant| self.acl.restriction(&access, grant));
             if restriction.is_some_and(|rule| rule.capabilities.denies()) {
@@ -104,6 +109,8 @@ impl Caller {
                 names.push(name);
             }
         }
+
+        // `deny` is listed only alone, where nothing is granted.
         let deny = Capability::Deny.name();
         names.retain(|name| *name != deny);
         names.sort_unstable();

@@ -4,7 +4,7 @@ use std::fmt;
 
 use conclave_kernel::Operation;
 
-/// In the order of the alphabet, as they are listed to clients.
+/// A capability. The variants are in alphabetical order, as they are listed to clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Capability {
     Create,
@@ -99,7 +99,7 @@ impl Capabilities {
         Self(self.0 | other.0).effective()
     }
 
-    /// A set with `deny` is `deny` alone.
+    /// Reduces a set that contains `deny` to `deny` alone.
     #[must_use]
     pub fn effective(self) -> Self {
         if self.has(Capability::Deny) { Self::of(&[Capability::Deny]) } else { self }

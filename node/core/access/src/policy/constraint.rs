@@ -18,7 +18,7 @@ const ANY: &str = "*";
 /// The value by which clients ask for pages of any size.
 const LIMIT_MAX: &str = "max";
 
-/// Values of one parameter; none means any value.
+/// The listed values of one parameter. An empty list means any value.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Values(pub Vec<Value>);
 
@@ -33,13 +33,13 @@ pub struct WrapBounds {
 
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Constraints {
-    /// By lower-case name. `None` and an empty map allow all.
+    /// The allowed parameters, by lower-case name. `None` and an empty map allow all.
     pub allowed: Option<Parameters>,
     pub denied: Option<Parameters>,
-    /// In lower case.
+    /// The names of the required parameters, in lower case.
     pub required: Vec<String>,
     pub wrap: WrapBounds,
-    /// Most names in one page of a list.
+    /// Maximum number of names in one page of a list.
     pub list_limit: Option<u64>,
     /// The types of events that `subscribe` is for.
     pub event_types: Vec<TypePattern>,
@@ -99,6 +99,7 @@ impl Constraints {
         if given.is_empty() {
             return Ok(());
         }
+
         if let Some(denied) = self.denied.as_ref().filter(|denied| !denied.is_empty()) {
             if denied.contains_key(ANY) {
                 return Err(Reason::ParametersDenied);
@@ -110,6 +111,7 @@ impl Constraints {
                 }
             }
         }
+
         let Some(allowed) = self.allowed.as_ref().filter(|allowed| !allowed.is_empty()) else {
             return Ok(());
         };
@@ -132,7 +134,7 @@ impl Constraints {
         Ok(())
     }
 
-    /// The page size for this request, whatever it asks for; `None`: policies set no limit.
+    /// Returns the page size for a list request whose `limit` is `given`; `None`: policies set no limit.
     pub fn page(&self, given: Option<&str>) -> Result<Option<u64>, Reason<'_>> {
         let Some(most) = self.list_limit else { return Ok(None) };
         match given {
@@ -147,7 +149,8 @@ impl Constraints {
         }
     }
 
-    /// Returns the page size of a list, which replaces that of the request.
+    /// Checks a request against the conditions. For a list, returns the page size that replaces the request's
+    /// own.
     pub fn check<'a>(&'a self, access: &Access<'a>) -> Result<Option<u64>, Reason<'a>> {
         let checked = self.check_wrapping(access.wrap_ttl_s).and_then(|()| {
             match (access.operation, access.parameters) {
@@ -158,7 +161,8 @@ impl Constraints {
                 (_, None) => Ok(None),
             }
         });
-        // Another request for the same right may be wrapped, or ask for a page.
+        // Unknown parameters stand for any request with this right. Some such request may be wrapped or ask
+        // for a page, so the refusal is not certain.
         checked.map_err(|reason| if access.parameters.is_some() { reason } else { Reason::ConditionsUnknown })
     }
 
@@ -187,7 +191,7 @@ fn merge_parameters(into: &mut Option<Parameters>, other: Option<&Parameters>) {
             None => {
                 into.insert(name.clone(), values.clone());
             }
-            // Any value: no list narrows that, nor widens it.
+            // An empty list means any value, and stays so when it is merged with another list.
             Some(known) if known.0.is_empty() || values.0.is_empty() => known.0.clear(),
             Some(known) => {
                 for value in &values.0 {
@@ -205,8 +209,8 @@ fn merge_parameters(into: &mut Option<Parameters>, other: Option<&Parameters>) {
 enum Reading {
     /// Engines store values unchanged.
     Exact,
-    /// The API's own endpoints take a list as a text with commas, names in any case, `1` for
-    /// `true`, and some settings by the names that they had once.
+    /// The API's own endpoints take a list as comma-separated text, names in any case, `1` for `true`, and
+    /// some settings under their deprecated names.
     Lenient,
 }
 
@@ -216,13 +220,13 @@ impl Reading {
         if is_own { Self::Lenient } else { Self::Exact }
     }
 
-    /// The rule for the other name of a parameter.
+    /// Returns the values that are listed under the parameter's other name, deprecated or current.
     fn find_other<'a>(self, parameters: &'a Parameters, name: &str) -> Option<&'a Values> {
         let other = (self == Self::Lenient).then(|| other_name(&name.to_lowercase())).flatten()?;
         parameters.get(&other)
     }
 
-    /// The members of a text that is read as a list, as `lenient::texts` does.
+    /// Splits a text that may be read as a list into its members, as `lenient::texts` does.
     fn members(self, given: &Value) -> impl Iterator<Item = Value> {
         let text = given.as_str().filter(|_| self == Self::Lenient).unwrap_or_default();
         text.split(',').map(str::trim).filter(|member| !member.is_empty()).map(Value::from)
@@ -244,7 +248,8 @@ impl Reading {
 }
 
 impl Values {
-    /// Of a text that may be a list each member must be allowed, unless just this text is.
+    /// Whether these values allow `given`. If a text may be read as a list, each member must be allowed,
+    /// unless exactly this text is listed.
     fn allow(&self, given: &Value, reading: Reading) -> bool {
         let is_listed = |given: &Value| self.0.iter().any(|listed| reading.is_same(listed, given));
         self.0.is_empty()
@@ -252,9 +257,9 @@ impl Values {
             || (is_listed(given) && reading.members(given).all(|member| is_listed(&member)))
     }
 
-    /// Stricter than [`allow`](Self::allow) where in doubt: a lone `*` denies every value, and a
-    /// list is denied for one of its members: a rule against the policy `root` means every list
-    /// that contains it.
+    /// Whether these values deny `given`. In doubt this is stricter than [`allow`](Self::allow): a lone `*`
+    /// denies every value, and a list is denied if one of its members is. So a rule against the policy `root`
+    /// denies every list that contains it.
     fn deny(&self, given: &Value, reading: Reading) -> bool {
         let is_same = |listed: &Value, given: &Value| match reading {
             Reading::Exact => reading.is_same(listed, given),
@@ -275,8 +280,8 @@ fn lower_case(value: &Value) -> Cow<'_, Value> {
     }
 }
 
-/// Scalars are compared by their text, because endpoints take `5` and `"5"` alike; texts may have a
-/// `*` at either end.
+/// Whether a listed value matches a given one. Scalars are compared by their text, because endpoints take `5`
+/// and `"5"` alike. A listed text may have a `*` at either end.
 fn is_same(listed: &Value, given: &Value) -> bool {
     let flag = |flag: bool| if flag { "true" } else { "false" };
     match (listed, given) {
@@ -292,7 +297,8 @@ fn is_same(listed: &Value, given: &Value) -> bool {
     }
 }
 
-/// A lone `*` is itself, as in Vault: any value is written `[]`.
+/// Whether `text` matches a pattern with a `*` at either end. As in Vault, a lone `*` matches only itself:
+/// "any value" is written `[]`.
 fn is_globbed(pattern: &str, text: &str) -> bool {
     if pattern == ANY {
         return pattern == text;

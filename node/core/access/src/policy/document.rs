@@ -1,4 +1,4 @@
-//! A policy's text, in HCL or JSON, as one tree. Its length is bounded before anything is parsed.
+//! Parses a policy's text, in HCL or JSON, into one tree. Its length is checked before anything is parsed.
 
 pub use conclave_hcl::{Entry, Error as DocumentError, Node};
 

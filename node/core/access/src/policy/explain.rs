@@ -1,6 +1,6 @@
 //! Explains why a request is allowed or denied, and what would allow it: for `sys/policies/explain`.
 //!
-//! It reveals the rules of the caller's own policies. The endpoint decides which callers may ask
+//! An explanation reveals the rules of the caller's own policies. The endpoint decides which callers may ask
 //! about others.
 
 pub use conclave_api::policy::{ExplainedGrant, ExplainedRule, Explanation};
@@ -18,10 +18,10 @@ use super::verdict::Verdict;
 /// Why a cloud's operation is refused under a rule with conditions.
 pub const CONDITIONS_UNKNOWN: &str =
     "the policy for this path has conditions on parameters or wrapping, which only Vault's API can meet";
-/// Further rules that are shown besides the one that decided.
+/// Maximum number of rules that are shown besides the one that decided.
 const FURTHER_RULES_MAX: usize = 20;
 
-/// For a path that needs no token.
+/// Returns the explanation for a path that needs no token.
 pub(crate) fn open_path() -> Explanation {
     let reason = "this path needs no token, so policies do not apply".to_owned();
     Explanation { allowed: true, reason, ..Explanation::default() }
@@ -56,7 +56,8 @@ impl From<&Source> for ExplainedRule {
 }
 
 impl From<&Cited<'_>> for ExplainedRule {
-    /// To read a secret's policy takes a right of its own, so of its statements only number and effect are shown.
+    /// Describes a statement. Reading a secret's policy takes a right of its own, so only the number and
+    /// effect of its statements are shown.
     fn from(&Cited { policy, statement, .. }: &Cited<'_>) -> Self {
         let mut capabilities =
             Vec::from_iter((statement.effect == Effect::Deny).then_some(Capability::Deny.name()));
@@ -80,6 +81,8 @@ impl Caller {
         let access = &Access { root_protected: verdict.needs_sudo, ..*access };
         let mut needed = vec![verdict.needed.name()];
         needed.extend(verdict.needs_sudo.then_some(Capability::Sudo.name()));
+
+        // Choose the statements to show: the denials if they are the reason, and otherwise those that allow.
         let allows = |cited: &Cited<'_>| cited.statement.effect == Effect::Allow;
         let mut cited = verdict.statements.cited.clone();
         if !verdict.is_by_rule() && !cited.iter().any(allows) {
@@ -90,6 +93,7 @@ impl Caller {
         let has_statements = acl.has_statements() || !cited.is_empty();
         let question = scope.question().filter(|question| has_statements && question.needs != Actions::NONE);
         cited.retain(|cited| allows(cited) != shows_denial);
+
         let is_up_to_rules = !verdict.is_allowed() && !shows_denial;
         let missing = verdict.rule.err().filter(|_| is_up_to_rules && !verdict.fails_by_conditions());
         Explanation {
@@ -114,12 +118,13 @@ impl Caller {
         }
     }
 
-    /// The reason where no statement denies.
+    /// Returns the reason for a verdict in which no statement denies.
     fn reason(&self, verdict: &Verdict<'_>, question: Option<&Question>) -> String {
         let hint = |effect| iam::suffix_hint(self.acl().attached(), self.asker()?, question?, effect);
         if let (Err(unmet), true) = (verdict.conditions, verdict.fails_by_conditions()) {
             return message(&unmet);
         }
+
         let granted = match (verdict.rule, verdict.statements.allowed, verdict.obstacle) {
             _ if self.is_root() => "the policy root allows everything",
             (Ok(()), ..) => "the most specific rule for this path grants it",
@@ -144,6 +149,7 @@ impl Caller {
 }
 
 impl Acl {
+    /// Returns the rules that would grant `access`, but are outranked by the deciding rule.
     fn outranked(&self, access: &Access<'_>, deciding: Option<&Grant>) -> Vec<ExplainedGrant> {
         let grants = |grant: &&Grant| {
             let has = |capability| grant.capabilities.has(capability);
@@ -157,7 +163,7 @@ impl Acl {
     }
 }
 
-/// Parameter names are quoted, since requests can contain any names.
+/// Puts a reason into words. Parameter names are quoted, since requests can contain any names.
 fn message(reason: &Reason<'_>) -> String {
     match reason {
         Reason::NoRule => "no rule matches this path".to_owned(),
@@ -191,7 +197,8 @@ fn message(reason: &Reason<'_>) -> String {
     }
 }
 
-/// A rule that would allow the request; `None`: an existing rule denies or limits it, and must be changed.
+/// Returns the text of a rule that would allow the request; `None`: an existing rule denies or limits it, and
+/// must be changed.
 fn remedy(
     access: &Access<'_>,
     reason: &Reason<'_>,
@@ -203,8 +210,8 @@ fn remedy(
             let is_list = matches!(access.operation, Operation::List | Operation::Scan);
             let slash = if is_list && !access.path.ends_with('/') { "/" } else { "" };
             let path = format!("{}{slash}", access.path);
-            // The path has characters that are wildcards or templates in rules, so no rule can
-            // match it exactly.
+            // If the path has characters that are wildcards or templates in rules, no rule can match it
+            // exactly.
             let is_plain =
                 !path.ends_with('*') && !path.contains("{{") && !path.split('/').any(|part| part == "+");
             is_plain.then_some(path)?

@@ -11,11 +11,11 @@ use super::parse::{Policy, Rule};
 use super::pattern::{Pattern, Segment};
 use super::template::{Subject, Variable};
 
-/// Warnings about one policy at most.
+/// Maximum number of warnings about one policy.
 const WARNINGS_MAX: usize = 20;
 
-/// Warnings about `policy`, in the order of its rules. `below_mount` has those of the engine that serves a rule's path; `now_ms`
-/// is the cluster's time.
+/// Returns warnings about `policy`, in the order of its rules. `below_mount` returns the warnings of the
+/// engine that serves a rule's path. `now_ms` is the cluster's time.
 pub fn lint(policy: &Policy, below_mount: &dyn Fn(&PathRule<'_>) -> Vec<String>, now_ms: u64) -> Vec<String> {
     let known = StaticPaths::of(policy);
     let mut warnings = Vec::new();
@@ -26,6 +26,7 @@ pub fn lint(policy: &Policy, below_mount: &dyn Fn(&PathRule<'_>) -> Vec<String>,
         about_grants(rule, now_ms, &mut about_rule);
         about_mount(rule, below_mount, &mut about_rule);
         known.about(number, policy, &mut about_rule);
+
         let place =
             if rule.line > 0 { format!("line {}", rule.line) } else { format!("rule {}", number + 1) };
         for warning in about_rule {
@@ -36,6 +37,7 @@ pub fn lint(policy: &Policy, below_mount: &dyn Fn(&PathRule<'_>) -> Vec<String>,
             }
         }
     }
+
     if left_out > 0 {
         warnings.push(format!("and {left_out} more warnings"));
     }
@@ -46,6 +48,7 @@ fn about_path(rule: &Rule, warnings: &mut Vec<String>) {
     let mut warn = |message: &str| warnings.push(message.to_owned());
     let text = rule.path.text();
     let stem = text.strip_suffix('*').unwrap_or(text);
+
     if rule.path.has_star_inside() {
         warn("`*` is a wildcard only at the end of a path: here it is a literal character");
     }
@@ -58,11 +61,13 @@ fn about_path(rule: &Rule, warnings: &mut Vec<String>) {
     if rule.path.variables().any(|variable| *variable == Variable::Unknown) {
         warn("a template has an unknown name: the rule has no effect");
     }
+
     let inner = stem.strip_suffix('/').unwrap_or(stem);
     let is_whole = inner.is_empty() && !text.is_empty();
     if !is_whole && inner.split('/').any(|part| matches!(part, "" | "." | "..")) {
         warn("the path of a request never has an empty segment, `.` or `..`: the rule never matches");
     }
+
     let lists = rule.capabilities.has(Capability::List) || rule.capabilities.has(Capability::Scan);
     if text.ends_with('/') && !lists && !rule.capabilities.denies() {
         warn(
@@ -83,6 +88,7 @@ fn about_grants(rule: &Rule, now_ms: u64, warnings: &mut Vec<String>) {
     if rule.expires_ms.is_some_and(|expires_ms| expires_ms <= now_ms) {
         warn("the rule has expired");
     }
+
     let Some(allowed) = &rule.constraints.allowed else { return };
     if allowed.is_empty() {
         warn(
@@ -109,10 +115,12 @@ fn about_mount(rule: &Rule, below_mount: &dyn Fn(&PathRule<'_>) -> Vec<String>, 
 
 /// The paths of a policy that are the same for every caller.
 struct StaticPaths {
+    /// The pattern of each rule; `None` for a rule whose path has a template.
     patterns: Vec<Option<Pattern>>,
-    /// Rules with wildcards, by descending precedence.
+    /// The indexes of the rules with wildcards, by descending precedence.
     ranked: Vec<usize>,
-    /// The first rule that denies, by its path.
+    /// For each denied pattern, the line of the first rule that denies it, or the rule's number if it has no
+    /// line.
     denied: HashMap<Pattern, usize>,
 }
 
@@ -124,6 +132,7 @@ impl StaticPaths {
             is_fixed.then(|| rule.path.resolve(&nobody, false).ok()).flatten()
         };
         let patterns: Vec<Option<Pattern>> = policy.rules.iter().map(fixed).collect();
+
         let rank = |number: &usize| {
             patterns[*number].as_ref().map(|pattern| {
                 let stem = pattern.stem();
@@ -139,6 +148,7 @@ impl StaticPaths {
         let is_wild = |number: &usize| patterns[*number].as_ref().is_some_and(|pattern| !pattern.is_exact());
         let mut ranked: Vec<usize> = (0..patterns.len()).filter(is_wild).collect();
         ranked.sort_by_cached_key(rank);
+
         let mut denied = HashMap::new();
         for (number, rule) in policy.rules.iter().enumerate().filter(|(_, rule)| rule.capabilities.denies()) {
             if let Some(pattern) = &patterns[number] {
@@ -150,12 +160,14 @@ impl StaticPaths {
         Self { patterns, ranked, denied }
     }
 
+    /// Warns if another rule of the policy leaves the rule at index `number` without effect.
     fn about(&self, number: usize, policy: &Policy, warnings: &mut Vec<String>) {
         let Some(pattern) = &self.patterns[number] else { return };
         let rule = &policy.rules[number];
         if let Some(place) = self.denied.get(pattern).filter(|_| !rule.capabilities.denies()) {
             warnings.push(format!("the rule has no effect: the same path is denied at {place}"));
         }
+
         if pattern.is_exact() {
             return;
         }
@@ -170,7 +182,7 @@ impl StaticPaths {
     }
 }
 
-/// Whether `wide` matches all that `narrow` does.
+/// Whether `wide` matches every path that `narrow` matches.
 fn covers(wide: &Pattern, narrow: &Pattern) -> bool {
     let (wides, narrows) = (wide.segments(), narrow.segments());
     let fits = |wide: &Segment, narrow: &Segment| *wide == Segment::Any || wide == narrow;
@@ -179,6 +191,7 @@ fn covers(wide: &Pattern, narrow: &Pattern) -> bool {
             && wides.len() == narrows.len()
             && wides.iter().zip(narrows).all(|(wide, narrow)| fits(wide, narrow));
     }
+
     let Some((last, whole)) = wides.split_last() else { return false };
     let Some(at_last) = narrows.get(whole.len()) else { return false };
     let begins = match (last, at_last) {

@@ -1,17 +1,16 @@
 //! Authorization. The only place that makes a [`Permit`], without which no effect can be planned
 //! (I3).
 //!
-//! It decides by what the credential has proven and never by what a request says of itself;
-//! whatever is not plainly allowed is denied. `node/docs/guides/policies.md` has the rules. The way of a
-//! policy:
+//! Decisions depend on what the credential has proven, never on what a request claims. Whatever is not
+//! plainly allowed is denied. `node/docs/guides/policies.md` has the rules. A policy passes through these
+//! steps:
 //!
 //! text -> [`Policy::parse`] -> (with the caller's other policies and identity) [`Acl::compile`] ->
 //! (with the [`Scope`] of the path) [`Caller::decide`] -> [`Identity::permit`].
 //!
-//! A policy is stored as its text. What is parsed depends on the text alone and may be kept by the
-//! record's revision; what is compiled depends on all policies of a caller and on the caller's
-//! entity and groups, and may be kept as long as none of these records changed, until
-//! [`Acl::expires_ms`].
+//! A policy is stored as its text. The parsed policy depends on the text alone, and may be cached by the
+//! record's revision. The compiled ACL depends on all policies of a caller and on the caller's entity and
+//! groups. It may be cached while none of these records changes, until [`Acl::expires_ms`].
 //!
 //! Policies in IAM's language ([`iam`]) are only about key-value secrets. A [`Verdict`] joins both languages.
 
@@ -83,8 +82,8 @@ impl Identity {
         Self::holding(ROOT.clone())
     }
 
-    /// The holder of a token with these policies. Only code that has checked the token may say so,
-    /// hence not for outsiders.
+    /// Creates the identity of a token's holder with these rights. Only code that has checked the token may
+    /// call this, so it is private to the crate.
     pub(crate) fn holding(acl: Arc<Acl>) -> Self {
         Self { caller: Caller::of_acl(acl) }
     }
@@ -93,7 +92,7 @@ impl Identity {
         self.caller.is_root()
     }
 
-    /// The rights of the caller: for answers about rights, which allow nothing.
+    /// Returns the caller's ACL, for reports about rights. It gives no permit by itself.
     pub fn acl(&self) -> &Acl {
         &self.caller.acl
     }
@@ -102,11 +101,13 @@ impl Identity {
         Arc::clone(&self.caller.acl)
     }
 
-    /// The caller, for a request about which no statement has a say.
+    /// Returns the caller without the facts that statements need, for requests to which no statement applies.
     pub fn plain_caller(&self) -> &Caller {
         &self.caller
     }
 
+    /// Issues the permit for a verdict that allows this caller's request.
+    ///
     /// # Errors
     /// [`Error::Denied`], without a reason: the verdict does not allow the request, or is about another caller.
     pub fn permit(&self, verdict: &Verdict<'_>) -> Result<Permit, Error> {
@@ -134,19 +135,20 @@ impl Permit {
         self.operation
     }
 
-    /// Names that a page of a list has, in place of what the request asked for; `None`: policies
+    /// Returns the page size of a list, which replaces the size that the request asked for; `None`: policies
     /// set no limit.
     pub fn page(&self) -> Option<u64> {
         self.page
     }
 
-    /// Whether statements in IAM's language allow it, whatever the ACL grants.
+    /// Whether statements in IAM's language allow the request, whatever the ACL grants.
     pub fn is_by_statements(&self) -> bool {
         self.by_statements
     }
 }
 
-/// Permits a request to a built-in path, such as `sys/`. Others need their [`Scope`], so here only root may make them.
+/// Permits a request to a built-in path, such as `sys/`. Other paths need their [`Scope`], so this function
+/// permits them only to root.
 ///
 /// # Errors
 /// [`Error::Denied`].

@@ -11,11 +11,11 @@ use serde::{Deserialize, Serialize};
 pub const ROOT: &str = "root";
 /// The policy that a token has unless it is created without it. It can be changed but not deleted.
 pub const DEFAULT: &str = "default";
-/// The policy of a token that does nothing but hand over one wrapped answer. No other token can
-/// have it.
+/// The policy of a wrapping token, which can only return one wrapped response. No other token can have it.
 pub const RESPONSE_WRAPPING: &str = "response-wrapping";
 
-/// The names that were written with capitals. They are read back so, or Terraform's plan would never settle. No right depends on them.
+/// The policy names that a client wrote with capitals. Responses repeat that spelling, because otherwise
+/// Terraform's plan would never settle. No right depends on it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Spellings(BTreeSet<String>);
 
@@ -34,6 +34,7 @@ impl Spellings {
         self.0.is_empty()
     }
 
+    /// Returns `names`, each in the spelling that the client wrote.
     pub fn apply(&self, names: &[String]) -> Vec<String> {
         names
             .iter()
@@ -47,10 +48,10 @@ pub fn normalised(name: &str) -> Result<String, Error> {
     Ok(checked(name)?.to_ascii_lowercase())
 }
 
-/// The name as it is, if lists and paths can have it.
+/// Returns the name unchanged if it is valid, that is, if it can stand in lists and paths.
 ///
 /// # Errors
-/// [`Error::Invalid`]: empty, too long, or with signs that they cannot have.
+/// [`Error::Invalid`]: the name is empty, too long, or has characters that lists or paths cannot have.
 pub fn checked(name: &str) -> Result<&str, Error> {
     if !is_valid(name) {
         return Err(Error::invalid(format!(
@@ -71,7 +72,7 @@ pub fn is_kept(name: &str) -> bool {
     is_fixed(name) || name == DEFAULT
 }
 
-/// Whether it may be given to a token that a caller makes. `root` has rules of its own.
+/// Whether the policy may be given to a token that a caller creates. `root` has rules of its own.
 pub fn is_assignable(name: &str) -> bool {
     name != RESPONSE_WRAPPING
 }

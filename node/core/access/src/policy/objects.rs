@@ -35,7 +35,7 @@ pub const PASSWORD_POLICY: ObjectType = ObjectType {
     },
 };
 
-/// What the records of both types have, and their expiry.
+/// The fields of a policy's or a password policy's record, and the record's expiry.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Kept {
@@ -64,8 +64,9 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
             "version {version} of the policy {name} expired at {end}: write its text anew"
         )));
     }
+
     let present = earlier.present::<Kept>(ctx)?.map(|present| present.version);
     let terms = Terms { cas: Some(present.map_or(-1, u64::cast_signed)), cas_required, expires_at_ms };
-    // One that was deleted counts on, since its history comes back with it.
+    // A deleted policy continues its version numbers, since its history comes back with it.
     Ok(store::plan_write_after(ctx, &name, &text, &terms, present.unwrap_or(version))?.1.into())
 }

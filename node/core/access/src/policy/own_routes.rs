@@ -1,7 +1,9 @@
-//! The routes that Vault or OpenBao lacks, each with its *counterparts*: their paths with the same effect.
+//! The routes that Vault or OpenBao lacks, each with its *counterparts*: the paths of those servers that have
+//! the same effect.
 //!
-//! The author of a policy may not know these routes. So where only a wildcard grants one, a rule that restricts a counterpart decides.
-//! Routes that demand the rights to each object themselves, as those of history and trash do, need no counterpart.
+//! The author of a policy may not know these routes. So where only a wildcard grants such a route, a rule
+//! that restricts a counterpart decides. Routes that check the rights to each object themselves, as those of
+//! history and trash do, need no counterpart.
 
 use conclave_kernel::backend::endpoint::capture;
 use conclave_kernel::{Mount, MountTable};
@@ -11,8 +13,8 @@ use super::pattern::Pattern;
 /// Stands for a name that the path does not give. Only wildcards match it.
 pub(super) const ANY: &str = "+";
 
-/// The route's name, the rest of its pattern, and its counterparts. In these, `{}` is the pattern's variable, `{user}` is the caller's
-/// login name, and a last slash means a list.
+/// A route's name, the rest of its pattern, and its counterparts. In a counterpart, `{}` is the pattern's
+/// variable, `{user}` is the caller's login name, and a trailing slash means a list.
 pub(super) type Row = (&'static str, &'static str, &'static [&'static str]);
 
 const BELOW: &str = "/{path}";
@@ -21,7 +23,7 @@ const PASSWORD: &str = "change-password";
 const REMOVE_PEER: &[&str] = &["sys/storage/raft/remove-peer"];
 const SNAPSHOT: &[&str] = &["sys/storage/raft/snapshot"];
 
-/// The first row that matches counts.
+/// The routes outside mounts. The first row that matches a path applies.
 pub(super) const BUILT_IN: &[Row] = &[
     ("auth/token/revoke-matching", "", &["auth/token/revoke-accessor"]),
     ("auth/token/search", "", &["auth/token/accessors/", "auth/token/lookup-accessor"]),
@@ -132,7 +134,7 @@ pub(super) fn of_mount(mount: &Mount) -> &'static [Row] {
     }
 }
 
-/// A request's path that is in the table.
+/// One of Conclave's own routes, as matched by a request's path.
 #[derive(Debug, Clone)]
 pub struct OwnRoute {
     name: &'static str,
@@ -142,7 +144,8 @@ pub struct OwnRoute {
 }
 
 impl OwnRoute {
-    /// `user`: the caller's login name, if it is known.
+    /// Finds the own route that `path` matches below a mount. `user` is the caller's login name, if it is
+    /// known.
     pub fn below_mount(table: &MountTable, path: &str, user: Option<&str>) -> Option<Self> {
         let (mount, rest) = table.resolve(path)?;
         Self::find(of_mount(mount), mount.path(), rest, user)
@@ -167,13 +170,14 @@ impl OwnRoute {
         })
     }
 
-    /// Whether a rule spells the route's name out, so that its author has meant it.
+    /// Whether a pattern spells out the route's name, which shows that its author meant this route.
     pub(super) fn is_named_by(&self, pattern: &Pattern) -> bool {
         let stem = pattern.stem();
         // `issuer*` names `issuers` too.
         let [spelled, own] = [stem.split('/').nth(self.position), self.name.rsplit('/').next()]
             .map(|word| word.map(|word| word.trim_end_matches('s')));
-        // The rule for all mounts is that of the default policy, which no operator has written.
+        // A wildcard rule for `change-password` does not count: it is the default policy's rule for all
+        // mounts, which no operator has written.
         pattern.is_exact() || (spelled == own && self.name != PASSWORD)
     }
 }

@@ -15,11 +15,11 @@ use super::iam::{Attachment, Document, Effect};
 use super::pattern::{PathTemplate, Pattern};
 use super::template::Subject;
 
-/// Rules in one policy at most.
+/// Maximum number of rules in one policy.
 pub const RULES_MAX: usize = 2_000;
 /// Longest comment of a rule, in bytes.
 const COMMENT_BYTES_MAX: usize = 1024;
-/// Longest key of a document that is repeated to its author, in bytes.
+/// Longest unknown key that an error message repeats, in bytes.
 const REPEATED_KEY_BYTES_MAX: usize = 32;
 
 const RULE_KEYS: &str = "capabilities, policy, allowed_parameters, denied_parameters, required_parameters, \
@@ -32,9 +32,10 @@ const NOT_SUPPORTED: [&str; 3] = ["control_group", "mfa_methods", "list_scan_res
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Policy {
     pub rules: Vec<Rule>,
-    /// Its rules grant nothing beyond these paths, and no `sudo`. Unlike narrower patterns, this keeps their priority.
+    /// If set, the policy's rules grant nothing beyond these paths, and no `sudo`. Unlike narrower patterns,
+    /// this keeps the rules' priority.
     pub only_paths: Option<Arc<[Pattern]>>,
-    /// It is in IAM's language, and has statements in place of rules.
+    /// Set if the policy is in IAM's language, and so has statements in place of rules.
     pub document: Option<Arc<Document>>,
 }
 
@@ -47,7 +48,7 @@ pub struct Rule {
     /// When the rule expires, in Unix milliseconds of the cluster's time.
     pub expires_ms: Option<u64>,
     pub comment: Option<String>,
-    /// Where it stands, counted from 1; 0 in JSON.
+    /// The rule's line, counted from 1; 0 in JSON.
     pub line: u32,
 }
 
@@ -95,9 +96,9 @@ impl Policy {
             || statements.any(|one| one.effect == Effect::Deny)
     }
 
-    /// The first storage format whose releases can read it; `None`: all can.
+    /// Returns the first storage format whose releases can read the policy; `None`: all can.
     pub fn since_format(&self) -> Option<u32> {
-        /// In which events came.
+        /// The storage format that introduced events.
         const EVENTS: u32 = 6;
         if let Some(document) = &self.document {
             return Some(document.since_format());
@@ -111,13 +112,14 @@ impl Policy {
         self.rules.iter().any(is_about_events).then_some(EVENTS)
     }
 
-    /// Whether what it grants depends on the caller.
+    /// Whether the rights that the policy grants depend on the caller.
     pub fn is_templated(&self) -> bool {
         self.document.is_some() || self.rules.iter().any(|rule| rule.path.is_templated())
     }
 }
 
-/// `path "x" {...}`, or in JSON an object of paths, or a list of such objects.
+/// Parses the rules of a `path` entry: `path "x" {...}`, or in JSON an object of paths, or a list of such
+/// objects.
 fn paths(entry: Entry, rules: &mut Vec<Rule>) -> Result<(), DocumentError> {
     let refuse = |line| {
         DocumentError::at(line, "a rule must be written as path \"a/b\" { capabilities = [\"read\"] }")
@@ -139,6 +141,7 @@ fn paths(entry: Entry, rules: &mut Vec<Rule>) -> Result<(), DocumentError> {
     Ok(())
 }
 
+/// Parses the patterns of `only_paths`.
 fn patterns(entry: Entry) -> Result<Arc<[Pattern]>, DocumentError> {
     let line = entry.line;
     let pattern = |text: &String| PathTemplate::parse(text).ok()?.resolve(&Subject::default(), false).ok();
@@ -155,6 +158,7 @@ fn rule(entry: Entry) -> Result<Rule, DocumentError> {
         return Err(refuse("a rule must be written as path \"a/b\" { capabilities = [\"read\"] }"));
     };
     let path = PathTemplate::parse(&entry.name).map_err(refuse)?;
+
     let mut rule = Rule {
         path,
         capabilities: Capabilities::NONE,
@@ -163,6 +167,7 @@ fn rule(entry: Entry) -> Result<Rule, DocumentError> {
         comment: None,
         line,
     };
+
     let mut wrap = WrapBounds::default();
     let mut seen = Vec::with_capacity(settings.len());
     for setting in settings {
@@ -172,12 +177,14 @@ fn rule(entry: Entry) -> Result<Rule, DocumentError> {
         seen.push(setting.name.clone());
         apply(setting, &mut rule, &mut wrap)?;
     }
+
     if matches!((wrap.min_s, wrap.max_s), (Some(min), Some(max)) if max < min) {
         return Err(refuse("max_wrapping_ttl cannot be less than min_wrapping_ttl"));
     }
     rule.constraints.wrap = wrap;
+
     if rule.capabilities.denies() {
-        // Nothing can be allowed on conditions where nothing is allowed.
+        // A rule that denies allows nothing, so its other capabilities and its conditions are dropped.
         rule.capabilities = rule.capabilities.effective();
         rule.constraints = Constraints::default();
     }
@@ -225,7 +232,8 @@ fn apply(setting: Entry, rule: &mut Rule, wrap: &mut WrapBounds) -> Result<(), D
     Ok(())
 }
 
-/// An unknown key is usually a typo, so the message repeats it if it looks like a key.
+/// Builds the error for an unknown key. That is usually a typo, so the message repeats the key if it looks
+/// like one.
 fn unknown_key(entry: &Entry, known: &str) -> DocumentError {
     let looks_like_a_key = entry.name.len() <= REPEATED_KEY_BYTES_MAX
         && entry.name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
@@ -254,7 +262,7 @@ fn capabilities(setting: Entry, into: &mut Capabilities) -> Result<(), DocumentE
     Ok(())
 }
 
-/// The setting `policy` of Vault's first releases.
+/// Returns the capabilities for the setting `policy` of Vault's first releases.
 fn legacy(setting: &Entry) -> Result<&'static [Capability], DocumentError> {
     use Capability::{Create, Delete, Deny, List, Read, Sudo, Update};
     match setting.node.as_text() {
@@ -313,7 +321,7 @@ fn list_limit(setting: &Entry) -> Result<Option<u64>, DocumentError> {
     Ok(Some(limit.ok_or_else(refuse)?).filter(|limit| *limit > 0))
 }
 
-/// RFC 3339, or whole seconds since 1970, as a number or as text.
+/// Parses a time into Unix milliseconds: RFC 3339, or whole seconds since 1970 as a number or as text.
 fn moment_ms(setting: &Entry) -> Result<u64, DocumentError> {
     let moment_ms = match &setting.node {
         Node::Scalar(value) => fields::moment_ms_of(value),

@@ -7,12 +7,12 @@ use zeroize::Zeroizing;
 
 use super::document::{self, DocumentError, Entry, Node};
 
-/// Characters of a password. The bounds are OpenBao's.
+/// Bounds for the length of a password. They are OpenBao's.
 pub const PASSWORD_CHARACTERS_MIN: usize = 4;
 pub const PASSWORD_CHARACTERS_MAX: usize = 100;
-/// Different characters that a password can be made of.
+/// Maximum number of different characters that a policy's charsets have together.
 pub const ALPHABET_MAX: usize = 256;
-/// Rules of one policy.
+/// Maximum number of rules in one policy.
 const RULES_MAX: usize = 32;
 /// Attempts to generate a password before the rules are considered too strict. A hundred thousand
 /// take about ten milliseconds.
@@ -49,6 +49,7 @@ impl PasswordPolicy {
                 _ => return Err(DocumentError::at(entry.line, "invalid key; valid keys are: length, rule")),
             }
         }
+
         let length = length.unwrap_or(0);
         let refuse = |message: String| Err(DocumentError::whole(message));
         if !(PASSWORD_CHARACTERS_MIN..=PASSWORD_CHARACTERS_MAX).contains(&length) {
@@ -63,6 +64,7 @@ impl PasswordPolicy {
         if least > length {
             return refuse(format!("the rules require at least {least} characters, but length is {length}"));
         }
+
         let mut alphabet: Vec<char> = rules.iter().flat_map(|rule| rule.charset.iter().copied()).collect();
         alphabet.sort_unstable();
         alphabet.dedup();
@@ -73,12 +75,12 @@ impl PasswordPolicy {
         }
     }
 
-    /// Generates a password. All that satisfy the rules are equally likely: characters are drawn
+    /// Generates a password. All passwords that satisfy the rules are equally likely: characters are drawn
     /// without bias, and a password that violates a rule is discarded as a whole.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: passwords that satisfy the rules are too rare. Call it once when the
-    /// policy is written.
+    /// [`Error::Invalid`]: passwords that satisfy the rules are too rare. To find that out early, call this
+    /// once when the policy is written.
     pub fn generate(&self, rng: &mut dyn CryptoRng) -> Result<Zeroizing<String>, Error> {
         let mut password: Zeroizing<Vec<char>> = Zeroizing::new(Vec::with_capacity(self.length));
         for _ in 0..ATTEMPTS_MAX {
@@ -86,7 +88,7 @@ impl PasswordPolicy {
             password
                 .extend((0..self.length).map(|_| self.alphabet[rng.random_range(0..self.alphabet.len())]));
             if self.rules.iter().all(|rule| rule.is_kept(&password)) {
-                // As long as it can get, so that nothing is left behind by growing.
+                // Reserve the greatest possible length, so that no reallocation leaves a copy behind.
                 let mut text = Zeroizing::new(String::with_capacity(self.length * char::MAX.len_utf8()));
                 text.extend(password.iter());
                 return Ok(text);
@@ -99,6 +101,7 @@ impl PasswordPolicy {
 }
 
 impl CharsetRule {
+    /// Whether the password has enough characters from this set.
     fn is_kept(&self, password: &[char]) -> bool {
         password.iter().filter(|&character| self.charset.contains(character)).take(self.least).count()
             == self.least
@@ -115,7 +118,8 @@ fn whole(entry: &Entry) -> Result<usize, DocumentError> {
     number.ok_or_else(|| DocumentError::at(entry.line, format!("{} must be a whole number", entry.name)))
 }
 
-/// `rule "charset" {...}`; in JSON an object by kind, or a list of such objects.
+/// Parses the rules of a `rule` entry: `rule "charset" {...}`, or in JSON an object by kind, or a list of
+/// such objects.
 fn read_rules(entry: Entry, rules: &mut Vec<CharsetRule>) -> Result<(), DocumentError> {
     let refuse = |line| {
         DocumentError::at(

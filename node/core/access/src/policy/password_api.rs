@@ -13,7 +13,7 @@ use super::api::decoded;
 use super::name;
 use super::password::PasswordPolicy;
 
-/// Password policies of a cluster at most.
+/// Maximum number of password policies in a cluster.
 const POLICIES_MAX: usize = 1_000;
 
 /// The requests about password policies.
@@ -45,7 +45,7 @@ struct Record {
     text: String,
 }
 
-/// Plans what was asked of the password policy `named`.
+/// Plans a request about the password policy `named`.
 pub fn handle(
     ctx: &mut Context<'_>,
     request: PasswordRequest,
@@ -95,7 +95,8 @@ pub fn generate(ctx: &mut Context<'_>, named: &str) -> Result<Zeroizing<String>,
     parse(&stored.value.text)?.generate(ctx.rng)
 }
 
-/// The name of a policy that can be read: below each is the path that makes passwords.
+/// Validates the name of a policy that is written. A name that ends in `/generate` could not be read back,
+/// because that path generates passwords.
 fn usable(named: &str) -> Result<&str, Error> {
     match name::checked(named)? {
         taken if taken.ends_with("/generate") => {
@@ -108,10 +109,12 @@ fn usable(named: &str) -> Result<&str, Error> {
 pub(super) fn plan_write(ctx: &mut Context<'_>, named: &str, text: String) -> Result<Txn, Error> {
     // A policy that cannot make a password is refused when it is written.
     drop(parse(&text)?.generate(ctx.rng)?);
+
     let before = load(ctx.view, ctx.barrier, named)?;
     if before.is_none() && names(ctx)?.len() >= POLICIES_MAX {
         return Err(Error::invalid(format!("a cluster has at most {POLICIES_MAX} password policies")));
     }
+
     let key = key(ctx.barrier, named);
     let mut txn = Txn::default();
     txn.require(key.clone(), before.map_or(0, |before| before.revision));

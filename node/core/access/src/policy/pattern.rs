@@ -46,13 +46,16 @@ pub fn is_named_with_slash(path: &str) -> bool {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Pattern {
     segments: Vec<Segment>,
-    /// It ends in `*`: everything with this prefix matches.
+    /// The pattern ends in `*`, so every path with this prefix matches.
     is_glob: bool,
 }
 
 impl PathTemplate {
+    /// Parses the path of a rule.
+    ///
     /// # Errors
-    /// An error message: braces do not match, `+*`, too long, too many segments.
+    /// An error message, if the path is too long, has too many segments, or contains a control character,
+    /// `+*` or unmatched braces.
     pub fn parse(text: &str) -> Result<Self, &'static str> {
         if text.len() > PATTERN_BYTES_MAX || text.split('/').count() > PATTERN_SEGMENTS_MAX {
             return Err("the path of a rule is too long");
@@ -66,6 +69,7 @@ impl PathTemplate {
                  follows",
             );
         }
+
         let relative = text.strip_prefix('/').unwrap_or(text);
         let mut pieces = pieces(relative)?;
         let mut is_glob = false;
@@ -78,7 +82,7 @@ impl PathTemplate {
         Ok(Self { text: relative.to_owned(), pieces, is_glob })
     }
 
-    /// As written, without a leading slash.
+    /// Returns the path as written, without a leading slash.
     pub fn text(&self) -> &str {
         &self.text
     }
@@ -94,14 +98,15 @@ impl PathTemplate {
         })
     }
 
-    /// A `*` that is no glob, because it does not stand at the end.
+    /// Whether the path has a `*` before its end, where it is not a wildcard.
     pub fn has_star_inside(&self) -> bool {
         let ends = usize::from(self.is_glob);
         self.text.matches('*').count() > ends
     }
 
-    /// The pattern for `subject`. In a rule that denies, a value that could not grant is taken
-    /// literally: the rule must not vanish because of a caller's name.
+    /// Fills in the templates with the values of `subject`. In a rule that denies, a value that would be
+    /// refused in a grant is taken literally, because the denial must not vanish on account of a caller's
+    /// name.
     ///
     /// # Errors
     /// A template has no value, or one that must not stand in a rule that grants.
@@ -124,6 +129,7 @@ impl PathTemplate {
     }
 }
 
+/// Splits a path into literal text and template variables.
 fn pieces(text: &str) -> Result<Vec<Piece>, &'static str> {
     const UNBALANCED: &str = "the braces of a template do not match: write it as {{name}}";
     let mut pieces = Vec::new();
@@ -140,6 +146,7 @@ fn pieces(text: &str) -> Result<Vec<Piece>, &'static str> {
         pieces.push(Piece::Variable(Variable::parse(name).ok_or("the name of a template is too long")?));
         rest = following;
     }
+
     if rest.contains("}}") {
         return Err(UNBALANCED);
     }
@@ -149,7 +156,8 @@ fn pieces(text: &str) -> Result<Vec<Piece>, &'static str> {
     Ok(pieces)
 }
 
-/// Collects segments; only what the author wrote can become a wildcard.
+/// Collects the segments of a pattern. Only text that the author wrote can become a wildcard, never a
+/// template's value.
 #[derive(Default)]
 struct Segments {
     done: Vec<Segment>,
@@ -190,7 +198,7 @@ impl Pattern {
         &self.segments
     }
 
-    /// Whether it may match something below `folder`.
+    /// Whether the pattern may match a path below `folder`.
     pub fn reaches_below(&self, folder: &str) -> bool {
         let names: Vec<&str> = folder.trim_end_matches('/').split('/').collect();
         for (at, name) in names.iter().enumerate() {
@@ -207,18 +215,21 @@ impl Pattern {
         self.segments.len() > names.len()
     }
 
-    /// The same with its names as they are stored, if it does not have them so: where it leads they
-    /// have no case, or are listed with a slash.
+    /// Returns the pattern with its names spelled as they are stored, or `None` if that changes nothing.
+    /// Below some paths names are stored in lower case, and below others a trailing slash is ignored.
     pub fn canonical(&self) -> Option<Self> {
         if self.is_exact() && is_named_with_slash(&self.stem()) {
             let mut canonical = self.clone();
             return canonical.segments.pop_if(|last| last.is_empty()).map(|_| canonical);
         }
+
+        // Find the segment from which on names are stored in lower case.
         let literal = |at: usize| match self.segments.get(at) {
             Some(Segment::Literal(text)) => &**text,
             _ => "",
         };
-        // Below a mount of logins, however long its path is, names follow what they are names of.
+        // The path of a login mount can have any length, so names are found by the segment that says their
+        // kind.
         let is_kind = |at: &usize| ["certs", "crls", "login", "role", "users"].contains(&literal(*at));
         let first_name = match (literal(0), literal(1), literal(2)) {
             ("auth", "token", _) => return None,
@@ -227,6 +238,7 @@ impl Pattern {
             ("sys", "policies", "acl") => 3,
             _ => return None,
         };
+
         let mut canonical = self.clone();
         for segment in canonical.segments.iter_mut().skip(first_name) {
             if let Segment::Literal(text) = segment {
@@ -236,7 +248,7 @@ impl Pattern {
         Some(canonical).filter(|canonical| canonical != self)
     }
 
-    /// Whether it matches one path only.
+    /// Whether the pattern matches only one path.
     pub fn is_exact(&self) -> bool {
         !self.is_glob && self.wildcards() == 0
     }
@@ -246,12 +258,12 @@ impl Pattern {
         self.segments.iter().filter(|segment| **segment == Segment::Any).count()
     }
 
-    /// As it is written, without a closing `*`.
+    /// Returns the pattern's text without a trailing `*`.
     pub fn stem(&self) -> String {
         self.joined(&self.segments)
     }
 
-    /// The beginning that all matching paths have: all up to the first `+`.
+    /// Returns the prefix that all matching paths have: the text up to the first wildcard.
     pub fn head(&self) -> String {
         match self.segments.iter().position(|segment| *segment == Segment::Any) {
             None => self.stem(),
@@ -260,7 +272,7 @@ impl Pattern {
         }
     }
 
-    /// The segments from the first `+` on; none without one.
+    /// Returns the segments from the first `+` on, or none if there is no `+`.
     pub fn tail(&self) -> &[Segment] {
         let at = self.segments.iter().position(|segment| *segment == Segment::Any);
         at.map_or(&[], |at| &self.segments[at..])
@@ -281,7 +293,7 @@ impl Pattern {
         self.matches_segments(&self.segments, path)
     }
 
-    /// Whether `rest`, what follows its [`head`](Self::head) in a path, is matched by the segments after it.
+    /// Whether the pattern matches a path that consists of its [`head`](Self::head) followed by `rest`.
     pub fn matches_tail(&self, rest: &str) -> bool {
         let tail = self.tail();
         if tail.is_empty() {

@@ -27,10 +27,11 @@ impl Display for Policy {
 
 impl Display for Rule {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        // The first slash is taken for the root of the API.
+        // The parser strips one leading slash, so a path that still has one needs another.
         let slash = if self.path.text().starts_with('/') { "/" } else { "" };
         writeln!(f, "path {} {{", quoted(&format!("{slash}{}", self.path.text())))?;
         writeln!(f, "  capabilities = {}", list(self.capabilities.names()))?;
+
         let constraints = &self.constraints;
         parameters(f, "allowed_parameters", constraints.allowed.as_ref())?;
         parameters(f, "denied_parameters", constraints.denied.as_ref())?;
@@ -52,6 +53,7 @@ impl Display for Rule {
             let types = constraints.event_types.iter().map(TypePattern::text);
             writeln!(f, "  subscribe_event_types = {}", list(types))?;
         }
+
         if let Some(expires_ms) = self.expires_ms {
             writeln!(f, "  expiration = {}", quoted(&time_text(expires_ms)))?;
         }
@@ -85,7 +87,7 @@ fn value(value: &Value) -> String {
     }
 }
 
-/// In quotes, as HCL and JSON both read it.
+/// Quotes a text so that both HCL and JSON can read it.
 pub fn quoted(text: &str) -> String {
     Value::from(text).to_string()
 }

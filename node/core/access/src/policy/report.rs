@@ -28,8 +28,8 @@ impl Acl {
         self.is_root() || self.grants().iter().any(reaches)
     }
 
-    /// Whether the caller may receive events of this type about the secret at `path`: a caller who may read it may, and a rule can
-    /// grant that alone, as in Vault.
+    /// Whether the caller may receive events of this type about the secret at `path`. The right to read the
+    /// secret suffices. As in Vault, a rule can also grant the events alone.
     pub fn may_subscribe(&self, path: &str, event_type: &str) -> bool {
         let Some(grant) = self.find(path, Operation::Read) else { return self.is_root() };
         let has = |capability| grant.capabilities.has(capability);
@@ -38,8 +38,8 @@ impl Acl {
         has(Capability::Read) || (subscribes && grant.constraints.event_types.iter().any(is_granted))
     }
 
-    /// The routes that Vault or OpenBao lacks and that a wildcard grants, unless their counterparts are granted too. `needs_sudo` is
-    /// `None` for a request that is not served.
+    /// Returns the routes that Vault or OpenBao lacks and that a wildcard grants, except those whose
+    /// counterparts are all granted too. `needs_sudo` returns `None` for a request that is not served.
     pub fn gained_routes<'m>(
         &self,
         mounts: impl Iterator<Item = &'m Mount>,
@@ -55,6 +55,7 @@ impl Acl {
                 let below = name.clone() + &rest.replace("{name}", ANY).replace("{path}", ANY);
                 let Some(route) = OwnRoute::find(rows, mount, &below, None) else { continue };
                 let path = format!("{mount}{below}");
+
                 let is_gained = |operation| {
                     let is_granted = |other: &String| self.could(&Right::new(operation, other));
                     let right = Right { own_route: Some(route.clone()), ..Right::new(operation, &path) };
@@ -80,26 +81,26 @@ impl Acl {
         self.is_root() || granted().is_some_and(|granted| granted.has(Capability::Sudo))
     }
 
-    /// For `sys/capabilities`: what is granted at `path`, in the order of the alphabet; `deny`
-    /// alone if nothing is, and `root` alone for root. A path that ends in a slash is looked at as
-    /// a list's is.
+    /// Returns the capabilities at `path` in alphabetical order, for `sys/capabilities`. The result is `deny`
+    /// alone if nothing is granted, and `root` alone for root. A path that ends in a slash is looked up as
+    /// for a list.
     pub fn capabilities(&self, path: &str) -> Vec<&'static str> {
         if self.is_root() {
             return vec!["root"];
         }
         let relative = path.trim_start_matches('/');
-        // Without a slash at its end a path is a secret's, and a list only falls back to it.
+        // A path without a trailing slash names a secret, so it is looked up as for a read.
         let operation = if relative.ends_with('/') { Operation::List } else { Operation::Read };
         self.find(relative, operation).map_or_else(|| vec![Capability::Deny.name()], granted)
     }
 
-    /// For `sys/internal/ui/resultant-acl`: every rule, by whether it stands for one path or for
-    /// all that begin so. Rules with `+` have no place in this shape; the interfaces that ask do
-    /// not know them.
+    /// Returns all rules for `sys/internal/ui/resultant-acl`, split into exact paths and globs. Rules with
+    /// `+` are left out: the format has no place for them, and the user interfaces that ask do not know them.
     pub fn resultant(&self) -> ResultantAcl {
         if self.is_root() {
             return ResultantAcl { root: true, exact_paths: None, glob_paths: None };
         }
+
         let mut exact = BTreeMap::new();
         let mut glob = BTreeMap::new();
         for grant in self.grants().iter().filter(|grant| grant.pattern.wildcards() == 0) {

@@ -13,7 +13,7 @@ use super::verdict::{self, Verdict};
 pub struct Right {
     pub operation: Operation,
     pub path: String,
-    /// As [`Access::canonical_path`].
+    /// See [`Access::canonical_path`].
     pub canonical_path: Option<String>,
     pub own_route: Option<OwnRoute>,
     pub creates: bool,
@@ -41,7 +41,8 @@ impl Right {
         Self { needs_sudo, ..self }
     }
 
-    /// Any request that uses the right. Conditions are about the request to this path, so another route cannot meet them.
+    /// Returns an access that stands for any request with this right. Its parameters are unknown: a rule's
+    /// conditions are about requests to this path, so a request to another route cannot meet them.
     pub fn access(&self) -> Access<'_> {
         Access {
             canonical_path: self.canonical_path.as_deref(),
@@ -53,10 +54,12 @@ impl Right {
         }
     }
 
+    /// Turns a verdict that does not allow this right into an error that names the right.
     pub(super) fn require(&self, verdict: &Verdict<'_>, scope: &Scope) -> Result<(), Error> {
         if verdict.is_allowed() {
             return Ok(());
         }
+
         let (capability, path) = (verdict.needed.name(), &self.path);
         let sudo = if verdict.needs_sudo { " and sudo" } else { "" };
         let needs = match scope.question() {
@@ -73,7 +76,8 @@ impl Right {
     }
 }
 
-/// By the rules alone: for what is no key-value secret, or as a demand on top of a decision. None of these leads to a permit.
+/// Checks by the rules alone, without statements. They are for paths that are not key-value secrets, or for
+/// further demands after a decision. None of them leads to a permit.
 impl Acl {
     fn by_rules<'a>(&'a self, right: &'a Right) -> Verdict<'a> {
         verdict::decide(self, None, &right.access(), &NO_SECRET)
@@ -89,7 +93,7 @@ impl Acl {
         self.by_rules(right).is_allowed()
     }
 
-    /// As [`Acl::holds`], with a refusal that names the right.
+    /// Like [`Acl::holds`], but returns an error that names the right.
     pub fn require(&self, right: &Right) -> Result<(), Error> {
         right.require(&self.by_rules(right), &NO_SECRET)
     }
@@ -99,8 +103,8 @@ impl Acl {
         self.denies(&right.path, right.operation) || self.by_rules(right).conditions.is_err()
     }
 
-    /// Whether lists would show the caller the names in `folder`, and the way to it: down from `top`, or from a folder that a rule
-    /// spells out. Both end in a slash.
+    /// Whether the caller may list `folder` and each folder that leads to it, starting at `top` or at a
+    /// folder that a rule spells out. Both arguments end in a slash.
     pub fn may_browse(&self, top: &str, folder: &str) -> bool {
         let mut folder = folder;
         loop {

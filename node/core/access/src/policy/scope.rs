@@ -1,4 +1,4 @@
-//! What a path is to statements in IAM's language. Every decision needs it.
+//! The facts about a path that statements in IAM's language need. Every decision takes such a scope.
 //!
 //! A scope states facts about the path, and never that statements may be skipped: the decision concludes that by itself, and refuses
 //! if the facts do not suffice for its caller. So code that forgets to look a secret up cannot miss a `Deny`.
@@ -11,7 +11,8 @@ use super::iam::Question;
 /// No engine can be mounted below these.
 const BUILT_IN: [&str; 4] = ["sys", "auth", "identity", "cubbyhole"];
 
-/// By default nothing was looked up, which suffices only for root and for the built-in paths, such as `sys/`.
+/// What is known about a path. The default is that nothing was looked up, which suffices only for root and
+/// for the built-in paths, such as `sys/`.
 #[derive(Default)]
 pub struct Scope(Knowledge);
 
@@ -29,7 +30,7 @@ enum Knowledge {
 pub(super) static NO_SECRET: Scope = Scope(Knowledge::NoSecret);
 
 impl Scope {
-    /// As much as the mount table says, which is enough for most requests.
+    /// Builds the scope of `path` from the mount table alone, which is enough for most requests.
     pub fn from_mounts(table: &MountTable, path: &str) -> Self {
         Self(match table.resolve(path).filter(|(mount, _)| mount.is_kv()) {
             None => Knowledge::NoSecret,
@@ -38,7 +39,8 @@ impl Scope {
         })
     }
 
-    /// For a secret with this policy as it is stored; empty: it has none.
+    /// Builds the scope of a secret from the stored text of its resource policy, which is empty if it has
+    /// none.
     pub fn from_resource_policy(text: &str) -> Self {
         Self(if text.is_empty() { Knowledge::NoResourcePolicy } else { Knowledge::Nothing })
     }

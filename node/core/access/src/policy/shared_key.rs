@@ -10,18 +10,18 @@ use super::verdict::Verdict;
 
 const PREFIX: &str = "sys/shared-keys/";
 
-/// The path of the rule, for the secret that is read at `api_path`.
+/// Returns the path of the rule that shares `key` of the secret at `api_path`.
 pub fn rule_path(api_path: &str, key: &str) -> String {
     format!("{PREFIX}{api_path}#{key}")
 }
 
-/// The reverse of [`rule_path`].
+/// Splits the result of [`rule_path`] into the API path and the key.
 pub fn split(rule_path: &str) -> Option<(&str, &str)> {
     rule_path.strip_prefix(PREFIX)?.rsplit_once('#')
 }
 
 impl Acl {
-    /// The rule that shares the key, unless any rule denies the secret.
+    /// Returns the rule that shares the key, unless any rule denies the secret.
     pub fn key_share(&self, api_path: &str, key: &str) -> Option<&Grant> {
         let right = Right::new(Operation::Read, rule_path(api_path, key));
         let grant = self.find(&right.path, Operation::Read)?;
@@ -37,7 +37,8 @@ impl Acl {
 }
 
 impl<'a> Verdict<'a> {
-    /// For the verdict on a read of `api_path`: as [`Acl::key_share`], unless a statement denies the secret.
+    /// Like [`Acl::key_share`], but also `None` if a statement denies the secret. `self` must be the verdict
+    /// on a read of `api_path`.
     pub fn key_share(&self, api_path: &str, key: &str) -> Option<&'a Grant> {
         self.acl.key_share(api_path, key).filter(|_| !self.is_denied())
     }

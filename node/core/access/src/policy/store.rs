@@ -1,8 +1,8 @@
 //! Stores policies: each under its name, and one record that changes with any of them.
 //!
-//! What is compiled from policies may be kept as long as [`epoch_key`] stands at its revision, and
-//! a transaction that was decided by policies requires that revision, so that a change of a policy
-//! in between undoes the decision (I7).
+//! ACLs that are compiled from policies may be cached while the record at [`epoch_key`] keeps its revision. A
+//! transaction that was decided by policies requires that revision, so it conflicts if a policy changes in
+//! between (I7).
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use super::acl::Named;
 use super::terms::Terms;
 use super::{Policy, builtin, name};
 
-/// Policies of a cluster at most.
+/// Maximum number of policies in a cluster.
 pub const POLICIES_MAX: usize = 20_000;
 
 /// The record of a policy.
@@ -24,7 +24,7 @@ pub const POLICIES_MAX: usize = 20_000;
 struct Record {
     name: String,
     text: String,
-    /// How often it was written.
+    /// How often the policy was written.
     version: u64,
     /// Unix milliseconds of the cluster's time.
     modified_ms: u64,
@@ -37,11 +37,11 @@ struct Record {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PolicyDetails {
     pub text: String,
-    /// 0: it was never written.
+    /// How often the policy was written; 0: never.
     pub version: u64,
-    /// RFC 3339.
+    /// The time of the last write, in RFC 3339.
     pub modified: Option<String>,
-    /// RFC 3339.
+    /// When the policy expires, in RFC 3339.
     pub expiration: Option<String>,
     pub cas_required: bool,
 }
@@ -49,22 +49,22 @@ pub struct PolicyDetails {
 /// The record that changes with every policy.
 #[derive(Debug, Serialize, Deserialize)]
 struct Epoch {
-    /// How many policies there are, with those that have expired since they were counted. `None`:
-    /// an earlier release wrote it.
+    /// The number of policies, including those that have expired since they were counted. `None`: an earlier
+    /// release wrote the record.
     count: Option<usize>,
 }
 
-/// The record whose revision changes with every change of any policy.
+/// Returns the key of the record whose revision changes with every change of any policy.
 pub fn epoch_key() -> Vec<u8> {
     plain_key(Kind::PolicyEpoch)
 }
 
-/// A policy's text; nothing if there is none. `root` has none.
+/// Returns a policy's text; `None`: there is no such policy. The text of `root` is empty.
 pub fn text(view: &dyn View, barrier: &Barrier, now_ms: u64, name: &str) -> Result<Option<String>, Error> {
     Ok(details(view, barrier, now_ms, name)?.map(|details| details.text))
 }
 
-/// A policy, and how often and when it was written.
+/// Returns a policy's text, and how often and when it was written.
 pub fn details(
     view: &dyn View,
     barrier: &Barrier,
@@ -77,6 +77,7 @@ pub fn details(
         name::RESPONSE_WRAPPING => return Ok(unwritten(builtin::RESPONSE_WRAPPING_TEXT)),
         _ => {}
     }
+
     Ok(match load(view, barrier, name, now_ms)? {
         Some(Stored { value, expires_at_ms, .. }) => Some(PolicyDetails {
             text: value.text,
@@ -90,25 +91,27 @@ pub fn details(
     })
 }
 
-/// A policy in force, and when it expires. A missing policy grants nothing.
+/// Loads and parses a policy, with its expiry; `None`: there is no such policy.
 pub fn named(view: &dyn View, barrier: &Barrier, name: &str) -> Result<Option<Named>, Error> {
     match name {
         name::ROOT => return Ok(Some(builtin::root())),
         name::RESPONSE_WRAPPING => return Ok(Some(builtin::response_wrapping())),
         _ => {}
     }
+
     let (text, expires_at_ms) = match load(view, barrier, name, 0)? {
         Some(stored) => (stored.value.text, stored.expires_at_ms),
         None if name == name::DEFAULT => (builtin::DEFAULT_TEXT.to_owned(), 0),
         None => return Ok(None),
     };
+
     let policy = Policy::parse(&text)
         .map_err(|_| Error::Corrupt(format!("the policy {name} was written by a newer program")))?;
     let expires_ms = (expires_at_ms > 0).then_some(expires_at_ms);
     Ok(Some(Named { name: name.into(), policy: Arc::new(policy), expires_ms }))
 }
 
-/// All names, in order.
+/// Returns the names of all policies, sorted.
 pub fn names(view: &dyn View, barrier: &Barrier, now_ms: u64) -> Result<Vec<String>, Error> {
     let mut names = vec![name::DEFAULT.to_owned(), name::RESPONSE_WRAPPING.to_owned(), name::ROOT.to_owned()];
     stored::each::<Record>(view, barrier, Kind::Policy, now_ms, |record| {
@@ -134,7 +137,7 @@ pub fn plan_write(
     plan_write_after(ctx, name, text, terms, 0)
 }
 
-/// As [`plan_write`], with a version that is greater than `last_version`.
+/// Like [`plan_write`], but the new version is also greater than `last_version`.
 pub(super) fn plan_write_after(
     ctx: &mut Context<'_>,
     name: &str,
@@ -145,19 +148,22 @@ pub(super) fn plan_write_after(
     if name::is_fixed(name) {
         return Err(Error::invalid(format!("cannot update {name:?} policy")));
     }
-    // Nearly all tokens depend on it: without it they could not even be renewed.
+    // Nearly all tokens depend on the default policy: without it they could not even be renewed.
     if name == name::DEFAULT && terms.expires_at_ms > 0 {
         return Err(Error::invalid("the default policy cannot expire: write it without expiration and ttl"));
     }
     let policy =
         Policy::parse(text).map_err(|error| Error::invalid(format!("failed to parse policy: {error}")))?;
+
     let mut txn = Txn::default();
     let before = load(ctx.view, ctx.barrier, name, ctx.now_ms)?;
     let (version, cas_required) =
         before.as_ref().map_or((0, false), |before| (before.value.version, before.value.cas_required));
     terms.check(version, cas_required)?;
+
     let (mut count, epoch_revision) = count(ctx)?;
     if before.is_none() {
+        // The stored count includes policies that have expired, so count again before refusing.
         if count >= POLICIES_MAX {
             count = names(ctx.view, ctx.barrier, ctx.now_ms)?.len();
         }
@@ -166,6 +172,7 @@ pub(super) fn plan_write_after(
         }
         count += 1;
     }
+
     let key = key(ctx.barrier, name);
     txn.require(key.clone(), before.map_or(0, |before| before.revision));
     let record = Record {
@@ -183,7 +190,7 @@ pub(super) fn plan_write_after(
 /// Deletes a policy; it is no error if there is none.
 ///
 /// # Errors
-/// [`Error::Invalid`]: it must stay.
+/// [`Error::Invalid`]: the policy is a built-in one.
 pub fn plan_delete(ctx: &mut Context<'_>, name: &str) -> Result<Txn, Error> {
     if name::is_fixed(name) {
         return Err(Error::invalid(format!("cannot delete {name:?} policy")));
@@ -191,6 +198,7 @@ pub fn plan_delete(ctx: &mut Context<'_>, name: &str) -> Result<Txn, Error> {
     if name::is_kept(name) {
         return Err(Error::invalid(format!("cannot delete {name} policy")));
     }
+
     let mut txn = Txn::default();
     let key = key(ctx.barrier, name);
     if ctx.view.stamp(&key)?.is_some() {
@@ -201,7 +209,7 @@ pub fn plan_delete(ctx: &mut Context<'_>, name: &str) -> Result<Txn, Error> {
     Ok(txn)
 }
 
-/// How many policies there are, and at which revision that stands.
+/// Returns the number of policies, and the revision of the epoch record.
 fn count(ctx: &Context<'_>) -> Result<(usize, u64), Error> {
     let epoch = stored::load::<Epoch>(ctx.view, ctx.barrier, &epoch_key(), 0)?;
     let revision = epoch.as_ref().map_or(0, |epoch| epoch.revision);
@@ -212,7 +220,7 @@ fn count(ctx: &Context<'_>) -> Result<(usize, u64), Error> {
     Ok((count, revision))
 }
 
-/// `revision`: that of the epoch before.
+/// Rewrites the epoch record, which invalidates all cached ACLs. `revision` is the record's current revision.
 fn begin_epoch(ctx: &mut Context<'_>, txn: &mut Txn, count: usize, revision: u64) -> Result<(), Error> {
     txn.require(epoch_key(), revision);
     stored::put(ctx, txn, &epoch_key(), "policies", &Epoch { count: Some(count) }, 0)

@@ -77,7 +77,7 @@ pub enum Field {
 pub enum Unusable {
     /// The subject has nothing of this name.
     Absent,
-    /// It contains a character that has a meaning in patterns.
+    /// The value contains a character that has a meaning in patterns.
     Forbidden,
 }
 
@@ -105,6 +105,7 @@ impl Variable {
                 }
             };
         }
+
         let groups = name.strip_prefix("identity.groups.")?;
         let (kind, rest) = groups.split_once('.')?;
         // A group's name may not hold a dot here, as in Vault.
@@ -117,10 +118,11 @@ impl Variable {
         }
     }
 
-    /// The value that it has for `subject`.
+    /// Returns the variable's value for `subject`.
     ///
     /// # Errors
-    /// [`Unusable::Absent`]. What the value holds is not looked at: see [`is_plain`].
+    /// [`Unusable::Absent`]: there is no value, or it is empty. The value's characters are not checked: see
+    /// [`is_plain`].
     pub fn value<'a>(&self, subject: &'a Subject) -> Result<&'a str, Unusable> {
         let entity = subject.entity.as_ref();
         let value = match self {
@@ -148,7 +150,8 @@ impl Variable {
     }
 }
 
-/// `text` with the subject's values in place of its variables. `None`: a value is absent, empty or not accepted.
+/// Replaces the variables in `text` with the subject's values. Returns `None` if a value is absent, empty or
+/// not accepted.
 pub fn fill(text: &str, subject: &Subject, accepts: impl Fn(&str) -> bool) -> Option<String> {
     let (mut filled, mut rest) = (String::new(), text);
     while let Some((before, after)) = rest.split_once("{{") {

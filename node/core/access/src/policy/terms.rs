@@ -4,8 +4,8 @@ use conclave_kernel::Error;
 use conclave_schema::Request;
 use serde_json::{Map, Value};
 
-/// With these, OpenBao allows special characters in the values of templates. Conclave never does:
-/// `node/docs/guides/policies.md`.
+/// The options with which OpenBao allows special characters in the values of templates. Conclave never does:
+/// see `node/docs/guides/policies.md`.
 const LEAVES: [&str; 2] = ["allow_slashes_in_identity_templates", "allow_wildcards_in_identity_templates"];
 
 #[derive(Request)]
@@ -54,6 +54,7 @@ impl Terms {
                 )));
             }
         }
+
         let lasts_ms = request.ttl.map(|seconds| u64::try_from(seconds).unwrap_or(0).saturating_mul(1_000));
         let ends_at_ms = match (lasts_ms, request.expiration) {
             (Some(_), Some(_)) => {
@@ -72,12 +73,12 @@ impl Terms {
         })
     }
 
-    /// Whether a policy may be written that has this version, and whose last writer asked for `cas`
-    /// if `required`.
+    /// Checks `cas` against the policy's current `version`. `required` says whether the policy's last writer
+    /// has set `cas_required`.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: another request has written it meanwhile, or this one does not say which
-    /// version it replaces.
+    /// [`Error::Invalid`]: another request has written the policy meanwhile, or this request does not say
+    /// which version it replaces.
     pub fn check(&self, version: u64, required: bool) -> Result<(), Error> {
         match self.cas {
             None if required || self.cas_required => {

@@ -1,4 +1,4 @@
-//! The one decision about an access, for requests at every API and for all answers about rights.
+//! Decides about an access. Requests at every API and all reports about rights use this one decision.
 //!
 //! ```text
 //! allowed = no statement denies  and  (the deciding rule grants  or  statements allow)  and  that rule's conditions are met
@@ -26,16 +26,17 @@ pub struct Verdict<'a> {
     pub(super) needs_sudo: bool,
     /// The deciding rule; `None`: no rule matches.
     pub(crate) grant: Option<&'a Grant>,
-    /// Whether it has the capabilities.
+    /// Whether the deciding rule has the needed capabilities.
     pub(super) rule: Result<(), Reason<'a>>,
-    /// Whether its conditions are met, with the page size that they set.
+    /// Whether that rule's conditions are met, with the page size that they set.
     pub(super) conditions: Result<Option<u64>, Reason<'a>>,
     pub(crate) statements: Evaluation<'a>,
     /// Why statements cannot allow the access, even if they match.
     pub(crate) obstacle: Option<&'static str>,
 }
 
-/// `asker` is `None` if the caller's names were not looked up: then whatever statements would have to decide is denied.
+/// Decides about an access by the rules and the statements. `asker` is `None` if the caller's names were not
+/// looked up: then whatever statements would have to decide is denied.
 pub(super) fn decide<'a>(
     acl: &'a Acl,
     asker: Option<Asker<'_>>,
@@ -51,6 +52,7 @@ pub(super) fn decide<'a>(
         }
         _ => Evaluation { denied: Truth::Yes, ..Evaluation::default() },
     };
+
     let needed = access.needed();
     let needs_sudo = access.root_protected || question.is_some_and(|question| question.needs_sudo);
     let grant = if acl.is_root() { None } else { acl.deciding(access) };
@@ -62,7 +64,9 @@ pub(super) fn decide<'a>(
         Some(granted) if needs_sudo && !granted.has(Capability::Sudo) => Err(Reason::Lacks(Capability::Sudo)),
         Some(_) => Ok(()),
     };
-    // They also bind what only a statement allows, as they bind what another rule for the same path grants.
+
+    // The rule's conditions also bind an access that only a statement allows, as they bind what another rule
+    // for the same path grants.
     let conditions = grant.map_or(Ok(None), |grant| grant.constraints.check(access));
     let obstacle = question.and_then(|question| obstacle(acl, access, question));
     Verdict {
@@ -99,7 +103,7 @@ impl Verdict<'_> {
         self.statements.denied.negated_if(true).min(self.granted()).min(conditions)
     }
 
-    /// Whatever the request's unknown parts are.
+    /// Whether the access is allowed, whatever the unknown parts of the request are.
     pub fn is_allowed(&self) -> bool {
         self.allowed() == Truth::Yes
     }
@@ -109,7 +113,7 @@ impl Verdict<'_> {
         self.allowed() != Truth::No
     }
 
-    /// Whether a statement denies it, or may.
+    /// Whether a statement denies the access, or may deny it.
     pub fn is_denied(&self) -> bool {
         self.statements.denied != Truth::No
     }
@@ -119,7 +123,8 @@ impl Verdict<'_> {
         self.conditions.is_err() && self.granted() == Truth::Yes && !self.is_denied()
     }
 
-    /// Before denials of statements and conditions, as the next two.
+    /// Whether a rule or statements grant the access. Like `is_by_rule` and `by_statements`, this ignores the
+    /// denials of statements and the rule's conditions.
     pub(crate) fn granted(&self) -> Truth {
         self.by_statements().max(self.is_by_rule().into())
     }
@@ -137,6 +142,7 @@ impl Verdict<'_> {
         if self.acl.is_root() {
             return vec![name::ROOT.into()];
         }
+
         let sources = self.grant.map_or(&[][..], |grant| &grant.sources);
         let granting = sources.iter().filter(|source| source.capabilities.has(self.needed));
         let mut policies: Vec<_> = granting.map(|source| Arc::clone(&source.policy)).collect();
@@ -147,6 +153,7 @@ impl Verdict<'_> {
             policies
                 .extend(cited.map(|cited| cited.policy.map_or_else(|| RESOURCE_POLICY.into(), Arc::clone)));
         }
+
         policies.sort_unstable();
         policies.dedup();
         policies
