@@ -53,6 +53,7 @@ pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
     if asked.captured == ALLOW_ALL {
         return Err(Error::invalid(format!("modification of assignment {ALLOW_ALL:?} not allowed")));
     }
+
     let loaded = Loaded::load(ctx)?;
     let mut table = loaded.table.clone();
     let mut assignment = table.assignments.remove(asked.captured).unwrap_or_default().updated(asked.body)?;
@@ -63,8 +64,10 @@ pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
     loaded.changed(ctx, &table, Vec::new())
 }
 
+/// Deletes an assignment.
+///
 /// # Errors
-/// [`Error::Invalid`]: a client needs it.
+/// [`Error::Invalid`]: a client uses the assignment, or it is the built-in one.
 pub fn delete(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let name = asked.captured;

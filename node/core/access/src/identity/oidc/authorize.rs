@@ -22,7 +22,7 @@ use crate::identity::{ResolvedEntity, new_id};
 const MS_PER_S: u64 = 1_000;
 /// Lifetime of a code.
 const CODE_LIFE_MS: u64 = 5 * 60 * MS_PER_S;
-/// Of RFC 7636.
+/// The lengths of a PKCE challenge that RFC 7636 allows.
 const CHALLENGE_BYTES: std::ops::RangeInclusive<usize> = 43..=128;
 const NONCE_BYTES_MAX: usize = 512;
 
@@ -76,7 +76,7 @@ pub struct AuthorizationCheck {
 /// The data in a code.
 #[derive(Serialize, Deserialize)]
 pub struct Grant {
-    /// Identifies the code once it was used.
+    /// A random ID, under which the code is marked as used.
     pub id: String,
     pub provider: String,
     pub client_id: String,
@@ -110,16 +110,16 @@ pub fn carried<T: Serialize>(ctx: &mut Context<'_>, what: Carried, value: &T) ->
     BASE64.encode(ctx.barrier.seal_carried(what, &payload, ctx.rng))
 }
 
-/// Reads a sealed value; `None`: this cluster did not make it.
+/// Opens a sealed value; `None`: this cluster did not seal it.
 pub fn open<T: for<'de> Deserialize<'de>>(barrier: &Barrier, what: Carried, text: &str) -> Option<T> {
     let payload = barrier.open_carried(what, &BASE64.decode(text).ok()?)?;
     serde_json::from_slice(&payload).ok()
 }
 
-/// `provider/NAME/authorize`.
+/// Handles `provider/NAME/authorize`: issues an authorization code for the caller.
 ///
 /// # Errors
-/// [`Error::Corrupt`], [`Error::View`]. Errors in the request are answers.
+/// [`Error::Corrupt`], [`Error::View`]. Errors in the request are returned as OAuth error responses instead.
 pub fn authorize(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let given = AuthorizationRequest::parse(asked.body)?;
     let state = given.state.get()?;
@@ -128,6 +128,7 @@ pub fn authorize(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Er
         "" => None,
         id => ResolvedEntity::load(ctx.view, ctx.barrier, id)?,
     };
+
     match grant(ctx, asked, &given, &loaded.table, who.as_ref())? {
         Err(refusal) => Ok(refusal.answer_with(&state)),
         Ok(grant) => {
@@ -137,7 +138,8 @@ pub fn authorize(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Er
     }
 }
 
-/// `provider/NAME/check`: what the login page does with an authorization request before anybody has logged in.
+/// Handles `provider/NAME/check`, which tells the login page what to do with an authorization request before
+/// anybody has logged in.
 ///
 /// With status 400 the client or its redirect URI is not known, and the user must not be sent there
 /// (RFC 6749, 4.1.2.1). With status 200 the URI is the client's, and `refusal` is the error to send there
@@ -150,6 +152,7 @@ pub fn check(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
     let is_verified = table.providers.contains_key(asked.captured)
         && table.client(&given.client_id).is_some_and(|client| client.may_redirect(&given.redirect_uri));
     let prompts: Vec<&str> = prompt.split_whitespace().collect();
+
     let refusal = match grant(ctx, asked, &given, table, None)? {
         Err(refusal) if !is_verified => return Ok(refusal.answer_with(&given.state.get()?)),
         Err(refusal) if !refusal.is_about_user() => Some(refusal),
@@ -160,10 +163,13 @@ pub fn check(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
         }
         _ => None,
     };
+
     let refusal = refusal.as_ref().map(Refusal::members);
     Ok(Reply::of(&AuthorizationCheck { redirect_uri: given.redirect_uri, refusal }).into())
 }
 
+/// Validates an authorization request, and returns the content of its code. `who` is the user's entity, if it
+/// is known.
 fn grant(
     ctx: &mut Context<'_>,
     asked: &OidcCall<'_>,
@@ -185,6 +191,7 @@ fn grant(
             "client not allowed to perform authorization code credential flow",
         );
     }
+
     let redirect_uri = given.redirect_uri.clone();
     if redirect_uri.is_empty() {
         return refuse(Code::InvalidRequest, "redirect_uri parameter is required");
@@ -192,12 +199,14 @@ fn grant(
     if !client.may_redirect(&redirect_uri) {
         return refuse(Code::InvalidRedirectUri, "redirect_uri is not allowed for the client");
     }
+
     let Some(provider) = table.providers.get(asked.captured) else {
         return refuse(Code::InvalidRequest, "provider not found");
     };
     if !provider.allows(&client_id) {
         return refuse(Code::UnauthorizedClient, "client is not authorized to use the provider");
     }
+
     if asked.body.contains_key("request") {
         return refuse(Code::RequestNotSupported, "request parameter is not supported");
     }
@@ -212,12 +221,15 @@ fn grant(
         "" => return refuse(Code::InvalidRequest, "response_type parameter is required"),
         _ => return refuse(Code::UnsupportedResponseType, "unsupported response_type value"),
     }
+
+    // The remaining checks need a user, so a check before the login ends here.
     let Some(who) = who else {
         return refuse(Code::AccessDenied, "identity entity must be associated with the request");
     };
     if !is_assigned(table, &client.assignments, who) {
         return refuse(Code::AccessDenied, "identity entity not authorized by client assignment");
     }
+
     let challenge = match (given.code_challenge.get()?, given.code_challenge_method.get()?.as_str()) {
         (text, _) if text.is_empty() => None,
         (text, _) if !CHALLENGE_BYTES.contains(&text.len()) => {
@@ -230,6 +242,7 @@ fn grant(
     if challenge.is_none() && client.is_public {
         return refuse(Code::InvalidRequest, "PKCE is required for public clients");
     }
+
     let mut auth_time_s = 0;
     if let Some(max_age_s) = given.max_age.get()? {
         let Some(max_age_s) = u64::try_from(max_age_s).ok().filter(|seconds| *seconds > 0) else {
@@ -240,6 +253,7 @@ fn grant(
         }
         auth_time_s = asked.logged_in_ms / MS_PER_S;
     }
+
     Ok(Ok(Grant {
         id: new_id(ctx),
         provider: asked.captured.to_owned(),

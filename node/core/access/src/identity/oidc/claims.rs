@@ -17,7 +17,7 @@ const TEMPLATE_BYTES_MAX: usize = 16 * 1024;
 /// Checks a template, which may be sent as text or in base64.
 ///
 /// # Errors
-/// [`Error::Invalid`]: filled in, it is not a JSON object, or it has a reserved claim.
+/// [`Error::Invalid`]: the filled-in template is not a JSON object, or has a reserved claim.
 pub fn checked(given: &str) -> Result<String, Error> {
     use base64::Engine as _;
     let decoded = base64::engine::general_purpose::STANDARD.decode(given).ok();
@@ -26,6 +26,7 @@ pub fn checked(given: &str) -> Result<String, Error> {
     if template.len() > TEMPLATE_BYTES_MAX {
         return Err(Error::invalid(format!("a template has at most {TEMPLATE_BYTES_MAX} bytes")));
     }
+
     let claims = filled(&template, &Subject::default(), 0).map_err(Error::invalid)?;
     if let Some(name) = claims.keys().find(|name| RESERVED.contains(&name.as_str())) {
         return Err(Error::invalid(format!(
@@ -36,14 +37,15 @@ pub fn checked(given: &str) -> Result<String, Error> {
     Ok(template)
 }
 
-/// The claims of a template about `subject`. An empty one has none.
+/// Fills in a template for `subject`, and returns its claims. An empty template has none.
 ///
 /// # Errors
-/// An error message: it is not a template of a JSON object.
+/// An error message, if the text is not a template of a JSON object.
 pub fn filled(template: &str, subject: &Subject, now_s: u64) -> Result<Map<String, Value>, String> {
     if template.trim().is_empty() {
         return Ok(Map::new());
     }
+
     let unbalanced = || "error parsing template: unbalanced templating characters".to_owned();
     let mut pieces = template.split("{{");
     let mut text = pieces.next().unwrap_or_default().to_owned();
@@ -52,6 +54,7 @@ pub fn filled(template: &str, subject: &Subject, now_s: u64) -> Result<Map<Strin
         text += &value_of(name.trim(), subject, now_s)?.to_string();
         text += after;
     }
+
     match serde_json::from_str(&text) {
         Ok(Value::Object(claims)) => Ok(claims),
         _ => Err("error parsing template JSON: filled in, it must be a JSON object".to_owned()),
@@ -64,6 +67,7 @@ fn value_of(name: &str, subject: &Subject, now_s: u64) -> Result<Value, String> 
     if let Some(time) = name.strip_prefix("time.") {
         return moment(time, now_s).ok_or_else(unknown);
     }
+
     let nobody = Entity::default();
     let entity = subject.entity.as_ref().unwrap_or(&nobody);
     let path = name.strip_prefix("identity.entity.").ok_or_else(unknown)?;
@@ -80,6 +84,7 @@ fn value_of(name: &str, subject: &Subject, now_s: u64) -> Result<Value, String> 
     if let Some(found) = metadata(path, "metadata", &entity.metadata) {
         return Ok(found);
     }
+
     let (accessor, field) =
         path.strip_prefix("aliases.").and_then(|rest| rest.split_once('.')).ok_or_else(unknown)?;
     let none = Alias::default();
@@ -93,7 +98,7 @@ fn value_of(name: &str, subject: &Subject, now_s: u64) -> Result<Value, String> 
     }
 }
 
-/// The whole metadata, or the value of one key.
+/// Resolves `path` if it names this metadata: to the whole map for `name`, or to one value for `name.KEY`.
 fn metadata(path: &str, name: &str, metadata: &BTreeMap<String, String>) -> Option<Value> {
     match path.strip_prefix(name)? {
         "" => Some(json!(metadata)),
@@ -101,7 +106,7 @@ fn metadata(path: &str, name: &str, metadata: &BTreeMap<String, String>) -> Opti
     }
 }
 
-/// `now`, `now.plus.5m` and `now.minus.5m`, in Unix seconds.
+/// Evaluates `now`, `now.plus.5m` or `now.minus.5m`, in Unix seconds.
 fn moment(text: &str, now_s: u64) -> Option<Value> {
     let rest = text.strip_prefix("now")?;
     let now_s = i64::try_from(now_s).ok()?;

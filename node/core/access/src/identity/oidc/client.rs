@@ -108,7 +108,7 @@ impl Client {
         self.is_public || self.secret.as_bytes().ct_eq(secret.as_bytes()).into()
     }
 
-    /// Whether users may be redirected to `uri`: it must be registered, except for the port of a
+    /// Whether users may be redirected to the URI `to`. It must be registered, except for the port of a
     /// loopback address.
     pub fn may_redirect(&self, to: &str) -> bool {
         if self.redirect_uris.iter().any(|registered| registered == to) {
@@ -118,7 +118,7 @@ impl Client {
         self.redirect_uris.iter().any(|registered| on_loopback(registered).as_ref() == Some(&without_port))
     }
 
-    /// Without its secret.
+    /// Describes the client for a response, without its secret.
     pub fn show(&self) -> ClientResponse {
         ClientResponse {
             redirect_uris: self.redirect_uris.clone(),
@@ -135,7 +135,7 @@ impl Client {
     }
 }
 
-/// A loopback address without its port.
+/// Parses a URL and drops its port, if its host is a loopback address.
 fn on_loopback(text: &str) -> Option<Url> {
     let mut url = Url::parse(text).ok()?;
     if !LOOPBACK.contains(&url.host_str()?) || !url.username().is_empty() || url.password().is_some() {
@@ -150,7 +150,7 @@ pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
     listed(&loaded.table.clients.iter().map(|(name, client)| (name.clone(), client.show())).collect())
 }
 
-/// The answer to a list request that has details.
+/// Builds the response to a list request that has details.
 pub fn listed<T: Response>(list: &KeysWithInfo<T>) -> Result<Plan, Error> {
     if list.keys.is_empty() {
         return Err(Error::NotFound);
@@ -158,7 +158,7 @@ pub fn listed<T: Response>(list: &KeysWithInfo<T>) -> Result<Plan, Error> {
     Ok(Reply::of(list).into())
 }
 
-/// With its secret.
+/// Reads a client, including its secret.
 pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let client = loaded.table.clients.get(asked.captured).ok_or(Error::NotFound)?;
@@ -185,6 +185,7 @@ pub fn import(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error
     if loaded.table.client(&credentials.client_id).is_some() {
         return Err(Error::invalid("client_id is already in use"));
     }
+
     let given = ClientRequest::parse(asked.body)?;
     let secret = &credentials.client_secret;
     let is_public = given.client_type.as_deref() == Some("public");
@@ -198,7 +199,8 @@ pub fn import(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error
     store(ctx, asked.captured, &loaded, given, Some(credentials))
 }
 
-/// Creates or updates a client. `credentials`: the ID and the secret of a new one; `None`: they are generated.
+/// Creates or updates a client. `credentials` are the ID and the secret of an imported client; without them,
+/// a new client gets random ones.
 fn store(
     ctx: &mut Context<'_>,
     name: &str,
@@ -207,6 +209,7 @@ fn store(
     credentials: Option<ImportedCredentials>,
 ) -> Result<Plan, Error> {
     check_name(name)?;
+
     let mut table = loaded.table.clone();
     let present = table.clients.get(name).cloned();
     let is_new = present.is_none();
@@ -226,6 +229,7 @@ fn store(
         client.client_id = credentials.client_id;
         client.secret = credentials.client_secret;
     }
+
     if let Some(uris) = given.redirect_uris {
         client.redirect_uris = checked_redirects(uris)?;
     }
@@ -256,6 +260,8 @@ fn store(
     client.access_token_ttl_s = given.access_token_ttl.unwrap_or(client.access_token_ttl_s);
     client.authorization_code = given.authorization_code.unwrap_or(client.authorization_code);
     client.client_credentials = given.client_credentials.unwrap_or(client.client_credentials);
+
+    // The key must stay published for as long as the client's ID tokens are valid.
     let missing = || Error::invalid(format!("key {:?} does not exist", client.key));
     let key = table.keys.get_mut(&client.key).ok_or_else(missing)?;
     if client.id_token_ttl_s > key.verification_ttl_s {
@@ -264,6 +270,7 @@ fn store(
         ));
     }
     key.prepare(ctx)?;
+
     if !client.is_public && client.secret.is_empty() {
         client.generate_secret(ctx);
     }
@@ -271,6 +278,8 @@ fn store(
     loaded.changed(ctx, &table, Vec::new())
 }
 
+/// Validates redirect URIs, and removes duplicates.
+///
 /// # Errors
 /// [`Error::Invalid`]: there are too many, or one is not a valid redirect URI.
 fn checked_redirects(uris: Vec<String>) -> Result<Vec<String>, Error> {
@@ -278,6 +287,7 @@ fn checked_redirects(uris: Vec<String>) -> Result<Vec<String>, Error> {
     if uris.len() > REDIRECT_URIS_MAX {
         return Err(Error::invalid(format!("a client has at most {REDIRECT_URIS_MAX} redirect_uris")));
     }
+
     for uri in &uris {
         // These schemes run code or open local data in the page that redirects.
         let is_address = Url::parse(uri).is_ok_and(|url| {

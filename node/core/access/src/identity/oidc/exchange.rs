@@ -68,13 +68,13 @@ struct AuthenticatedClient<'t> {
     key: &'t NamedKey,
 }
 
-/// The outcome of a request: the answer with a transaction, or a refusal.
+/// The outcome of a request: the response with a transaction, or a refusal.
 type Outcome = Result<Result<(TokenResponse, Txn), Refusal>, Error>;
 
-/// `provider/NAME/token`.
+/// Handles `provider/NAME/token`.
 ///
 /// # Errors
-/// [`Error::Corrupt`], [`Error::View`]. Errors in the request are answers.
+/// [`Error::Corrupt`], [`Error::View`]. Errors in the request are returned as OAuth error responses instead.
 pub fn exchange(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let given = TokenRequest::parse(asked.body)?;
@@ -82,6 +82,7 @@ pub fn exchange(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Err
         Ok(asking) => asking,
         Err(refusal) => return Ok(refusal.answer()),
     };
+
     let grant_type = given.grant_type.get()?;
     let allowed = match grant_type.as_str() {
         "authorization_code" => asking.client.authorization_code,
@@ -95,6 +96,7 @@ pub fn exchange(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Err
         let message = "client is not authorized to use given credentials flow";
         return Ok(Refusal::new(Code::InvalidGrant, message).answer());
     }
+
     let outcome = match grant_type.as_str() {
         "client_credentials" => for_itself(ctx, asked, &given, &asking)?,
         _ => for_code(ctx, asked, &given, &asking)?,
@@ -105,7 +107,7 @@ pub fn exchange(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Err
     })
 }
 
-/// Authenticates the client. The answer does not reveal whether a client exists if its secret is wrong.
+/// Authenticates the client. If the secret is wrong, the response does not reveal whether the client exists.
 fn asking<'t>(
     loaded: &'t Loaded,
     asked: &OidcCall<'_>,
@@ -115,6 +117,7 @@ fn asking<'t>(
     let Some(provider) = loaded.table.providers.get(asked.captured) else {
         return refuse(Code::InvalidRequest, "provider not found");
     };
+
     let (client_id, secret) = match asked.client {
         Some((id, secret)) => (id.to_owned(), Zeroizing::new(secret.to_owned())),
         None => (given.client_id.get()?, given.client_secret.get()?),
@@ -125,6 +128,7 @@ fn asking<'t>(
     let Some(client) = loaded.table.client(&client_id).filter(|client| client.verify_secret(&secret)) else {
         return refuse(Code::InvalidClient, "client failed to authenticate");
     };
+
     if !provider.allows(&client_id) {
         return refuse(Code::InvalidClient, "client is not authorized to use the provider");
     }
@@ -134,6 +138,7 @@ fn asking<'t>(
     Ok(Ok(AuthenticatedClient { loaded, provider, client, key }))
 }
 
+/// Issues an access token for the client itself: the client credentials grant.
 fn for_itself(
     ctx: &mut Context<'_>,
     asked: &OidcCall<'_>,
@@ -145,6 +150,7 @@ fn for_itself(
         let message = format!("scope parameter must contain the {OPENID:?} value");
         return Ok(Err(Refusal::new(Code::InvalidRequest, message)));
     };
+
     let now_s = ctx.agreed_ms / MS_PER_S;
     let mut payload = json!({
         "iss": provider.issuer(asked.captured, asked.address),
@@ -159,6 +165,7 @@ fn for_itself(
         Ok(told) => claims::merge(&mut payload, told),
         Err(refusal) => return Ok(Err(refusal)),
     }
+
     let token = key.sign(ctx, loaded, &payload)?;
     let tokens = TokenResponse {
         token_type: "Bearer".to_owned(),
@@ -169,6 +176,7 @@ fn for_itself(
     Ok(Ok((tokens, Txn::default())))
 }
 
+/// Exchanges an authorization code for an access token and an ID token.
 fn for_code(
     ctx: &mut Context<'_>,
     asked: &OidcCall<'_>,
@@ -177,6 +185,7 @@ fn for_code(
 ) -> Outcome {
     let AuthenticatedClient { loaded, provider, client, key } = *asking;
     let refuse = |code, message: &str| Ok(Err(Refusal::new(code, message)));
+
     let code = given.code.get()?;
     if code.is_empty() {
         return refuse(Code::InvalidRequest, "code parameter is required");
@@ -185,12 +194,15 @@ fn for_code(
     let Some(grant) = grant.filter(|grant| grant.expires_at_ms > ctx.now_ms) else {
         return refuse(Code::InvalidGrant, "authorization grant is invalid or expired");
     };
+
+    // A code can be used only once.
     let used_key = ctx.barrier.key(Kind::AuthorizationCode, [grant.id.as_str()]);
-    // An expired record may still exist.
+    // An expired record may still be stored, so the transaction must require its revision too.
     let stamp = ctx.view.stamp(&used_key)?;
     if stored::load::<()>(ctx.view, ctx.barrier, &used_key, ctx.now_ms)?.is_some() {
         return refuse(Code::InvalidGrant, "authorization grant is invalid or expired");
     }
+
     if grant.client_id != client.client_id {
         return refuse(Code::InvalidGrant, "authorization code was not issued to the client");
     }
@@ -205,6 +217,7 @@ fn for_code(
         }
         _ => {}
     }
+
     let who = ResolvedEntity::load(ctx.view, ctx.barrier, &grant.entity_id)?;
     let Some(who) = who.filter(|who| who.entity.admits(grant.issued_ms())) else {
         return refuse(Code::InvalidRequest, "identity entity associated with the request not found");
@@ -217,6 +230,7 @@ fn for_code(
     {
         return Ok(Err(refusal));
     }
+
     let now_s = ctx.agreed_ms / MS_PER_S;
     let access_token = AccessToken {
         provider: grant.provider.clone(),
@@ -227,6 +241,7 @@ fn for_code(
         expires_at_ms: ctx.now_ms.saturating_add(client.access_token_ttl_s.saturating_mul(MS_PER_S)),
     };
     let access_token = carried(ctx, Carried::AccessToken, &access_token);
+
     let mut payload = json!({
         "iss": provider.issuer(asked.captured, asked.address),
         "namespace": NAMESPACE,
@@ -248,9 +263,12 @@ fn for_code(
         Err(refusal) => return Ok(Err(refusal)),
     }
     let id_token = key.sign(ctx, loaded, &payload)?;
+
+    // Mark the code as used until it expires.
     let mut txn = Txn::default();
     txn.require(used_key.clone(), stamp.map_or(0, |stamp| stamp.revision));
     stored::put(ctx, &mut txn, &used_key, "identity/oidc", &(), grant.expires_at_ms)?;
+
     let tokens = TokenResponse {
         token_type: "Bearer".to_owned(),
         access_token,
@@ -282,7 +300,7 @@ fn check_verifier(challenge: Option<&Challenge>, is_public: bool, verifier: &str
     }
 }
 
-/// The hash that ties a code or an access token to an ID token (OpenID Connect Core, 3.1.3.6).
+/// Returns the hash that ties a code or an access token to an ID token (OpenID Connect Core, 3.1.3.6).
 fn half_hash(algorithm: Algorithm, text: &str) -> String {
     let hash = algorithm.hash().digest(text.as_bytes());
     BASE64.encode(&hash[..hash.len() / 2])

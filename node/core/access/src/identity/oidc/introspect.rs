@@ -29,13 +29,14 @@ pub struct Introspection {
     error: Option<String>,
 }
 
-/// `introspect`.
+/// Handles `introspect`.
 pub fn introspect(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let IntrospectionRequest { token, client_id } = IntrospectionRequest::parse(asked.body)?;
     let error = verdict(ctx, asked, &token.unwrap_or_default(), &client_id)?.err().map(str::to_owned);
     Ok(Reply::of(&Introspection { active: error.is_none(), error }).into())
 }
 
+/// Checks an identity token. The inner error says why the token is not active.
 fn verdict(
     ctx: &mut Context<'_>,
     asked: &OidcCall<'_>,
@@ -49,6 +50,7 @@ fn verdict(
     if !is_signed(ctx, &loaded.table, &token)? {
         return Ok(Err("unable to validate the token signature"));
     }
+
     let claims = token.unproven_claims();
     let text = |name: &str| claims.get(name).and_then(Value::as_str).unwrap_or_default();
     if text("iss") != settings::issuer(&loaded.table.issuer, asked.address) {
@@ -60,6 +62,7 @@ fn verdict(
     if claims.get("exp").and_then(Value::as_u64).unwrap_or_default() < ctx.agreed_ms / MS_PER_S {
         return Ok(Err("error validating claims: token is expired (exp)"));
     }
+
     let issued_ms = claims.get(role::ISSUED_MS).and_then(Value::as_u64).unwrap_or_default();
     Ok(match ResolvedEntity::load(ctx.view, ctx.barrier, text("sub"))? {
         None => Err("entity was not found"),

@@ -22,7 +22,7 @@ use crate::identity::new_id;
 const MS_PER_S: u64 = 1_000;
 const DAY_S: u64 = 24 * 60 * 60;
 const ROTATION_PERIOD_S_MIN: u64 = 60;
-/// How long a key pair may verify after its rotation at most, in rotation periods.
+/// Longest time for which a key pair may still verify after its rotation, in rotation periods.
 const VERIFICATION_PERIODS_MAX: u64 = 10;
 /// Allows all clients.
 pub const ANY: &str = "*";
@@ -113,7 +113,7 @@ impl NamedKey {
         }
     }
 
-    /// Its settings, with the key pairs of `other`.
+    /// Returns a key with the settings of `self`, and the key pairs, algorithm and next rotation of `other`.
     pub fn with_pairs_of(&self, other: &Self) -> Self {
         Self {
             rotation_period_s: self.rotation_period_s,
@@ -134,7 +134,8 @@ impl NamedKey {
     /// Generates the key pairs if there are none.
     ///
     /// # Errors
-    /// [`Error::View`]: this takes too long here, and is done again on a separate thread.
+    /// [`Error::View`]: generating takes too long for this thread, so the request is planned again on a
+    /// separate one.
     pub fn prepare(&mut self, ctx: &mut Context<'_>) -> Result<(), Error> {
         if self.signing.is_none() {
             self.signing = Some(self.generate(ctx)?);
@@ -167,7 +168,7 @@ impl NamedKey {
         current.chain(retired.map(|retired| retired.key.clone())).collect()
     }
 
-    /// The same, as they are published.
+    /// Returns the public keys that are valid at `now_ms` as JWKs.
     pub fn published(&self, now_ms: u64) -> Result<Vec<Jwk>, Error> {
         self.public(now_ms).iter().map(PublicKey::jwk).collect()
     }
@@ -177,16 +178,17 @@ impl NamedKey {
         PublicKey { id: key.id.clone(), algorithm: self.algorithm, bytes }
     }
 
-    /// A token with these claims.
+    /// Signs these claims, and returns the JWT.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: the key was never used. [`Error::View`]: signing takes too long here.
+    /// [`Error::Invalid`]: the key was never used. [`Error::View`]: signing takes too long for this thread.
     pub fn sign(&self, ctx: &mut Context<'_>, loaded: &Loaded, claims: &Value) -> Result<String, Error> {
         let missing = || Error::invalid("the key has no key pair yet: rotate it once");
         let key = self.signing.as_ref().ok_or_else(missing)?;
         let algorithm = self.algorithm;
         let key_type = self.algorithm.key_type();
         ctx.view.spend(key_type.steps())?;
+
         let header = json!({ "alg": algorithm.name(), "kid": key.id }).to_string();
         let signed = format!("{}.{}", BASE64.encode(header), BASE64.encode(claims.to_string()));
         let signature = loaded.ready(self, key)?.sign(algorithm.scheme(), signed.as_bytes(), ctx.rng)?;
@@ -229,6 +231,7 @@ pub fn write_with(ctx: &mut Context<'_>, asked: &OidcCall<'_>, set_pairs: SetPai
     let mut key = present
         .clone()
         .unwrap_or_else(|| NamedKey { allowed_client_ids: Vec::new(), ..NamedKey::built_in() });
+
     key.rotation_period_s = given.rotation_period.unwrap_or(key.rotation_period_s);
     if key.rotation_period_s < ROTATION_PERIOD_S_MIN {
         return Err(Error::invalid("rotation_period must be at least one minute"));
@@ -237,6 +240,8 @@ pub fn write_with(ctx: &mut Context<'_>, asked: &OidcCall<'_>, set_pairs: SetPai
     if key.verification_ttl_s > key.rotation_period_s.saturating_mul(VERIFICATION_PERIODS_MAX) {
         return Err(Error::invalid("verification_ttl cannot be longer than 10x rotation_period"));
     }
+
+    // A retired key pair must stay published for as long as the tokens that it has signed are valid.
     let name = asked.captured;
     let too_long = |ttl_s: u64| ttl_s > key.verification_ttl_s;
     let roles = Table::names_of(&table.roles, |role| role.key == name && too_long(role.ttl_s));
@@ -248,13 +253,14 @@ pub fn write_with(ctx: &mut Context<'_>, asked: &OidcCall<'_>, set_pairs: SetPai
             if roles.is_empty() { clients.join(", ") } else { roles.join(", ") }
         )));
     }
+
     if let Some(ids) = given.allowed_client_ids {
         key.allowed_client_ids = ids;
     }
     if !given.algorithm.is_empty() {
         let algorithm = algorithm::parse(&given.algorithm)?;
         if algorithm != key.algorithm && key.signing.is_some() {
-            // Tokens that it has signed stay valid.
+            // Retire the pairs of the old algorithm, so that the tokens that they have signed stay valid.
             let old = [key.signing.take(), key.next.take()];
             for old in old.iter().flatten() {
                 let until_ms = ctx.now_ms.saturating_add(key.verification_ttl_s * MS_PER_S);
@@ -263,6 +269,7 @@ pub fn write_with(ctx: &mut Context<'_>, asked: &OidcCall<'_>, set_pairs: SetPai
         }
         key.algorithm = algorithm;
     }
+
     set_pairs(ctx, &mut key, asked.body)?;
     key.prepare(ctx)?;
     let by_new_period = ctx.now_ms.saturating_add(key.rotation_period_s * MS_PER_S);
@@ -271,14 +278,17 @@ pub fn write_with(ctx: &mut Context<'_>, asked: &OidcCall<'_>, set_pairs: SetPai
     loaded.changed(ctx, &table, Vec::new())
 }
 
+/// Deletes a key.
+///
 /// # Errors
-/// [`Error::Invalid`]: a role or a client needs it.
+/// [`Error::Invalid`]: a role or a client uses the key, or it is the built-in one.
 pub fn delete(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let name = asked.captured;
     if name == DEFAULT {
         return Err(Error::invalid(format!("deletion of key {DEFAULT:?} not allowed")));
     }
+
     let roles = Table::names_of(&loaded.table.roles, |role| role.key == name);
     let clients = Table::names_of(&loaded.table.clients, |client| client.key == name);
     for (what, names) in [("roles", roles), ("clients", clients)] {
@@ -289,6 +299,7 @@ pub fn delete(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error
             )));
         }
     }
+
     loaded.delete(ctx, |table| table.keys.remove(name).is_some())
 }
 
@@ -303,7 +314,7 @@ pub fn rotate(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error
     loaded.changed(ctx, &table, Vec::new())
 }
 
-/// As [`super::next_batch`].
+/// Rotates one key that is due, or drops its expired public keys: see [`super::next_batch`].
 pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
     let loaded = Loaded::load(ctx)?;
     let now_ms = ctx.now_ms;
@@ -314,6 +325,7 @@ pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
     let Some(name) = loaded.table.keys.iter().find(|(_, key)| is_due(key)).map(|(name, _)| name) else {
         return Ok(None);
     };
+
     let mut table = loaded.table.clone();
     let key = table.keys.get_mut(name).ok_or_else(stored::unknown)?;
     key.retired.retain(|retired| retired.until_ms > now_ms);

@@ -1,5 +1,6 @@
-//! Key pairs from another server. Both servers go on rotating, so a later import joins their keys. It never brings back one that a
-//! rotation here has withdrawn, and it withdraws what the other server has.
+//! Imports key pairs from another server. Both servers go on rotating, so a later import merges their keys.
+//! The merge never brings back a key that a rotation here has withdrawn, and it withdraws the keys that the
+//! other server has withdrawn.
 
 use std::collections::BTreeSet;
 
@@ -34,11 +35,13 @@ pub fn import(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error
     key::write_with(ctx, asked, join)
 }
 
+/// Merges the imported key pairs and retired keys in `body` into `key`.
 fn join(ctx: &mut Context<'_>, key: &mut NamedKey, body: &Map<String, Value>) -> Result<(), Error> {
     let imported = ImportedPairs::parse(body)?;
     let ahead_ms = ctx.now_ms.saturating_sub(ctx.agreed_ms);
     let until_ms = ctx.now_ms.saturating_add(key.verification_ttl_s.saturating_mul(MS_PER_S));
     ctx.view.spend(key.algorithm.key_type().steps() * 100)?;
+
     let signing = pair(imported.signing_key.ok_or_else(malformed)?, key.algorithm)?;
     let next = imported.next_signing_key.map(|jwk| pair(jwk, key.algorithm)).transpose()?;
     let mut given: Vec<Retired> =
@@ -55,6 +58,8 @@ fn join(ctx: &mut Context<'_>, key: &mut NamedKey, body: &Map<String, Value>) ->
         });
     }
 
+    // Take over the other server's key pairs, unless one of them was imported before and has been rotated out
+    // here.
     let known =
         std::mem::replace(&mut key.imported_ids, given.iter().map(|one| one.key.id.clone()).collect());
     let own: Vec<Retired> = key
@@ -72,6 +77,8 @@ fn join(ctx: &mut Context<'_>, key: &mut NamedKey, body: &Map<String, Value>) ->
         key.next_rotation_ms = imported.next_rotation.get()?.map_or(u64::MAX, |ms| ms + ahead_ms);
         key.retired.extend(own);
     }
+
+    // Drop the keys that the other server has withdrawn, and add its new ones.
     key.retired.retain(|one| !known.contains(&one.key.id) || key.imported_ids.contains(&one.key.id));
     for one in given {
         match key.retired.iter_mut().find(|own| own.key.id == one.key.id) {
@@ -80,6 +87,7 @@ fn join(ctx: &mut Context<'_>, key: &mut NamedKey, body: &Map<String, Value>) ->
             None => key.retired.push(one),
         }
     }
+
     let current: BTreeSet<&String> = key.signing.iter().chain(&key.next).map(|pair| &pair.id).collect();
     key.retired.retain(|one| one.until_ms > ctx.now_ms && !current.contains(&one.key.id));
     Ok(())

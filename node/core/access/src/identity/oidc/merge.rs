@@ -1,4 +1,5 @@
-//! After a restore, settings are the backup's. Key pairs and client secrets that were replaced or deleted since stay so.
+//! Merges the OIDC table at a restore. The settings are the backup's, but key pairs and client secrets that
+//! were replaced or deleted since do not come back.
 
 use conclave_kernel::restore::{Difference, Outcome};
 use conclave_kernel::{Context, Error};
@@ -32,9 +33,11 @@ fn merge_keys(
             *key = key.with_pairs_of(newer);
         }
     }
+
     for (name, key) in &mut table.keys {
         if difference.is_present_newer && !present.keys.contains_key(name) {
-            // Verifiers fetch the new pairs. The old ones would make its tokens valid again.
+            // The key was deleted after the backup, so it gets new pairs, which verifiers fetch. The old ones
+            // would make its tokens valid again.
             *key = key.without_pairs();
             key.prepare(ctx)?;
             difference.count(Outcome::StaysEnded, KEYS, 1);
@@ -59,6 +62,7 @@ fn merge_clients(ctx: &mut Context<'_>, table: &mut Table, present: &Table, diff
         }
         difference.count(Outcome::StaysEnded, SECRETS, u64::from(client.secret != secret));
     }
+
     let known = present.clients.values().map(|client| &client.client_id).chain(&present.rolled_back_clients);
     table.rolled_back_clients = known.filter(|id| table.client(id).is_none()).cloned().collect();
 }

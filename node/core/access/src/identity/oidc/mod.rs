@@ -58,10 +58,10 @@ pub use self::user_info::UserInfo;
 /// The storage format of releases that know these records.
 pub const SINCE_FORMAT: u32 = 5;
 
-/// What can be asked.
+/// The requests below `identity/oidc`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum OidcRequest {
-    /// Of what has a name.
+    /// An operation on one of the kinds of objects that have names.
     Named(Named, Verb),
     ConfigRead,
     ConfigWrite,
@@ -174,18 +174,20 @@ pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
     key::next_batch(ctx)
 }
 
-/// The answer to a list request.
+/// Builds the response to a list request.
 fn names<'n>(names: impl Iterator<Item = &'n String>) -> Result<Plan, Error> {
     let keys: Vec<String> = names.cloned().collect();
     if keys.is_empty() { Err(Error::NotFound) } else { Ok(Reply::of(&Keys { keys }).into()) }
 }
 
-/// As [`lenient::seconds`], with another message.
+/// Like [`lenient::seconds`], with another error message.
 fn seconds(body: &Map<String, Value>, name: &str) -> Result<Option<u64>, Invalid> {
     let negative = |_| Invalid::new(format!("{name} cannot be negative"));
     lenient::duration_s(body, name)?.map(|seconds| u64::try_from(seconds).map_err(negative)).transpose()
 }
 
+/// Checks the name of a key, role or other object.
+///
 /// # Errors
 /// [`Error::Invalid`]: the name is not valid.
 fn check_name(name: &str) -> Result<(), Error> {

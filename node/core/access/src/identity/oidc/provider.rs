@@ -49,7 +49,7 @@ impl Provider {
         allows(&self.allowed_client_ids, client_id)
     }
 
-    /// The issuer in its tokens.
+    /// Returns the `iss` claim of the provider's tokens.
     pub fn issuer(&self, name: &str, address: &str) -> String {
         format!("{}/provider/{name}", issuer(&self.issuer, address))
     }
@@ -68,7 +68,7 @@ impl Provider {
     }
 }
 
-/// All providers, or with `allowed_client_id` those that the client may use.
+/// Lists all providers, or with `allowed_client_id` those that the client may use.
 pub fn list(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let client_id = ProviderFilter::parse(asked.body)?.allowed_client_id;
     let loaded = Loaded::load(ctx)?;
@@ -89,6 +89,7 @@ pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
     let given = ProviderRequest::parse(asked.body)?;
     let mut table = loaded.table.clone();
     let mut provider = table.providers.get(asked.captured).cloned().unwrap_or_default();
+
     let mut warnings = Vec::new();
     if let Some(address) = IssuerRequest::parse(asked.body)?.issuer {
         provider.issuer = checked_issuer(&address)?;
@@ -100,6 +101,8 @@ pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
     if let Some(scopes) = given.scopes_supported {
         provider.scopes_supported = unique(scopes.into_iter());
     }
+
+    // Each scope must exist. Two scopes with the same claim cannot be requested together, so warn about that.
     let mut told_by: Map<String, Value> = Map::new();
     for name in &provider.scopes_supported {
         let missing = || Error::invalid(format!("scope {name:?} does not exist"));
@@ -113,12 +116,15 @@ pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
             }
         }
     }
+
     table.providers.insert(asked.captured.to_owned(), provider);
     loaded.changed(ctx, &table, warnings)
 }
 
+/// Deletes a provider.
+///
 /// # Errors
-/// [`Error::Invalid`]: it is the built-in one.
+/// [`Error::Invalid`]: the provider is the built-in one.
 pub fn delete(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     if asked.captured == DEFAULT {
         return Err(Error::invalid(format!("deletion of OIDC provider {DEFAULT:?} not allowed")));
@@ -165,7 +171,8 @@ pub fn discovery(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
     Ok(Reply::of(&discovery).into())
 }
 
-/// `provider/NAME/.well-known/keys`: those of all keys that its clients use.
+/// Handles `provider/NAME/.well-known/keys`: publishes the public halves of all keys that the provider's
+/// clients use.
 pub fn keys(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let table = &loaded.table;

@@ -27,7 +27,7 @@ pub struct Jwk {
 pub struct PublicKey {
     pub id: String,
     pub algorithm: Algorithm,
-    /// As `Material` has it.
+    /// The public key, in the encoding that `Material` uses.
     #[serde(with = "encoded")]
     pub bytes: zeroize::Zeroizing<Vec<u8>>,
 }

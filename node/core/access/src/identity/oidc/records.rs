@@ -1,4 +1,5 @@
-//! The objects in the table, and the credentials that it stands behind.
+//! Describes the OIDC table to history, trash and restores: the objects in it, and the credentials that it
+//! issues.
 
 use conclave_kernel::Operation::Read;
 use conclave_kernel::backend::{Class, RecordType};
@@ -64,8 +65,9 @@ fn objects(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
         &table.issuer,
         Config { issuer: table.issuer.clone() }.to_json(),
     )];
+
     for (name, key) in &table.keys {
-        // As with a password, a pair that a rotation has dropped is no loss.
+        // Key pairs are treated like a password: a pair that a rotation has dropped does not count as a loss.
         objects.push(
             Object::new("key", path("key", name), key, key.show().to_json())
                 .with_password(&key.without_pairs()),
@@ -136,11 +138,13 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
         }
         _ => return Err(stored::unknown()),
     }
+
     complete(ctx, &mut table)?;
     Ok(PutBack { warnings, ..loaded.put(ctx, &table)?.into() })
 }
 
-/// Ensures what requests do: no name leads nowhere, and each key in use has pairs that outlast its tokens.
+/// Enforces the invariants that requests keep: every name that an entry refers to exists, and each key in use
+/// has pairs that outlast its tokens.
 fn complete(ctx: &mut Context<'_>, table: &mut Table) -> Result<(), Error> {
     let gone = |area, name: &str| {
         Error::invalid(format!("it needs {}, which is gone: restore that first", path(area, name)))
@@ -153,6 +157,7 @@ fn complete(ctx: &mut Context<'_>, table: &mut Table) -> Result<(), Error> {
     if let Some(name) = scopes.find(|name| !table.scopes.contains_key(*name)) {
         return Err(gone("scope", name));
     }
+
     let of_roles = table.roles.values().map(|role| (&role.key, role.ttl_s));
     for (name, ttl_s) in
         of_roles.chain(table.clients.values().map(|client| (&client.key, client.id_token_ttl_s)))
@@ -169,7 +174,8 @@ fn complete(ctx: &mut Context<'_>, table: &mut Table) -> Result<(), Error> {
     Ok(())
 }
 
-/// Only those that lead out of the table can be dangling.
+/// Returns the entities and groups that assignments refer to. Only references that lead out of the table can
+/// be dangling.
 fn references(
     _: &Context<'_>,
     _: &MountTable,

@@ -64,12 +64,12 @@ impl Refusal {
         Self { code, message: message.into() }
     }
 
-    /// Whether it is about the user, and not about the client's request.
+    /// Whether the refusal is about the user, and not about the client's request.
     pub fn is_about_user(&self) -> bool {
         self.code == Code::AccessDenied
     }
 
-    /// The error's members, as a redirect to the client has them.
+    /// Returns the error's fields, as a redirect to the client has them.
     pub fn members(&self) -> ErrorResponse {
         ErrorResponse {
             error: self.code.name().to_owned(),
@@ -78,7 +78,7 @@ impl Refusal {
         }
     }
 
-    /// The answer of the token and the user info endpoint.
+    /// Builds the error response of the token endpoint and of the UserInfo endpoint.
     pub fn answer(&self) -> Plan {
         let status = match self.code {
             Code::InvalidClient | Code::InvalidToken => 401,
@@ -88,7 +88,7 @@ impl Refusal {
         self.reply(status, None)
     }
 
-    /// The answer of the authorization endpoint, which returns `state`.
+    /// Builds the error response of the authorization endpoint, which repeats the client's `state`.
     pub fn answer_with(&self, state: &str) -> Plan {
         self.reply(400, Some(state))
     }

@@ -14,7 +14,8 @@ use crate::identity::ResolvedEntity;
 const MS_PER_S: u64 = 1_000;
 const TTL_S_DEFAULT: u64 = 24 * 60 * 60;
 const CLIENT_ID_CHARACTERS: usize = 26;
-/// A claim for entities that a restore has brought back: `iat` is too coarse to tell their new tokens from the ended ones.
+/// A claim with the time of issue in milliseconds, for entities that were restored or reset: `iat` is too
+/// coarse to tell their new tokens from the ended ones.
 pub const ISSUED_MS: &str = "iat_ms";
 /// There is one namespace.
 pub const NAMESPACE: &str = "root";
@@ -74,6 +75,7 @@ pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
         ttl_s: TTL_S_DEFAULT,
         client_id: String::new(),
     });
+
     if let Some(key) = given.key {
         role.key = key;
     }
@@ -84,6 +86,7 @@ pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
         role.template = claims::checked(&template)?;
     }
     role.ttl_s = given.ttl.unwrap_or(role.ttl_s);
+
     let missing = || Error::invalid(format!("cannot find key {:?}", role.key));
     let key = table.keys.get_mut(&role.key).ok_or_else(missing)?;
     if role.ttl_s > key.verification_ttl_s {
@@ -92,6 +95,7 @@ pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
         ));
     }
     key.prepare(ctx)?;
+
     if let Some(client_id) = given.client_id {
         role.client_id = client_id;
     }
@@ -109,7 +113,7 @@ pub fn delete(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error
 /// `token/NAME`: issues an identity token for the caller.
 ///
 /// # Errors
-/// [`Error::Invalid`]: there is no such role, it may not use its key, or the caller has no entity.
+/// [`Error::Invalid`]: there is no such role, the role may not use its key, or the caller has no entity.
 pub fn token(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let role = loaded.table.roles.get(asked.captured);
@@ -123,11 +127,13 @@ pub fn token(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
             role.key, asked.captured
         )));
     }
+
     if asked.entity_id.is_empty() {
         return Err(Error::invalid("no entity associated with the request's token"));
     }
     let who = ResolvedEntity::load(ctx.view, ctx.barrier, asked.entity_id)?;
     let who = who.ok_or_else(|| Error::invalid("the entity of the request's token no longer exists"))?;
+
     let now_s = ctx.agreed_ms / MS_PER_S;
     let mut payload = json!({
         "iss": settings::issuer(&loaded.table.issuer, asked.address),
@@ -142,6 +148,7 @@ pub fn token(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
     }
     // The template was checked when it was stored.
     claims::merge(&mut payload, claims::filled(&role.template, &who.subject, now_s).map_err(Error::invalid)?);
+
     let token = key.sign(ctx, &loaded, &payload)?;
     let issued = IdentityToken { token, client_id: role.client_id.clone(), ttl: role.ttl_s };
     Ok(Reply { warnings: issuer_warnings(&loaded.table.issuer), ..Reply::of(&issued) }.into())

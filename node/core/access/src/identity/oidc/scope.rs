@@ -32,7 +32,7 @@ pub struct Scope {
 }
 
 impl Scope {
-    /// The names of its claims.
+    /// Returns the names of the scope's claims.
     pub fn claims(&self) -> Vec<String> {
         let filled = claims::filled(&self.template, &Subject::default(), 0).unwrap_or_default();
         filled.into_iter().map(|(name, _)| name).collect()
@@ -51,7 +51,7 @@ pub fn claims_of(
 ) -> Result<Map<String, Value>, Refusal> {
     let mut all = Map::new();
     for (name, scope) in scopes.iter().filter_map(|name| Some((name, table.scopes.get(name)?))) {
-        // It was checked when it was stored.
+        // The template was checked when it was stored.
         for (claim, value) in claims::filled(&scope.template, subject, now_s).unwrap_or_default() {
             if all.insert(claim.clone(), value).is_some() {
                 let message = format!(
@@ -65,7 +65,8 @@ pub fn claims_of(
     Ok(all)
 }
 
-/// A scope that tells other services a name of `subject`, if a client admits everybody.
+/// Returns the name of a scope that reveals a name of `subject` to other services, if some client admits
+/// everybody.
 pub fn scope_with_name(ctx: &Context<'_>, subject: &Subject) -> Result<Option<String>, Error> {
     let loaded = Loaded::load(ctx)?;
     let mut nameless = subject.clone();
@@ -73,6 +74,7 @@ pub fn scope_with_name(ctx: &Context<'_>, subject: &Subject) -> Result<Option<St
         entity.name.clear();
         entity.aliases.iter_mut().for_each(|alias| alias.name.clear());
     }
+
     let is_open =
         loaded.table.clients.values().flat_map(|client| &client.assignments).any(|name| name == ALLOW_ALL);
     let filled = |scope: &Scope, subject| claims::filled(&scope.template, subject, 0).unwrap_or_default();
@@ -99,6 +101,7 @@ pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
     if asked.captured == OPENID {
         return Err(Error::invalid(format!("the {OPENID:?} scope name is reserved")));
     }
+
     let loaded = Loaded::load(ctx)?;
     let mut table = loaded.table.clone();
     let scope = table.scopes.entry(asked.captured.to_owned()).or_default();
@@ -112,8 +115,10 @@ pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
     loaded.changed(ctx, &table, Vec::new())
 }
 
+/// Deletes a scope.
+///
 /// # Errors
-/// [`Error::Invalid`]: a provider needs it.
+/// [`Error::Invalid`]: a provider uses the scope.
 pub fn delete(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let name = asked.captured;

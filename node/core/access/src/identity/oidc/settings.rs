@@ -9,7 +9,7 @@ use super::algorithm;
 use super::public_key::KeySet;
 use super::table::Loaded;
 
-/// Below an issuer's address.
+/// The path that follows the address in an issuer.
 const PATH: &str = "/v1/identity/oidc";
 
 #[derive(Request)]
@@ -61,7 +61,7 @@ pub fn issuer_warnings(set: &str) -> Vec<String> {
 /// Reads an issuer from a request.
 ///
 /// # Errors
-/// [`Error::Invalid`]: it is more or less than a scheme, a host and a port.
+/// [`Error::Invalid`]: the issuer is not just a scheme, a host and an optional port.
 pub fn checked_issuer(given: &str) -> Result<String, Error> {
     let given = given.trim_end_matches('/');
     if given.is_empty() {
@@ -90,8 +90,10 @@ pub fn read(ctx: &Context<'_>) -> Result<Plan, Error> {
     Ok(Reply { warnings: issuer_warnings(set), ..Reply::of(&Config { issuer: set.clone() }) }.into())
 }
 
+/// Sets the issuer.
+///
 /// # Errors
-/// [`Error::Invalid`]: it is not a valid issuer.
+/// [`Error::Invalid`]: the issuer is not valid.
 pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let Some(given) = IssuerRequest::parse(asked.body)?.issuer else { return Ok(Reply::no_content().into()) };
     let loaded = Loaded::load(ctx)?;
@@ -113,7 +115,7 @@ pub fn discovery(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
     Ok(Reply::of(&Discovery::new(&issuer, "id_token")).into())
 }
 
-/// `.well-known/keys`: those of all keys that a role uses.
+/// Handles `.well-known/keys`: publishes the public halves of all keys that roles use.
 pub fn keys(ctx: &Context<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let table = &loaded.table;

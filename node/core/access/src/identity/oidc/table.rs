@@ -35,7 +35,8 @@ pub struct Table {
     pub scopes: BTreeMap<String, Scope>,
     pub clients: BTreeMap<String, Client>,
     pub providers: BTreeMap<String, Provider>,
-    /// The IDs of clients that a restore has removed as newer than its backup. Unlike deleted ones, they may come back with their secrets.
+    /// The IDs of clients that a restore has removed because they were newer than its backup. Unlike deleted
+    /// clients, they may come back with their secrets.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub rolled_back_clients: BTreeSet<String>,
 }
@@ -72,7 +73,7 @@ impl Table {
         self.clients.values().find(|client| client.client_id == id)
     }
 
-    /// The entries that refer to another one, for the error message if it cannot be deleted.
+    /// Returns the names of the entries for which `refers` holds, for error messages.
     pub fn names_of<T>(entries: &BTreeMap<String, T>, refers: impl Fn(&T) -> bool) -> Vec<&str> {
         entries.iter().filter(|(_, entry)| refers(entry)).map(|(name, _)| name.as_str()).collect()
     }
@@ -100,7 +101,7 @@ impl Loaded {
         Self { table, revision, ready }
     }
 
-    /// The key for a signature.
+    /// Returns a signing key in the form that can sign, which is prepared at its first use.
     pub fn ready(&self, of: &NamedKey, key: &SigningKey) -> Result<&PreparedKey, Error> {
         let cell = self.ready.get(&key.id).ok_or_else(stored::unknown)?;
         if let Some(ready) = cell.get() {
@@ -139,7 +140,7 @@ impl Loaded {
         }
     }
 
-    /// As [`Loaded::put`], with an answer that has no content except for warnings.
+    /// Like [`Loaded::put`], with a response that has no content except for warnings.
     pub fn changed(
         &self,
         ctx: &mut Context<'_>,

@@ -36,10 +36,10 @@ pub struct UserInfo {
     claims: Value,
 }
 
-/// `provider/NAME/userinfo`.
+/// Handles `provider/NAME/userinfo`.
 ///
 /// # Errors
-/// [`Error::Corrupt`], [`Error::View`]. Errors in the request are answers.
+/// [`Error::Corrupt`], [`Error::View`]. Errors in the request are returned as OAuth error responses instead.
 pub fn user_info(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let refuse = |code, message: &str| Ok(Refusal::new(code, message).answer());
     let loaded = Loaded::load(ctx)?;
@@ -47,6 +47,7 @@ pub fn user_info(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Er
     let Some(provider) = table.providers.get(asked.captured) else {
         return refuse(Code::InvalidRequest, "provider not found");
     };
+
     let Some(bearer) = asked.bearer else {
         return refuse(Code::InvalidToken, "access token must be sent as a Bearer token");
     };
@@ -57,6 +58,8 @@ pub fn user_info(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Er
     if token.expires_at_ms <= ctx.now_ms {
         return refuse(Code::InvalidToken, "access token is expired");
     }
+
+    // The client and the user must still be allowed what they were when the token was issued.
     let Some(client) = table.client(&token.client_id) else {
         return refuse(Code::AccessDenied, "client not found");
     };
@@ -70,6 +73,7 @@ pub fn user_info(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Er
     if !provider.allows(&token.client_id) {
         return refuse(Code::AccessDenied, "client is not authorized to use the provider");
     }
+
     let scopes: Vec<String> =
         token.scopes.into_iter().filter(|scope| provider.scopes_supported.contains(scope)).collect();
     let mut data = UserInfo { sub: who.entity.id.clone(), claims: json!({}) };
