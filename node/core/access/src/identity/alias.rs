@@ -15,10 +15,11 @@ use super::record::{Alias, Entity};
 use super::response::{self, AliasIds};
 use super::{entity, name, store};
 
-/// Aliases of an entity at most.
+/// Maximum number of aliases of an entity.
 pub const ALIASES_MAX: usize = 128;
 
-/// Makes an alias, or changes what the body names of the one with this `id`, or at this mount with this name.
+/// Creates an alias, or updates the fields that the body has. An existing alias is found by its `id`, or else
+/// by its mount and name.
 pub fn write(
     ctx: &mut Context<'_>,
     mounts: &AuthMounts,
@@ -34,6 +35,7 @@ pub fn write(
     if let Some(given) = &asked.name {
         name::checked(given)?;
     }
+
     let owner = match (&asked.id, &asked.mount_accessor, &asked.name) {
         (Some(id), ..) => {
             let owner = store::entity_by_alias_id(ctx, id)?;
@@ -53,6 +55,7 @@ pub fn write(
         _ => false,
     };
     let existing = owner.as_ref().and_then(|owner| owner.value.aliases.iter().find(is_meant)).cloned();
+
     let mut plan = match (owner, existing) {
         (Some(owner), Some(alias)) => change(ctx, &owner, &alias, &asked)?,
         _ => create(ctx, &asked)?,
@@ -63,6 +66,8 @@ pub fn write(
     Ok(plan)
 }
 
+/// Checks that a login mount exists.
+///
 /// # Errors
 /// [`Error::Invalid`]: no mount has this accessor.
 pub fn check_mount(mounts: &AuthMounts, accessor: &str) -> Result<(), Error> {
@@ -76,6 +81,7 @@ fn create(ctx: &mut Context<'_>, asked: &EntityAliasRequest) -> Result<Plan, Err
     let (Some(accessor), Some(given)) = (&asked.mount_accessor, &asked.name) else {
         return Err(Error::invalid("'id' or 'mount_accessor' and 'name' must be provided"));
     };
+
     let before = match &asked.canonical_id {
         Some(id) => Some(store::entity(ctx, id)?.ok_or_else(|| Error::invalid("invalid canonical ID"))?),
         None => None,
@@ -87,10 +93,12 @@ fn create(ctx: &mut Context<'_>, asked: &EntityAliasRequest) -> Result<Plan, Err
     if after.alias_at(accessor).is_some() {
         return Err(Error::invalid("Alias already exists for requested entity and mount accessor"));
     }
+
     let mut alias = Alias::new(name::new_id(ctx), accessor, given, ctx.now_ms);
     alias.custom_metadata = asked.custom_metadata.clone().unwrap_or_default();
     let reply = ids_reply(&after.id, &alias.id);
     add(&mut after, alias)?;
+
     let mut txn = Txn::default();
     store::put_entity(ctx, &mut txn, before.as_ref(), &after)?;
     Ok(Plan { txn, reply })
@@ -112,11 +120,14 @@ fn change(
     if let Some(metadata) = &asked.custom_metadata {
         changed.custom_metadata.clone_from(metadata);
     }
+
     let moves_to = asked.canonical_id.as_ref().filter(|id| **id != owner.value.id);
     if changed == *alias && moves_to.is_none() {
         return Ok(Reply::no_content().into());
     }
     changed.updated_ms = ctx.now_ms;
+
+    // A name at a mount belongs to only one alias.
     let holder = store::entity_by_alias(ctx, &changed.mount_accessor, &changed.name)?;
     let is_other = |held: &Alias| {
         held.id != alias.id
@@ -126,6 +137,8 @@ fn change(
     if holder.is_some_and(|holder| holder.value.aliases.iter().any(is_other)) {
         return Err(Error::invalid("another alias has this name at this mount"));
     }
+
+    // Take the alias from its owner, and give the changed one to the same entity or to another.
     let mut before = owner.value.clone();
     before.aliases.retain(|one| one.id != alias.id);
     let target = match moves_to {
@@ -140,10 +153,11 @@ fn change(
     }
     let reply = ids_reply(&after.id, &changed.id);
     match owner.value.aliases.iter().position(|own| own.id == alias.id) {
-        // Templates read the first alias at a mount.
+        // The alias keeps its position, because templates read the first alias at a mount.
         Some(place) if stays => after.aliases.insert(place, changed),
         _ => add(&mut after, changed)?,
     }
+
     let mut txn = Txn::default();
     if target.is_some() {
         store::put_entity(ctx, &mut txn, Some(owner), &before)?;
@@ -155,7 +169,7 @@ fn change(
 /// Gives an entity a further alias.
 ///
 /// # Errors
-/// [`Error::Invalid`]: it has too many.
+/// [`Error::Invalid`]: the entity has too many aliases.
 pub fn add(entity: &mut Entity, alias: Alias) -> Result<(), Error> {
     if entity.aliases.len() >= ALIASES_MAX {
         return Err(Error::invalid(format!("an entity has at most {ALIASES_MAX} aliases")));

@@ -7,7 +7,7 @@ use super::entity::{self, Selector};
 use super::mounts::AuthMounts;
 use super::{alias, group, group_alias, import, lookup, merge};
 
-/// The requests. Those by id or by name have it in the path.
+/// The requests about entities, aliases and groups. Requests by ID or by name have that in their path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum IdentityRequest {
     EntityCreate,
@@ -48,7 +48,7 @@ pub enum IdentityRequest {
     GroupAliasImport,
 }
 
-/// Plans a request that policies have allowed. `captured`: the ID or the name in the path.
+/// Plans a request that policies have allowed. `captured` is the ID or the name in the path.
 pub fn handle(
     ctx: &mut Context<'_>,
     request: IdentityRequest,

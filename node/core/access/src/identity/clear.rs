@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{member, store};
 
-/// Members that are removed at a time.
+/// Maximum number of members that one batch removes.
 const BATCH: usize = 256;
 
 /// A job to clear away the members of a group.
@@ -17,7 +17,7 @@ struct Job {
     group: String,
 }
 
-/// Writes a job, if the group has members.
+/// Queues a job that removes the memberships of a deleted group.
 pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, group: &str) -> Result<(), Error> {
     let key = ctx.barrier.key(Kind::GroupClearing, [group]);
     stored::put(ctx, txn, &key, group, &Job { group: group.to_owned() }, 0)
@@ -42,6 +42,7 @@ fn clear(ctx: &mut Context<'_>, txn: &mut Txn, job_key: &[u8], job: Job) -> Resu
             None => txn.delete(member::key(ctx.barrier, &group, id)),
         }
     }
+
     if members.len() <= BATCH {
         txn.delete(job_key.to_vec());
     }

@@ -17,20 +17,20 @@ use super::response;
 use super::{former, member, name, policies, store};
 use crate::policy::name::Spellings;
 
-/// Entities that one request deletes at most.
+/// Maximum number of entities that one request deletes.
 pub const BATCH_MAX: usize = 1_000;
 
 /// How a request names an entity or a group.
 #[derive(Debug, Clone, Copy)]
 pub enum Selector<'a> {
-    /// By the body; else a new one is created.
+    /// The body names the entity or group, or else a new one is created.
     Any,
     Id(&'a str),
     Name(&'a str),
 }
 
 impl<'a> Selector<'a> {
-    /// Those of a write. The path takes precedence over the body.
+    /// Returns the ID and the name that a write gives. The path takes precedence over the body.
     pub fn id_and_name(self, in_body: &'a WriteTarget) -> (Option<&'a str>, Option<&'a str>) {
         match self {
             Self::Any => (in_body.id.as_deref(), in_body.name.as_deref()),
@@ -61,6 +61,7 @@ pub fn write(ctx: &mut Context<'_>, which: Selector<'_>, body: &Map<String, Valu
     if let Some(given) = given_name {
         name::checked(given)?;
     }
+
     let before = match (id, given_name) {
         (Some(id), _) => {
             Some(store::entity(ctx, id)?.ok_or_else(|| Error::invalid("entity not found from id"))?)
@@ -68,6 +69,7 @@ pub fn write(ctx: &mut Context<'_>, which: Selector<'_>, body: &Map<String, Valu
         (None, Some(name)) => store::entity_by_name(ctx, name)?,
         (None, None) => None,
     };
+
     let mut after = match &before {
         Some(before) => Entity { updated_ms: ctx.now_ms, ..before.value.clone() },
         None => fresh(ctx, given_name)?,
@@ -89,17 +91,19 @@ pub fn write(ctx: &mut Context<'_>, which: Selector<'_>, body: &Map<String, Valu
     if let Some(disabled) = request.settings.disabled {
         after.disabled = disabled;
     }
+
     let mut txn = Txn::default();
     store::put_entity(ctx, &mut txn, before.as_ref(), &after)?;
     if before.is_some() {
         return Ok(Plan { txn, reply: Reply::no_content() });
     }
+
     let warnings = fields::body_warnings(body, &[EntityRequest::FIELDS]);
     let data = CreatedEntity { id: after.id, name: after.name, aliases: None };
     Ok(Plan { txn, reply: Reply { warnings, ..Reply::of(&data) } })
 }
 
-/// An entity that is not stored yet.
+/// Builds a new entity, which is not stored yet. Without a given name it gets a random one.
 pub fn fresh(ctx: &mut Context<'_>, given_name: Option<&str>) -> Result<Entity, Error> {
     let name = given_name.map_or_else(|| name::generated(ctx, "entity"), str::to_owned);
     Ok(Entity::new(name::new_id(ctx), name, ctx.now_ms))
@@ -110,7 +114,7 @@ pub fn read(ctx: &Context<'_>, mounts: &AuthMounts, which: Selector<'_>) -> Resu
     Ok(Reply::of(&describe(ctx, mounts, &found.value.id)?.ok_or(Error::NotFound)?).into())
 }
 
-/// The complete answer about an entity.
+/// Builds the complete response about an entity; `None`: there is no such entity.
 pub fn describe(ctx: &Context<'_>, mounts: &AuthMounts, id: &str) -> Result<Option<EntityResponse>, Error> {
     let resolved = ResolvedEntity::load(ctx.view, ctx.barrier, id)?;
     Ok(resolved.map(|resolved| response::entity(&resolved, mounts)))
@@ -139,6 +143,7 @@ pub fn delete_all(
     }
     ids.sort_unstable();
     ids.dedup();
+
     let mut txn = Txn::default();
     for id in ids {
         if let Some(entity) = store::entity(ctx, &id)? {
@@ -148,6 +153,7 @@ pub fn delete_all(
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
+/// Deletes an entity and what other modules store about it, and keeps a record of it as a former entity.
 pub(super) fn add_deletion(
     ctx: &mut Context<'_>,
     on_delete: OnDelete,
@@ -190,8 +196,10 @@ pub fn each(ctx: &Context<'_>, mut visit: impl FnMut(Entity) -> Result<(), Error
     })
 }
 
+/// Checks the length of a list that is being collected.
+///
 /// # Errors
-/// [`Error::TooLarge`]: one answer cannot name so many.
+/// [`Error::TooLarge`]: one response cannot hold so many entries.
 pub fn bounded(listed: usize) -> Result<(), Error> {
     if listed > store::LISTED_MAX {
         let message =
@@ -201,7 +209,7 @@ pub fn bounded(listed: usize) -> Result<(), Error> {
     Ok(())
 }
 
-/// A list, in order; without `key_info` if it is one of names.
+/// Builds the sorted response to a list request. A list of names has no `key_info`.
 pub fn listed<T: Response>(
     mut keys: Vec<String>,
     key_info: BTreeMap<String, T>,
@@ -215,5 +223,6 @@ pub fn listed<T: Response>(
     Ok(reply.into())
 }
 
-/// Deletes what others store about the entity with this ID, in the same transaction: its MFA secrets.
+/// Deletes what other modules store about the entity with this ID, which is its MFA secrets, in the
+/// transaction that deletes the entity.
 pub type OnDelete = fn(&Context<'_>, &mut Txn, &str) -> Result<(), Error>;

@@ -1,4 +1,5 @@
-//! Entities that were deleted or merged. Certificates and keys outlive them, and are found by the person's name through these records.
+//! Records of entities that were deleted or merged. Certificates and keys outlive an entity, and these
+//! records let them be found by the person's name.
 
 use std::ops::ControlFlow;
 
@@ -13,21 +14,24 @@ use conclave_proto::log::Txn;
 use super::name::normal;
 use super::record::{Entity, EntityRecord};
 
-/// After a year, only the ID finds what is left.
+/// How long a record is kept. After a year, only the entity's ID finds the credentials that are left.
 const KEPT_MS: u64 = 366 * DAY_MS;
-/// That one search finds at most.
+/// Maximum number of entities that one search finds.
 const FOUND_MAX: usize = 10_000;
 
+/// Records an entity that is deleted or merged. Of its metadata only the roles of its aliases are kept.
 pub(super) fn put(ctx: &mut Context<'_>, txn: &mut Txn, entity: &Entity) -> Result<(), Error> {
     if ctx.view.format() < format::HISTORY {
         return Ok(());
     }
+
     let mut former = entity.clone();
     former.metadata.clear();
     for alias in &mut former.aliases {
         alias.metadata.retain(|name, _| name == "role");
         alias.custom_metadata.clear();
     }
+
     let (key, until_ms) = (key(ctx.barrier, &entity.id), ctx.now_ms + KEPT_MS);
     stored::put(ctx, txn, &key, &entity.id, &former, until_ms)
 }
@@ -44,7 +48,8 @@ pub fn is_offboarded(view: &dyn View, barrier: &Barrier, id: &str) -> Result<boo
     Ok(revocation::load(view, barrier, id)?.is_some())
 }
 
-/// Reads all of them, and those that a restore has removed as newer than its backup: an undo would bring these back.
+/// Returns the former entities that `is_meant` accepts. Entities that a restore has removed as newer than its
+/// backup are included, because undoing the restore would bring them back.
 pub fn select(ctx: &Context<'_>, is_meant: &dyn Fn(&Entity) -> bool) -> Result<Vec<Entity>, Error> {
     let mut found = Vec::new();
     let mut visit = |entity: Entity| {
@@ -54,6 +59,7 @@ pub fn select(ctx: &Context<'_>, is_meant: &dyn Fn(&Entity) -> bool) -> Result<V
         }
         Ok(())
     };
+
     stored::each(ctx.view, ctx.barrier, Kind::FormerEntity, ctx.now_ms, &mut visit)?;
     scan(ctx.view, &rolled_back_key(&plain_key(Kind::Entity)), None, |key, note| {
         // A note is the record as it was sealed under its own key, or has no content.
@@ -67,7 +73,8 @@ pub fn select(ctx: &Context<'_>, is_meant: &dyn Fn(&Entity) -> bool) -> Result<V
     Ok(found)
 }
 
-/// Those with this ID, name or alias; or only those with this alias at one mount.
+/// Returns the former entities with this ID, name or alias. With a `mount_accessor`, only aliases at that
+/// mount are compared.
 pub fn named(ctx: &Context<'_>, name: &str, mount_accessor: Option<&str>) -> Result<Vec<Entity>, Error> {
     let name = normal(name);
     select(ctx, &|entity| match mount_accessor {

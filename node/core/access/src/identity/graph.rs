@@ -8,7 +8,7 @@ use super::record::Group;
 use super::resolved_entity::GROUPS_MAX;
 use super::store;
 
-/// Member groups of a group at most.
+/// Maximum number of member groups of a group.
 pub const MEMBER_GROUPS_MAX: usize = 256;
 
 /// Checks that the groups `wanted` can be members of `group`: none is the group itself or one of its parents.
@@ -28,7 +28,7 @@ pub fn check_members(ctx: &Context<'_>, group: &Group, wanted: &BTreeSet<String>
     Ok(())
 }
 
-/// All groups that `group` is in, and those that they are in.
+/// Returns the IDs of all groups that `group` is in, directly or through other groups.
 fn above(ctx: &Context<'_>, group: &Group) -> Result<BTreeSet<String>, Error> {
     let mut found = BTreeSet::new();
     let mut open = group.parent_group_ids.clone();

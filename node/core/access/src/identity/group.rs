@@ -30,6 +30,7 @@ pub fn write(ctx: &mut Context<'_>, which: Selector<'_>, body: &Map<String, Valu
     if let Some(given) = given_name {
         name::checked(given)?;
     }
+
     let before = match (id, given_name) {
         (Some(id), _) => {
             let found = store::group(ctx.view, ctx.barrier, id)?;
@@ -39,6 +40,7 @@ pub fn write(ctx: &mut Context<'_>, which: Selector<'_>, body: &Map<String, Valu
         (None, None) => None,
     };
     let kind = requested_kind(&request.settings.kind, before.as_ref().map(|before| before.value.kind))?;
+
     let mut after = match &before {
         Some(before) => Group { updated_ms: ctx.now_ms, ..before.value.clone() },
         None => fresh(ctx, given_name, kind),
@@ -57,6 +59,7 @@ pub fn write(ctx: &mut Context<'_>, which: Selector<'_>, body: &Map<String, Valu
         after.policies = policies::checked(given)?;
         after.spellings = Spellings::of(given);
     }
+
     let mut txn = Txn::default();
     change_members(ctx, &mut txn, before.as_ref(), &mut after, &request)?;
     after.modify_index += 1;
@@ -65,6 +68,7 @@ pub fn write(ctx: &mut Context<'_>, which: Selector<'_>, body: &Map<String, Valu
     if before.is_some() {
         return Ok(Plan { txn, reply: Reply::no_content() });
     }
+
     let warnings = fields::body_warnings(body, &[GroupRequest::FIELDS]);
     let reply = Reply::of(&IdAndName { id: after.id, name: after.name });
     Ok(Plan { txn, reply: Reply { warnings, ..reply } })
@@ -73,8 +77,8 @@ pub fn write(ctx: &mut Context<'_>, which: Selector<'_>, body: &Map<String, Valu
 /// The group that people join when they set up a second factor. `conclave auth totp` uses the same.
 pub const SECOND_FACTOR_GROUP: &str = "totp";
 
-/// Adds an entity to the group of this name, which is made if it is missing, and returns the group's ID. No policy has allowed it,
-/// so the group must grant nothing.
+/// Adds an entity to the group of this name, which is created if it is missing, and returns the group's ID.
+/// The group must grant nothing, because no policy has allowed the caller to join it.
 pub fn join_group_without_rights(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -90,18 +94,20 @@ pub fn join_group_without_rights(
         store::begin_group_epoch(ctx, txn)?;
         group
     };
+
     if !group.is_without_rights() {
         return Err(Error::invalid(format!(
             "people join the group {name} by themselves, so it must be internal, have no policies and be in no other \
              group: ask an administrator to change or rename it"
         )));
     }
+
     let entity = store::entity(ctx, entity_id)?.ok_or(Error::Denied)?;
     member::join(ctx, txn, &entity, &group.id)?;
     Ok(group.id)
 }
 
-/// A group that is not stored yet.
+/// Builds a new group, which is not stored yet. Without a given name it gets a random one.
 pub fn fresh(ctx: &mut Context<'_>, given_name: Option<&str>, kind: GroupKind) -> Group {
     let name = given_name.map_or_else(|| name::generated(ctx, "group"), str::to_owned);
     Group::new(name::new_id(ctx), name, kind, ctx.now_ms)
@@ -120,6 +126,7 @@ pub(super) fn requested_kind(given: &str, present: Option<GroupKind>) -> Result<
     Ok(asked)
 }
 
+/// Applies a request's changes of member groups and member entities.
 pub(super) fn change_members(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -137,6 +144,7 @@ pub(super) fn change_members(
             "add_member_entity_ids and remove_member_entity_ids are for internal groups, without member_entity_ids",
         ));
     }
+
     if after.kind == GroupKind::External {
         if groups.is_some_and(|groups| !groups.is_empty()) {
             return Err(Error::invalid("member groups can't be set for external groups"));
@@ -146,6 +154,8 @@ pub(super) fn change_members(
         }
         return Ok(());
     }
+
+    // Each member group lists its parents too, so its record changes as well.
     if let Some(wanted) = groups {
         graph::check_members(ctx, after, &wanted)?;
         let present: BTreeSet<String> = before
@@ -162,6 +172,7 @@ pub(super) fn change_members(
         }
         after.member_group_ids = wanted.into_iter().collect();
     }
+
     match entities {
         Some(wanted) => member::plan_change(ctx, txn, &after.id, &wanted),
         None => member::plan_some(ctx, txn, &after.id, &added, &removed),
@@ -187,10 +198,10 @@ pub fn read(ctx: &Context<'_>, mounts: &AuthMounts, which: Selector<'_>) -> Resu
     Ok(Reply::of(&describe(ctx, mounts, &found.value)?).into())
 }
 
-/// The complete answer about a group.
+/// Builds the complete response about a group.
 ///
 /// # Errors
-/// [`Error::TooLarge`]: it has more members than one answer can name.
+/// [`Error::TooLarge`]: the group has more members than one response can list.
 pub fn describe(ctx: &Context<'_>, mounts: &AuthMounts, group: &Group) -> Result<GroupResponse, Error> {
     let members = member::ids(ctx, &group.id, member::SHOWN_MAX)?;
     if members.len() > member::SHOWN_MAX {
@@ -206,6 +217,8 @@ pub fn delete(ctx: &mut Context<'_>, which: Selector<'_>) -> Result<Plan, Error>
     let Some(group) = find(ctx, which)? else { return Ok(Plan { txn, reply: Reply::no_content() }) };
     let id = group.value.id.clone();
     store::delete_group(ctx, &mut txn, &group);
+
+    // Unlink the group from its member groups and from its parents.
     for child in &group.value.member_group_ids {
         if let Some(child) = store::group(ctx.view, ctx.barrier, child)? {
             link(ctx, &mut txn, &child, |parents| parents.retain(|parent| *parent != id))?;
@@ -218,6 +231,7 @@ pub fn delete(ctx: &mut Context<'_>, which: Selector<'_>) -> Result<Plan, Error>
             store::put_group(ctx, &mut txn, Some(&parent), &after)?;
         }
     }
+
     clear::put(ctx, &mut txn, &id)?;
     store::begin_group_epoch(ctx, &mut txn)?;
     Ok(Plan { txn, reply: Reply::no_content() })

@@ -47,16 +47,19 @@ pub fn write(
         }
         None => None,
     };
+
     let given = request.name.ok_or_else(|| Error::invalid("missing alias name"))?;
     name::checked(&given)?;
     let accessor = request.mount_accessor.ok_or_else(|| Error::invalid("missing mount_accessor"))?;
     check_mount(mounts, &accessor)?;
+
     let owner = owner(ctx, request.canonical_id, held_by.as_ref())?;
     let owner_id = owner.as_ref().map(|owner| owner.value.id.as_str());
     let holder = store::group_by_alias(ctx, &accessor, &given)?;
     if holder.is_some_and(|holder| Some(holder.value.id.as_str()) != owner_id) {
         return Err(Error::invalid("combination of mount and group alias name is already in use"));
     }
+
     let mut after = match &owner {
         Some(owner) => Group { updated_ms: ctx.now_ms, ..owner.value.clone() },
         None => group::fresh(ctx, None, GroupKind::External),
@@ -72,6 +75,8 @@ pub fn write(
     let reply = Reply::of(&AliasIds { id: alias.id.clone(), canonical_id: after.id.clone() });
     after.alias = Some(alias);
     after.modify_index += 1;
+
+    // An alias that moves to another group is taken from the one that had it.
     let mut txn = Txn::default();
     if let Some(held_by) = held_by.as_ref().filter(|held_by| held_by.value.id != after.id) {
         let mut without = held_by.value.clone();
@@ -81,11 +86,12 @@ pub fn write(
     }
     store::put_group(ctx, &mut txn, owner.as_ref(), &after)?;
     store::begin_group_epoch(ctx, &mut txn)?;
+
     let warnings = fields::body_warnings(body, &[GroupAliasRequest::FIELDS]);
     Ok(Plan { txn, reply: Reply { warnings, ..reply } })
 }
 
-/// The group that is to have the alias; `None`: a new one.
+/// Returns the group that is to have the alias; `None`: a new group must be created.
 fn owner(
     ctx: &Context<'_>,
     canonical_id: Option<String>,

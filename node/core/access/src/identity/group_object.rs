@@ -15,7 +15,8 @@ use super::mounts::AuthMounts;
 use super::record::{Alias, Group, GroupKind};
 use super::{graph, group, member, name, store};
 
-/// Each version has all members. With more, adding one would write megabytes.
+/// Maximum number of members that the history keeps. Each version lists all members, so with more of them,
+/// adding one would write megabytes.
 const MEMBERS_KEPT_MAX: usize = 5_000;
 
 pub const GROUP: ObjectType =
@@ -24,7 +25,7 @@ pub const GROUP: ObjectType =
 #[derive(Serialize, Deserialize)]
 struct Kept {
     group: Group,
-    /// `None`: logins decide them, or there are too many.
+    /// The IDs of the member entities; `None`: logins decide the members, or there are too many.
     members: Option<Vec<String>>,
 }
 
@@ -46,6 +47,7 @@ fn read(ctx: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
         "member_group_ids": group.member_group_ids,
         "alias": group.alias.as_ref().map(|alias| json!({ "name": alias.name, "mount_accessor": alias.mount_accessor })),
     });
+
     let mut members = None;
     if group.kind == GroupKind::Internal {
         members =
@@ -53,6 +55,7 @@ fn read(ctx: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
         let too_many = || json!(format!("more than {MEMBERS_KEPT_MAX}, which are not kept"));
         shown["member_entity_ids"] = members.as_ref().map_or_else(too_many, |ids| json!(ids));
     }
+
     let path = id_path(&group.id);
     let alias = name_path(&group);
     Ok(vec![Object::new("group", path, &Kept { group, members }, shown).also_at(alias)])
@@ -72,6 +75,7 @@ pub fn references(
         .collect())
 }
 
+/// Writes an earlier version of a group, or a deleted group, with its alias and members.
 fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
     let Kept { group: mut after, members } = earlier.parse()?;
     if store::group_by_name(ctx, &after.name)?.is_some_and(|other| other.value.id != after.id) {
@@ -80,13 +84,14 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
             after.name
         )));
     }
+
     let before = store::group(ctx.view, ctx.barrier, &after.id)?;
     let mut plan = PutBack::default();
     match before.as_ref().map(|before| &before.value) {
         Some(present) => {
             (after.parent_group_ids, after.modify_index) =
                 (present.parent_group_ids.clone(), present.modify_index);
-            // Only a write by ID can rename it.
+            // Only a write by ID can rename a group, so the caller needs the right to that path too.
             plan.also_writes.extend((present.name != after.name).then(|| id_path(&after.id)));
         }
         None => {
@@ -95,6 +100,7 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
         }
     }
     (after.updated_ms, after.modify_index) = (ctx.now_ms, after.modify_index + 1);
+
     choose_alias(
         ctx,
         &mut plan,
@@ -102,6 +108,7 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
         &mut after,
         before.as_ref().and_then(|before| before.value.alias.as_ref()),
     )?;
+
     let groups = existing(ctx, &mut plan, "member groups", &after.member_group_ids, store::is_group)?;
     let change = GroupRequest { member_group_ids: Some(Vec::from_iter(groups)), ..Default::default() };
     group::change_members(ctx, &mut plan.txn, before.as_ref(), &mut after, &change)?;
@@ -124,12 +131,14 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
         }
         None => {}
     }
+
     store::put_group(ctx, &mut plan.txn, before.as_ref(), &after)?;
     store::begin_group_epoch(ctx, &mut plan.txn)?;
     Ok(plan)
 }
 
-/// Those who have joined since stay, unless they would gain rights by that.
+/// Keeps the members who joined the group for second factors after this version was written, unless the
+/// version would give them rights.
 fn keep_second_factors(
     ctx: &Context<'_>,
     plan: &mut PutBack,
@@ -138,6 +147,7 @@ fn keep_second_factors(
 ) -> Result<(), Error> {
     let mut later = member::ids(ctx, &group.id, member::SHOWN_MAX)?;
     later.retain(|id| members.binary_search(id).is_err());
+
     let count = later.len();
     if count > 0 && group.is_without_rights() {
         members.extend(later);
@@ -170,7 +180,8 @@ fn set_members(
     member::plan_change(ctx, &mut plan.txn, group, &wanted)
 }
 
-/// Its members get the policies of its parents again, so the caller must be allowed to write these.
+/// Puts a deleted group back into its parent groups. Its members get the parents' policies again, so the
+/// caller must be allowed to write the parents.
 fn rejoin_parents(ctx: &mut Context<'_>, plan: &mut PutBack, group: &mut Group) -> Result<(), Error> {
     group.parent_group_ids =
         existing(ctx, plan, "parent groups", &group.parent_group_ids, store::is_group)?.into_iter().collect();
@@ -185,6 +196,8 @@ fn rejoin_parents(ctx: &mut Context<'_>, plan: &mut PutBack, group: &mut Group) 
     Ok(())
 }
 
+/// Keeps the earlier version's alias, unless another group has taken it or its mount is gone. Then the group
+/// keeps its `present` alias.
 fn choose_alias(
     ctx: &Context<'_>,
     plan: &mut PutBack,
@@ -195,6 +208,7 @@ fn choose_alias(
     if group.alias.as_ref() == present {
         return Ok(());
     }
+
     plan.also_writes.push("identity/group-alias".to_owned());
     let Some(alias) = &group.alias else { return Ok(()) };
     let holders = [
@@ -212,7 +226,7 @@ fn choose_alias(
     Ok(())
 }
 
-/// So nobody comes back who was offboarded.
+/// Returns the `ids` that still exist, and warns about the others. So nobody who was offboarded comes back.
 fn existing(
     ctx: &Context<'_>,
     plan: &mut PutBack,

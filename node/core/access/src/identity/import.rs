@@ -63,6 +63,7 @@ pub fn entity(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, 
     if store::entity_by_name(ctx, &entity.name)?.is_some() {
         return Err(Error::invalid("entity name is already in use"));
     }
+
     let mut txn = Txn::default();
     store::put_entity(ctx, &mut txn, None, &entity)?;
     Ok(Plan { txn, reply: Reply::of(&IdAndName { id: entity.id, name: entity.name }) })
@@ -82,6 +83,7 @@ pub(super) fn new_entity_alias(ctx: &mut Context<'_>, alias: Alias, owner_id: &s
     if store::entity_by_alias_id(ctx, &alias.id)?.is_some() {
         return Err(Error::invalid("alias ID is already in use"));
     }
+
     let mut txn = Txn::default();
     if let Some(holder) = store::entity_by_alias(ctx, &alias.mount_accessor, &alias.name)? {
         if holder.value.id == owner.value.id {
@@ -94,13 +96,16 @@ pub(super) fn new_entity_alias(ctx: &mut Context<'_>, alias: Alias, owner_id: &s
                 alias.name, holder.value.id
             )));
         }
-        // Their first login was at both servers. That must not hold up the disabling.
+        // The person has logged in for the first time at both servers, and so has two entities. That must not
+        // hold up disabling them, so the entity here is disabled too and gives up the alias.
         let disabled = Entity { disabled: true, aliases: Vec::new(), ..holder.value.clone() };
         store::put_entity(ctx, &mut txn, Some(&holder), &disabled)?;
     }
+
     if owner.value.alias_at(&alias.mount_accessor).is_some() && ctx.view.format() < format::IMPORTED_LOGINS {
         return Err(Error::invalid("the entity already has an alias at this mount: upgrade all nodes first"));
     }
+
     let reply = Reply::of(&AliasIds { id: alias.id.clone(), canonical_id: owner.value.id.clone() });
     let mut after = owner.value.clone();
     alias::add(&mut after, alias)?;
@@ -112,7 +117,8 @@ fn is_made_by_login(entity: &Entity) -> bool {
     entity.name.starts_with("entity_") && entity.aliases.len() == 1 && entity.policies.is_empty()
 }
 
-/// An external group can have members here too: those that its mount reported at their last logins.
+/// Imports a group. An external group can be given members too: those that its mount reported at their last
+/// logins.
 pub fn group(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
     let group = given_group(ctx, body)?;
     if store::is_group(ctx, &group.id)? {
@@ -126,6 +132,7 @@ pub fn group(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, E
     if store::group_by_name(ctx, &group.name)?.is_some() {
         return Err(Error::invalid("group name is already in use"));
     }
+
     let members = GroupSettings::parse(body)?.member_entity_ids.get()?.unwrap_or_default();
     let mut txn = Txn::default();
     member::plan_change(ctx, &mut txn, &group.id, &members.into_iter().collect())?;
@@ -150,6 +157,7 @@ pub fn group_alias(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<P
     if owner.value.alias.is_some() {
         return Err(Error::invalid("the group already has an alias"));
     }
+
     let reply = Reply::of(&AliasIds { id: alias.id.clone(), canonical_id: owner.value.id.clone() });
     let modify_index = owner.value.modify_index + 1;
     let after = Group { alias: Some(alias), modify_index, updated_ms: ctx.now_ms, ..owner.value.clone() };
@@ -201,7 +209,7 @@ fn created_ms(ctx: &Context<'_>, given_ms: Option<u64>) -> u64 {
     given_ms.map_or(ctx.now_ms, |given_ms| given_ms.min(ctx.now_ms))
 }
 
-/// The alias, and the ID of its entity or group.
+/// Parses an imported alias, and returns it with the ID of its entity or group.
 pub(super) fn given_alias(ctx: &Context<'_>, body: &Map<String, Value>) -> Result<(Alias, String), Error> {
     let ImportRequest { id, name, creation_time } = ImportRequest::parse(body)?;
     let request = AliasImportRequest::parse(body)?;

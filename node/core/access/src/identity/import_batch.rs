@@ -1,5 +1,6 @@
-//! Entities, groups, aliases and memberships from another server's storage. Unlike those of `import`, these handlers also update:
-//! each field follows the other server, unless it was changed here too.
+//! Imports entities, groups, aliases and memberships from another server's storage. Unlike the handlers in
+//! `import`, these also update what exists: each field follows the other server, unless it was changed here
+//! too.
 
 use std::str::Split;
 
@@ -49,11 +50,13 @@ impl<'a> Merge<'a> {
         Self { last: mark.split(' '), mark: Vec::new(), overwrites: item.overwrites, has_conflict: false }
     }
 
-    /// `wins`: a change on the other server replaces one made here.
+    /// Merges one field into `here`. Fields must be merged in the same order at each import. If `wins`, a
+    /// change on the other server replaces one that was made here.
     fn field<T: Serialize + PartialEq>(&mut self, here: &mut T, there: T, wins: bool) {
         let digest = |value: &T| hex::encode(&Sha256::digest(json!(value).to_string())[..12]);
         let last = self.last.next().unwrap_or_default();
         let now = digest(&there);
+
         if last != now && *here != there {
             if wins || self.overwrites || last == digest(here) {
                 *here = there;
@@ -79,6 +82,7 @@ fn name_in_use(class: &str) -> Error {
 pub fn entity(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result<Outcome, Error> {
     let mut whole = Txn::default();
     let outcome = merge_entity(ctx, &mut whole, item);
+
     // A refused name or merge must not hold up the disabling.
     if matches!(outcome, Err(Error::Invalid(_)))
         && EntityItem::parse(item.fields)?.disabled
@@ -87,6 +91,7 @@ pub fn entity(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result<O
         store::put_entity(ctx, txn, Some(&before), &Entity { disabled: true, ..before.value.clone() })?;
         return Ok(Outcome::Brought(String::new()));
     }
+
     txn.append(whole);
     outcome
 }
@@ -99,6 +104,7 @@ fn merge_entity(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result
     if is_merged || (before.is_none() && (item.is_known || is_offboarded)) {
         return Ok(Outcome::Ended);
     }
+
     let mut after = before.as_ref().map_or(&given, |before| &before.value).clone();
     let mut merge = Merge::new(item);
     merge.field(&mut after.name, given.name, false);
@@ -106,8 +112,10 @@ fn merge_entity(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result
     merge.field(&mut after.policies, given.policies, false);
     after.spellings = given.spellings;
     merge.field(&mut after.disabled, given.disabled, given.disabled);
-    // A conflict must not hold up the disabling. It comes up again when the entity is enabled there.
+    // A conflict must not hold up disabling the entity. It comes up again when the other server enables the
+    // entity.
     merge.has_conflict &= !(given.disabled && after.disabled);
+
     if store::entity_by_name(ctx, &after.name)?.is_some_and(|holder| holder.value.id != after.id) {
         return Err(name_in_use("entity"));
     }
@@ -119,7 +127,8 @@ fn merge_entity(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result
     Ok(merge.outcome())
 }
 
-/// Tokens and enforcements may still name the entities that were merged into this one.
+/// Records the IDs of the entities that the other server has merged into this one, because tokens and
+/// enforcements may still name them.
 fn add_merged(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -149,7 +158,8 @@ fn add_merged(
     Ok(())
 }
 
-/// An alias that was renamed or moved on the other server is a new item, so only its metadata is updated.
+/// Imports an alias of an entity. An alias that was renamed or moved on the other server is a new item, so
+/// only the metadata of an existing one is updated.
 pub fn entity_alias(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -161,6 +171,7 @@ pub fn entity_alias(
         txn.append(lock_out);
         return Ok(Outcome::Ended);
     }
+
     let owner = store::entity(ctx, &owner_id)?;
     let mut aliases = owner.iter().flat_map(|owner| &owner.value.aliases);
     let present = aliases.find(|alias| alias.id == given.id && alias.is_same_login(&given));
@@ -168,6 +179,7 @@ pub fn entity_alias(
     let mut merge = Merge::new(item);
     merge.field(&mut alias.metadata, given.metadata, true);
     merge.field(&mut alias.custom_metadata, given.custom_metadata, false);
+
     match (&owner, present) {
         (_, None) if item.is_known => return Ok(Outcome::Ended),
         (None, _) => return Err(Error::invalid("its entity is not here")),
@@ -179,7 +191,7 @@ pub fn entity_alias(
                 store::put_login_metadata(ctx, txn, &alias, &owner.value.id)?;
             }
             let mut after = owner.value.clone();
-            // In its place, since templates read the first alias at a mount.
+            // The alias keeps its position, since templates read the first alias at a mount.
             if let Some(own) = after.alias_mut(&alias.mount_accessor, &alias.name) {
                 *own = alias;
             }
@@ -195,6 +207,7 @@ pub fn group(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result<Ou
     if before.is_none() && item.is_known {
         return Ok(Outcome::Ended);
     }
+
     let mut after = before.as_ref().map_or(&given, |before| &before.value).clone();
     let mut merge = Merge::new(item);
     merge.field(&mut after.name, given.name, false);
@@ -204,6 +217,7 @@ pub fn group(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result<Ou
     if store::group_by_name(ctx, &after.name)?.is_some_and(|holder| holder.value.id != after.id) {
         return Err(name_in_use("group"));
     }
+
     match before {
         None => txn.append(import::group(ctx, item.fields)?.txn),
         Some(before) if before.value == after => {}
@@ -230,7 +244,8 @@ pub fn group_alias(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Res
     Ok(Outcome::Brought(String::new()))
 }
 
-/// Each membership is an item, so that both servers can change the members of one group.
+/// Imports one membership. Each is an item of its own, so that both servers can change the members of one
+/// group.
 pub fn membership(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result<Outcome, Error> {
     let id = imported_id(item.fields, "member_id")?;
     if !store::is_entity(ctx, &id)? && former::is_offboarded(ctx.view, ctx.barrier, &id)? {
@@ -242,14 +257,16 @@ pub fn membership(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Resu
     Ok(Outcome::Brought(String::new()))
 }
 
-/// Unlike the ordinary route, it works for external groups too. It is no error if the group or the member is gone.
+/// Removes a member from a group. Unlike the ordinary route, this works for external groups too. It is no
+/// error if the group or the member is gone.
 pub fn remove_member(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
     let mut txn = Txn::default();
     set_member(ctx, &mut txn, body, false)?;
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-/// Returns whether the group and the member exist. A member is an entity or a group.
+/// Adds a member to a group, or removes it. A member is an entity or a group. Returns whether the group and
+/// the member exist.
 fn set_member(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -259,6 +276,7 @@ fn set_member(
     let MembershipRequest { group_id, member_id: id } = MembershipRequest::parse(body)?;
     let Some(before) = store::group(ctx.view, ctx.barrier, &group_id)? else { return Ok(false) };
     let mut after = before.value.clone();
+
     if let Some(entity) = store::entity(ctx, &id)? {
         match (entity.value.group_ids.contains(&group_id), is_member) {
             (false, true) => member::join(ctx, txn, &entity, &group_id)?,

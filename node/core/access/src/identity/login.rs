@@ -9,16 +9,17 @@ use super::record::{Alias, Entity, Group, GroupKind};
 use super::resolved_entity::{self, ResolvedEntity};
 use super::{alias, entity, member, name, offboard, store};
 
-/// Groups that a mount may report for one login at most.
+/// Maximum number of groups that a mount may report for one login.
 pub const LOGIN_GROUPS_MAX: usize = 5_000;
-/// Of more than these, an alias remembers only those that mean something here.
+/// If a login reports more groups than this, its alias remembers only those that are mapped to something
+/// here.
 pub const NOTED_GROUPS_MAX: usize = 1_000;
-/// Metadata that a mount may report for one login at most: entries, and bytes of all keys and values. The
-/// limits are higher than for metadata through the API, so that the settings of every login method fit.
+/// Limits for the metadata that a mount reports for one login: entries, and bytes of all keys and values.
+/// They are higher than for metadata through the API, so that the settings of every login method fit.
 const LOGIN_METADATA_ENTRIES_MAX: usize = 128;
 const LOGIN_METADATA_BYTES_MAX: usize = 32 * 1024;
 
-/// Roles that an alias remembers at most.
+/// Maximum number of roles that an alias remembers.
 pub const ROLES_MAX: usize = 16;
 
 /// The identity that a mount has proven at a login.
@@ -27,12 +28,13 @@ pub struct LoginAlias<'a> {
     /// The name that the mount has proven, not the one that was typed.
     pub name: &'a str,
     pub metadata: BTreeMap<String, String>,
-    /// For a new alias only, as in Vault: from then on, it is the operator's.
+    /// The custom metadata for a new alias. As in Vault, logins never change it later: only the operator
+    /// does.
     pub custom_metadata: &'a BTreeMap<String, String>,
     /// The groups that the mount reports; `None`: it knows of none, and the entity's groups stay as
     /// they are.
     pub groups: Option<Vec<String>>,
-    /// `None`: the alias itself says which user or role it is.
+    /// The role that the caller chose; `None`: the alias itself determines the user or role.
     pub role: Option<&'a str>,
 }
 
@@ -58,6 +60,7 @@ pub struct LoggedIn {
 pub fn plan_login(ctx: &mut Context<'_>, txn: &mut Txn, login: &LoginAlias<'_>) -> Result<LoggedIn, Error> {
     name::checked(login.name)?;
     check_metadata(&login.metadata)?;
+
     let before = store::entity_by_alias(ctx, login.mount_accessor, login.name)?;
     if before.as_ref().is_some_and(|before| before.value.disabled) {
         return Err(Error::Denied);
@@ -66,11 +69,13 @@ pub fn plan_login(ctx: &mut Context<'_>, txn: &mut Txn, login: &LoginAlias<'_>) 
         Some(before) => before.value.clone(),
         None => entity::fresh(ctx, None)?,
     };
+
+    // Create the alias, or update its metadata.
     let entity_id = after.id.clone();
     match after.alias_mut(login.mount_accessor, login.name) {
         Some(known) if !name::names_match(&known.name, login.name) => return Err(Error::Denied),
         Some(known) if known.metadata == login.metadata => {
-            // Another login may have changed it, and this node may not have applied that yet.
+            // Another login may have changed the metadata, and this node may not have applied that yet.
             if known.metadata_varies {
                 txn.preconditions.push(store::require_login_metadata(ctx.view, ctx.barrier, known)?);
             }
@@ -88,6 +93,8 @@ pub fn plan_login(ctx: &mut Context<'_>, txn: &mut Txn, login: &LoginAlias<'_>) 
             alias::add(&mut after, new)?;
         }
     }
+
+    // Remember the role, so that reviews know what the entity may do while it has no token.
     if let Some(role) = login.role
         && let Some(own) = after.alias_mut(login.mount_accessor, login.name)
         && own.roles.len() < ROLES_MAX
@@ -97,15 +104,17 @@ pub fn plan_login(ctx: &mut Context<'_>, txn: &mut Txn, login: &LoginAlias<'_>) 
     {
         own.roles.push(role.to_owned());
     }
+
     if let Some(groups) = &login.groups {
         follow_groups(ctx, txn, &mut after, login.mount_accessor, groups)?;
         if login.role.is_none() {
             note_groups(&mut after, login.mount_accessor, login.name, groups);
         }
     }
+
     match &before {
         Some(before) if is_same_but_for_login_metadata(&before.value, &after) => {
-            // It must still exist unchanged when the token is created.
+            // The entity must still exist unchanged when the token is created.
             let key = store::entity_key(ctx.barrier, &after.id);
             txn.preconditions.push(Precondition { key: key.into(), revision: before.revision });
         }
@@ -114,7 +123,8 @@ pub fn plan_login(ctx: &mut Context<'_>, txn: &mut Txn, login: &LoginAlias<'_>) 
     Ok(LoggedIn { entity: after, is_new: before.is_none() })
 }
 
-/// Follows the groups that a mount reports at the renewal of a token. Returns the entity, if that changes it.
+/// Updates an entity's groups to those that a mount reports at the renewal of a token. Returns the entity if
+/// that changes it.
 pub(crate) fn plan_renewal(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -125,12 +135,14 @@ pub(crate) fn plan_renewal(
 ) -> Result<Option<Entity>, Error> {
     let Some(resolved) = ResolvedEntity::load(ctx.view, ctx.barrier, entity_id)? else { return Ok(None) };
     let Some(before) = store::entity(ctx, &resolved.entity.id)? else { return Ok(None) };
+
     let mut after = before.value.clone();
     follow_groups(ctx, txn, &mut after, accessor, groups)?;
     note_groups(&mut after, accessor, alias_name, groups);
     if after == before.value {
         return Ok(None);
     }
+
     store::put_entity(ctx, txn, Some(&before), &after)?;
     Ok(Some(after))
 }
@@ -157,8 +169,8 @@ pub fn each_alias(
     })
 }
 
-/// Whether an entity's own record needs no change: metadata that varies between logins has a place
-/// of its own.
+/// Whether an entity's own record needs no change. Metadata that varies between logins does not count,
+/// because it is stored in a separate record.
 fn is_same_but_for_login_metadata(before: &Entity, after: &Entity) -> bool {
     let mut expected = before.clone();
     for (alias, newer) in
@@ -181,7 +193,8 @@ pub(crate) fn check_metadata(metadata: &BTreeMap<String, String>) -> Result<(), 
     )))
 }
 
-/// Makes the entity a member of the reported external groups of this mount, and removes it from its others.
+/// Makes the entity a member of the reported external groups of this mount, and removes it from the mount's
+/// other groups.
 fn follow_groups(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -195,6 +208,7 @@ fn follow_groups(
     if !told.is_empty() || !entity.group_ids.is_empty() {
         resolved_entity::require_epoch(ctx.view, &mut txn.preconditions)?;
     }
+
     let mut wanted = BTreeSet::new();
     for told_name in told {
         let group = store::group_by_alias(ctx, accessor, told_name)?.map(|found| found.value);
@@ -203,6 +217,7 @@ fn follow_groups(
         };
         wanted.extend(group.filter(is_named).map(|group| group.id));
     }
+
     let is_of_mount = |group: &Group| {
         group.kind == GroupKind::External
             && group.alias.as_ref().is_some_and(|alias| alias.mount_accessor == accessor)
@@ -213,6 +228,7 @@ fn follow_groups(
             member::remove(ctx, txn, entity, &id);
         }
     }
+
     // The groups that are left are new to the entity.
     for id in wanted {
         member::add(ctx, txn, entity, &id)?;

@@ -41,7 +41,8 @@ impl LookupKey {
     }
 }
 
-/// The ID of the entity with this ID or else this name, and those of the entities that were merged into it.
+/// Returns the ID of the entity with this ID or else this name, and the IDs of the entities that were merged
+/// into it.
 ///
 /// # Errors
 /// A record cannot be read.
@@ -50,7 +51,8 @@ pub fn ids_of_entity(ctx: &Context<'_>, id_or_name: &str) -> Result<Vec<String>,
     Ok(found.into_iter().flat_map(with_merged_ids).collect())
 }
 
-/// The IDs of all entities with this name, ID or alias, and of those that were merged into them.
+/// Returns the IDs of all entities with this name, ID or alias, and of the entities that were merged into
+/// them.
 ///
 /// # Errors
 /// A record cannot be read.
@@ -67,8 +69,10 @@ fn with_merged_ids(found: Stored<Entity>) -> impl Iterator<Item = String> {
     found.value.merged_ids.into_iter().chain([found.value.id])
 }
 
+/// Handles `identity/lookup/entity`.
+///
 /// # Errors
-/// [`Error::Invalid`]. That there is none is no error.
+/// [`Error::Invalid`]: the query is malformed. It is no error if no entity matches.
 pub fn find_entity(ctx: &Context<'_>, mounts: &AuthMounts, body: &Map<String, Value>) -> Result<Plan, Error> {
     let found = match LookupKey::of(body)? {
         LookupKey::Id(id) => store::entity(ctx, &id)?,
@@ -80,8 +84,10 @@ pub fn find_entity(ctx: &Context<'_>, mounts: &AuthMounts, body: &Map<String, Va
     Ok(described.map_or_else(Reply::no_content, |described| Reply::of(&described)).into())
 }
 
+/// Handles `identity/lookup/group`.
+///
 /// # Errors
-/// [`Error::Invalid`]. That there is none is no error.
+/// [`Error::Invalid`]: the query is malformed. It is no error if no group matches.
 pub fn find_group(ctx: &Context<'_>, mounts: &AuthMounts, body: &Map<String, Value>) -> Result<Plan, Error> {
     let found = match LookupKey::of(body)? {
         LookupKey::Id(id) => store::group(ctx.view, ctx.barrier, &id)?,

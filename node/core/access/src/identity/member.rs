@@ -14,9 +14,9 @@ use super::record::Entity;
 use super::resolved_entity::GROUPS_MAX;
 use super::store;
 
-/// Members that one request adds and removes at most.
+/// Maximum number of members that one request adds and removes.
 pub const CHANGES_MAX: usize = 20_000;
-/// Members of a group that are shown at most.
+/// Maximum number of members of a group that a response shows.
 pub const SHOWN_MAX: usize = 100_000;
 
 #[derive(Serialize, Deserialize)]
@@ -26,7 +26,8 @@ pub fn key(barrier: &Barrier, group: &str, entity: &str) -> Vec<u8> {
     barrier.key(Kind::GroupMember, [group, entity])
 }
 
-/// Ids of the entities in a group, in order; at most `max` and one more.
+/// Returns the sorted IDs of the entities in a group. Stops at `max + 1`, so that the caller can tell that
+/// there are more than `max`.
 pub fn ids(ctx: &Context<'_>, group: &str, max: usize) -> Result<Vec<String>, Error> {
     let mut ids = Vec::new();
     scan(ctx.view, &ctx.barrier.key(Kind::GroupMember, [group]), None, |key, record| {
@@ -38,7 +39,7 @@ pub fn ids(ctx: &Context<'_>, group: &str, max: usize) -> Result<Vec<String>, Er
     Ok(ids)
 }
 
-/// How many entities are in a group; at most `max` and one more.
+/// Counts the entities in a group, up to `max + 1`.
 pub fn count(ctx: &Context<'_>, group: &str, max: usize) -> Result<usize, Error> {
     let mut count = 0;
     scan(ctx.view, &ctx.barrier.key(Kind::GroupMember, [group]), None, |_, _| {
@@ -65,6 +66,7 @@ pub fn plan_change(
             "at most {CHANGES_MAX} members of a group can be changed at once, and it has at most {SHOWN_MAX}"
         )));
     }
+
     for id in wanted.difference(&present) {
         let entity = store::entity(ctx, id)?.ok_or_else(|| Error::invalid("invalid entity ID"))?;
         join(ctx, txn, &entity, group)?;
@@ -119,10 +121,10 @@ pub fn leave(
     store::put_entity(ctx, txn, Some(entity), &after)
 }
 
-/// Adds an entity, which the caller writes, to a group.
+/// Adds an entity to a group. The caller must write the entity's record.
 ///
 /// # Errors
-/// [`Error::Invalid`]: it is in too many.
+/// [`Error::Invalid`]: the entity is in too many groups.
 pub fn add(ctx: &mut Context<'_>, txn: &mut Txn, entity: &mut Entity, group: &str) -> Result<(), Error> {
     if let Err(at) = entity.group_ids.binary_search_by(|id| id.as_str().cmp(group)) {
         entity.group_ids.insert(at, group.to_owned());
@@ -134,7 +136,7 @@ pub fn add(ctx: &mut Context<'_>, txn: &mut Txn, entity: &mut Entity, group: &st
     stored::put(ctx, txn, &key, &format!("{group}/{}", entity.id), &Member {}, 0)
 }
 
-/// Takes an entity, which the caller writes, out of a group.
+/// Removes an entity from a group. The caller must write the entity's record.
 pub fn remove(ctx: &Context<'_>, txn: &mut Txn, entity: &mut Entity, group: &str) {
     entity.group_ids.retain(|id| id != group);
     txn.delete(key(ctx.barrier, group, &entity.id));

@@ -16,9 +16,9 @@ use super::record::Entity;
 use super::{alias, former, member, store};
 use crate::policy::name::HELD_BACK;
 
-/// Entities that one request merges at most.
+/// Maximum number of entities that one request merges.
 const SOURCES_MAX: usize = 100;
-/// Entities that were ever merged into one at most.
+/// Maximum number of entities that are merged into one over its lifetime.
 pub const MERGED_MAX: usize = 1_000;
 
 #[derive(Request)]
@@ -56,6 +56,7 @@ pub fn merge(ctx: &mut Context<'_>, on_delete: OnDelete, body: &Map<String, Valu
     if kept.len() > alias::ALIASES_MAX {
         return Err(Error::invalid(format!("at most {} aliases can be kept", alias::ALIASES_MAX)));
     }
+
     let target =
         store::entity(ctx, &to)?.ok_or_else(|| Error::invalid("entity id to merge to is invalid"))?;
     let mut after = Entity { updated_ms: ctx.now_ms, ..target.value.clone() };
@@ -67,6 +68,7 @@ pub fn merge(ctx: &mut Context<'_>, on_delete: OnDelete, body: &Map<String, Valu
         absorb(ctx, &mut txn, &mut after, &source, &kept)?;
         warnings.extend(losses(ctx, on_delete, &source.value, &target.value)?);
     }
+
     if after.merged_ids.len() > MERGED_MAX {
         return Err(Error::invalid(format!("at most {MERGED_MAX} entities can be merged into one")));
     }
@@ -74,7 +76,7 @@ pub fn merge(ctx: &mut Context<'_>, on_delete: OnDelete, body: &Map<String, Valu
     Ok(Plan { txn, reply: Reply { warnings, ..Reply::no_content() } })
 }
 
-/// Warnings about what `source` has and `target` does not get.
+/// Returns warnings about what `source` has and `target` does not get.
 fn losses(
     ctx: &Context<'_>,
     on_delete: OnDelete,
@@ -90,6 +92,7 @@ fn losses(
              To lock that out: conclave write identity/entity/id/{to} disabled=true"
         ));
     }
+
     let lost: Vec<&str> = source
         .policies
         .iter()
@@ -103,6 +106,7 @@ fn losses(
             lost.join(", ")
         ));
     }
+
     if has_second_factor(ctx, on_delete, from)? && !has_second_factor(ctx, on_delete, to)? {
         warnings.push(format!(
             "The second factor of entity {from} was not moved, so logins that require it fail. To make a new one: \
@@ -116,7 +120,8 @@ fn is_locked_out(entity: &Entity) -> bool {
     entity.disabled || entity.policies.iter().any(|name| name == HELD_BACK)
 }
 
-/// MFA depends on this module, which therefore sees its records only as what a deletion would remove.
+/// Whether an entity has a second factor. The MFA module depends on this one, so its records are visible here
+/// only as what a deletion would remove.
 fn has_second_factor(ctx: &Context<'_>, on_delete: OnDelete, id: &str) -> Result<bool, Error> {
     let mut discarded = Txn::default();
     on_delete(ctx, &mut discarded, id)?;
@@ -132,6 +137,8 @@ fn absorb(
     kept: &[String],
 ) -> Result<(), Error> {
     store::delete_entity_indexes(ctx, txn, &source.value);
+
+    // An entity has one alias at a mount. Where both have one, the request must say which stays.
     for alias in &source.value.aliases {
         let rival =
             target.aliases_at(&alias.mount_accessor).find(|own| !own.merged_from.contains(&source.value.id));
@@ -154,15 +161,19 @@ fn absorb(
         moved.updated_ms = ctx.now_ms;
         alias::add(target, moved)?;
     }
+
     for group in &source.value.group_ids {
         txn.delete(member::key(ctx.barrier, group, &source.value.id));
         member::add(ctx, txn, target, group)?;
     }
+
+    // Point the source's ID, and those that were merged into it earlier, straight at the target.
     former::put(ctx, txn, &Entity { aliases: Vec::new(), ..source.value.clone() })?;
     store::put_merged(ctx, txn, &source.value.id, &target.id, Some(source.revision))?;
     for earlier in &source.value.merged_ids {
         store::put_merged(ctx, txn, earlier, &target.id, None)?;
     }
+
     // Tokens that had ended with the source must not work for the target.
     target.not_before_ms = target.not_before_ms.max(source.value.not_before_ms);
     target.merged_ids.push(source.value.id.clone());

@@ -11,17 +11,17 @@ const TOKEN_MOUNT_KIND: &str = "token";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AuthMount {
     pub accessor: String,
-    /// With `auth/` before and a slash at its end.
+    /// The full path: it begins with `auth/` and ends with a slash.
     pub path: String,
     pub kind: String,
 }
 
-/// All of them.
+/// All auth mounts of the cluster, including `auth/token/`.
 #[derive(Debug, Clone)]
 pub struct AuthMounts(Vec<AuthMount>);
 
 impl AuthMounts {
-    /// Those of the table.
+    /// Collects the auth mounts from the mount table.
     pub fn of(barrier: &Barrier, table: &MountTable) -> Self {
         let enabled = table.iter().filter(|mount| mount.is_auth()).map(|mount| AuthMount {
             accessor: mount.accessor().to_owned(),
@@ -31,7 +31,7 @@ impl AuthMounts {
         Self::new(barrier, enabled)
     }
 
-    /// The mount of tokens, and those that were enabled.
+    /// Lists the mount of tokens, followed by the `enabled` ones.
     pub fn new(barrier: &Barrier, enabled: impl IntoIterator<Item = AuthMount>) -> Self {
         let token = AuthMount {
             accessor: token_accessor(barrier),

@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 /// Longest name, in bytes.
 pub const NAME_BYTES_MAX: usize = 512;
 const ID_BYTES_MAX: usize = 128;
-/// Metadata of one entity, alias or group at most: entries, and bytes of a key and of a value.
+/// Limits for the metadata of one entity, alias or group: entries, and bytes of a key and of a value.
 pub const METADATA_ENTRIES_MAX: usize = 64;
 pub const METADATA_KEY_BYTES_MAX: usize = 128;
 pub const METADATA_VALUE_BYTES_MAX: usize = 512;
@@ -30,7 +30,7 @@ pub fn checked(name: &str) -> Result<&str, Error> {
     )))
 }
 
-/// The form by which a name is found: two names with the same form are the same.
+/// Returns the form in which a name is looked up. Two names with the same form count as the same.
 pub fn normal(name: &str) -> String {
     name.to_lowercase()
 }
@@ -52,14 +52,15 @@ pub fn generated(ctx: &mut Context<'_>, what: &str) -> String {
     format!("{what}_{}", hex::encode(bytes))
 }
 
-/// A new id.
+/// Generates a random UUID.
 pub fn new_id(ctx: &mut Context<'_>) -> String {
     let mut bytes = [0; 16];
     ctx.rng.fill_bytes(&mut bytes);
     uuid::Builder::from_random_bytes(bytes).into_uuid().to_string()
 }
 
-/// An ID from another server. In a namespace of OpenBao, it ends in a dot and the namespace's ID.
+/// Reads an ID that another server has made from a field of `body`. In a namespace of OpenBao, such an ID
+/// ends in a dot and the namespace's ID.
 pub fn imported_id(body: &Map<String, Value>, field: &str) -> Result<String, Invalid> {
     match lenient::text(body, field)? {
         Some(id) if id.len() <= ID_BYTES_MAX && fields::is_name(&id) => Ok(id),
@@ -67,8 +68,10 @@ pub fn imported_id(body: &Map<String, Value>, field: &str) -> Result<String, Inv
     }
 }
 
+/// Checks the size of metadata. `field` names it in the error message.
+///
 /// # Errors
-/// [`Error::Invalid`]: it exceeds a limit.
+/// [`Error::Invalid`]: the metadata exceeds a limit.
 pub fn checked_metadata(
     pairs: BTreeMap<String, String>,
     field: &str,

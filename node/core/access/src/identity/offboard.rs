@@ -9,13 +9,14 @@ use super::entity::{self, OnDelete};
 use super::record::{Alias, Entity};
 use super::{former, name, store};
 
-/// Refuses all tokens and logins of the entity.
+/// Disables the entity, so that all its tokens and logins are refused.
 pub fn plan_disable(ctx: &mut Context<'_>, txn: &mut Txn, found: &Stored<Entity>) -> Result<(), Error> {
     let disabled = Entity { disabled: true, updated_ms: ctx.now_ms, ..found.value.clone() };
     store::put_entity(ctx, txn, Some(found), &disabled)
 }
 
-/// Refuses all tokens that the entity has got so far, also those without a record. Returns its new `not_before_ms`, which differs each time.
+/// Makes all tokens that the entity has got so far invalid, also those without a record. Returns the entity's
+/// new `not_before_ms`, which differs each time.
 pub fn plan_refuse_tokens(ctx: &mut Context<'_>, txn: &mut Txn, id: &str) -> Result<u64, Error> {
     let found = store::entity(ctx, id)?.ok_or(Error::NotFound)?;
     let not_before_ms = found.value.not_before_ms.unwrap_or_default().max(ctx.now_ms) + 1;
@@ -24,15 +25,16 @@ pub fn plan_refuse_tokens(ctx: &mut Context<'_>, txn: &mut Txn, id: &str) -> Res
     Ok(not_before_ms)
 }
 
-/// What the names of the entities begin with that block the logins of people who have left.
+/// The name prefix of the disabled entities that block the logins of people who have left.
 const BLOCKING: &str = "offboarded";
 
 pub fn is_blocking(entity: &Entity) -> bool {
     entity.disabled && entity.name.starts_with(BLOCKING)
 }
 
-/// Deletes the entity, if it still exists. The aliases in `blocked` go to a new entity that is disabled and has no rights, so that they
-/// cannot log in and get a fresh one. Returns its name.
+/// Deletes the entity, if it still exists. The aliases in `blocked` go to a new entity that is disabled and
+/// has no rights, so that they cannot log in and get a fresh entity. Returns the name of the blocking entity,
+/// if one is created.
 pub fn plan_delete(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -54,6 +56,7 @@ pub(super) fn plan_block(
     if blocked.is_empty() {
         return Ok(None);
     }
+
     let name = name::generated(ctx, BLOCKING);
     let mut barred = Entity { disabled: true, ..entity::fresh(ctx, Some(&name))? };
     for alias in blocked {
@@ -63,7 +66,8 @@ pub(super) fn plan_block(
     Ok(Some(name))
 }
 
-/// Remembers a user who has never logged in as those who have: by an entity that has ended.
+/// Records an offboarded user who has never logged in. They get a former entity and a revocation, as users
+/// who have logged in do.
 pub fn plan_former_user(
     ctx: &mut Context<'_>,
     txn: &mut Txn,

@@ -22,14 +22,15 @@ pub struct OffboardedList {
     logins: BTreeMap<String, BTreeSet<String>>,
 }
 
-/// Finds them by their logins.
+/// An index that finds offboarded people by their logins.
 pub struct Offboarded {
     /// Each alias of a former entity, as its [`login_prefix`] and the entity's ID.
     former_logins: Arc<Folder>,
 }
 
 impl Offboarded {
-    /// The view keeps the result until a former entity changes, so the requests of an import share one scan.
+    /// Builds the index. The view caches it until a former entity changes, so the requests of an import share
+    /// one scan.
     pub fn load(ctx: &Context<'_>) -> Result<Self, Error> {
         let former_logins = ctx.view.folder(&plain_key(Kind::FormerEntity), &mut || {
             let mut names = Vec::new();
@@ -47,7 +48,7 @@ impl Offboarded {
         Ok(Self { former_logins })
     }
 
-    /// All whose names are still known.
+    /// Lists the IDs and logins of all offboarded people whose records are still kept.
     pub fn list(ctx: &Context<'_>) -> Result<OffboardedList, Error> {
         let mut entity_ids = BTreeSet::new();
         let mut logins = BTreeMap::<_, BTreeSet<_>>::new();
@@ -63,6 +64,7 @@ impl Offboarded {
         Ok(OffboardedList { entity_ids, logins })
     }
 
+    /// Whether this name at a mount belonged to a person who was offboarded.
     fn has_login(&self, ctx: &Context<'_>, accessor: &str, name: &str) -> Result<bool, Error> {
         let prefix = login_prefix(accessor, name);
         let all = &self.former_logins.names;
@@ -72,12 +74,14 @@ impl Offboarded {
                 return Ok(true);
             }
         }
+
         Ok(store::entity_by_alias(ctx, accessor, name)?
             .is_some_and(|owner| offboard::is_blocking(&owner.value)))
     }
 
-    /// An imported alias says that a login and an entity are one person. If either was offboarded, this locks both out, in the place of
-    /// the alias. `None`: neither was.
+    /// Plans to lock out both an imported alias and its entity if either was offboarded, since the alias says
+    /// that they are one person. The transaction replaces the import of the alias. Returns `None` if there is
+    /// nothing to lock out.
     pub(super) fn lock_out(
         &self,
         ctx: &mut Context<'_>,
@@ -88,16 +92,19 @@ impl Offboarded {
         if !is_known && !former::is_offboarded(ctx.view, ctx.barrier, owner_id)? {
             return Ok(None);
         }
+
         let mut txn = Txn::default();
         let holder = store::entity_by_alias(ctx, &alias.mount_accessor, &alias.name)?;
-        // An operator has let them in again.
+        // The alias belongs to this entity here too, so an operator has let the person in again.
         if holder.as_ref().is_some_and(|holder| holder.value.id == owner_id) {
             return Ok(None);
         }
+
         if let Some(owner) = store::entity(ctx, owner_id)? {
             offboard::plan_disable(ctx, &mut txn, &owner)?;
         }
         revocation::put(ctx, &mut txn, owner_id, false, 0)?;
+
         // As at the offboarding, the name of a deleted user stays free for a namesake.
         let is_user = MountTable::load(ctx.view, ctx.barrier)?
             .iter()
@@ -113,12 +120,15 @@ fn login_prefix(accessor: &str, name: &str) -> String {
     format!("{accessor}\0{}\0", normal(name))
 }
 
-/// The rule at the gate. It refuses the write, since each is about one person; a client splits a refused batch.
+/// The rule at the gate: refuses an import that would let an offboarded person log in. The whole transaction
+/// is refused, since each is about one person; a client splits a refused batch.
 pub(super) fn rule(ctx: &mut Context<'_>, txn: &mut Txn, replay: &Replay<'_>) -> Result<Vec<Kept>, Error> {
     let is_person = |key: &[u8]| Kind::Entity.matches(key) || Kind::UserpassUser.matches(key);
     if !replay.is_import || !txn.writes.iter().any(|write| is_person(&write.key)) {
         return Ok(Vec::new());
     }
+
+    // Collect the logins that the transaction makes possible.
     let table = MountTable::load(ctx.view, ctx.barrier)?;
     let mut logins = Vec::new();
     for write in txn.writes.iter().filter(|write| is_person(&write.key)) {
@@ -136,20 +146,23 @@ pub(super) fn rule(ctx: &mut Context<'_>, txn: &mut Txn, replay: &Replay<'_>) ->
             );
         }
     }
+
     let offboarded = Offboarded::load(ctx)?;
     for (accessor, name) in &logins {
         if offboarded.has_login(ctx, accessor, name)? {
             return Err(refusal(name));
         }
     }
-    // Each offboarding writes this record.
+
+    // Each offboarding writes this record, so the import conflicts with one that happens meanwhile.
     let newest = plain_key(Kind::Revocation);
     let revision = ctx.view.stamp(&newest)?.map_or(0, |stamp| stamp.revision);
     txn.require(newest, revision);
     Ok(Vec::new())
 }
 
-/// The aliases that an entity gains, or no longer blocks. Refuses to bring an offboarded entity back.
+/// Returns the aliases that an entity gains, or no longer blocks. Fails if the write would bring an
+/// offboarded entity back.
 fn opened_logins(ctx: &Context<'_>, after: Entity) -> Result<Vec<Alias>, Error> {
     let before = store::entity(ctx, &after.id)?.map(|found| found.value);
     let returns = before.as_ref().is_none_or(|before| before.disabled && !after.disabled);
@@ -159,6 +172,7 @@ fn opened_logins(ctx: &Context<'_>, after: Entity) -> Result<Vec<Alias>, Error> 
     {
         return Err(refusal(&after.name));
     }
+
     let earlier = before.map(|before| before.aliases).unwrap_or_default();
     let (mut aliases, others) = if is_blocking { (earlier, after.aliases) } else { (after.aliases, earlier) };
     aliases.retain(|alias| !others.iter().any(|other| other.is_same_login(alias)));

@@ -6,10 +6,10 @@ use conclave_kernel::Error;
 
 use crate::policy::name;
 
-/// Policies of one entity or group at most.
+/// Maximum number of policies of one entity or group.
 pub const POLICIES_MAX: usize = 256;
 
-/// The policies of a request, in order, each once. Only key shares or a
+/// Validates the policies of a request, and returns them sorted and without duplicates. Only key shares or a
 /// root token can grant `root`: an entity cannot have it, however it is spelled.
 pub fn checked(asked: &[String]) -> Result<Vec<String>, Error> {
     if asked.len() > POLICIES_MAX {

@@ -31,7 +31,7 @@ pub struct Entity {
     pub name: String,
     #[serde(default)]
     pub metadata: BTreeMap<String, String>,
-    /// In order, each once.
+    /// Sorted, without duplicates.
     #[serde(default)]
     pub policies: Vec<String>,
     #[serde(default, skip_serializing_if = "Spellings::is_empty")]
@@ -40,16 +40,17 @@ pub struct Entity {
     pub disabled: bool,
     #[serde(default)]
     pub aliases: Vec<Alias>,
-    /// Groups that name it, in order. Some may be gone already.
+    /// The groups that the entity is a direct member of, sorted. Some may have been deleted already.
     #[serde(default)]
     pub group_ids: Vec<String>,
-    /// Its [access for a time](super::timed). Some may have ended.
+    /// The IDs of the entity's [access for a time](super::timed). Some may have ended.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub timed_ids: Vec<String>,
     /// Entities that were merged into this one.
     #[serde(default)]
     pub merged_ids: Vec<String>,
-    /// When a restore brought it back after its deletion, or its account was reset. Older tokens are refused.
+    /// When a restore brought the entity back after its deletion, or its account was reset. Older tokens are
+    /// refused.
     #[serde(rename = "restored_ms", default, skip_serializing_if = "Option::is_none")]
     pub not_before_ms: Option<u64>,
     /// Unix milliseconds of the cluster's time.
@@ -70,10 +71,11 @@ pub struct Alias {
     pub custom_metadata: BTreeMap<String, String>,
     #[serde(default)]
     pub merged_from: Vec<String>,
-    /// Those that it has logged in with: they say what it may do when it has no token.
+    /// The roles that the alias has logged in with. They show what the entity may do while it has no token.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub roles: Vec<String>,
-    /// At a mount without roles: its groups at the last login or renewal, which say the same.
+    /// At a mount without roles: the groups that were reported at the last login or renewal. They serve the
+    /// same purpose as `roles`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<String>,
     /// Logins have reported different metadata, as machines with one AppRole role may. Writing the
@@ -89,9 +91,9 @@ pub struct Alias {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum GroupKind {
-    /// Its members are set through the API.
+    /// The members are set through the API.
     Internal,
-    /// Its members are those that a mount reports at their logins.
+    /// The members are the entities for which a mount reports the group at their logins.
     External,
 }
 
@@ -104,21 +106,21 @@ pub struct Group {
     pub kind: GroupKind,
     #[serde(default)]
     pub metadata: BTreeMap<String, String>,
-    /// In order, each once.
+    /// Sorted, without duplicates.
     #[serde(default)]
     pub policies: Vec<String>,
     #[serde(default, skip_serializing_if = "Spellings::is_empty")]
     pub spellings: Spellings,
-    /// Groups that are in this one, in order.
+    /// The groups that are members of this one, sorted.
     #[serde(default)]
     pub member_group_ids: Vec<String>,
-    /// Groups that this one is in, in order.
+    /// The groups that this one is a member of, sorted.
     #[serde(default)]
     pub parent_group_ids: Vec<String>,
-    /// Of external groups only.
+    /// Only external groups have an alias.
     #[serde(default)]
     pub alias: Option<Alias>,
-    /// How often it was written.
+    /// How often the group was written.
     #[serde(default)]
     pub modify_index: u64,
     /// Unix milliseconds of the cluster's time.
@@ -150,12 +152,12 @@ impl Entity {
         self.version == VERSION
     }
 
-    /// Whether a token that was issued at this time belongs to it.
+    /// Whether a token that was issued at this time is still valid for this entity.
     pub fn admits(&self, issued_ms: u64) -> bool {
         self.not_before_ms.is_none_or(|not_before_ms| not_before_ms <= issued_ms)
     }
 
-    /// Those of the entities that were merged into it, and its own.
+    /// Returns the IDs of the entities that were merged into this one, followed by its own.
     pub fn ids(&self) -> impl Iterator<Item = &String> {
         self.merged_ids.iter().chain([&self.id])
     }
@@ -164,7 +166,8 @@ impl Entity {
         self.aliases_at(mount_accessor).next()
     }
 
-    /// Only an import gives it more than one, as old releases of Vault did.
+    /// Returns the entity's aliases at a mount. Only an import gives an entity more than one, as old releases
+    /// of Vault did.
     pub fn aliases_at(&self, mount_accessor: &str) -> impl Iterator<Item = &Alias> {
         self.aliases.iter().filter(move |alias| alias.mount_accessor == mount_accessor)
     }
@@ -199,7 +202,7 @@ impl Alias {
 }
 
 impl Group {
-    /// Whether somebody can be added to it, and gains nothing by that.
+    /// Whether members can be added to the group without gaining anything.
     pub fn is_without_rights(&self) -> bool {
         self.kind == GroupKind::Internal && self.policies.is_empty() && self.parent_group_ids.is_empty()
     }

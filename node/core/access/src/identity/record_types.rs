@@ -13,7 +13,8 @@ use conclave_proto::log::Txn;
 use super::record::{Alias, Entity, EntityRecord};
 use super::{entity, former, group_object, name, offboard, offboarded, store};
 
-/// The rule of entities updates their indexes.
+/// The class of index records. Restores take them from the backup; the merge rule for entities updates their
+/// indexes itself.
 const INDEX: Class = Class::Derived(Merge::Backup);
 
 pub const RECORD_TYPES: &[RecordType] = &[
@@ -41,19 +42,23 @@ fn references(
 ) -> Result<Vec<(String, Reference)>, Error> {
     let EntityRecord::Known(entity) = source.parse()? else { return Ok(Vec::new()) };
     let mut named = Reference::policies(&entity.policies);
-    // Each login makes an entity. One that has no rights loses nothing with its mount.
+    // Each first login creates an entity. One without rights loses nothing with its mount, so its aliases are
+    // not reported.
     if !entity.policies.is_empty() || !entity.group_ids.is_empty() {
         named.extend(entity.aliases.iter().map(|alias| Reference::Mount(alias.mount_accessor.clone())));
     }
     Ok(named.into_iter().map(|target| (format!("identity/entity/name/{}", entity.name), target)).collect())
 }
 
+/// Merges an entity at a restore. The backup's settings return, but an entity that was offboarded or disabled
+/// since stays so, and tokens that have ended stay invalid.
 fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
     let id = difference.path(ctx)?;
     let (restored, now) = (store::entity(ctx, &id)?, difference.present_view);
     if difference.present.is_none() && former::is_offboarded(now, ctx.barrier, &id)? {
         return restored.map_or(Ok(()), |restored| keep_offboarded(ctx, txn, difference, &restored));
     }
+
     let record =
         |id: &str| Ok::<_, Error>(store::entity_record(now, ctx.barrier, id)?.map(|(_, found)| found.value));
     let present = match record(&id)? {
@@ -70,6 +75,7 @@ fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) 
         Some(EntityRecord::Known(present)) => (present.disabled, present.not_before_ms),
         _ => (former::load(now, ctx.barrier, &id)?.is_some_and(|last| last.disabled), Some(ctx.now_ms)),
     };
+
     let Some(restored) = restored else { return Ok(()) };
     let mut merged = restored.value.clone();
     (merged.disabled, merged.not_before_ms) =
@@ -80,6 +86,7 @@ fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) 
     if merged == restored.value {
         return Ok(());
     }
+
     let what = if disabled { "disabled entities" } else { "sessions of deleted or reset entities" };
     difference.count(Outcome::StaysEnded, what, 1);
     store::put_entity(ctx, txn, Some(&restored), &merged)
@@ -93,6 +100,7 @@ fn keep_offboarded(
 ) -> Result<(), Error> {
     entity::remove(ctx, txn, restored);
     difference.count(Outcome::StaysEnded, "offboarded people", 1);
+
     // A login mount that was purged since comes back with all its users, and nothing else blocks them there.
     let table = MountTable::load(difference.present_view, ctx.barrier)?;
     let exists = |accessor: &str| {
@@ -103,7 +111,8 @@ fn keep_offboarded(
     offboard::plan_block(ctx, txn, &open).map(drop)
 }
 
-/// It keeps all aliases that it has now, also if it is newer than the backup: without it, their next login would get a fresh entity.
+/// Keeps an entity disabled through a restore, with all aliases that it has now, even if it is newer than the
+/// backup. Without the entity, the next login by one of these aliases would get a fresh one.
 fn keep_disabled(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -120,6 +129,8 @@ fn keep_disabled(
         }
     };
     (merged.disabled, merged.not_before_ms) = (true, merged.not_before_ms.max(present.not_before_ms));
+
+    // The restored state may give these aliases to other entities, which then lose them.
     let mut others = BTreeMap::new();
     for alias in &present.aliases {
         let owner = store::entity_by_alias(ctx, &alias.mount_accessor, &alias.name)?;
@@ -130,6 +141,7 @@ fn keep_disabled(
             merged.aliases.push(alias.clone());
         }
     }
+
     if restored.is_some_and(|restored| restored.value == merged) {
         return Ok(());
     }

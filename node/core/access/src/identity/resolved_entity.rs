@@ -13,23 +13,23 @@ use super::store;
 use super::timed::{self, TimedAccess};
 use crate::policy::{Subject, name, template};
 
-/// Groups of one entity at most, inherited ones too.
+/// Maximum number of groups of one entity, including inherited ones.
 pub const GROUPS_MAX: usize = 1_000;
 
 /// An entity as its tokens see it, as of some revisions.
 pub struct ResolvedEntity {
     pub entity: Entity,
-    /// Groups that name it.
+    /// The groups that the entity is a direct member of.
     pub direct_group_ids: Vec<String>,
-    /// Groups in which those are.
+    /// The groups that the entity is in only through other groups.
     pub inherited_group_ids: Vec<String>,
-    /// Its own, then those of its groups, each once. Never `root`.
+    /// The entity's own policies, followed by those of its groups, without duplicates. Never `root`.
     pub policies: Vec<String>,
-    /// Further policies, each until its end.
+    /// Further policies, each of which the entity has for a limited time.
     pub timed: Vec<TimedAccess>,
     pub subject: Subject,
-    /// Require that its record, its aliases' login metadata, and the records of its groups stand as
-    /// they did.
+    /// Preconditions that the entity's record, its aliases' login metadata, and the records of its groups are
+    /// unchanged.
     pub preconditions: Vec<Precondition>,
 }
 
@@ -53,8 +53,8 @@ impl EntityCache {
         Self(Cache::new(capacity))
     }
 
-    /// The entity `id` with its groups, as of `view`; `None`: there is none. For one that was
-    /// merged it is the one that it was merged into.
+    /// Returns the entity `id` with its groups, as of `view`; `None`: there is none. If the entity was
+    /// merged, returns the one that it was merged into.
     pub fn resolve(
         &self,
         view: &dyn View,
@@ -74,7 +74,7 @@ impl EntityCache {
 }
 
 impl ResolvedEntity {
-    /// As [`EntityCache::resolve`].
+    /// Like [`EntityCache::resolve`], but without the cache.
     pub fn load(view: &dyn View, barrier: &Barrier, id: &str) -> Result<Option<Self>, Error> {
         let mut preconditions = Vec::with_capacity(2);
         let Some((key, mut found)) = store::entity_record(view, barrier, id)? else { return Ok(None) };
@@ -87,6 +87,7 @@ impl ResolvedEntity {
         // One step is enough: when an entity is merged into another, the records that led to it are
         // rewritten.
         let EntityRecord::Known(entity) = found.value else { return Ok(None) };
+
         require_groups(view, &entity, &mut preconditions)?;
         let groups = groups_of(view, barrier, &entity.group_ids)?;
         for alias in entity.aliases.iter().filter(|alias| alias.metadata_varies) {
@@ -96,8 +97,8 @@ impl ResolvedEntity {
         Ok(Some(Self::of(entity, &groups, timed, preconditions)))
     }
 
-    /// The entity as a login is about to change it: the login's transaction already requires its
-    /// record.
+    /// Resolves an entity as a login is about to change it. The result does not require the entity's record,
+    /// since the login's transaction already does.
     pub fn after_login(view: &dyn View, barrier: &Barrier, entity: Entity) -> Result<Self, Error> {
         let mut preconditions = Vec::new();
         require_groups(view, &entity, &mut preconditions)?;
@@ -116,6 +117,7 @@ impl ResolvedEntity {
         let is_direct = |id: &&String| entity.group_ids.contains(id);
         let direct_group_ids: Vec<String> = groups.keys().filter(is_direct).cloned().collect();
         let inherited_group_ids = groups.keys().filter(|id| !is_direct(id)).cloned().collect();
+
         let of_groups: BTreeSet<&String> = groups.values().flat_map(|group| &group.policies).collect();
         let further = of_groups.into_iter().filter(|policy| !entity.policies.contains(policy));
         let policies = entity.policies.iter().chain(further).filter(|policy| *policy != name::ROOT).cloned();
@@ -130,13 +132,16 @@ impl ResolvedEntity {
         }
     }
 
+    /// Whether a cached entity is still current in `view`.
     fn still_stands(&self, view: &dyn View, barrier: &Barrier) -> Result<bool, Error> {
-        // These records expire, so they are no preconditions: an expired one would fail every write until storage has dropped it.
+        // Records of timed access expire, so they cannot be preconditions: an expired one would fail every
+        // write until storage has dropped it.
         for access in &self.timed {
             if view.stamp(&timed::key(barrier, &access.id))?.is_none() {
                 return Ok(false);
             }
         }
+
         for known in &self.preconditions {
             let revision = view.stamp(&known.key)?.map_or(0, |stamp| stamp.revision);
             if revision != known.revision {
@@ -147,8 +152,8 @@ impl ResolvedEntity {
     }
 }
 
-/// Requires that no group changes, for an entity that is in some. This comes before the groups are
-/// read: should one change meanwhile, its old content is never taken for newer than it is.
+/// Requires that no group changes, if the entity is in any. Call this before the groups are read: if one
+/// changes meanwhile, its old content is then never paired with the newer epoch.
 fn require_groups(
     view: &dyn View,
     entity: &Entity,
@@ -157,7 +162,7 @@ fn require_groups(
     if entity.group_ids.is_empty() { Ok(()) } else { require_epoch(view, preconditions) }
 }
 
-/// Requires that no group changes, nor the meaning of a name.
+/// Requires that no group changes, and that no group name or alias comes to mean another group.
 pub fn require_epoch(view: &dyn View, preconditions: &mut Vec<Precondition>) -> Result<(), Error> {
     let epoch_key = store::group_epoch_key();
     let epoch = view.stamp(&epoch_key)?.map_or(0, |stamp| stamp.revision);
@@ -165,7 +170,7 @@ pub fn require_epoch(view: &dyn View, preconditions: &mut Vec<Precondition>) -> 
     Ok(())
 }
 
-/// These groups and all their parents, by ID. Deleted ones are left out.
+/// Loads these groups and all their ancestors, by ID. Deleted ones are left out.
 ///
 /// # Errors
 /// [`Error::Invalid`]: there are more than one entity can have.

@@ -10,14 +10,14 @@ use serde::{Deserialize, Serialize};
 use super::name::normal;
 use super::record::{Alias, Entity, EntityRecord, Group};
 
-/// Entities or groups that one answer can name at most.
+/// Maximum number of entities or groups that one response can list.
 pub const LISTED_MAX: usize = 1_000_000;
 
 /// An index entry, from a name or an alias to the ID.
 #[derive(Clone, Serialize, Deserialize)]
 struct IndexEntry {
     id: String,
-    /// Of an alias whose metadata varies.
+    /// Set only for an alias whose metadata varies between logins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     login: Option<LoginMetadata>,
 }
@@ -36,7 +36,8 @@ struct Epoch {}
 /// A record that was read, and its key.
 pub type Keyed<T> = (Vec<u8>, Stored<T>);
 
-/// The record whose revision changes with every change of any group, except for its members.
+/// Returns the key of the record whose revision changes with every change of any group, except for changes of
+/// its member entities.
 pub fn group_epoch_key() -> Vec<u8> {
     plain_key(Kind::GroupEpoch)
 }
@@ -49,7 +50,8 @@ pub fn group_key(barrier: &Barrier, id: &str) -> Vec<u8> {
     barrier.key(Kind::Group, [id])
 }
 
-/// The record under an entity's id, with its key.
+/// Loads the record under an entity's ID, and returns it with its key. Aliases get the metadata of their
+/// newest logins.
 pub fn entity_record(
     view: &dyn View,
     barrier: &Barrier,
@@ -59,6 +61,7 @@ pub fn entity_record(
     let Some(mut found) = stored::load_cached::<EntityRecord>(view, barrier, &key, 0)? else {
         return Ok(None);
     };
+
     if let EntityRecord::Known(entity) = &mut found.value {
         if !entity.is_known_version() {
             return Err(stored::unknown());
@@ -73,12 +76,13 @@ pub fn entity_record(
     Ok(Some((key, found)))
 }
 
-/// The record that holds the newest login's metadata of an alias where that varies.
+/// Returns the key of the record with an alias's newest login metadata, if that varies. It is the alias's
+/// index entry.
 fn login_metadata_key(barrier: &Barrier, alias: &Alias) -> Vec<u8> {
     alias_key(barrier, Kind::EntityAlias, &alias.mount_accessor, &alias.name)
 }
 
-/// Requires that no login has changed the metadata of an alias since.
+/// Returns a precondition that no login changes the metadata of an alias meanwhile.
 pub fn require_login_metadata(
     view: &dyn View,
     barrier: &Barrier,
@@ -89,9 +93,9 @@ pub fn require_login_metadata(
     Ok(Precondition { key: key.into(), revision })
 }
 
-/// Writes the metadata of a login by an alias of `entity_id` without reading the old metadata:
-/// logins do not wait for each other, and the last one counts. The caller requires the entity as it
-/// stands, so that the alias still belongs to it.
+/// Writes the metadata of a login by an alias of `entity_id` without reading the old metadata, so that logins
+/// do not wait for each other and the last one wins. The caller must require that the entity is unchanged, so
+/// that the alias still belongs to it.
 pub fn put_login_metadata(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -103,7 +107,7 @@ pub fn put_login_metadata(
     stored::put(ctx, txn, &key, entity_id, &IndexEntry { id: entity_id.to_owned(), login: Some(login) }, 0)
 }
 
-/// An entity by its id; not one that was merged into another.
+/// Loads an entity by its ID. An entity that was merged into another is not found.
 pub fn entity(ctx: &Context<'_>, id: &str) -> Result<Option<Stored<Entity>>, Error> {
     Ok(entity_record(ctx.view, ctx.barrier, id)?.and_then(|(_, found)| match found.value {
         EntityRecord::Known(value) => {
@@ -132,7 +136,6 @@ pub fn entity_by_alias_id(ctx: &Context<'_>, alias_id: &str) -> Result<Option<St
     by_way(ctx, &key)?.map_or(Ok(None), |id| entity(ctx, &id))
 }
 
-/// A group by its id.
 pub fn group(view: &dyn View, barrier: &Barrier, id: &str) -> Result<Option<Stored<Group>>, Error> {
     let found = stored::load::<Group>(view, barrier, &group_key(barrier, id), 0)?;
     match found {
@@ -164,7 +167,8 @@ pub fn is_group(ctx: &Context<'_>, id: &str) -> Result<bool, Error> {
     Ok(group(ctx.view, ctx.barrier, id)?.is_some())
 }
 
-/// Writes an entity whose record has this revision (0: it is new), and the indexes that differ from `before`.
+/// Writes an entity, and the index entries that differ from `before`. Requires that the stored record is
+/// still `before`, or that there is none.
 pub fn put_entity(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -174,9 +178,11 @@ pub fn put_entity(
     let key = entity_key(ctx.barrier, &after.id);
     txn.require(key.clone(), before.map_or(0, |before| before.revision));
     stored::put(ctx, txn, &key, &after.id, &EntityRecord::Known(after.clone()), 0)?;
+
     let old = before.map(|before| &before.value);
     let old_name = old.map(|old| old.name.as_str());
     move_name(ctx, txn, Kind::EntityName, old_name, Some(&after.name), &after.id)?;
+
     let old_aliases = old.map_or(&[][..], |old| &old.aliases);
     for gone in old_aliases.iter().filter(|gone| !after.aliases.iter().any(|alias| is_same_way(alias, gone)))
     {
@@ -207,7 +213,7 @@ pub fn delete_entity_indexes(ctx: &Context<'_>, txn: &mut Txn, entity: &Entity) 
     }
 }
 
-/// Marks an entity as merged into another one. `revision`: that of its record.
+/// Marks an entity as merged into another one. If `revision` is given, the entity's record must have it.
 pub fn put_merged(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -222,8 +228,8 @@ pub fn put_merged(
     stored::put(ctx, txn, &key, id, &EntityRecord::Merged { into: into.to_owned() }, 0)
 }
 
-/// Writes a group whose record has this revision (0: it is new), and the indexes that differ from `before`.
-/// The caller begins a new epoch.
+/// Writes a group, and the index entries that differ from `before`. Requires that the stored record is still
+/// `before`, or that there is none. The caller must begin a new epoch.
 pub fn put_group(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -233,8 +239,10 @@ pub fn put_group(
     let key = group_key(ctx.barrier, &after.id);
     txn.require(key.clone(), before.map_or(0, |before| before.revision));
     stored::put(ctx, txn, &key, &after.id, after, 0)?;
+
     let old = before.map(|before| &before.value);
     move_name(ctx, txn, Kind::GroupName, old.map(|old| old.name.as_str()), Some(&after.name), &after.id)?;
+
     let old_alias = old.and_then(|old| old.alias.as_ref());
     let is_same = match (old_alias, &after.alias) {
         (Some(old), Some(new)) => is_same_way(old, new),
@@ -272,7 +280,7 @@ pub fn begin_group_epoch(ctx: &mut Context<'_>, txn: &mut Txn) -> Result<(), Err
     stored::put(ctx, txn, &key, "groups", &Epoch {}, 0)
 }
 
-/// Whether both have the same index entry.
+/// Whether both aliases have the same index entries.
 fn is_same_way(one: &Alias, other: &Alias) -> bool {
     one.id == other.id && one.is_same_login(other)
 }
@@ -327,6 +335,7 @@ fn put_way(ctx: &mut Context<'_>, txn: &mut Txn, key: &[u8], id: &str) -> Result
     stored::put(ctx, txn, key, id, &IndexEntry { id: id.to_owned(), login: None }, 0)
 }
 
+/// Returns the ID that an index entry points to.
 fn by_way(ctx: &Context<'_>, key: &[u8]) -> Result<Option<String>, Error> {
     Ok(stored::load_cached::<IndexEntry>(ctx.view, ctx.barrier, key, 0)?.map(|entry| entry.value.id))
 }

@@ -1,7 +1,8 @@
-//! Access for a time: a policy that an entity has until an end, and only while it is in certain groups.
+//! Access for a time: a policy that an entity has until a set time, and only while it is in certain groups.
 //!
-//! The entity names it, and a record of its own describes it. No backup has that record, so no restore brings back access that was
-//! ended early. No token ever has the policy among its own, so it cannot be passed on to one that lasts longer.
+//! The entity lists the IDs of such access, and a separate record describes each. No backup has these
+//! records, so no restore brings back access that was ended early. No token ever has the policy among its
+//! own, so it cannot be passed on to a token that lasts longer.
 
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Barrier, Context, Error, View, stored};
@@ -12,27 +13,30 @@ use super::record::Entity;
 use super::store;
 use crate::policy::Named;
 
-/// Of one entity at a time.
+/// Maximum number of timed accesses that one entity has at once.
 const TIMED_MAX: usize = 32;
 
-/// Its record is never rewritten. It may be loaded after its end.
+/// One policy that an entity has for a time. The record is never rewritten, and may still be loaded after the
+/// access has ended.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct TimedAccess {
     pub id: String,
     pub policy: String,
-    /// It counts while the entity is in one of these groups.
+    /// The access counts only while the entity is in one of these groups.
     pub group_ids: Vec<String>,
     /// Unix milliseconds of the cluster's time.
     pub ends_ms: u64,
 }
 
 impl TimedAccess {
-    /// Its policy, expiring with it.
+    /// Returns the policy with an expiry no later than the end of this access.
     pub(crate) fn limit(&self, named: Named) -> Named {
         Named { expires_ms: Some(named.expires_ms.unwrap_or(u64::MAX).min(self.ends_ms)), ..named }
     }
 
-    /// While the clocks have jumped, policies expire by them. But what was granted since has its end in the cluster's time.
+    /// Adjusts the end for a pending clock jump, during which policies expire by the jumped clocks. Access
+    /// that was granted since the jump has its end in the cluster's time, so that end is moved ahead by the
+    /// jump.
     pub(crate) fn by_the_clocks(&self, view: &dyn View, barrier: &Barrier) -> Result<Self, Error> {
         let jump = view.clock_jump();
         let is_newer = jump.is_pending()
@@ -69,12 +73,13 @@ pub fn plan_grant(
             "a person can have at most {TIMED_MAX} active access requests: cancel one of them first"
         )));
     }
+
     let key = key(ctx.barrier, &access.id);
     stored::put(ctx, txn, &key, &access.id, access, access.ends_ms)?;
     store::put_entity(ctx, txn, Some(&before), &Entity { timed_ids, ..before.value.clone() })
 }
 
-/// Ends for good the entity's access that depends on this group: it does not resume if the entity joins again.
+/// Ends the entity's timed access that depends on this group. It does not resume if the entity joins again.
 pub fn plan_end(ctx: &Context<'_>, txn: &mut Txn, entity: &Entity, group_id: &str) -> Result<(), Error> {
     for access in load(ctx.view, ctx.barrier, entity)? {
         if access.group_ids.iter().any(|id| id == group_id) {
