@@ -20,8 +20,8 @@ struct BasisRecord {
 }
 
 impl Basis {
-    /// The records that `txn` requires, from its precondition `from` on, except those that it
-    /// deletes.
+    /// Collects the records that `txn` requires, from the precondition at index `from` on, except those that
+    /// it deletes.
     pub fn of(txn: &Txn, from: usize) -> Self {
         let record = |precondition: &conclave_proto::log::Precondition| {
             let key = precondition.key.to_vec();

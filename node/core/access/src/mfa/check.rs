@@ -54,6 +54,8 @@ pub fn codes(
         };
         verdicts.insert(id, verdict);
     }
+
+    // Each enforcement needs a right code for one of its methods.
     for enforcement in demanded {
         let tried = || enforcement.method_ids.iter().filter_map(|id| verdicts.get(id));
         if tried().any(Result::is_ok) {
@@ -87,6 +89,7 @@ fn one(
             method.name
         )));
     };
+
     let key = key(ctx.barrier, &method.id, entity);
     let period_s = found.value.scheme.period_s;
     // An expired record may still be stored, so the transaction must require its revision too.
@@ -101,6 +104,7 @@ fn one(
             method.attempts_max
         )));
     }
+
     match found.value.scheme.judge(&found.value.bytes, ctx.agreed_ms, found.value.used_step, code) {
         Verdict::Used => Ok(Err(format!("code already used; new code is available in {period_s} seconds"))),
         Verdict::Taken(step) => {

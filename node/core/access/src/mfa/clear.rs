@@ -23,7 +23,7 @@ pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, method: &str) -> Result<(), Err
     stored::put(ctx, txn, &key, method, &Job { method: method.to_owned() }, 0)
 }
 
-/// For a method that comes back: its new secrets must not be deleted.
+/// Cancels the job for a method that comes back, so that its new secrets are not deleted.
 pub(super) fn cancel(ctx: &Context<'_>, txn: &mut Txn, method: &str) {
     txn.delete(ctx.barrier.key(Kind::TotpClearing, [method]));
 }

@@ -21,7 +21,7 @@ const TO_VALIDATE: &str = "A login request was issued that is subject to MFA val
 /// complete it.
 ///
 /// # Errors
-/// As issuing a token.
+/// The errors of issuing a token.
 pub fn complete_login(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -31,6 +31,7 @@ pub fn complete_login(
     let AcceptedLogin { txn, reply, token: mut terms } = login;
     let mut plan = Plan { txn, reply };
     let spent = std::mem::take(&mut terms.spent);
+
     let table = Table::load(ctx)?;
     let basis = Basis::of(&plan.txn, terms.own_from);
     table.require(&mut plan.txn);
@@ -39,6 +40,7 @@ pub fn complete_login(
         // enforcement may apply to it now.
         plan.txn.preconditions.extend(terms.who.preconditions.iter().cloned());
     }
+
     let demanded = table.matching(mount, &terms.who);
     if demanded.is_empty() {
         if !request.codes.is_empty() {
@@ -47,6 +49,7 @@ pub fn complete_login(
         plan.txn.append(spent);
         return login::issue(ctx, plan, *terms);
     }
+
     if request.codes.is_empty() {
         let id = new_id(ctx);
         let auth = pending_auth(&id, &table, &demanded);
@@ -56,6 +59,7 @@ pub fn complete_login(
         plan.reply.warnings.push(TO_VALIDATE.to_owned());
         return Ok(PlanOutcome::Ready(plan));
     }
+
     let mut checked = Txn::default();
     match check::codes(ctx, &mut checked, &table, &demanded, &terms.who.entity.id, request.codes)? {
         Ok(()) => {

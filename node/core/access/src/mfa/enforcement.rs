@@ -65,6 +65,7 @@ pub fn write(
     let mut table = Table::load(ctx)?;
     let before = table.enforcements.get(name).cloned().unwrap_or_default();
     let mut plan = put(ctx, &mut table, name, &request)?;
+
     if request
         .auth_method_accessors
         .unwrap_or_default()
@@ -86,6 +87,7 @@ pub fn write(
             return Err(Error::invalid("one of the provided entity ids doesn't exist"));
         }
     }
+
     let after = table.enforcements.get(name).ok_or(Error::NotFound)?;
     if locks_out(ctx, mounts, &table, after, caller_entity_id)? {
         plan.reply.warnings.push(CALLER_LOCKED_OUT.to_owned());
@@ -108,6 +110,7 @@ fn locks_out(
         return Ok(false);
     }
     let Some(who) = ResolvedEntity::load(ctx.view, ctx.barrier, entity_id)? else { return Ok(false) };
+
     let applies = who
         .entity
         .aliases
@@ -118,7 +121,8 @@ fn locks_out(
     Ok(applies && !has_second_factor(ctx, enforcement, &who.entity.id)?)
 }
 
-/// Only entities that are named are looked up: to check the users of a mount or a group would take a scan.
+/// Whether the change from `before` to `after` may lock out further users. Only entities that are named are
+/// looked up, because checking the users of a mount or a group would take a scan.
 fn may_lock_out_more(ctx: &Context<'_>, before: &Enforcement, after: &Enforcement) -> Result<bool, Error> {
     let drops_method = before.method_ids.iter().any(|id| !after.method_ids.contains(id));
     let is_affected = |id: &String, earlier: &[String]| drops_method || !earlier.contains(id);
@@ -131,6 +135,7 @@ fn may_lock_out_more(ctx: &Context<'_>, before: &Enforcement, after: &Enforcemen
             return Ok(true);
         }
     }
+
     for id in &after.entity_ids {
         if is_affected(id, &before.entity_ids) && !has_second_factor(ctx, after, id)? {
             return Ok(true);
@@ -148,7 +153,8 @@ fn has_second_factor(ctx: &Context<'_>, enforcement: &Enforcement, entity_id: &s
     Ok(false)
 }
 
-/// As a write, but what it selects need not exist: that may be gone from the other server, or come with a later import.
+/// Writes an enforcement like the ordinary route, but the mounts, groups and entities that it selects need
+/// not exist: they may be gone from the other server, or come with a later import.
 pub fn import(ctx: &mut Context<'_>, name: &str, body: &Map<String, Value>) -> Result<Plan, Error> {
     let mut table = Table::load(ctx)?;
     put(ctx, &mut table, name, &LoginEnforcementRequest::parse(body)?)
@@ -161,6 +167,7 @@ fn put(
     request: &LoginEnforcementRequest,
 ) -> Result<Plan, Error> {
     method::subject(name)?;
+
     let mut after = match table.enforcements.get(name) {
         Some(present) => present.clone(),
         None => Enforcement {
@@ -173,15 +180,18 @@ fn put(
             entity_ids: Vec::new(),
         },
     };
+
     let method_ids = request.mfa_method_ids.as_ref().ok_or_else(|| Error::invalid("missing method ids"))?;
     after.method_ids = bounded("mfa_method_ids", method_ids)?;
     if after.method_ids.iter().any(|id| !table.methods.contains_key(id)) {
         return Err(Error::invalid("one of the provided method ids doesn't exist"));
     }
     if after.method_ids.is_empty() {
-        // No login could ever satisfy it; Vault accepts it, and lets every login pass.
+        // No login could ever satisfy an enforcement without methods. Vault accepts one, and lets every login
+        // pass.
         return Err(Error::invalid("mfa_method_ids must name at least one method"));
     }
+
     let selectors = [
         ("auth_method_accessors", &request.auth_method_accessors, &mut after.mount_accessors),
         ("auth_method_types", &request.auth_method_types, &mut after.mount_types),
@@ -197,6 +207,7 @@ fn put(
             *list = bounded(field, given)?;
         }
     }
+
     table.enforcements.insert(name.to_owned(), after);
     let mut txn = Txn::default();
     table.put(ctx, &mut txn)?;

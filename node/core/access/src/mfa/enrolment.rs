@@ -15,16 +15,17 @@ use super::table::{Enforcement, Method, Table};
 use super::{check, secret};
 use crate::identity::{self, Entity, ResolvedEntity, new_id};
 
-/// Of the method, the group and the enforcement.
+/// The name of the method, the group and the enforcement that enrolment creates.
 const NAME: &str = identity::SECOND_FACTOR_GROUP;
 
 /// What an entity's logins at one mount require, or will once it has a second factor.
 pub struct Enrolment {
     table: Table,
     who: ResolvedEntity,
-    /// Those that apply already.
+    /// The enforcements that already apply.
     demanded: Vec<Enforcement>,
-    /// Clients ask for the first method of each enforcement. All of them get the one secret, in the form of the first. Never empty.
+    /// The methods to enrol in, never empty. Clients ask for the first method of each enforcement. All these
+    /// methods get the same secret, with the parameters of the first.
     methods: Vec<Method>,
 }
 
@@ -33,11 +34,14 @@ impl Enrolment {
         let who = ResolvedEntity::load(ctx.view, ctx.barrier, entity_id)?.ok_or(Error::Denied)?;
         let table = Table::load(ctx)?;
         let demanded: Vec<Enforcement> = table.matching(mount, &who).into_iter().cloned().collect();
+
         let rules = demanded.iter().chain(table.enforcements.get(NAME).filter(|_| demanded.is_empty()));
         let mut methods: Vec<Method> =
             rules.filter_map(|rule| table.methods.get(rule.method_ids.first()?).cloned()).collect();
         methods.sort_by(|one, other| one.id.cmp(&other.id));
         methods.dedup();
+
+        // Without an enforcement, use the standard method, which is created later if it is missing.
         if methods.is_empty() {
             let settings = TotpMethodRequest { issuer: "Conclave".to_owned(), ..Default::default() };
             methods.push(match table.methods.values().find(|method| method.name == NAME) {
@@ -52,7 +56,7 @@ impl Enrolment {
         !self.demanded.is_empty()
     }
 
-    /// A new secret, which authenticator apps show as that of `account`.
+    /// Generates a secret to offer. Authenticator apps show it under the name `account`.
     pub fn offer(&self, ctx: &mut Context<'_>, account: &str) -> Result<TotpOffer, Error> {
         let mut bytes = Zeroizing::new(vec![0; self.methods[0].key_bytes]);
         ctx.rng.fill_bytes(&mut bytes);
@@ -61,7 +65,8 @@ impl Enrolment {
         Ok(TotpOffer { url, barcode, secret })
     }
 
-    /// Checks a code of the present device as a login does. A refusal comes with the transaction that counts it.
+    /// Checks a code of the current device as a login does, and returns whether it is right. The transaction
+    /// counts a wrong code, or marks a right one as used.
     pub fn check_present(&self, ctx: &mut Context<'_>, passcode: &str) -> Result<(Txn, bool), Error> {
         let mut codes = Codes::default();
         let mut txn = Txn::default();
@@ -73,7 +78,8 @@ impl Enrolment {
         Ok((txn, verdict.is_ok()))
     }
 
-    /// Stores the secret in `body` if its passcode is right, and requires it at the entity's logins. The passcode can still serve one.
+    /// Stores the secret in `body` if its passcode is right, and requires it at the entity's logins. The
+    /// passcode is not marked as used, so it can still serve for a login.
     pub fn plan(&self, ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Txn, Error> {
         let Method { scheme, key_bytes, .. } = self.methods[0];
         let request = EnrolmentRequest::parse(body)?;
@@ -83,12 +89,14 @@ impl Enrolment {
                 "totp_secret must be {key_bytes} bytes in base32, as the one that was offered"
             ))
         })?;
+
         let passcode = required_passcode(&request.passcode.get()?, "passcode")?;
         if scheme.step_of(&bytes, ctx.agreed_ms, &passcode).is_none() {
             return Err(Error::invalid(
                 "the passcode is wrong: scan the QR code that was shown last, check your device's clock, and enter a new code",
             ));
         }
+
         self.check_other_logins(ctx)?;
         let mut txn = self.enforce(ctx)?;
         txn.preconditions.extend(self.who.preconditions.iter().cloned());
@@ -98,7 +106,8 @@ impl Enrolment {
         Ok(txn)
     }
 
-    /// A device serves all logins of an entity. One that needs no code must not replace what guards another.
+    /// Checks that the new secret does not replace one that guards another login. A device serves all logins
+    /// of an entity, so a login that needs no code must not be able to replace it.
     fn check_other_logins(&self, ctx: &Context<'_>) -> Result<(), Error> {
         let entity = &self.who.entity;
         let mounts = MountTable::load(ctx.view, ctx.barrier)?;
@@ -106,6 +115,7 @@ impl Enrolment {
         if self.is_required() || logins.all(|mount| self.table.matching(mount, &self.who).is_empty()) {
             return Ok(());
         }
+
         for method in &self.methods {
             if secret::load(ctx, &method.id, &entity.id)?.is_some() {
                 return Err(Error::invalid(
@@ -125,6 +135,7 @@ impl Enrolment {
         if self.is_required() {
             return Ok(txn);
         }
+
         let group = identity::join_group_without_rights(ctx, &mut txn, NAME, &self.who.entity.id)?;
         let rule = table.enforcements.entry(NAME.to_owned()).or_insert_with(|| Enforcement {
             id: new_id(ctx),
@@ -141,7 +152,8 @@ impl Enrolment {
     }
 }
 
-/// Whether the logins of this name need a second factor. One without an entity gets a new one, which is in no group.
+/// Whether logins by this alias need a second factor. An alias without an entity is judged as a new entity,
+/// which is in no group.
 pub fn is_required_of(ctx: &Context<'_>, mount: &Mount, alias: &str) -> Result<bool, Error> {
     let found = identity::entity_by_alias(ctx, mount.accessor(), alias)?;
     let entity = found.map_or_else(|| Entity::new(String::new(), String::new(), 0), |found| found.value);
@@ -155,7 +167,7 @@ pub fn fingerprint_in(ctx: &Context<'_>, body: &Map<String, Value>) -> Result<Op
     Ok(text.and_then(|text| otpauth::secret(&text)).map(|bytes| secret::fingerprint(ctx.barrier, &bytes)))
 }
 
-/// Apps show a passcode with a space in it.
+/// Returns the passcode without whitespace, since apps show it with a space. Fails if it is empty.
 pub fn required_passcode(given: &str, field: &str) -> Result<String, Error> {
     let passcode: String = given.split_whitespace().collect();
     if passcode.is_empty() { Err(Error::invalid(format!("missing {field}"))) } else { Ok(passcode) }

@@ -38,6 +38,7 @@ impl Method {
         let scheme = checked_scheme(&request.scheme)?;
         let key_bytes = request.key_size.unwrap_or(KEY_BYTES_DEFAULT);
         let key_bytes = between(key_bytes, 1, KEY_BYTES_MAX, "key_size must be greater than zero")?;
+
         let issuer = request.issuer;
         if issuer.is_empty() {
             return Err(Error::invalid("issuer must be set"));
@@ -46,6 +47,7 @@ impl Method {
             let message = format!("issuer has at most {NAME_BYTES_MAX} bytes and no control characters");
             return Err(Error::invalid(message));
         }
+
         let attempts = match request.max_validation_attempts {
             0 => ATTEMPTS_DEFAULT,
             attempts => attempts,
@@ -54,6 +56,7 @@ impl Method {
             between(attempts, 1, ATTEMPTS_MAX, "max_validation_attempts must be greater than zero")?;
         let pixels = request.qr_size.unwrap_or(BARCODE_PIXELS_DEFAULT);
         let pixels = between(pixels, 0, BARCODE_PIXELS_MAX, "qr_size must not be negative")?;
+
         Ok(Self {
             id,
             name,
@@ -130,12 +133,14 @@ pub fn write(ctx: &mut Context<'_>, id: Option<&str>, body: &Map<String, Value>)
     if named.is_some_and(|named| present.as_ref().is_some_and(|present| present.id != named.id)) {
         return Err(Error::invalid(NAME_IN_USE));
     }
+
     let kept_name =
         if name.is_empty() { present.as_ref().map(|method| method.name.clone()) } else { Some(name) };
     let method_id = present.map_or_else(|| new_id(ctx), |present| present.id);
     let method =
         Method::of(method_id.clone(), kept_name.unwrap_or_default(), TotpMethodRequest::parse(body)?)?;
     table.methods.insert(method_id.clone(), method);
+
     let mut txn = Txn::default();
     table.put(ctx, &mut txn)?;
     let warnings = fields::body_warnings(body, &[TotpMethodRequest::FIELDS]);
@@ -160,11 +165,13 @@ pub fn import(ctx: &mut Context<'_>, id: &str, body: &Map<String, Value>) -> Res
     if id.len() > NAME_BYTES_MAX || !fields::is_name(id) {
         return Err(Error::invalid("the ID of a method must consist of letters, digits and '-'"));
     }
+
     let mut table = Table::load(ctx)?;
     let name = name_in(body)?;
     if table.methods.values().any(|other| !name.is_empty() && other.name == name && other.id != id) {
         return Err(Error::invalid(NAME_IN_USE));
     }
+
     let method = Method::of(id.to_owned(), name, TotpMethodRequest::parse(body)?)?;
     let mut txn = Txn::default();
     if table.methods.insert(id.to_owned(), method).is_none() {
@@ -206,6 +213,7 @@ pub fn delete(ctx: &mut Context<'_>, id: &str) -> Result<Plan, Error> {
         let message = format!("methodID is still used by an enforcement configuration with ID: {}", user.id);
         return Err(Error::invalid(message));
     }
+
     let mut txn = Txn::default();
     if table.methods.remove(id).is_some() {
         table.put(ctx, &mut txn)?;

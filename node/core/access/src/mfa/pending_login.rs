@@ -68,6 +68,7 @@ pub fn validate(
         return Err(Error::invalid("missing request ID"));
     }
     let codes = Codes::of_body(body)?;
+
     let key = key(ctx.barrier, &id);
     let found = stored::load::<PendingLogin>(ctx.view, ctx.barrier, &key, ctx.now_ms)?
         .filter(|found| !ctx.is_overdue(found.revision, found.expires_at_ms))
@@ -76,6 +77,7 @@ pub fn validate(
     if version != VERSION {
         return Err(stored::unknown());
     }
+
     let mount = mount_of(mounts, &entry).ok_or_else(no_such)?;
     if entry.parent != Some(mount_root::hash(ctx.barrier, mount.token_root_id())) {
         // The mount was moved, which has revoked all tokens and pending logins of the old path.
@@ -85,15 +87,18 @@ pub fn validate(
     if !entry.bound_cidrs.is_empty() && !is_within(&entry.bound_cidrs, from) {
         return Err(Error::Denied);
     }
+
     let who = ResolvedEntity::load(ctx.view, ctx.barrier, &entry.entity_id)?.ok_or_else(no_such)?;
     if who.entity.disabled {
         return Err(Error::Denied);
     }
+
     let table = Table::load(ctx)?;
     let demanded = table.matching(mount, &who);
     if demanded.is_empty() {
         return Err(Error::invalid("MFA is no longer required for this login: log in again"));
     }
+
     let mut txn = mount.guarded_txn(ctx);
     basis.require(ctx, &mut txn)?;
     table.require(&mut txn);
@@ -101,6 +106,8 @@ pub fn validate(
     if let Err(message) = check::codes(ctx, &mut txn, &table, &demanded, &who.entity.id, &codes)? {
         return Ok(PlanOutcome::Denied(txn, Error::Refused(message)));
     }
+
+    // The pending login can be completed only once.
     txn.require(key.clone(), found.revision);
     txn.delete(key);
     let plan = Plan { txn, reply: Reply::empty(200) };

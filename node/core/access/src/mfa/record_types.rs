@@ -49,6 +49,7 @@ fn objects(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
 fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
     let mut table = Table::load(ctx)?;
     let mut plan = PutBack::default();
+
     if earlier.path.starts_with(METHODS) {
         let method: Method = earlier.parse()?;
         if !method.name.is_empty()
@@ -68,6 +69,7 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
         }
         table.enforcements.insert(rule.name.clone(), rule);
     }
+
     table.put(ctx, &mut plan.txn)?;
     Ok(plan)
 }
@@ -87,14 +89,15 @@ fn references(
     Ok(all)
 }
 
-/// A device that was destroyed or replaced stays so. One that only went with its method or entity comes back with these, since
-/// its owner could not log in without it.
+/// Merges a TOTP secret at a restore. A secret that was destroyed or replaced stays so. One that was deleted
+/// only with its method or entity comes back with these, since its owner could not log in without it.
 fn merge_secret(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
     let path = difference.path(ctx)?;
     let (method, entity) = path.split_once('/').ok_or_else(stored::unknown)?;
     let has_owner = |ctx: &Context<'_>| {
         Ok::<_, Error>(Table::load(ctx)?.methods.contains_key(method) && identity::is_entity(ctx, entity)?)
     };
+
     let outcome = match (difference.load_restored::<Secret>(ctx)?, difference.load_present::<Secret>(ctx)?) {
         (None, Some(_)) if has_owner(ctx)? => Some(Outcome::Kept),
         (Some(old), Some(new)) if difference.is_present_newer => {
@@ -109,6 +112,7 @@ fn merge_secret(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Differenc
         }
         _ => return Ok(()),
     };
+
     difference.take_present(txn);
     if difference.present.is_some() && difference.is_present_newer {
         keep_required(ctx, txn, difference.present_view, entity)?;
@@ -119,7 +123,8 @@ fn merge_secret(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Differenc
     Ok(())
 }
 
-/// A device that is kept stays required.
+/// Puts the entity back into the group for second factors if it is a member now, so that a secret that the
+/// restore keeps stays required.
 fn keep_required(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -139,12 +144,14 @@ fn keep_required(
     Ok(())
 }
 
-/// Names those whose device cannot stay required, because the backup lacks their entity, the method or the group.
+/// Returns a warning that names the people whose second factor cannot stay required, because the backup lacks
+/// their entity, the method or the group.
 fn lifted(ctx: &mut Context<'_>, present: &dyn View) -> Result<Vec<String>, Error> {
     let members = |ctx: &Context<'_>| match identity::group_by_name(ctx, SECOND_FACTOR_GROUP)? {
         Some(group) => identity::member_ids(ctx, &group.value.id, MEMBERS_SHOWN_MAX),
         None => Ok(Vec::new()),
     };
+
     let restored = members(ctx)?;
     let mut names = Vec::new();
     let present = Context { view: present, rng: &mut *ctx.rng, ..*ctx };
@@ -152,6 +159,7 @@ fn lifted(ctx: &mut Context<'_>, present: &dyn View) -> Result<Vec<String>, Erro
         names
             .extend(identity::entity(&present, id)?.map(|found| format!("{:?}", display_name(&found.value))));
     }
+
     Ok(Vec::from_iter((!names.is_empty()).then(|| {
         format!(
             "The group {SECOND_FACTOR_GROUP} no longer demands a second factor of: {}. Those who still have a login after the restore must set theirs up again",

@@ -77,7 +77,8 @@ pub fn put_used(
     stored::put(ctx, txn, &key, &format!("{method}/{entity}"), &used, 0)
 }
 
-/// `identity/mfa/method/totp/generate` and `admin-generate`.
+/// Handles `identity/mfa/method/totp/generate` and `admin-generate`: gives an entity a secret, unless it has
+/// one.
 pub fn generate(
     ctx: &mut Context<'_>,
     method_id: &str,
@@ -96,9 +97,11 @@ pub fn generate(
         let message = format!("Entity already has a secret for MFA method {:?}", method.name);
         return Ok(Reply { warnings: vec![message], ..Reply::empty(200) }.into());
     }
+
     let mut bytes = Zeroizing::new(vec![0; method.key_bytes]);
     ctx.rng.fill_bytes(&mut bytes);
     let reply = Reply::of(&show(method, entity, &bytes)?);
+
     let mut txn = Txn::default();
     table.require(&mut txn);
     txn.preconditions.extend(resolved.preconditions.iter().cloned());
@@ -107,7 +110,7 @@ pub fn generate(
     Ok(Plan { txn, reply: Reply { warnings, ..reply } })
 }
 
-/// A secret as authenticator apps read it.
+/// Formats a secret as a URL and a barcode for authenticator apps.
 pub fn show(method: &Method, account: &str, bytes: &[u8]) -> Result<TotpSecret, Error> {
     let url = otpauth::write(&method.issuer, account, &method.scheme, bytes);
     let picture = match method.barcode_pixels {
@@ -154,30 +157,34 @@ struct SecretItem {
     key: Zeroizing<String>,
 }
 
-/// The secret that a device shares with another server. Its mark is a keyed hash of it.
+/// Imports the secret that a device shares with another server. The item's mark is a keyed hash of the
+/// secret.
 pub fn import(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result<Outcome, Error> {
     let table = Table::load(ctx)?;
     let SecretItem { method_id, entity_id: entity, key: text } = SecretItem::parse(item.fields)?;
     let method = &find_method(&table, &method_id)?.id;
     let bytes = otpauth::secret(&text).filter(|bytes| !bytes.is_empty());
     let bytes = bytes.ok_or_else(|| Error::invalid("key must be in base32"))?;
+
     let barrier = ctx.barrier;
     let mark = |bytes: &[u8]| fingerprint(barrier, bytes);
     let revision = match load(ctx, method, &entity)? {
         Some(present) if mark(&present.value.bytes) == mark(&bytes) => {
             return Ok(Outcome::Brought(mark(&bytes)));
         }
-        // It is the one that was destroyed or replaced here.
+        // An earlier import brought this secret, and it was destroyed or replaced here since.
         _ if item.mark == mark(&bytes) => return Ok(Outcome::Ended),
         Some(present) if item.overwrites || item.mark == mark(&present.value.bytes) => present.revision,
         Some(_) => return Ok(Outcome::Differs),
         None if identity::former::is_offboarded(ctx.view, barrier, &entity)? => return Ok(Outcome::Ended),
         None => 0,
     };
+
     let resolved =
         identity::ResolvedEntity::load(ctx.view, barrier, &entity)?.filter(|found| found.entity.id == entity);
     let resolved = resolved.ok_or_else(|| Error::invalid("its entity is not here"))?;
     let scheme = checked_scheme(&TotpScheme::parse(item.fields)?)?;
+
     let secret = Secret { version: VERSION, bytes: bytes.to_vec(), scheme, used_step: 0 };
     let key = key(barrier, method, &entity);
     table.require(txn);
@@ -202,6 +209,7 @@ pub fn destroy(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan,
         return Err(Error::invalid("invalid entity ID"));
     }
     let method = find_method(&table, &method.method_id)?;
+
     let mut txn = Txn::default();
     forget(ctx, &mut txn, &method.id, &entity)?;
     Ok(Plan { txn, reply: Reply::no_content() })

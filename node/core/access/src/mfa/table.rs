@@ -33,7 +33,7 @@ pub struct Table {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Method {
     pub id: String,
-    /// Unique, unless it is empty.
+    /// The method's name: unique, unless it is empty.
     pub name: String,
     pub issuer: String,
     /// The parameters of new secrets.
@@ -41,7 +41,7 @@ pub struct Method {
     pub key_bytes: usize,
     /// Side length of the barcode; 0: no barcode.
     pub barcode_pixels: usize,
-    /// Wrong codes that an entity can send within a period.
+    /// Maximum number of wrong codes that an entity can send within a period.
     pub attempts_max: u64,
 }
 
@@ -80,6 +80,8 @@ impl Table {
         txn.require(key(), self.revision);
     }
 
+    /// Writes the table, and requires that it has not changed since it was read.
+    ///
     /// # Errors
     /// [`Error::Invalid`]: there are too many methods or enforcements. [`Error::TooLarge`]: the
     /// record is too large.

@@ -17,7 +17,7 @@ use crate::policy::api::{Form, text_in};
 use crate::policy::iam::{Cited, Statement, Truth};
 use crate::policy::{Acl, Capabilities, Capability, Grant, Named, Policy, lint, name};
 
-/// In place of a path from a policy that the caller may not read.
+/// Stands for a path from a policy that the caller may not read.
 const HIDDEN: &str = "(hidden)";
 
 /// How the rights at some paths would change.
@@ -40,15 +40,17 @@ pub fn answer(
     if name::is_fixed(&policy_name) {
         return Err(Error::invalid(format!("cannot update {policy_name:?} policy")));
     }
-    // The answer shows the policy's present rules.
+    // The response shows the policy's present rules.
     review.acl.require(&reading_policy(&policy_name))?;
     let (text, _) = text_in(Form::Policies, request)?;
     let policy =
         Policy::parse(&text).map_err(|error| Error::invalid(format!("failed to parse policy: {error}")))?;
     let mut warnings = lint::lint(&policy, below_mount, ctx.now_ms);
+
     let before = PolicySet::load(ctx, |_| true)?;
     let mut after = before.clone();
     after.insert(Named { name: policy_name.as_str().into(), policy: Arc::new(policy), expires_ms: None });
+
     let mut results = Memo::new();
     let mut holders = 0_u64;
     warnings.extend(review.each_possible_principal(ctx, &mut |principal| {
@@ -76,12 +78,14 @@ pub fn answer(
         }
         Ok(())
     })?);
+
     let Rows { rows, total, next } = page.into_rows();
     let report = PolicyDryRun { principals: rows, page: PagePosition { total, next }, holders };
     Ok(Reply { warnings, ..Reply::of(&report) })
 }
 
-/// A decision can change only where a rule of the policy matches. There it depends on which other rules match as well.
+/// Returns the changes of rights at the paths of the policy's rules. A decision can change only where such a
+/// rule matches. There it depends on which other rules match as well, so each overlap is compared too.
 fn changes(
     before: &Acl,
     after: &Acl,
@@ -95,6 +99,7 @@ fn changes(
         if !grant.sources.iter().any(|source| *source.policy == *policy_name) {
             continue;
         }
+
         let change = change_at(before, after, set);
         let mut except = Vec::new();
         for (other, other_set) in grants.iter().zip(&sets) {
@@ -106,6 +111,7 @@ fn changes(
                 rows.entry(part.text()).or_insert((path, there, Vec::new()));
             }
         }
+
         except.sort_unstable();
         except.dedup();
         rows.insert(set.text(), (set.text(), change, except));
@@ -113,7 +119,8 @@ fn changes(
     rows.into_values().filter_map(|(path, change, except)| change.into_row(path, except)).collect()
 }
 
-/// Templates of a role or group get their values only from the one who logs in, so their rules are compared as they are written.
+/// Returns the changes of rules with templates. For a role or group, templates get their values only when
+/// somebody logs in, so these rules are compared as they are written.
 fn changes_of_templates(before: &Acl, after: &Acl, policy_name: &str) -> Vec<RightsChange> {
     let mut by_path = BTreeMap::new();
     for (side, acl) in [before, after].into_iter().enumerate() {
@@ -128,12 +135,13 @@ fn changes_of_templates(before: &Acl, after: &Acl, policy_name: &str) -> Vec<Rig
         .collect()
 }
 
-/// Statements in IAM's language are compared as they are written.
+/// Returns the statements in IAM's language that are added or removed. They are compared as they are written.
 fn changes_of_statements(before: &Acl, after: &Acl, policy_name: &str) -> Vec<RightsChange> {
     let [old, new] = [before, after].map(|acl| {
         let own = acl.attached().iter().filter(|attached| *attached.name == *policy_name);
         own.flat_map(|attached| &attached.document.statements).collect::<Vec<&Statement>>()
     });
+
     let name = Arc::from(policy_name);
     let mut rows = Vec::new();
     for (ones, others, is_added) in [(&old, &new, false), (&new, &old, true)] {
@@ -167,7 +175,7 @@ impl Change {
         Self { gains: only_in(new, old), loses: only_in(old, new), conditions_change: false }
     }
 
-    /// `None`: nothing changes.
+    /// Converts the change into a row of the report; `None`: nothing changes.
     fn into_row(self, path: String, except: Vec<String>) -> Option<RightsChange> {
         (self != Self::default()).then(|| RightsChange {
             path,
@@ -179,6 +187,7 @@ impl Change {
     }
 }
 
+/// Compares both ACLs at an example path of `set`.
 pub(super) fn change_at(before: &Acl, after: &Acl, set: &PathSet<'_>) -> Change {
     let path = set.example();
     let operation = if path.ends_with('/') { Operation::List } else { Operation::Read };

@@ -1,6 +1,7 @@
-//! Who has rights in one state that they lack in another, by the rules that decide requests.
+//! Finds who has rights in one state that they lack in another, by the rules that decide requests.
 //!
-//! Tokens are too many to compare. Each has the rights of its entity and of its own policies, and both are compared.
+//! There are too many tokens to compare. A token has the rights of its entity and of its own policies, so
+//! entities and policies are compared instead.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -17,11 +18,11 @@ use crate::person::display_name;
 use crate::policy::iam::{Effect, Statement};
 use crate::policy::{Acl, Caller, Grant, Subject, name, store};
 
-/// Principals, and paths of each, that a report names.
+/// Maximum number of principals that a report names, and of paths for each.
 const PRINCIPALS_MAX: usize = 100;
 const PATHS_MAX: usize = 3;
 
-/// The rights of the first state.
+/// The rights in the first state, with which another state is compared.
 pub struct Baseline {
     principals: HashMap<String, Principal>,
     policies: PolicySet,
@@ -43,13 +44,15 @@ impl Baseline {
         Ok(Self { principals, policies, texts })
     }
 
-    /// One warning for each principal that has more rights in the state of `ctx`. `with_new`: also for those that the first lacks.
+    /// Returns one warning for each principal that has more rights in the state of `ctx`. If `with_new`,
+    /// principals that the first state lacks are reported too.
     pub fn gains(&self, ctx: &Context<'_>, review: Review<'_>, with_new: bool) -> Result<Vec<String>, Error> {
         let texts = policy_texts(ctx)?;
         let is_changed = |name: &str| texts.get(name) != self.texts.get(name);
         let mut policies = PolicySet::default();
         let mut warnings = BTreeSet::new();
         let mut uncompared = 0_u64;
+
         let mut compare = |after: Principal| {
             let known = self.principals.get(&after.key());
             let before = known.filter(|before| !before.is_disabled());
@@ -66,11 +69,13 @@ impl Baseline {
                 uncompared += 1;
                 return Ok(());
             }
+
             policies.add_of(ctx, &after)?;
             let old = before.map(|before| self.policies.compile(before, ctx.now_ms)).unwrap_or_default();
             let new = policies.compile(&after, ctx.now_ms);
             let gained = gained(review, &old, &new, after.stands_for_many());
-            // Its rights may all come from the roles that it logs in with.
+
+            // An entity's rights may all come from the roles that it logs in with.
             let has_logins =
                 after.identity.as_ref().is_some_and(|identity| !identity.entity.aliases.is_empty());
             let is_back = after.kind == PrincipalKind::Entity && before.is_none() && has_logins;
@@ -82,6 +87,7 @@ impl Baseline {
                 .extend(gained.map(|rights| format!("Access is gained by {}: {rights}", describe(&after))));
             Ok(())
         };
+
         let hidden = review.each_principal(ctx, &PrincipalKind::NAMED, &mut compare)?;
         texts.keys().try_for_each(|name| compare(holder_of(name)))?;
         let more = (uncompared > 0)
@@ -111,7 +117,7 @@ impl SecretChange<'_> {
     }
 }
 
-/// One warning for each principal that may do more with one of these secrets.
+/// Returns one warning for each principal that may do more with one of these secrets.
 pub fn gains_at_secrets(
     ctx: &Context<'_>,
     review: Review<'_>,
@@ -120,17 +126,21 @@ pub fn gains_at_secrets(
     let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
     let mut policies = PolicySet::default();
     let mut warnings = Vec::new();
+
     let mut gained_by = |principal: &Principal| -> Result<Vec<String>, Error> {
         policies.add_of(ctx, principal)?;
         let caller = policies.caller(ctx, principal, (review.mounts, &settings))?;
         Ok(changes.iter().filter_map(|change| change.gained_by(&caller)).collect())
     };
-    // By mount accessor and name, with what all their logins gain. Roles are visited before entities.
+
+    // The roles by mount accessor and name, each with the rights that all its logins gain. Roles are visited
+    // before entities.
     let mut roles = HashMap::<(&str, String), (Principal, Vec<String>)>::new();
     let mut compare = |principal: Principal| {
         if principal.is_disabled() || warnings.len() > PRINCIPALS_MAX {
             return Ok(());
         }
+
         let mut rights = gained_by(&principal)?;
         // A denial may name an entity that has the right only from a role.
         for (accessor, name) in principal.used_roles() {
@@ -144,6 +154,7 @@ pub fn gains_at_secrets(
             further.retain(|right| !common.contains(right) && !rights.contains(right));
             rights.extend(further);
         }
+
         let shown = summary(rights.clone());
         warnings
             .extend(shown.map(|rights| format!("Access is gained by {}: {rights}", describe(&principal))));
@@ -154,6 +165,7 @@ pub fn gains_at_secrets(
         }
         Ok(())
     };
+
     review.each_principal(ctx, &PrincipalKind::NAMED, &mut compare)?;
     policy_texts(ctx)?.keys().try_for_each(|name| compare(holder_of(name)))?;
     if let Some(last) = warnings.get_mut(PRINCIPALS_MAX) {
@@ -168,7 +180,7 @@ fn policy_texts(ctx: &Context<'_>) -> Result<BTreeMap<String, Option<String>>, E
     names.map(|name| Ok((name.clone(), store::text(ctx.view, ctx.barrier, ctx.now_ms, &name)?))).collect()
 }
 
-/// Stands for all tokens that have a policy.
+/// Returns a principal that stands for all tokens that have this policy.
 pub(super) fn holder_of(policy: &str) -> Principal {
     Principal::new(PrincipalKind::Token, policy.to_owned(), vec![policy.to_owned()])
 }
@@ -187,9 +199,11 @@ pub(super) fn describe(principal: &Principal) -> String {
     }
 }
 
-/// What `after` allows and `before` does not, in words. `has_templates_open`: they get their values only at a login.
+/// Describes what `after` allows and `before` does not. `has_templates_open` means that templates get their
+/// values only at a login.
 fn gained(review: Review<'_>, before: &Acl, after: &Acl, has_templates_open: bool) -> Option<String> {
     let mut rights = gained_by_rules(review, before, after);
+
     let has_new_template = after.void().iter().any(|new| {
         !new.capabilities.denies()
             && &*new.policy != name::DEFAULT
@@ -198,6 +212,7 @@ fn gained(review: Review<'_>, before: &Acl, after: &Acl, has_templates_open: boo
     rights.extend(
         (has_templates_open && has_new_template).then(|| "paths that depend on who logs in".to_owned()),
     );
+
     if has_statement_beyond(after, before, Effect::Allow) || has_statement_beyond(before, after, Effect::Deny)
     {
         rights.insert(0, "secrets, by statements in IAM's language".to_owned());
@@ -212,7 +227,8 @@ fn summary(mut rights: Vec<String>) -> Option<String> {
     (!rights.is_empty()).then(|| rights.join("; "))
 }
 
-/// A decision can change only where a rule matches that just one side has.
+/// Describes the rights that the rules of `after` add. A decision can change only where a rule matches that
+/// just one side has.
 fn gained_by_rules(review: Review<'_>, before: &Acl, after: &Acl) -> Vec<String> {
     let is_in = |acl: &Acl, grant: &Grant| {
         acl.grants().iter().any(|own| {
@@ -222,12 +238,15 @@ fn gained_by_rules(review: Review<'_>, before: &Acl, after: &Acl) -> Vec<String>
                 && own.constraints == grant.constraints
         })
     };
-    // What every login gets is no news about a new user or role.
+
+    // For a new user or role, the rights of the default policy are not worth reporting: every login gets
+    // them.
     let is_news = |grant: &Grant| {
         !before.grants().is_empty() || grant.sources.iter().any(|source| &*source.policy != name::DEFAULT)
     };
     let allowing = after.grants().iter().filter(|grant| !grant.capabilities.denies() && is_news(grant));
     let allowing: Vec<_> = allowing.map(|grant| (grant, PathSet::of(&grant.pattern))).collect();
+
     let mut rights = BTreeMap::new();
     for changed in before
         .grants()
@@ -243,7 +262,7 @@ fn gained_by_rules(review: Review<'_>, before: &Acl, after: &Acl) -> Vec<String>
             if !change.gains.is_empty() {
                 let is_shown = review.may_show(grant) && review.may_show(changed);
                 let path = if is_shown { paths.text() } else { "a path that you may not see".to_owned() };
-                // Folders of secrets' values say the most.
+                // Folders of secrets' values come first, because they tell the reader the most.
                 let rank = (!path.contains("/data/"), !path.ends_with('*'), path.clone());
                 rights.insert(rank, format!("{} on {path}", change.gains.join(", ")));
             }
@@ -252,6 +271,7 @@ fn gained_by_rules(review: Review<'_>, before: &Acl, after: &Acl) -> Vec<String>
     rights.into_values().collect()
 }
 
+/// Whether `one` denies a pattern that `other` does not.
 fn has_denial_beyond(one: &Acl, other: &Acl) -> bool {
     fn denials(acl: &Acl) -> impl Iterator<Item = &Grant> {
         acl.grants().iter().filter(|grant| grant.capabilities.denies())
@@ -259,6 +279,7 @@ fn has_denial_beyond(one: &Acl, other: &Acl) -> bool {
     denials(one).any(|own| !denials(other).any(|theirs| theirs.pattern == own.pattern))
 }
 
+/// Whether `one` has a statement with this effect that `other` lacks.
 fn has_statement_beyond(one: &Acl, other: &Acl, effect: Effect) -> bool {
     fn statements(acl: &Acl) -> impl Iterator<Item = &Statement> {
         acl.attached().iter().flat_map(|attached| &attached.document.statements)

@@ -1,7 +1,9 @@
-//! Whether a change takes away the last administrator: somebody who may write policies, and so can get every other right.
+//! Checks whether a change takes away the last administrator: somebody who may write policies, and so can get
+//! every other right.
 //!
-//! It goes by the transaction, so it holds for every route. Only those count who last: those who can log in, and tokens without
-//! an end. A node remembers where it has found one, so that most changes cost one look at them and no search.
+//! The check looks at the transaction, so it covers every route. Only lasting administrators count: those who
+//! can log in, and tokens that need not expire. A node remembers where it has found one, so that most changes
+//! cost one look at that administrator and no search.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -20,7 +22,8 @@ use crate::policy::{Acl, Right};
 use crate::token::live::{self, LiveToken};
 use crate::token::{Identified, token_key};
 
-/// Replacing or deleting one of these can take rights away. A policy can even when it is new.
+/// The kinds of records whose replacement or deletion can take rights away. A policy can do so even when it
+/// is new.
 const GIVE_RIGHTS: [Kind; 11] = [
     Kind::Mounts,
     Kind::Entity,
@@ -34,27 +37,32 @@ const GIVE_RIGHTS: [Kind; 11] = [
     Kind::CertRole,
     Kind::AwsRole,
 ];
-/// What a search of all principals is announced as, so that it leaves the threads that answer.
+/// The cost that is declared for a search of all principals, so that the search moves off the threads that
+/// answer requests.
 const SEARCH_STEPS: usize = 100_000;
-/// How long after a search in vain only an administrator's change causes another.
+/// After a search that found no administrator, only an administrator's change causes another search for this
+/// long.
 const NONE_KNOWN_MS: u64 = 60_000;
 
-/// The result of the last search. It is only a hint where to look.
+/// The result of the last search for an administrator. It is only a hint where to look.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct LastSearch {
     administrator: Keys,
     none_until_ms: u64,
 }
 
+/// Where a search looks for an administrator.
 #[derive(Clone, Copy)]
 enum Among<'a> {
     All,
     Records(&'a Keys),
-    /// The caller's token, however soon it ends.
+    /// The caller's token, which counts however soon it expires.
     Caller(&'a Keys),
 }
 
-/// If an administrator remains, `txn` comes to require their records: two changes must not each count on whom the other removes.
+/// Whether `txn` takes away the last administrator. If one remains, `txn` is made to require that
+/// administrator's records, because two changes must not each count on the administrator whom the other
+/// removes.
 pub fn takes_last_administrator(
     ctx: &mut Context<'_>,
     review: Review<'_>,
@@ -70,6 +78,8 @@ pub fn takes_last_administrator(
     if planted::is(Bug::AdministratorAssumed) && !last.administrator.is_empty() {
         return Ok(false);
     }
+
+    // Try the administrator who was found last time, before searching everywhere.
     let mut remaining = find(ctx, review, &txn.writes, Among::Records(&last.administrator))?;
     if remaining.is_none() {
         let by_administrator = administers(review.acl, caller.entry.policies.iter().map(String::as_str));
@@ -79,6 +89,7 @@ pub fn takes_last_administrator(
         ctx.view.spend(SEARCH_STEPS)?;
         remaining = find(ctx, review, &txn.writes, Among::All)?;
     }
+
     if let Some(administrator) = remaining {
         for key in &administrator {
             txn.require(key.clone(), ctx.view.stamp(key)?.map_or(0, |stamp| stamp.revision));
@@ -86,16 +97,20 @@ pub fn takes_last_administrator(
         *last = LastSearch { administrator, none_until_ms: 0 };
         return Ok(false);
     }
+
+    // No administrator remains. That is the change's fault only if there was one before.
     if find(ctx, review, &[], Among::All)?.is_some() {
         return Ok(true);
     }
+
+    // There was no lasting administrator, so the caller's own token may be the last way in.
     last.none_until_ms = ctx.now_ms + NONE_KNOWN_MS;
     let own = Keys::from([token_key(ctx.barrier, &caller.hash())]);
     Ok(find(ctx, review, &[], Among::Caller(&own))?.is_some()
         && find(ctx, review, &txn.writes, Among::Caller(&own))?.is_none())
 }
 
-/// As [`takes_last_administrator`], for a change that no caller has asked for.
+/// Like [`takes_last_administrator`], for a change that no caller has asked for.
 pub fn leaves_no_administrator(ctx: &mut Context<'_>, review: Review<'_>, txn: &Txn) -> Result<bool, Error> {
     let revoked = revoked_tokens(txn);
     let concerned = if changes_rights(ctx, txn)? { Among::All } else { Among::Records(&revoked) };
@@ -127,13 +142,15 @@ pub fn administers<'p>(acl: &Acl, policies: impl Iterator<Item = &'p str>) -> bo
     policies.chain(["_"]).flat_map(paths).any(|path| acl.could(&Right::new(Operation::Write, path)))
 }
 
-/// The token of a login is not renewed once its user or role has changed.
+/// Whether a token can stay valid without limit. The token of a login cannot, because it is not renewed once
+/// its user or role has changed.
 fn lasts(token: &LiveToken) -> bool {
     let is_periodic = token.entry.period_ms > 0 && token.entry.explicit_max_ttl_ms == 0;
     token.lineage.login.is_none() && token.entry.uses_left == 0 && (token.expires_at_ms == 0 || is_periodic)
 }
 
-/// The records by which an administrator who lasts is found: among these records, or among all.
+/// Finds a lasting administrator among these records, or among all, and returns the keys of the records that
+/// make them one.
 pub fn administrator(
     ctx: &mut Context<'_>,
     review: Review<'_>,
@@ -142,7 +159,8 @@ pub fn administrator(
     find(ctx, review, &[], among.map_or(Among::All, Among::Records))
 }
 
-/// The records by which one administrator is found after `writes`.
+/// Finds one administrator in the state after `writes`, and returns the keys of the records that make them
+/// one.
 fn find(
     ctx: &mut Context<'_>,
     review: Review<'_>,
@@ -163,6 +181,7 @@ fn find(
         mounts: changed.as_ref().unwrap_or(review.mounts),
         methods: review.methods,
     };
+
     let (mut policies, mut verdicts, mut found) = (PolicySet::default(), Memo::new(), None::<Keys>);
     let mut judge = |principal: Principal, role: Option<Vec<u8>>| -> Result<(), Error> {
         policies.add_of(ctx, &principal)?;
@@ -173,7 +192,9 @@ fn find(
         }
         Ok(())
     };
-    // By the mount's accessor: a role that many log in by. The other users and roles are judged with their entities and groups.
+
+    // For each mount's accessor, the key of a role that many can log in with. Groups and entities count only
+    // through such a role. The other users and roles are judged together with their own entities and groups.
     let mut shared_roles = BTreeMap::new();
     for (mount, method) in review.login_mounts() {
         method.each_subject(ctx, mount, &mut |subject| {
@@ -195,6 +216,7 @@ fn find(
             resolved.map_or(Ok(()), |resolved| judge(Principal::of_entity(resolved), Some(role)))
         })?;
     }
+
     let mut entities = Entities::default();
     live::each(ctx, None, |token| {
         if (lasts(&token) || matches!(among, Among::Caller(_)))

@@ -1,7 +1,7 @@
 //! Access reviews: who may reach a path, what somebody may reach, which tokens they have, and how they leave.
 //!
-//! Answers come from the same function that decides requests. They name users, roles, entities, groups and tokens only where the caller
-//! may list these, and rules only of policies that the caller may read.
+//! Results come from the same function that decides requests. They name users, roles, entities, groups and
+//! tokens only where the caller may list these, and show rules only of policies that the caller may read.
 
 pub mod dry_run;
 pub mod gains;
@@ -27,7 +27,8 @@ use crate::policy::{Acl, Grant, Right, Source};
 
 const GROUPS: &str = "identity/group/name/";
 
-/// The caller's rights, and where users and roles are.
+/// The inputs of a review: the caller's rights, and the mounts and login methods that have the users and
+/// roles.
 #[derive(Clone, Copy)]
 pub struct Review<'a> {
     pub acl: &'a Acl,
@@ -41,7 +42,7 @@ impl<'a> Review<'a> {
         self.mounts.iter().filter_map(move |mount| Some((mount, methods.of(mount)?)))
     }
 
-    /// The login mount at a path as people type it: with `auth/` or without.
+    /// Finds the login mount at a path as people type it: with `auth/` or without.
     fn login_mount(&self, typed: &str) -> Result<&'a Mount, conclave_kernel::Error> {
         let path = typed.trim_matches('/');
         let path = format!("auth/{}", path.strip_prefix("auth/").unwrap_or(path));
@@ -63,7 +64,7 @@ impl<'a> Review<'a> {
         self.acl.could(&Right::new(Operation::List, "auth/token/accessors/").with_sudo(true))
     }
 
-    /// A rule, or only the name of its policy if the caller may not read that.
+    /// Cites a rule, or only the name of its policy if the caller may not read that policy.
     fn rule(&self, source: &Source) -> CitedRule {
         if self.acl.holds(&reading_policy(&source.policy)) {
             ExplainedRule::from(source).into()
@@ -72,7 +73,7 @@ impl<'a> Review<'a> {
         }
     }
 
-    /// As [`Review::rule`].
+    /// Like [`Review::rule`], for a statement.
     fn statement(&self, cited: &Cited<'_>) -> CitedRule {
         match cited.policy {
             Some(policy) if !self.acl.holds(&reading_policy(policy)) => CitedRule::only_policy(policy),
@@ -80,7 +81,8 @@ impl<'a> Review<'a> {
         }
     }
 
-    /// Whether an answer may have the path of a grant: one of its policies must be readable.
+    /// Whether a response may show the path of a grant: the caller must be allowed to read one of its
+    /// policies.
     fn may_show(&self, grant: &Grant) -> bool {
         grant.sources.iter().any(|source| self.acl.holds(&reading_policy(&source.policy)))
     }

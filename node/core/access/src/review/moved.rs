@@ -1,4 +1,5 @@
-//! Who is judged otherwise when a folder gets another path: a rule for the old path stays behind, and one for the new path applies.
+//! Finds whose rights change when a folder moves: rules for the old path no longer apply to it, and rules for
+//! the new path do.
 
 use std::collections::BTreeSet;
 
@@ -12,13 +13,14 @@ use super::principal::{Principal, PrincipalKind};
 use super::who::{may_matter, would_grant};
 use crate::policy::{Caller, Policy, Right, Scope, store};
 
-/// Differences that a report names.
+/// Maximum number of differences that a report names.
 const NAMED_MAX: usize = 10;
 
 /// One request at its old path in the old state, and at its new path in the new one.
 pub type MovedRequest = [(Right, Scope); 2];
 
-/// What rules name below these folders, with a slash before it: they may be meant for secrets that do not exist yet.
+/// Returns the paths that rules name below these folders, each with a leading slash. The rules may be meant
+/// for secrets that do not exist yet.
 pub fn named_suffixes(ctx: &Context<'_>, folders: &[String]) -> Result<BTreeSet<String>, Error> {
     let mut suffixes = BTreeSet::new();
     for name in store::names(ctx.view, ctx.barrier, ctx.now_ms)? {
@@ -35,7 +37,8 @@ pub fn named_suffixes(ctx: &Context<'_>, folders: &[String]) -> Result<BTreeSet<
     Ok(suffixes)
 }
 
-/// In words, those of policies first. `ctx` has the old state.
+/// Describes whose access to these requests differs after the move, with the differences of policies first.
+/// `ctx` has the old state.
 pub fn differences(
     ctx: &mut Context<'_>,
     after: &dyn View,
@@ -48,9 +51,11 @@ pub fn differences(
     let new = PolicySet::load(&Context { view: after, rng: &mut *ctx.rng, ..*ctx }, matters)?;
     let ctx = &*ctx;
     let old = PolicySet::load(ctx, matters)?;
+
     let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
     let mut questions = requests.iter().flatten().filter_map(|(_, scope)| scope.question());
     let has_statements = old.has_statements() || questions.any(|asked| asked.resource.policy.is_some());
+
     let mut verdicts = Memo::new();
     let mut found = Vec::new();
     let mut compare = |principal: Principal| {
@@ -71,6 +76,7 @@ pub fn differences(
         found.extend(verdict.map(|verdict| format!("{}: {verdict}", describe(&principal))));
         Ok(())
     };
+
     store::names(ctx.view, ctx.barrier, ctx.now_ms)?.iter().try_for_each(|name| compare(holder_of(name)))?;
     review.each_principal(ctx, &PrincipalKind::NAMED, &mut compare)?;
     if let Some(last) = found.get_mut(NAMED_MAX) {
@@ -87,6 +93,7 @@ fn difference(callers: &[Caller; 2], request: &MovedRequest) -> Option<String> {
         let by_template = acl.void().iter().any(|source| would_grant(source, right));
         ((verdict.allowed(), by_template), verdict.is_denied() || acl.denies(&right.path, right.operation))
     });
+
     let [(old, _), (new, _)] = request;
     if is_allowed > was_allowed {
         Some(format!("access is gained at {}", new.path))

@@ -27,16 +27,16 @@ use crate::policy::Caller;
 use crate::token::Method;
 use crate::token::live::LiveToken;
 
-/// Tokens that one step revokes.
+/// Maximum number of tokens that one step revokes.
 const BATCH: usize = 4_096;
 
-/// What belongs to one person.
+/// The entities, aliases, users and tokens that belong to one person.
 pub struct Person<'a> {
     review: Review<'a>,
     entity: Option<Stored<Entity>>,
-    /// Their entities that were deleted.
+    /// The person's entities that were deleted.
     former: Vec<Entity>,
-    /// Those of `entity`, and those of `former` that nobody has taken over or blocked.
+    /// The aliases of `entity`, and those aliases of `former` that nobody has taken over or blocked.
     aliases: Vec<Alias>,
     pub standing: Standing,
     users: Vec<User<'a>>,
@@ -48,7 +48,7 @@ pub struct Person<'a> {
 pub enum Standing {
     Present,
     Offboarded,
-    /// Only an ID: of an entity that was deleted long ago or by an earlier release, or of nobody.
+    /// Only an ID is known: of an entity that was deleted long ago or by an earlier release, or of nobody.
     Unknown,
 }
 
@@ -69,6 +69,8 @@ impl<'a> Person<'a> {
         let only = mount.map(|path| review.login_mount(path)).transpose()?;
         let is_meant = |mount: &Mount| only.is_none_or(|only| only.uuid() == mount.uuid());
         let (entity, mut former) = find_entities(ctx, review, name, only)?;
+
+        // Collect the person's aliases, including those of deleted entities that are still free.
         let mut aliases: Vec<_> = entity.iter().flat_map(|entity| entity.value.aliases.clone()).collect();
         let mut offboarded = BTreeSet::new();
         for earlier in &former {
@@ -84,6 +86,8 @@ impl<'a> Person<'a> {
                 }
             }
         }
+
+        // Find their users at the mounts that have users rather than roles.
         let mut users = Vec::new();
         for (mount, method) in review.login_mounts().filter(|(_, method)| !method.kind().has_roles()) {
             let own = aliases.iter().filter(|alias| alias.mount_accessor == mount.accessor());
@@ -103,11 +107,13 @@ impl<'a> Person<'a> {
                 }
                 Ok(())
             })?;
-            // They have never logged in, and could do so without their record here.
+            // A user of another system who has never logged in could still do so without their record here,
+            // so an alias is added to be blocked.
             if method.kind().maps_groups() && !has_alias && users.len() > before {
                 aliases.push(Alias::new(String::new(), mount.accessor(), &wanted[0], 0));
             }
         }
+
         // A new user or entity with the name of an offboarded person is somebody else.
         if !users.is_empty()
             || entity.as_ref().is_some_and(|entity| !identity::offboard::is_blocking(&entity.value))
@@ -129,6 +135,7 @@ impl<'a> Person<'a> {
             }
             former.push(Entity::new(name.to_owned(), name.to_owned(), 0));
         }
+
         let mut person = Self {
             review,
             entity,
@@ -148,7 +155,7 @@ impl<'a> Person<'a> {
         self.entity.iter().map(|entity| &entity.value).chain(&self.former)
     }
 
-    /// All that they have had, merged and deleted ones too.
+    /// Returns the IDs of all entities that the person has had, merged and deleted ones too.
     pub fn entity_ids(&self) -> impl Iterator<Item = &String> {
         self.entities().flat_map(Entity::ids)
     }
@@ -168,12 +175,13 @@ impl<'a> Person<'a> {
         is_from_own_login || self.entity_ids().any(|id| *id == token.entry.entity_id)
     }
 
-    /// Whether this is the holder of a token.
+    /// Whether this person holds the token with this entity and hash.
     pub fn is_caller(&self, entity_id: &str, hash: &str) -> bool {
         self.entity_ids().any(|id| id == entity_id) || self.tokens.iter().any(|token| token.hash == hash)
     }
 
-    /// The rights that the person has by each of their logins and tokens, or had before they were disabled.
+    /// Returns the rights that the person has by each of their logins and tokens, or had before they were
+    /// disabled.
     pub fn into_callers(self, ctx: &Context<'_>, warnings: &mut Vec<String>) -> Result<Vec<Caller>, Error> {
         let policies = PolicySet::load(ctx, |_| true)?;
         let mut entities = Entities::default();
@@ -189,6 +197,8 @@ impl<'a> Person<'a> {
             }
             principals.push(own);
         }
+
+        // Principals with the same rights yield one caller.
         let mounts = self.review.mounts;
         let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
         let mut distinct = BTreeMap::new();
@@ -201,7 +211,8 @@ impl<'a> Person<'a> {
         distinct.values().map(|one| policies.caller(ctx, one, (mounts, &settings))).collect()
     }
 
-    /// The aliases whose logins do not end with a user here: the provider, or a role, would let them in again.
+    /// Returns the aliases whose logins do not end with deleting a user here: the provider, or a role, would
+    /// let the person in again.
     fn external_aliases(&self) -> Vec<&Alias> {
         let is_external = |accessor: &str| {
             self.review
@@ -211,7 +222,7 @@ impl<'a> Person<'a> {
         self.aliases().filter(|alias| is_external(&alias.mount_accessor)).collect()
     }
 
-    /// What offboarding removes.
+    /// Summarizes what offboarding removes.
     pub fn summary(&self) -> PersonSummary {
         let mount_of = |alias: &Alias| {
             self.review.mounts.iter().find(|mount| mount.accessor() == alias.mount_accessor).map(Mount::path)
@@ -231,7 +242,7 @@ impl<'a> Person<'a> {
         }
     }
 
-    /// The first step, unless it is done.
+    /// Plans the first step, which disables the entity. Returns `None` if there is no enabled entity.
     pub fn plan_lock_out(&self, ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
         let Some(entity) = self.entity.as_ref().filter(|entity| !entity.value.disabled) else {
             return Ok(None);
@@ -241,7 +252,7 @@ impl<'a> Person<'a> {
         Ok(Some(txn))
     }
 
-    /// So that undoing a restore brings back neither an entity of theirs nor a user.
+    /// Makes sure that undoing a restore brings back none of the person's entities or users.
     fn end_rolled_back(&self, ctx: &Context<'_>, txn: &mut Txn) -> Result<(), Error> {
         for id in self.entity_ids() {
             end_rolled_back(ctx.view, txn, &ctx.barrier.key(Kind::Entity, [id.as_str()]))?;
@@ -259,7 +270,8 @@ impl<'a> Person<'a> {
         Ok(())
     }
 
-    /// Revokes the next tokens. With the last ones it deletes the rest, and returns the summary.
+    /// Revokes the next batch of tokens. With the last batch it also deletes the users and the entity, and
+    /// returns the summary.
     pub fn plan_removal(
         &self,
         ctx: &mut Context<'_>,
@@ -270,6 +282,7 @@ impl<'a> Person<'a> {
         if self.has_more_tokens {
             return Ok(None);
         }
+
         for user in &self.users {
             txn.append(user.plan_delete(ctx)?);
             if self
@@ -283,6 +296,7 @@ impl<'a> Person<'a> {
                 identity::offboard::plan_former_user(ctx, txn, user.mount.accessor(), &user.principal.name)?;
             }
         }
+
         self.end_rolled_back(ctx, txn)?;
         let blocked = self.external_aliases();
         let blocked_by =
@@ -292,7 +306,7 @@ impl<'a> Person<'a> {
 }
 
 impl User<'_> {
-    /// By the method's own handler, which knows what else belongs to a user.
+    /// Deletes the user through the method's own handler, which knows what else belongs to a user.
     fn plan_delete(&self, ctx: &mut Context<'_>) -> Result<Txn, Error> {
         let path = format!("{}/{}", self.method.subject_folder(), self.principal.name);
         let query = Query::default();
@@ -305,7 +319,7 @@ impl User<'_> {
     }
 }
 
-/// The entity that a name stands for or has stood for, and the deleted ones with the same logins.
+/// Returns the entity that a name means or used to mean, and the deleted entities with the same logins.
 fn find_entities(
     ctx: &Context<'_>,
     review: Review<'_>,
@@ -318,6 +332,8 @@ fn find_entities(
     let mut entity = find_entity(ctx, review, name, only)?;
     let named =
         if entity.is_none() { former::named(ctx, name, only.map(Mount::accessor))? } else { Vec::new() };
+
+    // If only deleted entities have the name, those that were not offboarded must be one person.
     let mut open = Vec::new();
     for earlier in &named {
         if !former::is_offboarded(ctx.view, ctx.barrier, &earlier.id)? {
@@ -331,12 +347,14 @@ fn find_entities(
                 open.iter().map(|earlier| format!("{} (deleted)", earlier.id)).collect(),
             ));
         }
-        // It was merged or restored, or its next login has made another.
+        // The person may have an entity again: the deleted one was merged or restored, or their next login
+        // has created another.
         entity = entity_by_any_id(ctx, &first.id)?;
         for alias in &first.aliases {
             entity = entity.or(identity::entity_by_alias(ctx, &alias.mount_accessor, &alias.name)?);
         }
     }
+
     let mut deleted = Vec::new();
     let is_theirs = |earlier: &Entity| {
         named.iter().any(|one| earlier.ids().any(|id| *id == one.id))
@@ -351,7 +369,7 @@ fn find_entities(
     Ok((entity, deleted))
 }
 
-/// Also by the ID of one that was merged into it.
+/// Loads an entity by its own ID, or by the ID of one that was merged into it.
 fn entity_by_any_id(ctx: &Context<'_>, id: &str) -> Result<Option<Stored<Entity>>, Error> {
     let resolved = ResolvedEntity::load(ctx.view, ctx.barrier, id)?;
     resolved.map_or(Ok(None), |resolved| identity::entity(ctx, &resolved.entity.id))
@@ -364,7 +382,8 @@ fn several(name: &str, candidates: Vec<String>) -> Error {
     ))
 }
 
-/// The one entity that a name stands for. Two entities may be two people, so the caller has to choose.
+/// Finds the one entity that a name means. Fails if there are several, because they may be different people
+/// and the caller has to choose.
 fn find_entity(
     ctx: &Context<'_>,
     review: Review<'_>,
@@ -384,12 +403,14 @@ fn find_entity(
         }
         Ok(found)
     };
+
     if let Some(mount) = only {
         return at(mount);
     }
     if let Some(entity) = entity_by_any_id(ctx, name)? {
         return Ok(Some(entity));
     }
+
     let mut found = BTreeMap::new();
     if let Some(entity) = identity::entity_by_name(ctx, name)? {
         found.insert(entity.value.id.clone(), (entity, "its name".to_owned()));
@@ -400,7 +421,7 @@ fn find_entity(
         }
     }
     if found.is_empty() {
-        // The index needs the mount, which may have been purged.
+        // The index of aliases needs the mount, which may have been purged. So scan all entities.
         identity::each_entity(ctx, |one| {
             if one.aliases.iter().any(|alias| alias.name.eq_ignore_ascii_case(name))
                 && let Some(entity) = identity::entity(ctx, &one.id)?
@@ -410,6 +431,7 @@ fn find_entity(
             Ok(())
         })?;
     }
+
     if found.len() > 1 {
         return Err(several(name, found.iter().map(|(id, (_, how))| format!("{id} ({how})")).collect()));
     }

@@ -10,9 +10,9 @@ const FILLER: &str = "\u{1}";
 #[derive(Clone, Copy, PartialEq)]
 enum Part<'a> {
     Literal(&'a str),
-    /// Any one segment that begins so.
+    /// Any one segment with this prefix.
     Segment(&'a str),
-    /// Anything that begins so, with slashes too. Only at the end.
+    /// Any text with this prefix, including slashes. It stands only at the end.
     Rest(&'a str),
 }
 
@@ -34,7 +34,7 @@ impl<'a> PathSet<'a> {
         let mut parts = Vec::new();
         for (at, (own, theirs)) in self.0.iter().zip(&other.0).enumerate() {
             parts.push(common(*own, *theirs)?);
-            // Behind an open end, the other set decides alone.
+            // After a part that matches any rest, the other set alone decides the remaining parts.
             let longer = match (own, theirs) {
                 (Part::Rest(_), _) => other,
                 (_, Part::Rest(_)) => self,
@@ -46,12 +46,12 @@ impl<'a> PathSet<'a> {
         (self.0.len() == other.0.len()).then_some(Self(parts))
     }
 
-    /// A path of the set that more specific patterns do not match.
+    /// Returns a path of the set that no more specific pattern matches.
     pub(super) fn example(&self) -> String {
         self.joined(FILLER, FILLER)
     }
 
-    /// As a rule would have it.
+    /// Returns the set as the path of a rule.
     pub(super) fn text(&self) -> String {
         self.joined("+", "*")
     }
@@ -66,8 +66,8 @@ impl<'a> PathSet<'a> {
     }
 }
 
-/// Some paths that `own` denies, and that a more specific rule of `added` would open. What `default` denies is aimed at nobody in
-/// particular, and does not count.
+/// Returns a pattern of paths that `own` denies, and that a more specific rule of `added` would open. Denials
+/// of the policy `default` do not count, because they are aimed at nobody in particular.
 pub fn lifted_denial(own: &Acl, added: &Acl) -> Option<String> {
     let denies = |grant: &&Grant| {
         grant.sources.iter().any(|source| source.capabilities.denies() && &*source.policy != name::DEFAULT)

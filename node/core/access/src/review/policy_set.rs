@@ -9,10 +9,10 @@ use conclave_kernel::{Context, Error, MountTable};
 use super::principal::Principal;
 use crate::policy::{Acl, Caller, Named, Policy, Subject, name, store};
 
-/// Results that are remembered.
+/// Maximum number of results that a `Memo` keeps.
 const REMEMBERED_MAX: usize = 20_000;
 
-/// The policies that matter to a question, parsed.
+/// The parsed policies that matter to a question, by name, each with whether it depends on the caller.
 #[derive(Clone, Default)]
 pub(super) struct PolicySet(HashMap<String, (Named, bool)>);
 
@@ -28,7 +28,8 @@ impl PolicySet {
         Ok(set)
     }
 
-    /// Adds the policies of `principal`, for a question that may end long before it has needed all.
+    /// Loads the policies of `principal` on demand, for a question that may end long before it has needed all
+    /// policies.
     pub(super) fn add_of(&mut self, ctx: &Context<'_>, principal: &Principal) -> Result<(), Error> {
         for name in principal.policies() {
             if !self.0.contains_key(name)
@@ -49,7 +50,8 @@ impl PolicySet {
         self.0.values().any(|(named, _)| named.policy.document.is_some())
     }
 
-    /// A principal with more policies or rules than a caller may have is refused everywhere, so it gets no rights.
+    /// Compiles the ACL of a principal. One with more policies or rules than a caller may have is refused
+    /// everywhere, so it gets no rights.
     pub(super) fn compile(&self, principal: &Principal, now_ms: u64) -> Acl {
         let held = principal.policies().into_iter().filter_map(|name| Some(self.0.get(name)?.0.clone()));
         let nobody = Subject::default();
@@ -58,7 +60,8 @@ impl PolicySet {
             .unwrap_or_default()
     }
 
-    /// The policies that the principal has for a time. A root token has no others than `root`.
+    /// Returns the policies that the principal has for a limited time. A root token has no other policy than
+    /// `root`.
     fn timed<'a>(&'a self, principal: &'a Principal) -> impl Iterator<Item = Named> + 'a {
         let timed = principal.identity.iter().flat_map(|identity| &identity.timed);
         timed
@@ -66,7 +69,7 @@ impl PolicySet {
             .filter_map(|access| Some(access.limit(self.0.get(&access.policy)?.0.clone())))
     }
 
-    /// As [`PolicySet::compile`], with what statements ask about the principal.
+    /// Like [`PolicySet::compile`], with the facts about the principal that statements can test.
     pub(super) fn caller(
         &self,
         ctx: &Context<'_>,
@@ -77,13 +80,15 @@ impl PolicySet {
         Ok(Caller::new(acl, principal.profile(ctx, mounts, settings)?, Arc::clone(settings), ctx.now_ms))
     }
 
-    /// Equal for principals that have the same rights by rules.
+    /// Returns a text that is equal for principals to whom rules give the same rights.
     pub(super) fn fingerprint(&self, principal: &Principal) -> String {
         let (mut fingerprint, mut is_templated) = (String::new(), false);
         for (named, has_templates) in principal.policies().into_iter().filter_map(|name| self.0.get(name)) {
             fingerprint.extend([&*named.name, "\n"]);
             is_templated |= has_templates;
         }
+
+        // Templates and timed access make the rights depend on who the principal is.
         if is_templated || self.timed(principal).next().is_some() {
             fingerprint.push_str(&match (&principal.token, &principal.identity) {
                 (Some(_), identity) => {
@@ -96,7 +101,7 @@ impl PolicySet {
     }
 }
 
-/// Results by [`PolicySet::fingerprint`].
+/// Caches results by [`PolicySet::fingerprint`].
 pub(super) struct Memo<T>(HashMap<String, T>);
 
 impl<T> Memo<T> {

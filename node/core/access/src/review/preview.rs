@@ -1,4 +1,5 @@
-//! The state as it would be after some writes, for a search that can be ended, and repeated on a few records alone.
+//! A view of the state as it would be after some writes. A search on it can be ended early, and repeated on a
+//! few records alone.
 
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
@@ -12,11 +13,12 @@ use conclave_kernel::view::{Cursor, Record, ViewError};
 use conclave_proto::log::{Txn, Write};
 
 pub type Keys = BTreeSet<Vec<u8>>;
-/// `None`: the record is deleted.
+/// Written records by key; `None`: the record is deleted.
 pub type Writes = BTreeMap<Vec<u8>, Option<Record>>;
 type Entry = (Vec<u8>, Record);
 
-/// It uses none of the view's caches: what is written here has no revision yet.
+/// A view with uncommitted writes laid over it. It uses none of the underlying view's caches, because the
+/// written records have no revisions yet.
 pub struct Preview<'a> {
     view: &'a dyn View,
     writes: Cow<'a, Writes>,
@@ -32,7 +34,7 @@ impl<'a> Preview<'a> {
         Self { view, writes, only, position: RefCell::default(), has_ended: Cell::new(false) }
     }
 
-    /// As [`Preview::new`], without sorting the writes again: for many previews of a growing set.
+    /// Like [`Preview::new`], but borrows writes that are already sorted: for many previews of a growing set.
     pub fn over(view: &'a dyn View, writes: &'a Writes) -> Self {
         Self { writes: Cow::Borrowed(writes), ..Self::new(view, &[], None) }
     }
@@ -42,7 +44,7 @@ impl<'a> Preview<'a> {
         self.position.borrow().clone()
     }
 
-    /// From now on scans find nothing.
+    /// Makes all further scans find nothing, which ends a search.
     pub(super) fn end_scans(&self) {
         self.has_ended.set(true);
     }
@@ -50,9 +52,11 @@ impl<'a> Preview<'a> {
 
 /// Adds a step that was planned on a preview of the writes of `txn`.
 pub fn append_step(txn: &mut Txn, mut step: Txn) {
-    // The revisions of these records are not known yet, and their first writer has required the stored ones.
+    // Drop the step's preconditions on records that `txn` writes: their new revisions are not known yet, and
+    // their first writer has required the stored ones.
     let written = BTreeSet::from_iter(txn.writes.iter().map(|write| &write.key));
     step.preconditions.retain(|required| !written.contains(&required.key));
+
     let rewritten = BTreeSet::from_iter(step.writes.iter().map(|write| &write.key));
     txn.writes.retain(|write| !rewritten.contains(&write.key));
     txn.append(step);

@@ -21,10 +21,10 @@ use crate::token::{Method, accessor_in, profile};
 
 /// Stands for the ID and the name of an entity that the first login will create.
 const NEW_ENTITY: &str = "(new)";
-/// Entities that a walk over the tokens remembers.
+/// Maximum number of entities that a walk over the tokens caches.
 const ENTITIES_REMEMBERED_MAX: usize = 20_000;
 
-/// In the order in which answers list them.
+/// The kinds of principals, in the order in which responses list them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PrincipalKind {
     User,
@@ -38,7 +38,7 @@ pub enum PrincipalKind {
 impl PrincipalKind {
     pub const ALL: [Self; 6] =
         [Self::User, Self::Role, Self::TokenRole, Self::Group, Self::Entity, Self::Token];
-    /// Those that people have named.
+    /// The kinds whose principals have names: all but tokens.
     pub const NAMED: [Self; 5] = [Self::User, Self::Role, Self::TokenRole, Self::Group, Self::Entity];
 
     pub fn name(self) -> &'static str {
@@ -55,18 +55,18 @@ impl PrincipalKind {
 
 pub struct Principal {
     pub kind: PrincipalKind,
-    /// Of a token: its accessor.
+    /// The principal's name, or a token's accessor.
     pub name: String,
     /// The login mount of a user, a role, or another system's group.
     pub mount: String,
-    /// Those that it names itself.
+    /// The policies that the principal names itself, without those from its entity and groups.
     pub own_policies: Vec<String>,
-    /// Its entity and groups; `None`: it has none, or each of its tokens may have another.
+    /// The principal's entity and groups; `None`: it has none, or each of its tokens may have another.
     pub identity: Option<Arc<ResolvedEntity>>,
     pub trusted_until_ms: Option<u64>,
-    /// Of a token: the token itself, and its holder in words.
+    /// For a token: the token itself, and a description of its holder.
     pub token: Option<(LiveToken, String)>,
-    /// Of a token role: `own_policies` is one of several choices.
+    /// For a token role: `own_policies` is one of several choices that a token's creator has.
     pub is_choice: bool,
 }
 
@@ -91,7 +91,7 @@ impl Principal {
         Self { identity: Some(Arc::new(resolved)), ..own }
     }
 
-    /// Its own policies and those of its entity and groups.
+    /// Returns the principal's own policies and those of its entity and groups.
     pub fn policies(&self) -> BTreeSet<&str> {
         if self.own_policies.iter().any(|policy| policy == name::ROOT) && self.kind == PrincipalKind::Token {
             return BTreeSet::from([name::ROOT]);
@@ -105,7 +105,7 @@ impl Principal {
             .collect()
     }
 
-    /// The roles that an entity has logged in with, each after the accessor of its mount.
+    /// Returns the roles that an entity has logged in with, as pairs of mount accessor and role.
     pub(super) fn used_roles(&self) -> impl Iterator<Item = (&str, &str)> {
         let identity = self.identity.iter().filter(|_| self.kind == PrincipalKind::Entity);
         identity.flat_map(|identity| &identity.entity.aliases).flat_map(|alias| {
@@ -113,7 +113,7 @@ impl Principal {
         })
     }
 
-    /// Its logins and tokens are refused.
+    /// Whether the principal's logins and tokens are refused.
     pub fn is_disabled(&self) -> bool {
         let is_held_back = |policies: &[String]| policies.iter().any(|policy| policy == name::HELD_BACK);
         is_held_back(&self.own_policies)
@@ -123,12 +123,13 @@ impl Principal {
                 .is_some_and(|identity| identity.entity.disabled || is_held_back(&identity.policies))
     }
 
-    /// Whether templates get their values only from the one who logs in, or is a member.
+    /// Whether the principal stands for many callers, so that templates get their values only from the one
+    /// who logs in, or is a member.
     pub(super) fn stands_for_many(&self) -> bool {
         self.kind == PrincipalKind::Group || (self.kind != PrincipalKind::Token && self.identity.is_none())
     }
 
-    /// Who it is to statements in IAM's language.
+    /// Builds the principal's profile for statements in IAM's language.
     pub(super) fn profile(
         &self,
         ctx: &Context<'_>,
@@ -145,6 +146,7 @@ impl Principal {
             (_, Some((token, _))) => builder.add_lineage(&token.lineage)?,
             (_, None) => {}
         }
+
         let mut own = builder.profile;
         if self.stands_for_many() {
             own.forget_entity();
@@ -155,7 +157,7 @@ impl Principal {
         Ok(own)
     }
 
-    /// Unique, and sorts by kind.
+    /// Returns a unique key, which sorts principals by kind.
     pub(super) fn key(&self) -> String {
         let choice = if self.is_choice { format!(" {}", self.own_policies.concat()) } else { String::new() };
         format!("{}/{}{}{choice}", self.kind as u8, self.mount, self.name)
@@ -188,6 +190,7 @@ impl Review<'_> {
             }
             kinds.contains(&kind) && may_list
         };
+
         for (mount, method) in self.login_mounts() {
             let kind = if method.kind().has_roles() { PrincipalKind::Role } else { PrincipalKind::User };
             let may_list = |folder: &str| self.may_list(&format!("{}{folder}/", mount.path()));
@@ -202,6 +205,7 @@ impl Review<'_> {
                 })?;
             }
         }
+
         if is_shown(PrincipalKind::TokenRole, self.may_list("auth/token/roles/")) {
             stored::each(ctx.view, ctx.barrier, Kind::TokenRole, 0, |role| visit(of_token_role(role)))?;
         }
@@ -221,14 +225,16 @@ impl Review<'_> {
                 Ok(ControlFlow::Continue(()))
             })?;
         }
+
         let hidden: Vec<_> = hidden.into_iter().map(PrincipalKind::name).collect();
         let warning =
             format!("The answer lacks what you may not list, of these kinds: {}", hidden.join(", "));
         Ok((!hidden.is_empty()).then_some(warning))
     }
 
-    /// As [`Self::each_principal`] for all kinds, and a token role once more for each policy that only its globs allow. These come one by
-    /// one, since the creator of a token can leave out a policy that denies.
+    /// Like [`Self::each_principal`] for all kinds, but also visits a token role once for each policy that
+    /// only its globs allow. These policies are judged one by one, since the creator of a token can leave out
+    /// a policy that denies.
     pub(super) fn each_possible_principal(
         &self,
         ctx: &Context<'_>,
@@ -252,8 +258,9 @@ impl Review<'_> {
         self.each_principal(ctx, &PrincipalKind::ALL, visit)
     }
 
-    /// The users and roles that an entity logs in with, each with the entity's own rights: what it may do even when it has no token.
-    /// Adds a warning for each login mount at which they are not known.
+    /// Returns the users and roles that an entity logs in with, each combined with the entity's own rights.
+    /// They show what the entity may do even while it has no token. Adds a warning for each login mount at
+    /// which they are not known.
     pub fn logins_of(
         &self,
         ctx: &Context<'_>,
@@ -277,6 +284,7 @@ impl Review<'_> {
                 }
                 Ok(())
             })?;
+
             if logins.len() - before < used.len().max(1) || used.len() >= identity::login::ROLES_MAX {
                 warnings.push(format!(
                     "The rights of logins at {} may be missing: their {} was deleted, or not recorded",
@@ -295,7 +303,8 @@ impl Review<'_> {
             .is_some_and(|(_, method)| self.may_list(&format!("{}{}/", login.mount, method.subject_folder())))
     }
 
-    /// `None`: its entity was deleted, so it is refused for good.
+    /// Builds the principal of a token; `None`: its entity was deleted or reset, so the token is refused for
+    /// good.
     pub(super) fn of_token(
         &self,
         ctx: &Context<'_>,
@@ -307,13 +316,14 @@ impl Review<'_> {
         if identity.is_none() && !token.entry.entity_id.is_empty() {
             return Ok(None);
         }
+
         let accessor = accessor_in(ctx.barrier, &token.hash, &token.entry);
         let holder = self.holder(&token);
         let own = Principal::new(PrincipalKind::Token, accessor, token.entry.policies.clone());
         Ok(Some(Principal { identity, token: Some((token, holder)), ..own }))
     }
 
-    /// Who has a token, in words.
+    /// Describes the holder of a token in words.
     pub(super) fn holder(&self, token: &LiveToken) -> String {
         let Some(login) = &token.lineage.login else {
             return match token.lineage.token_role.as_str() {
@@ -324,14 +334,14 @@ impl Review<'_> {
         let mount = self.mounts.iter().find(|mount| mount.uuid() == login.mount_uuid).map_or("", Mount::path);
         match login.method {
             method if !method.has_roles() => format!("user {} at {mount}", login.subject),
-            // Its alias is the role ID, which is half of a credential.
+            // The alias is not shown: it is the role ID, which is half of a credential.
             Method::AppRole => format!("role {} at {mount}", login.subject),
             _ => format!("{} with role {} at {mount}", login.alias, login.subject),
         }
     }
 }
 
-/// The entities of tokens, of which many have the same.
+/// Caches the entities of tokens, since many tokens have the same one.
 #[derive(Default)]
 pub(super) struct Entities(HashMap<String, Option<Arc<ResolvedEntity>>>);
 
@@ -352,7 +362,8 @@ impl Entities {
     }
 }
 
-/// Earlier releases noted only the last role, and not at all methods.
+/// Returns the roles that an alias has logged in with. Earlier releases noted only the last role, in the
+/// metadata, and only for some login methods.
 fn roles_of(alias: &Alias) -> BTreeSet<&String> {
     alias.roles.iter().chain(alias.metadata.get("role")).collect()
 }
@@ -361,7 +372,7 @@ fn new_entity() -> Entity {
     Entity::new(NEW_ENTITY.to_owned(), NEW_ENTITY.to_owned(), 0)
 }
 
-/// A group with the rights that it gives a member.
+/// Builds the principal of a group, with the rights that it gives a member.
 pub(super) fn of_group(ctx: &Context<'_>, group: Group) -> Result<Principal, Error> {
     let member = Entity { group_ids: vec![group.id], ..new_entity() };
     let mut resolved = ResolvedEntity::after_login(ctx.view, ctx.barrier, member)?;
@@ -370,7 +381,7 @@ pub(super) fn of_group(ctx: &Context<'_>, group: Group) -> Result<Principal, Err
     Ok(Principal { identity: Some(Arc::new(resolved)), ..own })
 }
 
-/// A user or role with the rights that its next login would get.
+/// Builds the principal of a user or role, with the rights that its next login would get.
 pub(super) fn of_subject(
     ctx: &Context<'_>,
     kind: PrincipalKind,
@@ -396,6 +407,7 @@ pub(super) fn of_subject(
             Some(Arc::new(ResolvedEntity::after_login(ctx.view, ctx.barrier, entity)?))
         }
     };
+
     // Logins of a user or role that names `root` are refused.
     let own = Principal::new(kind, subject.name, policies_of(&subject.params).unwrap_or_default());
     Ok(Principal {
@@ -406,7 +418,8 @@ pub(super) fn of_subject(
     })
 }
 
-/// A token role with the policies that its tokens get unless their creator chooses.
+/// Builds the principal of a token role, with the policies that its tokens get unless their creator chooses
+/// others.
 fn of_token_role(role: Role) -> Principal {
     let mut policies = role.allowed_policies.clone();
     if !policies.is_empty() && !role.no_default_policy && !role.disallows(name::DEFAULT) {

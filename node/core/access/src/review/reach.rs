@@ -12,20 +12,22 @@ use crate::policy::{Acl, Caller};
 use crate::token;
 
 pub struct Reach {
-    /// One for each principal of the name.
+    /// One row for each principal with the name.
     pub rows: Vec<PrincipalReach>,
-    /// The rights of those that are not disabled.
+    /// The rights of the principals that are not disabled.
     pub callers: Vec<Caller>,
     pub warnings: Vec<String>,
 }
 
-/// `name` may also be the ID of an entity, or the accessor of a token.
+/// Reports what the principals with this name may reach. `name` may also be the ID of an entity, or the
+/// accessor of a token.
 pub fn of(ctx: &Context<'_>, review: Review<'_>, name: &str) -> Result<Reach, Error> {
     let mut found = Vec::new();
     let lower_case = name.to_lowercase();
     let is_token = review.may_list_tokens()
         && token::find_by_accessor(ctx.view, ctx.barrier, name, ctx.now_ms)?.is_some();
     let kinds: &[PrincipalKind] = if is_token { &[PrincipalKind::Token] } else { &PrincipalKind::NAMED };
+
     let warning = review.each_principal(ctx, kinds, &mut |principal| {
         let has_id = principal.kind == PrincipalKind::Entity
             && principal.identity.as_ref().is_some_and(|identity| identity.entity.id == name);
@@ -55,6 +57,7 @@ pub fn of(ctx: &Context<'_>, review: Review<'_>, name: &str) -> Result<Reach, Er
             "unknown name: there is no user, role, group or entity named {name:?}{hidden}, and no such valid accessor or access key"
         )));
     }
+
     // Between two logins a person has no token, and their entity alone may have no rights.
     let mut warnings = Vec::from_iter(warning);
     let mut logins = Vec::<Principal>::new();
@@ -65,6 +68,7 @@ pub fn of(ctx: &Context<'_>, review: Review<'_>, name: &str) -> Result<Reach, Er
     found.sort_by_key(Principal::key);
     logins.retain(|login| review.may_list_login(login) && found.iter().all(|one| one.key() != login.key()));
     found.extend(logins);
+
     let policies = PolicySet::load(ctx, |_| true)?;
     let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
     let mut reach = Reach { rows: Vec::new(), callers: Vec::new(), warnings };
@@ -98,6 +102,7 @@ fn row(review: Review<'_>, principal: &Principal, acl: &Acl) -> PrincipalReach {
         }
     }
     paths.sort_by(|one, other| one.path.cmp(&other.path));
+
     let templates = acl.void().iter().filter(|_| principal.stands_for_many());
     let groups = principal.identity.iter().flat_map(|identity| &identity.subject.groups);
     PrincipalReach {

@@ -16,16 +16,16 @@ use crate::identity;
 use crate::token::live::{self, LiveToken};
 use crate::token::{Method, end_all};
 
-/// Tokens that one request revokes.
+/// Maximum number of tokens that one request revokes.
 const BATCH: usize = 512;
 
 /// Selects the tokens that meet all of its conditions.
 #[derive(Default)]
 struct Filter {
-    /// In lower case, as `role`.
+    /// The user's name. It is in lower case, and so is `role`.
     user: Option<String>,
     role: Option<String>,
-    /// With the IDs that were merged into the entity.
+    /// The entity's ID, and the IDs that were merged into the entity.
     entity_ids: Option<BTreeSet<String>>,
     origin: Origin,
 }
@@ -48,6 +48,7 @@ impl Filter {
             Some(text) if text.trim().is_empty() => Err(Error::invalid(format!("{name} is empty"))),
             text => Ok(text),
         };
+
         let origin = match filled("mount", mount)?.as_deref().map(|path| path.trim_matches('/')) {
             None => Origin::Any,
             Some("token" | "auth/token") => Origin::TokenRole,
@@ -66,6 +67,7 @@ impl Filter {
         let is_user = |user: &String| {
             login.is_some_and(|login| login.method != Method::AppRole && login.alias.to_lowercase() == *user)
         };
+
         let role = self.role.as_ref();
         let has_login_role = role
             .is_none_or(|role| login.is_some_and(|login| login.method.has_roles() && login.subject == *role));
@@ -75,6 +77,7 @@ impl Filter {
             Origin::TokenRole => has_token_role && !token.lineage.token_role.is_empty(),
             Origin::Mount(uuid) => has_login_role && login.is_some_and(|login| login.mount_uuid == *uuid),
         };
+
         has_origin
             && self.user.as_ref().is_none_or(is_user)
             && self.entity_ids.as_ref().is_none_or(|ids| ids.contains(&token.entry.entity_id))
@@ -90,7 +93,8 @@ impl Filter {
     }
 }
 
-/// An ID that no entity has any more still selects its tokens, whose leases live on.
+/// Returns the IDs of the entity with this name or ID, including merged ones. An ID that no entity has any
+/// more still selects its tokens, whose leases live on.
 fn entity_ids(ctx: &Context<'_>, name_or_id: &str) -> Result<BTreeSet<String>, Error> {
     let found = identity::entity(ctx, name_or_id)?.or(identity::entity_by_name(ctx, name_or_id)?);
     match found.map(|found| found.value) {
@@ -124,11 +128,13 @@ pub fn list(ctx: &Context<'_>, review: Review<'_>, request: &Map<String, Value>)
         }
         Ok(ControlFlow::Continue(()))
     })?;
+
     let Rows { rows, total, next } = page.into_rows();
     Ok(Reply::of(&MatchingTokens { tokens: rows, page: PagePosition { total, next } }))
 }
 
-/// Revokes one batch. The first answer has the `total`; `next` is the value of `after` for the next batch.
+/// Revokes one batch of the selected tokens. Only the first response has the `total`. `next` is the value of
+/// `after` for the next batch.
 pub fn plan_revoke(
     ctx: &mut Context<'_>,
     review: Review<'_>,
@@ -138,20 +144,24 @@ pub fn plan_revoke(
     if filter.user.is_none() && filter.role.is_none() && filter.entity_ids.is_none() {
         return Err(Error::invalid("name the tokens to revoke by user, role or entity"));
     }
+
     let from = fields::cursor(request)?;
     let total = from.is_none().then(|| filter.count(ctx)).transpose()?;
+
     let mut txn = Txn::default();
     let (tokens, mut next) = select(ctx, from.as_deref(), BATCH, |token| filter.selects(token))?;
     revoke(ctx, &mut txn, &tokens)?;
     if next.is_none() {
         next = end_rolled_back(ctx, &mut txn, from.as_deref(), &|token| filter.selects(token))?;
     }
+
     let reply =
         Reply::of(&RevokedTokens { total, revoked: tokens.len() as u64, next: next.map(hex::encode) });
     Ok(Plan { txn, reply })
 }
 
-/// Keeps the undo of a restore from bringing a batch of tokens back. Returns the key at which there are more.
+/// Ends a batch of the selected tokens that a restore has removed, so that undoing the restore does not bring
+/// them back. Returns the key to continue from, if there are more.
 fn end_rolled_back(
     ctx: &Context<'_>,
     txn: &mut Txn,
@@ -170,7 +180,7 @@ fn end_rolled_back(
     })
 }
 
-/// Up to `count_max` tokens, and the key at which there are more.
+/// Returns up to `count_max` selected tokens, and the key to continue from if there are more.
 pub(super) fn select(
     ctx: &Context<'_>,
     from: Option<&[u8]>,
@@ -197,7 +207,8 @@ pub(super) fn revoke(ctx: &mut Context<'_>, txn: &mut Txn, tokens: &[LiveToken])
     end_all(ctx, txn, tokens.iter().map(|token| (token.hash.as_str(), &token.entry)))
 }
 
-/// For the deletion of a user or role, or of a token role if there is no `mount`: says how many of its tokens stay valid.
+/// Returns a warning that says how many tokens stay valid after a user or role is deleted. Without a `mount`,
+/// `name` is a token role.
 pub fn survivors_warning(
     ctx: &Context<'_>,
     mount: Option<&Mount>,
@@ -209,6 +220,7 @@ pub fn survivors_warning(
     let mut filter = Filter { origin, ..Filter::default() };
     let (flag, condition) = if is_user { ("user", &mut filter.user) } else { ("role", &mut filter.role) };
     *condition = Some(name.clone());
+
     let at = mount.map_or("token", |mount| mount.own_path().trim_end_matches('/'));
     let count = filter.count(ctx)?;
     let tokens = if count == 1 { "1 token is".to_owned() } else { format!("{count} tokens are") };

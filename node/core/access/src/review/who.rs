@@ -14,12 +14,13 @@ use super::{Review, owned};
 use crate::policy::iam::{Effect, Profile, Truth};
 use crate::policy::{Caller, Capability, Policy, Right, Scope, Source, shared_key};
 
-/// A way to do something to a path, and the word for that. Several ways may have one word.
+/// One way to act on a path, with the verb that reports use for it. Several probes may have the same verb.
 pub struct Probe {
     pub verb: &'static str,
     pub right: Right,
     pub scope: Scope,
-    /// The reads that its references lead to, with the keys that they use. Who lacks one gets the secret only as it is written.
+    /// The reads that the secret's references lead to, with the keys that they use. A caller who lacks one of
+    /// them gets the secret only with its references unresolved.
     pub targets: Vec<(Probe, BTreeSet<String>)>,
 }
 
@@ -37,6 +38,7 @@ pub fn answer(
     let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
     let has_statements = policies.has_statements()
         || all().filter_map(|probe| probe.scope.question()).any(|asked| asked.resource.policy.is_some());
+
     let mut verdicts = Memo::new();
     let hidden = review.each_possible_principal(ctx, &mut |principal| {
         if principal.is_disabled() {
@@ -58,12 +60,14 @@ pub fn answer(
         }
         Ok(())
     })?;
+
     let Rows { rows, total, next } = page.into_rows();
     let report = PathAccess { principals: rows, page: PagePosition { total, next } };
     Ok(Reply { warnings: hidden.into_iter().collect(), ..Reply::of(&report) })
 }
 
-/// Whether a rule may match one of the paths, whatever its templates stand for. Only a rule that matches can change a decision.
+/// Whether a rule of the policy may match one of the paths, whatever its templates stand for. Only a rule
+/// that matches can change a decision.
 pub(super) fn may_matter(policy: &Policy, paths: &[String]) -> bool {
     policy.rules.iter().any(|rule| {
         let text = rule.path.text();
@@ -74,7 +78,8 @@ pub(super) fn may_matter(policy: &Policy, paths: &[String]) -> bool {
     })
 }
 
-/// `None`: no rule grants or denies anything at the path.
+/// Reports what one caller may do, and by which rules and statements; `None`: none of them grants or denies
+/// anything at the path.
 fn row(
     review: Review<'_>,
     caller: &Caller,
@@ -88,10 +93,12 @@ fn row(
     let mut has_conditions = false;
     let acl = caller.acl();
     let mut statements = Vec::new();
+
     for Probe { verb, right, scope, targets } in probes {
         let verdict = caller.decide(&right.access(), scope);
         let is_granted = verdict.is_by_rule();
         let grant = verdict.grant;
+
         for cited in &verdict.statements.cited {
             let has_effect = cited.statement.effect == Effect::Deny || verdict.obstacle.is_none();
             // A denial for everybody would otherwise list everybody, also those who never had the right.
@@ -103,6 +110,7 @@ fn row(
             is_denied = true;
             continue;
         }
+
         let denies = grant.is_some_and(|grant| grant.capabilities.denies());
         if verdict.is_possible() {
             let may_follow = |(target, keys): &(Probe, BTreeSet<String>)| {
@@ -120,6 +128,8 @@ fn row(
                 sources.extend(&share.sources);
             }
         }
+
+        // Cite the rules that have decided, and those that would grant for some value of their templates.
         is_denied |= denies;
         for source in grant
             .filter(|_| is_granted || denies || verdict.fails_by_conditions())
@@ -135,9 +145,11 @@ fn row(
             }
         }
     }
+
     if sources.is_empty() && statements.is_empty() && !acl.is_root() {
         return None;
     }
+
     may_if_template_fits.retain(|verb| !may.contains(verb));
     let mut rules: Vec<_> = sources.into_iter().map(|source| review.rule(source)).collect();
     rules.extend(statements);
@@ -166,6 +178,7 @@ pub(super) fn would_grant(source: &Source, right: &Right) -> bool {
     {
         return false;
     }
+
     let (stem, is_glob) =
         source.path.strip_suffix('*').map_or((source.path.as_str(), false), |stem| (stem, true));
     let mut segments = stem.split('/').peekable();
