@@ -6,15 +6,16 @@ use crate::time::time_text;
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Finding {
-    /// Stays the same, so that scripts can ignore it.
+    /// A stable identifier, by which scripts can ignore this kind of finding.
     pub code: String,
     pub problem: String,
-    /// The nodes that it concerns; empty: the cluster.
+    /// The affected nodes. Empty if the finding is about the whole cluster.
     pub nodes: Vec<String>,
     pub remedy: String,
-    /// The remedy for a shell. A word in capitals stands for the operator's choice.
+    /// The remedy as shell commands. A word in capitals is a placeholder for the operator to fill in.
     pub commands: Vec<String>,
-    /// The API paths of the objects that it names. Only a caller who may list them all gets it.
+    /// API paths of the objects that the finding names. Only a caller who may list all of them gets the
+    /// finding.
     #[serde(skip)]
     pub objects: Vec<String>,
 }
@@ -38,7 +39,7 @@ impl Finding {
     }
 }
 
-/// A time without its fraction of a second.
+/// Formats a time without its fraction of a second.
 pub fn shown(time_ms: u64) -> String {
     time_text(time_ms / 1_000 * 1_000)
 }

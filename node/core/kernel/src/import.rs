@@ -1,24 +1,27 @@
-//! What a backend gets and answers for each item of an import's batch. `conclave_core::import` keeps the journal.
+//! A backend's input and result for each item in a batch of an import. `conclave_core::import` keeps the
+//! journal.
 
 use serde_json::{Map, Value};
 
 /// One thing that another server had, such as a token or a secret.
 pub struct Item<'a> {
     pub fields: &'a Map<String, Value>,
-    /// An earlier run has brought it. So if it is missing here, it has ended here.
+    /// Whether an earlier run imported the item. If so, and the item is missing in this cluster, it has ended
+    /// here.
     pub is_known: bool,
-    /// From the [`Outcome`] of that run.
+    /// The mark from the [`Outcome`] of the earlier run.
     pub mark: &'a str,
-    /// It may replace what was changed here.
+    /// Whether the import may overwrite changes that were made in this cluster.
     pub overwrites: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It is here now. The text is a mark, by which a later run tells whether it was changed here; it may be empty.
+    /// The item is now in this cluster. The text is a mark by which a later run tells whether the item was
+    /// changed here. The mark may be empty.
     Brought(String),
-    /// It has expired, or was revoked or deleted here, and stays so.
+    /// The item has expired, or was revoked or deleted in this cluster, and is not revived.
     Ended,
-    /// Another one is in its place, or it was changed on both servers.
+    /// A different item is in its place, or the item was changed on both servers.
     Differs,
 }

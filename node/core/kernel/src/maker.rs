@@ -2,23 +2,26 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Credentials that a maker names at most. A longer chain loses its middle.
+/// Maximum number of credentials in a chain. A longer chain loses entries from its middle.
 const CHAIN_MAX: usize = 12;
 
-/// The default is unknown, as in the records of earlier releases. Logins store one, so the stored names are short.
+/// The entities and credentials that led to a credential. The default means "unknown", as in the records of
+/// earlier releases. The serialized field names are short because logins store a maker.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Maker {
-    /// That of the token, or if it has none, that of the token's own maker. Empty: none.
+    /// Entity of the token that made the credential, or if that token has none, the entity of the token's own
+    /// maker. Empty if there is none.
     #[serde(rename = "e", default, skip_serializing_if = "String::is_empty")]
     pub entity_id: String,
-    /// Other entities, who made the services' credentials in the chain and so could have used them.
+    /// Other entities that made the services' credentials in the chain, and so could have used them.
     #[serde(rename = "b", default, skip_serializing_if = "Vec::is_empty")]
     pub earlier_entity_ids: Vec<String>,
-    /// For people.
+    /// A human-readable name of the maker.
     #[serde(rename = "n", default, skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// The IDs of the credentials that led to this one, each made with the one before it: accessors of tokens and secret IDs, and
-    /// serial numbers. So it is found from any of them, also after those in between have ended.
+    /// IDs of the credentials that led to this one, each made with the one before it: accessors of tokens and
+    /// secret IDs, and serial numbers. The credential can be found from any of them, even after the ones in
+    /// between have ended.
     #[serde(rename = "c", default, skip_serializing_if = "Vec::is_empty")]
     pub chain: Vec<String>,
 }
@@ -28,12 +31,13 @@ impl Maker {
         self.entity_id.is_empty() && self.chain.is_empty()
     }
 
-    /// The ID of the credential that it was made with.
+    /// Returns the ID of the credential that was used directly, which is the last one in the chain.
     pub fn accessor(&self) -> Option<&str> {
         self.chain.last().map(String::as_str)
     }
 
-    /// The maker of what is made with the credential `id`, which this one made. An empty `id` adds nothing to the chain.
+    /// Returns the maker for anything that is made with the credential `id`, where `self` is the maker of
+    /// `id`. An empty `id` adds nothing to the chain.
     #[must_use]
     pub fn through(&self, id: &str) -> Self {
         let mut chain = self.chain.clone();
@@ -43,6 +47,7 @@ impl Maker {
         if chain.len() > CHAIN_MAX {
             chain.remove(CHAIN_MAX / 2);
         }
+
         Self {
             entity_id: self.entity_id.clone(),
             earlier_entity_ids: self.earlier_entity_ids.clone(),
@@ -58,7 +63,7 @@ impl Maker {
         self.name = other.name;
     }
 
-    /// Goes on with another entity, and remembers the present one.
+    /// Makes `entity_id` the maker's entity, and remembers the previous one among the earlier entities.
     pub(crate) fn pass_to(&mut self, entity_id: &str) {
         let earlier = std::mem::replace(&mut self.entity_id, entity_id.to_owned());
         if !earlier.is_empty()
@@ -69,7 +74,7 @@ impl Maker {
         }
     }
 
-    /// Those of the entities, and those of the chain.
+    /// Returns the IDs of all credentials in the chain, and of all entities.
     pub fn ids(&self) -> impl Iterator<Item = &String> {
         self.chain
             .iter()

@@ -1,7 +1,8 @@
 //! Objects: configuration and key material that has a path in the API, such as a policy, a role or an issuer.
 //!
-//! An [`ObjectType`] says which objects a record holds, and how one is put back. History, trash, protection and the restore of a
-//! single object follow from that (`conclave_core::undo`), so handlers write and delete records without knowing of them.
+//! An [`ObjectType`] says which objects a record holds, and how one is put back. History, trash, protection
+//! and the restore of a single object are built on that (`conclave_core::undo`), so handlers can write and
+//! delete records without knowing about these features.
 
 use conclave_proto::log::Txn;
 use serde::Serialize;
@@ -14,15 +15,17 @@ use crate::error::Error;
 use crate::mount::{Mount, MountTable};
 use crate::stored;
 
-/// The objects in the records of one type. Paths are below the mount; those of the cluster's own objects are whole.
+/// Describes the objects in the records of one type. Paths are relative to the mount, except that the
+/// cluster's own objects have full API paths.
 #[derive(Clone, Copy)]
 pub struct ObjectType {
-    /// The paths of its objects, aliases included, as the patterns of endpoints: `roles/{name}`.
+    /// The objects' paths, including aliases, as endpoint patterns such as `roles/{name}`.
     pub patterns: &'static [&'static str],
-    /// The objects in one record. The view may be that of a backup, or of a transaction that is not committed yet.
+    /// Returns the objects in one record. The view may show a backup, or a transaction that is not committed
+    /// yet.
     pub read: fn(&Context<'_>, &Source<'_>) -> Result<Vec<Object>, Error>,
-    /// Writes an earlier form of an object, with all that a request would check and update. Secrets and keys that the object has
-    /// now are kept, and nothing that was revoked comes back.
+    /// Plans the write of an earlier form of an object, with all the checks and updates that a request would
+    /// make. The object keeps its current secrets and keys, and nothing that was revoked comes back.
     pub put_back: fn(&mut Context<'_>, &Earlier<'_>) -> Result<PutBack, Error>,
 }
 
@@ -30,7 +33,7 @@ pub struct ObjectType {
 pub struct Source<'a> {
     /// Empty for the cluster's own records.
     pub mount_uuid: &'a str,
-    /// What the record was sealed with.
+    /// The path that the record was sealed with.
     pub sealed_path: &'a str,
     pub payload: &'a [u8],
     pub expires_at_ms: u64,
@@ -47,35 +50,39 @@ impl Source<'_> {
 }
 
 pub struct Object {
-    /// For operators: "role", "issuer".
+    /// The word for this kind of object in messages, such as "role" or "issuer".
     pub noun: &'static str,
-    /// Stays the same for all its life. The rights to read, write and delete the object are those at this path.
+    /// The object's path, which never changes. The rights at this path decide who may read, write and delete
+    /// the object.
     pub path: String,
-    /// Its other paths, such as that by name if `path` has an ID.
+    /// The object's other paths, such as its path by name if `path` contains an ID.
     pub aliases: Vec<String>,
-    /// What a read shows: no secret, and nothing that changes by itself. A change of it makes a new version.
+    /// The object as a read shows it, without secrets and without values that change by themselves. A change
+    /// to this value makes a new version.
     pub shown: Value,
-    /// All of it as JSON, for the trash.
+    /// The complete object as JSON, for the trash.
     pub whole: Zeroizing<Vec<u8>>,
     pub secrets: Secrets,
-    /// The [`fingerprint`] of a password that only the cluster knows. If a write to the object replaces it, the trash keeps it.
+    /// The [`fingerprint`] of a password that only the cluster knows. If a write replaces that password, the
+    /// previous object is kept in the trash.
     pub rotated_password: Option<[u8; 32]>,
-    /// Objects without which it does not work, and which come back with it.
+    /// Paths of the objects that this object needs in order to work. They are restored together with it.
     pub requires: Vec<String>,
-    /// Its own count of versions; 0: the history counts.
+    /// The object's own version number, or 0 if the history numbers its versions.
     pub version: u64,
-    /// What was in force before anybody wrote it: version 0 of its history.
+    /// The built-in object that applied before anybody wrote this one. It becomes version 0 of the history.
     pub built_in: Option<Box<Self>>,
 }
 
-/// What an object has that no read shows. A protected mount refuses to lose it.
+/// The secrets of an object, which no read shows. A protected mount refuses to lose them.
 pub enum Secrets {
     None,
-    /// A password, or the like. The history keeps this JSON, which has none.
+    /// A password or a similar secret. The history keeps `settings`, the object's JSON without the password.
     Password {
         settings: Zeroizing<Vec<u8>>,
     },
-    /// Keys, by their [`fingerprint`]s. It has no history, and goes to the trash whenever it loses one.
+    /// Keys, identified by their [`fingerprint`]s. Such an object has no history, and is copied to the trash
+    /// whenever it loses a key.
     Keys(Vec<[u8; 32]>),
 }
 
@@ -95,7 +102,7 @@ impl Object {
         }
     }
 
-    /// `settings`: the object with its secrets taken out.
+    /// Marks the object as having a password. `settings` is the object without its secrets.
     #[must_use]
     pub fn with_password(self, settings: &impl Serialize) -> Self {
         Self { secrets: Secrets::Password { settings: encode(settings) }, ..self }
@@ -118,13 +125,14 @@ impl Object {
         self
     }
 
-    /// Its path, and then its aliases.
+    /// Returns the object's path, followed by its aliases.
     pub fn paths(&self) -> impl Iterator<Item = &str> {
         std::iter::once(&self.path).chain(&self.aliases).map(String::as_str)
     }
 }
 
-/// Tells keys apart, by their material or by an ID that no other key gets. It is only compared in memory.
+/// Returns a hash that tells keys apart. `key` is the key material, or an ID that no other key gets.
+/// Fingerprints are only compared in memory.
 pub fn fingerprint(key: &impl Serialize) -> [u8; 32] {
     blake3::hash(&encode(key)).into()
 }
@@ -132,14 +140,16 @@ pub fn fingerprint(key: &impl Serialize) -> [u8; 32] {
 /// An object as the history, the trash or a backup has it.
 pub struct Earlier<'a> {
     pub mounts: &'a MountTable,
-    /// `None`: it is the cluster's own.
+    /// The object's mount, or `None` for one of the cluster's own objects.
     pub mount: Option<&'a Mount>,
-    /// [`Object::path`].
+    /// The object's [`Object::path`].
     pub path: &'a str,
-    /// [`Object::whole`]. If the object exists and has a password, it may be its settings alone.
+    /// The earlier [`Object::whole`]. If the object still exists and has a password, this may be its settings
+    /// alone.
     pub stored: &'a [u8],
-    /// The key of the record that held it, and what that was sealed with.
+    /// The key of the record that held the object.
     pub record_key: &'a [u8],
+    /// The path that the record was sealed with.
     pub sealed_path: &'a str,
 }
 
@@ -156,12 +166,12 @@ impl<'a> Earlier<'a> {
         serde_json::from_slice(self.stored).map_err(|_| stored::unknown())
     }
 
-    /// What its record holds now.
+    /// Loads the current value of the object's record.
     pub fn present<T: DeserializeOwned>(&self, ctx: &Context<'_>) -> Result<Option<T>, Error> {
         Ok(stored::load(ctx.view, ctx.barrier, self.record_key, ctx.now_ms)?.map(|found| found.value))
     }
 
-    /// Replaces its record.
+    /// Plans to replace the object's record with `value`.
     pub fn put(&self, ctx: &mut Context<'_>, value: &impl Serialize) -> Result<PutBack, Error> {
         self.put_json(ctx, &encode(value))
     }
@@ -185,9 +195,10 @@ pub fn put_unchanged(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<Put
 #[derive(Default)]
 pub struct PutBack {
     pub txn: Txn,
-    /// What did not come back, and what to do about it.
+    /// Messages about the parts that were not restored, and what to do about them.
     pub warnings: Vec<String>,
-    /// Other paths that requests would have to write for the same effect: the caller needs these rights too.
+    /// Other paths that ordinary requests would have to write for the same effect. The caller needs the
+    /// rights to write these too.
     pub also_writes: Vec<String>,
 }
 

@@ -1,4 +1,5 @@
-//! What a record names and needs. `sys/doctor` reports each reference whose target is gone.
+//! References from a record to things that it depends on. `sys/doctor` reports each reference whose target is
+//! gone.
 
 #[derive(Clone, PartialEq, Eq)]
 #[cfg_attr(any(test, feature = "testing"), derive(Debug))]
@@ -7,15 +8,16 @@ pub enum Reference {
     Policy(String),
     /// A mount, by its path (`eu/`, `auth/userpass/`), uuid or accessor.
     Mount(String),
-    /// By ID.
+    /// An entity, by its ID.
     Entity(String),
-    /// By ID.
+    /// A group, by its ID.
     Group(String),
-    /// Anything else. The record's owner looks it up as a request would, since only it knows defaults and aliases.
+    /// Any other object. The record's owner looks it up as a request would, because only the owner knows the
+    /// defaults and aliases.
     Object {
-        /// For operators: "issuer", "connection".
+        /// The word for this kind of object in messages, such as "issuer" or "connection".
         noun: &'static str,
-        /// Its whole API path, as the trash would list it.
+        /// The object's full API path, as the trash would list it.
         path: String,
         exists: bool,
     },

@@ -15,59 +15,67 @@ use crate::stored::{self, Stored};
 use crate::time::time_text;
 use crate::view::{Record, View};
 
-/// How long settings are kept at most to revoke leases that a restore has ended, since their mount may be
-/// gone.
+/// Maximum time for which settings are kept in order to revoke leases that a restore has ended. The limit is
+/// needed because their mount may be gone.
 pub const CARRIED_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1_000;
 
 /// What a restore does with the records of a type. Only [`Merge::With`] decrypts them.
 #[derive(Clone, Copy)]
 pub enum Merge {
-    /// As the backup has them.
+    /// Keeps the records as the backup has them.
     Backup,
-    /// Those of both states. Where both have one, the newer counts.
+    /// Keeps the records of both states. Where both have a record, the newer one wins.
     Union,
-    /// Those that both states have, with the newer content: what has ended stays ended, and what is newer than the backup goes.
+    /// Keeps only the records that both states have, with the newer content. So a record that has ended stays
+    /// ended, and a record that is newer than the backup is removed.
     Intersection,
+    /// Lets a function merge each record.
     With(MergeFn),
 }
 
-/// Merges one record. `ctx.view` is the restored state with the writes of all earlier calls. The rule may write any records of
-/// it; preconditions, and records that no backup contains, are ignored.
-/// It is called again if the present record changes before the switch, so it must be idempotent.
+/// Merges one record. `ctx.view` is the restored state with the writes of all earlier calls. The function may
+/// write any record of that state. Preconditions, and writes to records that no backup contains, are ignored.
+///
+/// The function is called again if the present record changes before the switch, so it must be idempotent.
 pub type MergeFn = fn(&mut Context<'_>, &mut Txn, &mut Difference<'_>) -> Result<(), Error>;
 
 /// What a merge has done, for the report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Outcome {
-    /// The backup has it, and it stays revoked, used up, replaced or destroyed.
+    /// The backup has the item, but it stays revoked, used up, replaced or destroyed.
     StaysEnded,
-    /// It is newer than the backup, and is kept.
+    /// The item is newer than the backup, and is kept.
     Kept,
-    /// It is newer than the backup, and goes.
+    /// The item is newer than the backup, and is removed.
     Removed,
-    /// It comes back, and the present state cannot say whether it had ended.
+    /// The item comes back, and the present state cannot tell whether it had ended.
     Unverified,
 }
 
 /// A record in which the restored and the present state differ. At least one has it; expired records count as absent.
 pub struct Difference<'a> {
     pub key: &'a [u8],
-    /// `None`: it is a record of the cluster. The mount may be in the trash, or newer than the backup.
+    /// The record's mount, or `None` for one of the cluster's own records. The mount may be in the trash, or
+    /// newer than the backup.
     pub mount: Option<&'a Mount>,
     pub restored: Option<&'a Record>,
     pub present: Option<&'a Record>,
-    /// If the record of an object has ended: the object as JSON, if it went to the trash after the backup.
+    /// The deleted object as JSON, if the record held an object that went to the trash after the backup was
+    /// made.
     pub trashed: Option<&'a [u8]>,
-    /// The whole present state. By their keys, it also finds the credentials that an earlier restore removed without their having ended.
+    /// The whole present state. A lookup by key also finds credentials that an earlier restore removed
+    /// although they had not ended.
     pub present_view: &'a dyn View,
-    /// The present record, or its absence, came after the restored one. If not, the backup is the newer of the two, or nobody
-    /// knows: then its passwords count, and absence says nothing. Keys and revocations are kept either way.
+    /// Whether the present record, or its absence, is known to be newer than the restored record. If not, the
+    /// backup is newer or the order is unknown: then the backup's passwords win, and an absent record proves
+    /// nothing. Keys and revocations are kept either way.
     pub is_present_newer: bool,
-    /// For the report: names in the plural, each with a count.
+    /// Counts for the report: an outcome, a name in the plural, and a number.
     pub counts: Vec<(Outcome, &'static str, u64)>,
-    /// For what an operator must act on. They may name API paths, but no values.
+    /// Warnings that an operator must act on. They may name API paths, but no values.
     pub warnings: Vec<String>,
-    /// The secret whose resource policy is in this record, if the restored one may admit more.
+    /// The path of the secret whose resource policy is in this record, if the restored policy may allow more
+    /// than the present one.
     pub loosened_secret: Option<String>,
 }
 
@@ -85,7 +93,8 @@ impl Difference<'_> {
         stored::load(self.present_view, ctx.barrier, self.key, ctx.now_ms)
     }
 
-    /// For a record that is one object: its present value, or the one that it was deleted with.
+    /// Loads the latest known value of a record that is one object: the value that went to the trash if the
+    /// object was deleted, or else the present value.
     pub fn load_last_known<T: DeserializeOwned>(&self, ctx: &Context<'_>) -> Result<Option<T>, Error> {
         match self.trashed {
             Some(json) => serde_json::from_slice(json).map(Some).map_err(|_| stored::unknown()),
@@ -93,7 +102,8 @@ impl Difference<'_> {
         }
     }
 
-    /// Two keys have had one name in the mount's `area`. Reports that, and returns a name for the older, the same at every restore.
+    /// Returns a new name for the older of two keys that have had the same name in the mount's `area`, and
+    /// adds a warning about that. Every restore chooses the same name.
     pub fn name_aside(&mut self, ctx: &Context<'_>, area: &str, name: &str, fingerprint: &[u8]) -> String {
         let aside = format!("{name:.200}-restored-{:.8}", ctx.barrier.token_hash(fingerprint));
         let mount = self.mount.map_or("", Mount::path);
@@ -104,18 +114,19 @@ impl Difference<'_> {
         aside
     }
 
-    /// For the rules of an engine or login method, whose records all have a mount.
+    /// Returns the uuid of the record's mount. Meant for engines and login methods, whose records all have a
+    /// mount.
     pub fn mount_uuid(&self) -> &str {
         self.mount.map_or("", Mount::uuid)
     }
 
-    /// The path that the record is sealed with.
+    /// Returns the path that the record is sealed with.
     pub fn path(&self, ctx: &Context<'_>) -> Result<String, Error> {
         let record = self.restored.or(self.present).ok_or_else(stored::unknown)?;
         Ok(ctx.barrier.open(self.key, &record.sealed)?.path)
     }
 
-    /// Makes the record as it is at present, which may be absent.
+    /// Replaces the restored record with the present one, or deletes it if the present state has none.
     pub fn take_present(&self, txn: &mut Txn) {
         match self.present {
             Some(record) => txn.put_until(self.key.to_vec(), record.sealed.clone(), record.expires_at_ms),
@@ -134,26 +145,27 @@ impl Difference<'_> {
     }
 }
 
-/// The opened record of a secret at a superseded site and in the present state. At least one has it.
+/// The decrypted record of one secret, as a superseded site has it and as the present state has it. At least
+/// one of them has the record.
 pub struct SecretPair<'a> {
     pub kind: Kind,
     pub sealed_path: &'a str,
     pub old: Option<&'a [u8]>,
     pub present: Option<&'a [u8]>,
-    /// Until then both had one history.
+    /// Time of the cut, until which both sites had the same history.
     pub cut_ms: u64,
 }
 
-/// What the engine says about a [`SecretPair`].
+/// The engine's description of how the two sides of a [`SecretPair`] differ.
 #[derive(Default)]
 pub struct DivergedSecret {
-    /// Below the mount.
+    /// The secret's path below the mount.
     pub path: String,
     pub change: String,
     pub by: Option<String>,
-    /// The old site has a value that the present secret lacks.
+    /// Whether the old site has a value that the present secret lacks.
     pub has_lost_value: bool,
-    /// The arguments of `conclave kv` that repeat its deletions, each without the path.
+    /// The arguments of `conclave kv` that repeat the old site's deletions, each without the path.
     pub deletions: Vec<String>,
 }
 
@@ -167,17 +179,20 @@ pub fn listed(mut names: Vec<String>) -> String {
     }
 }
 
-/// Names the last restore; 0: there was none. It changes at the switch, after the merge.
+/// Returns a number that identifies the last restore, or 0 if there was none. The number changes at the
+/// switch, after the merge.
 pub fn marker(ctx: &Context<'_>) -> Result<u64, Error> {
     Ok(ctx.view.stamp(&plain_key(Kind::RestoreMarker))?.map_or(0, |stamp| stamp.revision))
 }
 
-/// The key under which a restore remembers that it has removed the record `key`, which had not ended.
+/// Returns the key under which a restore remembers that it removed the record `key` although that record had
+/// not ended.
 pub fn rolled_back_key(key: &[u8]) -> Vec<u8> {
     [&[Kind::RolledBack.byte()], key].concat()
 }
 
-/// For the revocation of a credential that has no record: if a restore has removed it, no undo brings it back.
+/// Ensures that undoing a restore does not bring back the record `key`, if that restore removed it. Call this
+/// when revoking a credential that has no record.
 pub fn end_rolled_back(view: &dyn View, txn: &mut Txn, key: &[u8]) -> Result<(), Error> {
     let key = rolled_back_key(key);
     if view.stamp(&key)?.is_some() {
@@ -186,12 +201,14 @@ pub fn end_rolled_back(view: &dyn View, txn: &mut Txn, key: &[u8]) -> Result<(),
     Ok(())
 }
 
-/// While this record lasts, the state that the last restore replaced is kept.
+/// Returns the key of the record that keeps the state from before the last restore. That state is kept for as
+/// long as the record lasts.
 pub fn kept_state_key() -> Vec<u8> {
     [&plain_key(Kind::RestoreMarker)[..], b"kept"].concat()
 }
 
-/// For those who destroy something: that the kept state may still have it.
+/// Returns a warning for a client that destroys data, if the state from before the last restore is still kept
+/// and may hold that data.
 pub fn kept_state_warning(ctx: &Context<'_>) -> Result<Option<String>, Error> {
     let kept = ctx.view.stamp(&kept_state_key())?.filter(|kept| kept.expires_at_ms > ctx.now_ms);
     Ok(kept.map(|kept| {

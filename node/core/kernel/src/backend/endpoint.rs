@@ -32,12 +32,12 @@ enum Planner {
     WithEffects(HandlerFn<PlanOutcome>),
 }
 
-/// A handler that decides from the state alone.
+/// Declares a handler that decides from the state alone.
 pub const fn on(operation: Operation, plan: HandlerFn<Plan>) -> Handler {
     Handler { operation, planner: Planner::Plain(plan), response: None }
 }
 
-/// A handler that may ask for effects, or record a refusal.
+/// Declares a handler that may request effects, or record a refusal.
 pub const fn with_effects(operation: Operation, plan: HandlerFn<PlanOutcome>) -> Handler {
     Handler { operation, planner: Planner::WithEffects(plan), response: None }
 }
@@ -51,23 +51,25 @@ pub struct Endpoint {
     pub summary: &'static str,
     handlers: &'static [Handler],
     pub body: Body,
-    /// Those that the pattern names are in the path. The others are the query of GET, or of all operations if there is no GET.
+    /// The path and query parameters. Parameters that the pattern names are in the path. The others belong to
+    /// the query of GET, or of all operations if the endpoint has no GET.
     pub parameters: Fields,
     /// The request headers that the handlers read, in lower case.
     pub headers: &'static [&'static str],
-    /// The answer is not JSON, which generated clients must know.
+    /// Whether the response is not JSON, which generated clients must know.
     pub has_raw_answer: bool,
-    /// Needs no token.
+    /// Whether the endpoint can be called without a token.
     pub open: bool,
     /// The operations for which policies must grant `sudo` as well.
     pub sudo: &'static [Operation],
-    /// A write changes nothing here, as a rule: any node answers it like a read.
+    /// Whether a write to this endpoint usually changes nothing, so that any node serves it like a read.
     pub only_reads: bool,
-    /// Each write makes records of its own, so writes to one path do not wait for each other.
+    /// Whether each write creates records of its own, so that writes to one path need not wait for each
+    /// other.
     pub shares_no_record: bool,
-    /// It changes another system, which only the leader does.
+    /// Whether the endpoint changes another system, which only the leader may do.
     pub at_leader: bool,
-    /// A read returns a secret. Alerts are about these reads.
+    /// Whether a read returns a secret. Alerts watch these reads.
     pub returns_secret: bool,
 }
 
@@ -90,10 +92,12 @@ impl Endpoint {
         }
     }
 
+    /// Declares the body's fields. The server warns of any other field.
     pub const fn fields(self, groups: Groups) -> Self {
         Self { body: Body::Checked(Fields(groups)), ..self }
     }
 
+    /// Declares the body's fields, and leaves any other field to the handler.
     pub const fn unchecked_fields(self, groups: Groups) -> Self {
         Self { body: Body::Unchecked(Fields(groups)), ..self }
     }
@@ -102,6 +106,7 @@ impl Endpoint {
         Self { body: Body::Empty, ..self }
     }
 
+    /// Declares a body whose field names the client chooses.
     pub const fn any_fields(self) -> Self {
         Self { body: Body::Any, ..self }
     }
@@ -167,19 +172,25 @@ impl Endpoint {
         if !self.pattern.starts_with('{') && self.pattern.bytes().next() != path.bytes().next() {
             return false;
         }
-        // Rate limits and audit records know an open path by one spelling. But clients list with and without a slash.
+
+        // An open path must not end in a slash, because rate limits and audit records recognise it by one
+        // spelling. Lists are the exception: clients send them with and without the slash.
         let is_misspelled = self.open && path.ends_with('/') && !self.supports(Operation::List);
         !is_misspelled && capture(self.pattern, path).is_some()
     }
 }
 
-/// Matches `path` against a pattern, and returns what its last variable part stands for: empty if it has none. `{path}` stands for any
-/// number of segments, and only fixed ones may follow it. Another name in braces stands for one segment.
+/// Matches `path` against a pattern. Returns the text that the pattern's last variable matched, which is
+/// empty if the pattern has no variable, or `None` if the path does not match.
+///
+/// `{path}` matches any number of segments, and only fixed segments may follow it. Any other name in braces
+/// matches one segment.
 pub fn capture<'p>(mut pattern: &str, path: &'p str) -> Option<&'p str> {
     let mut path = path.trim_end_matches('/');
     let mut captured = "";
     loop {
-        // Patterns are ASCII, so this splits no character of the path.
+        // Skip the fixed text that both have in common. Patterns are ASCII, so this splits no character of
+        // the path.
         let same =
             pattern.bytes().zip(path.bytes()).take_while(|(own, sent)| own == sent && *own != b'{').count();
         (pattern, path) = (&pattern[same..], &path[same..]);
@@ -190,23 +201,29 @@ pub fn capture<'p>(mut pattern: &str, path: &'p str) -> Option<&'p str> {
                 _ => None,
             };
         }
+
         if let Some(after) = pattern.strip_prefix("{path}") {
             return path.strip_suffix(after);
         }
+
+        // Any other variable takes one segment, which must not be empty.
         (captured, path) = path.split_at(path.find('/').unwrap_or(path.len()));
         pattern = pattern.split_once('}').filter(|_| !captured.is_empty())?.1;
     }
 }
 
-/// The first row that matches: so a fixed segment must stand before a variable one.
+/// Returns the first row that matches `path`. So a row with a fixed segment must come before a row with a
+/// variable in the same place.
 pub fn find(table: &'static [Endpoint], path: &str) -> Option<&'static Endpoint> {
     table.iter().find(|row| row.matches(path))
 }
 
-/// Plans a request with the handler that the table has for it. Rights are the caller's business.
+/// Plans a request with the handler that the table has for it. Does not check rights: the calling code must
+/// do that.
 ///
 /// # Errors
-/// [`Error::NotFound`]: no row matches. [`Error::Unsupported`]: the row lacks the operation. And those of the handler.
+/// [`Error::NotFound`]: no row matches. [`Error::Unsupported`]: the row lacks the operation. Also the
+/// handler's own errors.
 pub fn route(
     table: &'static [Endpoint],
     ctx: &mut Context<'_>,
@@ -222,12 +239,12 @@ pub fn route(
     }
 }
 
-/// An example of a template's paths, with a value for each part in braces: for code that calls
+/// Returns an example path for a pattern, with a value in place of each variable. Used by code that calls
 /// every endpoint of a table.
 pub fn example(template: &str) -> String {
     let parts = template.split('/').map(|part| match part {
         "{path}" => "a/b",
-        // Its values are fixed.
+        // Only certain names are valid for this variable.
         "{field}" => "policies",
         variable if variable.starts_with('{') => "x",
         fixed => fixed,

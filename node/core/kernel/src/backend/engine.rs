@@ -25,25 +25,30 @@ use crate::plan::PlanOutcome;
 use crate::stored;
 use crate::view::View;
 
-/// A secrets engine. What it stores and hands out has no default, since promises depend on that. Paths are below the mount.
+/// A secrets engine. Paths are relative to the mount.
+///
+/// `record_types` and `credential_types` have no default, because the guarantees of restores and offboarding
+/// depend on every engine declaring them.
 pub trait Engine: Sync {
     /// The name that leases and due work store, and that the API description shows.
     fn name(&self) -> &'static str;
 
     fn endpoints(&self) -> &'static [Endpoint];
 
-    /// All that it stores and a backup contains, in the order in which a restore merges it.
+    /// Returns the types of all records that the engine stores and a backup contains, in the order in which a
+    /// restore merges them.
     fn record_types(&self) -> &'static [RecordType];
 
-    /// All that it hands out and that grants access, whether it has a record or not.
+    /// Returns the types of all credentials that the engine issues, whether they have a record or not.
     fn credential_types(&self) -> &'static [CredentialType];
 
-    /// The types by which a mount of it can be enabled.
+    /// Returns the type names under which the engine can be mounted.
     fn types(&self) -> Vec<&'static str> {
         vec![self.name()]
     }
 
-    /// The first storage format whose releases know the engine: it can be mounted once all members have it.
+    /// Returns the first storage format whose releases know the engine. The engine can be mounted once all
+    /// members support that format.
     fn since_format(&self) -> u32;
 
     /// Checks and completes the options of a new mount, and returns the type that is stored and shown.
@@ -55,6 +60,7 @@ pub trait Engine: Sync {
         Ok(self.name())
     }
 
+    /// Whether this engine handles the requests below `mount`.
     fn serves(&self, mount: &Mount) -> bool {
         mount.engine_type() == self.name()
     }
@@ -79,32 +85,37 @@ pub trait Engine: Sync {
         None
     }
 
-    /// Another path that the caller must be allowed to read, because the write copies its content to where others may read it.
+    /// Returns the path that a write copies from, if any. The caller must be allowed to read that path,
+    /// because the write copies its content to where others may read it.
     fn source_of(&self, _path: &str, _body: &Map<String, Value>) -> Result<Option<String>, Error> {
         Ok(None)
     }
 
-    /// The first storage format whose releases know the records of a write, if it is newer than the engine's own.
+    /// Returns the storage format that the records of this write need, if it is newer than the engine's own.
     fn since_format_of_write(&self, _path: &str, _body: &Map<String, Value>) -> Option<u32> {
         None
     }
 
-    /// The full API path for a shorthand path that users type; `None`: nothing is left out.
+    /// Expands a shorthand path, as users type it, to the API path. Returns `None` if there is nothing to
+    /// expand.
     fn api_path(&self, _operation: Operation, _typed: &str) -> Option<String> {
         None
     }
 
-    /// Warnings about a policy's rule for a path below `mount`. `below` is the rest of that path, which may have wildcards.
+    /// Returns warnings about a policy rule whose path lies below `mount`. `below` is the rest of the rule's
+    /// path, and may contain wildcards.
     fn rule_warnings(&self, _mount: &str, _below: &str, _rule: &PathRule<'_>) -> Vec<String> {
         Vec::new()
     }
 
-    /// Names the record that a write changes: writers of one record wait for each other.
+    /// Returns a name for the record that a write to `path` changes. Writes with the same name wait for each
+    /// other.
     fn record_of<'p>(&self, path: &'p str) -> &'p str {
         path
     }
 
-    /// The event for a changed KV record, if it makes one. Other engines use [`crate::event::Announcement`].
+    /// Returns the event for a changed KV record, if the change causes one. Other engines use
+    /// [`crate::event::Announcement`].
     fn event_for_change(
         &self,
         _mount: &Mount,
@@ -113,7 +124,8 @@ pub trait Engine: Sync {
         Ok(None)
     }
 
-    /// The next batch of the mount's background work, if there is any now. The leader commits it.
+    /// Plans the next batch of the mount's background work, if there is any now. The leader commits the
+    /// batch.
     fn next_batch(
         &self,
         _ctx: &mut Context<'_>,
@@ -123,7 +135,8 @@ pub trait Engine: Sync {
         Ok(None)
     }
 
-    /// What will stop working within weeks because an issuer ends: paths below the mount, each with that moment in Unix seconds.
+    /// Returns the paths below the mount that will stop working within weeks because an issuer expires, each
+    /// with that time in Unix seconds.
     fn issuer_deadlines(
         &self,
         _ctx: &Context<'_>,
@@ -133,7 +146,7 @@ pub trait Engine: Sync {
         Ok(Vec::new())
     }
 
-    /// What `sys/doctor` reports about a mount.
+    /// Returns the problems that `sys/doctor` reports about a mount.
     fn findings(
         &self,
         _ctx: &Context<'_>,
@@ -143,7 +156,7 @@ pub trait Engine: Sync {
         Ok(Vec::new())
     }
 
-    /// The current credentials of a static role, for another engine that copies them.
+    /// Returns the current credentials of a static role, for another engine that copies them.
     fn static_credentials(
         &self,
         _ctx: &Context<'_>,
@@ -153,8 +166,8 @@ pub trait Engine: Sync {
         Err(Error::Unsupported)
     }
 
-    /// Changes when a static role is rotated, for another engine that copies its credentials. `schedule` is as
-    /// [`StaticCredentials::schedule`].
+    /// Plans a change to a static role's rotation schedule, for another engine that copies the role's
+    /// credentials. `schedule` has the form of [`StaticCredentials::schedule`].
     fn plan_static_role(
         &self,
         _ctx: &mut Context<'_>,
@@ -166,7 +179,8 @@ pub trait Engine: Sync {
         Err(Error::Unsupported)
     }
 
-    /// What it takes from another server with state that no usual write can give, such as keys, IDs and times.
+    /// Returns the kinds of items that the engine imports from another server with state that no ordinary
+    /// write can set, such as keys, IDs and times.
     fn imports(&self) -> &'static [Importable] {
         &[]
     }
@@ -180,10 +194,10 @@ pub trait Engine: Sync {
     }
 }
 
-/// Implemented by engines that create dynamic secrets, as a rule in an external system.
+/// Implemented by engines that create dynamic secrets, usually in an external system.
 pub trait Leases {
-    /// The change that revokes the secret of a lease, if one is needed. The mount may be gone by now, but its records are not.
-    /// After an error, it is tried again.
+    /// Returns the external change that revokes the secret of a lease, if one is needed. The mount may be
+    /// disabled by now, but its records still exist. After an error, the revocation is retried.
     fn revocation(&self, ctx: &mut Context<'_>, lease: &SecretLease)
     -> Result<Option<ExternalChange>, Error>;
 
@@ -197,7 +211,8 @@ pub trait Leases {
         Ok(())
     }
 
-    /// The change that makes a secret last until `expires_ms`. Secrets that do not expire by themselves need none.
+    /// Returns the external change that extends a secret until `expires_ms`. Secrets that do not expire by
+    /// themselves need none.
     fn renewal(
         &self,
         _ctx: &mut Context<'_>,
@@ -207,10 +222,11 @@ pub trait Leases {
         Ok(None)
     }
 
-    /// Translates a lease of Vault or OpenBao. It must not contact the other system.
+    /// Converts a lease that Vault or OpenBao issued into a lease of this engine. Must not contact the
+    /// external system.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: the secret could not be revoked from here. The text says what to do.
+    /// [`Error::Invalid`]: this cluster would be unable to revoke the secret. The message says what to do.
     fn adopt(
         &self,
         _ctx: &mut Context<'_>,
@@ -221,7 +237,8 @@ pub trait Leases {
         Err(Error::invalid("this engine takes no leases of other servers: revoke it on the old server"))
     }
 
-    /// A restore ends a lease that is newer than the backup: keeps the settings that it takes to revoke it.
+    /// Carries the settings that are needed to revoke `lease` from the `present` state into the restored
+    /// state. Called when a restore ends a lease that is newer than the backup.
     fn keep_for_revocation(
         &self,
         ctx: &mut Context<'_>,
@@ -231,9 +248,11 @@ pub trait Leases {
     ) -> Result<(), Error>;
 }
 
-/// For an engine whose records fall due ([`crate::due::Item::Record`]). Their mount may be gone by then.
+/// Implemented by engines whose records fall due ([`crate::due::Item::Record`]). A record's mount may be gone
+/// by the time it is due.
 pub trait Schedule {
-    /// The next step for a record that is due. `changed` is the result of the change that the last step asked for.
+    /// Decides the next step for a record that is due. `changed` is the result of the external change that
+    /// the previous step requested.
     fn fall_due(
         &self,
         ctx: &mut Context<'_>,
@@ -256,41 +275,44 @@ pub trait Schedule {
         Err(stored::unknown())
     }
 
-    /// Whether a due record only completes what a request has asked for. A [`crate::hold`] lets that pass.
+    /// Whether a record is due only to complete work that a client requested. A [`crate::hold`] does not
+    /// delay such work.
     fn is_requested(&self, ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<bool, Error>;
 
-    /// Whether, at a promoted site, a due record's next step changes nothing in another system.
+    /// Whether a due record's next step is only a check that changes nothing in another system. The hold of a
+    /// promoted site does not delay such a step.
     fn is_check_due(&self, _ctx: &Context<'_>, _mount_uuid: &str, _name: &str) -> Result<bool, Error> {
         Ok(false)
     }
 
-    /// The path at which operators see the state of a record's rotation.
+    /// Returns the path at which operators can read the state of a record's rotation.
     fn rotation_path(&self, ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<String, Error>;
 }
 
 /// The parts of a policy rule that engines check.
 pub struct PathRule<'r> {
     pub path: &'r str,
-    /// It allows lists and nothing else.
+    /// Whether the rule allows listing and nothing else.
     pub only_lists: bool,
     /// The request parameters that the rule restricts.
     pub parameters: Vec<&'r str>,
 }
 
-/// The credentials of a static role that are in use, and the record that says so.
+/// The current credentials of a static role, with the key and revision of the record that holds them.
 pub struct StaticCredentials {
     pub key: Vec<u8>,
     pub revision: u64,
     pub username: String,
-    /// Or a private key.
+    /// The password or private key.
     pub password: Zeroizing<String>,
-    /// Unix milliseconds of the cluster's time. It is unique among the credentials of this role.
+    /// When the credentials were made, in Unix milliseconds of the cluster's time. No other credentials of
+    /// this role have the same time.
     pub made_ms: u64,
-    /// When the next ones are planned.
+    /// When the next rotation is planned.
     pub next_ms: u64,
     /// The role's schedule, in its stored form.
     pub schedule: Value,
-    /// The schedule begins no rotation.
+    /// Whether the schedule is paused, so that it starts no rotation.
     pub is_paused: bool,
 }
 

@@ -9,8 +9,9 @@ use zeroize::Zeroizing;
 
 use crate::error::Error;
 
-/// Methods that one request can name at most, and codes for each of them.
+/// Maximum number of methods in one request.
 const METHODS_MAX: usize = 16;
+/// Maximum number of codes for one method.
 const CODES_MAX: usize = 4;
 /// Longest text of one method's name or code, in bytes.
 const TEXT_BYTES_MAX: usize = 512;
@@ -38,6 +39,7 @@ impl Codes {
         if value.is_empty() {
             return Ok(());
         }
+
         let Some((method, code)) = value.split_once(':') else { return self.add(value, None) };
         if method.is_empty() {
             return Err(Error::invalid("invalid data in header \"X-Vault-MFA\"; missing method name or ID"));
@@ -56,6 +58,7 @@ impl Codes {
             Some(Value::Object(payload)) => payload,
             Some(_) => return Err(invalid()),
         };
+
         let mut codes = Self::default();
         for (method, listed) in payload {
             let listed = match listed {
@@ -76,6 +79,7 @@ impl Codes {
         if method.len() > TEXT_BYTES_MAX || (!is_known && self.0.len() >= METHODS_MAX) {
             return Err(Error::invalid(format!("a request can name at most {METHODS_MAX} MFA methods")));
         }
+
         let listed = self.0.entry(method.to_owned()).or_default();
         if let Some(code) = code {
             if code.len() > TEXT_BYTES_MAX || listed.len() >= CODES_MAX {
@@ -104,17 +108,17 @@ impl Codes {
             .collect()
     }
 
-    /// The codes for a method, by its ID or else by its name.
+    /// Returns the codes that were sent for a method, under its ID or else under its name.
     pub fn of_method(&self, id: &str, name: &str) -> Option<&[Zeroizing<String>]> {
         let by_name = || self.0.get(name).filter(|_| !name.is_empty());
         self.0.get(id).or_else(by_name).map(Vec::as_slice)
     }
 }
 
-/// The only passcode among the codes for a method.
+/// Returns the single passcode among the codes that were sent for a method.
 ///
 /// # Errors
-/// An error message: there is none, or more than one.
+/// An error message, if there is no passcode, a malformed one, or more than one.
 pub fn passcode(sent: &[Zeroizing<String>]) -> Result<&str, &'static str> {
     let mut found = None;
     for text in sent.iter().filter(|text| !text.is_empty()) {

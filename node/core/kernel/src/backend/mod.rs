@@ -1,4 +1,4 @@
-//! The contract of all that answers below a mount: secrets engines and login methods.
+//! The contract of backends: the secrets engines and login methods that handle requests below a mount.
 //!
 //! ```text
 //! MountTable::resolve(path) -> (mount, rest) -> the Endpoint that matches rest -> policies, unless it is open
@@ -8,7 +8,7 @@
 //! A backend never commits or reads a clock, and its errors never contain a path or a value. A plan names the revisions of all
 //! records that it was decided from, the mount table's included, so that nothing lands in a mount that is gone (I7).
 //!
-//! `node/docs/internals/engines.md` adds an engine step by step.
+//! `node/docs/internals/engines.md` shows step by step how to add an engine.
 
 pub mod endpoint;
 mod engine;

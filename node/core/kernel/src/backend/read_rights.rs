@@ -1,4 +1,4 @@
-//! What an engine needs to answer with values from other paths, and how it reports that it has.
+//! Permission checks and audit reporting for engines whose responses include values from other paths.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,8 @@ use crate::error::Error;
 use crate::mount::{Mount, MountTable};
 use crate::plan::Reply;
 
-/// Has a reply's [`TargetRead`]s as JSON, for the node that writes the audit record. No client gets it.
+/// The reply header that carries the [`TargetRead`]s as JSON to the node that writes the audit record. It is
+/// never sent to a client.
 pub const TARGETS_HEADER: &str = "x-conclave-targets";
 
 /// The caller's rights beyond the path of their request.
@@ -22,27 +23,29 @@ pub trait ReadRights {
     /// Whether references may resolve this one key, although the caller may not read the secret.
     fn may_resolve(&self, ctx: &Context<'_>, api_path: &str, key: &str) -> Result<bool, Error>;
 
-    /// The answer has a value of this secret.
+    /// Records that the response contains a value of this secret, for the secret's time of last read.
     fn note_read(&self, _ctx: &Context<'_>, _mount: &Mount, _path: &str) {}
 }
 
-/// A secret that a request has used, and that its path does not name: the target of a reference, or a part of a project's change.
+/// A secret that a request used although the request's path does not name it: the target of a reference, or a
+/// part of a project's change.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct TargetRead {
-    /// As `kv get` takes it.
+    /// The secret's path in the form that `kv get` takes.
     pub path: String,
     pub data_path: String,
-    /// `None`: its mount keeps no versions.
+    /// The secret's version, or `None` if its mount keeps no versions.
     pub version: Option<u64>,
-    /// `create`, `update` or `delete`. `None`: it was only read.
+    /// `create`, `update` or `delete`, or `None` if the secret was only read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operation: Option<String>,
-    /// The keys that references have used. The audit log goes by secrets.
+    /// The keys that references used. They are not serialized, because the audit log only names whole
+    /// secrets.
     #[serde(skip)]
     pub keys: BTreeSet<String>,
 }
 
-/// Names them to the audit log. Once for a reply.
+/// Attaches `targets` to a reply for the audit log. Call this at most once for each reply.
 pub fn report(reply: &mut Reply, targets: &[TargetRead]) {
     if !targets.is_empty() {
         let json = serde_json::to_string(targets).expect("text and numbers always become JSON");
@@ -50,7 +53,7 @@ pub fn report(reply: &mut Reply, targets: &[TargetRead]) {
     }
 }
 
-/// The value of [`TARGETS_HEADER`].
+/// Returns the value of [`TARGETS_HEADER`] among `headers`.
 pub fn targets_json(headers: &[(String, String)]) -> Option<&str> {
     headers.iter().find(|(name, _)| name == TARGETS_HEADER).map(|(_, json)| json.as_str())
 }

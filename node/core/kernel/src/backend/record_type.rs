@@ -1,5 +1,6 @@
-//! The table of record types. Restores, history, the trash, protection, offboarding and `doctor` are written against its rows, so
-//! a feature keeps their promises by declaring its records. `node/docs/internals/record-classes.md` explains the classes.
+//! The table of record types. Restores, history, the trash, protection, offboarding and `doctor` all work
+//! from its rows, so a new feature gets their guarantees by declaring its records.
+//! `node/docs/internals/record-classes.md` explains the classes.
 
 use conclave_proto::log::Txn;
 use std::collections::HashMap;
@@ -15,45 +16,49 @@ use crate::reference::Reference;
 use crate::restore::{Merge, MergeFn};
 use crate::view::View;
 
-/// One row. Only records that a backup contains need one.
+/// One row of the table of record types. Only records that a backup contains need a row.
 #[derive(Clone, Copy)]
 pub struct RecordType {
     pub kind: Kind,
-    /// The first segments of its keys, after the mount's uuid if it has one. Of two rows that match a key, the longer counts.
+    /// The first segments of the records' keys, after the mount's uuid if they have one. If two rows match a
+    /// key, the row with the longer area applies.
     pub area: &'static [&'static str],
-    /// For operators, in the plural.
+    /// The name that operators see, in the plural.
     pub name: &'static str,
     pub class: Class,
     pub references: Option<ReferencesFn>,
     pub restore_warnings: Option<RestoreWarningsFn>,
     pub gate_rule: Option<GateRule>,
-    /// It mirrors what another system has, which no restore turns back. So even an exact restore merges it.
+    /// Whether even an exact restore merges these records. Set for records that mirror the state of another
+    /// system, which no restore can roll back.
     pub is_always_merged: bool,
 }
 
-/// What a record needs to work, each with the API path of that which needs it.
+/// Returns the references that a record depends on, each with the API path of the object that has the
+/// reference.
 pub type ReferencesFn = fn(&Context<'_>, &MountTable, &Source<'_>) -> Result<Vec<(String, Reference)>, Error>;
 
-/// What a restore opens by turning these records back. It is called once, after the merge: `ctx.view` is the restored state, and the
-/// other view the present one.
+/// Returns warnings about access that a restore opens by rolling these records back. Called once, after the
+/// merge: `ctx.view` is the restored state, and the other view is the present state.
 pub type RestoreWarningsFn = fn(&mut Context<'_>, &dyn View) -> Result<Vec<String>, Error>;
 
-/// Adds to a transaction what keeps withdrawals and safeguards in the state after it (`conclave_core::gate`).
+/// Adds writes to a transaction so that withdrawals and safeguards still hold after it is applied
+/// (`conclave_core::gate`).
 pub type GateRule = fn(&mut Context<'_>, &mut Txn, &Replay<'_>) -> Result<Vec<Kept>, Error>;
 
-/// A write of old or foreign state.
+/// A write of old or foreign state: a restore, a return from the trash, a rollback or an import.
 #[derive(Clone, Copy)]
 pub struct Replay<'a> {
     /// The state that is being served.
     pub present: &'a dyn View,
-    /// If a part of a backup is restored.
+    /// The backup's mount table, if only a part of a backup is restored.
     pub backup_mounts: Option<&'a MountTable>,
     pub author: Requester<'a>,
     /// The API path that the request names. An object at this very path comes back as it was.
     pub named: &'a str,
-    /// So does every other.
+    /// Whether all other objects also come back exactly as they were.
     pub is_exact: bool,
-    /// The state is that of another server.
+    /// Whether the state comes from another server.
     pub is_import: bool,
 }
 
@@ -66,23 +71,24 @@ pub struct Kept {
 
 #[derive(Clone, Copy)]
 pub enum Class {
-    /// What users store. It has versions and a trash of its own.
+    /// Data that users store. It has versions and a trash of its own.
     Data(Merge),
-    /// It has a history, and goes to the trash.
+    /// Settings. They have a history, and go to the trash when they are deleted.
     Configuration(&'static ObjectType, Merge),
-    /// It goes to the trash, and no restore may lose it.
+    /// Keys. They go to the trash when they are deleted, and no restore may lose them.
     KeyMaterial(&'static ObjectType, MergeFn),
-    /// It grants access, and no restore may revive it. It is an object too if it has settings, as a user has.
-    /// [`Merge::Union`] is only for what ends by a revocation record, as a certificate does.
+    /// A record that grants access, and that no restore may revive. It is also an object if it has settings,
+    /// as a user has. [`Merge::Union`] is only for credentials that are ended by a revocation record, as
+    /// certificates are.
     Credential(Option<&'static ObjectType>, Merge),
-    /// It says that something has ended.
+    /// A record which says that something has ended.
     Revocation(Merge),
     /// Indexes, counters, jobs, and state that follows from other records.
     Derived(Merge),
 }
 
 impl RecordType {
-    /// All records of a kind.
+    /// Declares the row for all records of a kind.
     ///
     /// # Panics
     /// If the merge would break the promise of the class. Rows are constants, so such a row does not compile.
@@ -107,7 +113,7 @@ impl RecordType {
         }
     }
 
-    /// The records of [`Kind::EngineRecord`] in one area of a mount.
+    /// Declares the row for the records of [`Kind::EngineRecord`] in one area of a mount.
     pub const fn engine(area: &'static [&'static str], name: &'static str, class: Class) -> Self {
         Self { area, ..Self::new(Kind::EngineRecord, name, class) }
     }
@@ -127,6 +133,7 @@ impl RecordType {
         Self { gate_rule: Some(rule), ..self }
     }
 
+    /// Makes even an exact restore merge these records.
     #[must_use]
     pub const fn even_if_exact(self) -> Self {
         Self { is_always_merged: true, ..self }
@@ -151,17 +158,20 @@ impl RecordType {
         }
     }
 
-    /// The key of one of its records in a mount, or with fewer segments the prefix of several. The segments follow the area.
+    /// Returns the key of one record of this type in a mount, or with fewer segments the prefix of several.
+    /// `segments` follow the area.
     pub fn key(&self, barrier: &Barrier, mount_uuid: &str, segments: &[&str]) -> Vec<u8> {
         barrier.key(self.kind, [&mount_uuid].into_iter().chain(self.area).chain(segments).copied())
     }
 
-    /// What the keys of its records begin with.
+    /// Returns the prefix that the keys of all records of this type share, in a mount or in the cluster
+    /// itself.
     pub fn prefix(&self, barrier: &Barrier, mount: Option<&Mount>) -> Vec<u8> {
         barrier.key(self.kind, mount.map(Mount::uuid).into_iter().chain(self.area.iter().copied()))
     }
 
-    /// The key of another engine's record, whose row the caller cannot name. It is not for writing. `path` begins with the area.
+    /// Returns the key of another engine's record, whose row the caller cannot name. Do not write to this
+    /// key. `path` begins with the area.
     pub fn foreign_key<'s>(
         barrier: &Barrier,
         mount_uuid: &'s str,
@@ -171,24 +181,25 @@ impl RecordType {
     }
 }
 
-/// All rows of a server.
+/// All record types that a server knows.
 #[derive(Clone, Copy)]
 pub struct RecordTypes {
-    /// The rows that no backend declares. Those of a kind that mounts own apply to every mount, unless they have an area in the
-    /// place of its uuid.
+    /// The rows that no backend declares. A row whose kind is owned by mounts applies to every mount, unless
+    /// it has an area in place of the mount's uuid.
     pub common: &'static [&'static [RecordType]],
     pub engines: Engines,
     pub of_login_mount: fn(&Mount) -> &'static [RecordType],
 }
 
 impl RecordTypes {
-    /// The rows of a mount, or of the cluster itself, in the order in which a restore merges them.
+    /// Returns the rows of a mount, or of the cluster itself, in the order in which a restore merges them.
     pub fn rows(self, mount: Option<&Mount>) -> impl Iterator<Item = &'static RecordType> + use<> {
         let own = match mount {
             Some(mount) if mount.is_auth() => (self.of_login_mount)(mount),
             Some(mount) => self.engines.of(mount).map_or(&[][..], |engine| engine.record_types()),
             None => &[],
         };
+
         let is_mount = mount.is_some();
         let is_of_mounts =
             |row: &RecordType| row.kind.lifecycle().owner == Owner::Mount && row.area.is_empty();
@@ -196,7 +207,8 @@ impl RecordTypes {
         own.iter().chain(common.filter(move |row| is_of_mounts(row) == is_mount))
     }
 
-    /// Costs a few hashes for each row of the cluster and of these mounts.
+    /// Builds an index of the key ranges of the cluster and of `mounts`. This costs a few hashes for each
+    /// row.
     pub fn index<'m>(
         self,
         barrier: &Barrier,
@@ -210,6 +222,7 @@ impl RecordTypes {
                 row,
             }));
         }
+
         let by_prefix = ranges.iter().enumerate().map(|(at, range)| (range.prefix.clone(), at)).collect();
         RecordIndex { ranges, by_prefix }
     }
@@ -222,9 +235,10 @@ pub struct RecordRange<'m> {
     pub row: &'static RecordType,
 }
 
-/// Finds the row and the mount of a key, which consists of hashes.
+/// Finds the row and the mount that a record's key belongs to. A key consists of hashes, so it does not show
+/// them.
 pub struct RecordIndex<'m> {
-    /// The cluster's first, then each mount's.
+    /// The cluster's own ranges first, then the ranges of each mount.
     pub ranges: Vec<RecordRange<'m>>,
     by_prefix: HashMap<Vec<u8>, usize>,
 }
@@ -234,9 +248,10 @@ impl<'m> RecordIndex<'m> {
         self.position(key).map(|at| &self.ranges[at])
     }
 
-    /// The place of a key's range in `ranges`.
+    /// Returns the index in `ranges` of the range that contains `key`.
     pub fn position(&self, key: &[u8]) -> Option<usize> {
-        // The keys of some kinds do not consist of whole segments.
+        // Try the longest prefix first. The kind's byte alone is tried last, because the keys of some kinds
+        // do not consist of whole segments.
         let mut prefixes = std::iter::successors(Some(key), |key| parent_key(key)).chain(key.get(..1));
         prefixes.find_map(|prefix| self.by_prefix.get(prefix).copied())
     }

@@ -15,7 +15,7 @@ impl Engines {
         self.0.iter().copied()
     }
 
-    /// The engine that answers below a mount.
+    /// Returns the engine that serves a mount.
     pub fn of(self, mount: &Mount) -> Result<&'static dyn Engine, Error> {
         self.iter().find(|engine| engine.serves(mount)).ok_or_else(|| {
             let path = mount.path();
@@ -24,7 +24,7 @@ impl Engines {
         })
     }
 
-    /// The engine whose mounts are enabled under this type.
+    /// Returns the engine that can be mounted under this type name.
     pub fn of_type(self, engine_type: &str) -> Result<&'static dyn Engine, Error> {
         self.iter().find(|engine| engine.types().contains(&engine_type)).ok_or_else(|| {
             let types: Vec<&str> = self.iter().flat_map(Engine::types).collect();
@@ -43,7 +43,7 @@ impl Engines {
         self.iter().find(|engine| engine.name() == name)?.schedule()
     }
 
-    /// The mount that a full path leads to, its engine, and the path below it.
+    /// Resolves a full path to its mount, the mount's engine, and the path below the mount.
     pub fn resolve<'t, 'p>(
         self,
         table: &'t MountTable,
@@ -53,7 +53,7 @@ impl Engines {
         Some((mount, self.iter().find(|engine| engine.serves(mount))?, rest))
     }
 
-    /// The endpoint that answers an operation at a full path.
+    /// Returns the endpoint that handles an operation at a full path.
     pub fn endpoint(self, table: &MountTable, operation: Operation, path: &str) -> Option<&'static Endpoint> {
         let (_, engine, rest) = self.resolve(table, path)?;
         endpoint::find(engine.endpoints(), rest).filter(|endpoint| endpoint.supports(operation))
@@ -64,8 +64,9 @@ impl Engines {
         self.endpoint(table, operation, path).is_some_and(|endpoint| endpoint.sudo.contains(&operation))
     }
 
-    /// The API path for a secret's path as people type it, and its mount: at a mount that keeps versions, `secret/a` is
-    /// `secret/data/a`. `None`: it is an API path already, or of nothing.
+    /// Expands a secret's path, as people type it, to its mount and API path. For example, `secret/a` becomes
+    /// `secret/data/a` at a mount that keeps versions. Returns `None` if the path is already an API path, or
+    /// is in no mount.
     pub fn api_path<'t>(
         self,
         table: &'t MountTable,
@@ -92,7 +93,8 @@ impl Engines {
         found.map_or_else(Vec::new, |(mount, below, engine)| engine.rule_warnings(mount.path(), below, rule))
     }
 
-    /// Names the record that a write to this path changes. The table may be outdated: the name only saves conflicts.
+    /// Returns a name for the record that a write to this path changes. The table may be outdated, because
+    /// the name only serves to avoid conflicts.
     pub fn record_of(self, table: &MountTable, path: &str) -> String {
         match self.resolve(table, path) {
             Some((mount, engine, rest)) => format!("{}{}", mount.path(), engine.record_of(rest)),

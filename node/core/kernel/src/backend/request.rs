@@ -19,20 +19,20 @@ use crate::query::Query;
 #[derive(Clone, Copy)]
 pub struct Request<'a> {
     pub operation: Operation,
-    /// A read whose answer goes without its body.
+    /// Whether this is a HEAD request: a read whose response is sent without its body.
     pub is_head: bool,
-    /// Below the mount, decoded, without a leading slash; lists may end in one slash.
+    /// The decoded path below the mount, without a leading slash. The path of a list may end in one slash.
     pub path: &'a str,
-    /// With the mount.
+    /// The path including the mount.
     pub full_path: &'a str,
-    /// That of the endpoint, once the request is routed: see [`Request::param`].
+    /// The endpoint's pattern, once the request is routed. See [`Request::param`].
     pub pattern: &'static str,
     pub query: &'a Query,
-    /// Empty if there is none, or if the endpoint takes a raw body.
+    /// The JSON body. Empty if the request has none, or if the endpoint takes a raw body.
     pub body: &'a Map<String, Value>,
     /// Empty unless the endpoint takes a raw body.
     pub raw_body: &'a [u8],
-    /// Those of the headers that the endpoint has asked for and the client has sent.
+    /// The headers that the endpoint declares and the client has sent.
     pub headers: &'a [(String, String)],
     pub requester: Requester<'a>,
     /// The client's address, if it is known.
@@ -41,16 +41,17 @@ pub struct Request<'a> {
     pub certificates: Option<&'a [Bytes]>,
     /// Second factors that were sent with a login.
     pub codes: &'a Codes,
-    /// Of the effects that earlier decisions about this request have asked for.
+    /// The results of the effects that earlier decisions about this request asked for.
     pub results: &'a EffectResults,
-    /// For an engine that reads from another engine's mount.
+    /// All engines of the server, for an engine that reads from another engine's mount.
     pub engines: Engines,
-    /// For references between secrets. `None`: all are refused.
+    /// The caller's rights, for resolving references between secrets. With `None`, all references are
+    /// refused.
     pub read_rights: Option<&'a dyn ReadRights>,
 }
 
 impl<'a> Request<'a> {
-    /// A request of a caller of whom nothing is known, before any effect.
+    /// Creates a request from an unknown caller, for which no effect has run yet.
     pub fn new(operation: Operation, path: &'a str, query: &'a Query, body: &'a Map<String, Value>) -> Self {
         Self {
             operation,
@@ -72,8 +73,9 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// The segment that `{name}` stands for in the endpoint's pattern. `{path}` gives all the rest, with its last slash.
-    /// Empty if the pattern has no such name.
+    /// Returns the path segment that matches `{name}` in the endpoint's pattern. For `{path}`, returns the
+    /// whole rest of the path, including a final slash. Returns an empty string if the pattern has no such
+    /// name.
     pub fn param(&self, name: &str) -> &'a str {
         let mut rest = self.path;
         for part in self.pattern.split('/') {

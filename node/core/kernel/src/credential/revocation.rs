@@ -1,5 +1,6 @@
-//! Revocations of all that somebody got or made until a time. They reach credentials that have no record, and belong to the cluster:
-//! so they outlive mounts, entities and restores.
+//! Revocations of all credentials that somebody received or made before a given time. They also cover
+//! credentials that have no record. They belong to the cluster, so they outlive mounts, entities and
+//! restores.
 //!
 //! ```text
 //! Revocation [id]   of an entity, or of a credential
@@ -17,16 +18,19 @@ use crate::restore::{Difference, Outcome};
 use crate::view::View;
 use crate::{format, stored};
 
-/// For operators.
+/// The name of these records in reports for operators.
 pub const NAME: &str = "revocations by holder";
-/// Each node dates credentials by its own estimate of the cluster's time, and some are made while a revocation is on its way.
+/// How far into the future a revocation reaches. Each node dates credentials by its own estimate of the
+/// cluster's time, and some credentials are made while the revocation is being committed.
 const MARGIN_MS: u64 = 10 * 60 * 1_000;
 
-/// Unix milliseconds of the cluster's time until which credentials are revoked; 0: none is.
+/// Revokes the credentials that were issued before these times, in Unix milliseconds of the cluster's time. A
+/// time of 0 revokes nothing.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub struct Revocation {
-    /// Those that the entity holds, or the credential itself.
+    /// Applies to the credentials that the entity holds, or to the revoked credential itself.
     pub held_ms: u64,
+    /// Applies to the credentials that the entity or credential has made.
     pub made_ms: u64,
 }
 
@@ -34,8 +38,10 @@ pub fn load(view: &dyn View, barrier: &Barrier, id: &str) -> Result<Option<Revoc
     Ok(stored::load(view, barrier, &barrier.key(Kind::Revocation, [id]), 0)?.map(|found| found.value))
 }
 
-/// Revokes what `id` holds or is, and if `with_made`, what it made. `id` must have ended for good. Writes nothing if that was done
-/// before, or while a member would ignore it.
+/// Revokes the credential `id`, or the credentials that the entity `id` holds. With `with_made`, also revokes
+/// the credentials that `id` made. `id` must have ended for good.
+///
+/// Writes nothing if this was done before, or while a member of an earlier release would ignore the record.
 pub fn put(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -49,6 +55,7 @@ pub fn put(
     if is_done || ctx.view.format() < format::HISTORY {
         return Ok(());
     }
+
     let until_ms = ctx.now_ms.saturating_add(MARGIN_MS);
     txn.require(key.clone(), before.map_or(0, |before| before.revision));
     let revocation = Revocation { held_ms: until_ms, made_ms: if with_made { until_ms } else { 0 } };
@@ -56,7 +63,7 @@ pub fn put(
     stored::put(ctx, txn, &plain_key(Kind::Revocation), "newest", &until_ms, 0)
 }
 
-/// Whether a credential is revoked. `ids` are its own and that of its holder.
+/// Whether a revocation covers a credential. `ids` are the credential's own ID and the ID of its holder.
 pub fn covers(
     view: &dyn View,
     barrier: &Barrier,
@@ -64,15 +71,18 @@ pub fn covers(
     maker: &Maker,
     issued_ms: u64,
 ) -> Result<bool, Error> {
+    // A credential that is newer than every revocation needs only this cached read.
     let newest = stored::load_cached::<u64>(view, barrier, &plain_key(Kind::Revocation), 0)?;
     if newest.is_none_or(|newest| newest.value < issued_ms) {
         return Ok(false);
     }
+
     for id in ids.iter().filter(|id| !id.is_empty()) {
         if load(view, barrier, id)?.is_some_and(|found| issued_ms < found.held_ms) {
             return Ok(true);
         }
     }
+
     for id in maker.ids() {
         if load(view, barrier, id)?.is_some_and(|found| issued_ms < found.made_ms) {
             return Ok(true);
@@ -81,7 +91,7 @@ pub fn covers(
     Ok(false)
 }
 
-/// The later times count, whichever state is the newer.
+/// Merges a revocation record in a restore. The record with the later times wins, whichever state is newer.
 pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
     let is_later = if difference.key == plain_key(Kind::Revocation) {
         let [restored, present] = [difference.load_restored::<u64>(ctx)?, difference.load_present(ctx)?]
@@ -96,6 +106,7 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
         }
         present > restored
     };
+
     if is_later {
         difference.take_present(txn);
     }
