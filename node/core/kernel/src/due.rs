@@ -26,7 +26,7 @@ const TIME_BYTES: usize = 8;
 /// Something that falls due.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Item {
-    /// The lease with this id ends, or an intent was not completed.
+    /// The lease with this ID expires, or the creation of its secret was not completed in time.
     Lease(String),
     /// All leases of this owner end: of a token, or of a mount.
     Owner(String),
@@ -46,7 +46,7 @@ impl Item {
         }
     }
 
-    /// From the path that its entry is sealed with.
+    /// Parses an item from the path that its entry is sealed with.
     pub fn parse(name: &str) -> Result<Self, Error> {
         match name.split_once(':') {
             Some((LEASE, id)) => Ok(Self::Lease(id.to_owned())),
@@ -69,13 +69,13 @@ pub struct Entry {
     /// Unix milliseconds of the cluster's time.
     pub due_ms: u64,
     pub item: Item,
-    /// Of the entry's record.
+    /// The revision of the entry's record.
     pub revision: u64,
 }
 
-/// The next thing to do about an item.
+/// The next step in processing a due item.
 pub enum Step {
-    /// Nothing: another change has settled it, or it is held.
+    /// There is nothing to do: another change has settled the item, or a hold delays it.
     Settled,
     Commit(Txn),
     /// Commit the intent unless it is empty, run the effect, and decide again with its result.
@@ -92,10 +92,11 @@ impl Step {
     }
 }
 
-/// How long a request for an item may take, in milliseconds.
+/// Maximum duration of an external request for a due item, in milliseconds.
 pub const ANSWER_MS_MAX: u64 = 12_000;
 
-/// The key of the entry for an item that is due at `due_ms`.
+/// Returns the key of the entry for an item that is due at `due_ms`. The time comes first, so that entries
+/// sort by it.
 pub fn key(barrier: &Barrier, due_ms: u64, item: &Item) -> Vec<u8> {
     let mut key = plain_key(Kind::Due);
     key.extend_from_slice(&due_ms.to_be_bytes());
@@ -109,7 +110,7 @@ pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, due_ms: u64, item: &Item) -> Re
     stored::put(ctx, txn, &key, &item.name(), &(), 0)
 }
 
-/// Up to `count` entries that are due by now, starting after `after` or from the beginning.
+/// Returns up to `count` entries that are due by now, starting after the key `after` or from the beginning.
 pub fn entries(ctx: &Context<'_>, after: Option<&[u8]>, count: usize) -> Result<Vec<Entry>, Error> {
     let mut entries = Vec::new();
     scan(ctx.view, &plain_key(Kind::Due), after.map(right_after).as_deref(), |key, record| {
@@ -124,7 +125,7 @@ pub fn entries(ctx: &Context<'_>, after: Option<&[u8]>, count: usize) -> Result<
     Ok(entries)
 }
 
-/// The first entry that [`entries`] would return.
+/// Returns the first entry that [`entries`] would return.
 pub fn next(ctx: &Context<'_>, after: Option<&[u8]>) -> Result<Option<Entry>, Error> {
     Ok(entries(ctx, after, 1)?.pop())
 }
@@ -134,7 +135,7 @@ fn time_in(key: &[u8]) -> Option<u64> {
     rest.first_chunk::<TIME_BYTES>().map(|time| u64::from_be_bytes(*time))
 }
 
-/// How long the first entry has been due, in milliseconds; 0: nothing is.
+/// Returns how long the first entry has been due, in milliseconds, or 0 if nothing is due.
 pub fn late_ms(view: &dyn View, now_ms: u64) -> Result<u64, Error> {
     let index = plain_key(Kind::Due);
     let first = view.cursor_below(&index).seek(&index)?;
@@ -142,26 +143,30 @@ pub fn late_ms(view: &dyn View, now_ms: u64) -> Result<u64, Error> {
     Ok(due_ms.map_or(0, |due_ms| now_ms.saturating_sub(due_ms)))
 }
 
-/// What an entry of the index names.
+/// Returns the item that an entry of the index names.
 pub fn item(barrier: &Barrier, key: &[u8], record: &Record) -> Result<Item, Error> {
     Item::parse(&barrier.open(key, &record.sealed)?.path)
 }
 
-/// Takes an entry of a mount in the trash out of the index, until [`unpark`].
+/// Moves an entry out of the index while its mount is in the trash, until [`unpark`].
 pub fn park(ctx: &mut Context<'_>, txn: &mut Txn, entry: &Entry, mount_uuid: &str) -> Result<(), Error> {
     txn.delete(entry.key.clone());
     let name = entry.item.name();
     let key = ctx.barrier.key(Kind::ParkedDue, [mount_uuid, &hex::encode(&entry.key)]);
     stored::put(ctx, txn, &key, &name, &Some(entry.due_ms), 0)?;
-    // No transaction can require a range of keys, so this record changes with every entry.
+
+    // A transaction cannot require a range of keys. So this one record is rewritten for every parked entry,
+    // and `unpark` requires its revision.
     stored::put(ctx, txn, &ctx.barrier.key(Kind::ParkedDue, [mount_uuid]), "", &None::<u64>, 0)
 }
 
-/// Puts the parked entries of a mount back. They keep their times, by which their records know them.
+/// Puts a mount's parked entries back into the index. They keep their due times, because their items' records
+/// find them by those times.
 pub fn unpark(ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str) -> Result<(), Error> {
     let (view, barrier) = (ctx.view, ctx.barrier);
     let prefix = barrier.key(Kind::ParkedDue, [mount_uuid]);
     txn.require(prefix.clone(), view.stamp(&prefix)?.map_or(0, |stamp| stamp.revision));
+
     scan(view, &prefix, None, |key, _| {
         txn.delete(key.to_vec());
         if let Some((name, parked)) = stored::load_named::<Option<u64>>(view, barrier, key, 0)?

@@ -16,29 +16,30 @@ use crate::scan::scan;
 use crate::stored;
 use crate::view::View;
 
-/// Pause after the first failure. It doubles each time.
+/// Base of the backoff. It doubles with each failure, so the pause after the first failure is twice this.
 const PAUSE_MS: u64 = 1_000;
-/// Failures after which work is listed: they take about a minute.
+/// Number of failures after which work is listed. With the backoff, they take about a minute.
 const FAILURES_SHOWN: u32 = 6;
-/// At a system that hangs they take far longer, so work is also listed once it has failed for this long.
+/// Work is also listed once it has been failing for this long, because each failure takes far longer at a
+/// system that hangs.
 const SHOWN_AFTER_MS: u64 = 40_000;
-/// How long a rotation or password stays listed that is not tried again: its mount may be gone.
+/// How long a rotation or password stays listed if it is not retried, for example because its mount is gone.
 const FORGOTTEN_MS: u64 = 15 * 60 * 1_000;
 /// The limit at which counting stops.
 const COUNT_MAX: u64 = 100_000;
 
-/// How often something has failed, and why it did the last time.
+/// How often some work has failed, and the last error.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
     pub times: u32,
-    /// Unix milliseconds of the cluster's time.
+    /// Time of the first failure, in Unix milliseconds of the cluster's time.
     #[serde(default)]
     pub since_ms: u64,
     pub message: String,
 }
 
 impl Failure {
-    /// Adds one failure to those in `before`.
+    /// Returns `before` with one more failure, or a first failure at `now_ms`.
     pub fn after(before: Option<Self>, now_ms: u64, message: String) -> Self {
         let (times, since_ms) = before.map_or((0, now_ms), |before| (before.times, before.since_ms));
         Self { times: times.saturating_add(1), since_ms, message }
@@ -50,18 +51,18 @@ impl Failure {
         last.insert(failure).pause_ms(pause_ms_max)
     }
 
-    /// How long to wait until it is tried again.
+    /// Returns the backoff before the next retry.
     pub fn pause_ms(&self, max_ms: u64) -> u64 {
         PAUSE_MS.saturating_mul(1 << self.times.min(20)).min(max_ms)
     }
 }
 
-/// What can fail.
+/// The kinds of work whose failures are listed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Work {
-    /// Of the secret of a lease.
+    /// The revocation of a lease's secret.
     Revocation,
-    /// Of the password of a static role.
+    /// The rotation of a static role's password.
     Rotation,
     /// A login with the password that a static role hands out.
     Password,
@@ -76,7 +77,8 @@ impl Work {
         }
     }
 
-    /// The name of its list, which takes the place of a lease owner in the key.
+    /// Returns the name of the list for this kind of work. In keys, the name takes the place of a lease
+    /// owner.
     fn list(self) -> &'static str {
         match self {
             Self::Revocation => "irrevocable",
@@ -85,7 +87,8 @@ impl Work {
         }
     }
 
-    /// How often it must have failed to be listed. A rejected password is not a transient fault.
+    /// Returns how many failures it takes for the work to be listed. One is enough for a rejected password,
+    /// which is not a transient fault.
     fn failures_shown(self) -> u32 {
         if self == Self::Password { 1 } else { FAILURES_SHOWN }
     }
@@ -94,6 +97,8 @@ impl Work {
         barrier.key(Kind::LeaseOwner, [self.list()])
     }
 
+    /// Returns the key of a list entry. The time precedes the name's hash, so that the oldest entry sorts
+    /// first.
     fn key(self, barrier: &Barrier, since_ms: u64, name: &str) -> Vec<u8> {
         let mut key = self.prefix(barrier);
         let named = barrier.key(Kind::LeaseOwner, [self.list(), name]).split_off(key.len());
@@ -103,7 +108,7 @@ impl Work {
     }
 }
 
-/// Lists work that has failed again, once it has failed often or long enough.
+/// Adds work that has just failed to its list, once it has failed often enough or for long enough.
 pub fn list(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -114,17 +119,19 @@ pub fn list(
     let is_old = ctx.now_ms.saturating_sub(failure.since_ms) >= SHOWN_AFTER_MS;
     let (is_news, expires_ms) = match work {
         Work::Revocation if failure.times >= FAILURES_SHOWN => (failure.times == FAILURES_SHOWN, 0),
-        // A revocation expires here too: an earlier release would not take it off the list.
+        // These entries expire. That includes a revocation that is listed only for its age, because an
+        // earlier release would not take it off the list.
         _ => (is_old || failure.times >= work.failures_shown(), ctx.now_ms.saturating_add(FORGOTTEN_MS)),
     };
     if !is_news {
         return Ok(());
     }
+
     let key = work.key(ctx.barrier, failure.since_ms, name);
     stored::put(ctx, txn, &key, name, &(), expires_ms)
 }
 
-/// Takes it off the list: it has succeeded, or is not wanted any more.
+/// Removes work from its list, because it has succeeded or is no longer wanted.
 pub fn unlist(barrier: &Barrier, txn: &mut Txn, work: Work, name: &str, failure: &Failure) {
     txn.delete(work.key(barrier, failure.since_ms, name));
 }
@@ -143,7 +150,8 @@ pub fn each(
     Ok(())
 }
 
-/// The first names on a list, with the times since when they fail, in Unix milliseconds of the cluster's time.
+/// Returns the `count` oldest names on a list, each with the time of its first failure in Unix milliseconds
+/// of the cluster's time.
 pub fn oldest(ctx: &Context<'_>, work: Work, count: usize) -> Result<Vec<(u64, String)>, Error> {
     let prefix = work.prefix(ctx.barrier);
     let mut seen = Vec::new();
@@ -167,9 +175,9 @@ fn since_ms(key: &[u8], prefix: &[u8]) -> Result<u64, Error> {
 /// A summary of one list.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct Overview {
-    /// 100000 at most: more are not counted.
+    /// The number of entries. Counting stops at 100000.
     pub count: u64,
-    /// Since when the oldest fails, in Unix milliseconds of the cluster's time.
+    /// Time of the oldest entry's first failure, in Unix milliseconds of the cluster's time.
     pub oldest_ms: Option<u64>,
 }
 

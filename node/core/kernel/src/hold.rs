@@ -1,8 +1,9 @@
 //! A hold makes due work wait, because another cluster may still be doing the same work in the same systems.
 //!
-//! A cluster that has restored another cluster's backup has that cluster's leases and rotation schedules. If it acted on them, a
-//! rehearsal would drop the users of production and change its passwords. The same holds for a mount that was imported from a
-//! server that still runs. Only an operator knows when the other one has stopped.
+//! A cluster that has restored another cluster's backup has that cluster's leases and rotation schedules. If
+//! it acted on them, a rehearsal would drop production's users and change production's passwords. The same is
+//! true of a mount that was imported from a server that still runs. Only an operator knows when the other
+//! cluster or server has stopped.
 //!
 //! A hold does not delay work that a request asks for, nor the revocation of leases that this cluster issued
 //! itself.
@@ -28,7 +29,7 @@ const PATH: &str = "hold";
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Scope {
-    /// All that came with another cluster's backup, and scheduled backups.
+    /// All due work that came with another cluster's backup, and scheduled backups.
     Cluster,
     /// The rotations and the imported leases of the mounts with these uuids.
     Mounts(BTreeSet<String>),
@@ -48,18 +49,20 @@ pub struct Hold {
     pub scope: Scope,
     /// Unix milliseconds of the cluster's time.
     pub since_ms: u64,
-    /// For operators.
+    /// The reason that operators are shown.
     pub reason: String,
-    /// This is production, not a copy: only work waits that could harm a first site that still runs.
+    /// Whether this cluster is a promoted site, and so is production and not a copy. Then the hold only
+    /// delays work that could harm the old site if that still runs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_promotion: bool,
-    /// Of its record. Records with a lower revision are as the backup had them.
+    /// The revision of the hold's own record. After a restore, records with a lower revision are as the
+    /// backup had them.
     #[serde(skip)]
     pub revision: u64,
 }
 
 impl Hold {
-    /// `None`: nothing is held.
+    /// Loads the hold, or returns `None` if nothing is held.
     pub fn load(view: &dyn View, barrier: &Barrier) -> Result<Option<Self>, Error> {
         let found = stored::load::<Self>(view, barrier, &plain_key(Kind::Hold), 0)?;
         Ok(found.map(|found| Self { revision: found.revision, ..found.value }))
@@ -82,16 +85,18 @@ impl Hold {
         let mut since_ms = ctx.now_ms;
         let mut revision = 0;
         if let Some(hold) = Self::load(ctx.view, ctx.barrier)? {
-            // The hold of the cluster covers them, and its revision must stay that of the restore.
+            // A hold of the whole cluster already covers the mounts. It must not be rewritten, because its
+            // revision marks the restore.
             let Scope::Mounts(held) = hold.scope else { return Ok(()) };
             mounts.extend(held);
             (since_ms, revision) = (hold.since_ms, hold.revision);
         }
+
         txn.require(plain_key(Kind::Hold), revision);
         Self { scope: Scope::Mounts(mounts), since_ms, reason, is_promotion: false, revision }.put(ctx, txn)
     }
 
-    /// Holds a mount in the transaction that gives it due work of another server.
+    /// Holds a mount, in the transaction that imports another server's due work into it.
     pub fn add_imported(ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str) -> Result<(), Error> {
         if is_held(ctx, mount_uuid)? {
             return Ok(());
@@ -113,7 +118,8 @@ impl Hold {
         self.scope == Scope::Cluster && !self.is_promotion
     }
 
-    /// Whether a lease is the other cluster's, and no request to this one has revoked it.
+    /// Whether the hold delays a lease's revocation: the lease belongs to the other cluster, and no request
+    /// to this cluster has revoked it.
     pub fn keeps(&self, StoredLease { revision, lease, .. }: &StoredLease) -> bool {
         let is_untouched = *revision < self.revision;
         let is_older = lease.issued_ms <= self.since_ms && lease.state != State::Ending;
@@ -130,17 +136,17 @@ impl Hold {
     }
 }
 
-/// Whether a mount is held, alone or with the cluster.
+/// Whether a mount is held, by itself or as part of the whole cluster.
 pub fn is_held(ctx: &Context<'_>, mount_uuid: &str) -> Result<bool, Error> {
     Ok(Hold::load(ctx.view, ctx.barrier)?.is_some_and(|hold| hold.covers(mount_uuid)))
 }
 
-/// As [`Hold::is_copy`].
+/// Whether there is a hold for which [`Hold::is_copy`] is true.
 pub fn is_copy(ctx: &Context<'_>) -> Result<bool, Error> {
     Ok(Hold::load(ctx.view, ctx.barrier)?.is_some_and(|hold| hold.is_copy()))
 }
 
-/// The hold of a promoted site that is not activated yet.
+/// Returns the hold if this cluster is a promoted site that is not activated yet.
 pub fn of_promotion(ctx: &Context<'_>) -> Result<Option<Hold>, Error> {
     Ok(Hold::load(ctx.view, ctx.barrier)?.filter(|hold| hold.is_promotion))
 }

@@ -10,15 +10,15 @@ use crate::error::Error;
 use crate::scan::right_after;
 use crate::stored::{self, Stored};
 
-/// The most jobs that are scanned to find one batch.
+/// Maximum number of jobs that are scanned to find one batch.
 const JOBS_SCANNED_MAX: usize = 64;
 
-/// The next batch of work for jobs of this kind. `plan_batch` is given a job and its key; its transaction
-/// requires that the job has not changed. A job that cannot be processed, or not yet (`false`), stays and
-/// does not block the others.
+/// Plans the next batch of work for jobs of this kind. `plan_batch` gets a job and its key, and the
+/// transaction requires that the job has not changed. A job for which `plan_batch` fails, or returns `false`
+/// for "not yet", stays in the queue and does not block the others.
 ///
 /// # Errors
-/// [`Error::View`]. The error of the first job that cannot be processed, if there is none that can.
+/// [`Error::View`]. Also the error of the first job that failed, if no job yields a batch.
 pub fn next_batch<N: DeserializeOwned>(
     ctx: &mut Context<'_>,
     kind: Kind,
@@ -30,6 +30,7 @@ pub fn next_batch<N: DeserializeOwned>(
     for _ in 0..JOBS_SCANNED_MAX {
         let found = ctx.view.cursor_below(&jobs).seek(&from)?.filter(|(key, _)| key.starts_with(&jobs));
         let Some((key, _)) = found else { break };
+
         let mut txn = Txn::default();
         let planned = stored::load(ctx.view, ctx.barrier, &key, 0).and_then(|note| match note {
             Some(Stored { revision, value, .. }) => {
@@ -38,6 +39,7 @@ pub fn next_batch<N: DeserializeOwned>(
             }
             None => Ok(false),
         });
+
         match planned {
             Ok(true) => return Ok(Some(txn)),
             Ok(false) => {}

@@ -13,7 +13,7 @@ use crate::time::time_text;
 
 /// The first storage format whose releases know the trash, protected paths and last reads.
 pub const SINCE_FORMAT: u32 = 7;
-/// The retention of a new cluster.
+/// How long a new cluster keeps deleted items in the trash.
 pub const RETENTION_DEFAULT_S: u64 = 7 * 86_400;
 /// The query parameter by which a deletion skips the trash.
 pub const PURGE: &str = "purge";
@@ -33,14 +33,17 @@ impl Deletion {
         Ok(Self { skips_trash, by: requester.name() })
     }
 
-    /// For a deletion that the trash does not take.
+    /// Returns the warning that the trash is off, for a deletion that did not go to the trash. Returns `None`
+    /// if the client asked to skip the trash.
     pub fn trash_off_warning(&self) -> Option<String> {
         (!self.skips_trash).then(|| WARNING_TRASH_OFF.to_owned())
     }
 
-    /// Until when the trash keeps what is deleted now, in Unix milliseconds; `None`: not at all.
+    /// Returns the time until which the trash keeps an item that is deleted now, in Unix milliseconds.
+    /// Returns `None` if the item does not go to the trash.
     pub fn purge_ms(&self, ctx: &Context<'_>, retention_s: u64) -> Option<u64> {
-        // It must still be there if the cluster's time follows the clocks.
+        // Add a pending clock jump, so that the item is still in the trash if the cluster's time follows the
+        // clocks.
         let now_ms = ctx.now_ms + ctx.view.clock_jump().ahead_ms;
         (retention_s > 0 && !self.skips_trash)
             .then(|| now_ms.saturating_add(retention_s.saturating_mul(1_000)))

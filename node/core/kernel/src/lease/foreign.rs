@@ -1,4 +1,4 @@
-//! Leases that Vault or OpenBao has issued, as an engine takes them over.
+//! Leases that Vault or OpenBao issued, in the form in which an engine takes them over.
 
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
@@ -10,32 +10,34 @@ use crate::context::Context;
 use crate::error::Error;
 use crate::stored::has_expired;
 
-/// The latest time and the longest duration, in milliseconds: a thousand years, so that all sums can be shown as dates.
+/// Upper bound for imported times and durations, in milliseconds. It is a thousand years, so that every sum
+/// of them can still be shown as a date.
 const TIME_MS_MAX: u64 = 1_000 * 366 * 24 * 3_600 * 1_000;
 
-/// What the other server has stored of a secret.
+/// The data that the other server stored about a leased secret.
 pub struct ForeignLease<'a> {
-    /// Where it was asked for, below the mount: `creds/ROLE`.
+    /// The path below the mount at which the secret was requested, such as `creds/ROLE`.
     pub path: &'a str,
-    /// What its engine kept for renewals and the revocation.
+    /// The data that the other server's engine kept for renewals and the revocation.
     pub internal: &'a Map<String, Value>,
-    /// What its client was given.
+    /// The data that the client received.
     pub data: &'a Map<String, Value>,
 }
 
-/// The engine's part of the lease here, as in [`super::secret::NewSecret`].
+/// The fields of an imported lease that the engine supplies, as in [`super::secret::NewSecret`].
 #[derive(Default)]
 pub struct Adopted {
     pub group: String,
     pub data: Value,
-    /// As the role says; 0: as the lease or else the mount does.
+    /// The role's TTL, or 0 to use the TTL of the imported lease or else of the mount.
     pub ttl_s: u64,
     pub max_ttl_s: u64,
-    /// The password or key by which a leak finds the lease; empty: none.
+    /// The password or key that the client received, so that a leak can be traced to the lease. Empty if
+    /// there is none.
     pub handed_out: Zeroizing<String>,
 }
 
-/// The path of a lease, and the last segment of its ID.
+/// Splits a lease ID into the lease's path and the last segment.
 pub fn split_id(id: &str) -> Result<(&str, &str), Error> {
     let is_usable =
         SecretPath::parse(id).is_ok() && !id.split('/').any(str::is_empty) && record::hash_in(id).is_none();
@@ -50,7 +52,8 @@ pub fn check_times(times_ms: &[u64]) -> Result<(), Error> {
     }
 }
 
-/// Turns times by the wall clock into the cluster's, which may be ahead. By whole seconds, so that they usually stay as they are.
+/// Converts wall-clock times to the cluster's time, which may be ahead. The offset is rounded down to whole
+/// seconds, so that the times usually stay unchanged.
 pub fn to_cluster_time(ctx: &Context<'_>, times_ms: &mut [&mut u64]) {
     let ahead_ms = ctx.now_ms.saturating_sub(ctx.agreed_ms) / 1_000 * 1_000;
     for time_ms in times_ms.iter_mut().filter(|time_ms| ***time_ms > 0) {
@@ -58,7 +61,8 @@ pub fn to_cluster_time(ctx: &Context<'_>, times_ms: &mut [&mut u64]) {
     }
 }
 
-/// The revision of a record, which `txn` comes to require; 0: the key is free.
+/// Returns the revision of the record at `key`, and makes `txn` require it. Returns 0 if the record is absent
+/// or has expired.
 pub fn revision(ctx: &Context<'_>, txn: &mut Txn, key: Vec<u8>) -> Result<u64, Error> {
     let stamp = ctx.view.stamp(&key)?.filter(|stamp| !has_expired(stamp.expires_at_ms, ctx.now_ms));
     let revision = stamp.map_or(0, |stamp| stamp.revision);
@@ -66,7 +70,8 @@ pub fn revision(ctx: &Context<'_>, txn: &mut Txn, key: Vec<u8>) -> Result<u64, E
     Ok(revision)
 }
 
-/// The parser's own message might repeat a secret.
+/// Returns the error for an import that cannot be parsed. The parser's own message is not used, because it
+/// might repeat a secret.
 pub fn malformed() -> Error {
     Error::invalid(
         "a field is unknown or of the wrong type: import with the cluster's own release of conclave",

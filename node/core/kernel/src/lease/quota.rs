@@ -1,9 +1,9 @@
 //! Lease-count quotas: the maximum number of leases below a path, or from the logins of a role.
 //!
-//! The rules are one sealed record. How many leases there are is counted by the state itself, as
-//! records come and go ([`conclave_proto::counted`]); a new lease requires that the count is below
-//! the limit when it is applied. So a check costs one read, and concurrent requests at any nodes
-//! never exceed the limit.
+//! All rules are stored in one sealed record. Storage itself counts the leases as their records are written
+//! and deleted ([`conclave_proto::counted`]). The transaction of a new lease requires that the count is below
+//! the limit when it is applied. So a check costs one read, and concurrent requests on any nodes never exceed
+//! the limit.
 
 use std::cmp::Reverse;
 
@@ -19,28 +19,30 @@ use crate::lease::record;
 use crate::stored;
 use crate::view::View;
 
-/// Rules of a cluster at most: each new lease is checked against them.
+/// Maximum number of rules in a cluster. Each new lease is checked against them.
 const RULES_MAX: usize = 1_000;
 
 /// A lease-count quota.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseRule {
     pub name: String,
-    /// Empty: all leases. Else those at or below this path, which ends in a slash if it is a mount's.
+    /// The rule covers the leases at or below this path, or all leases if it is empty. A mount's path ends in
+    /// a slash.
     pub path: String,
-    /// Only leases from logins with this role at the mount; empty: all.
+    /// If not empty, the rule covers only leases from logins with this role at the mount.
     pub role: String,
     pub max_leases: u64,
 }
 
-/// All rules, the most specific first: only the first one that fits counts.
+/// All rules, the most specific first. Only the first rule that matches a lease applies.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseQuotas {
     pub rules: Vec<LeaseRule>,
 }
 
 impl LeaseRule {
-    /// Whether it counts a lease at `path`. `role`: that of the login that the lease comes from, if it does.
+    /// Whether the rule covers a lease at `path`. `role` is the login's role, if the lease comes from a
+    /// login.
     pub fn fits(&self, path: &str, role: Option<&str>) -> bool {
         self.is_above(path) && (self.role.is_empty() || role == Some(&self.role))
     }
@@ -50,12 +52,13 @@ impl LeaseRule {
         record::segments(&self.path).all(|segment| path.next() == Some(segment))
     }
 
+    /// Returns the sort key of the rule: rules with a role come first, and then longer paths.
     pub fn precedence(&self) -> (bool, Reverse<usize>) {
         (self.role.is_empty(), Reverse(record::segments(&self.path).count()))
     }
 
-    /// The key of the counter for the leases that it limits. `mount_uuid`: that of the mount at
-    /// `path`, if there is a role.
+    /// Returns the key of the counter for the leases that the rule limits. `mount_uuid` identifies the mount
+    /// at `path`, and is only used if the rule has a role.
     fn count_key(&self, barrier: &Barrier, mount_uuid: &str) -> Option<Vec<u8>> {
         counted::count_key(&match self.role.as_str() {
             "" => record::key(barrier, &self.path),
@@ -63,7 +66,7 @@ impl LeaseRule {
         })
     }
 
-    /// The current number of leases.
+    /// Returns the current number of leases that the rule limits.
     pub fn count(&self, view: &dyn View, barrier: &Barrier, mount_uuid: &str) -> Result<u64, Error> {
         let key = self.count_key(barrier, mount_uuid);
         key.map_or(Ok(0), |key| record::number_at(view, &key))
@@ -71,13 +74,13 @@ impl LeaseRule {
 }
 
 impl LeaseQuotas {
-    /// All rules, with the revision of their record; 0: there never was a rule.
+    /// Loads all rules and the revision of their record. The revision is 0 if there never was a rule.
     pub fn load(view: &dyn View, barrier: &Barrier) -> Result<(Self, u64), Error> {
         let stored = stored::load(view, barrier, &record_key(), 0)?;
         Ok(stored.map_or_else(Default::default, |stored| (stored.value, stored.revision)))
     }
 
-    /// In the order of their precedence.
+    /// Returns the rules in order of precedence.
     pub fn rules(&self) -> &[LeaseRule] {
         &self.rules
     }
@@ -86,8 +89,10 @@ impl LeaseQuotas {
         self.rules.iter().find(|rule| rule.name == name)
     }
 
+    /// Adds a rule, or replaces the rule of the same name.
     pub fn insert(&mut self, rule: LeaseRule) -> Result<(), Error> {
         self.rules.retain(|other| other.name != rule.name);
+
         let is_twin = |other: &&LeaseRule| other.path == rule.path && other.role == rule.role;
         if let Some(twin) = self.rules.iter().find(is_twin) {
             let name = &twin.name;
@@ -97,6 +102,7 @@ impl LeaseQuotas {
         if self.rules.len() >= RULES_MAX {
             return Err(Error::invalid(format!("a cluster has at most {RULES_MAX} lease-count quotas")));
         }
+
         self.rules.push(rule);
         self.rules.sort_by_key(LeaseRule::precedence);
         Ok(())
@@ -121,7 +127,8 @@ pub fn admit_at(ctx: &mut Context<'_>, txn: &mut Txn, path: &str) -> Result<(), 
     rule.map_or(Ok(()), |rule| limit(ctx, txn, rule, "", path))
 }
 
-/// All rules. One that is made in between holds for a new lease too.
+/// Loads all rules, and makes `txn` require their revision, so that a rule which is created meanwhile also
+/// applies to the new lease.
 pub fn required(ctx: &Context<'_>, txn: &mut Txn) -> Result<LeaseQuotas, Error> {
     let (quotas, revision) = match ctx.view.stamp(&record_key())? {
         None => (LeaseQuotas::default(), 0),
@@ -131,6 +138,8 @@ pub fn required(ctx: &Context<'_>, txn: &mut Txn) -> Result<LeaseQuotas, Error> 
     Ok(quotas)
 }
 
+/// Refuses a new lease if `rule` has reached its limit. Otherwise makes `txn` check the limit again when it
+/// is applied.
 pub fn limit(
     ctx: &Context<'_>,
     txn: &mut Txn,

@@ -33,9 +33,9 @@ use crate::scan::{any_below, scan};
 use crate::stored::{self, Stored};
 use crate::view::View;
 
-/// Characters of the random part of an id.
+/// Length of the random part of a lease ID, in characters.
 const ID_CHARACTERS: usize = 24;
-/// Leases of one owner that are ended at a time.
+/// Maximum number of an owner's leases that are ended in one batch.
 pub const BATCH: usize = 128;
 /// The longest backoff before a failed revocation is retried.
 const PAUSE_MS_MAX: u64 = 10 * 60 * 1_000;
@@ -47,16 +47,17 @@ pub struct SecretLease {
     /// The engine that has made the secret, and can revoke it.
     pub engine: String,
     pub mount_uuid: String,
-    /// What the engine needs to revoke it, such as a database connection: that must outlast the lease.
+    /// Names what the engine needs to revoke the secret, such as a database connection. The group must
+    /// outlast the lease.
     pub group: String,
-    /// The keyed hash of the token that ends it; empty: none does.
+    /// Keyed hash of the token whose end also ends the lease. Empty if there is no such token.
     pub owner: String,
-    /// The ID of that token's entity; empty: none.
+    /// ID of the requesting token's entity. Empty if the token has none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub holder: String,
     #[serde(default, skip_serializing_if = "Maker::is_unknown")]
     pub maker: Maker,
-    /// Unix milliseconds of the cluster's time, as all times here.
+    /// When the lease was issued. All times in this struct are Unix milliseconds of the cluster's time.
     pub issued_ms: u64,
     #[serde(default, skip_serializing_if = "is_zero")]
     pub renewed_ms: u64,
@@ -67,21 +68,22 @@ pub struct SecretLease {
     pub max_ttl_s: u64,
     pub renewable: bool,
     pub state: State,
-    /// When its entry in the index is due.
+    /// The time of the lease's entry in the due index.
     pub due_ms: u64,
-    /// How often its revocation has failed, and why it did the last time.
+    /// How often the revocation has failed, and the last error.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<Failure>,
-    /// Its revocation is tried once, and the lease is forgotten even if that fails.
+    /// Whether the revocation is tried only once, and the lease is deleted even if that fails.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_forced: bool,
-    /// Another server has issued it, and may still renew it while the mount is held.
+    /// Whether another server issued the lease. That server may still renew it while the mount is held.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_imported: bool,
-    /// An imported lease lasts until then without its token, which may be valid only on the other server.
+    /// The time until which an imported lease lasts although its token is unknown here. The token may be
+    /// valid only on the other server.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub absent_owner_ends_ms: u64,
-    /// What the engine has to know of the secret. Never the secret itself.
+    /// The engine's own data about the secret. It never contains the secret itself.
     pub data: Value,
 }
 
@@ -91,7 +93,7 @@ pub enum State {
     /// The secret is being created, and no client has received it yet.
     Intended,
     Active,
-    /// It has ended, and the secret is being revoked.
+    /// The lease has ended, and the secret is being revoked.
     Ending,
 }
 
@@ -102,14 +104,15 @@ impl SecretLease {
         self.state != State::Active && self.failure.is_none() && self.due_ms == self.issued_ms + INTENT_MS
     }
 
-    /// Keeps a keyed hash of what the client was given, by which a leaked password leads to its lease.
+    /// Stores a keyed hash of the secret that the client was given, so that a leaked password can be traced
+    /// to its lease.
     pub fn note_secret(&mut self, barrier: &Barrier, handed_out: &str) {
         if let Some(data) = self.data.as_object_mut().filter(|_| !handed_out.is_empty()) {
             data.insert("secret_mac".to_owned(), barrier.token_hash(handed_out.trim().as_bytes()).into());
         }
     }
 
-    /// When the secret can be revoked at the earliest.
+    /// Returns the earliest time at which the secret can be revoked.
     fn revocable_ms(&self, now_ms: u64) -> u64 {
         if self.is_creation_pending() { self.due_ms } else { now_ms }
     }
@@ -122,10 +125,10 @@ fn is_zero(number: &u64) -> bool {
 /// A secret that is about to be made.
 pub struct NewSecret<'a> {
     pub engine: &'a str,
-    /// The API path that it was asked for at.
+    /// The API path at which the secret was requested.
     pub path: String,
     pub group: &'a str,
-    /// As the role says; 0: as the mount does.
+    /// The role's TTL, or 0 to use the mount's default.
     pub ttl_s: u64,
     pub max_ttl_s: u64,
     pub data: Value,
@@ -143,7 +146,7 @@ impl StoredLease {
         Item::Lease(self.id.clone())
     }
 
-    /// The lease's terms, as a reply reports them.
+    /// Returns the lease's terms, as a reply reports them.
     pub fn terms(&self, now_ms: u64) -> ReplyLease {
         let left_ms = self.lease.expires_ms.saturating_sub(now_ms);
         ReplyLease {
@@ -154,10 +157,10 @@ impl StoredLease {
     }
 }
 
-/// The record of the index of leases, with the lease of a secret in it.
+/// A record in the index of leases. Only the record of a secret's lease has content here.
 #[derive(Serialize, Deserialize)]
 struct Record {
-    /// Absent: it is the lease of a token.
+    /// `None` if the record is the lease of a token.
     #[serde(default)]
     of: Option<LeaseType>,
 }
@@ -168,11 +171,12 @@ enum LeaseType {
     Secret(SecretLease),
 }
 
-/// The lease with this id, if there is one of a secret.
+/// Loads the secret lease with this ID. Returns `None` if there is none, or if the ID names a token's lease.
 pub fn find(view: &dyn View, barrier: &Barrier, id: &str) -> Result<Option<StoredLease>, Error> {
     if record::hash_in(id).is_some() {
         return Ok(None);
     }
+
     let key = record::key(barrier, id);
     let found = stored::load_named::<Record>(view, barrier, &key, 0)?;
     Ok(found.filter(|(path, _)| path == id).and_then(|(id, Stored { revision, value, .. })| {
@@ -181,8 +185,8 @@ pub fn find(view: &dyn View, barrier: &Barrier, id: &str) -> Result<Option<Store
     }))
 }
 
-/// Records that a secret is about to be made, and returns its lease. If it is not activated in time, whatever was made is
-/// revoked.
+/// Records that a secret is about to be created, and returns its lease. If the lease is not activated in
+/// time, the leader revokes whatever was created.
 ///
 /// # Errors
 /// [`Error::LeaseQuota`]: there are too many leases. [`Error::Corrupt`], [`Error::View`].
@@ -198,7 +202,8 @@ pub fn intend(
     Ok(found)
 }
 
-/// Records the lease of a secret that `txn` itself makes. It is active at once, and cannot be renewed.
+/// Records the lease of a secret that `txn` itself creates. The lease is active at once, and cannot be
+/// renewed.
 ///
 /// # Errors
 /// As [`intend`].
@@ -216,7 +221,8 @@ pub fn grant(
     Ok(found.terms(ctx.now_ms))
 }
 
-/// A lease must not outlast its token, so it falls due at the earlier of the two expiries.
+/// Returns when an active lease falls due: at its own expiry or its token's, whichever is earlier, because a
+/// lease must not outlast its token.
 fn active_until_ms(lease: &SecretLease, requester: &Requester<'_>) -> u64 {
     match requester.expires_at_ms {
         0 => lease.expires_ms,
@@ -224,7 +230,8 @@ fn active_until_ms(lease: &SecretLease, requester: &Requester<'_>) -> u64 {
     }
 }
 
-/// A new lease that the quotas allow, entered under its owners.
+/// Builds a new lease if the quotas allow it, and indexes it under its owners. The caller writes the lease
+/// itself.
 fn admit(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -237,9 +244,10 @@ fn admit(
     let ttl_s = if new.ttl_s > 0 { new.ttl_s } else { mount.effective_default_lease_s() }.min(max_ttl_s);
     let mut expires_ms = ctx.now_ms.saturating_add(ttl_s * MS_PER_S);
     if requester.is_batch && requester.expires_at_ms > 0 {
-        // Nothing is stored of a batch token that could end it.
+        // A batch token has no record whose end could end the lease, so the lease must expire with the token.
         expires_ms = expires_ms.min(requester.expires_at_ms);
     }
+
     let id = format!("{}/{}", new.path, base62::random(ID_CHARACTERS, ctx.rng));
     quota::admit_at(ctx, txn, &new.path)?;
     let found = StoredLease {
@@ -267,6 +275,7 @@ fn admit(
             data: new.data,
         },
     };
+
     txn.require(record::key(ctx.barrier, &found.id), 0);
     for key in owner_keys(ctx.barrier, &found) {
         stored::put(ctx, txn, &key, &found.id, &(), 0)?;
@@ -278,7 +287,7 @@ fn admit(
 /// expires.
 ///
 /// # Errors
-/// [`Error::Denied`]: the lease has ended meanwhile, as with the token that asked for it.
+/// [`Error::Denied`]: the lease has ended meanwhile, for example because its token was revoked.
 pub fn activate(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -288,7 +297,8 @@ pub fn activate(
     activate_until(ctx, txn, requester, id, None, "")
 }
 
-/// As [`activate`]. If the secret expires by itself at `ends_ms`, the lease ends then at the latest, and cannot be renewed.
+/// Like [`activate`], and also stores a keyed hash of `handed_out`. If the secret expires by itself at
+/// `ends_ms`, the lease ends at that time at the latest, and cannot be renewed.
 pub fn activate_until(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -299,10 +309,12 @@ pub fn activate_until(
 ) -> Result<ReplyLease, Error> {
     let found = find(ctx.view, ctx.barrier, id)?.filter(|found| found.lease.state == State::Intended);
     let mut found = found.ok_or(Error::Denied)?;
+
     if let Some(ends_ms) = ends_ms {
         (found.lease.expires_ms, found.lease.renewable) = (found.lease.expires_ms.min(ends_ms), false);
     }
     found.lease.note_secret(ctx.barrier, handed_out);
+
     let due_ms = active_until_ms(&found.lease, requester);
     found.lease.state = State::Active;
     change_due(ctx, txn, &mut found, due_ms)?;
@@ -323,6 +335,7 @@ pub fn change_due(
     write(ctx, txn, found)
 }
 
+/// Writes the lease and its entry in the due index.
 fn write(ctx: &mut Context<'_>, txn: &mut Txn, found: &StoredLease) -> Result<(), Error> {
     let key = record::key(ctx.barrier, &found.id);
     stored::put(ctx, txn, &key, &found.id, &Record { of: Some(LeaseType::Secret(found.lease.clone())) }, 0)?;
@@ -332,7 +345,7 @@ fn write(ctx: &mut Context<'_>, txn: &mut Txn, found: &StoredLease) -> Result<()
     due::put(ctx, txn, found.lease.due_ms, &found.item())
 }
 
-/// The keys that index a lease under its mount and its token, which it must not outlast.
+/// Returns the keys that index a lease under its mount and its token. The lease must outlast neither.
 fn owner_keys(barrier: &Barrier, StoredLease { id, lease, .. }: &StoredLease) -> Vec<Vec<u8>> {
     let mut keys = vec![barrier.key(Kind::LeaseOwner, [lease.mount_uuid.as_str(), &lease.group, id])];
     if !lease.owner.is_empty() {
@@ -360,16 +373,19 @@ fn note_failure(
     found: &mut StoredLease,
     message: String,
 ) -> Result<(), Error> {
-    // It may have waited for minutes behind others, at a system that hangs.
+    // The failure counts from the due time, because the revocation may have waited for minutes behind others
+    // at a system that hangs.
     let failure = Failure::after(found.lease.failure.take(), found.lease.due_ms.min(ctx.now_ms), message);
     failing::list(ctx, txn, Work::Revocation, &found.id, &failure)?;
+
     let due_ms = ctx.now_ms + failure.pause_ms(PAUSE_MS_MAX);
     found.lease.state = State::Ending;
     found.lease.failure = Some(failure);
     change_due(ctx, txn, found, due_ms)
 }
 
-/// Ends a lease now: the leader revokes the secret at once. One that is still being made is revoked when that is over.
+/// Ends a lease, so that the leader revokes the secret at once. If the secret is still being created, the
+/// revocation waits until that is over.
 pub fn end(ctx: &mut Context<'_>, txn: &mut Txn, mut found: StoredLease) -> Result<(), Error> {
     let due_ms = found.lease.revocable_ms(ctx.now_ms);
     found.lease.state = State::Ending;
@@ -385,14 +401,16 @@ pub fn abandon(ctx: &mut Context<'_>, txn: &mut Txn, id: &str) -> Result<(), Err
     change_due(ctx, txn, &mut found, now_ms)
 }
 
-/// Ends a lease for a request that waits for the secret's revocation: if that is not completed in time, the leader does it.
+/// Marks a lease as ending, for a request that revokes the secret while the client waits. If the request does
+/// not finish in time, the leader revokes the secret.
 pub fn begin_ending(ctx: &mut Context<'_>, txn: &mut Txn, found: &mut StoredLease) -> Result<(), Error> {
     found.lease.state = State::Ending;
     let due_ms = ctx.now_ms + INTENT_MS;
     change_due(ctx, txn, found, due_ms)
 }
 
-/// Notes the result of a revocation: the lease is gone, or it is tried again.
+/// Records the result of a revocation. Deletes the lease if the revocation succeeded or was forced, and
+/// otherwise schedules a retry.
 pub fn finish_ending(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -455,8 +473,11 @@ pub fn end_all_of(ctx: &mut Context<'_>, txn: &mut Txn, owner: &str) -> Result<(
     Ok(())
 }
 
-/// Ends the next leases of an owner. Those that are ending stay listed: so it goes on behind them, from a key that stands in
-/// the entry's next version. Those in `revoked` have no secret any more, and are deleted.
+/// Ends the next batch of an owner's leases. The leases in `revoked` no longer have a secret, and are
+/// deleted.
+///
+/// A lease that is ending stays in the owner's index, so a progress record stores the key at which the next
+/// batch starts. The last batch deletes that record and the due entry.
 pub fn end_some_of(
     ctx: &mut Context<'_>,
     entry: &Entry,
@@ -469,10 +490,11 @@ pub fn end_some_of(
     let from = progress.as_ref().map(|progress| hex::decode(&progress.value)).transpose();
     let from = from.map_err(|_| stored::unknown())?;
     txn.require(progress_key.clone(), progress.map_or(0, |progress| progress.revision));
+
     let (ids, next) = some_of(ctx, owner, from.as_deref())?;
     for id in ids {
         let Some(found) = find(ctx.view, ctx.barrier, &id)? else { continue };
-        // A mount that has moved may have issued others since.
+        // Spare leases that are newer than the entry: a mount that was moved may have issued them since.
         let is_meant = found.lease.state != State::Ending && found.lease.issued_ms <= entry.due_ms;
         if revoked.contains(&id) {
             delete(ctx, &mut txn, &found);
@@ -480,6 +502,7 @@ pub fn end_some_of(
             end(ctx, &mut txn, found)?;
         }
     }
+
     if let Some(next) = next {
         stored::put(ctx, &mut txn, &progress_key, owner, &hex::encode(next), 0)?;
     } else {
@@ -489,7 +512,8 @@ pub fn end_some_of(
     Ok(txn)
 }
 
-/// The ids of an owner's next leases from the key `from` on, and the key to go on from if there are more.
+/// Returns the IDs of an owner's next batch of leases, starting at the key `from`. If there are more, also
+/// returns the key at which to continue.
 pub fn some_of(
     ctx: &Context<'_>,
     owner: &str,
@@ -506,7 +530,8 @@ pub fn some_of(
     Ok((ids, next))
 }
 
-/// In the place of an owner: how far its leases have been ended.
+/// The key segment that progress records have in place of an owner. Such a record says how far an owner's
+/// leases have been ended.
 const PROGRESS: &str = "progress";
 
 /// Calls `visit` with the leases whose secrets could not be revoked.
@@ -528,7 +553,7 @@ pub fn insert_ending(ctx: &mut Context<'_>, txn: &mut Txn, mut found: StoredLeas
     insert(ctx, txn, &found)
 }
 
-/// Stores a lease that was issued elsewhere. No quota refuses it, since its secret exists.
+/// Stores a lease that was issued elsewhere. Quotas are not checked, because the secret already exists.
 pub fn insert(ctx: &mut Context<'_>, txn: &mut Txn, found: &StoredLease) -> Result<(), Error> {
     txn.require(record::key(ctx.barrier, &found.id), 0);
     for key in owner_keys(ctx.barrier, found) {

@@ -1,5 +1,5 @@
-//! Folders whose secrets change only with approval. They are a part of the mount table, so every write already requires the list
-//! that it was judged by, and no write reads another record for it.
+//! Folders whose secrets change only with approval. The list is stored in the mount table. So every write
+//! already requires the revision of the list that it was checked against, and needs no further read.
 
 use std::borrow::Cow;
 
@@ -9,7 +9,8 @@ use super::{Mount, is_at_or_below};
 use crate::error::Error;
 use crate::shell::quoted;
 
-/// The command that proposes `change` for the secret at `path` in an environment's `folder`, both below the mount.
+/// Returns the command that proposes `change` for the secret at `path` in an environment's `folder`. Both
+/// paths are relative to the mount.
 pub fn propose_command(folder: &str, path: &str, change: &str) -> String {
     let secret = quoted(&if path == folder { format!("{path}/.") } else { path.to_owned() });
     format!("conclave project propose {secret} {change} -reason=TEXT")
@@ -24,7 +25,8 @@ impl Mount {
         self.approval_folder(path).is_some()
     }
 
-    /// For reports of rights, which would else promise a write that is refused.
+    /// Returns a note that changes at `path` need approval, if they do. Without it, a report of rights would
+    /// promise a write that is refused.
     pub fn approval_note(&self, path: &str) -> Option<String> {
         let folder = self.approval_folder(path)?;
         Some(format!(
@@ -37,7 +39,8 @@ impl Mount {
         self.check_approved(path, "KEY=VALUE")
     }
 
-    /// The same for an act that `project propose` names by the arguments `change`.
+    /// Refuses a change that needs approval. `change` holds the arguments of `project propose` that the error
+    /// message suggests.
     pub fn check_approved(&self, path: &str, change: &str) -> Result<(), Error> {
         let folder = self.approval_folder(path).filter(|_| !planted::is(Bug::ApprovalSkipped));
         let Some(folder) = folder else { return Ok(()) };
@@ -47,7 +50,8 @@ impl Mount {
         )))
     }
 
-    /// Refuses an act that would change such values, and that cannot be proposed. `path`: its secret; `None`: the whole mount.
+    /// Refuses an operation that would change values which need approval, and that cannot be proposed. `path`
+    /// is the affected secret, or `None` for the whole mount.
     pub fn check_no_approval(&self, path: Option<&str>, act: &str) -> Result<(), Error> {
         let first = self.record.approval_folders.first().map(String::as_str);
         let Some(folder) = path.map_or(first, |path| self.approval_folder(path)) else { return Ok(()) };
@@ -57,7 +61,8 @@ impl Mount {
         )))
     }
 
-    /// The mount for a change that is approved, or that the cluster makes by itself. It must not be stored.
+    /// Returns the mount without its approval folders, for a change that is approved or that the cluster
+    /// makes by itself. The result must not be stored.
     pub fn approved(&self) -> Cow<'_, Self> {
         let mut mount = Cow::Borrowed(self);
         if !self.record.approval_folders.is_empty() {

@@ -4,10 +4,10 @@ use super::record::MountRecord;
 use super::{Mount, system};
 use crate::crypto::{Barrier, Kind};
 
-/// Where all auth mounts are.
+/// The path prefix of all auth mounts.
 pub const AUTH_PREFIX: &str = "auth/";
 
-/// The built-in method.
+/// The path of the built-in token method.
 pub const TOKEN_PATH: &str = "auth/token/";
 
 pub const TOKEN_TYPE: &str = "token";
@@ -15,8 +15,8 @@ pub const TOKEN_TYPE: &str = "token";
 /// The type of the tokens from a mount's logins unless it is configured otherwise.
 pub const TOKEN_TYPE_DEFAULT: &str = "default-service";
 
-/// `auth/token/` with the settings that are stored. What it is follows from the cluster, as
-/// [`crate::mount::system`] has it for `sys/`.
+/// Builds the mount `auth/token/` with its stored settings. Its uuid and accessor are derived from the
+/// cluster's keys, as [`crate::mount::system`] does for `sys/`.
 pub fn token_mount(barrier: &Barrier, stored: Option<MountRecord>, table_revision: u64) -> Mount {
     let own = system::record(barrier, TOKEN_PATH, TOKEN_TYPE);
     let settings = stored.unwrap_or_else(|| MountRecord {
@@ -38,12 +38,12 @@ impl Mount {
         is_below(self.path())
     }
 
-    /// As lists of mounts of its class name it: an auth mount without `auth/`.
+    /// Returns the path as lists of mounts show it, which for an auth mount is without `auth/`.
     pub fn own_path(&self) -> &str {
         self.path().strip_prefix(AUTH_PREFIX).unwrap_or(self.path())
     }
 
-    /// The id of the root of its login tokens.
+    /// Returns the ID of the mount root, which is the parent of all tokens from this mount's logins.
     pub fn token_root_id(&self) -> &str {
         if self.record.token_root_id.is_empty() { self.uuid() } else { &self.record.token_root_id }
     }
@@ -60,10 +60,11 @@ pub fn is_below(path: &str) -> bool {
     path.starts_with(AUTH_PREFIX)
 }
 
-/// Bytes of an accessor's own part.
+/// Length of the hash at the end of an accessor, in bytes.
 const ACCESSOR_BYTES: usize = 4;
 
-/// The accessor of the mount of tokens: in no record, the cluster's own and the same at every node.
+/// Returns the accessor of `auth/token/`. It is derived from the cluster's keys instead of being stored, so
+/// it is specific to the cluster and the same on every node.
 pub fn token_accessor(barrier: &Barrier) -> String {
     let id = barrier.key(Kind::Mounts, [TOKEN_PATH]);
     format!("auth_token_{}", hex::encode(&id[id.len() - ACCESSOR_BYTES..]))

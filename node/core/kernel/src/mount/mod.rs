@@ -1,9 +1,9 @@
 //! The mount table: which engine or login method answers below which path. It is stored as one sealed record.
 //!
-//! A mount's records lie under its uuid, never under its path, so that moving it copies nothing and
-//! disabling it makes everything in it unreachable at once; a background task deletes what is left
-//! (`conclave_core::mount::housekeeping`). Every plan of an engine requires the table's revision, so a write can never
-//! land in a mount that has gone or changed.
+//! A mount's records are stored under its uuid, never under its path. So moving a mount copies nothing, and
+//! disabling it makes all its records unreachable at once. A background task deletes them later
+//! (`conclave_core::mount::housekeeping`). Every plan of an engine requires the table's revision, so a write
+//! can never land in a mount that is gone or has changed.
 
 mod approval;
 pub mod auth;
@@ -30,20 +30,24 @@ use crate::crypto::{Barrier, Kind, plain_key};
 use crate::error::Error;
 use crate::view::View;
 
-/// Lease duration of secrets whose mount does not say otherwise, in seconds; also the longest default.
+/// The default lease duration, and also the default maximum, in seconds. Applies where neither the mount nor
+/// the cluster's configuration sets one.
 pub const LEASE_DEFAULT_S: u64 = 2_764_800;
-/// Most disabled mounts whose data is not deleted yet; more cannot be disabled until some is.
+/// Maximum number of disabled mounts whose data is not deleted yet. At this limit, no further mount can be
+/// disabled.
 pub const DROPPED_MAX: usize = 1_024;
 /// How many finished moves are remembered for `sys/remount/status`.
 pub const MOVES_KEPT: usize = 16;
-/// The path that the table is sealed with; no mount can have it, because mounts have a uuid there.
+/// The path that the table is sealed with. No mount's record can have this path, because their paths begin
+/// with a uuid.
 const TABLE_PATH: &str = "mounts";
 
 /// The version that mounts report: there are no plugins, so it is this program's.
 pub const RUNNING_VERSION: &str = concat!("v", env!("CARGO_PKG_VERSION"), "+builtin.conclave");
 /// The type of KV mounts of both versions, as it is stored and shown.
 pub const KV_TYPE: &str = "kv";
-/// The old name of KV version 1. A mount is shown by it, so that Terraform finds what it has asked for.
+/// The old name of KV version 1. A mount that was enabled under this name keeps it, so that Terraform finds
+/// the type that it asked for.
 pub const GENERIC_TYPE: &str = "generic";
 /// The path of the cubbyhole, with its slash.
 pub const CUBBYHOLE_PATH: &str = "cubbyhole/";
@@ -51,21 +55,21 @@ pub const CUBBYHOLE_PATH: &str = "cubbyhole/";
 /// All mounts, as of one revision.
 #[derive(Clone)]
 pub struct MountTable {
-    /// By path, which ends in a slash. No path is a prefix of another.
+    /// The mounts by their paths, which end in a slash. No path is a prefix of another.
     pub mounts: BTreeMap<String, Mount>,
     /// Uuids of disabled mounts that may still have records.
     pub dropped: Vec<String>,
     /// Disabled mounts that can be restored, the oldest first.
     pub trashed: Vec<TrashedMount>,
-    /// How long what is deleted stays in the trash; 0: there is no trash.
+    /// How long deleted items stay in the trash. 0 turns the trash off.
     pub trash_retention_s: u64,
     pub defaults: MountDefaults,
     /// The paths of the cluster's own objects that are protected from deletion, in order.
     pub protected: Vec<String>,
     pub moves: Vec<MoveRecord>,
-    /// 0: nothing was ever mounted.
+    /// The revision of the table's record, or 0 if nothing was ever mounted.
     pub revision: u64,
-    /// Shown but never stored: the server's own paths.
+    /// The server's own paths, which are listed as mounts but never stored.
     pub built_in: [Mount; 3],
     /// The built-in mount `auth/token/`. Only its settings are stored.
     pub token: Mount,
@@ -76,19 +80,20 @@ pub struct MountTable {
 pub struct Mount {
     pub record: MountRecord,
     pub table_revision: u64,
-    /// As the table has it.
+    /// A copy of the table's setting.
     pub trash_retention_s: u64,
     pub defaults: MountDefaults,
 }
 
 impl MountTable {
-    /// The key of the table's record. Its revision changes with every change of any mount, so the
-    /// table can be
-    /// cached by it.
+    /// Returns the key of the table's record. The record's revision changes whenever any mount changes, so
+    /// the table can be cached by that revision.
     pub fn record_key(_barrier: &Barrier) -> Vec<u8> {
         plain_key(Kind::Mounts)
     }
 
+    /// Loads the mount table. Without a stored table, only the built-in mounts exist.
+    ///
     /// # Errors
     /// [`Error::Corrupt`], [`Error::View`]: the stored table is damaged or cannot be read.
     pub fn load(view: &dyn View, barrier: &Barrier) -> Result<Self, Error> {
@@ -102,6 +107,7 @@ impl MountTable {
                 (table, stored.revision)
             }
         };
+
         let TableRecord { mounts, dropped, moves, token, trash_retention_s, trashed, defaults, protected } =
             table;
         let defaults = defaults.unwrap_or_default();
@@ -120,7 +126,7 @@ impl MountTable {
         })
     }
 
-    /// The mount that a record describes, whether it is in this table or not.
+    /// Builds the mount that a record describes, whether the record is in this table or not.
     pub fn mount_of(&self, record: MountRecord) -> Mount {
         let Self { revision, trash_retention_s, defaults, .. } = *self;
         Mount { record, table_revision: revision, trash_retention_s, defaults }
@@ -134,19 +140,20 @@ impl MountTable {
         self.revision
     }
 
-    /// The mount that a request's path (without `v1/`) leads to, and the path below it.
+    /// Resolves a request's path (without `v1/`) to its mount and the path below the mount.
     pub fn resolve<'t, 'p>(&'t self, path: &'p str) -> Option<(&'t Mount, &'p str)> {
         let mount = self.at_or_above(path)?;
-        // A path that is the mount's own, without the slash, has nothing below.
+        // The mount's own path without its final slash has nothing below it.
         Some((mount, path.strip_prefix(mount.path()).unwrap_or("")))
     }
 
-    /// The mount at exactly this path, with or without its last slash; not `sys/`, which has no engine.
+    /// Returns the mount at exactly this path, with or without the final slash. Does not find built-in mounts
+    /// such as `sys/`, which have no engine.
     pub fn find(&self, path: &str) -> Option<&Mount> {
         self.mounts.get(&with_slash(path))
     }
 
-    /// `auth/token/`, whose settings limit the tokens that no login has given.
+    /// Returns the mount `auth/token/`, whose settings limit the tokens that do not come from a login.
     pub fn token_mount(&self) -> &Mount {
         &self.token
     }
@@ -163,7 +170,8 @@ impl MountTable {
         above.or_else(|| self.find(path))
     }
 
-    /// A mount at, above or below `path` (with its slash), which therefore cannot be mounted on.
+    /// Returns a mount at, above or below `path`, which would prevent a new mount there. `path` must end in a
+    /// slash.
     pub fn conflict(&self, path: &str) -> Option<&Mount> {
         let below = || {
             self.mounts
@@ -177,14 +185,15 @@ impl MountTable {
     /// Changes the mount with this uuid.
     ///
     /// # Errors
-    /// [`Error::NotFound`]: it is gone.
+    /// [`Error::NotFound`]: the mount is not in the table.
     pub fn change(&mut self, uuid: &str, change: impl FnOnce(&mut Mount)) -> Result<(), Error> {
         let mount = self.mounts.values_mut().find(|mount| mount.uuid() == uuid).ok_or(Error::NotFound)?;
         change(mount);
         Ok(())
     }
 
-    /// The transaction that stores this table, unless another request changes it in between.
+    /// Returns the transaction that stores this table. It conflicts if another request has changed the table
+    /// since it was loaded.
     pub fn into_txn(self, context: &mut Context<'_>) -> Result<Txn, Error> {
         let key = Self::record_key(context.barrier);
         let record = TableRecord {
@@ -197,6 +206,7 @@ impl MountTable {
             protected: self.protected,
             defaults: Some(self.defaults).filter(|defaults| *defaults != MountDefaults::default()),
         };
+
         let payload = Zeroizing::new(record.encode_to_vec());
         let sealed =
             context.barrier.seal(&key, TABLE_PATH, &payload, context.rng).map_err(|error| match error {
@@ -205,6 +215,7 @@ impl MountTable {
                 }
                 other => other,
             })?;
+
         let mut txn = Txn::default();
         txn.require(key.clone(), self.revision);
         txn.put(key, sealed);
@@ -213,7 +224,7 @@ impl MountTable {
 }
 
 impl Mount {
-    /// With its last slash.
+    /// Returns the mount's path, including the final slash.
     pub fn path(&self) -> &str {
         &self.record.path
     }
@@ -226,7 +237,8 @@ impl Mount {
         &self.record.accessor
     }
 
-    /// `kv`, of either version; `system` for what is only shown.
+    /// Returns the type of the engine or login method. KV is `kv` in both versions, and the built-in `sys/`
+    /// is `system`.
     pub fn engine_type(&self) -> &str {
         &self.record.engine_type
     }
@@ -236,17 +248,17 @@ impl Mount {
         self.is_kv() && self.record.options.get("version").is_some_and(|version| version == "2")
     }
 
-    /// Whether it keeps secrets as maps, with versions or without.
+    /// Whether this is a KV mount of either version.
     pub fn is_kv(&self) -> bool {
         !self.is_auth() && matches!(self.engine_type(), KV_TYPE | GENERIC_TYPE)
     }
 
-    /// All of its KV v1 records are KV v2 ones now.
+    /// Marks the upgrade as finished: all of the mount's KV v1 records have been converted to KV v2.
     pub fn end_upgrade(&mut self) {
         self.record.upgrading = false;
     }
 
-    /// When it began to keep versions, Unix milliseconds.
+    /// Returns when the mount began to keep versions, in Unix milliseconds.
     pub fn upgraded_ms(&self) -> u64 {
         self.record.upgraded_ms.max(self.record.created_ms)
     }
@@ -257,7 +269,7 @@ impl Mount {
         self.record.upgrading
     }
 
-    /// `listing_visibility`: shown to callers without a token.
+    /// Whether `listing_visibility` shows the mount to callers without a token.
     pub fn is_listed_for_all(&self) -> bool {
         self.record.listing_visibility == "unauth"
     }
@@ -272,17 +284,18 @@ impl Mount {
         &self.record.audit_non_hmac_response_keys
     }
 
-    /// Lease duration of its secrets and lifetime of its tokens, in seconds.
+    /// Returns the default lifetime of the mount's leases and tokens, in seconds.
     pub fn effective_default_lease_s(&self) -> u64 {
         or_default(self.record.default_lease_s, or_default(self.defaults.default_lease_s, LEASE_DEFAULT_S))
     }
 
-    /// The longest lifetime of a token or lease of it, in seconds.
+    /// Returns the maximum lifetime of the mount's leases and tokens, in seconds.
     pub fn effective_max_lease_s(&self) -> u64 {
         or_default(self.record.max_lease_s, self.defaults.effective_max_lease_s())
     }
 
-    /// When wrong passwords lock a user out.
+    /// Returns the settings for locking users out after wrong passwords. The cluster's defaults fill in what
+    /// the mount does not set.
     pub fn lockout(&self) -> LockoutConfig {
         let of_ldap = self.defaults.ldap_lockout.filter(|_| self.engine_type() == "ldap");
         let own = self.record.lockout.unwrap_or_default();
@@ -295,7 +308,8 @@ impl Mount {
         }
     }
 
-    /// A transaction that fails if the mount is disabled, moved or set differently in between (I7).
+    /// Starts a transaction that conflicts if the mount is disabled, moved or reconfigured before it is
+    /// applied (I7).
     pub fn guarded_txn(&self, context: &Context<'_>) -> Txn {
         let mut txn = Txn::default();
         txn.require(MountTable::record_key(context.barrier), self.table_revision);
@@ -321,7 +335,7 @@ impl MountDefaults {
     }
 }
 
-/// In the records of mounts, 0 stands for the default.
+/// Returns `default` if `value` is 0, which in the records of mounts means "not set".
 fn or_default(value: u64, default: u64) -> u64 {
     if value == 0 { default } else { value }
 }

@@ -1,17 +1,22 @@
-//! Folders that were renamed: a path in a former folder stands for the same path in the present one. They are a part of the mount
-//! table, so no request reads another record for them, and a write that was planned before a rename is planned again.
+//! Renamed folders: a path in a former folder stands for the same path in the present folder. The renames are
+//! stored in the mount table. So a request needs no further read for them, and a write that was planned
+//! before a rename is planned again.
 //!
-//! Only the last segment of a folder changes. Its entry has the present names of the folders above it.
+//! A rename changes only the last segment of a folder. The folder's entry uses the present names of the
+//! folders above it.
 
 use super::{Mount, MountTable, is_at_or_below};
 use crate::error::Error;
 
 impl Mount {
-    /// Both paths are below the mount. `None`: it is in no former folder.
+    /// Returns the present path for a path in a renamed folder, or `None` if no rename affects it. Both paths
+    /// are relative to the mount.
     pub fn moved_to(&self, path: &str) -> Option<String> {
         if self.record.moved_folders.is_empty() {
             return None;
         }
+
+        // Translate segment by segment, because an entry uses the present names of the folders above it.
         let mut present = String::with_capacity(path.len());
         for segment in path.split('/') {
             present.push_str(segment);
@@ -24,11 +29,13 @@ impl Mount {
         (present != path).then_some(present)
     }
 
-    /// All paths for which [`Mount::moved_to`] returns this one.
+    /// Returns all paths that [`Mount::moved_to`] maps to `path`.
     pub fn former_paths(&self, path: &str) -> Vec<String> {
         let folders = self.record.moved_folders.iter();
         let mut moves = Vec::from_iter(folders.filter(|(_, present)| is_at_or_below(path, present)));
         moves.sort_by_key(|(_, present)| std::cmp::Reverse(present.len()));
+
+        // Undo the deepest renames first. Each rename then also applies to the former paths found so far.
         let mut paths = Vec::<String>::new();
         for (former, present) in moves {
             let known = paths.iter().map(String::as_str).chain([path]);
@@ -39,7 +46,7 @@ impl Mount {
         paths
     }
 
-    /// The present path and the former ones, without `path`, which is any of them.
+    /// Returns all other names of `path`, present and former. `path` itself may be either.
     pub fn other_paths(&self, path: &str) -> Vec<String> {
         let present = self.moved_to(path);
         let former = self.former_paths(present.as_deref().unwrap_or(path));

@@ -1,4 +1,5 @@
-//! Protection from deletion. It is a part of the mount table, so every transaction that deletes already requires it.
+//! Protection from deletion. The protected paths are stored in the mount table, whose revision every deleting
+//! transaction already requires.
 
 use super::{Mount, MountTable};
 use crate::error::Error;
@@ -17,7 +18,8 @@ impl Mount {
         check(&self.record.protected, self.path(), path)
     }
 
-    /// Refuses to lose a key or a password of a protected mount. `noun` names what has it.
+    /// Refuses to destroy a key or a password if the mount itself is protected. `noun` names the object that
+    /// holds it.
     pub fn check_keys_deletable(&self, noun: &str) -> Result<(), Error> {
         if !self.record.protected.iter().any(String::is_empty) {
             return Ok(());
@@ -26,7 +28,7 @@ impl Mount {
         Err(Error::invalid(format!("{path} is protected from deletion, and so is this {noun}: {remedy}")))
     }
 
-    /// Refuses to disable a mount that is protected, or has anything that is.
+    /// Refuses to disable a mount that is protected, or that contains a protected path.
     pub fn check_disposable(&self) -> Result<(), Error> {
         if self.record.protected.is_empty() {
             return Ok(());
@@ -38,7 +40,7 @@ impl Mount {
     }
 }
 
-/// Neither path ends in a slash.
+/// Whether `path` is `folder` or lies below it. Neither may end in a slash.
 pub fn is_at_or_below(path: &str, folder: &str) -> bool {
     path.strip_prefix(folder).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
@@ -50,7 +52,8 @@ fn check(protected: &[String], mount_path: &str, path: &str) -> Result<(), Error
 }
 
 fn remedy(path: &str) -> String {
-    // Within quotation marks, the quotes of a name would be taken for their end.
+    // A path that needs shell quotes gets no quotation marks around the command, because a reader would
+    // mistake one for the other.
     match quoted(path) {
         word if word == path => format!("'conclave unprotect {path}' allows it"),
         word => format!("to allow it, run: conclave unprotect {word}"),

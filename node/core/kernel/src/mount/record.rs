@@ -1,4 +1,4 @@
-//! How the mount table is stored, inside its sealed record. Tags are for ever.
+//! The stored form of the mount table, inside its sealed record. Field tags must never change or be reused.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,12 +17,12 @@ pub struct TableRecord {
     /// The settings of `auth/token/`. Its other fields are ignored when the table is read.
     #[prost(message, optional, tag = "4")]
     pub token: Option<MountRecord>,
-    /// How long what is deleted stays in the trash; 0: there is no trash.
+    /// How long deleted items stay in the trash. 0 turns the trash off.
     #[prost(uint64, tag = "5")]
     pub trash_retention_s: u64,
     #[prost(message, repeated, tag = "6")]
     pub trashed: Vec<TrashedMount>,
-    /// Since format 7.
+    /// The cluster's defaults for mounts. Since format 7.
     #[prost(message, optional, tag = "7")]
     pub defaults: Option<MountDefaults>,
     /// The cluster's own objects that are protected from deletion, in order. Since format 8.
@@ -30,7 +30,8 @@ pub struct TableRecord {
     pub protected: Vec<String>,
 }
 
-/// For the mounts that do not say otherwise, as the leader's configuration has it. 0: the built-in default.
+/// Defaults for settings that a mount does not set itself, taken from the leader's configuration. 0 means the
+/// built-in default.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct MountDefaults {
     #[prost(uint64, tag = "1")]
@@ -39,7 +40,8 @@ pub struct MountDefaults {
     pub max_lease_s: u64,
     #[prost(message, required, tag = "3")]
     pub lockout: LockoutConfig,
-    /// That of LDAP's logins, if it is another. Releases without such logins drop it.
+    /// The lockout settings for LDAP logins, if they differ from `lockout`. Releases without LDAP logins drop
+    /// this field.
     #[prost(message, optional, tag = "4")]
     pub ldap_lockout: Option<LockoutConfig>,
 }
@@ -50,14 +52,14 @@ pub struct MountDefaults {
 pub struct TrashedMount {
     #[prost(message, required, tag = "1")]
     pub record: MountRecord,
-    /// Unix milliseconds of the cluster's time, as `purge_ms`.
+    /// When the mount was disabled. Like `purge_ms`, in Unix milliseconds of the cluster's time.
     #[prost(uint64, tag = "2")]
     pub deleted_ms: u64,
     #[prost(uint64, tag = "3")]
     pub purge_ms: u64,
     #[prost(string, tag = "4")]
     pub deleted_by: String,
-    /// Its records are being read from a backup, or that was interrupted.
+    /// Whether the mount's records are still being copied from a backup, or that copy was interrupted.
     #[prost(bool, tag = "5")]
     pub is_incomplete: bool,
 }
@@ -103,48 +105,50 @@ pub struct MountRecord {
     pub external_entropy_access: bool,
     #[prost(uint64, tag = "18")]
     pub created_ms: u64,
-    /// Its KV v1 records are being turned into KV v2 ones.
+    /// Whether the mount's KV v1 records are being converted to KV v2.
     #[prost(bool, tag = "19")]
     pub upgrading: bool,
     #[prost(message, required, tag = "20")]
     pub kv_config: KvConfig,
-    /// The kind of tokens that the logins of an auth mount give. Empty: those that are stored.
+    /// The type of the tokens that an auth mount's logins issue. Empty means service tokens by default.
     #[prost(string, tag = "21")]
     pub token_type: String,
-    /// Of an auth mount, if it was ever set.
+    /// An auth mount's lockout settings, if they were ever set.
     #[prost(message, optional, tag = "22")]
     pub lockout: Option<LockoutConfig>,
-    /// The id of the root of an auth mount's login tokens, since the mount was moved. Empty: its
-    /// uuid.
+    /// The ID of an auth mount's mount root, which is the parent of its login tokens. The mount gets a new
+    /// one when it is moved, or restored from the trash. Empty means the mount's uuid.
     #[prost(string, tag = "23")]
     pub token_root_id: String,
-    /// When it began to keep versions, Unix milliseconds; 0: from the first, or an earlier release
-    /// did not note it.
+    /// When the mount began to keep versions, in Unix milliseconds. 0 if it always has, or if an earlier
+    /// release did not record the time.
     #[prost(uint64, tag = "24")]
     pub upgraded_ms: u64,
-    /// The paths below the mount that are protected from deletion, in order. The empty one stands for the mount itself.
+    /// The paths below the mount that are protected from deletion, in order. The empty path stands for the
+    /// mount itself.
     #[prost(string, repeated, tag = "25")]
     pub protected: Vec<String>,
-    /// One of its secrets has had a resource policy. Until then, requests need not look for one. Since format 7.
+    /// Whether any of the mount's secrets has ever had a resource policy. If not, requests need not look for
+    /// one. Since format 7.
     #[prost(bool, tag = "26")]
     pub has_resource_policies: bool,
     /// The folders whose secrets change only with approval, in order. Since format 8.
     #[prost(string, repeated, tag = "29")]
     pub approval_folders: Vec<String>,
-    /// The present path of each renamed folder, by its former paths. Since format 9.
+    /// Maps the former paths of each renamed folder to its present path. Since format 9.
     #[prost(btree_map = "string, string", tag = "30")]
     pub moved_folders: BTreeMap<String, String>,
 }
 
-/// When wrong passwords lock a user out. 0: the system's default.
+/// Settings for locking a user out after wrong passwords. 0 means the system's default.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct LockoutConfig {
-    /// Wrong passwords in a row.
+    /// The number of consecutive wrong passwords that locks a user out.
     #[prost(uint64, tag = "1")]
     pub threshold: u64,
     #[prost(uint64, tag = "2")]
     pub duration_s: u64,
-    /// After this time without a wrong one, counting begins anew.
+    /// The count of wrong passwords is reset after this time without one.
     #[prost(uint64, tag = "3")]
     pub counter_reset_s: u64,
     #[prost(bool, tag = "4")]
@@ -161,7 +165,8 @@ pub struct KvConfig {
     pub cas_required: bool,
     #[prost(bool, tag = "3")]
     pub metadata_cas_required: bool,
-    /// 0: never; negative: never, whatever a secret's settings are.
+    /// Time after which a version is deleted. 0 means never. A negative value means never even if a secret's
+    /// own settings say otherwise.
     #[prost(int64, tag = "4")]
     pub delete_version_after_s: i64,
 }

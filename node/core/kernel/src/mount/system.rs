@@ -1,6 +1,6 @@
-//! `sys/`, `cubbyhole/` and `identity/` in lists of mounts: the server's own paths, as OpenBao
-//! shows them. They are in no record, so nothing can change, move or disable them; requests below
-//! them never come to a mount's engine.
+//! The built-in mounts `sys/`, `cubbyhole/` and `identity/`: the server's own paths, listed as OpenBao lists
+//! them. They are not stored, so nothing can change, move or disable them. Requests below them never reach an
+//! engine.
 
 use super::record::MountRecord;
 use super::{CUBBYHOLE_PATH, Mount, MountTable};
@@ -9,7 +9,7 @@ use crate::crypto::{Barrier, Kind};
 const PATH: &str = "sys/";
 const IDENTITY_PATH: &str = "identity/";
 
-/// The rows of what is built in. Their ids are the cluster's own and the same at every node.
+/// Returns the built-in mounts. Their IDs are specific to the cluster, and the same on every node.
 pub fn mounts(barrier: &Barrier, defaults: super::MountDefaults) -> [Mount; 3] {
     let system = MountRecord {
         description: "system endpoints used for control, policy and debugging".to_owned(),
@@ -35,10 +35,11 @@ pub fn mounts(barrier: &Barrier, defaults: super::MountDefaults) -> [Mount; 3] {
     })
 }
 
+/// Builds the record of a built-in mount. Its uuid and accessor are derived from the cluster's keys.
 pub fn record(barrier: &Barrier, path: &str, engine_type: &str) -> MountRecord {
     let id = barrier.key(Kind::Mounts, [path]);
     let mut uuid = [0; 16];
-    // A key is its kind and one token of 16 bytes for each segment.
+    // A key consists of its kind's byte, and a keyed hash of 16 bytes for each segment.
     uuid.copy_from_slice(&id[1..17]);
     MountRecord {
         path: path.to_owned(),
@@ -54,20 +55,20 @@ pub fn is_built_in(path: &str) -> bool {
 }
 
 impl MountTable {
-    /// As [`MountTable::find`], with what is only shown.
+    /// Like [`MountTable::find`], but also finds the built-in mounts.
     pub fn find_shown(&self, path: &str) -> Option<&Mount> {
         let path = super::with_slash(path);
         self.shown().find(|mount| mount.path() == path).or_else(|| self.find(&path))
     }
 
-    /// The mount that answers at `path`, with what is only shown.
+    /// Returns the mount that serves `path`, which may be a built-in mount.
     pub fn resolve_shown(&self, path: &str) -> Option<&Mount> {
         let is_at =
             |mount: &&Mount| path.starts_with(mount.path()) || path == mount.path().trim_end_matches('/');
         self.shown().find(is_at).or_else(|| self.resolve(path).map(|(mount, _)| mount))
     }
 
-    /// All mounts, with what is only shown.
+    /// Returns all mounts, including the built-in ones.
     pub fn iter_shown(&self) -> impl Iterator<Item = &Mount> {
         self.iter().chain(self.shown())
     }
