@@ -17,13 +17,13 @@ use crate::password_hash::{PasswordDone, PasswordWork};
 
 #[derive(Debug, Clone)]
 pub enum Effect {
-    /// Asks another server. Any node does that.
+    /// Sends a request to another server. Any node may run this effect.
     Request(ExternalRequest),
-    /// Hashes a password, which takes too long for the threads that answer.
+    /// Hashes a password, which takes too long for the threads that answer requests.
     PasswordHash(PasswordWork),
     /// Generates an RSA key, which takes up to seconds. As an effect, it is done once however often the request is decided.
     RsaKey { bits: usize },
-    /// Changes another system. Only the leader does that.
+    /// Changes another system. Only the leader runs this effect.
     Change(Box<ExternalChange>),
 }
 
@@ -53,9 +53,9 @@ impl From<ExternalRequest> for Effect {
 /// A new RSA key, in DER.
 pub struct RsaKey {
     pub bits: usize,
-    /// PKCS#8.
+    /// The private key, as PKCS#8.
     pub secret: Zeroizing<Vec<u8>>,
-    /// `SubjectPublicKeyInfo`.
+    /// The public key, as `SubjectPublicKeyInfo`.
     pub public: Vec<u8>,
 }
 
@@ -67,7 +67,8 @@ pub enum EffectResult {
     Change(ChangeResult),
 }
 
-/// The results of the effects of one request or due item so far: all responses, and the last of each other kind.
+/// The results of the effects that have run so far for one request or due item. All external responses are
+/// kept, but only the latest result of each other kind.
 #[derive(Clone, Default)]
 pub struct EffectResults {
     pub responses: ExternalResponses,

@@ -5,7 +5,7 @@
 //! decide -> Halt::Blocked -> the server runs it (node/drivers) -> decide again, with its outcome
 //! ```
 //!
-//! So a decision stays one computation on its arguments, however often it is made.
+//! This keeps a decision a pure function of its arguments, however often it is repeated.
 
 mod address;
 pub mod challenge;
@@ -19,7 +19,8 @@ use zeroize::Zeroizing;
 pub use self::address::{URL_BYTES_MAX, holds_authorities, is_secret, is_url};
 use crate::error::Error;
 
-/// External requests for one request at most. A login may need one for each of the user's groups.
+/// Maximum number of external requests for one client request. A login may need one for each of the user's
+/// groups.
 pub const EXTERNAL_CALLS_MAX: usize = 256;
 const AUTHORIZATION: &str = "authorization";
 
@@ -27,10 +28,9 @@ const AUTHORIZATION: &str = "authorization";
 #[derive(Clone, PartialEq, Eq)]
 pub struct ExternalRequest {
     pub url: String,
-    /// The authorities that may have signed the server's certificate (PEM); empty: those that the
-    /// node's system trusts.
+    /// The CA certificates to trust for the server, as PEM. If empty, the node's system CAs are used.
     pub authorities: String,
-    /// Names in lower case.
+    /// Request headers, with names in lower case.
     pub headers: Vec<(String, Zeroizing<String>)>,
     pub task: Task,
 }
@@ -40,7 +40,7 @@ pub enum Task {
     /// Fetches a document that is the same for all callers and seldom changes: an earlier answer may be
     /// reused.
     Document {
-        /// An earlier answer must not be reused. The server limits how often this is honoured.
+        /// Whether to bypass a cached response. The server limits how often it honours this.
         anew: bool,
     },
     /// Posts a question whose answer is the same for all callers and is valid for a while. As with a
@@ -52,20 +52,21 @@ pub enum Task {
     },
     /// Fetches a document for this request only.
     Get,
-    /// Fetches JSON objects from these URLs of the server at once. The response has them by URL, or is the first that failed.
+    /// Fetches JSON objects from several URLs of the server concurrently. The response contains the objects
+    /// by URL. If a fetch fails, the response is that of the first failed fetch.
     GetEach(Vec<String>),
     Post(Zeroizing<Vec<u8>>),
     /// A POST that changes nothing, so that it can be repeated after a transient failure.
     Query(Zeroizing<Vec<u8>>),
     /// Reads a file of the pod that the node runs in: no server is asked.
     PodFile(PodFile),
-    /// Fetches the proof of an ACME challenge, from a host that a stranger has named.
+    /// Fetches the proof of an ACME challenge, from a host that an untrusted client has named.
     Challenge(Box<challenge::Probe>),
     /// Talks to an LDAP directory.
     Ldap(Box<ldap::Session>),
 }
 
-/// Decides whether a response answers the question: nothing else replaces an earlier answer.
+/// Decides whether a response is a valid answer to a question. Only a valid answer replaces a cached one.
 #[derive(Clone)]
 pub struct Check(Arc<IsAnswer>);
 
@@ -77,7 +78,7 @@ impl Check {
     }
 }
 
-/// Questions are compared by their content, not by how the answer is read.
+/// All checks are equal, so that questions are compared by their content alone.
 impl PartialEq for Check {
     fn eq(&self, _other: &Self) -> bool {
         true
@@ -89,7 +90,7 @@ impl Eq for Check {}
 /// The files that Kubernetes gives a pod for its service account.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PodFile {
-    /// The authorities for the API server of the pod's cluster, as PEM.
+    /// The CA certificates for the API server of the pod's cluster, as PEM.
     Authorities,
     Token,
 }
@@ -113,18 +114,18 @@ impl ExternalResponse {
     }
 }
 
-/// The outcome of an external request; an error message, if there was no answer.
+/// The outcome of an external request: the response, or an error message if there was none.
 pub type ExternalResult = Result<ExternalResponse, String>;
 
-/// The results of the external requests of one request.
+/// The results of the external requests that were made for one client request.
 #[derive(Clone, Default)]
 pub struct ExternalResponses(Vec<(Arc<ExternalRequest>, Arc<ExternalResult>)>);
 
-/// An early exit from a decision, for use with `?`. It becomes a [`PlanOutcome`](crate::plan::PlanOutcome)
-/// before a decision is handed over.
+/// An early exit from a decision, for use with `?`. It is converted to a
+/// [`PlanOutcome`](crate::plan::PlanOutcome) before the decision's result is returned to the server.
 #[derive(Debug)]
 pub enum Halt {
-    /// It cannot be decided before this server has answered.
+    /// The decision needs the response to this external request first.
     Blocked(ExternalRequest),
     Refused(Error),
 }
@@ -144,21 +145,22 @@ impl From<Error> for Halt {
 impl ExternalResponses {
     pub const NONE: Self = Self(Vec::new());
 
-    /// The result of this external request.
+    /// Returns the result of this external request.
     ///
     /// # Errors
-    /// [`Halt::Blocked`]: it was not run yet.
+    /// [`Halt::Blocked`]: the request has not been sent yet.
     pub fn outcome(&self, external: ExternalRequest) -> Result<&ExternalResult, Halt> {
         let done = self.0.iter().find(|(known, _)| **known == external);
         done.map(|(_, outcome)| &**outcome).ok_or(Halt::Blocked(external))
     }
 
-    /// The result of a request that differs from decision to decision, because it has the time in it.
+    /// Returns the result of the first request that `is_meant` accepts. For requests that contain the time,
+    /// and so differ each time the decision is repeated.
     pub fn find(&self, is_meant: impl Fn(&ExternalRequest) -> bool) -> Option<&ExternalResult> {
         self.0.iter().find(|(known, _)| is_meant(known)).map(|(_, outcome)| &**outcome)
     }
 
-    /// The newest request, and its result.
+    /// Returns the newest request and its result.
     pub fn last(&self) -> Option<(&ExternalRequest, &ExternalResult)> {
         self.0.last().map(|(request, outcome)| (&**request, &**outcome))
     }
@@ -167,7 +169,7 @@ impl ExternalResponses {
         self.0.len() < EXTERNAL_CALLS_MAX
     }
 
-    /// Whether any request must not be sent again for the same decision.
+    /// Whether any of the requests is private, and so must not be sent again for the same decision.
     pub fn has_private(&self) -> bool {
         self.0.iter().any(|(external, _)| external.is_private())
     }
@@ -182,12 +184,13 @@ impl ExternalRequest {
         self.headers.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 
-    /// It is sent for one request only: its answer may be that request's secret, and it may have an effect.
+    /// Whether this is sent on behalf of one client request only. Its response may be a secret of that
+    /// client, and sending it may have an effect.
     pub fn is_private(&self) -> bool {
         matches!(self.task, Task::Get | Task::GetEach(_) | Task::Post(_) | Task::Query(_) | Task::Ldap(_))
     }
 
-    /// Whether this is the requested answer, and not a server's error.
+    /// Whether `response` is the requested answer, and not an error from the server.
     pub fn is_answered_by(&self, response: &ExternalResponse) -> bool {
         let is_answer = match &self.task {
             Task::Question { check, .. } => (check.0)(&response.body),
@@ -196,7 +199,7 @@ impl ExternalRequest {
         response.is_success() && is_answer
     }
 
-    /// Whether it sends secrets to the other server.
+    /// Whether the request sends secrets to the other server.
     pub fn sends_secrets(&self) -> bool {
         self.is_private() || self.header(AUTHORIZATION).is_some()
     }
@@ -229,7 +232,7 @@ impl ExternalRequest {
     }
 }
 
-/// Its URL may hold a password.
+/// Prints no fields, because the URL may contain a password.
 impl fmt::Debug for ExternalRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("ExternalRequest")

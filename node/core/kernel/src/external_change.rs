@@ -1,4 +1,5 @@
-//! Changes in other systems, such as a new user of a database: recorded before they are made, or gone (I8).
+//! Changes in other systems, such as a new database user. Each change is recorded before it is made, so that
+//! none is forgotten (I8).
 //!
 //! ```text
 //! decide -> PlanOutcome::Blocked -> the intent is committed -> the leader makes the change -> decide again, with its result
@@ -24,21 +25,22 @@ pub const INTENT_MS: u64 = 3 * CHANGE_MS_MAX;
 /// Another system, and how to log in there.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ExternalSystem {
-    /// Names the pool of its connections, together with `revision`: other settings need other connections.
+    /// Identifies the system's connection pool, together with `revision`, because changed settings need new
+    /// connections.
     pub id: String,
     pub revision: u64,
     pub protocol: Protocol,
-    /// Where it is, with the credentials filled in.
+    /// The system's URL, with the credentials filled in.
     pub url: Zeroizing<String>,
     pub username: String,
     pub password: Zeroizing<String>,
-    /// Tried if the password is rejected, since a rotation may have replaced it with this one. Empty: there
-    /// is none.
+    /// A second password that is tried if `password` is rejected, because a rotation may have set it already.
+    /// Empty if there is none.
     pub next_password: Zeroizing<String>,
     pub tls: TlsSettings,
-    /// Connections at a time.
+    /// Maximum number of open connections.
     pub connections_max: usize,
-    /// A connection that is older is closed after use; 0: never for its age.
+    /// A connection that is older than this is closed after use. 0 means no limit.
     pub lifetime_s: u64,
 }
 
@@ -49,7 +51,7 @@ pub enum Protocol {
     MySql,
     Redis,
     MongoDb,
-    /// The HTTP API of its management plugin.
+    /// The HTTP API of RabbitMQ's management plugin.
     RabbitMq,
     /// The query APIs of IAM and STS.
     Aws,
@@ -60,13 +62,13 @@ pub enum Protocol {
 /// How the system's certificate is checked, and which certificate is shown to it.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct TlsSettings {
-    /// For systems whose URL does not say.
+    /// Whether to use TLS, for systems whose URL does not say so.
     pub is_on: bool,
-    /// The authorities to trust, as PEM; empty: those of the node's system.
+    /// The CA certificates to trust, as PEM. If empty, the node's system CAs are used.
     pub authorities: String,
-    /// A certificate with its key, as PEM; empty: none.
+    /// The client certificate and its key, as PEM. Empty if there is none.
     pub certificate: Zeroizing<String>,
-    /// The name in the system's certificate; empty: the one that is connected to.
+    /// The name to expect in the system's certificate. If empty, the name of the host is expected.
     pub server_name: String,
     pub skips_verification: bool,
 }
@@ -75,25 +77,29 @@ pub struct TlsSettings {
 #[derive(Clone)]
 pub struct ExternalChange {
     pub system: Arc<ExternalSystem>,
-    /// All of them take effect, or none where the system has transactions. An empty change only tests the login.
+    /// The statements to run. If the system has transactions, either all take effect or none. An empty change
+    /// only tests the login.
     pub statements: Vec<Zeroizing<String>>,
-    /// Users whose access is ended before the statements run, even if the statements then fail. Without statements, they are dropped.
-    /// The change is made once the system shows that they are gone, or cannot log in.
+    /// Users whose access is ended before the statements run, even if the statements then fail. Without
+    /// statements, the users are dropped. The change counts as made once the system shows that the users are
+    /// gone or cannot log in.
     pub revokes: Vec<RevokedUser>,
-    /// In the place of statements, where the user must be looked for first.
+    /// A password to set instead of running statements, for systems where the user must be looked up first.
     pub sets_password: Option<NewPassword>,
-    /// The login is that of another user than the cluster's: with the system's `username` and `password` whatever its URL says, and
-    /// only as far as it takes to know that the password is right.
+    /// Whether this only tests the password of a user other than the cluster's own. The driver logs in with
+    /// the system's `username` and `password`, whatever the URL says, and stops as soon as it knows that the
+    /// password is right.
     pub is_trial: bool,
-    /// For the decision that follows, such as a new password. It is kept nowhere else.
+    /// Data for the decision that follows the change, such as a new password. It is stored nowhere else.
     pub memo: Zeroizing<Vec<u8>>,
     /// Texts that no error message may contain.
     pub secrets: Vec<Zeroizing<String>>,
     /// A password for which the statements contain only a prefix of the hash: see [`ExternalChange::hashed`].
     pub unhashed: Option<ScramPassword>,
-    /// It may share a transaction with other changes that set this flag: they must be independent and idempotent.
+    /// Whether the change may share a transaction with other changes that set this flag. Such changes must be
+    /// independent and idempotent.
     pub shares_transactions: bool,
-    /// Nothing is changed: the system is asked for its users.
+    /// Whether this only asks the system for its users, and changes nothing.
     pub lists_users: bool,
 }
 
@@ -101,9 +107,9 @@ pub struct ExternalChange {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RevokedUser {
     pub name: String,
-    /// Where to look for them ([`ExternalUser::place`]) in a system that does not list its users.
+    /// Where to look for the user ([`ExternalUser::place`]) in a system that does not list its users.
     pub places: Vec<String>,
-    /// They were made at none but these.
+    /// Whether the user is known to have been created only at `places`.
     pub are_places_certain: bool,
 }
 
@@ -118,29 +124,32 @@ pub struct NewPassword {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExternalUser {
     pub name: String,
-    /// Where they are, if the system has users of one name in several places: a host, or a database. Else empty.
+    /// The user's host or database, if the system can have users of the same name in several places.
+    /// Otherwise empty.
     pub place: String,
 }
 
-/// The most users that are listed from one system.
+/// Maximum number of users that are listed from one system.
 pub const USERS_MAX: usize = 50_000;
 
-/// The result of a change; an error message if it failed, or if it is not known whether it was made.
+/// The result of a change. `result` is an error message if the change failed, or if it is unknown whether the
+/// change was made.
 pub struct ChangeResult {
     pub memo: Zeroizing<Vec<u8>>,
     pub result: Result<(), String>,
-    /// The system has not answered: it may still be making the change.
+    /// Whether the system did not respond, and so may still be making the change.
     pub is_unanswered: bool,
-    /// The system has judged the change itself, and would refuse it again.
+    /// Whether the system rejected the change itself, and would reject it again.
     pub is_refused: bool,
-    /// The system rejected the login.
+    /// Whether the system rejected the login.
     pub is_login_refused: bool,
-    /// What a system that makes secrets itself has answered: one text for each statement that was carried out, also if a later one failed.
+    /// The responses of a system that creates secrets itself: one text for each statement that was carried
+    /// out, even if a later statement failed.
     pub answers: Vec<Zeroizing<String>>,
 }
 
 impl ChangeResult {
-    /// The system's answer to a change.
+    /// Builds the result of `change`, with the change's memo.
     pub fn of(change: &ExternalChange, result: Result<(), String>) -> Self {
         Self::with_memo(change.memo.clone(), result)
     }
@@ -156,7 +165,7 @@ impl ChangeResult {
         }
     }
 
-    /// The result of listing users: the memo holds them as a JSON array.
+    /// Builds the result of listing users. The memo holds the users as a JSON array.
     pub fn of_users(users: Result<Vec<ExternalUser>, String>) -> Self {
         let listed = users.and_then(|users| match users.len() {
             0..=USERS_MAX => Ok(serde_json::to_vec(&users).expect("texts always become JSON")),
@@ -168,7 +177,7 @@ impl ChangeResult {
 }
 
 impl ExternalChange {
-    /// Changes nothing: it only proves that one can log in.
+    /// Returns a change that changes nothing, and only tests the login.
     pub fn login(system: Arc<ExternalSystem>) -> Self {
         Self {
             system,
@@ -184,7 +193,7 @@ impl ExternalChange {
         }
     }
 
-    /// Asks for the users that there are ([`ChangeResult::of_users`]).
+    /// Returns a change that only lists the system's users ([`ChangeResult::of_users`]).
     pub fn list_users(system: Arc<ExternalSystem>) -> Self {
         Self { lists_users: true, ..Self::login(system) }
     }
@@ -202,7 +211,7 @@ impl ExternalChange {
         self
     }
 
-    /// An error message of the system without the secrets that it may quote.
+    /// Returns an error message from the system with all secrets that it may quote masked.
     pub fn without_secrets(&self, message: &str) -> String {
         let secrets = self
             .secrets
@@ -213,7 +222,7 @@ impl ExternalChange {
     }
 }
 
-/// Statements and URLs hold passwords.
+/// Prints no fields, because statements and URLs contain passwords.
 impl fmt::Debug for ExternalChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("ExternalChange")

@@ -1,8 +1,8 @@
 //! Hashes of passwords, and the work of making and checking them.
 //!
-//! A decision never hashes: it says which work it lacks ([`PasswordWork`]), the server does that
-//! once, off the threads that answer requests, and decides again with the result. However often a
-//! plan is overtaken, one request hashes once.
+//! A decision never hashes. It returns the work that it needs ([`PasswordWork`]), and the server does that
+//! work away from the threads that answer requests, and then decides again with the result. So a request
+//! hashes only once, however often its plan conflicts.
 
 use std::fmt;
 
@@ -14,7 +14,7 @@ use zeroize::Zeroizing;
 
 use crate::error::Error;
 
-/// Memory of one hash, in KiB. This and the two below are OWASP's first choice for argon2id.
+/// Memory for one hash, in KiB. With `ITERATIONS` and `LANES`, this is OWASP's first choice for argon2id.
 pub const MEMORY_KIB: u32 = 19 * 1024;
 const ITERATIONS: u32 = 2;
 const LANES: u32 = 1;
@@ -57,7 +57,7 @@ pub struct PasswordWork {
 #[derive(Clone, PartialEq, Eq)]
 enum Task {
     Hash,
-    /// `None`: there is no such user; it takes as long as if there were.
+    /// Verifies the password. With `None` there is no such user, and the work takes as long as if there were.
     Verify(Option<StoredHash>),
     /// Hashes `new` if the password is the current one.
     Change {
@@ -102,13 +102,14 @@ impl PasswordWork {
         self.run_in(salt, &mut HashMemory::default())
     }
 
-    /// As [`Self::run`], in memory that earlier hashes have used.
+    /// Like [`Self::run`], but reuses the memory of earlier hashes.
     pub fn run_in(&self, salt: [u8; SALT_BYTES], memory: &mut HashMemory) -> Result<PasswordDone, Error> {
         let is_new_too_long =
             matches!(&self.task, Task::Change { new, .. } if new.len() > PASSWORD_BYTES_MAX);
         if self.password.len() > PASSWORD_BYTES_MAX || is_new_too_long {
             return Err(Error::invalid(format!("a password has at most {PASSWORD_BYTES_MAX} bytes")));
         }
+
         let password = self.password.as_bytes();
         match &self.task {
             Task::Hash => Ok(PasswordDone::Hashed(argon2id(password, salt, memory)?)),
@@ -116,6 +117,7 @@ impl PasswordWork {
                 let matches = match against {
                     Some(stored) => stored.matches(password, memory)?,
                     None => {
+                        // Hash anyway, so that the time taken does not reveal that the user is unknown.
                         argon2id(password, salt, memory)?;
                         false
                     }
@@ -131,10 +133,10 @@ impl PasswordWork {
 }
 
 impl StoredHash {
-    /// A bcrypt hash that an operator imports.
+    /// Parses a bcrypt hash that an operator imports.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: it is malformed, or verifying it would take too long.
+    /// [`Error::Invalid`]: the hash is malformed, or verifying it would take too long.
     pub fn bcrypt(text: &str) -> Result<Self, Error> {
         let invalid = || Error::invalid("password_hash is not a valid bcrypt hash");
         let parts: HashParts = text.parse().map_err(|_| invalid())?;
@@ -157,7 +159,8 @@ impl StoredHash {
                     .map_err(|_| unknown())?;
                 Ok(made.ct_eq(hash).into())
             }
-            // A longer password never matches; the check takes as long as for any other.
+            // A password beyond bcrypt's length limit never matches, but its check takes as long as any
+            // other.
             Self::Bcrypt(text) => {
                 let looked_at = &password[..password.len().min(BCRYPT_PASSWORD_BYTES_MAX)];
                 let matches = bcrypt::verify(looked_at, text).map_err(|_| unknown())?;
@@ -167,7 +170,8 @@ impl StoredHash {
     }
 }
 
-/// The working memory of argon2id. Fresh pages from the system would add half to the time of each hash.
+/// The working memory of argon2id. It is reused, because fresh pages from the system would add half to the
+/// time of each hash.
 #[derive(Default)]
 pub struct HashMemory(Vec<Block>);
 

@@ -11,7 +11,8 @@ use zeroize::Zeroizing;
 use crate::context::Context;
 use crate::error::Error;
 
-/// As PostgreSQL itself does it. Its JDBC driver refuses fewer, which would do for random passwords.
+/// PostgreSQL's own iteration count. Fewer would be enough for random passwords, but its JDBC driver refuses
+/// fewer.
 const ITERATIONS: u32 = 4_096;
 const SALT_BYTES: usize = 16;
 const KEY_BYTES: usize = 32;
@@ -25,10 +26,11 @@ pub struct ScramPassword {
 }
 
 impl ScramPassword {
-    /// Of ASCII characters, which need no preparation (SASLprep).
+    /// Picks a salt for `password`. Only printable ASCII is accepted, because that needs no normalization
+    /// (SASLprep).
     ///
     /// # Errors
-    /// [`Error::Invalid`]: it has other characters.
+    /// [`Error::Invalid`]: the password has other characters.
     pub fn new(ctx: &mut Context<'_>, password: &str) -> Result<Self, Error> {
         if !password.bytes().all(|byte| (0x20..0x7f).contains(&byte)) {
             return Err(Error::invalid(
@@ -40,16 +42,19 @@ impl ScramPassword {
         Ok(Self { password: Zeroizing::new(password.to_owned()), salt })
     }
 
-    /// The prefix of the hash, which is its placeholder in statements until the hash is computed.
+    /// Returns the prefix of the hash, which is the hash's placeholder in statements until the hash is
+    /// computed.
     pub fn beginning(&self) -> Zeroizing<String> {
         Zeroizing::new(format!("SCRAM-SHA-256${ITERATIONS}:{}$", STANDARD.encode(self.salt)))
     }
 
-    /// The whole hash. Takes up to a few milliseconds of computing, as the processor has instructions for SHA-256 or not.
+    /// Computes the whole hash. This takes up to a few milliseconds, depending on whether the processor has
+    /// SHA-256 instructions.
     pub fn hash(&self) -> Zeroizing<String> {
         let mut salted = Zeroizing::new([0; KEY_BYTES]);
         pbkdf2::<Hmac<Sha256>>(self.password.as_bytes(), &self.salt, ITERATIONS, &mut *salted)
             .expect("a key of any length is valid");
+
         let stored = Sha256::digest(hmac(&*salted).chain_update(b"Client Key").finalize().into_bytes());
         let server = hmac(&*salted).chain_update(b"Server Key").finalize().into_bytes();
         let [stored, server] = [stored, server].map(|key| STANDARD.encode(key));

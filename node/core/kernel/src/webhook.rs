@@ -1,5 +1,5 @@
-//! Requests to webhooks, signed as [Standard Webhooks](https://www.standardwebhooks.com) has it, so that receivers can take a
-//! library for that.
+//! Requests to webhooks. They are signed as [Standard Webhooks](https://www.standardwebhooks.com) specifies,
+//! so that receivers can verify them with an existing library.
 
 use aws_lc_rs::hmac;
 use base64::Engine as _;
@@ -11,7 +11,7 @@ use zeroize::Zeroizing;
 use crate::error::Error;
 use crate::external_call::{ExternalRequest, Task, holds_authorities, is_secret, is_url};
 
-/// Keys begin with this; Base64 of so many bytes follows.
+/// The prefix of a signing key. The key's bytes follow in Base64.
 const KEY_PREFIX: &str = "whsec_";
 const KEY_BYTES: usize = 32;
 const KEY_BYTES_MIN: usize = 24;
@@ -21,16 +21,16 @@ const AUTHORITIES_BYTES_MAX: usize = 64 * 1024;
 /// Where requests go, and how they are signed.
 pub struct Receiver<'a> {
     pub url: &'a str,
-    /// The authorities that may have signed its certificate, as PEM; empty: those of the node's system.
+    /// The CA certificates to trust for the receiver, as PEM. If empty, the node's system CAs are used.
     pub authorities: &'a str,
     pub secret_key: &'a str,
 }
 
 impl Receiver<'_> {
-    /// The request that posts `body` as the message `id`: a repeat has the same id.
+    /// Builds the signed request that posts `body` as the message `id`. A retry must use the same ID.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: the key is none.
+    /// [`Error::Invalid`]: the signing key is malformed.
     pub fn request(&self, id: &str, unix_s: u64, body: Zeroizing<Vec<u8>>) -> Result<ExternalRequest, Error> {
         let headers = [
             ("content-type", "application/json".to_owned()),
@@ -47,8 +47,10 @@ impl Receiver<'_> {
     }
 }
 
+/// Validates a webhook's URL.
+///
 /// # Errors
-/// [`Error::Invalid`]: requests to there could be read by others, or the URL has a password.
+/// [`Error::Invalid`]: others could read requests to this URL, or it contains a username or password.
 pub fn checked_url(text: String) -> Result<String, Error> {
     let url = Url::parse(&text).ok().filter(|url| is_url(&text) && is_secret(url));
     let url = url.ok_or_else(|| {
@@ -62,6 +64,8 @@ pub fn checked_url(text: String) -> Result<String, Error> {
     Ok(text)
 }
 
+/// Validates a webhook's CA certificates.
+///
 /// # Errors
 /// [`Error::Invalid`]: this value of `ca_cert` is too long, or has no certificates.
 pub fn checked_authorities(text: String) -> Result<String, Error> {
@@ -72,7 +76,7 @@ pub fn checked_authorities(text: String) -> Result<String, Error> {
     Ok(authorities)
 }
 
-/// A new key.
+/// Generates a signing key.
 pub fn make_key(rng: &mut dyn rand::CryptoRng) -> Zeroizing<String> {
     let mut bytes = Zeroizing::new([0; KEY_BYTES]);
     rng.fill_bytes(&mut *bytes);
@@ -80,10 +84,10 @@ pub fn make_key(rng: &mut dyn rand::CryptoRng) -> Zeroizing<String> {
     Zeroizing::new(format!("{KEY_PREFIX}{}", *encoded))
 }
 
-/// The bytes of a key.
+/// Decodes a signing key.
 ///
 /// # Errors
-/// [`Error::Invalid`]: it is none.
+/// [`Error::Invalid`]: the key is not Base64, or has the wrong length.
 pub fn key_bytes(key: &str) -> Result<Zeroizing<Vec<u8>>, Error> {
     let bytes = STANDARD.decode(key.strip_prefix(KEY_PREFIX).unwrap_or(key)).map(Zeroizing::new);
     bytes.ok().filter(|bytes| (KEY_BYTES_MIN..=KEY_BYTES_MAX).contains(&bytes.len())).ok_or_else(|| {
@@ -100,7 +104,7 @@ fn signature(key: &[u8], id: &str, unix_s: u64, body: &[u8]) -> String {
     format!("v1,{}", STANDARD.encode(mac.sign()))
 }
 
-/// Has the ID of a message, which is the same when it is sent again.
+/// The header with a message's ID, which stays the same when the message is sent again.
 pub const ID_HEADER: &str = "webhook-id";
 
 #[cfg(test)]

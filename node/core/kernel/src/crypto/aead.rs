@@ -1,16 +1,16 @@
-//! The one place that calls AES-256-GCM: in place, so that no copy of a plaintext is left behind.
+//! The barrier's AES-256-GCM calls. They work in place, so that no copy of a plaintext is left behind.
 
 use aes_gcm::aead::{AeadInOut, KeyInit};
 use aes_gcm::{Aes256Gcm, Nonce, Tag};
 
 use super::KEY_BYTES;
 
-/// Bytes of a nonce; always random, never from a caller.
+/// Length of a nonce, in bytes. Nonces are always random, and never chosen by a client.
 pub const NONCE_BYTES: usize = 12;
 /// Bytes of an authentication tag.
 pub const TAG_BYTES: usize = 16;
 
-/// Tag and ciphertext do not belong together, or not to this key, nonce and context.
+/// Authentication failed: the tag does not match the ciphertext, key, nonce or context.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Unauthentic;
 
@@ -18,9 +18,10 @@ pub fn cipher(key: &[u8; KEY_BYTES]) -> Aes256Gcm {
     Aes256Gcm::new(key.into())
 }
 
-/// Encrypts what `buffer` holds from `start` on and appends the tag.
+/// Encrypts `buffer` from the offset `start` on, and appends the tag.
 ///
-/// Give the buffer room for [`TAG_BYTES`] more: one that must grow would leave a copy in freed memory.
+/// The buffer should have capacity for [`TAG_BYTES`] more, because growing it would leave a copy in freed
+/// memory.
 pub fn encrypt_in_place(
     cipher: &Aes256Gcm,
     nonce: &[u8; NONCE_BYTES],

@@ -6,9 +6,9 @@
 //! context   = domain, format, term, cluster id, the record's key
 //! ```
 //!
-//! The context ties a record to its place: put under another key, into another cluster, or
-//! relabelled with another term, it does not open. A barrier is immutable and shared; a rotation
-//! makes a new one.
+//! The context is the associated data, and binds a record to its place. A record does not open if it is moved
+//! to another key or another cluster, or relabelled with another term. A barrier is immutable and shared, and
+//! a rotation makes a new one.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -27,17 +27,18 @@ use super::{
 };
 use crate::error::Error;
 
-/// Rotate the keyring when the active term has done this many seals, in the whole cluster.
+/// Number of encryptions under the active term, in the whole cluster, at which the keyring must be rotated.
 ///
-/// Half of what [`SEALS_PER_TERM_LIMIT`] allows, so that a rotation may take its time.
+/// This is half of [`SEALS_PER_TERM_LIMIT`], so that a rotation has time to finish.
 pub const SEALS_PER_TERM_MAX: u64 = 1 << 31;
-/// Seals after which a term refuses to do another: NIST SP 800-38D allows no more random nonces
+/// Number of encryptions after which a term refuses to seal. NIST SP 800-38D allows no more random nonces
 /// under one key.
 pub const SEALS_PER_TERM_LIMIT: u64 = 1 << 32;
 /// Bytes that sealing adds to path and payload.
 pub const SEALED_OVERHEAD_BYTES: usize = HEADER_BYTES + PATH_LENGTH_BYTES + TAG_BYTES;
 
-/// Bytes of a token's keyed hash. A record's key holds no more of it than of any path segment.
+/// Length of a token's keyed hash, in bytes. It is as long as the hash of a path segment, because a record's
+/// key would hold no more of it.
 pub const TOKEN_MAC_BYTES: usize = 16;
 
 const FORMAT: u8 = 1;
@@ -45,18 +46,19 @@ const TERM_BYTES: usize = 4;
 const HEADER_BYTES: usize = 1 + TERM_BYTES + NONCE_BYTES;
 const PATH_LENGTH_BYTES: usize = 2;
 const DOMAIN: &[u8] = b"conclave/record/";
-/// Segments that the first allocation of a key is made for; deeper paths grow it.
+/// Number of segments that a key's buffer is first allocated for. Deeper paths make it grow.
 const SEGMENTS_EXPECTED: usize = 8;
 
-/// The key for the hashes of one purpose. All but those of snapshots are keyed BLAKE3: a request needs a
-/// dozen of them, and HMAC-SHA256 takes ten times as long on processors without instructions for it.
+/// The key for the keyed hashes of one purpose. All except the snapshot MAC use keyed BLAKE3, because a
+/// request needs a dozen hashes, and HMAC-SHA256 takes ten times as long on processors without SHA
+/// instructions.
 type MacKey = Zeroizing<[u8; KEY_BYTES]>;
 
 /// Seals and opens records, and turns paths into keys.
 pub struct Barrier {
     cluster_id: ClusterId,
     keyring: Keyring,
-    /// The key schedule of term `n` at `n - 1`: a keyring's terms have no gap.
+    /// One cipher for each term. Term `n` is at index `n - 1`, because a keyring's terms have no gaps.
     ciphers: Vec<Aes256Gcm>,
     path_key: MacKey,
     token_key: MacKey,
@@ -91,23 +93,26 @@ impl Barrier {
         }
     }
 
-    /// Counts from `seals` on: the encryptions under the active term that the cluster has recorded.
+    /// Starts the count of encryptions at `seals`, the number that the cluster has recorded for the active
+    /// term.
     pub fn counting_from(self, seals: u64) -> Self {
         self.seals.store(seals, Ordering::Relaxed);
         self
     }
 
-    /// Counts at least `seals`, when the cluster's record of the active term becomes known later.
+    /// Raises the count of encryptions to at least `seals`. Used when the cluster's recorded number becomes
+    /// known later.
     pub fn count_at_least(&self, seals: u64) {
         self.seals.fetch_max(seals, Ordering::Relaxed);
     }
 
-    /// Counts `seals` that another node has done under the active term.
+    /// Adds `seals` encryptions that another node has done under the active term.
     pub fn count_more(&self, seals: u64) {
         self.seals.fetch_add(seals, Ordering::Relaxed);
     }
 
-    /// Its root key was replaced: it seals no more, also for long work that still holds it.
+    /// Stops this barrier from sealing, because its root key was replaced. This also stops long-running work
+    /// that still holds the barrier.
     pub fn retire(&self) {
         self.is_retired.store(true, Ordering::Relaxed);
     }
@@ -116,17 +121,18 @@ impl Barrier {
         &self.cluster_id
     }
 
-    /// To rotate or wrap it.
+    /// Returns the keyring, so that it can be rotated or wrapped.
     pub fn keyring(&self) -> &Keyring {
         &self.keyring
     }
 
-    /// The key of the record of `kind` at a path: for each segment a keyed hash of the kind and all
-    /// segments up to it. Segments are joined by `/`, so none should contain one; no two lists of
-    /// segments share a key.
+    /// Returns the key of the record of `kind` at a path. For each segment, the key has a keyed hash of the
+    /// kind and of all segments up to that one. Segments are joined by `/` for hashing, so none should
+    /// contain one. No two lists of segments share a key.
     pub fn key<'s>(&self, kind: Kind, segments: impl IntoIterator<Item = &'s str>) -> Vec<u8> {
         let mut key = Vec::with_capacity(key_len_of(SEGMENTS_EXPECTED));
         key.push(kind.byte());
+
         let mut prefix = blake3::Hasher::new_keyed(&self.path_key);
         prefix.update(&[kind.byte()]);
         for (index, segment) in segments.into_iter().enumerate() {
@@ -139,12 +145,13 @@ impl Barrier {
         key
     }
 
-    /// Seals a record for its place. The path is sealed with the payload, so that a scan can return names.
+    /// Encrypts a record, bound to `key`. The path is sealed with the payload, so that a scan can return
+    /// names.
     ///
     /// # Errors
-    /// [`Error::TooLarge`]: the sealed record would be larger than [`RECORD_BYTES_MAX`].
-    /// [`Error::Invalid`]: the active term has done [`SEALS_PER_TERM_LIMIT`] seals.
-    /// [`Error::Corrupt`]: it is retired. As for a term that it lacks, the caller needs newer keys.
+    /// [`Error::TooLarge`]: the sealed record would be larger than [`RECORD_BYTES_MAX`]. [`Error::Invalid`]:
+    /// the active term has done [`SEALS_PER_TERM_LIMIT`] encryptions. [`Error::Corrupt`]: the barrier is
+    /// retired. The caller then needs newer keys, as it does for a record of an unknown term.
     pub fn seal(
         &self,
         key: &[u8],
@@ -173,6 +180,7 @@ impl Barrier {
         if !planted::is(Bug::NonceReused) {
             rng.fill_bytes(&mut nonce);
         }
+
         let mut sealed = Vec::with_capacity(sealed_bytes);
         sealed.push(FORMAT);
         sealed.extend_from_slice(&term.to_be_bytes());
@@ -180,6 +188,7 @@ impl Barrier {
         sealed.extend_from_slice(&path_bytes.to_be_bytes());
         sealed.extend_from_slice(path.as_bytes());
         sealed.extend_from_slice(payload);
+
         let cipher = self.ciphers.last().expect("a keyring has at least one term");
         encrypt_in_place(cipher, &nonce, &self.context(term, key), &mut sealed, HEADER_BYTES);
         debug_assert_eq!(sealed.len(), sealed_bytes, "a buffer that grew has left plaintext behind");
@@ -189,7 +198,8 @@ impl Barrier {
     /// Opens a record that was sealed for this key in this cluster.
     ///
     /// # Errors
-    /// [`Error::Corrupt`]: damaged, of another place or cluster, or of a term that the keyring does not have.
+    /// [`Error::Corrupt`]: the record is damaged, was sealed for another key or cluster, or has a term that
+    /// the keyring lacks.
     pub fn open(&self, key: &[u8], sealed: &[u8]) -> Result<Opened, Error> {
         let (header, text) =
             sealed.split_first_chunk::<HEADER_BYTES>().ok_or_else(|| corrupt("it is cut short"))?;
@@ -215,11 +225,12 @@ impl Barrier {
         let path_bytes = usize::from(u16::from_be_bytes(*path_bytes));
         let path = rest.get(..path_bytes).ok_or_else(|| corrupt("its path is cut short"))?;
         let path = str::from_utf8(path).map_err(|_| corrupt("its path is not text"))?.to_owned();
-        // In the same buffer, so that wiping it wipes every copy.
+        // Keep the payload in the same buffer, so that wiping it wipes every copy.
         plain.drain(..PATH_LENGTH_BYTES + path_bytes);
         Ok(Opened { path, payload: plain })
     }
 
+    /// Returns the associated data that binds a record to its term, cluster and key.
     fn context(&self, term: u32, key: &[u8]) -> Vec<u8> {
         if planted::is(Bug::ContextDropped) {
             return Vec::new();
@@ -227,45 +238,48 @@ impl Barrier {
         [DOMAIN, &[FORMAT], &term.to_be_bytes(), &self.cluster_id, key].concat()
     }
 
-    /// Seals that the active term has done, with those it started from. A process counts only its own.
+    /// Returns the number of encryptions under the active term: the starting count, this process's own
+    /// encryptions, and those that it was told of.
     pub fn seals_done(&self) -> u64 {
         self.seals.load(Ordering::Relaxed)
     }
 
-    /// The keyed hash that stands for a token, so that the token itself is never stored;
-    /// hexadecimal, to be a segment of a key.
+    /// Returns the keyed hash that stands for a token, so that the token itself is never stored. The hash is
+    /// hexadecimal, so that it can be a segment of a key.
     pub fn token_hash(&self, token: &[u8]) -> String {
         const_hex::encode(self.token_mac(token))
     }
 
-    /// The same as bytes.
+    /// Returns the same hash as `token_hash`, as bytes.
     pub fn token_mac(&self, token: &[u8]) -> [u8; TOKEN_MAC_BYTES] {
         *blake3::keyed_hash(&self.token_key, token).as_bytes().first_chunk().expect("a hash is longer")
     }
 
-    /// The bytes that a token's accessor is made from. They follow from the token's hash and the
-    /// cluster's keys, and reveal neither hash nor token.
+    /// Returns the bytes that a token's accessor is made from. They are derived from the token's hash and the
+    /// cluster's keys, and reveal neither the hash nor the token.
     pub fn accessor_mac(&self, token_hash: &str) -> [u8; 32] {
         blake3::keyed_hash(&self.accessor_key, token_hash.as_bytes()).into()
     }
 
-    /// Seals data that its holder carries: none of it is stored. It opens until the root key is replaced.
+    /// Seals data that a client carries instead of the cluster storing it. The data can be opened until the
+    /// root key is replaced.
     pub fn seal_carried(&self, what: Carried, payload: &[u8], rng: &mut dyn CryptoRng) -> Vec<u8> {
         self.carrier.seal(what, payload, rng)
     }
 
-    /// Opens data from [`Self::seal_carried`]; `None`: it was not sealed here, or has been changed.
+    /// Opens data from [`Self::seal_carried`]. Returns `None` if this cluster did not seal it, or if it has
+    /// been changed.
     pub fn open_carried(&self, what: Carried, sealed: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
         self.carrier.open(what, sealed)
     }
 
-    /// The key of the hashes for strings in the audit log of the device `name`: the same at every node,
-    /// and after a rotation.
+    /// Returns the key with which the audit device `name` hashes strings. It is the same on every node, and
+    /// does not change with a rotation.
     pub fn audit_key(&self, name: &str) -> Zeroizing<[u8; 32]> {
         Zeroizing::new(*blake3::keyed_hash(&self.audit_key, name.as_bytes()).as_bytes())
     }
 
-    /// The authentication code of one snapshot, to be fed with its bytes.
+    /// Starts the MAC of one snapshot. The caller feeds it the snapshot's bytes.
     pub fn snapshot_mac(&self) -> SnapshotMac {
         SnapshotMac::new(&self.snapshot_key)
     }

@@ -6,10 +6,10 @@
 //! key     = HKDF(sub-key, salt and cluster id)
 //! ```
 //!
-//! Any node makes these, without asking another, so they cannot be counted; each therefore has a
-//! key of its own, and no number of them wears out the keyring. The sub-key changes only with
-//! the root key, and seals nothing else: no stored record can be taken for carried data, nor the other
-//! way.
+//! Any node seals such data without asking another, so the encryptions cannot be counted. Each value
+//! therefore has a key of its own, and no number of them wears out the keyring. The sub-key changes only with
+//! the root key, and seals nothing else. So a stored record cannot be mistaken for carried data, nor the
+//! reverse.
 
 use rand::CryptoRng;
 use zeroize::Zeroizing;
@@ -23,16 +23,16 @@ const HEADER_BYTES: usize = 1 + SALT_BYTES + NONCE_BYTES;
 /// Bytes that sealing adds to the data.
 pub const CARRIED_OVERHEAD_BYTES: usize = HEADER_BYTES + TAG_BYTES;
 
-/// The kind of carried data: the first byte, which is sealed with it, so that no kind is taken for
-/// another. A byte is never reused.
+/// The kind of carried data. It is the first byte and is authenticated, so that one kind cannot be passed off
+/// as another. A byte is never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Carried {
     BatchToken = 1,
-    /// The state of a login at an OpenID provider that is not finished.
+    /// The state of an unfinished login at an external OpenID provider.
     OidcState = 2,
-    /// An authorization code of the OpenID provider.
+    /// An authorization code of the cluster's own OpenID provider.
     AuthorizationCode = 3,
-    /// An access token of the OpenID provider.
+    /// An access token of the cluster's own OpenID provider.
     AccessToken = 4,
     /// The session token of STS's temporary credentials.
     AwsSession = 5,
@@ -40,7 +40,7 @@ pub enum Carried {
     AcmeNonce = 8,
 }
 
-/// Seals and opens what is carried, in one cluster.
+/// Seals and opens the carried data of one cluster.
 pub(super) struct Carrier {
     key: Zeroizing<[u8; KEY_BYTES]>,
     cluster_id: ClusterId,
@@ -55,6 +55,7 @@ impl Carrier {
         let (mut salt, mut nonce) = ([0; SALT_BYTES], [0; NONCE_BYTES]);
         rng.fill_bytes(&mut salt);
         rng.fill_bytes(&mut nonce);
+
         let mut sealed = Vec::with_capacity(CARRIED_OVERHEAD_BYTES + payload.len());
         sealed.push(what as u8);
         sealed.extend_from_slice(&salt);
@@ -64,7 +65,8 @@ impl Carrier {
         sealed
     }
 
-    /// `None`: it was not sealed in this cluster, or as something else, or has been changed.
+    /// Returns the payload, or `None` if the data was sealed in another cluster or as another kind, or has
+    /// been changed.
     pub(super) fn open(&self, what: Carried, sealed: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
         let ([first, salt_and_nonce @ ..], text) = sealed.split_first_chunk::<HEADER_BYTES>()?;
         let (salt, nonce) = salt_and_nonce.split_first_chunk::<SALT_BYTES>()?;

@@ -1,4 +1,4 @@
-//! One key, many purposes: sub-keys by label, so that no key is ever used for two things.
+//! Derives sub-keys from one key by label, so that no key is ever used for two purposes.
 
 use hkdf::Hkdf;
 use sha2::Sha256;
@@ -6,10 +6,10 @@ use zeroize::Zeroizing;
 
 use super::KEY_BYTES;
 
-/// Begins every label; a new generation of all derivations changes the number.
+/// The prefix of every label. A new generation of all derivations would change the number.
 const DOMAIN: &[u8] = b"conclave/1/";
 
-/// HKDF-SHA256 of `key` for `label`, bound to `context`.
+/// Derives the sub-key for `label` from `key` with HKDF-SHA256, bound to `context`.
 ///
 /// Labels are literals without a zero byte, so label and context cannot be confused.
 pub fn derive_key(key: &[u8; KEY_BYTES], label: &str, context: &[u8]) -> Zeroizing<[u8; KEY_BYTES]> {

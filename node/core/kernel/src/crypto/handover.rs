@@ -1,9 +1,9 @@
-//! Seals data for a cluster whose keys are not at hand: HPKE (RFC 9180) to a public key that its
-//! backups carry.
+//! Seals data for a cluster whose keys are not available, with HPKE (RFC 9180) and a public key that the
+//! cluster's backups carry.
 //!
-//! A cluster into which another's backup is restored gives up its own keys for those of the backup,
-//! which nobody has until the old cluster's key shares are given. Data that must outlive the
-//! restore (its authority, its register of nodes) is sealed to those keys.
+//! A cluster that restores another cluster's backup gives up its own keys for those of the backup. Nobody has
+//! these keys until the other cluster's key shares are entered. So data that must outlive the restore, such
+//! as the cluster's CA and its register of nodes, is sealed to the backup's public key.
 
 use std::fmt;
 
@@ -29,12 +29,13 @@ const DOMAIN: &[u8] = b"conclave/handover/";
 pub struct Recipient(<Kem as hpke::Kem>::PublicKey);
 
 impl Recipient {
-    /// The public key of the key pair that follows from a secret.
+    /// Returns the public key of the key pair that is derived from `seed`.
     pub fn from_seed(seed: &[u8; KEY_BYTES]) -> Self {
         Self(Kem::derive_keypair(seed).1)
     }
 
-    /// Opens what was sealed to [`Recipient::from_seed`]. `None`: damaged, or for another key or context.
+    /// Opens data that was sealed to [`Recipient::from_seed`]. Returns `None` if the data is damaged, or was
+    /// sealed for another key or context.
     pub fn open(seed: &[u8; KEY_BYTES], context: &[u8], sealed: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
         let (encapsulated, text) = sealed.split_at_checked(RECIPIENT_BYTES)?;
         let encapsulated = <Kem as hpke::Kem>::EncappedKey::from_bytes(encapsulated).ok()?;
@@ -52,7 +53,7 @@ impl Recipient {
     }
 
     /// # Errors
-    /// [`Error::Invalid`]: it is not a public key.
+    /// [`Error::Invalid`]: the bytes are not a public key.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
         let malformed = |_| Error::invalid("the public key of the backup is malformed");
         <Kem as hpke::Kem>::PublicKey::from_bytes(bytes).map(Self).map_err(malformed)
@@ -62,7 +63,7 @@ impl Recipient {
         self.0.to_bytes().into()
     }
 
-    /// Seals what only the recipient can open, bound to `context`.
+    /// Seals `payload` so that only the recipient can open it, bound to `context`.
     ///
     /// # Errors
     /// [`Error::Invalid`]: nothing can be sealed to this key.
@@ -87,15 +88,17 @@ impl Recipient {
 }
 
 impl Barrier {
-    /// The public key by which others seal data for the holders of this keyring. It changes only with the root key.
+    /// Returns the public key to which others seal data for the holders of this keyring. It changes only with
+    /// the root key.
     pub fn recipient(&self) -> Recipient {
         Recipient::from_seed(&self.keyring().renewed_sub_key("handover"))
     }
 
-    /// Opens what the cluster `from` has sealed to [`Barrier::recipient`].
+    /// Opens data that the cluster `from` has sealed to [`Barrier::recipient`].
     ///
     /// # Errors
-    /// [`Error::Corrupt`]: damaged, of another cluster, or for another keyring.
+    /// [`Error::Corrupt`]: the data is damaged, comes from another cluster, or was sealed for another
+    /// keyring.
     pub fn open_handed_over(&self, from: &ClusterId, sealed: &[u8]) -> Result<Zeroizing<Vec<u8>>, Error> {
         Recipient::open(&self.keyring().renewed_sub_key("handover"), from, sealed).ok_or_else(|| {
             Error::Corrupt("the data of the former cluster does not open with this keyring".to_owned())

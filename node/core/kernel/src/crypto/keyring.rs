@@ -1,12 +1,11 @@
-//! The keyring: one key a term for records, and a base key for everything that must outlive a rotation.
+//! The keyring: one record key for each term, and a base key for everything that must outlive a rotation.
 //!
-//! The root key wraps it whole. Each term carries a commitment to its key, because AES-GCM alone
-//! does not fix the key that a text opens under: a record names its term, the term fixes the key,
-//! and no key is ever tried. Old terms stay, so that old records stay readable. Nothing of a
-//! keyring is ever printed.
+//! The root key wraps the whole keyring. Each term carries a commitment to its key, because AES-GCM is not
+//! key-committing. A record names its term and the term determines the key, so keys are never tried in turn.
+//! Old terms are kept, so that old records stay readable. No key material is ever printed.
 //!
-//! A new root key comes with a new term, and the sub-keys that need not last for ever are derived
-//! from that term from then on: the base key is known to anybody who has opened an earlier keyring.
+//! A new root key comes with a new term. From then on, the sub-keys that need not last for ever are derived
+//! from that term, because anybody who has opened an earlier keyring knows the base key.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -22,14 +21,14 @@ use super::{
 };
 use crate::error::Error;
 
-/// Most terms of one keyring; at one rotation an hour it lasts for seven years.
+/// Maximum number of terms in a keyring. At one rotation an hour, that lasts for seven years.
 pub const TERMS_MAX: usize = 65_536;
 
 /// First byte of a wrapped keyring.
 const WRAPPED_FORMAT: u8 = 1;
-/// First byte of the plaintext inside.
+/// First byte of a keyring's plaintext.
 const PLAIN_FORMAT: u8 = 1;
-/// The same, with the retired root keys after the terms.
+/// First byte of a plaintext in which retired root keys follow the terms.
 const PLAIN_FORMAT_RETIRED: u8 = 2;
 const RETIRED_BYTES: usize = KEY_BYTES + 4 + 1;
 const WRAPPED_HEADER_BYTES: usize = 1 + NONCE_BYTES;
@@ -38,7 +37,7 @@ const TERM_BYTES: usize = 4 + 8 + KEY_BYTES + COMMITMENT_BYTES;
 const COMMITMENT_BYTES: usize = 32;
 const WRAP_DOMAIN: &[u8] = b"conclave/keyring/";
 
-/// The key that wraps the keyring; itself wrapped by the seal.
+/// The key that wraps the keyring. The seal wraps the root key in turn.
 #[derive(Clone)]
 pub struct RootKey(Secret<[u8; KEY_BYTES]>);
 
@@ -59,7 +58,7 @@ impl RootKey {
         self.0.expose()
     }
 
-    /// A commitment to this key for one cluster; it reveals nothing of the key.
+    /// Returns a commitment to this key for one cluster. It reveals nothing about the key.
     pub fn commitment(&self, cluster_id: &ClusterId) -> [u8; COMMITMENT_BYTES] {
         *derive_key(self.expose(), "root-key-commitment", cluster_id)
     }
@@ -74,21 +73,23 @@ impl fmt::Debug for RootKey {
 /// All keys for records, and the base of all sub-keys.
 #[derive(Clone)]
 pub struct Keyring {
-    /// Never rotated: the keyed hashes in all record keys depend on it.
+    /// The base of the sub-keys. It is never rotated, because the keyed hashes in all record keys depend on
+    /// it.
     base: Secret<[u8; KEY_BYTES]>,
-    /// By rising id, without a gap, from 1 on; never empty. The last is the active one.
+    /// The terms in order of their IDs, which count from 1 without a gap. Never empty. The last term is the
+    /// active one.
     terms: Vec<Term>,
-    /// Oldest first.
+    /// The root keys that were replaced, oldest first.
     retired: Vec<Retired>,
 }
 
-/// A root key that was replaced. It is kept only to recognise the backups of its time.
+/// A root key that was replaced. It is kept only to recognise the backups that were made while it was in use.
 #[derive(Clone)]
 struct Retired {
     root_key: RootKey,
-    /// The first term that it has never wrapped.
+    /// The first term that this root key never wrapped.
     next_term: u32,
-    /// Batch tokens and other carried data stayed valid.
+    /// Whether batch tokens and other carried data stayed valid when this key was replaced.
     kept_carried: bool,
 }
 
@@ -101,13 +102,13 @@ pub(super) struct Term {
 }
 
 impl Keyring {
-    /// A new keyring with one term. `now_ms`: the cluster's time, Unix milliseconds.
+    /// Generates a keyring with one term. `now_ms` is the cluster's time in Unix milliseconds.
     pub fn generate(rng: &mut dyn CryptoRng, now_ms: u64) -> Self {
         let base = random_key(rng);
         Self { base, terms: vec![Term::generate(1, rng, now_ms)], retired: Vec::new() }
     }
 
-    /// This keyring with one more term, which seals from now on.
+    /// Returns this keyring with one more term, which becomes the active one.
     ///
     /// # Errors
     /// [`Error::Invalid`]: the keyring has [`TERMS_MAX`] terms.
@@ -115,15 +116,17 @@ impl Keyring {
         if self.terms.len() >= TERMS_MAX {
             return Err(Error::invalid(format!("the keyring is full: it holds {TERMS_MAX} terms")));
         }
-        // With room for all: a vector that grows leaves copies of its keys behind.
+
+        // Allocate the full size at once: a vector that grows leaves copies of its keys in freed memory.
         let mut terms = Vec::with_capacity(self.terms.len() + 1);
         terms.extend(self.terms.iter().cloned());
         terms.push(Term::generate(self.active_term() + 1, rng, now_ms));
         Ok(Self { base: self.base.clone(), terms, retired: self.retired.clone() })
     }
 
-    /// The keyring for the successor of `root_key`, which must never wrap it. Unless `keep_carried`, carried data that was
-    /// sealed until now no longer opens: it cannot be told from a forgery.
+    /// Returns the keyring for the root key that replaces `root_key`. The old root key must never wrap the
+    /// result. Unless `keep_carried` is set, carried data that was sealed until now no longer opens, because
+    /// it cannot be told from a forgery.
     ///
     /// # Errors
     /// As [`Keyring::rotate`].
@@ -140,8 +143,9 @@ impl Keyring {
         Ok(Self { retired: self.retired.iter().cloned().chain([last]).collect(), ..next })
     }
 
-    /// The keyring that a backup was made with, if that is this one or an earlier version of it. `root_key` is the present one.
-    /// `wrapped` is `None` for the oldest backups, which contain no keyring and predate every new root key.
+    /// Returns the keyring that a backup was made with, if that is this keyring or an earlier version of it.
+    /// `root_key` is the present root key. `wrapped` is `None` for the oldest backups, which contain no
+    /// keyring and predate every replacement of the root key.
     pub fn earlier_version(
         &self,
         root_key: &RootKey,
@@ -158,23 +162,24 @@ impl Keyring {
         [root_key].into_iter().chain(retired).find_map(|key| Self::unwrap(key, cluster_id, wrapped).ok())
     }
 
-    /// The first term of the present root key; `None`: that was never replaced.
+    /// Returns the first term of the present root key, or `None` if the root key was never replaced.
     pub fn root_key_term(&self) -> Option<u32> {
         self.retired.last().map(|retired| retired.next_term)
     }
 
-    /// Whether it opens all that `other` does: `other` is this keyring, or an earlier version of it.
+    /// Whether this keyring opens everything that `other` opens: `other` is this keyring, or an earlier
+    /// version of it.
     pub fn has_all_of(&self, other: &Self) -> bool {
         let is_same = |(one, other): (&Term, &Term)| bool::from(one.commitment.ct_eq(&other.commitment));
         other.terms.len() <= self.terms.len() && self.terms.iter().zip(&other.terms).all(is_same)
     }
 
-    /// The term that seals.
+    /// Returns the term under which new records are sealed.
     pub fn active_term(&self) -> u32 {
         self.active().id
     }
 
-    /// When the active term was made, Unix milliseconds of the cluster's time.
+    /// Returns when the active term was created, in Unix milliseconds of the cluster's time.
     pub fn active_since_ms(&self) -> u64 {
         self.active().created_ms
     }
@@ -187,16 +192,18 @@ impl Keyring {
         &self.terms
     }
 
-    /// The sub-key for one purpose. It stays the same over rotations.
+    /// Derives the sub-key for one purpose. Rotations do not change it.
     pub(super) fn sub_key(&self, label: &str) -> Zeroizing<[u8; KEY_BYTES]> {
         derive_key(self.base.expose(), label, b"")
     }
 
-    /// A sub-key that changes with the root key.
+    /// Derives a sub-key that changes whenever the root key is replaced.
     pub(super) fn renewed_sub_key(&self, label: &str) -> Zeroizing<[u8; KEY_BYTES]> {
         self.sub_key_after(self.retired.last(), label)
     }
 
+    /// Derives the sub-key for carried data. It changes when the root key is replaced, unless that
+    /// replacement kept carried data valid.
     pub(super) fn carried_key(&self) -> Zeroizing<[u8; KEY_BYTES]> {
         self.sub_key_after(self.retired.iter().rfind(|retired| !retired.kept_carried), "carried")
     }
@@ -206,16 +213,18 @@ impl Keyring {
         derive_key(key.expose(), label, b"")
     }
 
-    /// The keyring as it is stored: `[format][nonce][ciphertext and tag]`, bound to the cluster.
+    /// Encrypts the keyring for storage, bound to the cluster: `[format][nonce][ciphertext and tag]`.
     pub fn wrap(&self, root_key: &RootKey, cluster_id: &ClusterId, rng: &mut dyn CryptoRng) -> Vec<u8> {
         let mut nonce = [0; NONCE_BYTES];
         rng.fill_bytes(&mut nonce);
+
         let plain_bytes =
             PLAIN_HEADER_BYTES + self.terms.len() * TERM_BYTES + self.retired.len() * RETIRED_BYTES;
         let mut wrapped = Vec::with_capacity(WRAPPED_HEADER_BYTES + plain_bytes + TAG_BYTES);
         wrapped.push(WRAPPED_FORMAT);
         wrapped.extend(nonce);
         self.encode_onto(&mut wrapped);
+
         let key = derive_key(root_key.expose(), "keyring-wrap", cluster_id);
         encrypt_in_place(
             &cipher(&key),
@@ -227,15 +236,18 @@ impl Keyring {
         wrapped
     }
 
+    /// Decrypts and decodes a stored keyring.
+    ///
     /// # Errors
-    /// [`Error::Corrupt`]: damaged, of another cluster, wrapped by another root key, or a term's
-    /// key is not the one that was committed to.
+    /// [`Error::Corrupt`]: the keyring is damaged, belongs to another cluster, was wrapped by another root
+    /// key, or has a term whose key does not match its commitment.
     pub fn unwrap(root_key: &RootKey, cluster_id: &ClusterId, wrapped: &[u8]) -> Result<Self, Error> {
         if wrapped.first() != Some(&WRAPPED_FORMAT) {
             return Err(corrupt("its format is unknown"));
         }
         let (nonce, text) =
             wrapped[1..].split_first_chunk::<NONCE_BYTES>().ok_or_else(|| corrupt("it is cut short"))?;
+
         let mut plain = Zeroizing::new(text.to_vec());
         let key = derive_key(root_key.expose(), "keyring-wrap", cluster_id);
         decrypt_in_place(&cipher(&key), nonce, &wrap_context(cluster_id), &mut plain)
@@ -248,12 +260,14 @@ impl Keyring {
         buffer.push(if self.retired.is_empty() { PLAIN_FORMAT } else { PLAIN_FORMAT_RETIRED });
         buffer.extend_from_slice(self.base.expose());
         buffer.extend_from_slice(&terms.to_be_bytes());
+
         for term in &self.terms {
             buffer.extend_from_slice(&term.id.to_be_bytes());
             buffer.extend_from_slice(&term.created_ms.to_be_bytes());
             buffer.extend_from_slice(term.key.expose());
             buffer.extend_from_slice(&term.commitment);
         }
+
         for retired in &self.retired {
             buffer.extend_from_slice(retired.root_key.expose());
             buffer.extend_from_slice(&retired.next_term.to_be_bytes());
@@ -269,10 +283,14 @@ impl Keyring {
         let base = Secret::new(reader.array()?);
         let count =
             usize::try_from(u32::from_be_bytes(reader.array()?)).map_err(|_| corrupt("it is too large"))?;
+
+        // The format with retired root keys must have more bytes after the terms, and the other must have
+        // none.
         let expected = if format == PLAIN_FORMAT { Ordering::Equal } else { Ordering::Greater };
         if count == 0 || count > TERMS_MAX || reader.0.len().cmp(&(count * TERM_BYTES)) != expected {
             return Err(corrupt("its number of terms does not fit its length"));
         }
+
         let mut terms = Vec::with_capacity(count);
         for expected_id in (1..).take(count) {
             let term = Term {
@@ -289,6 +307,7 @@ impl Keyring {
             }
             terms.push(term);
         }
+
         let mut retired = Vec::with_capacity(reader.0.len() / RETIRED_BYTES);
         while !reader.0.is_empty() {
             let root_key = RootKey(Secret::new(reader.array()?));
@@ -334,7 +353,7 @@ fn corrupt(why: &str) -> Error {
     Error::Corrupt(format!("the keyring: {why}"))
 }
 
-/// Takes fixed pieces off the front.
+/// Reads fixed-size arrays from the front of a byte slice.
 struct Reader<'a>(&'a [u8]);
 
 impl Reader<'_> {

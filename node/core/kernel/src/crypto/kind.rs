@@ -284,10 +284,11 @@ impl Kind {
     }
 }
 
-/// The key of the only record of `kind`: it needs no key material, so a sealed node can find it.
+/// Returns the key of the only record of `kind`. Computing it needs no key material, so a sealed node can
+/// find the record.
 ///
-/// It equals [`Barrier::key`](crate::crypto::Barrier::key) without segments. What must be readable
-/// while sealed ([`Kind::SealConfig`], [`Kind::Keyring`]) lies here and is not sealed by the
+/// The key equals [`Barrier::key`](crate::crypto::Barrier::key) without segments. The records that a sealed
+/// node must read ([`Kind::SealConfig`], [`Kind::Keyring`]) have such keys, and are not sealed by the
 /// barrier.
 pub fn plain_key(kind: Kind) -> Vec<u8> {
     vec![kind.byte()]

@@ -18,26 +18,27 @@ pub const fn key_len_of(segments: usize) -> usize {
     KIND_BYTES + segments * SEGMENT_BYTES
 }
 
-/// The key of the child of `parent` that `key` is or lies under; `None`: `key` is not below `parent`.
+/// Returns the key of the direct child of `parent` that equals or contains `key`, or `None` if `key` is not
+/// below `parent`.
 ///
 /// The child itself need not have a record: it may be a folder only.
 pub fn child_key<'k>(parent: &[u8], key: &'k [u8]) -> Option<&'k [u8]> {
     if key.starts_with(parent) { key.get(..parent.len() + SEGMENT_BYTES) } else { None }
 }
 
-/// The hash of the child of `parent` that `key` is or lies under; `None`: `key` is not below `parent`.
+/// Returns the last segment hash of the key that `child_key` finds, or `None` if `key` is not below `parent`.
 pub fn child_hash<'k>(parent: &[u8], key: &'k [u8]) -> Option<&'k [u8]> {
     child_key(parent, key).map(|child| &child[parent.len()..])
 }
 
-/// The key one segment up; `None`: `key` has no segment.
+/// Returns `key` without its last segment, or `None` if it has no segment.
 pub fn parent_key(key: &[u8]) -> Option<&[u8]> {
     let length = key.len().checked_sub(SEGMENT_BYTES)?;
     if length < KIND_BYTES { None } else { Some(&key[..length]) }
 }
 
-/// The smallest key that is greater than everything that starts with `prefix`; `None`: there is
-/// none, because the prefix is empty or all ones.
+/// Returns the smallest key that is greater than every key that starts with `prefix`. There is none if the
+/// prefix is empty or all its bits are set.
 pub fn after_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
     let last = prefix.iter().rposition(|&byte| byte != u8::MAX)?;
     let mut after = prefix[..=last].to_vec();

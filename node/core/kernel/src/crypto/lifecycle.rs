@@ -1,7 +1,7 @@
-//! The fate of the records of each kind when their mount is disabled, when a backup is made, and
-//! when one is restored.
+//! What happens to the records of each kind when their mount is disabled, when a backup is made, and when a
+//! backup is restored.
 //!
-//! No kind can be forgotten: the compiler asks for each.
+//! The matches are exhaustive, so a new kind does not compile until it is classified here.
 
 use super::Kind;
 
@@ -15,29 +15,32 @@ pub struct Lifecycle {
 /// The owner of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Owner {
-    /// A mount's, for secrets or for logins: it lies below the mount's uuid, and is deleted once
-    /// that is disabled.
+    /// The record belongs to a secrets engine's or login method's mount. It is stored below the mount's uuid,
+    /// and is deleted after the mount is disabled.
     Mount,
-    /// The cluster's, whatever is mounted.
+    /// The record belongs to the cluster, whatever is mounted.
     Cluster,
 }
 
 /// The place of a record in backups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Backup {
-    /// Data that a backup brings back: secrets, mounts, policies, and tokens, with their leases and
-    /// the deletion jobs: a job of today would delete restored records. The name is for operators.
+    /// Data that a backup brings back: secrets, mounts, policies, and tokens with their leases. Deletion jobs
+    /// are included, because a present job would delete restored records. The string is the name that
+    /// operators see.
     ///
-    /// Each has a [`RecordType`](crate::backend::RecordType), which says how it merges with the present state.
+    /// Each such kind has a [`RecordType`](crate::backend::RecordType), which says how it merges with the
+    /// present state.
     Restored(&'static str),
     /// The keys that open the other records. They are restored only into another cluster, and replace
     /// its keys.
     Keys,
-    /// The running cluster's own data, whatever is restored into it: its authority, its register of
-    /// nodes, its monitoring, its backup schedules and its hold. One record each, without a path. Not
-    /// in a backup.
+    /// The running cluster's own data, which no restore changes: its CA, its register of nodes, its
+    /// monitoring, its backup schedules and its hold. Each kind has one record, without a path. Backups do
+    /// not contain them.
     Own,
-    /// Marks of what was valid for one use or a short time, and stays used. Not in a backup.
+    /// Records of things that are valid for one use or a short time, and must stay used. Backups do not
+    /// contain them.
     Transient,
 }
 

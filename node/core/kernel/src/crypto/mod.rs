@@ -6,9 +6,9 @@
 //!                                                                   audit, snapshots, handovers
 //! ```
 //!
-//! Only the proposer seals: never `apply`, which must give the same bytes on every replica. Nothing
-//! here reads a clock or asks the operating system for randomness, and no key leaves this module
-//! except through a type that cannot be printed.
+//! Only the node that proposes a transaction seals records. `apply` never does, because it must produce the
+//! same bytes on every replica. Nothing here reads a clock or asks the operating system for randomness, and
+//! no key leaves this module except in a type that cannot be printed.
 
 mod aead;
 mod barrier;
@@ -41,5 +41,5 @@ pub use keyring::random_key;
 /// Bytes of every symmetric key.
 pub const KEY_BYTES: usize = 32;
 
-/// Names a cluster for ever; part of what every sealed record is bound to.
+/// The permanent ID of a cluster. Every sealed record is bound to it.
 pub type ClusterId = [u8; 16];

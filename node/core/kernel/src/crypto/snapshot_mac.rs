@@ -1,7 +1,7 @@
 //! The authentication code of a snapshot file: with the keyring, any change of the file is detected.
 //!
-//! The sealed records inside authenticate themselves one by one; this covers what they cannot: that
-//! none is missing, none was added, and none is older than the rest. It streams, so a snapshot need
+//! Each sealed record in the file authenticates itself. The MAC proves what they cannot: that no record is
+//! missing, none was added, and none is older than the rest. It is computed as a stream, so a snapshot need
 //! not fit into memory.
 
 use std::fmt;
@@ -29,12 +29,12 @@ impl SnapshotMac {
         self.0.update(bytes);
     }
 
-    /// The code to write after the last byte.
+    /// Returns the MAC, which is written after the snapshot's last byte.
     pub fn finish(self) -> [u8; SNAPSHOT_MAC_BYTES] {
         self.0.finalize().into_bytes().into()
     }
 
-    /// Whether `code` is the one for the bytes taken so far, compared in constant time.
+    /// Checks in constant time that `code` is the MAC of the bytes so far.
     ///
     /// # Errors
     /// [`Error::Invalid`]: the snapshot was changed, cut short, or made by a cluster with another keyring.
@@ -47,7 +47,7 @@ impl SnapshotMac {
     }
 }
 
-/// Its state is as secret as the key, and is not shown.
+/// Prints no fields, because the MAC's state is as secret as the key.
 impl fmt::Debug for SnapshotMac {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("SnapshotMac")

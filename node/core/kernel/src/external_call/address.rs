@@ -1,4 +1,4 @@
-//! The URLs that external requests may go to, and the authorities for servers there.
+//! Validation of the URLs that external requests may go to, and of the CA certificates for their servers.
 
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
@@ -26,7 +26,8 @@ pub fn is_secret(url: &Url) -> bool {
     url.scheme() == "https" || (url.scheme() == "http" && is_here)
 }
 
-/// Whether a text holds only valid certificates. An empty one is valid: the system's authorities are used.
+/// Whether `pem` holds at least one certificate, and only well-formed ones. An empty text is also accepted:
+/// it selects the system's CAs.
 pub fn holds_authorities(pem: &str) -> bool {
     let mut certificates = CertificateDer::pem_slice_iter(pem.as_bytes()).peekable();
     pem.is_empty() || (certificates.peek().is_some() && certificates.all(|certificate| certificate.is_ok()))

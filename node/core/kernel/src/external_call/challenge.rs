@@ -5,16 +5,17 @@ use std::net::SocketAddr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-/// Each type says what the request's `url` is, and what the response's body is.
+/// The type of an ACME challenge. It determines what the request's `url` holds, and what the response's body
+/// is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChallengeType {
-    /// A URL, and the document there.
+    /// `url` is a URL, and the body is the document there.
     #[serde(rename = "http-01")]
     Http,
-    /// The name of TXT records, and their values, a line each.
+    /// `url` is a DNS name, and the body has the values of its TXT records, one on each line.
     #[serde(rename = "dns-01")]
     Dns,
-    /// A host or an address, and the certificate that it shows, in DER.
+    /// `url` is a host or an address, and the body is the certificate that it presents, in DER.
     #[serde(rename = "tls-alpn-01")]
     TlsAlpn,
 }
@@ -22,11 +23,13 @@ pub enum ChallengeType {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Probe {
     pub challenge_type: ChallengeType,
-    /// `None`: the name servers of the node's system.
+    /// The DNS resolver to ask. `None` selects the name servers of the node's system.
     pub resolver: Option<SocketAddr>,
-    /// The networks that may be connected to; empty: all that are not the node's own or its link's.
+    /// The networks that may be connected to. If empty, all addresses are allowed except the node's own and
+    /// link-local ones.
     pub permitted: Vec<IpNet>,
     pub excluded: Vec<IpNet>,
-    /// The account has neither a binding nor a certificate. Such probes wait in a queue of their own.
+    /// Whether the ACME account has neither an external account binding nor a certificate. Such probes wait
+    /// in a queue of their own.
     pub is_for_stranger: bool,
 }

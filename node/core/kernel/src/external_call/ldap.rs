@@ -1,10 +1,11 @@
-//! What a decision asks an LDAP directory (RFC 4511). The request's URL lists the directory's servers, with commas between them.
+//! The requests that a decision sends to an LDAP directory (RFC 4511). The request's URL is a comma-separated
+//! list of the directory's servers.
 
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-/// The operations of one connection. The body of the response is a list of [`Outcome`]s in JSON, which ends with the first bind
-/// that has failed.
+/// The operations to run on one connection. The body of the response is a JSON list of [`Outcome`]s, which
+/// stops at the first bind that failed.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Session {
     pub start_tls: bool,
@@ -12,17 +13,18 @@ pub struct Session {
     pub needs_tls13: bool,
     /// The client's certificate and key, in PEM; empty: none.
     pub identity: Zeroizing<String>,
-    /// For each server; 0: the default.
+    /// The timeout for connecting to each server. 0 selects the default.
     pub connect_timeout_s: u64,
     pub request_timeout_s: u64,
     /// `derefAliases` of all searches.
     pub dereference: u8,
     pub operations: Vec<Operation>,
-    /// The first operation is a user's bind. Each may count towards a lockout or ring a phone, so it is sent only once.
+    /// Whether the first operation is a user's bind. Such a bind is sent only once, because each attempt may
+    /// count towards a lockout or ring the user's phone.
     pub tries_password: bool,
 }
 
-/// The code of a user's bind that was sent in a session which then broke off.
+/// The result code for a user's bind that was sent in a session which then broke off.
 pub const BROKEN_OFF: u32 = u32::MAX;
 
 #[derive(Clone, PartialEq, Eq)]
@@ -34,21 +36,21 @@ pub enum Operation {
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Search {
     pub base: String,
-    /// `false`: only the base itself.
+    /// Whether to search the whole subtree, and not only the base entry.
     pub is_subtree: bool,
-    /// In BER.
+    /// The search filter, encoded in BER.
     pub filter: Vec<u8>,
     pub attributes: Vec<String>,
-    /// 0: no paging (RFC 2696).
+    /// The page size for paged results (RFC 2696). 0 turns paging off.
     pub page_size: u32,
 }
 
 #[derive(Default, Serialize, Deserialize)]
 pub struct Outcome {
-    /// 0: success.
+    /// The LDAP result code. 0 means success.
     pub code: u32,
     pub entries: Vec<Entry>,
-    /// Of [`BROKEN_OFF`].
+    /// Why the session broke off, if the code is [`BROKEN_OFF`].
     #[serde(default)]
     pub reason: String,
 }
@@ -73,11 +75,11 @@ impl Entry {
 pub const OCTET_STRING: u8 = 0x04;
 pub const SEQUENCE: u8 = 0x30;
 
-/// An element of BER whose content is all `parts`.
+/// Encodes a BER element whose content is the concatenation of `parts`.
 pub fn element(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let length: usize = parts.iter().map(|part| part.len()).sum();
     let digits = length.to_be_bytes();
-    // It never grows, which would leave a copy of a password behind.
+    // Allocate the full size at once: a buffer that grows would leave a copy of a password in freed memory.
     let mut encoded = Vec::with_capacity(2 + digits.len() + length);
     match u8::try_from(length) {
         Ok(short) if short < 0x80 => encoded.extend([tag, short]),

@@ -1,6 +1,7 @@
-//! The parts of a `connection_url`: a URL, a data source name as Go's MySQL driver has it, or PostgreSQL's list of `name=value`.
+//! Parses a `connection_url`, which is a URL, a data source name of Go's MySQL driver, or PostgreSQL's list
+//! of `name=value`.
 //!
-//! Parsers of URLs refuse many of these, such as those with several hosts.
+//! General URL parsers reject many of these, such as URLs with several hosts.
 
 use std::ops::Range;
 
@@ -33,14 +34,14 @@ pub const POSTGRESQL_PARAMETERS: [&str; 16] = [
 
 pub struct ConnectionUrl<'a> {
     text: &'a str,
-    /// What stands before the parameters; empty: it is a list.
+    /// The text before the parameters. Empty for a list of `name=value`.
     base: &'a str,
     pub parameters: Vec<Parameter<'a>>,
 }
 
 pub struct Parameter<'a> {
     pub name: &'a str,
-    /// Without quotes and escapes.
+    /// The value, with quotes and escapes removed.
     pub value: Zeroizing<String>,
     /// Name and value as they were written.
     pub written: &'a str,
@@ -58,12 +59,15 @@ impl<'a> ConnectionUrl<'a> {
         if begins_with_parameter(text) {
             return Self { text, base: "", parameters: listed(text) };
         }
-        // A password may have a question mark.
+
+        // A password may contain a question mark, so the query starts at the first one that a parameter
+        // follows.
         let mut marks = text.match_indices('?').map(|(at, _)| at);
         let Some(mark) = marks.find(|at| begins_with_parameter(text[at + 1..].trim_start_matches('&')))
         else {
             return Self { text, base: text.trim_end_matches('?'), parameters: Vec::new() };
         };
+
         let (mut parameters, mut at) = (Vec::new(), mark + 1);
         for written in text[at..].split('&') {
             let (name, value) = written.split_once('=').unwrap_or((written, ""));
@@ -82,12 +86,12 @@ impl<'a> ConnectionUrl<'a> {
         Self { text, base: &text[..mark], parameters }
     }
 
-    /// Whether it is no URL, but `name=value` only.
+    /// Whether the text is a list of `name=value`, and not a URL.
     pub fn is_list(&self) -> bool {
         self.base.is_empty()
     }
 
-    /// The same with other parameters, as they are written.
+    /// Returns the text with its parameters replaced by `parameters`, which are inserted as they are written.
     pub fn with(&self, parameters: &[&str]) -> Zeroizing<String> {
         Zeroizing::new(match (self.base, parameters) {
             (base, []) => base.to_owned(),
@@ -100,7 +104,7 @@ impl<'a> ConnectionUrl<'a> {
         })
     }
 
-    /// Where user and password stand before the host.
+    /// Returns the byte ranges of the user and the password that precede the host.
     fn credentials_at(&self) -> Option<(Range<usize>, Range<usize>)> {
         let (from, within) = match self.base.find("://") {
             _ if self.is_list() => return None,
@@ -114,13 +118,14 @@ impl<'a> ConnectionUrl<'a> {
         })
     }
 
-    /// The user and the password that stand before the host; empty: none does.
+    /// Returns the decoded user and password that precede the host. Each is empty if it is missing.
     pub fn credentials(&self) -> (String, Zeroizing<String>) {
         let (user, password) = self.credentials_at().unwrap_or_default();
         (decoded(&self.text[user]).to_string(), decoded(&self.text[password]))
     }
 
-    /// Where passwords stand, first to last. A placeholder is none.
+    /// Returns the byte ranges of all passwords, in order. The placeholder `{{password}}` does not count as
+    /// one.
     fn passwords_at(&self) -> Vec<Range<usize>> {
         let first = self.credentials_at().map(|(_, password)| password);
         let end = first.as_ref().map_or(0, |first| first.end);
@@ -135,7 +140,7 @@ impl<'a> ConnectionUrl<'a> {
         !self.passwords_at().is_empty()
     }
 
-    /// As operators are shown it.
+    /// Returns the text with its passwords masked, for showing to operators.
     pub fn without_passwords(&self) -> String {
         let (mut shown, mut from) = (String::new(), 0);
         for password in self.passwords_at() {
@@ -145,9 +150,10 @@ impl<'a> ConnectionUrl<'a> {
         shown + &self.text[from..]
     }
 
-    /// Whether it has a node log in with a private key from its own files.
+    /// Whether the URL makes a node log in with a private key from the node's own files.
     pub fn names_key_file(&self) -> bool {
-        // MongoDB's driver reads the URL by itself: so in any place, and in any spelling that it would take.
+        // MongoDB's driver parses the URL itself, so look for its parameter anywhere in the text, and in any
+        // case.
         Zeroizing::new(self.text.to_lowercase()).contains("tlscertificatekeyfile")
             || self.parameters.iter().any(|parameter| parameter.name == "sslkey")
     }
@@ -163,12 +169,15 @@ fn begins_with_parameter(text: &str) -> bool {
         .is_some_and(|(name, _)| !name.trim().is_empty() && name.trim().chars().all(is_in_name))
 }
 
-/// The parameters of `host=a password='b c'`.
+/// Parses a list of parameters such as `host=a password='b c'`.
 fn listed(text: &str) -> Vec<Parameter<'_>> {
     let (mut parameters, mut rest) = (Vec::new(), text.trim_start());
     while !rest.is_empty() {
         let (name, after) = rest.split_once('=').unwrap_or((rest, ""));
         let after = after.trim_start();
+
+        // The value ends at its closing quote, or without quotes at whitespace. A backslash escapes the next
+        // character.
         let is_quoted = after.starts_with('\'');
         let (mut value, mut length) = (Zeroizing::new(String::new()), after.len());
         let mut characters = after.char_indices().skip(usize::from(is_quoted));
@@ -183,6 +192,7 @@ fn listed(text: &str) -> Vec<Parameter<'_>> {
                 Some(character)
             });
         }
+
         let value_from = text.len() - after.len();
         let written = &rest[..rest.len() - after.len() + length];
         parameters.push(Parameter {
