@@ -1,13 +1,14 @@
-//! Letters and digits, as tokens, ids and secrets are made of them.
+//! The alphabet of letters and digits that tokens, IDs and secrets are made of.
 
 use rand::CryptoRng;
 use zeroize::Zeroizing;
 
 pub const ALPHABET: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 
-/// Random characters, each equally likely.
+/// Returns a random string of this many characters, each of them equally likely.
 pub fn random(characters: usize, rng: &mut dyn CryptoRng) -> String {
-    /// The largest multiple of 62 that a byte can hold: what is above would favour the first characters.
+    /// The largest multiple of 62 that fits into a byte. Bytes from this value on are discarded, because they
+    /// would favour the first characters.
     const FAIR: u8 = 248;
     let mut text = String::with_capacity(characters);
     let mut bytes = Zeroizing::new(vec![0; characters]);

@@ -1,14 +1,17 @@
-//! The clocks are days ahead of the cluster's time: they are wrong, or all nodes were off for that long.
+//! A clock jump: the nodes' wall clocks are days ahead of the cluster's time. Either the clocks are wrong, or
+//! all nodes were off for that long.
 //!
-//! Until that is settled, nothing is deleted by the clocks, and no credential is accepted that has expired by them.
+//! Until it is settled which, nothing is deleted because of the clocks, but a credential that has expired by
+//! the clocks is refused.
 
-/// The default is no jump.
+/// A pending clock jump. The default means that there is none.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ClockJump {
+    /// How far the clocks are ahead of the cluster's time.
     pub ahead_ms: u64,
-    /// The cluster's time when it was noticed.
+    /// The cluster's time when the jump was noticed.
     pub since_ms: u64,
-    /// The last log entry before that.
+    /// Index of the last log entry before the jump was noticed.
     pub revision: u64,
 }
 
@@ -17,12 +20,14 @@ impl ClockJump {
         self.ahead_ms > 0
     }
 
-    /// The time by which a credential expires whose record has this revision.
+    /// Returns the time to compare with the expiry of a credential whose record has this revision. The jump
+    /// only counts for records that were written before it.
     pub fn time_for_record(self, revision: u64, now_ms: u64) -> u64 {
         if revision <= self.revision { now_ms.saturating_add(self.ahead_ms) } else { now_ms }
     }
 
-    /// The time by which a credential expires that cannot be renewed.
+    /// Returns the time to compare with the expiry of a credential that cannot be renewed. The jump only
+    /// counts for credentials that were issued before it.
     pub fn time_for_issued(self, issued_ms: u64, now_ms: u64) -> u64 {
         if issued_ms <= self.since_ms { now_ms.saturating_add(self.ahead_ms) } else { now_ms }
     }

@@ -12,7 +12,8 @@ use crate::error::Error;
 use crate::stored::{self, Stored};
 use crate::view::View;
 
-/// The header of a reply that names the version which was read or written: the clouds' answers hide it from the audit log.
+/// The reply header that tells the audit log which version was read or written. The clouds' response bodies
+/// do not show the version number in clear.
 pub const VERSION_HEADER: &str = "x-conclave-version";
 const DEFAULT_MOUNT: &str = "secret/";
 
@@ -21,12 +22,12 @@ pub enum Api {
     Aws,
     Google,
     Azure,
-    /// That of `conclave import`, which brings secrets with the clouds' labels and version IDs.
+    /// The API of `conclave import`, which imports secrets with the clouds' labels and version IDs.
     Import,
 }
 
 impl Api {
-    /// Stands before an operation's name in audit records and between nodes.
+    /// Returns the prefix of operation names in audit records and in messages between nodes.
     pub fn prefix(self) -> &'static str {
         match self {
             Self::Aws => "secretsmanager",
@@ -37,7 +38,7 @@ impl Api {
     }
 }
 
-/// What a client of a cloud's API has asked for, such as `secretsmanager:GetSecretValue`.
+/// The operation that a client of a cloud's API has requested, such as `secretsmanager:GetSecretValue`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CloudOperation {
     pub api: Api,
@@ -96,20 +97,21 @@ impl CloudApis {
         plain_key(Kind::CloudApis)
     }
 
-    /// Cheap: the value is cached by its revision. Without a record: the defaults, with revision 0.
+    /// Loads the settings, or the defaults with revision 0 if there is no record. This is cheap, because the
+    /// value is cached by its revision.
     pub fn load(view: &dyn View, barrier: &Barrier) -> Result<Stored<Arc<Self>>, Error> {
         static DEFAULTS: LazyLock<Arc<CloudApis>> = LazyLock::new(Arc::default);
         let found = stored::load_shared(view, barrier, &Self::record_key())?;
         Ok(found.unwrap_or_else(|| Stored { revision: 0, expires_at_ms: 0, value: Arc::clone(&DEFAULTS) }))
     }
 
-    /// The mount that was given to this region.
+    /// Returns the mount that is configured for this region.
     pub fn mount_of(&self, region: &str) -> Option<&str> {
         let own = (region == self.aws_region).then_some(&self.aws_mount);
         own.or_else(|| self.aws_regions.get(region)).map(String::as_str)
     }
 
-    /// The region in the ARNs of a mount's secrets; `None`: AWS's API does not reach the mount.
+    /// Returns the region in the ARNs of a mount's secrets, or `None` if AWS's API does not serve the mount.
     pub fn region_of(&self, mount_path: &str) -> Option<&str> {
         if mount_path == self.aws_mount {
             return Some(&self.aws_region);

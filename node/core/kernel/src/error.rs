@@ -1,5 +1,5 @@
-//! Errors, by the party that has to act on them. No web type here: the server maps each kind to a
-//! status in one place.
+//! Errors, classified by the party that has to act on them. They contain no HTTP types: the server maps each
+//! variant to a status in one place.
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
@@ -15,10 +15,11 @@ pub enum Error {
     /// The token in question does not exist.
     #[error("bad token")]
     BadToken,
-    /// There is nothing at the path. `Some`: a hint for the caller.
+    /// There is nothing at the path.
     #[error("nothing is stored at this path")]
     NotFound,
-    /// A reference names nothing, at a path where Vault answers that with status 500 and clients depend on it.
+    /// The request refers to something that does not exist. Only for paths where Vault responds to that with
+    /// status 500, and clients depend on it.
     #[error("{0}")]
     Unresolved(String),
     /// The path exists but does not support this operation.
@@ -27,13 +28,13 @@ pub enum Error {
     /// The request as a whole is too large.
     #[error("{0}")]
     TooLarge(String),
-    /// A server outside the cluster failed to do what the answer depends on.
+    /// A server outside the cluster failed to do something that the response depends on.
     #[error("{0}")]
     Upstream(String),
     /// A lease-count quota is reached. Only the caller may see the path.
     #[error("lease count quota exceeded")]
     LeaseQuota { quota: String, path: String },
-    /// A sealed record does not open: damaged, or put where it does not belong.
+    /// A sealed record cannot be opened: it is damaged, or stored under the wrong key.
     #[error("a stored record failed authentication: {0}")]
     Corrupt(String),
     #[error(transparent)]

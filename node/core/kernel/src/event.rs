@@ -1,7 +1,8 @@
 //! How engines describe changes, for events.
 //!
-//! An engine derives most events from the changed record. Where that does not show what happened, as with a patch, the transaction
-//! also has an [`Announcement`]: a record that says so, and soon expires.
+//! An engine derives most events from the changed record. Where the record does not show what happened, as
+//! with a patch, the transaction also writes an [`Announcement`]: a short-lived record that describes the
+//! event.
 
 use conclave_proto::glob::matches_glob;
 use conclave_proto::log::Txn;
@@ -14,13 +15,13 @@ use crate::stored;
 
 /// The path of announcements below their mount. No record of an engine has such a name.
 pub const ANNOUNCEMENTS: &str = "/events";
-/// How long an announcement is stored, in milliseconds: it only has to be applied.
+/// How long an announcement is stored, in milliseconds. It only has to last until it is applied.
 const ANNOUNCEMENT_MS: u64 = 60_000;
 
 /// A record of an engine that was written or deleted.
 pub struct ChangedRecord<'r> {
     pub kind: Kind,
-    /// Below the mount.
+    /// The record's path below the mount.
     pub path: &'r str,
     pub before: Option<&'r [u8]>,
     pub after: Option<&'r [u8]>,
@@ -29,26 +30,25 @@ pub struct ChangedRecord<'r> {
 /// An engine's description of a change, from which an event is built.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ChangeEvent {
-    /// In Vault's words, such as `kv-v2/data-write`.
+    /// Vault's name for the event, such as `kv-v2/data-write`.
     pub event_type: &'static str,
-    /// Below the mount: the path of a request that makes such a change.
+    /// The path, below the mount, of a request that makes such a change.
     pub path: String,
-    /// Below the mount: the path at which the secret is read.
+    /// The path, below the mount, at which the secret is read.
     pub data_path: String,
     /// The current and the oldest version, where there are versions.
     pub versions: Option<(u64, u64)>,
 }
 
-/// An event in full, as its record has it.
+/// A complete event, as it is stored in a record. All fields but `name` are those of [`ChangeEvent`].
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Announcement {
-    /// The fields are those of [`ChangeEvent`].
     pub event_type: String,
     pub path: String,
     pub data_path: String,
     pub versions: Option<(u64, u64)>,
-    /// Of the role or connection that it is about.
+    /// The name of the role or connection that the event is about.
     pub name: Option<String>,
 }
 

@@ -8,7 +8,8 @@ use serde_json::{Map, Value};
 use crate::error::Error;
 pub use crate::known_fields::{body_warnings, query_warnings, unknown_warning};
 
-/// A whole number in [`crate::Query::fields`]. An empty parameter counts as absent, and a repeated one is refused.
+/// Reads an integer from [`crate::Query::fields`]. An empty parameter counts as absent, and a repeated one is
+/// refused.
 pub fn query_integer(query: &Map<String, Value>, name: &str) -> Result<Option<i64>, Invalid> {
     match query.get(name) {
         Some(Value::Array(_)) => {
@@ -19,7 +20,7 @@ pub fn query_integer(query: &Map<String, Value>, name: &str) -> Result<Option<i6
     }
 }
 
-/// For a field whose `null` means that it is absent, and not 0, false or the empty text.
+/// Reads a field for which `null` means "absent", and not 0, false or the empty string.
 pub fn unless_null<'a, T: Input<'a> + Default>(
     body: &'a Map<String, Value>,
     name: &str,
@@ -30,7 +31,7 @@ pub fn unless_null<'a, T: Input<'a> + Default>(
     Ok(T::read(body, name)?.unwrap_or_default())
 }
 
-/// Whether a name has only letters, digits and `_`, and between them also `-` and `.`.
+/// Whether a name consists of letters, digits, `_`, `-` and `.`, and neither begins nor ends with `-` or `.`.
 pub fn is_name(name: &str) -> bool {
     let is_word = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
     let bytes = name.as_bytes();
@@ -43,7 +44,7 @@ pub fn is_name(name: &str) -> bool {
 pub const DEPRECATED_TOKEN_NAMES: [&str; 6] =
     ["policies", "bound_cidrs", "num_uses", "ttl", "max_ttl", "period"];
 
-/// The other name of a setting that has two, in either direction.
+/// Converts between a token setting's deprecated name and its name with `token_`, in either direction.
 pub fn other_name(name: &str) -> Option<String> {
     match name.strip_prefix("token_") {
         Some(old) => DEPRECATED_TOKEN_NAMES.contains(&old).then(|| old.to_owned()),
@@ -51,7 +52,7 @@ pub fn other_name(name: &str) -> Option<String> {
     }
 }
 
-/// The field `after` of a request that works in batches: the key at which the last one has stopped.
+/// Reads the field `after` of a request that works in batches: the key at which the previous batch stopped.
 pub fn cursor(body: &Map<String, Value>) -> Result<Option<Vec<u8>>, Error> {
     let refuse = |_| Error::invalid("after must be the value of next in the previous answer");
     lenient::text(body, "after")?

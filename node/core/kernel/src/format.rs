@@ -1,23 +1,23 @@
-//! Storage formats that rules compare with [`crate::view::View::format`]: during an upgrade they write nothing that a member
-//! does not know.
+//! The storage format that introduced each feature. Rules compare these with [`crate::view::View::format`],
+//! so that during an upgrade they write nothing that a member cannot read.
 
-/// Brought the history and trash of objects, the makers of credentials, and revocations by holder.
+/// Introduced the history and trash of objects, the makers of credentials, and revocations by holder.
 pub const HISTORY: u32 = 8;
-/// Brought projects, invitations, and requests for approval.
+/// Introduced projects, invitations, and requests for approval.
 pub const TEAMS: u32 = 8;
-/// Brought [`crate::due::Item::Token`].
+/// Introduced [`crate::due::Item::Token`].
 pub const DUE_TOKENS: u32 = 8;
-/// Brought pinned keys of nodes, strict mode, and replacing the cluster's CA.
+/// Introduced pinned node keys, strict mode, and replacing the cluster's CA.
 pub const NODE_KEYS: u32 = 9;
-/// Brought the makers and withdrawals of grants, and reset links.
+/// Introduced the makers and withdrawals of grants, and reset links.
 pub const GRANTS: u32 = 9;
-/// Brought named receivers, and their queues.
+/// Introduced named receivers and their queues.
 pub const OUTBOX: u32 = 9;
-/// Brought `rotator=random`.
+/// Introduced `rotator=random`.
 pub const RANDOM_ROTATION: u32 = 9;
-/// Brought people who are held back, several aliases at one mount, `jwks_pairs`, and public OIDC clients.
+/// Introduced people who are held back, several aliases at one mount, `jwks_pairs`, and public OIDC clients.
 pub const IMPORTED_LOGINS: u32 = 9;
-/// Brought former names of projects and environments, and previews.
+/// Introduced former names of projects and environments, and previews.
 pub const PROJECT_INDEX: u32 = 9;
-/// Brought shares of single keys, inheritance, and renaming and rolling back a key.
+/// Introduced shares of single keys, inheritance, and renaming and rolling back a key.
 pub const KEYS: u32 = 9;

@@ -10,7 +10,7 @@ use crate::plan::Reply;
 /// First capacity of a buffer whose final size is not known, in bytes.
 const CAPACITY_BYTES_INITIAL: usize = 512;
 
-/// Text of JSON that may hold secrets: a buffer that must grow wipes the smaller one.
+/// JSON text that may contain secrets. When the buffer grows, the old allocation is wiped.
 pub struct JsonText(Zeroizing<Vec<u8>>);
 
 impl JsonText {
@@ -24,7 +24,7 @@ impl JsonText {
         text
     }
 
-    /// Appends text that is JSON, or a piece of it, already.
+    /// Appends bytes that are already JSON, or a piece of JSON.
     pub fn push(&mut self, piece: &[u8]) {
         let needed = self.0.len() + piece.len();
         if needed > self.0.capacity() {

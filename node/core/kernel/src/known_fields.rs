@@ -1,5 +1,5 @@
-//! The fields that a write may have: those that are read here, and those that Vault or OpenBao know, which their clients send.
-//! A write with any other field gets a warning.
+//! Warnings about unknown fields in a write. A field is known if Conclave reads it, or if Vault or OpenBao
+//! know it, since their clients send such fields.
 
 use serde_json::{Map, Value};
 
@@ -11,13 +11,16 @@ use crate::query::Query;
 pub const IGNORED: &str = "Endpoint ignored these unrecognized parameters";
 /// Parameters that every endpoint knows, because they choose the operation.
 const KNOWN_EVERYWHERE: [&str; 3] = ["help", "list", "scan"];
-/// Unknown names of one request that are compared with the known ones.
+/// Maximum number of a request's unknown names that are checked for misspellings.
 const COMPARED_MAX: usize = 16;
-/// In a name of this many bytes or fewer, two wrong letters make another word.
+/// Names up to this length may differ by only one edit from a known name, because two edits would make them
+/// another word.
 const SHORT_NAME_BYTES: usize = 5;
 
-/// Warns of the fields of `body` that are not known, unless the handler has. An answer without content stays so, as Vault's does,
-/// unless a field is a misspelling of a known one: programs expect its status, and some send fields that no server knows.
+/// Adds a warning about the unknown fields of `body`, unless the handler has already done so.
+///
+/// A 204 response stays a 204, as in Vault, because programs expect that status and some send fields that no
+/// server knows. Only a misspelling of a known field turns it into a 200 that shows the warnings.
 pub fn warn_of_unknown(reply: &mut Reply, body: &Map<String, Value>, known: Fields) {
     if !body.keys().all(|name| known.has(name))
         && !reply.warnings.iter().any(|text| text.starts_with(IGNORED))
@@ -36,12 +39,12 @@ pub fn warn_of_others(reply: &mut Reply, body: &Map<String, Value>, known: &[&st
     }
 }
 
-/// The warnings about the unknown fields of a body, for a handler that gives them itself.
+/// Returns the warnings about the unknown fields of a body, for a handler that adds them itself.
 pub fn body_warnings(body: &Map<String, Value>, known: Groups) -> Vec<String> {
     warnings(&mut body.keys().map(String::as_str), Fields(known))
 }
 
-/// As [`body_warnings`].
+/// Like [`body_warnings`], for the query's parameters.
 pub fn query_warnings(query: &Query, known: Groups) -> Vec<String> {
     warnings(&mut query.names(), Fields(known))
 }
@@ -55,13 +58,15 @@ fn warnings(names: &mut dyn Iterator<Item = &str>, known: Fields) -> Vec<String>
     unknown_warning(unknown, &known.names().collect::<Vec<_>>())
 }
 
-/// Vault's warning about the names that are not known, sorted, and after it one for each that is a misspelling.
+/// Returns Vault's warning with the sorted unknown names, followed by one warning for each name that looks
+/// like a misspelling.
 pub fn unknown_warning<'a>(names: impl Iterator<Item = &'a str>, known: &[&str]) -> Vec<String> {
     let mut unknown: Vec<&str> =
         names.filter(|name| !known.contains(name) && !KNOWN_EVERYWHERE.contains(name)).collect();
     if unknown.is_empty() {
         return Vec::new();
     }
+
     unknown.sort_unstable();
     unknown.dedup();
     let meant = unknown.iter().take(COMPARED_MAX).filter_map(|name| {
@@ -70,7 +75,7 @@ pub fn unknown_warning<'a>(names: impl Iterator<Item = &'a str>, known: &[&str])
     std::iter::once(format!("{IGNORED}: [{}]", unknown.join(" "))).chain(meant).collect()
 }
 
-/// The known name that `name` is a misspelling of.
+/// Returns the known name that `name` is probably a misspelling of.
 pub fn nearest<'k>(name: &str, known: &[&'k str]) -> Option<&'k str> {
     let name = name.trim();
     let edits_max = if name.len() <= SHORT_NAME_BYTES { 1 } else { 2 };

@@ -1,5 +1,5 @@
-//! The lowest floor of Conclave's rules: encrypted records, mounts, leases and due work, and the contract ([`backend`]) of all that
-//! answers below a mount.
+//! The lowest layer of Conclave's rules: encrypted records, mounts, leases and due work, and the contract
+//! ([`backend`]) that secrets engines and login methods implement.
 //!
 //! The rules are pure. Nothing here or in the crates on top does IO, knows HTTP, Raft or RocksDB, or asks for the time or for
 //! randomness: all of that is an argument. Rules read one [`view::View`] and return a [`plan::Plan`]; the server commits it and then
@@ -52,7 +52,7 @@ pub mod trash;
 pub mod view;
 pub mod webhook;
 
-// What nearly every rule names.
+// The types that nearly every rule uses.
 pub use backend::Request;
 pub use conclave_schema::Operation;
 pub use context::Context;

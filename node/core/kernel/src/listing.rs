@@ -24,32 +24,34 @@ use crate::scan::right_after;
 use crate::stored::has_expired;
 use crate::view::{Folder, Record};
 
-/// Most records that one list or scan visits.
+/// Maximum number of records that one list or scan visits.
 pub const LIST_RECORDS_MAX: usize = 1_000_000;
-/// Most bytes of names and payloads that one list or scan keeps for its answer.
+/// Maximum bytes of names and payloads that one list or scan keeps for its response.
 pub const LIST_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The names that were found, in order, each with its record's payload if that was asked for.
 pub type Names = BTreeMap<String, Option<Zeroizing<Vec<u8>>>>;
 
-/// The list that is requested.
+/// The parameters of a list or scan.
 pub struct Listing<'a> {
     pub kind: Kind,
-    /// The segments before all paths, as a mount's uuid stands before those of its secrets.
+    /// The key segments that precede every path, such as a mount's uuid before the paths of its secrets.
     pub root: &'a [&'a str],
-    /// `None`: the top.
+    /// The folder to list, or `None` for the top level.
     pub prefix: Option<SecretPath>,
     pub page: Page,
     pub with_payloads: bool,
 }
 
 impl Listing<'_> {
-    /// The names right below the prefix: `name` for a record, `name/` if there is something below it.
+    /// Returns the names directly below the prefix: `name` for a record, and `name/` if there are records
+    /// below it.
     pub fn children(self, context: &Context<'_>) -> Result<Names, Error> {
         if self.page.limit.is_none() || self.with_payloads {
             return Ok(self.read(context)?.0.names);
         }
-        // The next page will be asked for: it is cut from the same names.
+
+        // The client will ask for the next page too, so read the whole folder, which the view may cache.
         let parent = self.parent_key(context);
         let whole = Self { page: Page::default(), prefix: self.prefix.clone(), ..self };
         let read = &mut || {
@@ -72,6 +74,7 @@ impl Listing<'_> {
         let depth = self.depth();
         let mut expires = false;
         let mut collector = Collector::new(&self.page, self.with_payloads);
+
         let mut cursor = context.view.cursor_below(&parent);
         let mut found = cursor.seek(&right_after(&parent))?;
         while let Some((key, record)) = found.take() {
@@ -82,10 +85,13 @@ impl Listing<'_> {
                 found = cursor.seek(&right_after(&key))?;
                 continue;
             }
+
+            // The child's name is the first segment below the parent in the record's sealed path.
             let (mut segments, payload) = open(context, &key, &record, depth)?;
             segments.truncate(segments.find('/').unwrap_or(segments.len()));
             let name = segments;
 
+            // If this is the child's own record, the next record shows whether the child is also a folder.
             let mut has_children = key.len() > child.len();
             if !has_children {
                 found = cursor.seek(&right_after(&child))?;
@@ -103,11 +109,12 @@ impl Listing<'_> {
         Ok((collector, expires))
     }
 
-    /// The names of all records below the prefix, at any depth.
+    /// Returns the names of all records below the prefix, at any depth.
     pub fn descendants(self, context: &Context<'_>) -> Result<Names, Error> {
         let parent = self.parent_key(context);
         let depth = self.depth();
         let mut collector = Collector::new(&self.page, self.with_payloads);
+
         let mut cursor = context.view.cursor_below(&parent);
         let mut from = right_after(&parent);
         while let Some((key, record)) = cursor.seek(&from)? {
@@ -127,13 +134,13 @@ impl Listing<'_> {
         context.barrier.key(self.kind, self.root.iter().copied().chain(below))
     }
 
-    /// Segments of the parent's own path inside a sealed record: the root and the prefix.
+    /// Returns how many leading segments of a sealed path belong to the root and the prefix.
     fn depth(&self) -> usize {
         self.root.len() + self.prefix.as_ref().map_or(0, |prefix| prefix.segments().count())
     }
 }
 
-/// The answer of a LIST or SCAN without details: `{"keys": [...]}`.
+/// Builds the reply to a LIST or SCAN without details: `{"keys": [...]}`.
 pub fn keys_reply(names: &Names) -> Reply {
     let mut text = JsonText::with_capacity(names.keys().map(|name| name.len() + 4).sum::<usize>() + 16);
     text.push(b"{\"keys\":");
@@ -142,7 +149,7 @@ pub fn keys_reply(names: &Names) -> Reply {
     text.reply(200)
 }
 
-/// The path below the first `depth` segments, and the payload.
+/// Opens a record, and returns its path without the first `depth` segments, and its payload.
 fn open(
     context: &Context<'_>,
     key: &[u8],
@@ -156,6 +163,7 @@ fn open(
     Ok((below, opened.payload))
 }
 
+/// Collects the names of one page, and enforces the limits on work and memory.
 struct Collector<'a> {
     names: Names,
     page: &'a Page,
@@ -183,14 +191,18 @@ impl<'a> Collector<'a> {
         if self.page.after.as_deref().is_some_and(|after| name.as_str() <= after) {
             return Ok(());
         }
+
         let payload = if self.with_payloads && !name.ends_with('/') { Some(payload) } else { None };
         self.kept_bytes += size(&name, payload.as_ref());
         self.names.insert(name, payload);
+
+        // Names arrive in hash order, so a full page drops its last name.
         if self.page.limit.is_some_and(|limit| self.names.len() > limit)
             && let Some((name, payload)) = self.names.pop_last()
         {
             self.kept_bytes -= size(&name, payload.as_ref());
         }
+
         if self.kept_bytes > LIST_BYTES_MAX {
             return Err(Error::TooLarge(format!(
                 "the answer would be larger than {LIST_BYTES_MAX} bytes: use 'limit' and 'after'"

@@ -18,7 +18,7 @@ impl Page {
     /// Query parameters that a page is made from.
     pub const PARAMETERS: [&'static str; 2] = ["after", LIMIT];
 
-    /// `limit` of 0 or less means no limit, as for OpenBao.
+    /// Parses the page from a query. A `limit` of 0 or less means no limit, as in OpenBao.
     pub fn of(query: &Query) -> Result<Self, Error> {
         let limit = fields::query_integer(&query.fields(), LIMIT)?
             .and_then(|limit| usize::try_from(limit).ok())
@@ -26,14 +26,14 @@ impl Page {
         Ok(Self { after: query.first("after").filter(|after| !after.is_empty()).map(str::to_owned), limit })
     }
 
-    /// The page's part of `names`, which are in order.
+    /// Returns the part of `names` that is on this page. `names` must be sorted.
     pub fn of_names<'n>(&self, names: &'n [String]) -> &'n [String] {
         let after = self.after.as_deref().unwrap_or_default();
         let names = &names[names.partition_point(|name| name.as_str() <= after)..];
         &names[..self.limit.unwrap_or(usize::MAX).min(names.len())]
     }
 
-    /// The same, for a list that the caller gives away.
+    /// Like `of_names`, but consumes the list, and returns `Error::NotFound` for an empty page.
     fn cut(self, mut names: Vec<String>) -> Result<Vec<String>, Error> {
         names.retain(|name| self.after.as_deref().is_none_or(|after| name.as_str() > after));
         names.truncate(self.limit.unwrap_or(usize::MAX));
@@ -41,32 +41,35 @@ impl Page {
     }
 }
 
-/// The requested page of `names`, which are in order.
+/// Returns the requested page of `names`, which must be sorted.
 ///
 /// # Errors
-/// [`Error::Invalid`]: `limit` is not a number. [`Error::NotFound`]: there are none.
+/// [`Error::Invalid`]: `limit` is not a number. [`Error::NotFound`]: the page is empty.
 pub fn page(names: Vec<String>, query: &Query) -> Result<Vec<String>, Error> {
     Page::of(query)?.cut(names)
 }
 
-/// The requested page of a complete answer: `keys`, and their entries in `key_info`.
+/// Cuts a complete list reply down to the requested page, both in `keys` and in `key_info`.
 ///
 /// # Errors
-/// [`Error::Invalid`]: `limit` is not a number. [`Error::NotFound`]: there are none.
+/// [`Error::Invalid`]: `limit` is not a number. [`Error::NotFound`]: the page is empty.
 pub fn page_of(reply: Reply, query: &Query) -> Result<Reply, Error> {
     if Page::PARAMETERS.iter().all(|name| query.first(name).is_none()) {
         return Ok(reply);
     }
+
     let told = reply.data.as_ref().and_then(|data| serde_json::from_slice::<Value>(data).ok());
     let Some(Value::Object(mut told)) = told else { return Ok(reply) };
     let Some(keys) = told.get("keys").and_then(Value::as_array).cloned() else { return Ok(reply) };
+
     let mut names: Vec<String> = keys.iter().filter_map(|key| key.as_str().map(str::to_owned)).collect();
     names.sort_unstable();
     let names = page(names, query)?;
+
     if let Some(Value::Object(info)) = told.get_mut("key_info") {
         info.retain(|name, _| names.binary_search(name).is_ok());
     }
-    // Some answers repeat the list under an older name.
+    // Replace `keys` and every copy of it, because some responses repeat the list under an older name.
     for same in told.values_mut().filter(|value| value.as_array() == Some(&keys)) {
         *same = names.clone().into();
     }

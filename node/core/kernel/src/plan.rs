@@ -11,10 +11,11 @@ use crate::external_call::Halt;
 use crate::external_change::ExternalChange;
 use crate::maker::Maker;
 
-/// The caller, as far as engines may know them. The default is a caller without a token.
+/// The facts about the caller that engines may see. The default is a caller without a token.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Requester<'a> {
-    /// The keyed hash of the token with which leases end; empty: nothing is stored that could end them.
+    /// Keyed hash of the token whose end also ends the caller's leases. Empty if there is no such stored
+    /// token.
     pub owner: &'a str,
     pub display_name: &'a str,
     /// Unix milliseconds of the cluster's time at which the token ends; 0: never.
@@ -22,21 +23,23 @@ pub struct Requester<'a> {
     pub is_batch: bool,
     /// Empty: the token has no entity.
     pub entity_id: &'a str,
-    /// The uuid of the mount, and the user or role, of the login that made the token.
+    /// The login that issued the token: the uuid of its mount, and its user or role.
     pub login: Option<(&'a str, &'a str)>,
-    /// The token's accessor, or what stands for that of a batch token.
+    /// The token's accessor, or for a batch token the ID that is used in place of one.
     pub accessor: &'a str,
     /// The maker of the token.
     pub made_by: Option<&'a Maker>,
-    /// The token is that of a login with a password.
+    /// Whether the token comes from a login method that has users instead of roles, such as userpass.
     pub is_user: bool,
 }
 
 impl Requester<'_> {
-    /// Longest name, in characters: the creator of a token chooses it.
+    /// Maximum length of a name, in characters. The limit is needed because a token's creator chooses its
+    /// display name.
     const NAME_CHARS_MAX: usize = 128;
 
-    /// A name for people. That of an AppRole login gets the role, since its display name is that of the mount alone.
+    /// Returns a human-readable name for the caller. The role is appended for an AppRole login, whose display
+    /// name only names the mount.
     pub fn name(&self) -> String {
         let name = match self.login {
             Some((_, role)) if !self.display_name.contains('-') => format!("{}-{role}", self.display_name),
@@ -45,11 +48,12 @@ impl Requester<'_> {
         name.chars().take(Self::NAME_CHARS_MAX).collect()
     }
 
-    /// The caller as the maker of a credential.
+    /// Returns the maker to store in a credential that this caller creates.
     pub fn maker(&self) -> Maker {
         let mut maker = self.made_by.unwrap_or(&Maker::default()).through(self.accessor);
         if self.is_user {
-            // Else all work of all colleagues would count as made by the administrator who has created their users.
+            // Drop the earlier entities. Otherwise everything that users create would count as made by the
+            // administrator who created their accounts.
             maker = Maker { chain: maker.chain, ..Maker::default() };
         }
         if !self.entity_id.is_empty() {
@@ -76,7 +80,7 @@ pub enum PlanOutcome {
 }
 
 impl PlanOutcome {
-    /// Asks for an effect that needs no record of its intent.
+    /// Requests an effect for which no intent has to be committed first.
     pub fn needs(effect: impl Into<Effect>) -> Self {
         Self::Blocked(Txn::default(), effect.into())
     }
@@ -86,7 +90,7 @@ impl PlanOutcome {
         Self::Blocked(intent, Effect::Change(change))
     }
 
-    /// The outcome of a decision that may have to ask another server first.
+    /// Converts the result of a decision that may have halted to ask another server first.
     ///
     /// # Errors
     /// [`Error`]: the request is denied, and nothing is recorded.
@@ -108,7 +112,7 @@ impl From<Plan> for PlanOutcome {
 /// The lease fields of a response envelope.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplyLease {
-    /// Empty: there is nothing to renew or revoke.
+    /// The lease ID. Empty if there is nothing to renew or revoke.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub id: String,
     #[serde(default)]
@@ -118,7 +122,7 @@ pub struct ReplyLease {
 }
 
 impl ReplyLease {
-    /// Says only how long a client may keep the answer.
+    /// Returns lease fields without an ID, which only tell the client how long it may cache the response.
     pub fn lasting_s(duration_s: u64) -> Self {
         Self { duration_s, ..Self::default() }
     }
@@ -135,26 +139,27 @@ pub struct RawBody {
 /// A reply that is independent of the wire API: each API encodes it for its clients.
 pub struct Reply {
     pub status: u16,
-    /// Takes the place of all JSON fields. It is not wiped and not hashed for audit records, so it must be public.
+    /// A body that is sent instead of all JSON fields. It is neither wiped from memory nor hashed in audit
+    /// records, so it must contain only public data.
     pub raw: Option<Box<RawBody>>,
     /// Headers for the client, with names in lower case.
     pub headers: Vec<(String, String)>,
-    /// The `data` field as JSON text; absent: `null`, or no body at all with status 204.
+    /// The `data` field as JSON text. `None` is sent as `null`, or with status 204 as no body at all.
     pub data: Option<Zeroizing<Vec<u8>>>,
-    /// The `auth` field as JSON text, of an answer that hands out a token.
+    /// The `auth` field as JSON text, if the response issues a token.
     pub auth: Option<Zeroizing<Vec<u8>>>,
-    /// The same for audit records: with members that the token's holder does not get, and also if the answer
-    /// is wrapped.
+    /// The `auth` field for audit records. It has members that the token's holder does not get, and it is set
+    /// even if the response is wrapped.
     pub granted: Option<Zeroizing<Vec<u8>>>,
     /// The `wrap_info` field as JSON text, if the answer is wrapped: then the other fields are empty.
     pub wrap_info: Option<Zeroizing<Vec<u8>>>,
     pub warnings: Vec<String>,
     /// The lease that the envelope reports.
     pub lease: ReplyLease,
-    /// What is left of the timed access with which it was read.
+    /// Remaining time of the timed access that allowed this read, if the read depended on one.
     pub access_ttl_ms: Option<u64>,
-    /// The request is done in part: once this part is committed, it is decided again if there is time; else
-    /// this is the answer.
+    /// Whether this plan does only a part of the request. Once the part is committed, the request is decided
+    /// again if time remains. Otherwise this reply is sent.
     pub has_more_steps: bool,
 }
 
@@ -180,12 +185,13 @@ impl Reply {
         }
     }
 
-    /// The row names the type of `data`, by `returns`.
+    /// Returns a 200 reply with `data`. The endpoint's row must declare the type of `data` with `returns`.
     pub fn of(data: &dyn Encode) -> Self {
         Self { data: Some(Zeroizing::new(data.view().to_bytes())), ..Self::empty(200) }
     }
 
-    /// For users' data, and the formats of other APIs.
+    /// Returns a 200 reply whose data has no declared type, such as users' own data or the formats of other
+    /// APIs.
     pub fn json(data: &impl serde::Serialize) -> Self {
         let text = serde_json::to_vec(data).expect("replies are built from maps with string keys");
         Self { data: Some(Zeroizing::new(text)), ..Self::empty(200) }
@@ -209,7 +215,8 @@ impl Reply {
         }
     }
 
-    /// Drops it faster than `drop` does: `zeroize` wipes the content of a vector byte by byte, and its spare room all at once.
+    /// Wipes and drops the reply, faster than `drop` does. `zeroize` wipes a vector's content byte by byte
+    /// but its spare capacity all at once, so the vectors are cleared first.
     pub fn wipe(mut self) {
         [&mut self.data, &mut self.auth, &mut self.granted]
             .into_iter()

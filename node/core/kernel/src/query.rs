@@ -20,7 +20,8 @@ impl Query {
         self.0.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
-    /// The query as a body, for requests that have none, such as GET. A repeated parameter becomes a list.
+    /// Converts the query to a body, for requests that have none, such as GET. A repeated parameter becomes a
+    /// list.
     pub fn fields(&self) -> Map<String, Value> {
         let mut fields = Map::new();
         for (name, value) in &self.0 {
@@ -33,7 +34,7 @@ impl Query {
         fields
     }
 
-    /// As [`Self::fields`], but of a repeated parameter only the first counts.
+    /// Like [`Self::fields`], but a repeated parameter keeps only its first value.
     pub fn first_fields(&self) -> Map<String, Value> {
         self.0.iter().rev().map(|(name, value)| (name.clone(), value.as_str().into())).collect()
     }

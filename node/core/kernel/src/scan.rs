@@ -7,9 +7,9 @@ use conclave_proto::log::Txn;
 use crate::error::Error;
 use crate::view::{Record, View};
 
-/// Calls `visit` with the records whose keys begin with `prefix`, from the key `from` on if that is
-/// given, until it breaks. They come in key order, which is arbitrary: keys are hashes. Returns the
-/// key of the record that `visit` has stopped at.
+/// Calls `visit` with the records whose keys begin with `prefix`, starting at the key `from` if that is
+/// given, until `visit` breaks. Records come in key order, which is arbitrary: keys are hashes. Returns the
+/// key of the record at which `visit` stopped, if it did.
 pub fn scan(
     view: &dyn View,
     prefix: &[u8],
@@ -27,13 +27,13 @@ pub fn scan(
     Ok(None)
 }
 
-/// Whether any record's key begins with `prefix`. One that has expired counts until storage drops it.
+/// Whether any record's key begins with `prefix`. An expired record counts until storage deletes it.
 pub fn any_below(view: &dyn View, prefix: &[u8]) -> Result<bool, Error> {
     Ok(view.cursor_below(prefix).seek(prefix)?.is_some_and(|(key, _)| key.starts_with(prefix)))
 }
 
-/// Deletes the records whose keys begin with one of `prefixes`, until `txn` has `writes_max`
-/// writes. Returns whether all of them are in it.
+/// Deletes the records whose keys begin with one of `prefixes`, until `txn` has `writes_max` writes. Returns
+/// whether `txn` now deletes all such records.
 pub fn delete_below(
     view: &dyn View,
     txn: &mut Txn,
@@ -55,7 +55,7 @@ pub fn delete_below(
     Ok(true)
 }
 
-/// The smallest key that is greater than this one.
+/// Returns the smallest key that is greater than `key`.
 pub fn right_after(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }

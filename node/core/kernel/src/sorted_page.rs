@@ -1,4 +1,5 @@
-//! One page of an answer whose rows are found in any order. Its memory is that of the page, however many rows there are.
+//! Collects one sorted page of a response whose rows are found in any order. Only the page is kept in memory,
+//! however many rows there are.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,7 @@ use serde_json::{Map, Value};
 
 use crate::error::Error;
 
-/// Rows of a page, unless the request has a `limit`, and at most.
+/// Number of rows in a page if the request has no `limit`.
 const ROWS_DEFAULT: usize = 1_000;
 pub const ROWS_MAX: usize = 50_000;
 
@@ -23,22 +24,22 @@ pub struct SortedPage<Row> {
     after: String,
     limit: usize,
     rows: BTreeMap<String, Row>,
-    /// Of all pages.
+    /// The number of rows in all pages together.
     total: u64,
     has_more: bool,
 }
 
-/// What a response says of a page.
+/// A finished page, as a response reports it.
 pub struct Rows<Row> {
     pub rows: Vec<Row>,
-    /// Of all pages.
+    /// The number of rows in all pages together.
     pub total: u64,
     /// The value of `after` for the next page.
     pub next: Option<String>,
 }
 
 impl<Row> SortedPage<Row> {
-    /// The page that a [`PageRequest`] asks for.
+    /// Creates the empty page that a [`PageRequest`] asks for.
     pub fn parse(request: &Map<String, Value>) -> Result<Self, Error> {
         let PageRequest { after, limit } = PageRequest::parse(request)?;
         let limit = limit.map_or(Ok(ROWS_DEFAULT), usize::try_from);
@@ -47,12 +48,15 @@ impl<Row> SortedPage<Row> {
         Ok(Self { after, limit, rows: BTreeMap::new(), total: 0, has_more: false })
     }
 
-    /// Counts a row, and makes it if it belongs to the page so far. No two rows may have one key.
+    /// Counts a row, and builds it only if it belongs on the page among the rows seen so far. Each row must
+    /// have a distinct key.
     pub fn add(&mut self, key: String, row: impl FnOnce() -> Row) {
         self.total += 1;
         if key <= self.after {
             return;
         }
+
+        // A full page takes the row only if it sorts before the last row, which is then dropped.
         if self.rows.len() == self.limit {
             self.has_more = true;
             if self.rows.last_key_value().is_some_and(|(last, _)| key > *last) {

@@ -37,7 +37,7 @@ pub fn load<T: DeserializeOwned>(
     Ok(load_named(view, barrier, key, now_ms)?.map(|(_, found)| found))
 }
 
-/// As [`load`], with the path that the record was sealed with.
+/// Like [`load`], but also returns the path that the record was sealed with.
 pub fn load_named<T: DeserializeOwned>(
     view: &dyn View,
     barrier: &Barrier,
@@ -47,13 +47,15 @@ pub fn load_named<T: DeserializeOwned>(
     live_record(view, key, now_ms)?.map(|record| decode(barrier, key, &record)).transpose()
 }
 
-/// As [`load`], for records that many requests read: a small one is decrypted and parsed once for each revision.
+/// Like [`load`], for records that many requests read. A small record is decrypted and parsed only once for
+/// each revision.
 pub fn load_cached<T: DeserializeOwned + Clone + Send + Sync + 'static>(
     view: &dyn View,
     barrier: &Barrier,
     key: &[u8],
     now_ms: u64,
 ) -> Result<Option<Stored<T>>, Error> {
+    // A record that is too large for the cache is passed out here, so that it is not decoded twice.
     let mut too_large = None;
     let cached = view.opened(key, &mut || {
         let Some(record) = live_record(view, key, now_ms)? else { return Ok(None) };
@@ -65,11 +67,14 @@ pub fn load_cached<T: DeserializeOwned + Clone + Send + Sync + 'static>(
         Ok(Some((record.revision, Arc::new(found) as _)))
     })?;
     let Some((_, cached)) = cached else { return Ok(too_large) };
+
+    // The value may have expired since it was cached.
     let found: &Stored<T> = cached.downcast_ref().ok_or_else(unknown)?;
     Ok((!has_expired(found.expires_at_ms, now_ms)).then(|| found.clone()))
 }
 
-/// As [`load_cached`], for a record of any size that never expires. Its value is shared, and may keep what it has computed.
+/// Like [`load_cached`], for a record of any size that never expires. All callers share one value, which may
+/// therefore cache its own computations.
 pub fn load_shared<T: DeserializeOwned + Send + Sync + 'static>(
     view: &dyn View,
     barrier: &Barrier,
@@ -96,7 +101,8 @@ fn decode<T: DeserializeOwned>(
     Ok((opened.path, Stored { revision: record.revision, expires_at_ms: record.expires_at_ms, value }))
 }
 
-/// Writes the record at `key`, which expires at `expires_at_ms` (0: never). `path` is sealed with it.
+/// Adds a write of the record at `key` to `txn`. The record expires at `expires_at_ms` (0: never). `path` is
+/// sealed together with the value.
 ///
 /// # Errors
 /// [`Error::TooLarge`]. [`Error::Invalid`]: the keyring must be rotated first.
@@ -114,7 +120,8 @@ pub fn put<T: Serialize>(
     Ok(())
 }
 
-/// Storage drops expired records in its own time; until then they must not be seen.
+/// Whether a record has expired. Storage deletes expired records only some time later, so readers must hide
+/// them until then.
 pub fn has_expired(expires_at_ms: u64, now_ms: u64) -> bool {
     expires_at_ms != 0 && expires_at_ms <= now_ms
 }
@@ -131,7 +138,8 @@ pub fn each<T: DeserializeOwned>(
     each_below(view, barrier, &plain_key(kind), now_ms, |_, value| visit(value))
 }
 
-/// As [`each`], for the records whose keys begin with `prefix`, and with the paths that they were sealed with.
+/// Like [`each`], for the records whose keys begin with `prefix`. `visit` also gets the path that each record
+/// was sealed with.
 pub fn each_below<T: DeserializeOwned>(
     view: &dyn View,
     barrier: &Barrier,
@@ -149,10 +157,11 @@ pub fn each_below<T: DeserializeOwned>(
     Ok(())
 }
 
-/// The last segments of the paths that the records below a key are sealed with, in order.
+/// Returns the sorted names of the unexpired records below `prefix`. A record's name is the last segment of
+/// the path that it was sealed with.
 ///
 /// # Errors
-/// [`Error::TooLarge`]: there are more than one answer can name. [`Error::Corrupt`], [`Error::View`].
+/// [`Error::TooLarge`]: there are more names than one response may list. [`Error::Corrupt`], [`Error::View`].
 pub fn names_below(
     view: &dyn View,
     barrier: &Barrier,
@@ -166,7 +175,7 @@ pub fn names_below(
     Ok(names)
 }
 
-/// As [`names_below`], but at most so many, in an arbitrary choice.
+/// Like [`names_below`], but stops after `max` names. Which names are returned is arbitrary.
 pub fn first_names_below(
     view: &dyn View,
     barrier: &Barrier,
@@ -186,10 +195,10 @@ pub fn first_names_below(
     Ok(names)
 }
 
-/// Names of one answer at most.
+/// Maximum number of names in one response.
 const NAMES_MAX: usize = 100_000;
 
-/// A record of a later program.
+/// Returns the error for a record that this release cannot interpret, such as one written by a later release.
 pub fn unknown() -> Error {
     Error::Corrupt("a record is not of a kind that this program knows".to_owned())
 }

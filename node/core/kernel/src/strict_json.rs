@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 /// Maximum nesting depth of objects and lists.
 const DEPTH_MAX: usize = 16;
 
-/// Parses `bytes` as one object. `None`: it is not an object, or is ambiguous.
+/// Parses `bytes` as one JSON object. Returns `None` if the text is not an object, or is ambiguous.
 pub fn object(bytes: &[u8]) -> Option<Map<String, Value>> {
     let text = std::str::from_utf8(bytes).ok()?;
     let mut reader = Reader { text, at: 0 };
@@ -70,7 +70,7 @@ impl<'t> Reader<'t> {
         }
     }
 
-    /// A string literal. Its content is parsed by `serde_json`.
+    /// Reads a string literal. This only finds its end, and `serde_json` parses the content.
     fn string(&mut self) -> Option<String> {
         let bytes = self.rest().as_bytes();
         if bytes.first() != Some(&b'"') {

@@ -1,10 +1,10 @@
-//! Times as answers show them.
+//! Formats times for responses.
 
 use crate::context::Context;
 
 pub const DAY_MS: u64 = 86_400_000;
 
-/// A moment of the cluster's time as Go prints it: RFC 3339 in UTC, as many decimals as it needs.
+/// Formats a time as Go does: RFC 3339 in UTC, with as many decimals as it needs.
 pub fn time_text(unix_ms: u64) -> String {
     i64::try_from(unix_ms)
         .ok()
@@ -13,7 +13,7 @@ pub fn time_text(unix_ms: u64) -> String {
         .to_string()
 }
 
-/// A moment of the cluster's time as it is by the clocks of others.
+/// Converts a moment of the cluster's time to the wall-clock time that other systems go by, and formats it.
 pub fn agreed_time_text(ctx: &Context<'_>, unix_ms: u64) -> String {
     time_text(unix_ms.saturating_add(ctx.agreed_ms).saturating_sub(ctx.now_ms))
 }

@@ -6,7 +6,7 @@ use quick_cache::sync::Cache;
 use super::{OpenValue, Stamp, Value};
 use crate::error::Error;
 
-/// By the records' keys.
+/// A cache of decoded values, indexed by the keys of their records.
 pub struct Values(Cache<Vec<u8>, Value>);
 
 impl Values {
@@ -14,13 +14,15 @@ impl Values {
         Self(Cache::new(capacity))
     }
 
-    /// The value that `open` makes of the record at `key`, whose revision is that of `stamp`.
+    /// Returns the cached value for `key` if it has the revision in `stamp`. Otherwise calls `open`, and
+    /// caches the result.
     pub fn opened(&self, key: &[u8], stamp: Stamp, open: &mut OpenValue<'_>) -> Result<Option<Value>, Error> {
         let is_current =
             |(revision, _): &Value| *revision == stamp.revision || planted::is(Bug::OpenedKeyRemembered);
         if let Some(kept) = self.0.get(key).filter(is_current) {
             return Ok(Some(kept));
         }
+
         let made = open()?;
         if let Some(value) = &made {
             self.0.insert(key.to_vec(), value.clone());
