@@ -51,7 +51,7 @@ impl Algorithm {
         }
     }
 
-    /// Names are case-sensitive; `none`, in whatever case, is not an algorithm.
+    /// Looks up an algorithm by its case-sensitive name. `none` is not an algorithm in any spelling.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|algorithm| algorithm.name() == name)
     }
@@ -60,12 +60,12 @@ impl Algorithm {
         self.row().0
     }
 
-    /// The only type of key that it is for; of RSA, the smallest.
+    /// Returns the type of key that the algorithm needs. For RSA, this is the smallest size that is allowed.
     pub fn key_type(self) -> KeyType {
         self.row().1
     }
 
-    /// Also the hash of OpenID Connect's `at_hash` and `c_hash`.
+    /// Returns the algorithm's hash, which OpenID Connect also uses for `at_hash` and `c_hash`.
     pub fn hash(self) -> HashAlgorithm {
         self.row().2
     }

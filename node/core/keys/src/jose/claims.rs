@@ -17,7 +17,8 @@ pub const CLOCK_SKEW_S_MAX: i64 = 3_600;
 /// Latest accepted time in Unix seconds, so that no sum of times overflows.
 const TIME_S_MAX: i64 = 1 << 52;
 
-/// The leeways of a role for times in tokens, in seconds. 0: the default. Negative: no leeway.
+/// A role's leeways for the times in tokens, in seconds. 0 selects the default, and a negative value means no
+/// leeway.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leeways {
     /// How long a token without `exp` is valid.
@@ -28,17 +29,17 @@ pub struct Leeways {
     pub clock_skew_s: i64,
 }
 
-/// The expected claims. Empty: any.
+/// The claims that a token must have. An empty field accepts any value.
 pub struct Expected<'a> {
     pub algorithms: &'a [Algorithm],
     pub issuer: &'a str,
     pub subject: &'a str,
-    /// The token must have one of them.
+    /// The token must name at least one of these audiences.
     pub audiences: &'a [String],
     pub leeways: Leeways,
     /// Whether a token without any time is refused.
     pub needs_time: bool,
-    /// The cluster's time, Unix seconds.
+    /// The current time by the nodes' wall clocks, in Unix seconds.
     pub now_s: i64,
 }
 
@@ -46,11 +47,12 @@ impl Expected<'_> {
     /// Checks the claims of a verified token. The error messages are those of OpenBao.
     ///
     /// # Errors
-    /// An error message, which never has values from the token.
+    /// An error message, which never contains values from the token.
     pub fn check(&self, algorithm: Algorithm, claims: &Map<String, Value>) -> Result<(), &'static str> {
         if !self.algorithms.is_empty() && !self.algorithms.contains(&algorithm) {
             return Err("invalid algorithm (alg) header parameter: token signed with unexpected algorithm");
         }
+
         let is_text = |name: &str, text: &str| claims.get(name).and_then(Value::as_str) == Some(text);
         let is_issuer = is_text("iss", self.issuer)
             || (self.issuer == GOOGLE
@@ -61,10 +63,12 @@ impl Expected<'_> {
         if !self.subject.is_empty() && !is_text("sub", self.subject) {
             return Err("invalid subject (sub) claim");
         }
+
         let audiences = audiences(claims).ok_or("invalid audience (aud) claim: it is malformed")?;
         if !self.audiences.is_empty() && !self.audiences.iter().any(|one| audiences.contains(&one.as_str())) {
             return Err("invalid audience (aud) claim: audience claim does not match any expected audience");
         }
+
         self.check_times(claims)
     }
 
@@ -73,6 +77,8 @@ impl Expected<'_> {
         let begins = time(claims, "nbf").map_err(|()| "invalid not before (nbf) claim: it is not a time")?;
         let ends =
             time(claims, "exp").map_err(|()| "invalid expiration time (exp) claim: it is not a time")?;
+
+        // A missing start or end is derived from the times that the token does have.
         let Leeways { expiration_s, not_before_s, clock_skew_s } = self.leeways;
         let ends = match (ends, issued.max(begins)) {
             (Some(ends), _) => ends,
@@ -83,6 +89,7 @@ impl Expected<'_> {
             (None, None) => return Ok(()),
         };
         let begins = begins.or(issued).unwrap_or(ends - leeway_s(not_before_s, NOT_BEFORE_LEEWAY_S));
+
         let skew_s = leeway_s(clock_skew_s, CLOCK_SKEW_LEEWAY_S);
         if self.now_s + skew_s < begins {
             return Err("invalid not before (nbf) claim: token not yet valid");
@@ -97,7 +104,7 @@ impl Expected<'_> {
     }
 }
 
-/// The audiences of a token; `None`: the claim is neither a string nor a list of strings.
+/// Returns a token's audiences, or `None` if the claim is neither a string nor a list of strings.
 pub fn audiences(claims: &Map<String, Value>) -> Option<Vec<&str>> {
     match claims.get("aud") {
         None | Some(Value::Null) => Some(Vec::new()),
@@ -114,13 +121,14 @@ fn leeway_s(given_s: i64, default_s: i64) -> i64 {
     }
 }
 
-/// A time claim in seconds; fractions are cut off.
+/// Reads a time claim in Unix seconds, and truncates any fraction.
 fn time(claims: &Map<String, Value>, name: &str) -> Result<Option<i64>, ()> {
     let number = match claims.get(name) {
         None | Some(Value::Null) => return Ok(None),
         Some(Value::Number(number)) => number,
         Some(_) => return Err(()),
     };
+
     let is_time = |seconds: &i64| (0..=TIME_S_MAX).contains(seconds);
     let of_float = || number.as_f64().filter(|float| float.is_finite() && float.abs() <= TIME_S_MAX as f64);
     let seconds = number.as_i64().or_else(|| of_float().map(|float| float as i64));

@@ -25,8 +25,10 @@ pub struct Compact<'t> {
 }
 
 impl<'t> Compact<'t> {
+    /// Parses a token without verifying it.
+    ///
     /// # Errors
-    /// An error message: it is not a signed token, or not of a supported kind.
+    /// An error message, if the text is not a signed token, or not of a supported kind.
     pub fn parse(token: &'t str) -> Result<Self, &'static str> {
         if token.len() > TOKEN_BYTES_MAX {
             return Err("the token is too long");
@@ -34,7 +36,8 @@ impl<'t> Compact<'t> {
         Self::parse_unbounded(token)
     }
 
-    /// For the cluster's own identity tokens, whose templates can make them as long as a request.
+    /// Like `parse`, without the limit on length. Meant for the cluster's own identity tokens, whose
+    /// templates can make them as long as a request.
     pub fn parse_unbounded(token: &'t str) -> Result<Self, &'static str> {
         let mut parts = token.split('.');
         let (Some(header), Some(payload), Some(signature), None) =
@@ -43,6 +46,7 @@ impl<'t> Compact<'t> {
             return Err("a signed token must have three parts");
         };
         let decode = |part: &str| URL_SAFE_NO_PAD.decode(part).map_err(|_| "the token is not base64url");
+
         let head = json::object(&decode(header)?).ok_or("the token's header is malformed")?;
         if NOT_SUPPORTED.iter().any(|name| head.contains_key(*name)) {
             return Err("the token's header has an unsupported parameter (crit, b64, zip or enc)");
@@ -54,16 +58,18 @@ impl<'t> Compact<'t> {
             Some(Value::String(id)) if id.len() <= KEY_ID_BYTES_MAX => Some(id.clone()),
             Some(_) => return Err("the token's header is malformed"),
         };
+
         let claims = json::object(&decode(payload)?).ok_or("the token's claims are malformed")?;
         let signature = decode(signature)?;
         if signature.is_empty() {
             return Err("the token is not signed");
         }
+
         let signed = &token.as_bytes()[..header.len() + 1 + payload.len()];
         Ok(Self { algorithm, key_id, signed, signature, claims })
     }
 
-    /// The claims. Do not trust them before the signature is verified or the issuer has confirmed
+    /// Returns the claims. Do not trust them before the signature is verified or the issuer has confirmed
     /// them.
     pub fn unproven_claims(self) -> Map<String, Value> {
         self.claims

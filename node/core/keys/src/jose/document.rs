@@ -22,7 +22,8 @@ impl From<Halt> for FetchError {
 }
 
 impl FetchError {
-    /// The error for a refused request: the message, with `before` in front of it.
+    /// Converts this error for a decision. A bad document becomes a refusal, whose message is prefixed with
+    /// `before`.
     pub fn refuse(self, before: &str) -> Halt {
         match self {
             Self::Halt(halt) => halt,
@@ -39,7 +40,7 @@ pub struct Library<'a> {
     pub authorities: &'a str,
     /// The bearer token for the requests; empty: the documents are public.
     pub bearer: &'a str,
-    /// Do not use cached documents.
+    /// Whether to bypass cached documents.
     pub anew: bool,
 }
 
@@ -71,7 +72,7 @@ impl Library<'_> {
     }
 }
 
-/// The body of a successful response.
+/// Returns the body of a successful response.
 pub fn body(outcome: &ExternalResult) -> Result<&[u8], FetchError> {
     match outcome {
         Ok(response) if response.is_success() => Ok(&response.body),

@@ -1,5 +1,5 @@
-//! Public keys, as JWKs (RFC 7517) and as X.509 has them. The type of the key decides which algorithms it can verify: if the
-//! token decided, an RSA key could be used as an HMAC secret.
+//! Public keys, as JWKs (RFC 7517) and in the forms of X.509. The type of the key decides which algorithms it
+//! can verify. If the token decided, an RSA key could be used as an HMAC secret.
 
 use ::rsa::{BoxedUint, PrivateKey};
 use aws_lc_rs::encoding::AsDer as _;
@@ -31,13 +31,13 @@ const NO_KEY: &str = "data does not contain any valid public keys";
 /// A public key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Key {
-    /// RSA keys of other sizes have the type that is nearest in cost.
+    /// The key's type. An RSA key of more than 2048 bits has the type `Rsa4096`, as an estimate of its cost.
     key_type: KeyType,
     public: Vec<u8>,
 }
 
 impl Key {
-    /// One of the cluster's own keys, as [`Material`] has it.
+    /// Wraps one of the cluster's own public keys, in the form that [`Material`] stores.
     pub fn new(key_type: KeyType, public: &[u8]) -> Self {
         Self { key_type, public: public.to_vec() }
     }
@@ -57,7 +57,7 @@ impl Key {
         }
     }
 
-    /// As [`Key::of_pem`], from a `SubjectPublicKeyInfo`.
+    /// Like [`Key::of_pem`], but reads a `SubjectPublicKeyInfo` in DER.
     pub fn from_der(der: &[u8]) -> Result<Self, &'static str> {
         let Ok(([], info)) = SubjectPublicKeyInfo::from_der(der) else { return Err(NO_KEY) };
         let key = match info.parsed() {
@@ -72,7 +72,7 @@ impl Key {
         key.ok_or("a key must be RSA, ECDSA on P-256, P-384 or P-521, or Ed25519")
     }
 
-    /// `None`: it is malformed, weak, or of a type that is not supported.
+    /// Parses a public JWK. Returns `None` if it is malformed, weak, or of an unsupported type.
     pub fn from_jwk(jwk: &Value) -> Option<Self> {
         let number = |name: &str| URL_SAFE_NO_PAD.decode(jwk[name].as_str()?).ok();
         match (jwk["kty"].as_str()?, jwk["crv"].as_str()) {
@@ -91,12 +91,14 @@ impl Key {
         }
     }
 
-    /// Its key pair, from the private members of a JWK. `None`: these are malformed, or belong to another key.
+    /// Builds this key's pair from the private members of a JWK. Returns `None` if they are malformed, or
+    /// belong to another key.
     pub fn pair_from_jwk(&self, jwk: &Value) -> Option<Material> {
         let bytes = |name: &str| {
             let bytes = Zeroizing::new(URL_SAFE_NO_PAD.decode(jwk[name].as_str()?).ok()?);
             (1..=self.public.len()).contains(&bytes.len()).then_some(bytes)
         };
+
         let material = match self.key_type.family() {
             Family::Rsa => {
                 let number = |name| bytes(name).map(|bytes| BoxedUint::from_be_slice_vartime(&bytes));
@@ -107,10 +109,11 @@ impl Key {
             }
             _ => Material::of_secret(self.key_type, bytes("d")?).ok()?,
         };
+
         (material.public() == self.public).then_some(material)
     }
 
-    /// As [`Key::new`] takes them.
+    /// Returns the public key in the form that [`Key::new`] takes.
     pub fn bytes(&self) -> &[u8] {
         &self.public
     }
@@ -137,12 +140,13 @@ impl Key {
         self.key_type
     }
 
-    /// `SubjectPublicKeyInfo`.
+    /// Encodes the key as `SubjectPublicKeyInfo`.
     pub fn to_der(&self) -> Result<Vec<u8>, Error> {
         Material::of_public(&self.public).public_der(self.key_type)
     }
 
-    /// Only the required members, in alphabetical order, which [`Key::thumbprint`] relies on.
+    /// Encodes the key as a JWK with only the required members, in alphabetical order. [`Key::thumbprint`]
+    /// relies on that.
     pub fn to_jwk(&self) -> Result<Value, Error> {
         let text = |bytes: &[u8]| URL_SAFE_NO_PAD.encode(bytes);
         Ok(match self.key_type.family() {
@@ -160,7 +164,8 @@ impl Key {
         })
     }
 
-    /// RFC 7638. It is made from the numbers, so that a key has only one however it was spelled.
+    /// Computes the key's thumbprint (RFC 7638). It is made from the key's numbers, so that a key has one
+    /// thumbprint however its JWK was spelled.
     pub fn thumbprint(&self) -> Result<String, Error> {
         Ok(URL_SAFE_NO_PAD.encode(HashAlgorithm::Sha2_256.digest(self.to_jwk()?.to_string().as_bytes())))
     }

@@ -16,9 +16,9 @@ pub const KEYS_MAX: usize = 64;
 /// Why a token could not be verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unverified {
-    /// It is malformed or not supported; the error message.
+    /// The token is malformed or not supported. Holds the error message.
     Malformed(&'static str),
-    /// Its key ID is not in the set, which may be out of date.
+    /// The token's key ID is not in the set, which may be out of date.
     UnknownKey,
     /// None of the matching keys verifies the signature.
     Signature,
@@ -44,7 +44,7 @@ pub fn verify_by<E>(
 
 pub struct KeySet {
     keys: Vec<Named>,
-    /// The keys have IDs, to which tokens refer.
+    /// Whether the keys have IDs, to which tokens refer. If not, a token's key ID is ignored.
     has_ids: bool,
 }
 
@@ -57,7 +57,8 @@ struct Named {
 
 enum Source {
     Given(Key),
-    /// Converted only when a token refers to it, since each login parses the whole set.
+    /// A published key. It is converted only when a token may need it, because each login parses the whole
+    /// set.
     Jwk(Value),
 }
 
@@ -71,7 +72,7 @@ impl Source {
 }
 
 impl KeySet {
-    /// A set of configured keys.
+    /// Builds a set of configured keys, which have no IDs.
     pub fn given(keys: Vec<Key>) -> Self {
         let keys = keys
             .into_iter()
@@ -84,7 +85,7 @@ impl KeySet {
     /// type.
     ///
     /// # Errors
-    /// An error message: it is not a valid key set.
+    /// An error message, if the bytes are not a valid key set.
     pub fn published(bytes: &[u8]) -> Result<Self, &'static str> {
         let mut set = json::object(bytes).ok_or("the set of keys is malformed")?;
         let Some(Value::Array(listed)) = set.remove("keys") else {
@@ -97,7 +98,7 @@ impl KeySet {
         Ok(Self { keys, has_ids: true })
     }
 
-    /// The keys of both published sets.
+    /// Joins two published sets.
     #[must_use]
     pub fn union(mut self, other: Self) -> Self {
         self.keys.extend(other.keys);
@@ -109,6 +110,7 @@ impl KeySet {
         let compact = Compact::parse(token).map_err(Unverified::Malformed)?;
         let by_id = compact.key_id.clone().filter(|_| self.has_ids);
         let is_meant = |key: &&Named| by_id.is_none() || key.id == by_id;
+
         let mut is_known = false;
         for Named { algorithm, key, .. } in self.keys.iter().filter(is_meant) {
             let Some(key) = key.usable() else { continue };
@@ -118,6 +120,7 @@ impl KeySet {
                 return Ok((compact.algorithm, compact.unproven_claims()));
             }
         }
+
         Err(if by_id.is_some() && !is_known { Unverified::UnknownKey } else { Unverified::Signature })
     }
 }
@@ -131,6 +134,7 @@ impl Named {
         if !is_for_signatures {
             return None;
         }
+
         let algorithm = match jwk.get("alg") {
             None => None,
             Some(named) => Some(Algorithm::named(named.as_str()?)?),

@@ -1,7 +1,7 @@
-//! Finds the key to encrypt to in what `gpg --export` writes (RFC 9580, section 10.1).
+//! Finds the key to encrypt to in the output of `gpg --export` (RFC 9580, section 10.1).
 //!
-//! Only what the primary key has signed counts. People compare its fingerprint, so a subkey that somebody else has added to
-//! the file must not get their share.
+//! Only data that the primary key has signed is trusted. People compare the primary key's fingerprint, so a
+//! subkey that somebody else has added to the file must not receive their share.
 
 use super::packet::Reader;
 use super::public_key::{self, Algorithm, PublicKey, hash_numbered};
@@ -10,7 +10,7 @@ use super::{DAMAGED, Recipient, Refusal};
 pub const SEVERAL: Refusal = "it holds several keys: export each by itself";
 const UNSUPPORTED: Refusal = "its type is not supported: use RSA with 2048 bits or more, Curve25519, or a NIST curve, in a key of version 4";
 
-/// Signatures of a key by itself that are checked at most.
+/// Maximum number of self-signatures that are verified.
 const SIGNATURES_MAX: usize = 200;
 
 // Types of packets.
@@ -33,7 +33,7 @@ const ISSUER_ID: u8 = 16;
 const KEY_FLAGS: u8 = 27;
 const ISSUER_FINGERPRINT: u8 = 33;
 
-/// The key flags for messages and for storage.
+/// The key flags that allow encrypting messages and encrypting storage.
 const MAY_ENCRYPT: u8 = 0x0c;
 
 struct Signature<'a> {
@@ -46,13 +46,14 @@ struct Signature<'a> {
     integers: &'a [u8],
 }
 
-/// A key, with what the primary key says of it.
+/// A key or subkey, with the primary key's verified signatures about it.
 struct Bound<'a> {
     key: PublicKey<'a>,
     signatures: Vec<Signature<'a>>,
     is_revoked: bool,
 }
 
+/// Chooses the key to encrypt to: the newest usable subkey, or else the primary key.
 pub fn recipient(bytes: &[u8], now_s: u64) -> Result<Recipient, Refusal> {
     let (primary, subkeys) = read(bytes)?;
     if primary.is_revoked {
@@ -64,6 +65,7 @@ pub fn recipient(bytes: &[u8], now_s: u64) -> Result<Recipient, Refusal> {
     if primary.has_expired(now_s) {
         return Err("it has expired: extend it with `gpg --quick-set-expire`, and export it again");
     }
+
     let usable = |bound: &&Bound<'_>| bound.may_encrypt() && !bound.has_expired(now_s);
     let newest = subkeys.iter().filter(usable).max_by_key(|bound| bound.key.created_s);
     let chosen = newest.or(Some(&primary).filter(usable)).ok_or(
@@ -73,7 +75,7 @@ pub fn recipient(bytes: &[u8], now_s: u64) -> Result<Recipient, Refusal> {
     Ok(Recipient { fingerprint: hex::encode(primary.key.fingerprint()), key: chosen.key.packet.to_vec() })
 }
 
-/// The primary key and its subkeys.
+/// Parses an exported key into the primary key and its subkeys, and verifies the self-signatures.
 fn read(bytes: &[u8]) -> Result<(Bound<'_>, Vec<Bound<'_>>), Refusal> {
     let mut reader = Reader(bytes);
     let mut primary = match reader.packet() {
@@ -84,9 +86,11 @@ fn read(bytes: &[u8]) -> Result<(Bound<'_>, Vec<Bound<'_>>), Refusal> {
     if matches!(primary.key.algorithm, Algorithm::Unsupported) {
         return Err(UNSUPPORTED);
     }
+
     let (framed, id) = (primary.key.framed(), primary.key.id());
     let (mut subkeys, mut checked) = (Vec::<Bound<'_>>::new(), 0);
-    // The type of the packet that the next signatures are about, and that packet as they hash it.
+    // The type of the packet that the following signatures are about, and that packet in the form in which
+    // they hash it.
     let mut subject = (PRIMARY_KEY, Vec::new());
     while !reader.0.is_empty() {
         match reader.packet().ok_or(DAMAGED)? {
@@ -109,6 +113,9 @@ fn read(bytes: &[u8]) -> Result<(Bound<'_>, Vec<Bound<'_>>), Refusal> {
                 if checked > SIGNATURES_MAX {
                     return Err("it has too many signatures: export it with --export-options export-minimal");
                 }
+
+                // A signature covers the primary key, and with it a user ID or subkey. The types 0x10 to 0x13
+                // certify a user ID.
                 let about: &[u8] = match (signature.signature_type, subject.0) {
                     (DIRECT | KEY_REVOCATION, _) => &[],
                     (0x10..=0x13, USER_ID) | (SUBKEY_BINDING | SUBKEY_REVOCATION, SUBKEY) => &subject.1,
@@ -119,7 +126,7 @@ fn read(bytes: &[u8]) -> Result<(Bound<'_>, Vec<Bound<'_>>), Refusal> {
                     subkeys.last_mut().filter(|_| is_of_subkey).unwrap_or(&mut primary).note(signature);
                 }
             }
-            // Photos, and what else gpg keeps with a key.
+            // Skip photos, and anything else that gpg keeps with a key.
             _ => {}
         }
     }
@@ -138,7 +145,8 @@ impl<'a> Bound<'a> {
         }
     }
 
-    /// The signature that holds now. One about the key alone may say only who can revoke it, so those with a user id come first.
+    /// Returns the signature that currently applies. Other signatures take precedence over a direct signature
+    /// on the key, which may say only who can revoke the key.
     fn newest(&self) -> Option<&Signature<'a>> {
         self.signatures
             .iter()
@@ -151,7 +159,7 @@ impl<'a> Bound<'a> {
     }
 
     fn may_encrypt(&self) -> bool {
-        // Keys from before there were flags may do all that their algorithm can.
+        // A key that predates key flags may do everything that its algorithm can.
         let allows = |signature: &Signature<'_>| {
             subpacket(signature.hashed, KEY_FLAGS)
                 .is_none_or(|flags| flags.first().is_some_and(|flags| flags & MAY_ENCRYPT != 0))
@@ -167,12 +175,13 @@ impl<'a> Signature<'a> {
         let hashed = reader.counted(2)?;
         let signed = &packet[..packet.len() - reader.0.len()];
         let unhashed = reader.counted(2)?;
-        // The first bytes of the hash.
+        // Skip the first two bytes of the signed hash.
         reader.take(2)?;
         Some(Self { signature_type, hash, signed, hashed, unhashed, integers: reader.0 })
     }
 
-    /// Others' signatures, of which a key may have thousands, are not checked.
+    /// Whether the signature names the key `id` as its issuer, or names no issuer. This avoids verifying
+    /// other people's signatures, of which a key may have thousands.
     fn may_be_by(&self, id: &[u8]) -> bool {
         let named = |area| subpacket(area, ISSUER_FINGERPRINT).or_else(|| subpacket(area, ISSUER_ID));
         named(self.hashed).or_else(|| named(self.unhashed)).is_none_or(|issuer| issuer.ends_with(id))
@@ -186,14 +195,14 @@ impl<'a> Signature<'a> {
         key.has_signed(hash, &hash.digest(&text), self.integers)
     }
 
-    /// A time or a duration that is signed; 0: there is none.
+    /// Reads a time or duration from a signed subpacket. Returns 0 if there is none.
     fn seconds(&self, subpacket_type: u8) -> u64 {
         subpacket(self.hashed, subpacket_type).and_then(|value| Reader(value).number(4)).unwrap_or_default()
             as u64
     }
 }
 
-/// The value of the last subpacket of a type.
+/// Returns the value of the last subpacket of a type.
 fn subpacket(area: &[u8], wanted: u8) -> Option<&[u8]> {
     let mut reader = Reader(area);
     let all = std::iter::from_fn(|| reader.sized()?.split_first());

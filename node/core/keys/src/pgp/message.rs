@@ -26,10 +26,12 @@ const LITERAL_HEADER: [u8; 6] = [b'b', 0, 0, 0, 0, 0];
 /// The header of the packet with the SHA-1 hash that ends the data.
 const DETECTION_HEADER: [u8; 2] = [0xd3, 0x14];
 
-/// `None`: the key does not encrypt.
+/// Encrypts `text` to `key`. Returns `None` if the key cannot encrypt.
 pub fn encrypt(key: &PublicKey<'_>, text: &[u8], rng: &mut dyn CryptoRng) -> Option<Vec<u8>> {
     let mut session_key = Zeroizing::new([0; 32]);
     rng.fill_bytes(&mut *session_key);
+
+    // The session key is encrypted together with its cipher's number and a checksum.
     let checksum: u16 = session_key.iter().copied().map(u16::from).sum();
     let named = Zeroizing::new([&[AES_256][..], &*session_key, &checksum.to_be_bytes()].concat());
     let (algorithm, encrypted) = match &key.algorithm {
@@ -39,13 +41,15 @@ pub fn encrypt(key: &PublicKey<'_>, text: &[u8], rng: &mut dyn CryptoRng) -> Opt
         Algorithm::Ecdh(ecdh) => (ECDH, wrap(ecdh, &key.fingerprint(), &named, rng)?),
         Algorithm::Signing(..) | Algorithm::Unsupported => return None,
     };
+
     let for_recipient =
         packet::write(SESSION_KEY, &[&[3][..], &key.id(), &[algorithm], &encrypted].concat())?;
     let data = packet::write(PROTECTED_DATA, &[&[1][..], &protect(&session_key, text, rng)?].concat())?;
     Some([for_recipient, data].concat())
 }
 
-/// A public key that is used once, and the session key, wrapped by the secret that it shares with the recipient's.
+/// Encrypts the session key by ECDH. Returns an ephemeral public key, followed by the session key, wrapped
+/// with a key that is derived from the shared secret.
 fn wrap(ecdh: &Ecdh<'_>, fingerprint: &[u8], session_key: &[u8], rng: &mut dyn CryptoRng) -> Option<Vec<u8>> {
     let (public, shared) = match ecdh.point {
         Point::Curve25519(point) => {
@@ -60,6 +64,8 @@ fn wrap(ecdh: &Ecdh<'_>, fingerprint: &[u8], session_key: &[u8], rng: &mut dyn C
             (public, ec::agree(key_type, &secret, point)?)
         }
     };
+
+    // Derive the wrapping key from the shared secret and the recipient's parameters.
     let curve_id = [&[u8::try_from(ecdh.curve_id.len()).ok()?][..], ecdh.curve_id].concat();
     let parts = [
         &[0, 0, 0, 1][..],
@@ -72,7 +78,8 @@ fn wrap(ecdh: &Ecdh<'_>, fingerprint: &[u8], session_key: &[u8], rng: &mut dyn C
     ];
     let derived = Zeroizing::new(ecdh.hash.digest(&Zeroizing::new(parts.concat())));
     let key = derived.get(..ecdh.wrapping_key_bytes)?;
-    // Its 35 bytes are padded to 40, as in PKCS#5; wrapping adds 8.
+
+    // The 35 bytes of `session_key` are padded to 40, as in PKCS#5. Wrapping adds 8 more.
     let padded = Zeroizing::new([session_key, &[5; 5]].concat());
     let mut wrapped = [0; 48];
     match key.len() {
@@ -83,15 +90,18 @@ fn wrap(ecdh: &Ecdh<'_>, fingerprint: &[u8], session_key: &[u8], rng: &mut dyn C
     Some([&write_integer(&public)?[..], &[48], &wrapped].concat())
 }
 
+/// Encrypts `text` as a literal data packet, followed by its modification detection code.
 fn protect(session_key: &[u8; 32], text: &[u8], rng: &mut dyn CryptoRng) -> Option<Vec<u8>> {
-    // It does the work of an initialization vector; its last two bytes are repeated.
+    // This random block does the work of an initialization vector. The format repeats its last two bytes.
     let mut random = [0; BLOCK_BYTES];
     rng.fill_bytes(&mut random);
+
     let literal =
         Zeroizing::new(packet::write(LITERAL_DATA, &Zeroizing::new([&LITERAL_HEADER[..], text].concat()))?);
     let hashed =
         Zeroizing::new([&random[..], &random[BLOCK_BYTES - 2..], &literal, &DETECTION_HEADER].concat());
     let mut data = [&hashed[..], &HashAlgorithm::Sha1.digest(&hashed)].concat();
+
     let key = EncryptingKey::cfb128(UnboundCipherKey::new(&cipher::AES_256, session_key).ok()?).ok()?;
     key.less_safe_encrypt(&mut data, EncryptionContext::Iv128([0; BLOCK_BYTES].into())).ok()?;
     Some(data)

@@ -1,7 +1,8 @@
 //! Encrypts key shares and root tokens to people's OpenPGP keys (RFC 9580), for `gpg --decrypt`.
 //!
-//! Only what that needs is here: reading a public key of version 4 with its own signatures, and writing a message. The libraries
-//! for all of OpenPGP do not fit: `pgp` brings a second version of every primitive that we have, and Sequoia is under the LGPL.
+//! This module has only what that needs: reading a version 4 public key with its self-signatures, and writing
+//! a message. The complete OpenPGP libraries do not fit: `pgp` brings a second version of every primitive
+//! that we have, and Sequoia is under the LGPL.
 
 mod certificate;
 mod message;
@@ -34,10 +35,10 @@ type Refusal = &'static str;
 const DAMAGED: Refusal =
     "it is not an OpenPGP public key, or is damaged: give the output of `gpg --export NAME`, in base64";
 
-/// Somebody to encrypt to.
+/// A validated OpenPGP key to encrypt to.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Recipient {
-    /// Of the primary key, by which people know it; in lower case.
+    /// The fingerprint of the primary key, by which people know the key, in lower case.
     pub fingerprint: String,
     /// The packet of the key or subkey that encrypts.
     #[serde(with = "hex")]
@@ -45,20 +46,20 @@ pub struct Recipient {
 }
 
 impl Recipient {
-    /// The key in a field of a request, if there is one. `now_ms`: it must not have expired by then.
+    /// Reads the key in a field of a request, if there is one. The key must not have expired at `now_ms`.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: nothing can be encrypted to it, and why.
+    /// [`Error::Invalid`]: the key cannot be used for encryption. The message says why.
     pub fn in_field(body: &Map<String, Value>, name: &str, now_ms: u64) -> Result<Option<Self>, Error> {
         let text = lenient::text(body, name)?.filter(|text| !text.is_empty());
         let recipient = text.map(|text| Self::read(&text, now_ms)).transpose();
         recipient.map_err(|why| Error::invalid(format!("{name} cannot be used: {why}")))
     }
 
-    /// The keys in a field of a request: none, or one for each of so many shares.
+    /// Reads the keys in a field of a request, which must have either none or one for each share.
     ///
     /// # Errors
-    /// As [`Recipient::in_field`]; or their number is wrong.
+    /// As [`Recipient::in_field`], or the number of keys is wrong.
     pub fn for_shares(
         body: &Map<String, Value>,
         name: &str,
@@ -72,6 +73,7 @@ impl Recipient {
                 texts.len()
             )));
         }
+
         let read = |(text, place): (&String, usize)| {
             let refused = |why| Error::invalid(format!("key {place} of {name} cannot be used: {why}"));
             Self::read(text, now_ms).map_err(refused)
@@ -83,15 +85,16 @@ impl Recipient {
         if text.len() > TEXT_BYTES_MAX {
             return Err("it is larger than 512 KiB: export it with --export-options export-minimal");
         }
+
         let mut bytes = decode(text)?;
-        // Tools that want base64 get it of whatever the file holds.
+        // Tools that send base64 encode whatever the key file holds, which may itself be ASCII armour.
         if let Some(armoured) = str::from_utf8(&bytes).ok().filter(|text| text.contains("-----BEGIN PGP")) {
             bytes = decode(armoured)?;
         }
         certificate::recipient(&bytes, now_ms / 1_000)
     }
 
-    /// A binary OpenPGP message.
+    /// Encrypts `text` to this recipient, as a binary OpenPGP message.
     ///
     /// # Errors
     /// [`Error::Corrupt`]: the stored key is damaged.
@@ -106,7 +109,7 @@ pub fn is_given(body: &Map<String, Value>, name: &str) -> bool {
     !lenient::texts(body, name).is_ok_and(|keys| keys.unwrap_or_default().is_empty())
 }
 
-/// The bytes of base64 in any number of lines, with or without ASCII armour around it.
+/// Decodes base64 of any number of lines, with or without ASCII armour around it.
 fn decode(text: &str) -> Result<Vec<u8>, Refusal> {
     let text = text.trim_start_matches('\u{feff}');
     let mut blocks = text.split("-----BEGIN PGP ").skip(1);
@@ -115,7 +118,8 @@ fn decode(text: &str) -> Result<Vec<u8>, Refusal> {
         (Some(_), Some(_)) => return Err(certificate::SEVERAL),
         (Some(block), None) => {
             let lines = block.lines().skip(1).map(str::trim).take_while(|line| !line.starts_with("-----"));
-            // Headers have a colon. The checksum may be ignored: the key's own signatures are checked.
+            // Skip the armour's headers, which have a colon, and its checksum. The checksum is not needed,
+            // because the key's self-signatures are verified.
             lines.filter(|line| !(line.contains(':') || line.starts_with('=') && line.len() == 5)).collect()
         }
     };

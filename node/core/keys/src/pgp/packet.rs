@@ -1,6 +1,6 @@
 //! OpenPGP's framing: packets, their lengths, and large integers (RFC 9580, sections 3 and 4).
 
-/// What is left of an input. Each method returns `None` if that is too short.
+/// Reads from the front of a byte slice. Each method returns `None` if too few bytes are left.
 pub struct Reader<'a>(pub &'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -12,24 +12,25 @@ impl<'a> Reader<'a> {
         self.take(1).map(|bytes| bytes[0])
     }
 
-    /// A number of up to four bytes.
+    /// Reads a big-endian number of up to four bytes.
     pub fn number(&mut self, bytes: usize) -> Option<usize> {
         Some(self.take(bytes)?.iter().fold(0, |number, byte| number << 8 | usize::from(*byte)))
     }
 
-    /// Bytes behind their count, which has `width` bytes itself.
+    /// Reads bytes that are prefixed by their length, which takes `width` bytes.
     pub fn counted(&mut self, width: usize) -> Option<&'a [u8]> {
         let count = self.number(width)?;
         self.take(count)
     }
 
-    /// A multiprecision integer.
+    /// Reads a multiprecision integer.
     pub fn integer(&mut self) -> Option<&'a [u8]> {
         let bits = self.number(2)?;
         self.take(bits.div_ceil(8))
     }
 
-    /// Bytes behind a length of one, two or five bytes. Keys have no packets with partial lengths.
+    /// Reads bytes that are prefixed by a length of one, two or five bytes. Partial lengths are not
+    /// supported, because keys do not use them.
     pub fn sized(&mut self) -> Option<&'a [u8]> {
         let length = match self.number(1)? {
             first @ ..192 => first,
@@ -39,7 +40,7 @@ impl<'a> Reader<'a> {
         self.take(length)
     }
 
-    /// The next packet's type and body.
+    /// Reads the next packet, and returns its type and body.
     pub fn packet(&mut self) -> Option<(u8, &'a [u8])> {
         let first = self.byte()?;
         match (first >> 6, first & 3) {
@@ -62,7 +63,7 @@ pub fn write_integer(bytes: &[u8]) -> Option<Vec<u8>> {
     Some([&bits.to_be_bytes()[..], bytes].concat())
 }
 
-/// An integer with the leading zeros that other formats want.
+/// Pads an integer with leading zeros to `bytes`, as other formats require.
 pub fn padded(integer: &[u8], bytes: usize) -> Option<Vec<u8>> {
     Some([&vec![0; bytes.checked_sub(integer.len())?][..], integer].concat())
 }

@@ -16,7 +16,7 @@ pub const RSA: u8 = 1;
 pub const ECDH: u8 = 18;
 const ECDSA: u8 = 19;
 const EDDSA: u8 = 22;
-/// Smaller RSA keys do not protect a key share.
+/// Minimum size of an RSA modulus, in bytes. Smaller keys are too weak to protect a key share.
 const RSA_BYTES_MIN: usize = 256;
 
 const CURVE25519: &[u8] = &[0x2b, 0x06, 0x01, 0x04, 0x01, 0x97, 0x55, 0x01, 0x05, 0x01];
@@ -26,7 +26,7 @@ const NIST_CURVES: [(&[u8], KeyType); 3] = [
     (&[0x2b, 0x81, 0x04, 0x00, 0x22], KeyType::EcdsaP384),
     (&[0x2b, 0x81, 0x04, 0x00, 0x23], KeyType::EcdsaP521),
 ];
-/// Stands before the 32 bytes of a point on Curve25519.
+/// The prefix of the 32 bytes of a point on Curve25519.
 pub const NATIVE_POINT: u8 = 0x40;
 
 pub struct PublicKey<'a> {
@@ -46,7 +46,8 @@ pub enum Algorithm<'a> {
 pub struct Ecdh<'a> {
     pub curve_id: &'a [u8],
     pub point: Point<'a>,
-    /// How the shared secret becomes a key: as the packet has it, and what that means.
+    /// The key derivation parameters, as the packet has them. `hash` and `wrapping_key_bytes` are decoded
+    /// from them.
     pub derivation: &'a [u8],
     pub hash: HashAlgorithm,
     pub wrapping_key_bytes: usize,
@@ -58,7 +59,7 @@ pub enum Point<'a> {
 }
 
 impl<'a> PublicKey<'a> {
-    /// `None`: it is cut short, or of another version.
+    /// Parses a key packet. Returns `None` if it is truncated, too long, or of another version.
     pub fn read(packet: &'a [u8]) -> Option<Self> {
         let mut reader = Reader(packet);
         reader.byte().filter(|version| *version == VERSION && u16::try_from(packet.len()).is_ok())?;
@@ -67,7 +68,7 @@ impl<'a> PublicKey<'a> {
         Some(Self { packet, created_s, algorithm })
     }
 
-    /// As fingerprints and signatures hash it.
+    /// Returns the packet with the header that fingerprints and signatures hash it with.
     pub fn framed(&self) -> Vec<u8> {
         let length = u16::try_from(self.packet.len()).expect("checked when it was read");
         [&[0x99][..], &length.to_be_bytes(), self.packet].concat()
@@ -77,7 +78,7 @@ impl<'a> PublicKey<'a> {
         HashAlgorithm::Sha1.digest(&self.framed())
     }
 
-    /// The end of the fingerprint.
+    /// Returns the key ID, which is the last eight bytes of the fingerprint.
     pub fn id(&self) -> Vec<u8> {
         self.fingerprint().split_off(12)
     }
@@ -86,7 +87,7 @@ impl<'a> PublicKey<'a> {
         matches!(self.algorithm, Algorithm::Rsa(_) | Algorithm::Ecdh(_))
     }
 
-    /// Whether this key made the signature that `integers` has, of a text with this hash.
+    /// Whether `integers` is this key's signature of `digest`, which was made with `hash`.
     pub fn has_signed(&self, hash: HashAlgorithm, digest: &[u8], integers: &[u8]) -> bool {
         let scheme = Scheme { prehashed: true, ..Scheme::of_message(hash, Marshaling::Jws) };
         let mut integers = Reader(integers);
@@ -110,19 +111,22 @@ impl<'a> Algorithm<'a> {
             let key = rsa::Public::new(der.as_ref()).ok()?;
             return (key.modulus_bytes() >= RSA_BYTES_MIN).then_some(Self::Rsa(key));
         }
+
         let (curve_id, point) = (reader.counted(1)?, reader.integer()?);
         let native = || <[u8; 32]>::try_from(point.strip_prefix(&[NATIVE_POINT])?).ok();
         let nist = || {
             let (_, key_type) = NIST_CURVES.into_iter().find(|(id, _)| *id == curve_id)?;
             ec::public_der(key_type, point).ok().map(|_| key_type)
         };
+
         match (number, curve_id) {
             (EDDSA, ED25519) => {
                 Some(Self::Signing(PreparedKey::of_public(KeyType::Ed25519, &native()?).ok()?, 32))
             }
             (ECDSA, _) => Some(Self::Signing(PreparedKey::of_public(nist()?, point).ok()?, point.len() / 2)),
             (ECDH, CURVE25519) => {
-                // A point of small order gives everybody the same secret; AWS-LC refuses to agree on that.
+                // Reject a point of small order, which would give everybody the same secret. A trial
+                // agreement finds it, because AWS-LC refuses such a point.
                 let any_key = PrivateKey::from_private_key(&X25519, &[1; 32]).ok()?;
                 let point = native().filter(|point| ec::shared_secret(&any_key, point).is_some())?;
                 Ecdh::read(curve_id, Point::Curve25519(point), reader).map(Self::Ecdh)
@@ -136,13 +140,14 @@ impl<'a> Algorithm<'a> {
 impl<'a> Ecdh<'a> {
     fn read(curve_id: &'a [u8], point: Point<'a>, reader: &mut Reader<'a>) -> Option<Self> {
         let derivation = reader.take(4)?;
-        // SHA-256 to SHA-512, and AES-128 to AES-256.
+        // Accept SHA-256 to SHA-512, and AES-128 to AES-256.
         let &[3, 1, hash @ 8..=10, cipher @ 7..=9] = derivation else { return None };
         let wrapping_key_bytes = 16 + 8 * usize::from(cipher - 7);
         Some(Self { curve_id, point, derivation, hash: hash_numbered(hash)?, wrapping_key_bytes })
     }
 }
 
+/// Returns the hash algorithm with this OpenPGP number, if it is supported.
 pub fn hash_numbered(number: u8) -> Option<HashAlgorithm> {
     match number {
         2 => Some(HashAlgorithm::Sha1),

@@ -8,18 +8,20 @@ use flate2::write::ZlibEncoder;
 use qrcode::{Color, EcLevel, QrCode};
 use zeroize::Zeroizing;
 
-/// White modules around the code.
+/// Width of the white border around the code, in modules.
 const QUIET_MODULES: usize = 4;
 const SIGNATURE: &[u8] = b"\x89PNG\r\n\x1a\n";
-/// One bit a pixel, grey, the usual compression and filters, not interlaced.
+/// The end of the PNG header: one bit for each pixel, greyscale, the standard compression and filters, not
+/// interlaced.
 const FORMAT: [u8; 5] = [1, 0, 0, 0, 0];
-/// Before each row: its pixels stand as they are.
+/// The filter byte before each row, which says that its pixels are not filtered.
 const UNFILTERED: u8 = 0;
 
-/// A square PNG of `pixels` a side: each module as large as fits, in the middle.
+/// Renders `text` as a QR code in a square PNG that is `pixels` wide. The code is centred, and its modules
+/// are as large as fit.
 ///
 /// # Errors
-/// [`Error::Invalid`]: it does not fit, or the text is too long for any code.
+/// [`Error::Invalid`]: the code does not fit into the image, or the text is too long for any QR code.
 pub fn png(text: &str, pixels: usize) -> Result<Zeroizing<Vec<u8>>, Error> {
     let code = QrCode::with_error_correction_level(text, EcLevel::M)
         .map_err(|_| Error::invalid("the issuer is too long for a barcode: set qr_size to 0"))?;
@@ -29,29 +31,34 @@ pub fn png(text: &str, pixels: usize) -> Result<Zeroizing<Vec<u8>>, Error> {
         let least = width + 2 * QUIET_MODULES;
         return Err(Error::invalid(format!("qr_size must be 0, or at least {least} for this barcode")));
     }
+
     let before = (pixels - width * scale) / 2;
     let modules = code.to_colors();
     let is_dark = |x: usize, y: usize| {
         let module = |at: usize| at.checked_sub(before).map(|at| at / scale).filter(|at| *at < width);
         matches!((module(x), module(y)), (Some(x), Some(y)) if modules[y * width + x] == Color::Dark)
     };
+
     let mut rows = Zeroizing::new(Vec::with_capacity(pixels * (pixels / 8 + 2)));
     for y in 0..pixels {
         rows.push(UNFILTERED);
-        // White is 1, and each row begins a byte.
+        // A set bit is white, and each row starts on a byte boundary.
         for first in (0..pixels).step_by(8) {
             let white = (0..8).filter(|bit| !is_dark(first + bit, y));
             rows.push(white.fold(0_u8, |byte, bit| byte | 0x80 >> bit));
         }
     }
+
     file(pixels, &rows).ok_or_else(|| Error::invalid("the barcode cannot be made: set qr_size to 0"))
 }
 
+/// Compresses the rows of pixels, and wraps them in a PNG file.
 fn file(pixels: usize, rows: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
     let side = u32::try_from(pixels).ok()?.to_be_bytes();
     let mut packed = ZlibEncoder::new(Vec::new(), Compression::default());
     packed.write_all(rows).ok()?;
     let packed = Zeroizing::new(packed.finish().ok()?);
+
     let mut file = Zeroizing::new(SIGNATURE.to_vec());
     put_chunk(&mut file, *b"IHDR", &[&side[..], &side, &FORMAT].concat())?;
     put_chunk(&mut file, *b"IDAT", &packed)?;
@@ -59,7 +66,7 @@ fn file(pixels: usize, rows: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
     Some(file)
 }
 
-/// Length, name, content, and the checksum of name and content.
+/// Appends a PNG chunk: its length, name and content, and the checksum of the name and content.
 fn put_chunk(file: &mut Vec<u8>, name: [u8; 4], content: &[u8]) -> Option<()> {
     file.extend_from_slice(&u32::try_from(content.len()).ok()?.to_be_bytes());
     let begin = file.len();

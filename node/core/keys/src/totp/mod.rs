@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use subtle::{Choice, ConditionallySelectable as _, ConstantTimeEq as _};
 
 const MS_PER_S: u64 = 1_000;
-/// The largest difference between the clocks of nodes, in steps, unless one is wrong.
+/// The largest difference between the nodes' clocks, in time steps, unless one of the clocks is wrong.
 pub const STEPS_AHEAD_MAX: u64 = 10;
 
-/// The hash below the code.
+/// The hash function of the HMAC that codes are computed with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Algorithm {
     #[serde(rename = "SHA1")]
@@ -43,14 +43,15 @@ pub struct Scheme {
     /// 6 or 8.
     pub digits: u32,
     pub period_s: u64,
-    /// Steps before and after the current one whose codes are accepted, too: 0 or 1.
+    /// How many steps before and after the current one are also accepted: 0 or 1.
     pub skew: u64,
 }
 
 /// The result of checking a code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// The code is correct, for this step. Neither it nor an earlier one is accepted from now on.
+    /// The code is correct, and belongs to this step. From now on, codes of this and earlier steps must be
+    /// refused.
     Taken(u64),
     /// The code is correct, but was used before.
     Used,
@@ -69,13 +70,14 @@ impl Scheme {
         }
     }
 
-    /// The step of the time in which `now_ms` lies (Unix milliseconds).
+    /// Returns the time step that contains `now_ms` (Unix milliseconds).
     pub fn step_at(&self, now_ms: u64) -> u64 {
         now_ms / MS_PER_S / self.period_s.max(1)
     }
 
-    /// The step of this code, among those that are accepted at `now_ms`. All are compared, each in constant
-    /// time. If two steps have the same code, it is the later one: otherwise the code could be used twice.
+    /// Returns the step whose code is `passcode`, among the steps that are accepted at `now_ms`. All their
+    /// codes are compared, each in constant time. If two steps have the same code, the later one is returned,
+    /// because otherwise the code could be used twice.
     pub fn step_of(&self, secret: &[u8], now_ms: u64, passcode: &str) -> Option<u64> {
         let now = self.step_at(now_ms);
         let mut found = 0;
@@ -88,7 +90,7 @@ impl Scheme {
         bool::from(is_found).then_some(found)
     }
 
-    /// The code of a step, as people type it.
+    /// Returns the code of a step as people type it, with leading zeros.
     pub fn text(&self, secret: &[u8], step: u64) -> String {
         format!("{:0width$}", self.code(secret, step), width = self.digits as usize)
     }
@@ -104,7 +106,8 @@ impl Scheme {
     }
 }
 
-/// RFC 4226, 5.3: four bytes from where the last half byte says, without the sign.
+/// Applies dynamic truncation (RFC 4226, 5.3): takes the four bytes at the offset that the MAC's last four
+/// bits give, and clears the sign bit.
 fn truncate(mac: &[u8]) -> u32 {
     let at = usize::from(mac[mac.len() - 1] & 0x0f);
     let bytes: [u8; 4] = mac[at..at + 4].try_into().expect("four bytes were taken");

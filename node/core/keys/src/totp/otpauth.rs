@@ -1,4 +1,4 @@
-//! `otpauth://totp/ISSUER:ACCOUNT?secret=...`, as authenticator apps exchange secrets.
+//! The URLs with which authenticator apps exchange secrets: `otpauth://totp/ISSUER:ACCOUNT?secret=...`.
 
 use data_encoding::{BASE32_NOPAD, Specification};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
@@ -10,7 +10,7 @@ use super::Scheme;
 /// All but the unreserved characters of RFC 3986.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-/// The URL in the form that authenticator apps read.
+/// Builds the URL for a secret, in the form that authenticator apps read.
 pub fn write(issuer: &str, account: &str, scheme: &Scheme, secret: &[u8]) -> Zeroizing<String> {
     let issuer = utf8_percent_encode(issuer, ESCAPED);
     let account = utf8_percent_encode(account, ESCAPED);
@@ -23,7 +23,7 @@ pub fn write(issuer: &str, account: &str, scheme: &Scheme, secret: &[u8]) -> Zer
     ))
 }
 
-/// The parts of such a URL; missing ones are empty.
+/// The parts of an `otpauth` URL. Missing parts are empty.
 #[derive(Default)]
 pub struct Parts {
     pub issuer: String,
@@ -34,12 +34,13 @@ pub struct Parts {
     pub algorithm: String,
 }
 
-/// `None`: the text is not such a URL.
+/// Parses an `otpauth` URL. Returns `None` if the text is not one.
 pub fn read(text: &str) -> Option<Parts> {
     let url = Url::parse(text.trim()).ok().filter(|url| url.scheme() == "otpauth")?;
     let path = url.path().trim_start_matches('/');
     let decoded = |text| Some(percent_decode_str(text).decode_utf8().ok()?.into_owned());
-    // Some makers escape the colon, too.
+
+    // The label is `ISSUER:ACCOUNT`. Some programs also percent-encode its colon.
     let label = match path.split_once(':') {
         Some((issuer, account)) => (decoded(issuer)?, decoded(account)?),
         None => match decoded(path)?.split_once(':') {
@@ -47,6 +48,7 @@ pub fn read(text: &str) -> Option<Parts> {
             None => (String::new(), decoded(path)?),
         },
     };
+
     let mut parts = Parts { issuer: label.0, account: label.1.trim_start().to_owned(), ..Parts::default() };
     for (name, value) in url.query_pairs().filter(|(_, value)| !value.is_empty()) {
         match &*name {
@@ -61,17 +63,18 @@ pub fn read(text: &str) -> Option<Parts> {
     Some(parts)
 }
 
-/// Decodes a secret as people copy it: base32, in either case, with or without groups. `None`: it
-/// is malformed.
+/// Decodes a secret as people copy it: base32 in either case, with or without separators between groups.
+/// Returns `None` if it is malformed.
 pub fn secret(text: &str) -> Option<Zeroizing<Vec<u8>>> {
     let mut specification = Specification::new();
     specification.symbols.push_str("ABCDEFGHIJKLMNOPQRSTUVWXYZ234567");
     specification.translate.from.push_str("abcdefghijklmnopqrstuvwxyz");
     specification.translate.to.push_str("ABCDEFGHIJKLMNOPQRSTUVWXYZ");
     specification.ignore.push_str(" -\t\r\n");
-    // Some makers write secrets whose last bits are not zero.
+    // Some programs write secrets whose unused last bits are not zero.
     specification.check_trailing_bits = false;
     let encoding = specification.encoding().ok()?;
+
     let bytes = Zeroizing::new(
         encoding
             .decode(text.trim_end_matches(|one: char| one == '=' || one.is_whitespace()).as_bytes())
