@@ -1,4 +1,5 @@
-//! Encryption with a shared key: the bytes of a ciphertext are nonce, text and tag, as in OpenBao.
+//! Authenticated encryption with a shared key. As in OpenBao, a ciphertext consists of the nonce, the
+//! encrypted text and the tag.
 
 use aws_lc_rs::aead::{
     AES_128_GCM, AES_256_GCM, Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey,
@@ -43,8 +44,8 @@ impl Cipher {
         }
     }
 
-    /// Returns nonce, ciphertext and tag. `nonce` has [`Cipher::nonce_bytes`] bytes, and is never
-    /// used twice with one key unless the plaintext is the same, too.
+    /// Encrypts `text`, and returns the nonce, ciphertext and tag. `nonce` must have [`Cipher::nonce_bytes`]
+    /// bytes, and must never be used twice with one key unless the plaintext is also the same.
     ///
     /// # Errors
     /// [`Error::TooLarge`]: the text is longer than the cipher takes.
@@ -69,7 +70,7 @@ impl Cipher {
         }
     }
 
-    /// The plaintext; `None`: the ciphertext was not made with this key and this associated data.
+    /// Decrypts `sealed`. Returns `None` if it was not made with this key and this associated data.
     pub fn open(&self, associated: &[u8], sealed: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
         let (nonce, rest) = sealed.split_at_checked(self.nonce_bytes())?;
         match self {

@@ -19,7 +19,7 @@ use crate::key_type::KeyType;
 use crate::malformed;
 use crate::scheme::{Marshaling, Scheme};
 
-/// AWS-LC's names for the curve of a key.
+/// Returns AWS-LC's signing and key agreement algorithms for a key's curve.
 fn algorithms(key_type: KeyType) -> (&'static EcdsaSigningAlgorithm, &'static agreement::Algorithm) {
     match key_type {
         KeyType::EcdsaP384 => (&ECDSA_P384_SHA384_FIXED_SIGNING, &ECDH_P384),
@@ -28,7 +28,7 @@ fn algorithms(key_type: KeyType) -> (&'static EcdsaSigningAlgorithm, &'static ag
     }
 }
 
-/// The length of a private key, of a coordinate, and of each half of a signature.
+/// Returns the length in bytes of a private key, of a coordinate, and of each half of a signature.
 pub fn scalar_bytes(key_type: KeyType) -> usize {
     match key_type {
         KeyType::EcdsaP384 => 48,
@@ -45,7 +45,7 @@ pub struct Key {
 }
 
 impl Key {
-    /// `secret` is empty for a key that only verifies.
+    /// Parses a key. `secret` is empty for a key that only verifies.
     pub fn new(key_type: KeyType, secret: &[u8], public: &[u8]) -> Result<Self, Error> {
         let pair = (!secret.is_empty())
             .then(|| EcdsaKeyPair::from_private_key_and_public_key(algorithms(key_type).0, secret, public));
@@ -66,6 +66,7 @@ impl Key {
             Some(digest) => pair.sign_digest(&digest).ok().map(|signature| signature.as_ref().to_vec()),
             None => sign_long_digest(pair, &hash, rng),
         };
+
         let signature = fixed.and_then(|fixed| match scheme.marshaling {
             Marshaling::Jws => Some(fixed),
             Marshaling::Asn1 => {
@@ -76,7 +77,7 @@ impl Key {
         signature.ok_or_else(malformed)
     }
 
-    /// Whether the key's holder signed the input. `None`: the signature is malformed.
+    /// Verifies a signature of `input`. Returns `None` if the signature is malformed.
     pub fn verify(&self, scheme: Scheme, input: &[u8], signature: &[u8]) -> Option<bool> {
         let fixed = match scheme.marshaling {
             Marshaling::Jws => {
@@ -87,6 +88,7 @@ impl Key {
                 fixed_signature(self.key_type, r.as_bytes(), s.as_bytes())?
             }
         };
+
         let hash = scheme.digest(input);
         match self.digest(&hash) {
             Some(digest) => Some(self.public.verify_digest_sig(&digest, &fixed).is_ok()),
@@ -94,9 +96,12 @@ impl Key {
         }
     }
 
-    /// ECDSA reads the leftmost bits of a hash as a number, whichever function made it (FIPS 186-5, 6.4.1). aws-lc-rs ties a
-    /// parsed key to one function, so that number is written in its length. `None`: it does not fit, which takes P-521 and a
-    /// prehashed input of more than 64 bytes.
+    /// Converts a hash made by any function into the digest that aws-lc-rs expects for this key.
+    ///
+    /// ECDSA reads the leftmost bits of a hash as a number, whichever function made it (FIPS 186-5, 6.4.1).
+    /// aws-lc-rs ties a parsed key to one hash function, so the number is padded to that function's length.
+    /// Returns `None` if the number does not fit, which only happens with P-521 and a prehashed input of more
+    /// than 64 bytes.
     fn digest(&self, hash: &[u8]) -> Option<Digest> {
         let algorithm = algorithms(self.key_type).0.digest_algorithm();
         let (number, length) = (&hash[..hash.len().min(scalar_bytes(self.key_type))], algorithm.output_len());
@@ -106,6 +111,7 @@ impl Key {
     }
 }
 
+/// Signs with RustCrypto's P-521, for a hash that is too long for aws-lc-rs.
 fn sign_long_digest(pair: &EcdsaKeyPair, hash: &[u8], rng: &mut dyn CryptoRng) -> Option<Vec<u8>> {
     let key = p521::SecretKey::from_slice(pair.private_key().as_be_bytes().ok()?.as_ref()).ok()?;
     let [key, nonce] =
@@ -113,19 +119,21 @@ fn sign_long_digest(pair: &EcdsaKeyPair, hash: &[u8], rng: &mut dyn CryptoRng) -
     Some(ecdsa::hazmat::sign_prehashed(&*key, &*nonce, hash).ok()?.0.to_bytes().to_vec())
 }
 
+/// Verifies with RustCrypto's P-521, for a hash that is too long for aws-lc-rs.
 fn verify_long_digest(point: &[u8], hash: &[u8], fixed: &[u8]) -> Option<bool> {
     let key = p521::PublicKey::from_sec1_bytes(point).ok()?;
     let signature = p521::ecdsa::Signature::from_slice(fixed).ok()?;
     Some(ecdsa::hazmat::verify_prehashed(&key.to_projective(), hash, &signature).is_ok())
 }
 
-/// The two numbers of a signature as [`Marshaling::Jws`] has them; `None`: one is too long for the curve.
+/// Encodes the two numbers of a signature in the form of [`Marshaling::Jws`]. Returns `None` if one is too
+/// long for the curve.
 pub fn fixed_signature(key_type: KeyType, r: &[u8], s: &[u8]) -> Option<Vec<u8>> {
     let zeros = |number: &[u8]| Some(vec![0; scalar_bytes(key_type).checked_sub(number.len())?]);
     Some([&zeros(r)?[..], r, &zeros(s)?, s].concat())
 }
 
-/// A new private key and its public key.
+/// Generates a private key, and returns it with its public key.
 pub fn generate(key_type: KeyType, rng: &mut dyn CryptoRng) -> (Zeroizing<Vec<u8>>, Vec<u8>) {
     let mut secret = Zeroizing::new(vec![0; scalar_bytes(key_type)]);
     loop {
@@ -134,18 +142,21 @@ pub fn generate(key_type: KeyType, rng: &mut dyn CryptoRng) -> (Zeroizing<Vec<u8
             // 521 bits are 65 bytes and one bit.
             secret[0] &= 1;
         }
-        // Rejection sampling (FIPS 186-5, A.2.2): AWS-LC refuses zero, and all from the curve's order on.
+        // Rejection sampling (FIPS 186-5, A.2.2): AWS-LC refuses zero, and any scalar that is not below the
+        // curve's order.
         if let Ok(public) = public(key_type, &secret) {
             return (secret, public);
         }
     }
 }
 
+/// Computes the public point of a private key.
 pub fn public(key_type: KeyType, secret: &[u8]) -> Result<Vec<u8>, Error> {
     Ok(parse_secret(key_type, secret)?.compute_public_key().map_err(|_| malformed())?.as_ref().to_vec())
 }
 
-/// The shared secret of a key agreement (ECDH); `None`: the peer's point is not on this curve.
+/// Computes the shared secret of a key agreement (ECDH). Returns `None` if the peer's point is not on this
+/// curve.
 pub fn agree(key_type: KeyType, secret: &[u8], peer: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
     shared_secret(&parse_secret(key_type, secret).ok()?, peer)
 }
@@ -155,12 +166,12 @@ pub(crate) fn shared_secret(key: &PrivateKey, peer: &[u8]) -> Option<Zeroizing<V
     agreement::agree(key, peer, (), |shared| Ok(Zeroizing::new(shared.to_vec()))).ok()
 }
 
-/// `SubjectPublicKeyInfo`, in DER.
+/// Encodes a public key as `SubjectPublicKeyInfo`, in DER.
 pub fn public_der(key_type: KeyType, public: &[u8]) -> Result<Vec<u8>, Error> {
     Ok(parse_public(key_type, public)?.as_der().map_err(|_| malformed())?.as_ref().to_vec())
 }
 
-/// PKCS#8, in DER; or with `sec1` the form that older programs of OpenSSL's write.
+/// Encodes a private key in DER: as PKCS#8, or with `sec1` in OpenSSL's traditional form (SEC 1).
 pub fn secret_der(key_type: KeyType, secret: &[u8], sec1: bool) -> Result<Zeroizing<Vec<u8>>, Error> {
     let key = parse_secret(key_type, secret)?;
     let der = if sec1 {
@@ -171,13 +182,15 @@ pub fn secret_der(key_type: KeyType, secret: &[u8], sec1: bool) -> Result<Zeroiz
     der.map(Zeroizing::new).map_err(|_| malformed())
 }
 
-/// The scalar in a private key, in PKCS#8 or as in SEC 1; `None`: it is not valid for this curve.
+/// Extracts the scalar from a private key in PKCS#8 or SEC 1. Returns `None` if the key is not valid for this
+/// curve.
 pub fn secret_in(key_type: KeyType, der: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
     let key = PrivateKey::from_private_key_der(algorithms(key_type).1, der).ok()?;
     Some(Zeroizing::new(AsBigEndian::<EcPrivateKeyBin<'_>>::as_be_bytes(&key).ok()?.as_ref().to_vec()))
 }
 
-/// The point in a `SubjectPublicKeyInfo`; `None`: it is not on this curve.
+/// Extracts the uncompressed point from a `SubjectPublicKeyInfo`. Returns `None` if the point is not on this
+/// curve.
 pub fn public_in(key_type: KeyType, der: &[u8]) -> Option<Vec<u8>> {
     // AWS-LC alone would also take a bare point, and ignore trailing bytes.
     SubjectPublicKeyInfoRef::from_der(der).ok()?;

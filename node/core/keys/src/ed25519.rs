@@ -1,4 +1,4 @@
-//! Ed25519 keys that sign.
+//! Ed25519 signing keys.
 
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use conclave_kernel::Error;

@@ -1,4 +1,4 @@
-//! Bytes of keys in records: as base64, whose buffer is wiped.
+//! Serde helpers that store key bytes in records as base64, and wipe the temporary text.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -14,7 +14,7 @@ pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Zeroizi
     BASE64.decode(text.as_str()).map(Zeroizing::new).map_err(|_| D::Error::custom("it is not base64"))
 }
 
-/// Lists of public values.
+/// Serde helpers for lists of public values, which need no wiping.
 pub mod list {
     use base64::Engine as _;
 

@@ -1,4 +1,4 @@
-//! When a text expires, if it is a certificate or a JWT. Nothing is verified.
+//! Finds the expiry time of a text that is a certificate or a JWT. Nothing is verified.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
@@ -6,21 +6,24 @@ use x509_parser::parse_x509_certificate;
 use zeroize::Zeroizing;
 
 const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
-/// How a PEM text begins in Base64, as Kubernetes has it, and how a JWT begins.
+/// How a PEM text begins when it is encoded in Base64, as Kubernetes stores it.
 const ENCODED_PEM: &str = "LS0tLS1CRUdJTi";
+/// How a JWT begins.
 const JWT: &str = "eyJ";
 
-/// A quick test of a whole document. False: [`expiry`] finds nothing in any text of it.
+/// Quickly checks a whole document for the markers of certificates and JWTs. If it has none, [`expiry`] finds
+/// nothing in any of its values.
 pub fn may_expire(document: &str) -> bool {
     [BEGIN, ENCODED_PEM, JWT].iter().any(|marker| document.contains(marker))
 }
 
-/// What the text is, and its end in Unix seconds.
+/// Returns whether the text is a "JWT" or a "certificate", and its expiry time in Unix seconds.
 pub fn expiry(text: &str) -> Option<(&'static str, i64)> {
     let text = text.trim().trim_start_matches("Bearer ");
     if text.starts_with(JWT) {
         return Some(("JWT", of_jwt(text)?));
     }
+
     let decoded = text.starts_with(ENCODED_PEM).then(|| decode(text)).flatten();
     Some((
         "certificate",
@@ -28,7 +31,7 @@ pub fn expiry(text: &str) -> Option<(&'static str, i64)> {
     ))
 }
 
-/// A `.env` file often has the line breaks escaped.
+/// Decodes Base64, ignoring whitespace and escaped line breaks, which `.env` files often have.
 fn decode(base64: &str) -> Option<Zeroizing<Vec<u8>>> {
     let joined = Zeroizing::new(base64.split("\\n").flat_map(str::split_whitespace).collect::<String>());
     STANDARD.decode(&*joined).ok().map(Zeroizing::new)
@@ -45,7 +48,8 @@ fn of_jwt(token: &str) -> Option<i64> {
     Some(exp.as_f64()? as i64).filter(|end| *end > 0)
 }
 
-/// A chain ends with its first certificate to expire, and a bundle of authorities with its last.
+/// Returns when the certificates in a PEM text expire. A chain expires with its earliest certificate, and a
+/// bundle of only CA certificates with its latest.
 fn of_certificates(text: &str) -> Option<i64> {
     let all = Vec::from_iter(text.split(BEGIN).skip(1).filter_map(|rest| {
         let der = decode(rest.split_once('-')?.0)?;

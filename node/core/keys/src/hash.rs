@@ -81,7 +81,8 @@ macro_rules! with_digest {
 pub(crate) use with_digest;
 
 impl HashAlgorithm {
-    /// The hash algorithm of a request: from the path after the key's name, or else from the first of `fields` that is set.
+    /// Returns the hash algorithm that a request names: in the path after the key's name, or else in the
+    /// first of `fields` that is set. The default is SHA-256.
     pub fn of(in_path: &str, fields: [&Deferred<String>; 2]) -> Result<Self, Error> {
         let mut named = in_path.to_owned();
         for field in fields {
@@ -89,6 +90,7 @@ impl HashAlgorithm {
                 named = field.get()?;
             }
         }
+
         if named.is_empty() {
             return Ok(Self::Sha2_256);
         }

@@ -60,7 +60,7 @@ impl KeyType {
         K::Hmac,
     ];
 
-    /// The name of its curve, where that is one of NIST's.
+    /// Returns the name of the key's curve, if it is one of NIST's.
     pub fn curve(self) -> Option<&'static str> {
         match self {
             K::EcdsaP256 => Some("P-256"),
@@ -95,7 +95,7 @@ impl KeyType {
         })
     }
 
-    /// The number that stands for it in OpenBao's backups.
+    /// Returns the number that identifies this type in OpenBao's key backups.
     pub fn number(self) -> u64 {
         match self {
             K::Aes256Gcm => 0,
@@ -131,7 +131,7 @@ impl KeyType {
         matches!(self.family(), Family::Ed25519 | Family::Ec | Family::Rsa)
     }
 
-    /// Whether a key of its own can be derived for each context.
+    /// Whether a separate key can be derived for each context.
     pub fn derives(self) -> bool {
         matches!(self.family(), Family::Aead | Family::Ed25519)
     }
@@ -141,7 +141,8 @@ impl KeyType {
         self.signs()
     }
 
-    /// Bytes of a symmetric key, or of an RSA key's modulus; 0: the type does not determine them.
+    /// Returns the length in bytes of a symmetric key, an Ed25519 seed or an RSA modulus. Returns 0 for ECDSA
+    /// and HMAC keys.
     pub fn key_bytes(self) -> usize {
         match self {
             K::Aes128Gcm => 16,
@@ -153,13 +154,14 @@ impl KeyType {
         }
     }
 
-    /// As [`KeyType::steps`], with the public key: about as much on curves, and little with RSA.
+    /// Like [`KeyType::steps`], for an operation with the public key. That costs about the same on curves,
+    /// and much less with RSA.
     pub fn public_steps(self) -> usize {
         if self.family() == Family::Rsa { self.steps() / 25 } else { self.steps() }
     }
 
-    /// What one operation with the private or shared key costs, in steps of
-    /// [`View::spend`](conclave_kernel::view::View::spend): one is about two microseconds. Measured.
+    /// Returns the measured cost of one operation with the private or shared key, in steps of
+    /// [`View::spend`](conclave_kernel::view::View::spend). One step is about two microseconds.
     pub fn steps(self) -> usize {
         match self {
             K::Aes128Gcm | K::Aes256Gcm | K::ChaCha20Poly1305 | K::XChaCha20Poly1305 | K::Hmac => 1,

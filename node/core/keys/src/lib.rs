@@ -1,5 +1,5 @@
 //! Cryptographic keys that Conclave keeps for its users: types, encodings and operations. The `transit`
-//! engine and the signers of identity tokens share this; they manage the keys and the access to them.
+//! engine and the signers of identity tokens share this crate. They manage the keys and the access to them.
 
 pub mod aead;
 pub mod ec;
@@ -22,7 +22,8 @@ pub mod x509;
 
 use conclave_kernel::Error;
 
-/// AWS-LC takes numbers only in their shortest form, and some programs pad them.
+/// Strips leading zero bytes from a number. AWS-LC accepts numbers only in their shortest form, and some
+/// programs pad them.
 fn without_leading_zeros(number: &[u8]) -> &[u8] {
     &number[number.iter().take_while(|byte| **byte == 0).count()..]
 }

@@ -11,19 +11,20 @@ use crate::ed25519::KeyPair;
 use crate::key_type::{Family, KeyType};
 use crate::{ec, encoded, pem, rsa};
 
-/// The stored form of one version.
+/// The stored form of one key version.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Material {
-    /// Of an asymmetric key. The secret is the seed for Ed25519, the number for EC, and PKCS#8 for
-    /// RSA; it is empty if only the public key was imported. The public key is 32 bytes for
-    /// Ed25519, the point for EC, and `SubjectPublicKeyInfo` for RSA.
+    /// An asymmetric key. `secret` is the seed for Ed25519, the scalar for EC, and PKCS#8 for RSA. It is
+    /// empty if only the public key was imported. `public` is 32 bytes for Ed25519, the point for EC, and
+    /// `SubjectPublicKeyInfo` for RSA.
     Pair {
         #[serde(with = "encoded")]
         secret: Zeroizing<Vec<u8>>,
         #[serde(with = "encoded")]
         public: Zeroizing<Vec<u8>>,
     },
+    /// A symmetric key.
     Shared {
         #[serde(with = "encoded")]
         secret: Zeroizing<Vec<u8>>,
@@ -31,14 +32,18 @@ pub enum Material {
 }
 
 impl Material {
+    /// Generates a key. `key_size` is the length in bytes of an HMAC key, and is ignored for other types.
+    ///
     /// # Errors
-    /// [`Error::View`]: this takes too long here, and is done again on a separate thread.
+    /// [`Error::View`]: generation takes too long for this thread, so the server repeats the decision on a
+    /// separate one.
     pub fn generate(ctx: &mut Context<'_>, key_type: KeyType, key_size: usize) -> Result<Self, Error> {
         let shared = |ctx: &mut Context<'_>, bytes| {
             let mut secret = Zeroizing::new(vec![0; bytes]);
             ctx.rng.fill_bytes(&mut secret);
             secret
         };
+
         match key_type.family() {
             Family::Aead => Ok(Self::Shared { secret: shared(ctx, key_type.key_bytes()) }),
             Family::Hmac => Ok(Self::Shared { secret: shared(ctx, key_size) }),
@@ -60,7 +65,8 @@ impl Material {
         }
     }
 
-    /// As [`Material::generate`], but an RSA key is the result of an effect. The inner `Err`: that effect must be run first.
+    /// Like [`Material::generate`], but takes an RSA key from the result of an effect. The inner `Err` is the
+    /// effect that must run first.
     pub fn generate_apart(
         ctx: &mut Context<'_>,
         results: &EffectResults,
@@ -76,15 +82,15 @@ impl Material {
         })
     }
 
-    /// A key that only verifies or encrypts.
+    /// Builds material without a secret part, which can only verify or encrypt.
     pub fn of_public(public: &[u8]) -> Self {
         Self::Pair { secret: Zeroizing::default(), public: public.to_vec().into() }
     }
 
-    /// With the public key that belongs to a secret one.
+    /// Builds the material for a secret key. For an asymmetric type, this computes the public key.
     ///
     /// # Errors
-    /// [`Error::Corrupt`]: it is not a key of this type.
+    /// [`Error::Corrupt`]: `secret` is not a key of this type.
     pub fn of_secret(key_type: KeyType, secret: Zeroizing<Vec<u8>>) -> Result<Self, Error> {
         let public = match key_type.family() {
             Family::Aead | Family::Hmac => return Ok(Self::Shared { secret }),
@@ -95,8 +101,8 @@ impl Material {
         Ok(Self::Pair { secret, public: public.into() })
     }
 
-    /// Reads a secret key from elsewhere: raw bytes if it is symmetric, else PKCS#8 or an older form. `None`: it is not of this
-    /// type, or weak.
+    /// Parses an imported secret key: raw bytes for a symmetric key, and otherwise PKCS#8, PKCS#1 or SEC 1.
+    /// Returns `None` if the key is not of this type, or is weak.
     pub fn imported(key_type: KeyType, secret: &[u8]) -> Option<Self> {
         let secret = match key_type.family() {
             Family::Aead if secret.len() == key_type.key_bytes() => Zeroizing::new(secret.to_vec()),
@@ -115,7 +121,7 @@ impl Material {
         }
     }
 
-    /// Empty: it has none.
+    /// Returns the public key, which is empty for a symmetric key.
     pub fn public(&self) -> &[u8] {
         match self {
             Self::Pair { public, .. } => public,
@@ -128,7 +134,7 @@ impl Material {
         !self.secret().is_empty()
     }
 
-    /// The public key as it is published: base64 for Ed25519, PEM for all others.
+    /// Returns the public key in its published form: base64 for Ed25519, and PEM for all other types.
     pub fn public_text(&self, key_type: KeyType) -> Result<String, Error> {
         if key_type.family() == Family::Ed25519 {
             return Ok(BASE64.encode(self.public()));
@@ -136,9 +142,9 @@ impl Material {
         Ok(pem::write("PUBLIC KEY", &self.public_der(key_type)?))
     }
 
-    /// `SubjectPublicKeyInfo`.
+    /// Encodes the public key as `SubjectPublicKeyInfo`.
     pub fn public_der(&self, key_type: KeyType) -> Result<Vec<u8>, Error> {
-        /// What stands before the 32 bytes of an Ed25519 key (RFC 8410).
+        /// The DER prefix of an Ed25519 public key's 32 bytes (RFC 8410).
         const ED25519: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
         match key_type.family() {
             Family::Ed25519 => Ok([&ED25519[..], self.public()].concat()),
@@ -147,9 +153,9 @@ impl Material {
         }
     }
 
-    /// PKCS#8.
+    /// Encodes the private key as PKCS#8.
     pub fn secret_der(&self, key_type: KeyType) -> Result<Zeroizing<Vec<u8>>, Error> {
-        /// What stands before the seed of an Ed25519 key (RFC 8410).
+        /// The DER prefix of an Ed25519 private key's seed (RFC 8410).
         const ED25519: [u8; 16] =
             [0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];
         match key_type.family() {
@@ -160,7 +166,7 @@ impl Material {
     }
 }
 
-/// The seed in an Ed25519 key in PKCS#8 (RFC 8410), with or without the public key behind it.
+/// Extracts the seed from an Ed25519 key in PKCS#8 (RFC 8410), which may also contain the public key.
 fn seed_in(der: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
     use ::rsa::pkcs8::PrivateKeyInfoRef;
     const ED25519: &str = "1.3.101.112";
@@ -168,7 +174,8 @@ fn seed_in(der: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
     if info.algorithm.oid.to_string() != ED25519 {
         return None;
     }
-    // An octet string in the octet string.
+
+    // The private key's octet string contains another octet string, which holds the seed.
     let seed = info.private_key.as_bytes().strip_prefix(&[0x04, 0x20])?;
     (seed.len() == 32).then(|| Zeroizing::new(seed.to_vec()))
 }

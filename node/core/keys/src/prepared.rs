@@ -8,19 +8,19 @@ use crate::key_type::{Family, KeyType};
 use crate::material::Material;
 use crate::{ec, rsa};
 
-/// The form that operations use.
+/// A parsed key, ready for operations.
 pub enum PreparedKey {
     Aead(Cipher),
-    /// With the public key.
+    /// The key pair if the private key is known, and the public key.
     Ed25519(Option<Box<KeyPair>>, Vec<u8>),
     Ec(Box<ec::Key>),
-    /// `None`: only the public key is known.
+    /// The private key if it is known, and the public key.
     Rsa(Option<Box<rsa::Secret>>, Box<rsa::Public>),
     Hmac,
 }
 
 impl PreparedKey {
-    /// A key that only verifies, from a public key as [`Material`] has it.
+    /// Prepares a key that only verifies, from a public key in the form that [`Material`] stores.
     pub fn of_public(key_type: KeyType, public: &[u8]) -> Result<Self, Error> {
         Self::of(key_type, &Material::of_public(public))
     }

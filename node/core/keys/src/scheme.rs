@@ -4,18 +4,19 @@ use std::borrow::Cow;
 
 use crate::hash::HashAlgorithm;
 
-/// How a signature is made. Each type of key takes the parts that apply to it.
+/// How a signature is made. Each type of key uses only the fields that apply to it.
 #[derive(Debug, Clone, Copy)]
 pub struct Scheme {
     pub hash: HashAlgorithm,
-    /// The input is a hash already.
+    /// Whether the input is already a hash.
     pub prehashed: bool,
     pub padding: Padding,
     pub marshaling: Marshaling,
 }
 
 impl Scheme {
-    /// As certificates and JWTs are signed: the message is hashed here, and RSA pads by PKCS#1 v1.5.
+    /// Returns the scheme of certificates and JWTs: the input is the unhashed message, and RSA uses PKCS#1
+    /// v1.5 padding.
     pub fn of_message(hash: HashAlgorithm, marshaling: Marshaling) -> Self {
         Self { hash, prehashed: false, padding: Padding::Pkcs1v15, marshaling }
     }
@@ -37,15 +38,16 @@ pub enum Padding {
 pub enum Salt {
     /// The longest possible salt; verification accepts any length.
     Auto,
+    /// The salt is as long as the hash.
     AsHash,
     Bytes(usize),
 }
 
-/// How the two numbers of a signature are written.
+/// How the two numbers of an ECDSA signature are encoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Marshaling {
-    /// As OpenSSL and X.509 do, in base64.
+    /// ASN.1, as in OpenSSL and X.509. The text form is standard base64.
     Asn1,
-    /// One behind the other, in base64 for URLs, as in JWS.
+    /// Concatenated at a fixed width, as in JWS. The text form is base64url.
     Jws,
 }

@@ -1,4 +1,5 @@
-//! Signing and verifying with a key of any type. AWS-LC computes with users' keys, and RustCrypto where aws-lc-rs has no way to:
+//! Signing and verifying with a key of any type. AWS-LC does the computations with users' keys. RustCrypto
+//! does those that aws-lc-rs does not offer:
 //!
 //! | key | left to RustCrypto |
 //! |---|---|
@@ -21,7 +22,7 @@ use crate::rsa;
 use crate::scheme::Scheme;
 
 impl PreparedKey {
-    /// Ed25519 signs the input as it is, whatever the scheme says.
+    /// Signs `input`. Ed25519 signs the input as it is, whatever the scheme says.
     ///
     /// # Errors
     /// [`Error::Invalid`]: there is no private key, or the scheme does not fit the key or the input.
@@ -34,7 +35,7 @@ impl PreparedKey {
         }
     }
 
-    /// Whether the key's holder signed the input. `None`: it does not have the form of an ECDSA signature.
+    /// Verifies a signature of `input`. Returns `None` if the key is ECDSA and the signature is malformed.
     ///
     /// # Errors
     /// [`Error::Invalid`]: the key does not sign, or the scheme does not fit it.

@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 
 use crate::hash::HashAlgorithm;
 
-/// There must be fewer random bytes than this.
+/// Exclusive upper bound for the number of random bytes.
 const RANDOM_BYTES_END: i64 = 128 * 1024;
 const RANDOM_BYTES_DEFAULT: i64 = 32;
 const SOURCES: [&str; 3] = ["platform", "seal", "all"];
@@ -57,7 +57,8 @@ pub struct HashResponse {
     sum: String,
 }
 
-/// Plans the request. `captured`: the path after the tool's name, which takes precedence over the body.
+/// Plans a request to `sys/tools`. `captured` is the path after the tool's name, and takes precedence over
+/// the body.
 pub fn handle(
     ctx: &mut Context<'_>,
     request: ToolRequest,
@@ -70,7 +71,7 @@ pub fn handle(
     }
 }
 
-/// `random`, `random/BYTES`, `random/SOURCE` and `random/SOURCE/BYTES`.
+/// Handles `random`, `random/BYTES`, `random/SOURCE` and `random/SOURCE/BYTES`.
 fn random(ctx: &mut Context<'_>, captured: &str, given: &RandomRequest) -> Result<Plan, Error> {
     let (source, number) = match captured.split_once('/') {
         Some((source, number)) => (source, number),
@@ -82,6 +83,7 @@ fn random(ctx: &mut Context<'_>, captured: &str, given: &RandomRequest) -> Resul
             "unsupported entropy source; must be \"platform\" or \"seal\", or \"all\"",
         ));
     }
+
     let length = match number {
         "" => given.bytes.get()?.unwrap_or(RANDOM_BYTES_DEFAULT),
         number => {
@@ -94,6 +96,7 @@ fn random(ctx: &mut Context<'_>, captured: &str, given: &RandomRequest) -> Resul
     if length >= RANDOM_BYTES_END {
         return Err(Error::invalid(format!("'bytes' should be less than {RANDOM_BYTES_END}")));
     }
+
     let format = Format::of(&given.format, Format::Base64)?;
     let mut bytes = vec![0; usize::try_from(length).unwrap_or_default()];
     ctx.rng.fill_bytes(&mut bytes);
@@ -101,7 +104,7 @@ fn random(ctx: &mut Context<'_>, captured: &str, given: &RandomRequest) -> Resul
     Ok(Reply { warnings, ..Reply::of(&RandomResponse { random_bytes: format.print(&bytes) }) }.into())
 }
 
-/// `hash` and `hash/ALGORITHM`, of what the body has in base64.
+/// Handles `hash` and `hash/ALGORITHM`, which hash the body's base64 `input`.
 fn hash(captured: &str, given: &HashRequest) -> Result<Plan, Error> {
     let named = if given.algorithm.is_empty() { ALGORITHM_DEFAULT } else { &given.algorithm };
     let algorithm = if captured.is_empty() { named } else { captured };
@@ -109,6 +112,7 @@ fn hash(captured: &str, given: &HashRequest) -> Result<Plan, Error> {
         .decode(&given.input)
         .map_err(|error| Error::invalid(format!("unable to decode input as base64: {}", place(&error))))?;
     let format = Format::of(&given.format, Format::Hex)?;
+
     let hash = ALGORITHMS.split(' ').find(|name| *name == algorithm).and_then(HashAlgorithm::named);
     let hash = hash.ok_or_else(|| {
         Error::invalid(
@@ -118,7 +122,7 @@ fn hash(captured: &str, given: &HashRequest) -> Result<Plan, Error> {
     Ok(Reply::of(&HashResponse { sum: format.print(&hash.digest(&input)) }).into())
 }
 
-/// Where a text stops being base64; the message does not repeat the text.
+/// Describes where a text stops being valid base64, without repeating the text.
 fn place(error: &base64::DecodeError) -> String {
     match error {
         base64::DecodeError::InvalidByte(at, _) | base64::DecodeError::InvalidLastSymbol(at, _) => {
@@ -130,7 +134,7 @@ fn place(error: &base64::DecodeError) -> String {
     }
 }
 
-/// How bytes become text.
+/// The encoding of a result.
 #[derive(Clone, Copy)]
 enum Format {
     Hex,

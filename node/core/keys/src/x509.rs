@@ -1,4 +1,5 @@
-//! Certificates (RFC 5280): signatures as they have them, and an operator's authority that issues certificates for clients.
+//! X.509 certificates (RFC 5280): their signatures, and a CA of the operator's that issues client
+//! certificates.
 
 use conclave_kernel::{Context, Error};
 use jiff::Timestamp;
@@ -26,7 +27,8 @@ const BITS: u8 = 0x03;
 const VERSION: &[u8] = &[0xa0, 0x03, 0x02, 0x01, 0x02];
 /// The object identifier of a common name.
 const COMMON_NAME: &[u8] = &[0x06, 0x03, 0x55, 0x04, 0x03];
-/// The extensions of a client's certificate: its key signs (critical), and authenticates clients.
+/// The extensions of a client certificate: the key usage "digital signature" (critical), and the extended key
+/// usage "client authentication".
 const FOR_CLIENTS: &[u8] = &[
     0xa3, 0x27, 0x30, 0x25, //
     0x30, 0x0e, 0x06, 0x03, 0x55, 0x1d, 0x0f, 0x01, 0x01, 0xff, 0x04, 0x04, 0x03, 0x02, 0x07, 0x80, //
@@ -34,10 +36,11 @@ const FOR_CLIENTS: &[u8] = &[
     0x05, 0x07, 0x03, 0x02,
 ];
 const SERIAL_BYTES: usize = 16;
-/// The last year whose times are written in the short form.
+/// The last year whose times are encoded as `UTCTime`.
 const SHORT_YEAR_MAX: i16 = 2049;
 
-/// The name of a signature, and the hash for it. `hash`: another than fits the key.
+/// Returns the identifier of a key's signature algorithm, and the hash to sign with. `hash` overrides the
+/// default hash for the key's type.
 pub fn algorithm(
     key_type: KeyType,
     hash: Option<HashAlgorithm>,
@@ -47,6 +50,7 @@ pub fn algorithm(
         KeyType::EcdsaP521 => HashAlgorithm::Sha2_512,
         _ => HashAlgorithm::Sha2_256,
     });
+
     let (oid, hash) = match (key_type.family(), hash) {
         (Family::Ed25519, _) => ("1.3.101.112", HashAlgorithm::None),
         (Family::Ec, HashAlgorithm::Sha2_384) => ("1.2.840.10045.4.3.3", hash),
@@ -56,15 +60,16 @@ pub fn algorithm(
         (_, HashAlgorithm::Sha2_512) => ("1.2.840.113549.1.1.13", hash),
         _ => ("1.2.840.113549.1.1.11", HashAlgorithm::Sha2_256),
     };
-    // With RSA the parameters are NULL, elsewhere there are none (RFC 8017, 5758 and 8410).
+
+    // The parameters are NULL for RSA, and absent for the other algorithms (RFC 8017, 5758 and 8410).
     let parameters = (key_type.family() == Family::Rsa).then(x509_cert::der::Any::null);
     (AlgorithmIdentifierOwned { oid: ObjectIdentifier::new_unwrap(oid), parameters }, hash)
 }
 
-/// Signs with the hash that [`algorithm`] has named.
+/// Signs `input` with the hash that [`algorithm`] has returned.
 ///
 /// # Errors
-/// [`Error::Invalid`]: the private key is not there. [`Error::Corrupt`].
+/// [`Error::Invalid`]: the material has no private key. [`Error::Corrupt`].
 pub fn sign(
     material: &Material,
     ready: &PreparedKey,
@@ -78,25 +83,25 @@ pub fn sign(
     ready.sign(Scheme::of_message(hash, Marshaling::Asn1), input, rng)
 }
 
-/// An authority whose key an operator has given.
+/// A CA whose certificate and private key an operator has supplied.
 pub struct Authority {
     key_type: KeyType,
     material: Material,
-    /// Its name, in DER.
+    /// The CA's subject name, in DER.
     subject: Vec<u8>,
-    /// Unix milliseconds.
+    /// When the CA's certificate expires, in Unix milliseconds.
     not_after_ms: i64,
 }
 
 /// The contents of a client certificate.
 pub struct ClientCertificateParams<'a> {
     pub common_name: &'a str,
-    /// `SubjectPublicKeyInfo`.
+    /// The client's public key, as `SubjectPublicKeyInfo`.
     pub public_key: &'a [u8],
     /// Unix milliseconds, by other systems' clocks.
     pub not_before_ms: i64,
     pub not_after_ms: i64,
-    /// Another hash than fits the authority's key.
+    /// Overrides the default hash for the CA's key.
     pub hash: Option<HashAlgorithm>,
 }
 
@@ -104,7 +109,7 @@ impl Authority {
     /// Reads the certificate and the private key of an authority, both in PEM.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: they are of no authority, or not of the same.
+    /// [`Error::Invalid`]: the certificate is not a CA's, or the key does not belong to it.
     pub fn parse(certificate: &str, key: &str) -> Result<Self, Error> {
         let malformed = || Error::invalid("ca_cert must be a certificate as PEM");
         let der = pem::certificates(certificate).into_iter().next().ok_or_else(malformed)?;
@@ -112,6 +117,8 @@ impl Authority {
         if !parsed.is_ca() {
             return Err(Error::invalid("ca_cert is no certificate of an authority"));
         }
+
+        // Find the key's type by trying each one that signs, until the public key matches the certificate's.
         let secret = pem::private_key(key)
             .ok_or_else(|| Error::invalid("ca_private_key must be a private key as PEM"))?;
         let fits = |key_type: KeyType| {
@@ -122,6 +129,7 @@ impl Authority {
         let (key_type, material) = found.ok_or_else(|| {
             Error::invalid("ca_private_key is not the key of ca_cert, or of a type that is not supported")
         })?;
+
         Ok(Self {
             key_type,
             material,
@@ -133,7 +141,8 @@ impl Authority {
     /// Issues a certificate for a client, in DER.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: the authority ends before it. [`Error::View`]: to be made apart from the threads that answer.
+    /// [`Error::Invalid`]: the CA expires before the new certificate would. [`Error::View`]: signing takes
+    /// too long for the threads that answer requests.
     pub fn issue(
         &self,
         ctx: &mut Context<'_>,
@@ -142,14 +151,17 @@ impl Authority {
         if self.not_after_ms < client.not_after_ms {
             return Err(Error::invalid("ca_cert expires before the new certificate would: renew it"));
         }
+
         ctx.view.spend(self.key_type.steps())?;
         let ready = PreparedKey::of(self.key_type, &self.material)?;
         let (algorithm, hash) = algorithm(self.key_type, client.hash);
         let algorithm = algorithm.to_der().map_err(|_| Error::Corrupt("an algorithm".to_owned()))?;
+
         let mut serial = [0; SERIAL_BYTES];
         ctx.rng.fill_bytes(&mut serial);
-        // Positive, and without a leading zero.
+        // The serial number must be positive, and DER allows no leading zero byte.
         serial[0] = serial[0] & 0x7f | 0x40;
+
         let name = tlv(SEQUENCE, &[COMMON_NAME, &tlv(UTF8, &[client.common_name.as_bytes()])]);
         let content = tlv(
             SEQUENCE,
@@ -164,12 +176,13 @@ impl Authority {
                 FOR_CLIENTS,
             ],
         );
+
         let signature = sign(&self.material, &ready, hash, &content, ctx.rng)?;
         Ok(tlv(SEQUENCE, &[&content, &algorithm, &tlv(BITS, &[&[0], &signature])]))
     }
 }
 
-/// A moment in DER, in the form that RFC 5280 demands for its year.
+/// Encodes a time in DER, in the form that RFC 5280 requires for its year.
 pub fn time(at_ms: i64) -> Result<Vec<u8>, Error> {
     let refuse = |_| Error::invalid("the certificate would last too long");
     let at = Timestamp::from_millisecond(at_ms).map_err(refuse)?.to_zoned_datetime(TimeZone::UTC);
@@ -178,11 +191,12 @@ pub fn time(at_ms: i64) -> Result<Vec<u8>, Error> {
     Ok(tlv(tag, &[at.strftime(format).to_string().as_bytes()]))
 }
 
-/// A tag, the length, and the parts of the content.
+/// Encodes a DER element whose content is the concatenation of `parts`.
 pub fn tlv(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let length = parts.iter().map(|part| part.len()).sum::<usize>();
     let bytes = length.to_be_bytes();
     let bytes = &bytes[bytes.iter().take_while(|byte| **byte == 0).count()..];
+
     let mut text = Vec::with_capacity(2 + bytes.len() + length);
     text.push(tag);
     if length < 0x80 {
@@ -195,7 +209,7 @@ pub fn tlv(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     text
 }
 
-/// The private key as programs read it, and what kind it is: `rsa`, `ec` or `ed25519`.
+/// Returns the private key as PEM in its usual form, and the name of its family: `rsa`, `ec` or `ed25519`.
 pub fn private_pem(
     key_type: KeyType,
     material: &Material,

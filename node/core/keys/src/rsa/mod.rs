@@ -41,14 +41,15 @@ pub enum EncryptionPadding {
 pub struct Secret {
     der: Zeroizing<Vec<u8>>,
     modulus_bytes: usize,
-    /// `None`: AWS-LC refuses the key. Some generators make moduli that are a bit short of 2,048.
+    /// The key as AWS-LC uses it, or `None` if AWS-LC refuses the key. Some generators make moduli that are
+    /// slightly shorter than 2,048 bits.
     aws_lc: Option<(KeyPair, OaepPrivateDecryptingKey)>,
-    /// Parsed at its first use, which for most keys never comes.
+    /// The key for the `rsa` crate. It is parsed on first use, because most keys never need it.
     fallback: OnceLock<Option<PrivateKey>>,
 }
 
 impl Secret {
-    /// From PKCS#8.
+    /// Parses a private key from PKCS#8.
     pub fn new(der: &[u8]) -> Result<Self, Error> {
         let decrypting = PrivateDecryptingKey::from_pkcs8(der).ok();
         let aws_lc = KeyPair::from_pkcs8(der)
@@ -70,12 +71,12 @@ impl Secret {
 pub struct Public {
     der: Vec<u8>,
     modulus_bytes: usize,
-    /// `None`: it has less than 2,048 bits.
+    /// The key as AWS-LC uses it, or `None` if it has fewer than 2,048 bits.
     aws_lc: Option<PublicEncryptingKey>,
 }
 
 impl Public {
-    /// From `SubjectPublicKeyInfo`.
+    /// Parses a public key from `SubjectPublicKeyInfo`.
     pub fn new(der: &[u8]) -> Result<Self, Error> {
         let aws_lc = PublicEncryptingKey::from_der(der).ok();
         let modulus_bytes = match &aws_lc {
@@ -90,7 +91,7 @@ impl Public {
     }
 }
 
-/// A new key; also the work of [`Effect::RsaKey`](conclave_kernel::effect::Effect::RsaKey).
+/// Generates a key. This is also what [`Effect::RsaKey`](conclave_kernel::effect::Effect::RsaKey) runs.
 pub fn generate(bits: usize) -> Result<RsaKey, Error> {
     let size = [KeySize::Rsa2048, KeySize::Rsa3072, KeySize::Rsa4096]
         .into_iter()
@@ -109,28 +110,29 @@ pub fn public(der: &[u8]) -> Result<PublicKey, Error> {
     PublicKey::from_public_key_der(der).map_err(|_| malformed())
 }
 
-/// PKCS#8.
+/// Encodes a private key as PKCS#8.
 pub fn secret_der(key: &PrivateKey) -> Result<Zeroizing<Vec<u8>>, Error> {
     Ok(key.to_pkcs8_der().map_err(|_| malformed())?.to_bytes())
 }
 
-/// The form that older programs of OpenSSL's write.
+/// Encodes a private key as PKCS#1, OpenSSL's traditional form.
 pub fn pkcs1_der(key: &PrivateKey) -> Result<Zeroizing<Vec<u8>>, Error> {
     Ok(key.to_pkcs1_der().map_err(|_| malformed())?.to_bytes())
 }
 
-/// `SubjectPublicKeyInfo`.
+/// Encodes a public key as `SubjectPublicKeyInfo`.
 pub fn public_der(key: &PublicKey) -> Result<Vec<u8>, Error> {
     Ok(key.to_public_key_der().map_err(|_| malformed())?.into_vec())
 }
 
-/// An imported private key, in PKCS#8 or PKCS#1; `None`: it is malformed, or not of this size.
+/// Parses an imported private key in PKCS#8 or PKCS#1. Returns `None` if it is malformed, or not of this
+/// type's size.
 pub fn private_in(key_type: KeyType, der: &[u8]) -> Option<PrivateKey> {
     let key = PrivateKey::from_pkcs8_der(der).or_else(|_| PrivateKey::from_pkcs1_der(der)).ok()?;
     (key.size() == key_type.key_bytes() && key.validate().is_ok()).then_some(key)
 }
 
-/// The same of a public key.
+/// Parses an imported public key. Returns `None` if it is malformed, or not of this type's size.
 pub fn public_in(key_type: KeyType, der: &[u8]) -> Option<PublicKey> {
     PublicKey::from_public_key_der(der).ok().filter(|key| key.size() == key_type.key_bytes())
 }
@@ -167,7 +169,7 @@ fn encrypt_pkcs1v15(key: &Public, text: &[u8], rng: &mut dyn CryptoRng) -> Optio
     Some(sealed)
 }
 
-/// `None`: the text is too long for this key and hash.
+/// Encrypts with OAEP padding. Returns `None` if the text is too long for this key and hash.
 pub fn encrypt_oaep(
     key: &Public,
     hash: HashAlgorithm,
@@ -183,11 +185,11 @@ pub fn encrypt_oaep(
     Some(sealed)
 }
 
-/// The text; `None`: it was not encrypted for this key.
+/// Decrypts a ciphertext. Returns `None` if it was not encrypted for this key.
 ///
-/// With PKCS#1 v1.5, wrong padding gives random bytes instead of `None` (implicit rejection, as in OpenSSL): a caller who can tell
-/// the two apart can decrypt and sign with the key (Bleichenbacher). So that a ciphertext with OAEP is not turned into such bytes
-/// by a wrong setting, OAEP is always tried first.
+/// With PKCS#1 v1.5, wrong padding gives random bytes instead of `None` (implicit rejection, as in OpenSSL).
+/// A caller who could tell the two apart could decrypt and sign with the key (Bleichenbacher). OAEP is always
+/// tried first, so that a wrong setting does not turn an OAEP ciphertext into such random bytes.
 pub fn decrypt(
     key: &Secret,
     padding: EncryptionPadding,
@@ -195,7 +197,7 @@ pub fn decrypt(
     rng: &mut dyn CryptoRng,
 ) -> Option<Zeroizing<Vec<u8>>> {
     match decrypt_oaep(key, HashAlgorithm::Sha2_256, sealed, rng) {
-        // aws-lc-rs does not promise implicit rejection.
+        // Use the `rsa` crate, because aws-lc-rs does not promise implicit rejection.
         None if padding == EncryptionPadding::Pkcs1v15 => {
             key.fallback()?.decrypt_blinded(rng, Pkcs1v15Encrypt, sealed).ok().map(Zeroizing::new)
         }
@@ -231,6 +233,8 @@ fn oaep_algorithm(hash: HashAlgorithm) -> Option<&'static OaepAlgorithm> {
     }
 }
 
+/// Signs `input`, with AWS-LC if it supports the key and the scheme, and otherwise with the `rsa` crate.
+///
 /// # Errors
 /// [`Error::Invalid`]: a prehashed input is not as long as such a hash, or the salt is too long.
 pub fn sign(key: &Secret, scheme: Scheme, input: &[u8], rng: &mut dyn CryptoRng) -> Result<Vec<u8>, Error> {
@@ -244,6 +248,7 @@ pub fn sign(key: &Secret, scheme: Scheme, input: &[u8], rng: &mut dyn CryptoRng)
             .map_err(|_| malformed())?;
         return Ok(signature);
     }
+
     let key = key.fallback().ok_or_else(malformed)?;
     let signature = match salt {
         None => key.sign_with_rng(rng, pkcs1v15(scheme.hash), &hashed),
@@ -260,13 +265,14 @@ pub fn sign(key: &Secret, scheme: Scheme, input: &[u8], rng: &mut dyn CryptoRng)
     })
 }
 
-/// Whether the key's holder signed the input.
+/// Verifies a signature of `input`.
 ///
 /// # Errors
-/// [`Error::Invalid`]: the salt is longer than there can be.
+/// [`Error::Invalid`]: the salt is too long for this key and hash.
 pub fn verify(key: &Public, scheme: Scheme, input: &[u8], signature: &[u8]) -> Result<bool, Error> {
     let (hashed, salt) = (scheme.digest(input), salt_bytes(scheme, key.modulus_bytes)?);
     let takes_any_salt = scheme.padding == Padding::Pss(Salt::Auto);
+
     if key.aws_lc.is_some()
         && let Some((digest, padding, salt)) = aws_lc_arguments(scheme.hash, &hashed, salt)
         && let Some(parameters) = RsaParameters::get(padding, digest.algorithm(), KeySize::Rsa2048)
@@ -277,11 +283,14 @@ pub fn verify(key: &Public, scheme: Scheme, input: &[u8], signature: &[u8]) -> R
         if !takes_any_salt {
             return Ok(is_valid(salt));
         }
-        // aws-lc-rs must be told the length. Nearly all signers take the longest, or that of the hash.
+        // aws-lc-rs must be told the salt's length. Nearly all signers use the longest salt, or one as long
+        // as the hash, so try these two.
         if is_valid(salt) || is_valid(RsaPssSaltLength::Digest) {
             return Ok(true);
         }
     }
+
+    // The `rsa` crate handles what AWS-LC does not support, including salts of any other length.
     let key = public(&key.der)?;
     if salt.is_none() {
         return Ok(key.verify(pkcs1v15(scheme.hash), &hashed, signature).is_ok());
@@ -294,7 +303,7 @@ pub fn verify(key: &Public, scheme: Scheme, input: &[u8], signature: &[u8]) -> R
     ))
 }
 
-/// `None`: the padding is PKCS#1 v1.5, which has no salt.
+/// Returns the length of the PSS salt, or `None` for PKCS#1 v1.5, which has no salt.
 fn salt_bytes(scheme: Scheme, modulus_bytes: usize) -> Result<Option<usize>, Error> {
     let Padding::Pss(salt) = scheme.padding else { return Ok(None) };
     let hash_bytes = scheme.hash.digest(&[]).len();
@@ -309,7 +318,8 @@ fn salt_bytes(scheme: Scheme, modulus_bytes: usize) -> Result<Option<usize>, Err
     }
 }
 
-/// `None`: aws-lc-rs lacks the hash function, or `hashed` does not have its length.
+/// Converts the parameters of a signature for aws-lc-rs. Returns `None` if aws-lc-rs lacks the hash function,
+/// or if `hashed` has the wrong length for it.
 fn aws_lc_arguments(
     hash: HashAlgorithm,
     hashed: &[u8],
