@@ -1,7 +1,8 @@
 //! The automatic seals of a node's configuration: static keys, and keys in a KMS.
 //!
-//! Each wraps and unwraps a key of 32 bytes. Nothing that a KMS returns is believed: a new slot key is read back, and
-//! an unwrapped one must open a root key that matches the cluster's commitment.
+//! Each seal wraps and unwraps a key of 32 bytes. Nothing that a KMS returns is trusted: a newly wrapped slot
+//! key is unwrapped again as a check, and an unwrapped slot key must open a root key that matches the
+//! cluster's commitment.
 
 mod vault;
 
@@ -26,9 +27,9 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use zeroize::Zeroizing;
 
-/// More than any spelling of a key takes.
+/// The most bytes that are read from a key file. Every encoding of a key is shorter.
 const KEY_FILE_BYTES_MAX: usize = 4096;
-/// How long before its end a seal's token is warned of.
+/// How long before a seal's token expires the warnings about it begin.
 const TOKEN_WARNING: Duration = Duration::from_secs(14 * 86_400);
 pub const TOKEN_REMEDY: &str = "Give the seal an orphan token with a period and no explicit maximum. If an agent \
     replaces its token_file, set disable_renewal";
@@ -62,7 +63,7 @@ pub struct Seal {
 
 #[derive(Debug)]
 enum Keys {
-    /// `seal_key_file`, whose slot is direct.
+    /// The key of the setting `seal_key_file`. Its slot is direct: this key itself serves as the slot key.
     File(KeySource),
     Static {
         id: String,
@@ -76,12 +77,13 @@ enum Keys {
 #[derive(Debug)]
 pub enum KeySource {
     Given(StaticKey),
-    /// Read for each use, so that it may be mounted late or replaced.
+    /// A key file. It is read for each use, so that it may be mounted late or replaced.
     File(PathBuf),
 }
 
 impl KeySource {
-    /// `None`: `text` is not 32 bytes, raw, hex or base64, or they are all zero.
+    /// Parses a key that is given in the configuration. Returns `None` unless `text` is 32 bytes, raw, in hex
+    /// or in base64, and not all zero.
     pub fn given(text: &[u8]) -> Option<Self> {
         decode_key(text).map(Self::Given)
     }
@@ -93,7 +95,8 @@ impl KeySource {
         };
         let fault =
             |why: &str| SealError::Unavailable(format!("the static seal key {} {why}", path.display()));
-        // With room for all: a buffer that grows leaves copies behind.
+
+        // Reserve the full size, because a buffer that grows leaves copies of the key in memory.
         let mut content = Zeroizing::new(Vec::with_capacity(KEY_FILE_BYTES_MAX + 1));
         let read =
             File::open(path).and_then(|file| file.take(KEY_FILE_BYTES_MAX as u64).read_to_end(&mut content));
@@ -102,10 +105,12 @@ impl KeySource {
     }
 }
 
+/// Parses a static key that is raw, in hex, or in standard or URL-safe base64.
 fn decode_key(content: &[u8]) -> Option<StaticKey> {
     if content.len() == KEY_BYTES {
         return StaticKey::new(STATIC, content).ok();
     }
+
     let text = content.trim_ascii();
     let unpadded = text.strip_suffix(b"=").unwrap_or(text);
     let base64 = || STANDARD_NO_PAD.decode(unpadded).or_else(|_| URL_SAFE_NO_PAD.decode(unpadded));
@@ -118,7 +123,7 @@ impl Seal {
         Self::new(STATIC, Keys::File(KeySource::File(path)))
     }
 
-    /// `previous` only unwraps.
+    /// Creates a seal from static keys. The `previous` key is used only to unwrap.
     pub fn static_key(name: &str, id: String, current: KeySource, previous: Option<KeySource>) -> Self {
         Self::new(name, Keys::Static { id, current, previous })
     }
@@ -146,7 +151,8 @@ impl Seal {
         }
     }
 
-    /// A disabled seal is on its way out: it still opens what it has wrapped, and gets no new slot.
+    /// Whether the seal is being retired. A disabled seal still opens what it has wrapped, but gets no new
+    /// slot.
     pub fn is_disabled(&self) -> bool {
         self.is_disabled
     }
@@ -164,7 +170,7 @@ impl Seal {
         }
     }
 
-    /// The files of its static keys, each with the reason why it cannot be used, if there is one.
+    /// Returns the files of the seal's static keys, each with the result of an attempt to read its key.
     pub fn files(&self) -> Vec<(&Path, Result<(), SealError>)> {
         let files = self.sources().into_iter().filter_map(|source| match source {
             KeySource::File(path) => Some((path.as_path(), source.read().map(drop))),
@@ -179,20 +185,21 @@ impl Seal {
         source.read().ok()
     }
 
-    /// Keeps the KMS's token alive. Returns how long a renewal is good for.
+    /// Renews the KMS's token, and returns how long the renewal lasts.
     pub async fn renew(&self) -> Option<Duration> {
         let Keys::Kms(kms) = &*self.keys else { return None };
         kms.renew().await
     }
 
-    /// How long the KMS's token is sure to last, if it has an end.
+    /// Returns how long the KMS's token is sure to stay valid, or `None` if no expiry is known.
     pub fn token_time_left(&self) -> Option<Duration> {
         let Keys::Kms(kms) = &*self.keys else { return None };
         let end = kms.token_end().filter(|_| !planted::is(Bug::SealTokenEndUntold))?;
         Some(end.duration_since(SystemTime::now()).unwrap_or_default())
     }
 
-    /// Says so if that is soon. The text changes seldom, so that nodes agree on it.
+    /// Returns a warning if the KMS's token expires soon. The time is given coarsely, so that all nodes
+    /// produce the same text.
     pub fn token_warning(&self) -> Option<String> {
         let when = match self.token_time_left().filter(|left| *left < TOKEN_WARNING)?.as_secs() {
             0 => "may have expired".to_owned(),
@@ -206,13 +213,15 @@ impl Seal {
         ))
     }
 
-    /// What a KMS has wrapped was read back.
+    /// Encrypts `key` with the seal's current key. A KMS's result is unwrapped again before it is returned,
+    /// as a check.
     pub async fn wrap(&self, context: &[u8], key: &Key) -> Result<Wrapped, SealError> {
         let (id, source) = match &*self.keys {
             Keys::Kms(kms) => return kms.wrap(context, key).await.map_err(unavailable),
             Keys::File(source) => (STATIC, source),
             Keys::Static { id, current, .. } => (id.as_str(), current),
         };
+
         let wrapping_key = wrapping_key(&source.read()?);
         let nonce: [u8; NONCE_BYTES] = rand::random();
         let mut ciphertext = Vec::with_capacity(NONCE_BYTES + 2 * KEY_BYTES);
@@ -222,7 +231,8 @@ impl Seal {
         Ok(Wrapped { key_version: id.to_owned(), ciphertext })
     }
 
-    /// Static keys are tried whatever their ids, so that a key may move between `seal_key_file` and a block.
+    /// Decrypts a wrapped key. All static keys are tried, whatever their ids, so that a key may move between
+    /// `seal_key_file` and a `seal` block.
     pub async fn unwrap(&self, context: &[u8], wrapped: &Wrapped) -> Result<Key, SealError> {
         match &*self.keys {
             Keys::Kms(kms) => kms.unwrap(context, wrapped).await.map_err(unavailable),
@@ -230,6 +240,8 @@ impl Seal {
         }
     }
 
+    /// Returns the result of `attempt` for the first static key with which it succeeds. If there is none, an
+    /// unreadable key file is reported in preference to a wrong key.
     fn try_static_keys<T>(&self, attempt: impl Fn(&StaticKey) -> Option<T>) -> Result<T, SealError> {
         let mut unreadable = None;
         for source in self.sources() {
@@ -242,13 +254,15 @@ impl Seal {
         Err(unreadable.unwrap_or(WRONG_STATIC_KEY))
     }
 
-    /// A new slot key, and its wrapped form.
+    /// Generates a slot key and returns it with its wrapped form. For `seal_key_file`, the file's key is the
+    /// slot key.
     pub async fn new_slot(&self, cluster_id: &ClusterId) -> Result<NewSlot, SealError> {
         let key_name = match &*self.keys {
             Keys::File(source) => return Ok(source.read()?.into()),
             Keys::Static { .. } => String::new(),
             Keys::Kms(kms) => kms.key_name(),
         };
+
         let (context, key) = (context(cluster_id), random_key(&mut rand::rng()));
         let Wrapped { key_version, ciphertext } = self.wrap(&context, &key).await?;
         let (name, kind) = (self.name.clone(), self.kind().to_owned());
@@ -257,7 +271,7 @@ impl Seal {
         Ok(NewSlot { slot, key })
     }
 
-    /// The root key in `slot`.
+    /// Decrypts the root key in `slot`.
     pub async fn open(&self, config: &SealConfig, slot: &Slot) -> Result<RootKey, SealError> {
         let Keys::Kms(_) = &*self.keys else {
             return self.try_static_keys(|key| open_static(key, config, slot));
@@ -267,7 +281,7 @@ impl Seal {
         config.open_slot(slot, &key).ok_or(WRONG_ANSWER)
     }
 
-    /// A replacement for `slot`, if this seal opens it with a key version that is not the current one.
+    /// Returns a replacement for `slot` if it was wrapped with an older version of this seal's key.
     pub async fn newer_slot(&self, config: &SealConfig, slot: &Slot) -> Result<Option<NewSlot>, SealError> {
         let is_current = match &*self.keys {
             Keys::File(_) => true,
@@ -281,14 +295,19 @@ impl Seal {
         if is_current {
             return Ok(None);
         }
-        // Else an operator who edits the configuration could put in a key of their own, without the key shares.
+
+        // The seal must prove that it opens the old slot. Otherwise an operator who edits the configuration
+        // could put in a key of their own, without the key shares.
         self.open(config, slot).await?;
         self.new_slot(&config.cluster_id).await.map(Some)
     }
 }
 
-/// The root key in `slot`, and the seal that opened it: that of its name, or one of its type that has no slot of its
-/// own, since the seal of another cluster's backup has the name that was given there. None waits for another.
+/// Decrypts the root key in `slot`, and returns it with the seal that opened it.
+///
+/// The candidates are the seal with the slot's name, and all seals of the slot's type that have no slot of
+/// their own, because a slot in another cluster's backup has the name that was given there. They are tried
+/// concurrently, so that a slow seal holds up no other.
 pub async fn open_slot<'s>(
     seals: &'s [Seal],
     config: &SealConfig,
@@ -299,6 +318,7 @@ pub async fn open_slot<'s>(
     };
     let mut attempts: FuturesUnordered<_> =
         seals.iter().filter(fits).map(|seal| async move { (seal, seal.open(config, slot).await) }).collect();
+
     let mut failure = SealError::NotConfigured;
     while let Some((seal, opened)) = attempts.next().await {
         match opened {
@@ -310,13 +330,14 @@ pub async fn open_slot<'s>(
     Err(failure)
 }
 
-/// The root key, with the name of the first slot that opens.
+/// Tries all slots concurrently. Returns the name of the first slot that opens, and the root key.
 ///
 /// # Errors
-/// Why each slot does not.
+/// No slot opens. The message gives the reason for each.
 pub async fn open_any(seals: &[Seal], config: &SealConfig) -> Result<(String, RootKey), String> {
     let attempt = |slot: Slot| async move { (open_slot(seals, config, &slot).await, slot.name) };
     let mut attempts: FuturesUnordered<_> = config.slots().into_iter().map(attempt).collect();
+
     let mut reasons = Vec::new();
     while let Some((opened, name)) = attempts.next().await {
         match opened {
@@ -324,6 +345,7 @@ pub async fn open_any(seals: &[Seal], config: &SealConfig) -> Result<(String, Ro
             Err(error) => reasons.push(format!("the seal {name}: {error}")),
         }
     }
+
     reasons.sort();
     Err(if reasons.is_empty() { "only key shares open it".to_owned() } else { reasons.join("; ") })
 }

@@ -13,8 +13,8 @@ use super::file::{self, FormatError, Meta, Signed};
 use super::slot::Slot;
 use crate::auto_seal::{self, Seal};
 
-/// How a backup treats the record at `key`. `None`: not at all, as for counts, which are computed from the
-/// counted records.
+/// Returns how a backup treats the record at `key`. Returns `None` for records that backups ignore, such as
+/// counts, which are computed from the counted records.
 pub fn part_of(key: &[u8]) -> Option<Backup> {
     static PARTS: LazyLock<[Option<Backup>; 256]> = LazyLock::new(|| {
         let mut parts = [None; 256];
@@ -31,11 +31,11 @@ pub struct Contents {
     pub meta: Meta,
     /// Number of records by kind, without the keyring and the seal.
     pub records: BTreeMap<&'static str, u64>,
-    /// The seal that opens it; `None`: the file does not say, since it was made before backups did.
+    /// The configuration of the seal that opens the backup. `None` for old backups, which do not contain it.
     pub seal: Option<SealConfig>,
     /// The recipient to which a cluster that restores this backup seals its own records.
     pub recipient: Option<Recipient>,
-    /// As the cluster wraps it.
+    /// The keyring, wrapped by the root key as the cluster stores it.
     pub keyring: Option<Vec<u8>>,
     /// The sealed table of mounts.
     pub mounts: Option<Vec<u8>>,
@@ -45,15 +45,15 @@ pub struct Contents {
 }
 
 impl Contents {
-    /// Whether the cluster with these keys created it, and it was not modified since.
+    /// Whether the backup was created by the cluster with these keys, and not modified since.
     pub fn is_by(&self, barrier: &Barrier) -> bool {
         self.signed.is_by(barrier)
     }
 
-    /// The name of one of its automatic seals that `seals` open.
+    /// Opens the backup with `seals`, and returns the name of the backup's automatic seal that opened.
     ///
     /// # Errors
-    /// Why none opens, or that the backup was modified.
+    /// No seal opens the backup, or the backup was modified.
     pub async fn opening_seal(&self, seals: &[Seal]) -> Result<String, String> {
         let (Some(config), Some(keyring)) = (&self.seal, &self.keyring) else {
             return Err("it lacks the keyring and the seal".to_owned());
@@ -66,24 +66,26 @@ impl Contents {
         }
     }
 
-    /// Whether another cluster than its own can restore it.
+    /// Whether the backup can be restored into a cluster other than the one that made it.
     pub fn restores_anywhere(&self) -> bool {
         self.seal.is_some() && self.keyring.is_some() && self.recipient.is_some()
     }
 
-    /// Which cluster made it, as that one's API spells it.
+    /// Returns the id of the cluster that made the backup, formatted as in that cluster's API.
     pub fn cluster_id(&self) -> String {
         let id = &self.meta.cluster_id;
         uuid::Uuid::parse_str(id).map_or_else(|_| id.clone(), |id| id.to_string())
     }
 }
 
-/// Reads a backup to its end: whether it is whole, and its contents. Blocks; needs no keys and next to no memory.
+/// Reads a backup to its end, checks that it is intact, and summarizes its contents. Blocks. Needs no keys
+/// and very little memory.
 ///
 /// # Errors
-/// [`FormatError`]: the damage.
+/// [`FormatError`] describes the damage.
 pub fn verify(file: impl Read) -> Result<Contents, FormatError> {
     let malformed = |error: conclave_kernel::Error| FormatError::Malformed(error.to_string());
+
     let (mut records, mut seal, mut keyring) = (BTreeMap::new(), None, None);
     let (mut is_misplaced, mut mounts, mut seal_count) = (false, None, None);
     let (meta, signed) = file::read(file, &mut |record| {
@@ -100,9 +102,11 @@ pub fn verify(file: impl Read) -> Result<Contents, FormatError> {
         }
         Ok(())
     })?;
+
     if is_misplaced {
         return Err(FormatError::Malformed("a record has a key that does not belong in a backup".to_owned()));
     }
+
     let seal = seal.map(|seal| SealConfig::from_bytes(&seal)).transpose().map_err(malformed)?;
     let recipient = Some(&meta.recipient).filter(|text| !text.is_empty()).map(|text| {
         Recipient::from_bytes(&hex::decode(text).map_err(|_| FormatError::Malformed(NO_KEY.to_owned()))?)

@@ -32,10 +32,11 @@ pub enum DraftError {
     Storage(#[from] StorageError),
 }
 
-/// Takes a record's key, expiry and sealed value, if it belongs in a backup.
+/// A callback that takes a record's key, expiry and sealed value, and writes the record if it belongs in a
+/// backup.
 pub type Keep<'k> = &'k mut dyn FnMut(&[u8], u64, &[u8]) -> Result<(), DraftError>;
 
-/// The last entry of a state.
+/// Identifies the last log entry that was applied to a state.
 #[derive(Clone, Copy)]
 pub struct Moment {
     pub epoch: u64,
@@ -62,15 +63,19 @@ impl Draft {
     ) -> Result<Self, DraftError> {
         Self::of(reader, barrier, cluster_id, scratch, |keep| {
             reader.view(|view| {
+                // An empty marker means that an earlier release is restoring in place, so the state is
+                // inconsistent.
                 let marker = view.get(&plain_key(Kind::RestoreMarker))?;
                 if marker.as_ref().is_some_and(|marker| marker.sealed.is_empty()) {
                     return Err(DraftError::Restoring);
                 }
+
                 let slot = Slot::in_use(marker.as_ref().map(|marker| &marker.sealed[..]));
                 view.export(|stored_key, record| {
                     slot.key_at(stored_key)
                         .map_or(Ok(()), |key| keep(&key, record.expires_at_ms, &record.sealed))
                 })?;
+
                 let progress = view.progress()?;
                 let epoch = progress.leader().map_or(0, |leader| epoch::number_of(leader.term));
                 Ok(Moment { epoch, index: progress.index(), time_ms: view.time_ms() })
@@ -78,7 +83,8 @@ impl Draft {
         })
     }
 
-    /// As [`Draft::take`], of the records that `fill` passes on in the order of their keys. `reader` tells their size.
+    /// Like [`Draft::take`], but copies the records that `fill` passes on, which must be in key order.
+    /// `reader` serves only to estimate the disk space that they need.
     pub fn of(
         reader: &StateReader,
         barrier: Arc<Barrier>,
@@ -87,6 +93,7 @@ impl Draft {
         fill: impl FnOnce(Keep<'_>) -> Result<Moment, DraftError>,
     ) -> Result<Self, DraftError> {
         room::check(reader, scratch, COPIES)?;
+
         let mut out =
             Counted { inner: BufWriter::new(tempfile::tempfile_in(scratch)?), hash: Sha256::new(), bytes: 0 };
         let mut records = 0;
@@ -99,6 +106,7 @@ impl Draft {
             }
             Ok(())
         })?;
+
         let mut state = out.inner.into_inner().map_err(|error| error.into_error())?;
         state.rewind()?;
         let mut meta = Meta::new(cluster_id, index, time_ms, records, out.bytes);

@@ -1,4 +1,5 @@
-//! Records of a backup as a view. They stay sealed, in a file without a name; memory holds only where its blocks begin.
+//! A view of records from a backup. The records stay sealed, in an unnamed file. Memory holds only an index
+//! of the file's blocks.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
@@ -9,7 +10,7 @@ use conclave_kernel::view::{Cursor, Record, ViewError};
 
 use super::file::{self, FormatError};
 
-/// Bytes of a record in a backup beside its key and its value.
+/// The bytes that a record takes in a backup in addition to its key and its value.
 const FRAME_BYTES: usize = 14;
 /// A new block begins with the first record after this many bytes.
 const BLOCK_BYTES: u64 = if cfg!(test) { 30 } else { 16 * 1024 };
@@ -22,7 +23,8 @@ pub struct Excerpt {
 }
 
 impl Excerpt {
-    /// Keeps in `scratch` the records that `fill` passes to its argument, in the order of their keys. Blocks.
+    /// Writes to `scratch` the records that `fill` passes to its callback, which must be in key order.
+    /// Blocks.
     pub fn collect(
         scratch: File,
         fill: impl FnOnce(&mut dyn FnMut(file::Record) -> io::Result<()>) -> Result<(), FormatError>,
@@ -41,6 +43,7 @@ impl Excerpt {
             last_key = record.key;
             Ok(())
         })?;
+
         out.flush()?;
         drop(out);
         Ok(Self { file: scratch, blocks, end })
@@ -51,6 +54,7 @@ impl Excerpt {
             (self.blocks[block].1, self.blocks.get(block + 1).map_or(self.end, |(_, offset)| *offset));
         let mut bytes = vec![0; usize::try_from(end - start).map_err(io::Error::other)?];
         self.file.read_exact_at(&mut bytes, start)?;
+
         let (mut rest, mut records) = (bytes.as_slice(), Vec::new());
         while let Some(file::Record { key, expires_at_ms, sealed }) = file::read_record(&mut rest)? {
             // A backup keeps no revisions, and 0 would mean that there is no record.
@@ -80,6 +84,8 @@ struct BlockCursor<'a> {
 impl Cursor for BlockCursor<'_> {
     fn seek(&mut self, from: &[u8]) -> Result<Option<(Vec<u8>, Record)>, ViewError> {
         let blocks = &self.excerpt.blocks;
+        // Start in the last block that begins at or before `from`. If all of its keys are smaller, the result
+        // is the first record of the next block.
         for block in
             blocks.partition_point(|(first, _)| first.as_slice() <= from).saturating_sub(1)..blocks.len()
         {

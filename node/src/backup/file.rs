@@ -19,13 +19,13 @@ const SUMS_SEALED: &str = "SHA256SUMS.sealed";
 /// The version that this program writes and reads. Fields of [`Meta`] and kinds of records may be added: versions that do
 /// not know them skip them.
 const VERSION: u32 = 3;
-/// The version in files of HashiCorp Vault and OpenBao, which are laid out alike.
+/// The version in the snapshots of HashiCorp Vault and OpenBao, whose files have the same layout.
 const VERSION_OF_PEERS: u32 = 1;
-/// Most bytes of any part but the state.
+/// The size limit for each part of the file except the state.
 const SMALL_BYTES_MAX: u64 = 64 * 1024;
-/// Largest state, in bytes, unpacked. Sealed records hardly shrink, so it is the limit of a file as well.
+/// The size limit for the unpacked state. Sealed records hardly compress, so this limits the file as well.
 const STATE_BYTES_MAX: u64 = 64 * 1024 * 1024 * 1024;
-/// Longest key of a record, in bytes: more than any path makes.
+/// The length limit for a record's key. No path produces a key this long.
 const KEY_BYTES_MAX: usize = 4096;
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
@@ -41,7 +41,7 @@ pub struct Meta {
     /// The log index whose state this is.
     #[serde(rename = "Index")]
     pub index: u64,
-    /// That of the entry at `index`; `None`: no site had been promoted.
+    /// The epoch of the log entry at `index`. `None` if no site had ever been promoted.
     #[serde(rename = "Epoch", default, skip_serializing_if = "Option::is_none")]
     pub epoch: Option<u64>,
     /// Unix milliseconds of the cluster's time.
@@ -52,10 +52,11 @@ pub struct Meta {
     /// Bytes of the state.
     #[serde(rename = "Size")]
     pub size: u64,
-    /// The program's version.
+    /// The version of the program that made the backup.
     #[serde(rename = "MadeBy", default, skip_serializing_if = "String::is_empty")]
     pub made_by: String,
-    /// The public key, in hexadecimal, to which a cluster hands its own records over that takes this backup in.
+    /// A public key, in hexadecimal. Another cluster that restores this backup encrypts its own records to
+    /// this key.
     #[serde(rename = "Recipient", default, skip_serializing_if = "String::is_empty")]
     pub recipient: String,
 }
@@ -83,6 +84,7 @@ impl Meta {
             #[serde(rename = "Version")]
             version: u32,
         }
+
         let unreadable = |_| malformed("meta.json cannot be read");
         match serde_json::from_slice::<Versioned>(text).map_err(unreadable)?.version {
             VERSION => serde_json::from_slice(text).map_err(unreadable),
@@ -121,8 +123,8 @@ fn malformed(what: &str) -> FormatError {
     FormatError::Malformed(what.to_owned())
 }
 
-/// An error of gzip or tar. [`Input::explain`] replaces it if the file itself ended early or could not be
-/// read.
+/// Converts an error of gzip or tar. [`Input::explain`] replaces the result if the file itself ended early or
+/// could not be read.
 fn unreadable(_: io::Error) -> FormatError {
     malformed(UNREADABLE)
 }
@@ -148,16 +150,19 @@ pub struct Record {
 /// Reads the next record; `None` at the end.
 ///
 /// # Errors
-/// [`FormatError::Malformed`]: it is cut off or too long.
+/// [`FormatError::Malformed`]: the record is truncated or too long.
 pub fn read_record(state: &mut impl Read) -> Result<Option<Record>, FormatError> {
+    // The first byte is read alone, to tell the end of the state from a truncated record.
     let mut length = [0; 2];
     match state.read(&mut length[..1]).map_err(unreadable)? {
         0 => return Ok(None),
         _ => state.read_exact(&mut length[1..]).map_err(unreadable)?,
     }
     let key = read_bytes(state, usize::from(u16::from_be_bytes(length)), KEY_BYTES_MAX)?;
+
     let mut expires = [0; 8];
     state.read_exact(&mut expires).map_err(unreadable)?;
+
     let mut length = [0; 4];
     state.read_exact(&mut length).map_err(unreadable)?;
     let length = usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX);
@@ -184,6 +189,7 @@ pub fn write(
 ) -> io::Result<()> {
     let meta_text = serde_json::to_vec(meta)?;
     let sums = sums(&Sha256::digest(&meta_text).into(), state_sha256);
+
     let mut tar = tar::Builder::new(GzEncoder::new(out, Compression::fast()));
     append(&mut tar, META, meta_text.len() as u64, meta_text.as_slice())?;
     append(&mut tar, STATE, meta.size, state)?;
@@ -201,7 +207,7 @@ fn append(tar: &mut tar::Builder<impl Write>, name: &str, size: u64, content: im
     tar.append_data(&mut header, name, content.take(size))
 }
 
-/// The checksums of a file, and the proof that its cluster vouches for them.
+/// The checksums of a backup file, and a MAC over them by the cluster that made it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Signed {
     sums: String,
@@ -210,7 +216,7 @@ pub struct Signed {
 }
 
 impl Signed {
-    /// Whether that cluster has these keys.
+    /// Whether the MAC was made with the keys of `barrier`.
     pub fn is_by(&self, barrier: &Barrier) -> bool {
         let mut expected = barrier.snapshot_mac();
         expected.update(self.sums.as_bytes());
@@ -222,7 +228,7 @@ impl Signed {
 /// read, before the checks are complete. [`Signed`] tells which cluster made the file.
 ///
 /// # Errors
-/// [`FormatError`]; of `visit` as that of a disk.
+/// A [`FormatError`]. An error of `visit` is reported as a disk error.
 pub fn read(
     file: impl Read,
     visit: &mut dyn FnMut(Record) -> io::Result<()>,
@@ -239,6 +245,7 @@ fn read_parts(
     // Raw, because the tar crate reads extensions (long names, attributes, sparse files) without a size
     // limit, and backups have none.
     let mut entries = tar.entries().map_err(unreadable)?.raw(true);
+
     let meta_text = small(next(&mut entries, META)?)?;
     let meta = Meta::parse(&meta_text)?;
     let state_sha256 = read_state(next(&mut entries, STATE)?, &meta, visit)?;
@@ -248,8 +255,10 @@ fn read_parts(
         more.map_err(unreadable)?;
         return Err(malformed(UNEXPECTED_PART));
     }
+
     // Read up to gzip's own checksum at the very end, so that a file truncated there is noticed.
     io::copy(&mut tar.into_inner().take(SMALL_BYTES_MAX), &mut io::sink()).map_err(unreadable)?;
+
     if sums_text != sums(&Sha256::digest(&meta_text).into(), &state_sha256).as_bytes() {
         return Err(FormatError::Checksum(STATE));
     }
@@ -260,7 +269,7 @@ fn read_parts(
 
 const UNEXPECTED_PART: &str = "it contains an unexpected part";
 
-/// The next part, which must be the one of this name.
+/// Returns the next part of the archive, which must be a regular file called `name`.
 fn next<'a, R: Read>(
     entries: &mut tar::Entries<'a, R>,
     name: &str,
@@ -270,6 +279,7 @@ fn next<'a, R: Read>(
     if is_it { Ok(entry) } else { Err(malformed(UNEXPECTED_PART)) }
 }
 
+/// Reads a small part of the archive into memory.
 fn small(entry: tar::Entry<'_, impl Read>) -> Result<Vec<u8>, FormatError> {
     if entry.size() > SMALL_BYTES_MAX {
         return Err(malformed("a part is too large"));
@@ -279,7 +289,7 @@ fn small(entry: tar::Entry<'_, impl Read>) -> Result<Vec<u8>, FormatError> {
     Ok(content)
 }
 
-/// Returns the state's checksum.
+/// Passes each record of the state to `visit`, and returns the state's checksum.
 fn read_state(
     entry: tar::Entry<'_, impl Read>,
     meta: &Meta,
@@ -288,12 +298,14 @@ fn read_state(
     if entry.size() > STATE_BYTES_MAX {
         return Err(malformed("its state is too large"));
     }
+
     let mut state = BufReader::with_capacity(256 * 1024, Hashed { inner: entry, hash: Sha256::new() });
     let mut records = 0;
     while let Some(record) = read_record(&mut state)? {
         records += 1;
         visit(record)?;
     }
+
     if records != meta.records {
         return Err(malformed("the number of records does not match its metadata"));
     }
@@ -324,7 +336,7 @@ struct Input<R> {
 }
 
 impl<R> Input<R> {
-    /// The original cause of an error that tar or gzip reported differently.
+    /// Returns the original cause of `error`, which tar or gzip may have obscured.
     fn explain(self, error: FormatError) -> FormatError {
         match error {
             _ if self.failure.is_some() => self.failure.map_or(error, FormatError::Disk),
@@ -347,10 +359,13 @@ impl<R: Read> Read for Input<R> {
                 return Err(copy);
             }
         };
+
+        // Keep the file's first two bytes, so that `explain` can tell whether it is gzip at all.
         let missing = usize::try_from(2_u64.saturating_sub(self.bytes)).unwrap_or_default();
         for (place, byte) in self.head.iter_mut().skip(2 - missing).zip(&buffer[..read]) {
             *place = *byte;
         }
+
         self.bytes += read as u64;
         self.ended |= read == 0 && !buffer.is_empty();
         Ok(read)

@@ -22,17 +22,19 @@ use super::slot::{RestoreMarker, State};
 /// Records that one transaction deletes.
 const PIECE_DELETES: usize = 1000;
 
-/// Public: only the backup's keys open its content.
+/// The records that a restore hands over to the backup's keys. It can be stored unsealed, because only those
+/// keys open its content.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Handover {
-    /// The cluster that leaves it, by the id that its seal had.
+    /// The id of the cluster that hands the records over, as its seal had it before the restore.
     #[serde(with = "hex")]
     from: [u8; 16],
     #[serde(with = "hex")]
     records: Vec<u8>,
     /// Proves that the backup is unmodified. Only the backup's keys can verify it.
     signed: Signed,
-    /// This cluster has made the backup itself, when it had other keys. Else it is held afterwards.
+    /// Whether this cluster made the backup itself, when it had other keys. If not, the cluster is put on
+    /// hold after the restore.
     #[serde(default)]
     is_own_backup: bool,
 }
@@ -43,7 +45,8 @@ fn kinds(part: Backup) -> impl Iterator<Item = Kind> {
 }
 
 impl Handover {
-    /// Seals the cluster's own records to `recipient`, and has `txn` fail if one of them changes meanwhile.
+    /// Encrypts the cluster's own records to `recipient`, and makes `txn` conflict if one of them changes
+    /// meanwhile.
     ///
     /// # Errors
     /// One of the records cannot be read.
@@ -66,7 +69,8 @@ impl Handover {
                 txn.put(key, record.sealed);
             }
         }
-        // With room for all: a buffer that grows leaves copies behind.
+
+        // Reserve the full size, because a buffer that grows leaves copies of the plaintext in memory.
         let bytes: usize =
             opened.iter().map(|(_, record)| record.path.len() + record.payload.len() + 32).sum();
         let mut text = Zeroizing::new(Vec::with_capacity(bytes));
@@ -75,6 +79,7 @@ impl Handover {
             file::write_record(&mut *text, &name, 0, &record.payload)
                 .map_err(|error| Error::Corrupt(error.to_string()))?;
         }
+
         let records = recipient.seal(&seal.cluster_id, &text, ctx.rng)?;
         Ok(Self { from: seal.cluster_id, records, signed, is_own_backup })
     }
@@ -84,6 +89,7 @@ impl Handover {
         let malformed =
             || Error::Corrupt("the records that the restored cluster handed over are malformed".to_owned());
         kinds(Backup::Own).for_each(|kind| txn.delete(plain_key(kind)));
+
         let text = ctx.barrier.open_handed_over(&self.from, &self.records)?;
         let mut text = text.as_slice();
         while let Some(record) = file::read_record(&mut text).map_err(|_| malformed())? {
@@ -93,6 +99,7 @@ impl Handover {
             let key = vec![*kind];
             txn.put(key.clone(), ctx.barrier.seal(&key, path, &payload, ctx.rng)?);
         }
+
         if !self.is_own_backup {
             Hold::plan_after_restore(ctx, txn)?;
         }
@@ -110,13 +117,16 @@ impl Handover {
     }
 }
 
-/// The transaction to commit next before these keys serve; `None`: nothing.
+/// Returns the next transaction that must be committed before the keys of `root_key` can serve, or `None` if
+/// no handover is pending.
 pub fn next_step(ctx: &mut Context<'_>, root_key: &RootKey) -> Result<Option<Txn>, Error> {
     let marker = RestoreMarker::load(ctx.view)?;
     let State::HandedOver(handover) = &marker.state else { return Ok(None) };
+
     let mut txn = Txn::default();
     let key = plain_key(Kind::RestoreMarker);
     txn.require(key.clone(), marker.revision);
+
     let current =
         seal::load_config(ctx.view)?.ok_or_else(|| Error::Corrupt("the seal is missing".to_owned()))?;
     if !current.0.is_root_key(root_key) {
@@ -124,12 +134,14 @@ pub fn next_step(ctx: &mut Context<'_>, root_key: &RootKey) -> Result<Option<Txn
         txn.put(key, RestoreMarker::content(marker.slot.other(), None));
         return Ok(Some(txn));
     }
+
     if !handover.signed.is_by(ctx.barrier) {
         return Err(Error::refused(
             "these key shares are valid, but the restored backup was modified after its cluster created it, \
              so nothing of it is used: unseal with this cluster's own key shares, which undoes the restore",
         ));
     }
+
     // Short-lived records cannot be decrypted any more: they were encrypted with the previous keys.
     let mut cursor = ctx.view.cursor();
     for kind in kinds(Backup::Transient) {
@@ -142,6 +154,8 @@ pub fn next_step(ctx: &mut Context<'_>, root_key: &RootKey) -> Result<Option<Txn
         }
     }
     drop(cursor);
+
+    // The takeover is the last step, once nothing is left to delete.
     if txn.is_empty() {
         handover.plan_takeover(ctx, &mut txn)?;
         txn.put(key, RestoreMarker::content(marker.slot, None));

@@ -1,10 +1,11 @@
 //! Backups: one consistent moment of the cluster in one file.
 //!
-//! [`Draft::take`] lays the state aside and [`Draft::write_to`] writes the file, to a disk or to a client; [`verify`]
-//! says whether a file is whole, and its contents, with no keys and no server. All code that makes, reads or checks a
-//! backup uses these.
+//! [`Draft::take`] copies the state, and [`Draft::write_to`] writes the file, to a disk or to a client.
+//! [`verify`] checks that a file is intact and summarizes its contents, without keys or a server. All code
+//! that makes, reads or checks a backup uses these functions.
 //!
-//! A restore fills the spare [`slot`] and then switches to it; that of another cluster's backup needs a [`handover`].
+//! A restore fills the spare [`slot`] and then switches to it. Restoring another cluster's backup also needs
+//! a [`handover`].
 //!
 //! The file is a gzipped tar, laid out so that Vault's own clients accept it: `meta.json`, `state.bin`, `SHA256SUMS`, and
 //! last `SHA256SUMS.sealed`, a MAC under a key of the cluster. `state.bin` holds sealed records and, since a backup may be

@@ -13,16 +13,17 @@ use serde_json::Value;
 use super::contents::{Contents, verify};
 use crate::config;
 
-/// The contents of the backup at `path`. With a server's `configuration`, one of its seals must open the backup. Runs on a
-/// thread of the runtime that may block.
+/// Verifies the backup at `path` and describes its contents. If a server's `configuration` is given, one of
+/// its seals must open the backup. Must be called on a thread of the runtime that may block.
 ///
 /// # Errors
-/// Why it is none, not whole, or does not open.
+/// The file is not a backup, is damaged, or does not open.
 pub fn run(path: &Path, configuration: Option<&Path>) -> Result<Value, String> {
     let fault = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
     let file = File::open(path).map_err(|error| fault(&error))?;
     let contents = verify(BufReader::new(file)).map_err(|error| fault(&error))?;
     let mut report = report(&contents);
+
     if let Some(configuration) = configuration {
         let seals = config::seals_in(configuration).map_err(|error| error.to_string())?;
         let opened = tokio::runtime::Handle::current().block_on(contents.opening_seal(&seals));
@@ -46,7 +47,7 @@ fn report(contents: &Contents) -> VerifiedBackup {
     }
 }
 
-/// The seal that opens the backup, as far as that is no secret.
+/// Describes the seal that opens the backup, without any secret.
 fn describe_seal(seal: &SealConfig) -> BackupSealConfig {
     let describe = |slot: Slot| BackupSeal { seal: slot.described(), key_name: slot.key_name };
     BackupSealConfig {

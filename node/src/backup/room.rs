@@ -1,18 +1,22 @@
-//! Whether a disk has room for copies of the state. One that is full ends the node.
+//! Checks that a disk has room for copies of the state, because a full disk stops the node.
 
 use std::io;
 use std::path::Path;
 
 use conclave_storage::StateReader;
 
+/// Checks that `folder` has room for `copies` copies of the state.
+///
 /// # Errors
-/// There is no room for so many in `folder`, or the free space is unknown.
+/// There is not enough room, or the free space is unknown.
 pub fn check(reader: &StateReader, folder: &Path, copies: u64) -> io::Result<()> {
     let disk = rustix::fs::statvfs(folder)?;
     let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+
     let of_state = |name: &str| matches!(name, "state_files_bytes" | "state_memtables_bytes");
     let properties = reader.rocksdb_properties();
     let state: u64 = properties.iter().filter(|(name, _)| of_state(name)).map(|(_, bytes)| bytes).sum();
+
     if free / copies < state {
         return Err(io::Error::other(format!(
             "{} has {free} bytes free, and there must be room for {copies} copies of the state, of {state} bytes each: free \

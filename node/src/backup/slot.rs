@@ -61,8 +61,9 @@ impl Slot {
         }
     }
 
-    /// The stored key before which this slot's records with this prefix end.
+    /// Returns the exclusive upper bound of the stored keys that this slot's records with `prefix` can have.
     pub fn end_of(self, prefix: &[u8]) -> Option<Vec<u8>> {
+        // The first slot's records of a kind end where those of the second slot begin.
         if self == Self::First && prefix.len() == KIND_BYTES && has_slots(prefix) {
             return Some(Self::Second.stored_key(prefix).into_owned());
         }
@@ -100,17 +101,19 @@ impl Slot {
         }
     }
 
-    /// Given a stored key of the other slot, the next one that may belong to this slot, if there is any.
+    /// Given a stored key of the other slot, returns the next stored key that may belong to this slot, if
+    /// any.
     fn skip(self, stored_key: &[u8]) -> Option<Vec<u8>> {
         let kind = &stored_key[..KIND_BYTES];
         match self {
-            // The second slot is the end of its kind.
+            // The second slot's records sort last within their kind.
             Self::First => after_prefix(kind),
             Self::Second => Some([kind, &SECOND_SLOT[..]].concat()),
         }
     }
 
-    /// The first record of this slot at or after `from`. `seek` works on stored keys.
+    /// Returns the first record of this slot at or after the key `from`. The callback `seek` works on stored
+    /// keys.
     pub fn seek<R, E>(
         self,
         from: &[u8],
@@ -128,24 +131,28 @@ impl Slot {
     }
 }
 
-/// Whether a restore replaces the record at `key`; counts follow from the counted records.
+/// Whether the record at `key` exists once per slot, so that a restore replaces it. Counts do, because they
+/// follow from the counted records.
 pub fn has_slots(key: &[u8]) -> bool {
     matches!(part_of(key), Some(Backup::Restored(_) | Backup::Keys)) || counted::is_count(key)
 }
 
-/// The record that marks a running restore, until it ends or is abandoned.
+/// Returns the key of the record that marks a restore as running, until it ends or is abandoned.
 pub fn note_key() -> Vec<u8> {
     [&plain_key(Kind::RestoreMarker)[..], b"note"].concat()
 }
 
-/// While this record lasts, no transaction is applied to the slot in use: a restore is merging the last changes before its switch.
-/// It expires, so writes go on if the restoring node dies.
+/// The key of the record that pauses writes to the slot in use, while a restore merges the last changes
+/// before its switch. The record expires, so writes resume if the restoring node dies.
 pub const PAUSE_KEY: &[u8] = &[Kind::RestoreMarker as u8, b'p'];
 
-/// A transaction that makes `slot`, which `view` shows, have the `wanted` records and no others, from the key `from` on. Both are
-/// advanced. It stops after `deletes_max` deletions, and behind the last wanted record unless there was none.
+/// Plans a transaction after which `slot` has the `wanted` records and no others, from the key `from` on.
+/// `view` must show that slot. Advances `from`, and removes the handled records from `wanted`.
 ///
-/// Records that the slot has already are not written again: it often holds a similar state.
+/// The transaction ends after `deletes_max` deletions, or after the last wanted record. If `wanted` is empty
+/// from the start, it deletes towards the end of the slot.
+///
+/// Records that the slot already has are not written again, because the slot often holds a similar state.
 pub fn overwrite(
     slot: Slot,
     view: &dyn View,
@@ -155,12 +162,15 @@ pub fn overwrite(
 ) -> Result<Txn, ViewError> {
     let (mut txn, mut cursor, mut deletes, is_end) = (Txn::default(), view.cursor(), 0, wanted.is_empty());
     let mut stored = next_in_slots(&mut *cursor, from)?;
+
+    // Walk the stored and the wanted records side by side, in key order.
     while deletes < deletes_max && (is_end || !wanted.is_empty()) {
         let had = stored.take_if(|(key, _)| wanted.front().is_none_or(|next| *key <= next.key));
         if let Some((key, _)) = &had {
             *from = right_after(key);
             stored = next_in_slots(&mut *cursor, from)?;
         }
+
         match had {
             Some((key, _)) if wanted.front().is_none_or(|next| key < next.key) => {
                 deletes += 1;
@@ -179,9 +189,12 @@ pub fn overwrite(
             }
         }
     }
+
     Ok(slot.place(txn))
 }
 
+/// Returns the first record at or after `from` that a restore writes. Skips counts and the kinds that have no
+/// slots.
 fn next_in_slots(cursor: &mut dyn Cursor, from: &[u8]) -> Result<Option<(Vec<u8>, Record)>, ViewError> {
     let mut found = cursor.seek(from)?;
     while let Some((key, _)) = found.take_if(|(key, _)| !has_slots(key) || counted::is_count(key)) {
@@ -209,9 +222,10 @@ pub struct RestoreMarker {
 pub enum State {
     #[default]
     Whole,
-    /// Whole, and restored by an earlier release from the backup of another cluster that has the same keys.
+    /// Like `Whole`, after an earlier release has restored the backup of another cluster that has the same
+    /// keys.
     Foreign,
-    /// An earlier release is restoring in place, or was interrupted at that: nothing may be read.
+    /// An earlier release is restoring in place, or was interrupted while it did. Nothing may be read.
     Torn,
     /// Restored from another cluster, whose keys are not in use yet.
     HandedOver(Box<Handover>),
@@ -222,7 +236,7 @@ const SECOND: u8 = b'2';
 const FOREIGN: &[u8] = b"foreign";
 
 impl RestoreMarker {
-    /// The marker has the same key in both slots, so `view` may show either.
+    /// Loads the marker. Its key is the same in both slots, so `view` may show either.
     pub fn load(view: &dyn View) -> Result<Self, Error> {
         let Some(record) = view.get(&plain_key(Kind::RestoreMarker))? else { return Ok(Self::default()) };
         let revision = record.revision;

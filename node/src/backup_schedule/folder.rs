@@ -1,4 +1,4 @@
-//! Backups in a folder: a file has its name only once it is whole, on the disk and verified.
+//! Stores backups in a folder. A file gets its final name only once it is complete, synced and verified.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, BufWriter, Read, Write};
@@ -11,13 +11,13 @@ use tempfile::NamedTempFile;
 
 use super::store::{Fill, Store};
 
-/// The end of an unfinished file's name; it begins with a dot.
+/// The suffix of an unfinished file's name. Such a name also begins with a dot.
 const PART: &str = ".part";
 
 pub struct Folder {
     path: PathBuf,
     series: Series,
-    /// Limit for all files with the same prefix together; 0: none.
+    /// The limit on the total size of all files with the series' prefix, or 0 for no limit.
     max_bytes: u64,
     /// The unfinished file and its final name. Dropping it removes the file.
     part: Option<(NamedTempFile, String)>,
@@ -41,7 +41,8 @@ impl Folder {
         Ok(files)
     }
 
-    /// Removes the unfinished files of this schedule that a crashed node left, and returns how many bytes the others take.
+    /// Removes the unfinished files of this schedule that a crashed node left. Returns the total size of the
+    /// other files with the series' prefix.
     fn tidy(&self) -> io::Result<u64> {
         let mut bytes = 0;
         for (name, length) in self.files()? {
@@ -74,9 +75,11 @@ impl Store for Folder {
         let made = DirBuilder::new().recursive(true).mode(0o700).create(&self.path);
         made.map_err(|error| self.explain("make", error))?;
         let used = self.tidy()?;
+
         // A temporary file is created readable by its owner only.
         let part = tempfile::Builder::new().prefix(&format!(".{name}-")).suffix(PART).tempfile_in(&self.path);
         let part = part.map_err(|error| self.explain("write to", error))?;
+
         let left = if self.max_bytes == 0 { u64::MAX } else { self.max_bytes.saturating_sub(used) };
         let mut out = BufWriter::new(Bounded { file: part.as_file(), left, max_bytes: self.max_bytes });
         let filled = fill(&mut out).and_then(|()| out.flush());
@@ -86,6 +89,7 @@ impl Store for Folder {
             io::ErrorKind::StorageFull => self.explain("write to", error),
             _ => error,
         })?;
+
         let bytes = part.as_file().metadata()?.len();
         self.part = Some((part, name.to_owned()));
         Ok(bytes)
@@ -94,7 +98,7 @@ impl Store for Folder {
     fn read_back(&mut self) -> io::Result<Box<dyn Read + '_>> {
         let (part, _) = self.part.as_ref().ok_or_else(nothing_written)?;
         let file = part.reopen()?;
-        // From the disk, and not from the page cache.
+        // Drop the file from the page cache, so that it is read from the disk.
         fadvise(&file, 0, None, Advice::DontNeed)?;
         Ok(Box::new(io::BufReader::new(file)))
     }

@@ -72,7 +72,7 @@ impl Job {
         }
     }
 
-    /// Makes the backup. Blocks until it is done, on the disk and on the store.
+    /// Makes the backup. Blocks on the disk and on the store until it is done.
     pub fn run(&self) -> Outcome {
         self.make().unwrap_or_else(|error| Outcome::Failed(error.to_string()))
     }
@@ -90,6 +90,7 @@ impl Job {
         if self.shares_disk() {
             room::check(&self.cluster.reader, &self.scratch, COPIES_ON_ONE_DISK)?;
         }
+
         let draft = self.cluster.draft_backup(&self.scratch)?;
         let (meta, name) = (draft.meta().clone(), self.series.name_at(self.began_ms));
         let mut draft = Some(draft);
@@ -97,13 +98,15 @@ impl Job {
             let draft = draft.take().ok_or_else(|| io::Error::other("a backup is written once"))?;
             draft.write_to(Stoppable { inner: out, stop: &self.stop })
         })?;
+
         let verified = store.read_back().and_then(|file| self.verify(file, &meta));
         if let Err(error) = verified.and_then(|()| self.stop.check()) {
             store.discard();
             return Err(format!("the backup could not be verified and is deleted: {error}").into());
         }
         store.keep()?;
-        // Asked again, since the first backup may have created the folder.
+
+        // Check again, because the first backup may only now have created the folder.
         if self.shares_disk() {
             tracing::warn!(
                 folder = self.schedule.path_prefix.as_str(),
@@ -111,17 +114,20 @@ impl Job {
                  schedule backups to shared storage or a bucket"
             );
         }
+
         let rotation_error = self.rotate(&mut *store, &name).err().map(|error| error.to_string());
         Ok(Outcome::Good { bytes, index: meta.index, rotation_error: rotation_error.unwrap_or_default() })
     }
 
-    /// Whether the first copy and the backup itself lie on the same disk.
+    /// Whether the backup is stored on the same disk as the scratch copy of the state.
     fn shares_disk(&self) -> bool {
         let disk_of = |path: &Path| std::fs::metadata(path).ok().map(|folder| folder.dev());
         matches!(self.schedule.place, Destination::Local { .. })
             && disk_of(Path::new(&self.schedule.path_prefix)) == disk_of(&self.scratch)
     }
 
+    /// Checks that `file` is intact, is the backup that was `written`, and is signed with this cluster's
+    /// keys.
     fn verify(&self, file: Box<dyn Read + '_>, written: &Meta) -> io::Result<()> {
         let file = BufReader::new(Stoppable { inner: file, stop: &self.stop });
         let contents = verify(file).map_err(io::Error::other)?;
@@ -133,7 +139,7 @@ impl Job {
         Ok(())
     }
 
-    /// Deletes backups that are older than those to keep, now that `newest` is one of them.
+    /// Deletes the backups that the schedule no longer retains, now that `newest` exists.
     fn rotate(&self, store: &mut dyn Store, newest: &str) -> io::Result<()> {
         let names = store.names()?;
         let retain = usize::try_from(self.schedule.retain).unwrap_or(usize::MAX);

@@ -7,7 +7,8 @@
 //! s3:       a bucket; `request` signs, sends and repeats
 //! ```
 //!
-//! Which node makes a backup, and when, is decided in `conclave_core::backup_schedule::status`; `task/backup.rs` asks it.
+//! `conclave_core::backup_schedule::status` decides which node makes a backup, and when. `task/backup.rs`
+//! acts on that decision.
 
 mod folder;
 mod job;
