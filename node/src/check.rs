@@ -1,6 +1,6 @@
-//! `conclave server --check`: judges the settings and the files that they name.
+//! `conclave server --check`: validates the settings and the files that they name.
 //!
-//! It only reads: it takes no lock, binds no port and connects nowhere, so it can run beside the node.
+//! The check only reads. It takes no lock, binds no port and connects nowhere, so it can run beside the node.
 
 use std::fmt::Display;
 use std::fs;
@@ -20,10 +20,10 @@ use crate::certificates::{FileCertificate, IdentityStore};
 use crate::config::listener::ListenerSettings;
 use crate::config::{ApiTls, CheckFormat, Config, ConfigError};
 
-/// Each message begins with the setting that it concerns.
+/// The result of the check. Each message begins with the setting that it concerns.
 #[derive(Default)]
 pub struct Verdict {
-    /// The node would not start, or a part that is configured would not work.
+    /// Problems with which the node would not start, or a configured part would not work.
     errors: Vec<String>,
     warnings: Vec<String>,
 }
@@ -34,19 +34,24 @@ impl Verdict {
             Ok(config) => config,
             Err(error) => return Self { errors: vec![error.to_string()], ..Self::default() },
         };
+
         let mut verdict = Self { warnings: config.warnings.clone(), ..Self::default() };
         let is_member = verdict.data_dir(&config.data_dir);
         verdict.addresses(&config);
-        // Only a running node finds its entry in the list.
+
+        // The host of `api_addr` is unknown here if it comes from the node's `retry_join` entry, because only
+        // a running node finds that entry.
         let knows_host = !config.formation.gives_api_addr || config.formation.entries().next().is_none();
         for (index, listener) in config.listeners.iter().enumerate() {
             verdict.certificate(listener, Some(config.api_host()).filter(|_| index == 0 && knows_host));
         }
+
         if let Some(file) = &config.pid_file {
             verdict.require("pid_file", writable_file(file));
         }
         verdict.join(&config, is_member);
         verdict.require("timeouts", config.raft_options().config(config.node_name.as_str()));
+
         for seal in &config.seals {
             let setting =
                 if seal.is_key_file() { "seal_key_file".to_owned() } else { format!("seal {}", seal.name()) };
@@ -55,7 +60,9 @@ impl Verdict {
                 verdict.private(&setting, file);
             }
         }
-        // Only a device needs the folder, and one can be enabled at any time.
+
+        // Only audit devices need the folder. Without one, warn all the same, because a device can be enabled
+        // at any time.
         match writable_folder(&config.audit.folder) {
             Err(reason) if config.audit.devices.is_empty() => verdict.warn("audit_dir", reason),
             judged => drop(verdict.require("audit_dir", judged)),
@@ -63,10 +70,12 @@ impl Verdict {
         for device in &config.audit.devices {
             verdict.audit_device(device, &config.audit.folder);
         }
+
         if let Some(backup) = config.backup.filter(|backup| matches!(backup.place, Destination::Local { .. }))
         {
             verdict.require("backup.path_prefix", writable_folder(Path::new(&backup.path_prefix)));
         }
+
         verdict
     }
 
@@ -82,6 +91,7 @@ impl Verdict {
             CheckFormat::Yaml => return conclave_cli::yaml::write(&data) + "\n",
             CheckFormat::Table => {}
         }
+
         let errors = errors.iter().map(|error| format!("Error: {error}\n"));
         let warnings = warnings.iter().map(|warning| format!("Warning: {warning}\n"));
         let result =
@@ -97,22 +107,26 @@ impl Verdict {
         self.warnings.push(format!("{setting}: {reason}"));
     }
 
+    /// Returns the value of `judged`, or records its error under `setting`.
     fn require<T>(&mut self, setting: &str, judged: Result<T, impl Display>) -> Option<T> {
         judged.map_err(|reason| self.fail(setting, reason)).ok()
     }
 
+    /// Warns if every user may read the key in `file`.
     fn private(&mut self, setting: &str, file: &Path) {
         if fs::metadata(file).is_ok_and(|status| status.permissions().mode() & 0o004 != 0) {
             self.warn(setting, format!("every user may read this key: chmod o-r {}", file.display()));
         }
     }
 
-    /// Returns whether the node is a member of a cluster; `None`: that cannot be told.
+    /// Checks the data directory. Returns whether the node is a member of a cluster, or `None` if that is
+    /// unknown.
     fn data_dir(&mut self, data_dir: &Path) -> Option<bool> {
         if fs::metadata(data_dir).is_ok_and(|status| status.uid() != rustix::process::geteuid().as_raw()) {
             let reason = "belongs to another user: permissions are judged rightly only for the server's own";
             self.warn("data_dir", format!("{} {reason}", data_dir.display()));
         }
+
         self.require("data_dir", writable_folder(data_dir))?;
         let identity = self.require("data_dir", IdentityStore::peek(data_dir))?;
         Some(identity.is_some_and(|identity| identity.peer().is_some()))
@@ -127,6 +141,7 @@ impl Verdict {
                 && one.port() != 0
                 && (one == other || covers(one, other) || covers(other, one))
         };
+
         for (index, listener) in config.listeners.iter().enumerate() {
             let api = listener.address;
             if collide(api, config.cluster_listen) {
@@ -142,32 +157,37 @@ impl Verdict {
                 self.warn("tls_disable", format!("tokens and secrets reach {api} unencrypted: enable TLS"));
             }
         }
+
         if config.tls != ApiTls::Disabled && config.api_addr.starts_with("http://") {
             self.warn("api_addr", "it begins with http://, and the API is served with TLS: use https://");
         }
     }
 
-    /// `host`: that of `api_addr`, if it leads to this listener.
+    /// Checks a listener's TLS files. `host` is the host of `api_addr`, if that address leads to this
+    /// listener.
     fn certificate(&mut self, listener: &ListenerSettings, host: Option<&str>) {
         self.require("tls_client_ca_file", listener.handshake.verifier());
         let ApiTls::Files { certificate, key } = &listener.tls else { return };
         let Some(loaded) = self.require("tls_cert_file", FileCertificate::load(certificate, key)) else {
             return;
         };
+
         match loaded.warning() {
             Some(warning) if loaded.is_valid_now() => self.warn("tls_cert_file", warning),
             Some(warning) => self.fail("tls_cert_file", warning),
             None => {}
         }
-        // Clients may expect another name than the one that they connect to.
+
+        // This is only a warning, because clients may expect another name than the one that they connect to.
         if let Some(host) = host.filter(|host| !loaded.covers(host)) {
             let reason = format!("the certificate does not name {host}, the host of api_addr");
             self.warn("tls_cert_file", reason);
         }
+
         self.private("tls_key_file", key);
     }
 
-    /// A member does not need these settings to start.
+    /// Checks the settings for joining, if the node is new. A member does not need them to start.
     fn join(&mut self, config: &Config, is_member: Option<bool>) {
         let Some(join) = config.join.as_ref().filter(|_| is_member == Some(false)) else { return };
         match &join.token {
@@ -186,13 +206,14 @@ impl Verdict {
         }
         let folder = device.target.extra_folder().unwrap_or(folder);
         self.require(&setting, writable_file(&folder.join(format!("{}.head", device.name))));
+
         let judged = match &device.target {
             Target::File { name, .. } => writable_file(&folder.join(name)),
             Target::Stream(_) => Ok(()),
             Target::Http { authorities, .. } => authorities.as_ref().map_or(Ok(()), usable),
             Target::Syslog { endpoint, .. } | Target::Socket { endpoint } => match endpoint {
                 Endpoint::Tls { authorities, .. } => usable(authorities),
-                // Its daemon may start later.
+                // The socket's daemon may start later.
                 Endpoint::Unix(path) if !path.exists() => {
                     return self.warn(&setting, format!("there is no socket at {}", path.display()));
                 }
@@ -207,7 +228,8 @@ fn usable(authorities: &Authorities) -> Result<(), String> {
     authorities.roots().map(drop).map_err(|error| format!("ca_file: {error}"))
 }
 
-/// Audit devices make a missing file, and follow no link.
+/// Checks that `file` can be written. A missing file passes and a symbolic link fails, because audit devices
+/// create their files and follow no links.
 fn writable_file(file: &Path) -> Result<(), String> {
     let judged = match file.symlink_metadata() {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(()),

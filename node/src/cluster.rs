@@ -80,7 +80,7 @@ pub struct Cluster {
     pub fence: Arc<Fence>,
     pub book: Arc<PeerBook>,
     pub seal: SealState,
-    /// The last status heard of each other member.
+    /// The last known status of each other member.
     pub contacts: Contacts,
     pub behind: behind::Behind,
     /// When Raft was started.
@@ -89,7 +89,7 @@ pub struct Cluster {
     pub admitting: tokio::sync::Mutex<()>,
     /// Held while this node replaces its key or certificate.
     pub replacing_key: tokio::sync::Mutex<()>,
-    /// For what is scarce at this node.
+    /// The fair queues for this node's scarce resources.
     pub queues: Queues,
     pub last_reads: last_reads::LastReads,
     /// The subscriptions to events at this node.
@@ -98,14 +98,14 @@ pub struct Cluster {
     pub reported: Reported,
     /// The backups that this node's configuration asks for.
     pub backup: Option<Schedule>,
-    /// Of this node's data directory.
+    /// The recoveries that this node's data directory has been through.
     pub recoveries: Vec<Recovery>,
     pub files: Arc<files::DataFiles>,
     pub space: space::SpaceLimits,
     pub writers: writers::Writers,
     /// The members whose state differed from this node's when they were last compared.
     pub differing: parking_lot::Mutex<std::collections::BTreeSet<u64>>,
-    /// As it was last read from the state.
+    /// The record of the clocks' last jump, as it was last read from the state.
     pub clock_jump: parking_lot::Mutex<Option<clock::RecordedJump>>,
     faults: Faults,
     format: format::AdoptedFormat,
@@ -143,8 +143,10 @@ impl Cluster {
             calls: Handle::current(),
             environment,
         };
+
         storage.reader.changes().follow(WATCHED_KINDS);
         let raft = RaftNode::start(raft_config, storage).await?;
+
         tokio::spawn({
             let failure = raft.failure();
             let faults = faults.clone();
@@ -154,6 +156,7 @@ impl Cluster {
                 }
             }
         });
+
         Ok(Arc::new(Self {
             faults,
             files: Arc::new(files::DataFiles::new(raft.reader().clone(), &config.data_dir)),
@@ -199,13 +202,14 @@ impl Cluster {
         self.raft.metrics()
     }
 
-    /// What this node's syncs take now. Grows while one hangs.
+    /// Returns how long this node's disk syncs currently take. The result grows while a sync hangs.
     pub fn sync_latency(&self) -> Duration {
         self.reader.disk_latency().sustained()
     }
 
     pub async fn stop(&self) {
         self.raft.stop().await;
+
         let files = Arc::clone(&self.files);
         if tokio::time::timeout(FLUSH_TIMEOUT, conclave_storage::blocking(move || files.close()))
             .await
@@ -221,7 +225,7 @@ impl Cluster {
         rejection.or_else(|| Some(self.epochs().departure()?.reason()))
     }
 
-    /// A name for people, the same on all nodes.
+    /// Returns the cluster's display name, which is the same on all nodes.
     pub fn name(&self) -> String {
         format!("conclave-{}", &self.cluster_id.to_string()[..8])
     }
@@ -230,7 +234,7 @@ impl Cluster {
         uuid::Uuid::from_bytes(*self.cluster_id.as_bytes()).to_string()
     }
 
-    /// The cluster's authority, in DER.
+    /// Returns the certificate of the cluster's CA, in DER.
     pub fn ca_certificate_der(&self) -> Result<Vec<u8>, IdentityError> {
         let missing = || IdentityError::Certificate("the cluster's authority cannot be read".to_owned());
         self.tls.identity().peer_credential().and_then(|own| certificate_der(&own.ca_pem)).ok_or_else(missing)
@@ -241,22 +245,24 @@ impl Cluster {
         self.reader.view(|view| read(&self.replica(view)))
     }
 
-    /// As [`Cluster::view`], with the cluster's time as a leader counts it, Unix milliseconds.
+    /// Like [`Cluster::view`], but also passes the cluster's time as a leader counts it, in Unix
+    /// milliseconds.
     pub fn view_now<T>(&self, read: impl FnOnce(&dyn View, u64) -> T) -> T {
         self.view_at(None, read)
     }
 
-    /// As [`Cluster::view_now`], much cheaper for a few records; `read` may be run twice ([`StateReader::read_optimistic`]).
+    /// Like [`Cluster::view_now`], but much cheaper for a few records. `read` may run twice: see
+    /// [`StateReader::read_optimistic`].
     pub fn optimistic_now<T>(&self, read: impl Fn(&dyn View, u64) -> T) -> T {
         self.optimistic_at(None, read)
     }
 
-    /// As [`Cluster::view_now`], at the time of a read point.
+    /// Like [`Cluster::view_now`], but at the time `at_ms` of a read index, if one is given.
     pub fn view_at<T>(&self, at_ms: Option<u64>, read: impl FnOnce(&dyn View, u64) -> T) -> T {
         self.reader.view(|view| read(&self.replica(view), self.time_at(at_ms, view.time_ms())))
     }
 
-    /// As [`Cluster::optimistic_now`], at the time of a read point.
+    /// Like [`Cluster::optimistic_now`], but at the time `at_ms` of a read index, if one is given.
     pub fn optimistic_at<T>(&self, at_ms: Option<u64>, read: impl Fn(&dyn View, u64) -> T) -> T {
         self.reader.read_optimistic(|view| {
             let replica = Replica { has_own_time: at_ms.is_some(), ..self.replica(view) };
@@ -264,9 +270,10 @@ impl Cluster {
         })
     }
 
-    /// The later of the read index's time and the state's. A leader that has not applied its whole log yet
-    /// reports an earlier time than the state will have at that index, at which records that have been
-    /// deleted as expired would still be valid.
+    /// Returns the later of the read index's time and the state's time.
+    ///
+    /// A leader that has not yet applied its whole log reports an earlier time than the state will have at
+    /// that index. At that earlier time, records that were deleted as expired would still be valid.
     fn time_at(&self, at_ms: Option<u64>, state_ms: u64) -> u64 {
         at_ms.unwrap_or_else(|| self.raft.now_ms(state_ms)).max(state_ms)
     }
@@ -283,24 +290,26 @@ impl Cluster {
         }
     }
 
-    /// As [`Cluster::view`], of one of the two slots, whether it is in use or not.
+    /// Like [`Cluster::view`], but reads the given slot, whether it is in use or not.
     pub fn view_of<T>(&self, slot: Slot, read: impl FnOnce(&dyn View) -> T) -> T {
         self.reader.view(|view| read(&Replica { slot: Cell::new(Some(slot)), ..self.replica(view) }))
     }
 
-    /// Which slot is in use, and whether it can be served from.
+    /// Loads the restore marker, which says which slot is in use and whether it can be served.
     pub fn marker(&self) -> Result<RestoreMarker, conclave_kernel::Error> {
         self.reader.read_optimistic(|view| RestoreMarker::load(&self.replica(view)))
     }
 
-    /// The hold on due work, as this node's state has it, to be shown. `None` also while it is sealed.
+    /// Returns the hold on due work from this node's state, for display. Also returns `None` if the node is
+    /// sealed or the hold cannot be read.
     pub fn hold(&self) -> Option<Hold> {
         let unsealed = self.seal.unsealed()?;
         let hold = self.optimistic_now(|view, _| Hold::load(view, &unsealed.barrier));
         hold.inspect_err(|error| tracing::warn!(%error, "the hold cannot be read")).ok()?
     }
 
-    /// Takes over the keyring of this node's state, if it is a newer one. Returns whether it was.
+    /// Adopts the keyring in this node's state if it is newer than the one in memory. Returns whether it was
+    /// newer.
     ///
     /// # Errors
     /// The keyring cannot be read.
@@ -312,7 +321,7 @@ impl Cluster {
         self.view(|view| self.seal.refresh(view))
     }
 
-    /// How the cluster is sealed; `None` also if that cannot be read.
+    /// Returns the configuration of the cluster's seal, or `None` if there is none or it cannot be read.
     pub fn seal_config(&self) -> Option<SealConfig> {
         let config = self.view(|view| seal::load_config(view));
         let config =
@@ -326,7 +335,7 @@ impl Cluster {
         self.seal.is_sealed() && !is_barred && self.seal.pending_keys().is_none()
     }
 
-    /// Whether the cluster has its keys: between the start of `init` and its end it has not.
+    /// Whether the cluster has its keys. This is still false while `init` runs.
     pub fn is_initialized(&self) -> bool {
         self.seal_config().is_some()
     }
@@ -345,6 +354,7 @@ impl Cluster {
             self.refresh_keys().map_err(std::io::Error::other)?;
             self.seal.unsealed().ok_or(DraftError::Sealed)
         };
+
         loop {
             let before = keys()?;
             let draft = take(Arc::clone(&before.barrier))?;
@@ -355,7 +365,8 @@ impl Cluster {
         }
     }
 
-    /// Has keys that wait for it take over the records that the cluster has left to them; then this node is unsealed.
+    /// Completes the handover after a restore: re-encrypts the cluster's own records with the pending keys,
+    /// and then unseals this node with those keys. Does nothing if no keys are pending.
     ///
     /// # Errors
     /// The takeover cannot be committed now and is retried later, or the backup was modified.
@@ -390,7 +401,7 @@ impl Cluster {
         self.plan_at(None, unsealed, plan)
     }
 
-    /// As [`Cluster::plan`], at the time of a read point if there is one.
+    /// Like [`Cluster::plan`], but at the time `at_ms` of a read index, if one is given.
     pub fn plan_at<T>(
         &self,
         at_ms: Option<u64>,
@@ -400,7 +411,7 @@ impl Cluster {
         self.view_at(at_ms, |view, now_ms| self.plan_on(view, now_ms, &unsealed.barrier, plan))
     }
 
-    /// As [`Cluster::plan`], on a view that the caller has, at its time.
+    /// Like [`Cluster::plan`], but on the caller's view and at the caller's time.
     pub fn plan_on<T>(
         &self,
         view: &dyn View,
@@ -412,10 +423,10 @@ impl Cluster {
         plan(&mut Context { view, barrier, now_ms, agreed_ms, rng: &mut rand::rng() })
     }
 
-    /// Has a transaction committed by the present leader.
+    /// Proposes a transaction to the current leader and waits for its outcome.
     ///
     /// # Errors
-    /// [`ProposeError`]; an outcome that is not known by the node's bound on waiting stays unknown.
+    /// A [`ProposeError`]. An outcome that does not arrive within `request_wait` is reported as unknown.
     pub async fn propose(&self, txn: Txn) -> Result<Outcome, ProposeError> {
         let marker = self.marker().map_err(|error| {
             tracing::error!(%error, "a transaction was not proposed");
@@ -429,7 +440,9 @@ impl Cluster {
         let can_be_paused =
             txn.preconditions.iter().any(|known| known.revision == 0 && known.key == slot::PAUSE_KEY);
         let outcome = self.proposer.propose(txn, deadline).await?;
-        // A new plan would only conflict again.
+
+        // While a restore pauses writes, hold the conflict back, because a new plan would only conflict
+        // again.
         while can_be_paused && matches!(outcome, Outcome::Conflict { .. }) && self.are_writes_paused() {
             if self.deadlines.has_passed(deadline) {
                 return Err(ProposeError::NotTaken);
@@ -443,15 +456,16 @@ impl Cluster {
         self.optimistic_now(|view, now_ms| matches!(view.stamp(slot::PAUSE_KEY), Ok(Some(pause)) if pause.expires_at_ms > now_ms))
     }
 
-    /// Takes in the transactions that another node proposes to this one, the leader.
+    /// At the leader: accepts the transactions that another node proposes.
     ///
     /// # Errors
-    /// [`ProposeError`]: nothing of it was or will be appended.
+    /// A [`ProposeError`]: none of the transactions was or will be appended.
     pub fn accept(&self, request: ProposeRequest) -> Result<(), ProposeError> {
         self.proposer.accept(request)
     }
 
-    /// As [`Cluster::propose`], waiting for a leader.
+    /// Like [`Cluster::propose`], but retries until a leader takes the transaction or `request_wait` has
+    /// passed.
     pub async fn propose_with_retries(&self, txn: Txn) -> Result<Outcome, Failure> {
         self.propose_stored(self.marker()?.map_txn(txn)).await
     }
@@ -472,9 +486,10 @@ impl Cluster {
         Err(self.out_of_time(self.request_wait).await)
     }
 
-    /// Why a request that changed nothing was not completed within `waited`.
+    /// Returns the failure for a request that changed nothing and timed out after `waited`. The failure says
+    /// whether a leader was missing.
     pub async fn out_of_time(&self, waited: Duration) -> Failure {
-        // The request has had its grace period.
+        // The hard timeout keeps this short: the request has already had its grace period.
         let look = tokio::time::timeout(LAST_LOOK, self.read_index.catch_up(Instant::now() + LAST_LOOK));
         match look.await.unwrap_or(Err(ReadIndexError::Timeout)) {
             Err(ReadIndexError::Fenced) => Failure::Fenced,
@@ -484,14 +499,16 @@ impl Cluster {
         }
     }
 
-    /// Whether this node has been without a leader for longer than an election takes: nothing linearizable can be had here.
+    /// Whether this node has been without a leader for longer than an election takes, so that it cannot serve
+    /// linearizable requests.
     pub fn is_cut_off(&self) -> bool {
         self.read_index
             .age()
             .is_none_or(|age| age > SILENCE_MAX && age > SILENCE_MAX + self.raft.roster().health.call_grace())
     }
 
-    /// The leader this node believes in: good for choosing which node to ask, never for answering.
+    /// Returns the node that this node believes to be the leader. Use it to choose which node to ask, never
+    /// to decide that a request may be answered.
     pub fn leader(&self) -> Option<u64> {
         self.raft.leader()
     }
@@ -505,8 +522,8 @@ impl Cluster {
         self.membership.members()
     }
 
-    /// The time that most members' clocks agree on at the cluster's time `now_ms`, for timestamps of others; `now_ms` itself,
-    /// if it is not known.
+    /// Returns the time that most members' clocks agree on at the cluster's time `now_ms`, for checking
+    /// timestamps of other systems. Falls back to `now_ms` if no agreement is known.
     pub fn agreed_ms(&self, now_ms: u64) -> u64 {
         self.raft.agreed_ms(now_ms)
     }
@@ -516,7 +533,7 @@ impl Cluster {
         self.raft.knows_time()
     }
 
-    /// Where a member is.
+    /// Returns a member's name, addresses and zone.
     pub fn node(&self, node_id: u64) -> Option<Address> {
         self.member(node_id).map(|member| member.node)
     }
@@ -535,7 +552,7 @@ impl Cluster {
         self.members().into_iter().filter(votes).collect()
     }
 
-    /// The callers that a member holds back. Never for clients without a token.
+    /// Returns the heavy callers that a member holds back. Never show them to clients without a token.
     pub fn heavy_callers_of(&self, node_id: u64) -> Vec<String> {
         if node_id == self.node_id {
             return self.queues.heavy.list().iter().map(ToString::to_string).collect();
@@ -544,7 +561,8 @@ impl Cluster {
         contact.map(|contact| contact.heavy_callers).unwrap_or_default()
     }
 
-    /// Why this node cannot serve, as of its last round of contacts, but for an outage that has ended since.
+    /// Returns why this node cannot serve, as of its last round of contacts. Reasons that describe an outage
+    /// are left out if the outage has ended since.
     pub fn own_reasons(&self) -> Vec<Reason> {
         let mut reasons = self.contacts.own_reasons();
         if !self.is_cut_off() {
@@ -558,6 +576,7 @@ impl Cluster {
         let raft = self.raft_metrics();
         let hash = self.reader.state_hashes()?.pop();
         let latest = self.reader.state_hash()?;
+
         Ok(StatusResponse {
             disk_space: self.space.own(),
             last_log_term: Some(self.raft.last_log_term()),

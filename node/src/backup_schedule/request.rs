@@ -13,17 +13,17 @@ use tokio::runtime::Handle;
 use url::Url;
 
 const SERVICE: &str = "s3";
-/// How long one request may take, which sends or fetches a part at most.
+/// The timeout of one request, which transfers at most one part of an object.
 const LIMIT: Duration = Duration::from_secs(90);
 /// The limit for slow requests: joining the parts of a large object takes minutes.
 const SLOW_LIMIT: Duration = Duration::from_secs(30 * 60);
-/// How often a request is repeated, and the first pause before that.
+/// How often a request is retried, and the pause before the first retry.
 const RETRIES: u32 = 2;
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// A bucket, and the credentials to ask it with.
+/// A bucket, and the credentials for requests to it.
 pub struct Bucket {
-    /// Without a slash at its end.
+    /// The bucket's URL, without a trailing slash.
     url: Url,
     region: String,
     chain: Chain,
@@ -34,15 +34,17 @@ pub struct Bucket {
 /// The parts of a request.
 #[derive(Default)]
 pub struct Request<'a> {
-    /// Empty: the bucket itself.
+    /// The object's key. Empty for a request to the bucket itself.
     pub key: &'a str,
     pub query: &'a [(&'a str, &'a str)],
-    /// Names in lower case.
+    /// Additional headers, with names in lower case.
     pub headers: &'a [(&'a str, &'a str)],
     pub body: &'a [u8],
-    /// Most bytes of the answer; 0: those of a short one.
+    /// The size limit for the response. It is never less than `DOCUMENT_BYTES_MAX`, so 0 suits a short
+    /// response.
     pub answer_bytes_max: usize,
-    /// The store may take minutes. It sends the status 200 at once, and reports an error in the body.
+    /// Whether the store may take minutes. It then sends the status 200 at once, and reports any error in the
+    /// body.
     pub is_slow: bool,
 }
 
@@ -53,6 +55,7 @@ impl Bucket {
         let url = settings.base_url().map_err(io::Error::other)?;
         let authorities = if url.scheme() == "https" { settings.authorities.as_str() } else { "" };
         let client = Client::trusting(authorities, Settings::default()).map_err(io::Error::other)?;
+
         let keys = settings.keys.as_ref().map(|keys| {
             Credentials::new(keys.id.clone(), keys.secret.clone(), Some(keys.session_token.clone()))
         });
@@ -64,20 +67,24 @@ impl Bucket {
             )),
             _ => io::Error::other(format!("there are no credentials for the bucket: {error}")),
         })?;
+
         Ok(Self { url, region: settings.region.clone(), chain, client, runtime })
     }
 
-    /// Sends the request until the store answers with a success.
+    /// Sends the request, with a few retries, and returns the successful response.
     ///
     /// # Errors
-    /// The store refused; `doing` goes into the message. [`io::ErrorKind::NotConnected`]: it does not answer.
-    /// [`io::ErrorKind::NotFound`]: it does not know the upload.
+    /// The request failed. `doing` names the action in the message. The kind is
+    /// [`io::ErrorKind::NotConnected`] if the store does not answer, and [`io::ErrorKind::NotFound`] if it
+    /// does not know the upload.
     pub fn execute(&self, method: &Method, doing: &str, request: &Request<'_>) -> io::Result<Answer> {
         let limit = if request.is_slow { SLOW_LIMIT } else { LIMIT };
         let unsigned = self.unsigned(method, request).limit(limit).retries(0);
         let mut backoff = Backoff::new(RETRIES, PAUSE, limit * (RETRIES + 1));
+
         let outcome = loop {
-            // For each attempt: a slow one may outlast its signature, and temporary credentials.
+            // Sign each attempt anew, because a slow attempt may outlast its signature and temporary
+            // credentials.
             let credentials = self.runtime.block_on(self.chain.credentials()).map_err(io::Error::other)?;
             let signed = credentials.signed(SERVICE, &self.region, unsigned.clone());
             let mut outcome = self.runtime.block_on(self.client.send(&signed));
@@ -86,14 +93,16 @@ impl Bucket {
                 && answer.is_success()
                 && first_text(&answer.body, "Error").is_some()
             {
-                // AWS asks clients to try these again.
+                // AWS asks clients to retry after such an error, so treat it as a server error.
                 answer.status = 500;
             }
+
             match backoff.pause_after(&outcome) {
                 Some(pause) => std::thread::sleep(pause),
                 None => break outcome,
             }
         };
+
         match outcome {
             Ok(response) if response.is_success() => Ok(response),
             Ok(response) => Err(refused(doing, &response)),
@@ -110,9 +119,11 @@ impl Bucket {
             path.push('/');
             path.push_str(&encode(segment));
         }
+
         let (mut url, query) = (self.url.clone(), aws_signature::query(request.query));
         url.set_path(&path);
         url.set_query(Some(query.as_str()).filter(|query| !query.is_empty()));
+
         let unsigned = http::Request::new("the server", method.clone(), url)
             .body(request.body.to_vec())
             .answer_bytes_max(request.answer_bytes_max.max(DOCUMENT_BYTES_MAX));
@@ -120,7 +131,8 @@ impl Bucket {
     }
 }
 
-/// Only the error code of the response is shown: the rest may contain the signature or the signed text.
+/// Turns the store's refusal into an error with a remedy. Only the response's error code is shown, because
+/// the rest may contain the signature or the signed text.
 fn refused(doing: &str, response: &Answer) -> io::Error {
     let code = http::code(first_text(&response.body, "Code")).unwrap_or_default();
     let hint = match (code.as_str(), response.status) {
@@ -137,6 +149,7 @@ fn refused(doing: &str, response: &Answer) -> io::Error {
         }
         _ => "see the store's own log",
     };
+
     let kind = if code == "NoSuchUpload" { io::ErrorKind::NotFound } else { io::ErrorKind::Other };
     let code = if code.is_empty() { String::new() } else { format!(" {code}") };
     io::Error::new(kind, format!("the store refused to {doing}: {}{code}: {hint}", response.status))
@@ -147,9 +160,9 @@ pub fn first_text(xml: &[u8], name: &str) -> Option<String> {
     texts(xml, name).into_iter().next()
 }
 
-/// The texts of all elements of this name, in order; none if it is no XML.
+/// Returns the texts of all elements called `name`, in order. The result is empty if `xml` cannot be parsed.
 pub fn texts(xml: &[u8], name: &str) -> Vec<String> {
-    // A store that works for long sends spaces meanwhile.
+    // Trim the text, because a store sends spaces while it works on a slow request.
     let Some(document) =
         std::str::from_utf8(xml.trim_ascii()).ok().and_then(|text| roxmltree::Document::parse(text).ok())
     else {

@@ -1,5 +1,5 @@
-//! Backups in a bucket: sent in parts as they are made, so that neither memory nor disk holds one whole. An object is there when all
-//! of its parts are, or not at all.
+//! Stores backups in a bucket. A backup is uploaded in parts while it is made, so that neither memory nor
+//! disk holds the whole file. The object appears only when all of its parts have arrived.
 
 use std::io::{self, Read, Write};
 
@@ -14,11 +14,12 @@ use tokio::runtime::Handle;
 use super::request::{Bucket, Request, first_text, texts};
 use super::store::{Fill, Store};
 
-/// Bytes of a part. A store takes 10,000 of them, of at least 5 MiB: enough for the largest backup.
+/// The size of a part. A store accepts 10,000 parts of at least 5 MiB, so this suffices for the largest
+/// backup.
 const PART_BYTES: usize = 8 * 1024 * 1024;
-/// Names that are asked for at a time.
+/// The page size of a listing.
 const NAMES_AT_ONCE: &str = "500";
-/// Pages of names that are read at most.
+/// The most pages of a listing that are read.
 const PAGES_MAX: usize = 1_000;
 
 pub struct Objects {
@@ -34,7 +35,7 @@ pub struct Objects {
 struct UploadedObject {
     key: String,
     bytes: u64,
-    /// The store's name for the content that it got.
+    /// The ETag that the store gave the object. Empty if it is unknown.
     etag: String,
 }
 
@@ -51,6 +52,7 @@ impl Objects {
         let request = Request { query: &[("uploads", ""), ("prefix", &start)], ..Request::default() };
         let response = self.bucket.execute(&Method::GET, "list unfinished uploads", &request)?;
         let uploads = texts(&response.body, "Key").into_iter().zip(texts(&response.body, "UploadId"));
+
         for (key, upload_id) in uploads {
             let is_own =
                 key.strip_prefix(&self.folder).is_some_and(|name| self.series.time_of(name).is_some());
@@ -83,6 +85,7 @@ impl Store for Objects {
             }
             Ok(()) => {}
         }
+
         let key = format!("{}{name}", self.folder);
         let mut upload = Upload::new(self, key);
         match fill(&mut upload).and_then(|()| upload.finish()) {
@@ -125,6 +128,7 @@ impl Store for Objects {
             }
             let request = Request { query: &query, ..Request::default() };
             let body = self.bucket.execute(&Method::GET, "list backups", &request)?.body;
+
             let found = texts(&body, "Key");
             names.extend(found.iter().filter_map(|key| key.strip_prefix(&self.folder).map(str::to_owned)));
             match first_text(&body, "NextContinuationToken") {
@@ -150,7 +154,7 @@ struct Upload<'o> {
     key: String,
     part: Vec<u8>,
     bytes: u64,
-    /// Once there is more than one part.
+    /// The id of the multipart upload, which is started once there is more than one part.
     id: Option<String>,
     etags: Vec<String>,
 }
@@ -160,6 +164,7 @@ impl<'o> Upload<'o> {
         Self { objects, key, part: Vec::with_capacity(PART_BYTES), bytes: 0, id: None, etags: Vec::new() }
     }
 
+    /// Returns the headers that ask for the configured server-side encryption.
     fn encryption(&self) -> Vec<(&str, &str)> {
         const BY: &str = "x-amz-server-side-encryption";
         match &self.objects.encryption {
@@ -172,9 +177,9 @@ impl<'o> Upload<'o> {
         }
     }
 
-    /// Sends the buffered bytes; `query` says which part of an upload they are.
+    /// Sends the buffered bytes and returns their ETag. `query` says which part of an upload they are.
     fn put(&self, query: &[(&str, &str)], headers: &[(&str, &str)]) -> io::Result<String> {
-        // Buckets whose objects are locked demand it.
+        // Buckets with object lock require the `Content-MD5` header.
         let md5 = STANDARD.encode(Md5::digest(&self.part));
         let headers: Vec<_> = headers.iter().copied().chain([("content-md5", md5.as_str())]).collect();
         let request =
@@ -192,6 +197,7 @@ impl<'o> Upload<'o> {
             let id = first_text(&response.body, "UploadId").filter(|id| !id.is_empty());
             self.id = Some(id.ok_or_else(|| io::Error::other("the store started an upload without an ID"))?);
         }
+
         let number = (self.etags.len() + 1).to_string();
         let id = self.id.as_deref().unwrap_or_default();
         let etag = self.put(&[("partNumber", &number), ("uploadId", id)], &[])?;
@@ -201,10 +207,12 @@ impl<'o> Upload<'o> {
     }
 
     fn finish(&mut self) -> io::Result<UploadedObject> {
+        // A backup that fits into one part needs no multipart upload.
         if self.id.is_none() {
             let etag = self.put(&[], &self.encryption())?;
             return Ok(UploadedObject { key: self.key.clone(), bytes: self.bytes, etag });
         }
+
         self.send_part()?;
         let mut body =
             String::from("<CompleteMultipartUpload xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">");
@@ -213,6 +221,7 @@ impl<'o> Upload<'o> {
             body.push_str(&format!("<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>"));
         }
         body.push_str("</CompleteMultipartUpload>");
+
         let query = &[("uploadId", self.id.as_deref().unwrap_or_default())];
         let request =
             Request { key: &self.key, query, body: body.as_bytes(), is_slow: true, ..Request::default() };
@@ -223,6 +232,7 @@ impl<'o> Upload<'o> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
             Err(error) => return Err(error),
         };
+
         self.id = None;
         Ok(UploadedObject { key: self.key.clone(), bytes: self.bytes, etag })
     }
@@ -257,7 +267,7 @@ struct Download<'o> {
     bucket: &'o Bucket,
     written: &'o UploadedObject,
     part: io::Cursor<Vec<u8>>,
-    /// Bytes that were fetched.
+    /// The number of bytes fetched so far.
     read: u64,
 }
 
@@ -267,11 +277,13 @@ impl Read for Download<'_> {
         if read > 0 || buffer.is_empty() || self.read >= self.written.bytes {
             return Ok(read);
         }
+
+        // The buffered part is used up, so fetch the next one.
         let end = self.written.bytes.min(self.read + PART_BYTES as u64);
         let range = format!("bytes={}-{}", self.read, end - 1);
         let mut headers = vec![("range", range.as_str())];
         if !self.written.etag.is_empty() {
-            // Only this object, and not one that replaced it.
+            // Fail if another object has replaced the one that was written.
             headers.push(("if-match", &self.written.etag));
         }
         let request = Request {
@@ -281,6 +293,7 @@ impl Read for Download<'_> {
             ..Request::default()
         };
         let part = std::mem::take(&mut *self.bucket.execute(&Method::GET, "read a backup", &request)?.body);
+
         if part.len() as u64 != end - self.read {
             return Err(io::Error::other("the store returned another number of bytes than were written"));
         }

@@ -4,16 +4,17 @@ use std::io::{self, Read, Write};
 
 /// A folder or a bucket.
 pub trait Store {
-    /// Takes a file whose content `fill` writes, and returns its bytes. It is no backup yet.
+    /// Stores a file whose content `fill` writes, and returns its size. The file does not count as a backup
+    /// until `keep` is called.
     ///
     /// # Errors
-    /// The store's error, or that of `fill`: then nothing is left of it.
+    /// The store or `fill` failed. Nothing of the file is left.
     fn write(&mut self, name: &str, fill: Fill<'_>) -> io::Result<u64>;
 
-    /// Reads the written file back from the store, past any cache.
+    /// Reads the written file back from the store, bypassing any cache.
     fn read_back(&mut self) -> io::Result<Box<dyn Read + '_>>;
 
-    /// The written file is a backup from now on.
+    /// Accepts the written file as a backup.
     fn keep(&mut self) -> io::Result<()>;
 
     /// Removes the written file, which is not a valid backup.

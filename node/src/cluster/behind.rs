@@ -1,6 +1,7 @@
 //! Whether this node is so far behind its leader that requests should not wait for its own state.
 //!
-//! Requests that wait raise the suspicion, and `task/behind.rs` checks it. So no message is sent while all is well.
+//! A request that waits for long raises a suspicion, which `task/behind.rs` then checks with the leader. So
+//! no message is sent while all is well.
 
 use std::time::Duration;
 
@@ -20,20 +21,22 @@ impl Behind {
         *self.verdict.borrow()
     }
 
-    /// Returns whether that is a change.
+    /// Sets the verdict, and returns whether it has changed.
     pub fn set(&self, is_behind: bool) -> bool {
         self.verdict.send_if_modified(|verdict| std::mem::replace(verdict, is_behind) != is_behind)
     }
 
+    /// Waits until a request suspects that this node is behind.
     pub async fn suspected(&self) {
         self.suspicion.notified().await;
     }
 
-    /// Returns once this node is known to be behind.
+    /// Waits until this node is known to be behind. After `PATIENCE`, it keeps asking for a check.
     pub async fn detected(&self) {
         if self.get() {
             return;
         }
+
         tokio::time::sleep(PATIENCE).await;
         let mut verdict = self.verdict.subscribe();
         while !*verdict.borrow_and_update() {
@@ -42,7 +45,8 @@ impl Behind {
         }
     }
 
-    /// Runs a wait for this node's state. `None`: it was given up, because the node is behind.
+    /// Runs `wait`, which waits for this node's state. Gives up and returns `None` if the node turns out to
+    /// be behind.
     pub async fn interrupt<T>(&self, wait: impl Future<Output = T> + Unpin) -> Option<T> {
         tokio::select! {
             biased;

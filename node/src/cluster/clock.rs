@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::Cluster;
 use crate::failure::Failure;
 
-/// As all records of this kind, it is not sealed, in no backup, and outlasts restores.
+/// The record's key. Like all records of this kind, it is not sealed, is in no backup, and survives restores.
 const KEY: &[u8] = &[Kind::RestoreMarker as u8, b't'];
 /// Running time after which the cluster follows the clocks without an operator.
 pub const ACCEPTED_AFTER_MS: u64 = DAY_MS;
@@ -34,7 +34,8 @@ impl RecordedJump {
         serde_json::from_slice(&record.sealed).map_err(|_| stored::unknown())
     }
 
-    /// Earlier releases wrote nothing while they were idle, so their state may be of any age.
+    /// Whether the state has this record, which shows that the leader keeps the state's time fresh. Earlier
+    /// releases wrote nothing while they were idle, so their state may be of any age.
     pub fn is_kept(reader: &StateReader) -> bool {
         reader.read_optimistic(|view| matches!(view.stamp(KEY), Ok(Some(_))))
     }
@@ -49,12 +50,14 @@ impl RecordedJump {
         self.ended_ms.is_none()
     }
 
-    /// What the record should say, if the clocks are `ahead_ms` ahead now and the state is at `revision`.
+    /// Returns what the record should say, given that the clocks are now `ahead_ms` ahead and the state is at
+    /// `revision`.
     pub fn next(recorded: Option<Self>, ahead_ms: Option<u64>, now_ms: u64, revision: u64) -> Option<Self> {
         if let Some(ahead_ms) = ahead_ms {
             let new = Self { ahead_ms, since_ms: now_ms, revision, ended_ms: None };
             return recorded.filter(Self::is_pending).or(Some(new));
         }
+
         let jump = recorded?;
         match jump.ended_ms {
             // The cluster's time has followed the clocks.
@@ -65,7 +68,8 @@ impl RecordedJump {
     }
 }
 
-/// Until the leader has recorded the jump, all credentials count as older.
+/// Describes the current jump for the rules. Until the leader has recorded the jump, all credentials count as
+/// older than it.
 pub(super) fn for_rules(view: &dyn View, ahead_ms: u64) -> ClockJump {
     match RecordedJump::load(view) {
         Ok(Some(RecordedJump { since_ms, revision, ended_ms: None, .. })) => {
@@ -86,7 +90,7 @@ impl Cluster {
         self.raft.clock().unaccepted_jump_ms(self.reader.applied_time_ms())
     }
 
-    /// At the leader: sets the cluster's time to the clocks. Returns by how much.
+    /// At the leader: advances the cluster's time to the clocks. Returns how many milliseconds it moved.
     pub async fn accept_clocks(&self) -> Result<u64, Failure> {
         let moved_ms = self.raft.clock().accept_jump(self.reader.applied_time_ms());
         if self.clocks_ahead_ms().is_some() {
@@ -94,6 +98,7 @@ impl Cluster {
                 "the leader's clock is behind those that were last compared: set it, and try again in ten seconds",
             ));
         }
+
         if moved_ms > 0 {
             tracing::warn!(moved_ms, "the cluster's time follows the jump of the clocks");
         }

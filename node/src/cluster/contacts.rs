@@ -22,34 +22,35 @@ pub const SILENCE_MAX: Duration = Duration::from_secs(4);
 /// Answers that took longer are too inaccurate for comparing clocks.
 const CLOCK_ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
 
-/// The round trip to a member is the quickest of this many probes: a busy moment or a new connection only adds time.
+/// The round trip to a member is the minimum of this many probes, because load or a new connection can only
+/// add time.
 const PROBES_KEPT: usize = 5;
 
 /// The last known status of one other member.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Contact {
-    /// When it was last heard from; if it never was, when this node began to ask.
+    /// When any node last heard from the member. If none ever did, when this node began to probe it.
     pub last: Instant,
-    /// A node has heard from it.
+    /// Whether any node has heard from the member.
     pub was_heard: bool,
-    /// When this node itself did.
+    /// When this node itself last heard from the member.
     pub here: Option<Instant>,
-    /// It did not answer this node's last probe.
+    /// Whether the member failed to answer this node's last probe.
     pub missed: bool,
     pub sealed: bool,
     pub heavy_callers: Vec<String>,
-    /// Why it cannot serve.
+    /// Why the member cannot serve.
     pub reasons: Vec<Reason>,
     pub version: String,
-    /// The number of its epoch, and the index that it has applied there.
+    /// The number of the member's epoch, and the index that it has applied in that epoch.
     pub applied: Option<(u64, u64)>,
-    /// How far its clock is ahead of this node's, in milliseconds.
+    /// How far the member's clock is ahead of this node's, in milliseconds.
     pub clock_ahead_ms: Option<i64>,
     pub sync_latency: Option<Duration>,
     pub disk_space: Option<DiskSpace>,
-    /// The round trips that it has measured to other members.
+    /// The round trips that the member has measured to other members.
     pub links: BTreeMap<u64, Duration>,
-    /// What its last answers took.
+    /// The round trips of this node's last probes, the newest first.
     probes: VecDeque<Duration>,
 }
 
@@ -74,12 +75,13 @@ impl Contact {
         }
     }
 
-    /// From this node; `None` until enough probes were answered, and while it is not reached.
+    /// Returns the round trip from this node to the member. Returns `None` until enough probes were answered,
+    /// and while the member is not reached.
     pub fn round_trip(&self) -> Option<Duration> {
         self.probes.iter().min().copied().filter(|_| self.probes.len() == PROBES_KEPT && self.is_reached())
     }
 
-    /// It has not been heard from for so long that it counts as dead.
+    /// Whether no node has heard from the member for so long that it counts as dead.
     pub fn is_dead(&self) -> bool {
         self.is_dead_at(Instant::now())
     }
@@ -88,7 +90,7 @@ impl Contact {
         now.duration_since(self.last) > SILENCE_MAX
     }
 
-    /// This node hears it.
+    /// Whether this node itself has heard from the member recently.
     pub fn is_reached(&self) -> bool {
         self.is_reached_at(Instant::now())
     }
@@ -114,7 +116,7 @@ pub struct Contacts {
 }
 
 impl Contacts {
-    /// Knows exactly these other members from now on.
+    /// Tracks exactly these other members from now on.
     pub fn keep(&self, members: &[u64]) {
         let mut known = self.others.lock();
         known.retain(|node_id, _| members.contains(node_id));
@@ -123,7 +125,7 @@ impl Contacts {
         }
     }
 
-    /// `node_id` has answered.
+    /// Records that `node_id` has answered `probe`.
     pub fn hear(&self, node_id: u64, probe: Probe, answer: &StatusResponse) {
         self.hear_at(Instant::now(), node_id, probe, answer);
     }
@@ -132,12 +134,14 @@ impl Contacts {
         let mut known = self.others.lock();
         let Some(contact) = known.get_mut(&node_id) else { return };
         let took = now.duration_since(probe.at);
-        // An older release does not report its time.
+
+        // Compare the clocks at the middle of the round trip. An older release does not report its time.
         if answer.wall_clock_ms > 0 && took <= CLOCK_ROUND_TRIP_MAX {
             let own_ms = probe.wall_ms.saturating_add(took.as_millis() as u64 / 2);
             contact.clock_ahead_ms =
                 Some(answer.wall_clock_ms.cast_signed().wrapping_sub(own_ms.cast_signed()));
         }
+
         (contact.last, contact.here, contact.was_heard, contact.missed) = (now, Some(now), true, false);
         contact.heavy_callers.clone_from(&answer.heavy_callers);
         contact.disk_space = answer.disk_space;
@@ -146,10 +150,13 @@ impl Contacts {
         contact.reasons.clone_from(&answer.reasons);
         contact.version.clone_from(&answer.version);
         contact.sync_latency = sync_latency(answer);
+
         contact.probes.push_front(took);
         contact.probes.truncate(PROBES_KEPT);
         let link = |to: &MemberContact| Some((to.node_id, Duration::from_micros(to.round_trip_us?)));
         contact.links = answer.contacts.iter().filter_map(link).collect();
+
+        // Take over what the member has heard from others, unless this node has more recent news.
         for reported in &answer.contacts {
             let Some(other) = known.get_mut(&reported.node_id) else { continue };
             let heard = now.checked_sub(Duration::from_millis(reported.silent_ms));
@@ -159,7 +166,7 @@ impl Contacts {
         }
     }
 
-    /// `node_id` has not answered.
+    /// Records that `node_id` has not answered a probe.
     pub fn miss(&self, node_id: u64) {
         if let Some(contact) = self.others.lock().get_mut(&node_id) {
             contact.missed = true;
@@ -196,7 +203,8 @@ impl Contacts {
         self.others.lock().get(&node_id).is_some_and(Contact::is_reached)
     }
 
-    /// Whether it has answered the last question: one that has just died shows by that first.
+    /// Whether the member has answered the last probe. A missed probe is the first sign that a member has
+    /// died.
     pub fn has_answered(&self, node_id: u64) -> bool {
         self.others.lock().get(&node_id).is_some_and(|contact| contact.is_reached() && !contact.missed)
     }
@@ -210,8 +218,8 @@ impl Contacts {
     }
 }
 
-/// `others`: how far each clock is ahead of this one. Of two medians the further one counts: either may be
-/// right.
+/// Returns how far this node's clock is ahead of the median clock. `others` says how far each other clock is
+/// ahead of this one. Of two middle values, the more distant one counts, because either may be right.
 fn offset_from_median(mut others: Vec<i64>) -> i64 {
     others.push(0);
     others.sort_unstable();

@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 use super::Cluster;
 use crate::raft::roster::epoch::Epochs;
 
-/// As all records of this kind, it is not sealed, in no backup, and outlasts restores.
+/// The record's key. Like all records of this kind, it is not sealed, is in no backup, and survives restores.
 const KEY: &[u8] = &[Kind::RestoreMarker as u8, b'c'];
-/// Backups from before the oldest cut that is known count as cut off.
+/// The most cuts that are kept. Backups from before the oldest known cut count as outside this history.
 const CUTS_MAX: usize = 1_000;
-/// Of an index as clients see it. The bits above are the epoch's.
+/// The low bits of a public index, which hold the log index. The bits above them hold the epoch.
 const INDEX_BITS: u32 = 40;
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -54,7 +54,7 @@ impl Cuts {
     }
 }
 
-/// An index for clients, which keeps rising across a promotion.
+/// Combines an epoch and a log index into the index that clients see, which keeps rising across a promotion.
 pub fn public_index(epoch: u64, index: u64) -> u64 {
     (epoch << INDEX_BITS) | index
 }
@@ -69,12 +69,13 @@ impl Cluster {
         &self.raft.roster().epochs
     }
 
-    /// 0: no site was ever promoted.
+    /// Returns the number of the current epoch, which is 0 if no site was ever promoted.
     pub fn epoch_number(&self) -> u64 {
         self.epochs().current().number
     }
 
-    /// Whether `view` has the hold of the newest promotion, or has had it. Until then no due work may begin.
+    /// Whether the newest promotion is settled in `view`: its hold is in place, or was. No due work may begin
+    /// before that.
     pub fn is_settled(&self, view: &dyn View) -> Result<bool, Error> {
         let epoch = self.epoch_number();
         Ok(epoch == 0 || Cuts::load(view)?.epoch() >= epoch)

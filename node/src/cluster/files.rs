@@ -1,4 +1,5 @@
-//! The condition of a member's data directory, as its upkeep finds it. Requests ask here, and never the disk.
+//! The condition of a member's data directory, as its upkeep last found it. Requests read it from here, so
+//! that they never wait for the disk.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,7 +14,8 @@ use crate::raft::roster::fence::FENCE_FILE;
 use crate::raft::roster::peer_book::PEER_BOOK_FILE;
 
 const REPORTED_FOR: Duration = Duration::from_secs(24 * 3_600);
-/// RocksDB may remove a file between two looks of one round.
+/// How many rounds must fail in a row before that is reported. A single failure means little, because RocksDB
+/// may remove a file in the middle of a round.
 const FAILURES_REPORTED: u32 = 3;
 
 pub struct DataFiles {
@@ -38,14 +40,14 @@ impl DataFiles {
         }
     }
 
-    /// As [`Upkeep::round`].
+    /// Runs [`Upkeep::round`] and records its outcome.
     pub fn round(&self) {
         if let Some(upkeep) = &mut *self.upkeep.lock() {
             self.report(upkeep.round(self.has_room()));
         }
     }
 
-    /// As [`Upkeep::close`].
+    /// Runs [`Upkeep::close`] and records its outcome.
     pub fn close(&self) {
         let Some(upkeep) = self.upkeep.lock().take() else { return };
         match upkeep.close(self.has_room()) {
@@ -70,18 +72,19 @@ impl DataFiles {
                 "a file of the data directory is lost: save a backup before this node stops"
             );
         }
+
         for file in outcome.unwrap_or_default() {
             tracing::error!(file = %file.display(), "a file of the data directory was deleted or emptied; its data is saved again");
             *self.restored.lock() = Some((Instant::now(), file));
         }
     }
 
-    /// The last file that had to be restored, if that was lately.
+    /// Returns the last file that had to be restored, if that happened within `REPORTED_FOR`.
     pub fn restored(&self) -> Option<PathBuf> {
         self.restored.lock().clone().filter(|(at, _)| at.elapsed() < REPORTED_FOR).map(|(_, file)| file)
     }
 
-    /// Why a file cannot be restored.
+    /// Returns why a file cannot be restored, once several rounds in a row have failed.
     pub fn failure(&self) -> Option<String> {
         let failures = self.failures.lock();
         (failures.0 >= FAILURES_REPORTED).then(|| failures.1.clone())
