@@ -1,8 +1,9 @@
 //! The server's settings, from flags, variables and files: our TOML, and Vault's HCL and JSON.
 //!
-//! Flags win, then `CONCLAVE_*` variables, TOML files, `VAULT_*` and `BAO_*` variables, and Vault's files. In TOML an
-//! unknown key is an error, so that a misspelt one cannot pass unseen; in Vault's files it is a warning, as it is there.
-//! A key that restricts access is honoured or refused.
+//! Flags take precedence, followed by `CONCLAVE_*` variables, TOML files, `VAULT_*` and `BAO_*` variables,
+//! and Vault's files. In TOML an unknown key is an error, so that a misspelt key cannot go unnoticed. In
+//! Vault's files it is a warning, as it is in Vault. A key that restricts access is either honoured or
+//! refused, never ignored.
 
 mod audit;
 mod backup;
@@ -43,7 +44,7 @@ use crate::raft::{RaftOptions, ReadProof};
 
 /// Longest name of a node, in bytes.
 const NODE_NAME_BYTES_MAX: usize = 64;
-/// What [`is_zone`] requires.
+/// The error message for a zone that [`is_zone`] rejects.
 pub const ZONE_SYNTAX: &str = "zone must be at most 64 letters, digits, '-', '_' or '.'";
 /// How long a request waits for a leader, by default.
 const REQUEST_WAIT_MS: u64 = 5_000;
@@ -52,26 +53,27 @@ const STALE_MAX_S: u64 = 3_600;
 /// Where Kubernetes mounts a pod's service account, by default.
 const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
-/// What Vault and OpenBao keep in the folder of `storage "raft"` or `storage "file"`.
+/// Files that Vault and OpenBao keep in the folder of `storage "raft"` or `storage "file"`.
 const VAULTS_DATA: [&str; 4] = ["vault.db", "raft/raft.db", "core/_keyring", "core/_seal-config"];
 
 /// A server's configuration, checked and complete.
 #[derive(Debug)]
 pub struct Config {
     pub node_name: String,
-    /// Empty if the node has none.
+    /// The node's zone. Empty if it has none.
     pub zone: String,
-    /// What the node asks for when it first joins. From then on the membership has it.
+    /// The suffrage that the node asks for when it first joins. From then on, the membership decides.
     pub suffrage: Suffrage,
     pub data_dir: PathBuf,
     /// All listeners of the API.
     pub listeners: Vec<ListenerSettings>,
     /// The address of the listener that `api_addr` leads to.
     pub api_listen: SocketAddr,
-    /// The URL at which clients reach this node, unless its entry in the list gives another: see `Node::address`.
+    /// The URL at which clients reach this node, unless its `retry_join` entry gives another: see
+    /// `Node::address`.
     pub api_addr: String,
     pub cluster_listen: SocketAddr,
-    /// `host:port` at which the other nodes reach this node, with the same exception.
+    /// The `host:port` at which the other nodes reach this node, unless its `retry_join` entry gives another.
     pub cluster_addr: String,
     /// The TLS of the listener that `api_addr` leads to.
     pub tls: ApiTls,
@@ -79,20 +81,20 @@ pub struct Config {
     pub tls_names: Vec<String>,
     pub join: Option<Join>,
     pub formation: Formation,
-    /// The automatic seals. None: key shares.
+    /// The automatic seals. If there are none, key shares unseal the node.
     pub seals: Vec<Seal>,
     pub peer_unseal: bool,
     pub request_wait: Duration,
-    /// By the operator. Otherwise the wait grows while disks or links are slow.
+    /// Whether the operator has set `request_wait`. If not, the wait grows while disks or links are slow.
     pub is_request_wait_set: bool,
     /// Maximum age of a stale read, and of the permissions that it was checked against.
     pub stale_max: Duration,
-    /// The same for reads that name no consistency. Zero: they are never stale.
+    /// Like `stale_max`, for reads that name no consistency. If it is zero, such reads are never stale.
     pub stale_fallback: Duration,
     pub max_clock_jump: Option<Duration>,
     pub max_storage_format: Option<u32>,
     pub read_proof: ReadProof,
-    /// The metrics need no token, at any listener.
+    /// Whether all listeners serve the metrics without a token.
     pub unauthenticated_metrics_access: bool,
     pub heartbeat_ms: Option<u64>,
     pub election_timeout_min_ms: Option<u64>,
@@ -109,7 +111,8 @@ pub struct Config {
     pub service_account_dir: PathBuf,
     /// The name of a namespace that stands for the root.
     pub namespace_alias: Option<String>,
-    /// It is the node of `import vault -rehearse`: it calls no other system, and ends with its standard input.
+    /// Whether this is the node of `import vault -rehearse`, which calls no other system and exits when its
+    /// standard input closes.
     pub is_rehearsal: bool,
     /// The root token that `init` makes; only `conclave dev` and `server -dev` set it.
     pub dev_root_token: Option<Secret<String>>,
@@ -119,22 +122,22 @@ pub struct Config {
     /// The name that this node shows for its cluster.
     pub cluster_name: Option<String>,
     pub pid_file: Option<PathBuf>,
-    /// They hold for the whole cluster while this node leads it.
+    /// The defaults for mounts. They apply to the whole cluster while this node is the leader.
     pub mount_defaults: MountDefaults,
-    /// About keys and flags that have no effect.
+    /// Warnings about the configuration, such as keys and flags that have no effect.
     pub warnings: Vec<String>,
 }
 
 /// `service_registration "kubernetes"`: the pod whose labels show this node's state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServiceRegistration {
-    /// By default that of the service account.
+    /// The pod's namespace. The default is the service account's namespace.
     pub namespace: Option<String>,
-    /// By default the host's name.
+    /// The pod's name. The default is the host name.
     pub pod_name: Option<String>,
 }
 
-/// Makes the data directory of a node that keeps nothing.
+/// A callback that creates the temporary data directory of a node that keeps no data.
 pub type Temporary<'a> = &'a mut dyn FnMut() -> Result<PathBuf, String>;
 
 /// Where the API's certificate comes from.
@@ -153,7 +156,7 @@ pub enum ApiTls {
 #[derive(Debug)]
 pub struct Join {
     pub addr: String,
-    /// Needed only to join: a member has no use for it.
+    /// The join token. A node that is already a member does not need it.
     pub token: Option<Secret<String>>,
 }
 
@@ -170,12 +173,13 @@ impl Config {
         options.with_timeouts(self.heartbeat_ms, self.election_timeout_min_ms, self.election_timeout_max_ms)
     }
 
-    /// Makes no folder.
+    /// Loads the configuration without creating any folder, not even for in-memory storage.
     pub fn load(args: ServerArgs) -> Result<Self, ConfigError> {
         Self::load_with(args, None, &mut || Ok(std::env::temp_dir().join("conclave-in-memory")))
     }
 
-    /// `dev`: the TLS that `server -dev` has prepared.
+    /// Loads the configuration. `dev` is the TLS setup that `server -dev` has prepared, and `temporary`
+    /// creates the data directory for in-memory storage.
     pub fn load_with(
         args: ServerArgs,
         dev: Option<ApiTls>,
@@ -197,6 +201,7 @@ impl Config {
                  operator recover' makes one node a cluster",
             ));
         }
+
         let mut declared = Declared::of(&args.config, network)?;
         variables.apply(&mut declared)?;
         for flag in &args.unused.0 {
@@ -204,6 +209,7 @@ impl Config {
                 if flag.starts_with("log-") { declared::NO_LOG_FILE } else { "this flag has no effect" };
             declared.warnings.push(format!("-{flag}: {why}"));
         }
+
         let mut settings = args.settings.or(declared.take_settings());
         if let Some(tls) = dev {
             variables.apply_dev(&args.dev, tls, &mut settings, &mut declared)?;
@@ -215,24 +221,28 @@ impl Config {
             }
             declared.warnings.push("storage \"inmem\": this node loses all data when it stops".to_owned());
         }
+
         let only_listener = declared.other_listener.take().filter(|_| declared.listeners.is_empty());
         if let Some(refusal) = declared.other_storage.take().or(only_listener) {
             return Err(refusal);
         }
+
         if declared.is_in_memory {
             settings.data_dir = Some(temporary().map_err(ConfigError)?);
             // No other node ever calls, and servers on neighbouring ports must not collide.
             settings.cluster_listen.get_or_insert(SocketAddr::from(([127, 0, 0, 1], 0)));
         }
+
         apply_proxy_setting(&settings);
         let mut config = Self::complete(settings, declared)?;
         if args.dev.is_on() {
-            // Also those that variables name.
+            // A development server uses no automatic seal, not even one that variables name.
             config.seals.clear();
         }
         Ok(config)
     }
 
+    /// Fills in the defaults, reads the remaining blocks, and checks the result.
     fn complete(mut settings: Settings, declared: Declared) -> Result<Self, ConfigError> {
         let expand = |name: &str, text: Option<String>| {
             let expanded = text.map(|text| declared.network.expand(&text)).transpose();
@@ -245,6 +255,7 @@ impl Config {
         let cluster_listen = settings.cluster_listen.unwrap_or_else(|| listener::cluster_address(&listeners));
         let host = host_name();
         let scheme = if tls == ApiTls::Disabled { "http" } else { "https" };
+
         let join = match (settings.join_addr, settings.join_token) {
             (Some(addr), token) => Some(Join { addr, token: token.map(Secret::new) }),
             (None, None) => None,
@@ -252,16 +263,19 @@ impl Config {
                 return Err(fault("join_token needs join_addr: set it to the API URL of a member"));
             }
         };
+
         let data_dir = settings.data_dir.ok_or_else(|| {
             fault("data_dir is not set: set it, or the path of storage \"raft\", to a folder for the data")
         })?;
         refuse_vaults_data(&data_dir)?;
+
         let mut warnings = declared.warnings;
         let (mut audit_dir, mut devices) = (settings.audit_dir, settings.audit.unwrap_or_default());
         devices.extend(audit::read(declared.audit, &mut audit_dir, &mut warnings)?);
         let mut audit = AuditSettings::complete(audit_dir, settings.audit_file, devices, &data_dir)
             .map_err(|error| ConfigError(error.to_string()))?;
         audit.extra_folders = audit::extra_folders(settings.audit_extra_dirs);
+
         let backup = settings.backup.complete().map_err(|error| ConfigError(format!("backup: {error}")))?;
         let blocks = formation::Blocks {
             retry_join: declared.retry_join,
@@ -273,6 +287,7 @@ impl Config {
             gives_cluster_addr: cluster_addr.is_none() && cluster_listen.ip().is_unspecified(),
             ..formation::read(blocks, &mut warnings)?
         };
+
         let config = Self {
             node_name: settings.node_name.unwrap_or_else(|| host.clone()),
             zone: settings.zone.unwrap_or_default().trim().to_owned(),
@@ -326,6 +341,7 @@ impl Config {
             mount_defaults: declared.mount_defaults,
             warnings,
         };
+
         config.check()?;
         Ok(config)
     }
@@ -357,7 +373,7 @@ impl Config {
         Ok(())
     }
 
-    /// Host of the API's URL, for the certificate.
+    /// Returns the host of `api_addr`, as a certificate names it.
     pub fn api_host(&self) -> &str {
         let rest = self.api_addr.split_once("://").map_or(self.api_addr.as_str(), |(_, rest)| rest);
         let authority = rest.split('/').next().unwrap_or(rest);
@@ -368,7 +384,7 @@ impl Config {
     }
 }
 
-/// The seals of a configuration file or folder, which need not be complete otherwise.
+/// Reads only the seals from a configuration file or folder. The rest of the configuration may be incomplete.
 pub fn seals_in(path: &Path) -> Result<Vec<seal::Seal>, ConfigError> {
     let mut declared = Declared::of(&[path.to_owned()], Network::EXAMPLE)?;
     let settings = declared.take_settings();
@@ -376,7 +392,8 @@ pub fn seals_in(path: &Path) -> Result<Vec<seal::Seal>, ConfigError> {
     seal::read(declared.seals, settings.seal_key_file, &mut Vec::new())
 }
 
-/// It holds for the whole process, as the variables do: also for the commands that open a node's seals.
+/// Applies `proxy_from_environment`. Like the proxy variables, the setting affects the whole process,
+/// including the commands that open a node's seals.
 fn apply_proxy_setting(settings: &Settings) {
     if settings.proxy_from_environment == Some(false) {
         conclave_cloud::http::disable_proxies();
@@ -387,7 +404,8 @@ fn fault(message: &str) -> ConfigError {
     ConfigError(message.to_owned())
 }
 
-/// A node beside Vault's data would look like a Vault that has lost all its secrets.
+/// Fails if `data_dir` holds the data of Vault or OpenBao. A node that started there would look like a Vault
+/// that has lost all its secrets.
 fn refuse_vaults_data(data_dir: &Path) -> Result<(), ConfigError> {
     let Some(found) = VAULTS_DATA.iter().find(|name| data_dir.join(name).exists()) else { return Ok(()) };
     Err(ConfigError(format!(
@@ -397,11 +415,12 @@ fn refuse_vaults_data(data_dir: &Path) -> Result<(), ConfigError> {
     )))
 }
 
-/// Vault's `cluster_addr` is a URL, whose scheme has no meaning.
+/// Reduces a `cluster_addr` that is given as a URL, as in Vault, to `host:port`. The scheme has no meaning.
 fn host_and_port(given: String, default_port: u16) -> String {
     let Some(rest) = given.strip_prefix("https://").or_else(|| given.strip_prefix("http://")) else {
         return given;
     };
+
     let authority = rest.split('/').next().unwrap_or(rest);
     let has_port = authority.contains(':') && !authority.ends_with(']');
     if has_port || authority.is_empty() {

@@ -17,12 +17,12 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const OLDEST: u32 = *format::READ.start();
 const NEWEST: u32 = *format::READ.end();
 
-/// The format that this node's data directory is marked with. Every member reads it.
+/// The format that this node's data directory is marked with. Every member can read that format.
 pub(super) struct AdoptedFormat {
     number: AtomicU32,
-    /// The newest that the configuration allows.
+    /// The newest format that the configuration allows.
     allowed: u32,
-    /// Locked while it is being marked.
+    /// The data directory. The lock is held while the directory is being marked.
     directory: Mutex<PathBuf>,
     first_inquiry: OnceCell<()>,
 }
@@ -43,7 +43,8 @@ impl AdoptedFormat {
         self.number.load(Ordering::Acquire)
     }
 
-    /// What this node tells the others that it reads. So one node keeps all of them at an older format.
+    /// Returns the newest format that this node claims to read. So one node's `max_storage_format` keeps all
+    /// members at an older format.
     pub fn target(&self) -> u32 {
         self.allowed.max(self.get())
     }
@@ -71,12 +72,14 @@ impl AdoptedFormat {
 }
 
 impl Cluster {
-    /// Whether all members know what came with the format `since`, as the data directory or they themselves say.
+    /// Whether all members support the format `since`. Asks them, unless the data directory's mark already
+    /// shows it.
     pub async fn all_support_format(&self, since: u32) -> bool {
         self.format.get() >= since || self.inquire_format().await >= since
     }
 
-    /// Refuses a request that would store what came with the format `since`, unless all members know that.
+    /// Fails unless all members support the format `since`. Requests call this before they store anything
+    /// that needs that format.
     pub async fn require_format(&self, since: u32) -> Result<(), Failure> {
         if self.all_support_format(since).await {
             return Ok(());
@@ -97,12 +100,14 @@ impl Cluster {
         self.format.get()
     }
 
-    /// Whether a member has yet to learn that all read the newest format. It could not do so after the loss of those who know.
+    /// Whether the member with this `status` has yet to learn that all members read the newest format. It
+    /// could not learn that any more if the members that know it were lost.
     pub fn lags_in_format(&self, status: &StatusResponse) -> bool {
         self.format.get() == NEWEST && status.adopted_format < NEWEST
     }
 
-    /// A new data directory has the oldest format. Without this, its node's first writes would be planned as during an upgrade.
+    /// Asks the members for their format, once, if this node still has the oldest. A new data directory has
+    /// the oldest format, so its node's first writes would otherwise be planned as during an upgrade.
     pub async fn learn_format(&self) {
         if self.format.get() == OLDEST {
             let inquire = async || {
@@ -114,25 +119,31 @@ impl Cluster {
 
     /// Asks the members for the newest format that all of them read, and adopts it if it is the target.
     async fn inquire_format(&self) -> u32 {
+        // Ask the leader first.
         let mut members = self.members();
         members.sort_by_cached_key(|member| Some(member.node_id) != self.leader());
-        // A node that joins first reads memberships from before its time, which may lack a node of an earlier release.
+
+        // A joining node first sees memberships from before it was added, which may lack a node of an earlier
+        // release.
         let is_current = members.iter().any(|member| member.node_id == self.node_id);
         let mut common = if is_current { NEWEST } else { OLDEST };
         for member in &members {
             let status = self.status_of(member.node_id, Instant::now() + TIMEOUT).await.unwrap_or_default();
-            // That member has heard from all, so none has to be reached again.
+            // That member has already heard from all members, so the others need not be asked.
             if status.adopted_format >= NEWEST {
                 common = NEWEST;
                 break;
             }
+
             // In the middle of an upgrade, a new node gets its vote only with the format that the others have.
             if status.adopted_format > self.format.get() && !self.fence.is_fenced() {
                 self.format.adopt(status.adopted_format).await;
             }
-            // A member that does not answer, or reports no format, may read only the first.
+
+            // A member that does not answer, or reports no format, is assumed to read only the oldest.
             common = common.min(status.storage_format.max(OLDEST));
         }
+
         if common >= self.format.target() && !self.fence.is_fenced() {
             self.format.adopt(common).await;
         }

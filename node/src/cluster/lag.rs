@@ -1,7 +1,7 @@
 //! How far each member is behind, from the rounds in which this node asks all for their status (`task/contact.rs`).
 //!
-//! A member is compared with what was committed in *earlier* rounds. So entries that are on their way are no lag, and no two
-//! clocks are compared.
+//! A member is compared with what was committed in *earlier* rounds. So entries in transit do not count as
+//! lag, and the clocks of different nodes are never compared.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,15 +18,15 @@ const MARKS_MAX: usize = 1024;
 pub struct Lag {
     /// Committed entries that the member has not applied.
     pub entries: u64,
-    /// How long this node has known of the oldest of them.
+    /// How long this node has known that the oldest of these entries is committed.
     pub time: Duration,
 }
 
 #[derive(Default)]
 pub struct Lags {
-    /// Committed indexes, rising, each with the round that saw it first.
+    /// Committed indexes in rising order, each with the start of the round that first saw it.
     marks: Vec<(u64, Instant)>,
-    /// Each member's applied index, and its lag with that.
+    /// Each member's applied index, and the lag that was computed from it.
     members: BTreeMap<u64, (u64, Lag)>,
 }
 
@@ -46,8 +46,10 @@ impl Lags {
         if self.marks.last().is_none_or(|(index, _)| *index < committed) {
             self.marks.push((committed, round));
         }
+
         if self.marks.len() > MARKS_MAX {
-            // The first mark that a member lacks stays, so the lag of one that stands still keeps growing.
+            // Drop every second mark of the older half. The first mark that a member lacks stays, so that the
+            // lag of a stalled member keeps growing.
             let is_needed = |at: usize| {
                 let before = self.marks[at - 1].0..self.marks[at].0;
                 self.members.values().any(|(applied, _)| before.contains(applied))
@@ -59,13 +61,14 @@ impl Lags {
 }
 
 impl Cluster {
-    /// To be called when all `others` have been asked, in a round that began at `round`.
+    /// Updates each member's lag. Call it after all `others` were probed, in the round that began at `round`.
     pub fn measure_lags(&self, round: Instant, others: &[u64]) {
         let own_epoch = number_of(self.raft_metrics().current_term);
         let mut committed = self.reader.durable_index();
         let mut lags = self.contacts.lags.lock();
         lags.members.retain(|node_id, _| others.contains(node_id));
         lags.measure(round, self.node_id, committed);
+
         for &node_id in others {
             let Some(contact) = self.contacts.of(node_id) else { continue };
             let Some((_, applied)) = contact.applied.filter(|(epoch, _)| *epoch == own_epoch) else {
@@ -78,15 +81,16 @@ impl Cluster {
             if !contact.missed || contact.is_dead() {
                 lags.measure(round, node_id, applied);
             } else if !contact.is_reached() {
-                // Others hear it, so it may well follow.
+                // Only other nodes hear the member. It may well be keeping up, so its lag is unknown.
                 lags.members.remove(&node_id);
             }
         }
+
         lags.mark(round, committed);
     }
 
-    /// Of a dead member, by its last answer. `None` if it has given this node none, or if this node is cut off and so cannot
-    /// know what is committed.
+    /// Returns a member's lag. A dead member's lag is computed from its last answer. Returns `None` if the
+    /// member has not answered this node, or if this node is cut off and so cannot know what is committed.
     pub fn lag_of(&self, node_id: u64) -> Option<Lag> {
         let (_, lag) = *self.contacts.lags.lock().members.get(&node_id)?;
         (!self.is_cut_off()).then_some(lag)

@@ -1,4 +1,5 @@
-//! Gathers which secrets this node's clients have read, and commits that now and then: reads stay off the log.
+//! Gathers which secrets this node's clients have read, and commits that periodically, so that a read needs
+//! no log entry of its own.
 
 use std::collections::HashSet;
 use std::hash::BuildHasher as _;
@@ -13,7 +14,8 @@ use parking_lot::Mutex;
 use super::Cluster;
 use crate::failure::Failure;
 
-/// For each processor: secrets that are known to be noted in this hour, and reads that wait to be committed.
+/// Limits per processor: on the secrets remembered as noted in this hour, and on the reads that wait to be
+/// committed.
 const NOTED_MAX: usize = 500_000;
 const PENDING_MAX: usize = 200_000;
 /// Reads in one transaction.
@@ -22,14 +24,15 @@ const BATCH: usize = 512;
 #[derive(Default)]
 pub struct LastReads {
     gathered: PerCpu<Mutex<Gathered>>,
-    /// The reads that the last commit has left. Its lock lets one commit run at a time.
+    /// The reads that the last commit left over. The lock lets only one commit run at a time.
     uncommitted: tokio::sync::Mutex<Vec<Read>>,
 }
 
 #[derive(Default)]
 struct Gathered {
     hour_ms: u64,
-    /// Hashes, so that all reads but a secret's first allocate nothing.
+    /// The secrets that were noted in this hour. They are kept as hashes, so that only a secret's first read
+    /// allocates.
     noted: HashSet<u64>,
     pending: Vec<Read>,
 }
@@ -41,6 +44,7 @@ impl LastReads {
             gathered.hour_ms = hour_ms;
             gathered.noted.clear();
         }
+
         let hash = gathered.noted.hasher().hash_one((mount_uuid, path));
         if gathered.pending.len() < PENDING_MAX && gathered.noted.insert(hash) {
             gathered.pending.push(Read { mount_uuid: mount_uuid.to_owned(), path: path.to_owned(), hour_ms });
@@ -49,7 +53,7 @@ impl LastReads {
 }
 
 impl Cluster {
-    /// Commits the reads that were gathered. What fails, or is cancelled, is left for the next time.
+    /// Commits the gathered reads. If that fails or is cancelled, the remaining reads wait for the next call.
     pub async fn commit_last_reads(&self) {
         let mut reads = self.last_reads.uncommitted.lock().await;
         for gathered in self.last_reads.gathered.iter() {
@@ -60,6 +64,7 @@ impl Cluster {
         if reads.is_empty() || self.is_cut_off() || !self.all_support_format(trash::SINCE_FORMAT).await {
             return;
         }
+
         // Of two reads of a secret, a later hour must be written last.
         run_blocking(|| reads.sort_unstable());
         reads.dedup();
@@ -76,7 +81,7 @@ impl Cluster {
         reads.shrink_to_fit();
     }
 
-    /// `false`: the mounts have changed meanwhile.
+    /// Commits one batch of reads. Returns `false` if it conflicted because the mounts changed meanwhile.
     async fn commit_batch(&self, reads: &[Read]) -> Result<bool, Failure> {
         self.refresh_keys()?;
         let unsealed = self.seal.unsealed().ok_or(Failure::Sealed)?;

@@ -1,9 +1,9 @@
 //! Runs decisions that read very many records, such as listing a large folder, so that they do not block
 //! other requests on the same thread.
 //!
-//! Each decision starts on the request's own thread. One that reads too many records is aborted there and run
-//! again separately, on a limited share of the processors. So is one that computes for long, such as an RSA signature,
-//! or that opens a large record.
+//! Each decision starts on the request's own thread. If it reads too many records, it is aborted there and
+//! run again separately, on a limited share of the processors. The same happens to a decision that computes
+//! for long, such as an RSA signature, or that opens a large record.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -16,13 +16,15 @@ use conclave_runtime::blocking::run_blocking;
 use crate::failure::Failure;
 use crate::fair::{Caller, Queues, Resource};
 
-/// Steps of a decision that hold up no request noticeably: about a millisecond.
+/// The steps that a decision may take on the request's thread. They take about a millisecond, which delays no
+/// other request noticeably.
 pub const STEPS_MAX: usize = 500;
 
-/// A record of this size takes as long to open and to send as all those steps.
+/// A record of this size takes as long to open and to send as `STEPS_MAX` steps.
 const LARGE_RECORD_BYTES: usize = 128 * 1024;
 
-/// Runs `read` when it is the caller's turn, while others take over the other work of its thread.
+/// Waits for the caller's turn at `resource` and runs `read`, while another thread takes over this thread's
+/// other tasks.
 pub async fn run<T>(
     queues: &Queues,
     resource: Resource,
@@ -33,7 +35,7 @@ pub async fn run<T>(
     run_blocking(read)
 }
 
-/// A view for so many steps.
+/// A view whose reads fail once a decision has taken too many steps.
 pub struct StepLimitedView<'a> {
     view: &'a dyn View,
     steps_left: Cell<usize>,
@@ -45,7 +47,8 @@ impl<'a> StepLimitedView<'a> {
         Self { view, steps_left: Cell::new(steps_max), excess: Cell::new(None) }
     }
 
-    /// Set if the limit was exceeded; the decision must then be discarded.
+    /// Returns the resource on which the decision exceeded its limit, if it did. The decision must then be
+    /// discarded.
     pub fn excess(&self) -> Option<Resource> {
         self.excess.get()
     }

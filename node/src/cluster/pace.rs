@@ -8,10 +8,10 @@ use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
 use super::Cluster;
 
-/// A task keeps its short pause for so long after a change.
+/// How long after a change a task keeps using its short pause.
 const IDLE_AFTER: Duration = Duration::from_secs(3);
 
-/// Sleeps until a multiple of `period` since the start of Raft, which is half a period away at least.
+/// Sleeps until the next multiple of `period` since the start of Raft that is at least half a period away.
 pub fn tick(cluster: &Cluster, period: Duration) -> Sleep {
     sleep_until(next_tick(cluster.started, period))
 }
@@ -28,7 +28,7 @@ pub struct Pace<'a> {
     idle_period: Duration,
     applied: watch::Receiver<u64>,
     sealed: watch::Receiver<bool>,
-    /// The applied index, the leader, and whether the node was sealed.
+    /// The applied index, the leader, and whether the node was sealed, as of the last wait.
     seen: Option<(u64, Option<u64>, bool)>,
     idle_from: Instant,
 }
@@ -51,18 +51,21 @@ impl<'a> Pace<'a> {
         self.idle_from = Instant::now() + IDLE_AFTER;
     }
 
-    /// The cluster's time before which the next round begins. Work that falls due earlier needs [`Pace::stay_active`].
+    /// Returns a cluster time before which the next round will begin. Work that falls due earlier needs
+    /// [`Pace::stay_active`].
     pub fn horizon_ms(&self) -> u64 {
         self.cluster.now_ms() + 2 * self.idle_period.as_millis() as u64
     }
 
-    /// Waits for the next round: for the short pause, or in an idle cluster for a change or the next tick.
+    /// Waits for the next round. After a recent change that takes the short pause. In an idle cluster it
+    /// takes until the next change or tick.
     pub async fn wait(&mut self) {
         let leader = self.cluster.leader();
         let present = (*self.applied.borrow_and_update(), leader, *self.sealed.borrow_and_update());
         if self.seen.replace(present) != Some(present) {
             self.stay_active();
         }
+
         if Instant::now() < self.idle_from {
             return sleep(self.pause).await;
         }

@@ -1,4 +1,4 @@
-//! Joins storage's view of the state to the one that the rules read.
+//! Adapts storage's view of the state to the `View` that the rules read.
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -22,10 +22,11 @@ pub(super) struct Replica<'a> {
     pub faults: &'a Faults,
     pub seal: &'a SealState,
     pub clock: &'a ClusterClock,
-    /// The reader has named its time.
+    /// Whether the reader has given its own time to read at.
     pub has_own_time: bool,
     pub format: u32,
-    /// The slot that is read: the one in use, once it is known.
+    /// The slot that is read. Unless the reader chose one, the slot in use is looked up when it is first
+    /// needed.
     pub slot: Cell<Option<Slot>>,
 }
 
@@ -41,8 +42,9 @@ impl Replica<'_> {
         if let Some(slot) = self.slot.get() {
             return Ok(slot);
         }
+
         let key = [Kind::RestoreMarker.byte()];
-        // Most clusters have none, and a stamp is quicker to look up.
+        // Most clusters have no marker, and a stamp is quicker to look up than a record.
         let marker = if self.stamp(&key)?.is_some() { self.get(&key)? } else { None };
         let slot = Slot::in_use(marker.as_ref().map(|marker| &marker.sealed[..]));
         self.slot.set(Some(slot));
@@ -57,7 +59,8 @@ impl View for Replica<'_> {
 
     fn clock_jump(&self) -> ClockJump {
         let ahead_ms = self.clock.excessive_jump_ms(self.view.time_ms());
-        // Only a promotion does that without a leader. It asks for the rights of the past.
+        // Only a promotion reads at its own time without a leader. It asks for the rights that held in the
+        // past, so the jump is ignored.
         let ahead_ms = ahead_ms.filter(|_| !self.has_own_time || self.clock.led_ms().is_some());
         ahead_ms.map(|ahead_ms| super::clock::for_rules(self, ahead_ms)).unwrap_or_default()
     }
@@ -104,7 +107,7 @@ impl View for Replica<'_> {
 struct ReplicaCursor<'a> {
     cursor: conclave_storage::Cursor<'a>,
     replica: &'a Replica<'a>,
-    /// The stored key that the cursor stands at; empty: none.
+    /// The stored key that the cursor is at. Empty if it is at no record.
     last_key: Vec<u8>,
 }
 
@@ -115,6 +118,7 @@ impl Cursor for ReplicaCursor<'_> {
             // Scans mostly ask for the very next record, and a step is much cheaper than a seek.
             let is_next = !last_key.is_empty() && stored_key.strip_suffix(&[0]) == Some(last_key.as_slice());
             let found = if is_next { cursor.advance() } else { cursor.seek(stored_key) };
+
             last_key.clear();
             if let Ok(Some((key, _))) = &found {
                 last_key.extend_from_slice(key);

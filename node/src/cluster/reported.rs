@@ -5,7 +5,8 @@ use parking_lot::Mutex;
 
 use crate::metrics;
 
-/// Activities that wait while there is no leader; and at the leader, to be judged.
+/// The most activities that may wait: at a member while there is no leader, and at the leader until they are
+/// checked.
 pub const WAITING_MAX: usize = 20_000;
 
 /// The name of this work in logs and metrics.

@@ -8,7 +8,7 @@ use crate::raft::membership::guard::{SYNC_HUNG, SYNC_SLOW};
 
 /// A link with such round trips is long. The alert rules that are shipped have the same threshold.
 const ROUND_TRIP_LONG: Duration = Duration::from_millis(50);
-/// The same for lag.
+/// A lag of this duration is long. The shipped alert rules have this threshold too.
 const LAG_LONG: Duration = Duration::from_secs(10);
 
 pub struct Warning {
@@ -18,7 +18,8 @@ pub struct Warning {
 }
 
 impl Cluster {
-    /// What a member's log syncs take; `None`: it is not reached, or runs a release that does not say.
+    /// Returns how long a member's log syncs take, or `None` if it is not reached or its release does not
+    /// report that.
     pub fn sync_latency_of(&self, node_id: u64) -> Option<Duration> {
         if node_id == self.node_id {
             return Some(self.sync_latency());
@@ -43,9 +44,11 @@ impl Cluster {
 
     pub fn warnings_of(&self, node_id: u64) -> Vec<Warning> {
         let disk = self.sync_latency_of(node_id).and_then(of_disk);
-        // Between zones, distance is intended.
+
+        // Long links between zones are intended, so they cause no warning.
         let (mut links, remote) = (self.round_trips_of(node_id), self.remote_from(node_id));
         links.retain(|(name, _)| !remote.contains(name));
+
         let answers = node_id == self.node_id || self.contacts.is_reached(node_id);
         let lag = self.lag_of(node_id).filter(|_| answers).and_then(of_lag);
         [disk, of_links(&links), lag].into_iter().flatten().collect()

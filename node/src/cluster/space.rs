@@ -1,8 +1,9 @@
 //! Whether the cluster has room for more data. All disks fill together, so writes must be refused before the nodes stop.
 //!
-//! Each node reports its *headroom*: its free space, less what storage may need for a moment. The cluster goes by the majority that has
-//! most, so that one small disk stops no client. A writer can fill a disk between two reports, so each is turned into a limit on the
-//! bytes that the log may take from then on.
+//! Each node reports its *headroom*: its free space, less what storage may need temporarily. The majority
+//! with the most headroom decides, so that one small disk stops no client. A writer can fill a disk between
+//! two reports, so each report is turned into a limit on the bytes that may be appended to the log from then
+//! on.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -12,11 +13,13 @@ use parking_lot::Mutex;
 
 use super::Cluster;
 
-/// The headroom that a written byte may take: in log and state, and for the compaction of each.
+/// How many bytes of headroom one written byte may take: in the log, in the state, and in the compaction of
+/// each.
 const AMPLIFICATION: i64 = 4;
-/// Measurements whose place in the log is remembered. Reports are a few of them old.
+/// How many measurements have their log position remembered. The members' reports are a few measurements old.
 const POSITIONS_MAX: usize = 8;
-/// Measurements after which this node knows whether the others' disks are full too.
+/// How many measurements must find this node's disk full before it knows whether the others' disks are full
+/// too.
 const FULL_ROUNDS: u64 = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,7 +70,8 @@ impl SpaceLimits {
         *self.own.lock()
     }
 
-    /// Whether this node's disk is full, and the others go on writing, so that it will stop. If all are full, all go on serving.
+    /// Whether this node's disk is full while the others go on writing, so that this node will stop. If all
+    /// disks are full, all nodes go on serving.
     pub fn is_full_alone(&self) -> bool {
         self.full_rounds.load(Ordering::Relaxed) >= FULL_ROUNDS
             && self.majority_has_room.load(Ordering::Relaxed)
@@ -83,20 +87,25 @@ impl Cluster {
         (appended >= self.space.low_at.load(Ordering::Relaxed)).then_some(Shortage::Low)
     }
 
-    /// Sets the limits anew, from this node's measurement and the last reports of the others.
+    /// Recomputes the limits from this node's measurement and the last reports of the other voters.
     pub fn note_space(&self, own: DiskSpace, is_full: bool) {
         let limits = &self.space;
         *limits.own.lock() = Some(own);
         let mut positions = limits.positions.lock();
         positions.push_front((own.applied_index, self.reader.log_size().appended_bytes()));
         positions.truncate(POSITIONS_MAX);
+
         let voters = self.membership.voters();
         let report_of = |voter: &u64| match self.contacts.of(*voter) {
             _ if *voter == self.node_id => Some(Some(own)),
             contact => contact.filter(|contact| contact.is_reached()).map(|contact| contact.disk_space),
         };
-        // `None`: an earlier release, which does not say.
+        // A report is `None` if the voter runs an earlier release, which does not report its space.
         let reports: Vec<Option<DiskSpace>> = voters.iter().filter_map(report_of).collect();
+
+        // Each report gives a limit: the bytes that had been appended when it was made, plus what fits into
+        // the space that was left. The highest limit that a majority can meet counts. If less than a majority
+        // has reported, the lowest limit counts.
         let limit = |left: fn(&DiskSpace) -> i64| {
             let of_report = |report: &DiskSpace| {
                 let then =
@@ -112,6 +121,7 @@ impl Cluster {
             .low_at
             .store(limit(|disk| disk.headroom_bytes.saturating_sub(disk.margin_bytes)), Ordering::Relaxed);
         limits.full_at.store(limit(|disk| disk.headroom_bytes), Ordering::Relaxed);
+
         limits.majority_has_room.store(self.shortage().is_none(), Ordering::Relaxed);
         let full_rounds = if is_full { limits.full_rounds.load(Ordering::Relaxed) + 1 } else { 0 };
         limits.full_rounds.store(full_rounds, Ordering::Relaxed);

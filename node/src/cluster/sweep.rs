@@ -21,16 +21,17 @@ use crate::registry::{METHODS, RECORD_TYPES};
 
 /// Records that one transaction deletes.
 const PIECE_DELETES: usize = 1000;
-/// Pieces of one round: clients' requests go on beside it.
+/// The most deleting transactions in one round, so that clients' requests are not crowded out.
 const PIECES_PER_ROUND_MAX: usize = 4;
-/// An empty slot is looked at again after so long: a restore may begin and fail between two rounds.
+/// How long to wait before an empty slot is checked again. A restore may begin and fail unnoticed between two
+/// rounds.
 const EMPTY_PAUSE: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
 pub struct Sweep {
     /// The revision of the restore marker that the other fields refer to.
     marker: u64,
-    /// How far the records are deleted.
+    /// The key at which deletion continues.
     from: Vec<u8>,
     found_empty: Option<Instant>,
 }
@@ -55,6 +56,7 @@ impl Sweep {
             }
             *self = Self { marker: marker.revision, ..Self::default() };
         }
+
         record_recoveries(cluster, &marker).await?;
         for _ in 0..PIECES_PER_ROUND_MAX {
             let Some(piece) = self.next(cluster, &marker)? else { break };
@@ -66,6 +68,7 @@ impl Sweep {
         Ok(())
     }
 
+    /// Plans the next transaction of deletions. Returns `None` if the spare slot is empty or still needed.
     fn next(&mut self, cluster: &Cluster, marker: &RestoreMarker) -> Result<Option<Txn>, Error> {
         let guards = [slot::note_key(), kept_state_key()];
         for key in &guards {
@@ -78,6 +81,7 @@ impl Sweep {
         if self.found_empty.is_some_and(|at| at.elapsed() < EMPTY_PAUSE) {
             return Ok(None);
         }
+
         let (spare, nothing) = (marker.slot.other(), &mut VecDeque::new());
         let mut txn = cluster
             .view_of(spare, |view| slot::overwrite(spare, view, &mut self.from, nothing, PIECE_DELETES))?;
@@ -85,17 +89,20 @@ impl Sweep {
             (self.from, self.found_empty) = (Vec::new(), Some(Instant::now()));
             return Ok(None);
         }
+
         txn.require(plain_key(Kind::RestoreMarker), marker.revision);
         guards.into_iter().for_each(|key| txn.require(key, 0));
         Ok(Some(txn))
     }
 }
 
-/// Only the recovered node's directory knows of a recovery, and any node may get a backup that is newer than what was left.
+/// Copies this node's recoveries into the replicated lineage. Only the recovered node's data directory knows
+/// of a recovery, but any node may be asked to restore a backup that is newer than the recovered state.
 async fn record_recoveries(cluster: &Cluster, marker: &RestoreMarker) -> Result<(), Failure> {
     if cluster.recoveries.is_empty() || !marker.is_whole() {
         return Ok(());
     }
+
     let (lineage, format) = cluster.optimistic_now(|view, _| (Lineage::load(view), view.format()));
     let (mut lineage, mut txn) = (lineage?, Txn::default());
     if format >= format::HISTORY
@@ -108,8 +115,9 @@ async fn record_recoveries(cluster: &Cluster, marker: &RestoreMarker) -> Result<
     Ok(())
 }
 
-/// A node of an earlier release switches slots without a merge, and leaves it to the leader to carry over leases, rotated passwords
-/// and revoked certificates. During an upgrade, that may be this node.
+/// Carries leases, rotated passwords and revoked certificates over from the state that a restore replaced, if
+/// a node of an earlier release made that restore. Such a node switches slots without a merge, and leaves
+/// this work to the leader, which during an upgrade may be this node.
 ///
 /// # Errors
 /// The node is sealed, the cluster has no leader, or a record has changed meanwhile: call it again.
@@ -123,6 +131,7 @@ pub async fn merge_after_earlier_release(cluster: &Cluster) -> Result<(), Failur
     if is_merged || !is_whole || !marker.is_whole() {
         return Ok(());
     }
+
     let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
     let mode = Mode { is_known: !marker.is_foreign(), served_since: marker.revision, ..Mode::default() };
     let mut merger = cluster.plan(&unsealed, |ctx| Merger::new(ctx, RECORD_TYPES, METHODS, mode, None))?;
@@ -146,6 +155,7 @@ pub async fn merge_after_earlier_release(cluster: &Cluster) -> Result<(), Failur
             }
             planned => planned?,
         };
+
         if !txn.is_empty()
             && matches!(cluster.propose_stored(marker.map_txn(txn)).await?, Outcome::Conflict { .. })
         {

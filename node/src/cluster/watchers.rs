@@ -4,7 +4,8 @@
 //! applied changes -> one task opens each, once -> the watchers that asked for it -> each judges by the rights of its caller
 //! ```
 //!
-//! The task runs while anybody watches. A watcher that begins in the past catches up by itself, and then joins the others.
+//! The task runs while there are watchers. A watcher that starts at an earlier position first catches up by
+//! itself, and then joins the others.
 
 use std::sync::{Arc, Weak};
 
@@ -34,13 +35,14 @@ pub const WATCHED_KINDS: &[u8] = &{
 pub const WATCHERS_MAX: usize = 10_000;
 /// Changes that are opened in one go.
 const CHANGES_AT_ONCE: usize = 64;
-/// Events that wait for one watcher. One that is slower has to resume.
+/// How many events may wait for one watcher. A watcher that falls further behind is dropped and has to
+/// resume.
 const EVENTS_WAITING: usize = 256;
 
 #[derive(Clone)]
 pub struct Filter {
     pub pattern: TypePattern,
-    /// Only of the secret at this path, and of those below it.
+    /// If set, only events for the secret at this path and for secrets below it match.
     pub path: Option<String>,
 }
 
@@ -50,7 +52,7 @@ impl Filter {
         self.matches(event) || of_referrers.as_ref().is_none_or(|events| self.among(events).next().is_some())
     }
 
-    /// Those that it matches, of events in the order of their paths.
+    /// Returns the matching ones of `events`, which must be sorted by path.
     pub fn among<'e>(&'e self, events: &'e [Event]) -> impl Iterator<Item = &'e Event> {
         let path = self.path.as_deref().unwrap_or_default();
         let later = events[events.partition_point(|event| event.data_path.as_str() < path)..].iter();
@@ -69,7 +71,8 @@ impl Filter {
 pub enum Notification {
     Event {
         event: Event,
-        /// For the secrets that refer to the changed one, in the order of their paths. `None`: they are too many.
+        /// The events for the secrets that refer to the changed secret, sorted by path. `None` if there are
+        /// too many.
         of_referrers: Option<Vec<Event>>,
     },
     /// Any secret may have changed: a backup was restored.
@@ -93,26 +96,29 @@ struct Inner {
     watchers: Vec<Watcher>,
     /// The position up to which events were dispatched; `None` while the task does not run.
     dispatched: Option<Position>,
-    /// The node stops.
+    /// Whether the node is stopping.
     is_closed: bool,
 }
 
 #[derive(Default)]
 pub struct Watchers(Mutex<Inner>);
 
-/// The next step of a watcher that begins.
+/// What a new watcher must do next.
 pub enum Step {
     /// Events that were dispatched before the watcher came. Join again from the position.
     CatchUp(Vec<Message>, Position),
     /// All later events arrive here. The channel closes if this node would have to skip one.
     Follow(mpsc::Receiver<Message>),
-    /// Changes behind the position are not kept any more.
+    /// The changes after the watcher's position are no longer kept.
     TooOld,
     /// There are too many watchers, or the node stops.
     Refused,
 }
 
 impl Watchers {
+    /// Registers a watcher for the events after `position`, or first returns a batch of events that it must
+    /// catch up on. Starts the dispatching task if that is not running.
+    ///
     /// # Errors
     /// The node is sealed, or its state cannot be read.
     pub fn join(
@@ -126,10 +132,12 @@ impl Watchers {
         if inner.is_closed {
             return Ok(Step::Refused);
         }
+
         let dispatched = *inner.dispatched.get_or_insert_with(|| {
             tokio::spawn(dispatch(Arc::downgrade(cluster), decode));
             feed.end()
         });
+
         let Ok((changes, end)) = feed.after(position, CHANGES_AT_ONCE) else { return Ok(Step::TooOld) };
         if changes.first().is_some_and(|change| change.at <= dispatched) {
             drop(inner);
@@ -139,18 +147,20 @@ impl Watchers {
                 end,
             ));
         }
+
         if inner.watchers.len() >= WATCHERS_MAX {
             inner.watchers.retain(|watcher| !watcher.sender.is_closed());
             if inner.watchers.len() >= WATCHERS_MAX {
                 return Ok(Step::Refused);
             }
         }
+
         let (sender, receiver) = mpsc::channel(EVENTS_WAITING);
         inner.watchers.push(Watcher { filter: filter.clone(), behind: position, sender });
         Ok(Step::Follow(receiver))
     }
 
-    /// Ends all streams, and lets none begin: the node stops.
+    /// Ends all streams and refuses new ones, because the node is stopping.
     pub fn close(&self) {
         *self.0.lock() = Inner { is_closed: true, ..Inner::default() };
     }
@@ -195,6 +205,7 @@ fn dispatch_some(cluster: &Cluster, decode: Decode) -> Option<bool> {
     let mut inner = cluster.watchers.0.lock();
     let Inner { watchers, dispatched, .. } = &mut *inner;
     watchers.retain(|watcher| !watcher.sender.is_closed());
+
     let end = dispatched.filter(|_| !watchers.is_empty()).and_then(|position| {
         let (changes, end) = cluster.reader.changes().after(position, CHANGES_AT_ONCE).ok()?;
         let opened = opened(cluster, &changes, decode).ok()?;
@@ -206,9 +217,10 @@ fn dispatch_some(cluster: &Cluster, decode: Decode) -> Option<bool> {
         }
         Some((end, !changes.is_empty()))
     });
+
     *dispatched = end.map(|(end, _)| end);
     if end.is_none() {
-        // Each finds out by itself whether it can resume here.
+        // Close all streams. Each watcher finds out by itself whether it can resume at this node.
         watchers.clear();
     }
     end.map(|(_, has_more)| has_more)

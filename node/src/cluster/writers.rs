@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::fair::Caller;
 
-/// One write in so many bytes is attributed: finding its caller takes time.
+/// One write is sampled for every so many written bytes, because finding a write's caller takes time.
 const SAMPLE_BYTES: u64 = 32 * 1024;
 const HALF_LIFE: Duration = Duration::from_secs(10 * 60);
 const WRITERS_MAX: usize = 32;
@@ -22,7 +22,7 @@ pub struct Writer {
     pub is_login: bool,
 }
 
-/// Older writes count less.
+/// How much one writer has written lately. The amounts halve with every `HALF_LIFE`.
 #[derive(Clone)]
 pub struct Volume {
     pub writer: Writer,
@@ -57,6 +57,7 @@ impl Writers {
         if samples == 0 {
             return;
         }
+
         let writer = writer();
         let sampled = (samples * SAMPLE_BYTES) as f64;
         let writes = sampled / bytes as f64;
@@ -74,11 +75,12 @@ impl Writers {
         self.current().iter().find(|known| known.is_of(writer)).map_or(0, |known| known.bytes as u64)
     }
 
-    /// The heaviest first.
+    /// Returns the writers' volumes, the heaviest first.
     pub fn list(&self) -> Vec<Volume> {
         self.current().clone()
     }
 
+    /// Locks the volumes, decays them to the present, and sorts the heaviest first.
     fn current(&self) -> parking_lot::MutexGuard<'_, Vec<Volume>> {
         let mut volumes = self.volumes.lock();
         let now = Instant::now();

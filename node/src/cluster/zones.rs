@@ -9,7 +9,7 @@ use crate::raft::membership::guard::SYNC_HUNG;
 use crate::raft::{Member, Role};
 
 impl Cluster {
-    /// By name. Members without a zone are in none.
+    /// Returns the zones, sorted by name. Members without a zone are left out.
     pub fn zones(&self) -> Vec<Zone> {
         let works = |node_id| {
             self.contacts.of(node_id).is_none_or(|contact| !contact.is_dead())
@@ -18,7 +18,7 @@ impl Cluster {
         zones_of(&self.members(), &self.membership.quorum_sets(), works)
     }
 
-    /// The names of the members that are known to be in another zone than this one.
+    /// Returns the names of the members that are known to be in another zone than the member `node_id`.
     pub fn remote_from(&self, node_id: u64) -> Vec<String> {
         let Some(own) = self.node(node_id).filter(|own| !own.zone.is_empty()) else { return Vec::new() };
         let nodes = self.members().into_iter().map(|member| member.node);
@@ -32,6 +32,7 @@ fn zones_of(members: &[Member], quorum_sets: &[BTreeSet<u64>], works: impl Fn(u6
         let left: BTreeSet<_> = left.map(|member| member.node_id).collect();
         quorum_sets.iter().all(|set| set.intersection(&left).count() > set.len() / 2)
     };
+
     let mut zones = BTreeMap::new();
     for Member { node_id, node, role, .. } in members.iter().filter(|member| !member.node.zone.is_empty()) {
         let zone = zones.entry(&node.zone).or_insert_with(|| Zone {
