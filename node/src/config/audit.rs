@@ -1,6 +1,7 @@
 //! OpenBao's `audit "TYPE" "NAME" { options { ... } }` blocks, which have the options of the API.
 //!
-//! Many files for Vault have `audit "file" { file_path = ... }`, which Vault ignores. Their authors want the device, and get it.
+//! Many files for Vault have `audit "file" { file_path = ... }`, which Vault ignores. Their authors clearly
+//! want the device, so it is enabled here.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -11,7 +12,8 @@ use serde_json::Value;
 use crate::audit::settings::{DeviceSection, Stream, check_device, options};
 use crate::config::{Block, ConfigError};
 
-/// `folder`: the audit folder. Unless it is set, the first file with a whole path chooses it.
+/// Reads the devices that the `audit` blocks declare. `folder` is the audit folder. If it is not set yet, it
+/// becomes the folder of the first file that has an absolute path.
 pub fn read(
     blocks: Vec<Block>,
     folder: &mut Option<PathBuf>,
@@ -22,18 +24,21 @@ pub fn read(
         let r#type = typed.label().unwrap_or_default().to_owned();
         for (mut block, name) in named(typed) {
             let description = block.text("description")?.unwrap_or_default();
-            // The devices of a file are always those of its node.
+            // `local` is accepted and ignored, because devices in a configuration file are always local to
+            // its node.
             block.flag("local")?;
             let mut enabled = Enabled {
                 accessor: String::new(),
                 options: options_of(&mut block, name.is_none())?,
-                // Scripts that were written for Vault go on to enable a device under the name of its type.
+                // Avoid the type as the name, because scripts that were written for Vault go on to enable a
+                // device under that name.
                 name: name.unwrap_or_else(|| format!("config-{type}")),
                 r#type: r#type.clone(),
                 description,
             };
             let idle = options::remove_idle(&mut enabled, true);
             warnings.extend(idle.iter().map(|warning| block.error("", warning).0));
+
             let file = enabled.options.get("file_path").or(enabled.options.get("path"));
             let file = file.filter(|file| Stream::named(file).is_none()).map(Path::new);
             if file.is_some_and(|file| file.starts_with("/dev")) {
@@ -43,6 +48,7 @@ pub fn read(
             if folder.is_none() {
                 *folder = own.clone().filter(|own| own.is_absolute());
             }
+
             let section =
                 options::section(&enabled, folder.as_deref().unwrap_or(Path::new(".")), own.as_slice());
             let checked = section.and_then(|section| {
@@ -58,11 +64,13 @@ pub fn read(
     Ok(sections)
 }
 
-/// By default the folders that images, charts and packages have for audit logs alone.
+/// Returns the additional folders in which audit files may be written. The default is the existing ones among
+/// the folders that images, charts and packages reserve for audit logs.
 pub fn extra_folders(given: Option<Vec<String>>) -> Vec<PathBuf> {
     if let Some(given) = given {
         return given.iter().filter(|folder| !folder.is_empty()).map(PathBuf::from).collect();
     }
+
     let usual = |name: &str| [format!("/{name}/logs"), format!("/{name}/audit"), format!("/var/log/{name}")];
     let usual = ["vault", "openbao", "conclave"].into_iter().flat_map(usual);
     usual.map(PathBuf::from).filter(|folder| folder.is_dir()).collect()
@@ -71,7 +79,7 @@ pub fn extra_folders(given: Option<Vec<String>>) -> Vec<PathBuf> {
 /// The devices in a block, each with its name if it has one.
 fn named(typed: Block) -> Vec<(Block, Option<String>)> {
     let has = |key: &str| typed.keys().iter().any(|own| own == key);
-    // Beside `options`, `path` is the device's name. Else it is the file.
+    // Next to `options`, `path` is the device's name. Otherwise it is the path of the file.
     let is_flat = typed.label() == Some("file") && has("path") && !has("options");
     let name = |block: &Block| block.label().map(|name| name.trim_matches('/').to_owned());
     match typed.clone().by_label("path") {
@@ -82,7 +90,7 @@ fn named(typed: Block) -> Vec<(Block, Option<String>)> {
     }
 }
 
-/// `is_unnamed`: the device's other keys are options too.
+/// Collects a device's options as text. If the device `is_unnamed`, its remaining keys are options too.
 fn options_of(device: &mut Block, is_unnamed: bool) -> Result<BTreeMap<String, String>, ConfigError> {
     let (mut options, mut blocks) = (BTreeMap::new(), device.blocks("options")?);
     for block in blocks.iter_mut().chain(is_unnamed.then_some(device)) {
@@ -94,6 +102,7 @@ fn options_of(device: &mut Block, is_unnamed: bool) -> Result<BTreeMap<String, S
             };
         }
     }
+
     if is_unnamed && options.contains_key("file_path") {
         options.remove("path");
     }

@@ -7,7 +7,8 @@ use conclave_kernel::Error;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-/// A number, a switch or a text, as it stands in the file; a text from flags and the environment.
+/// Parses the value of a flag or variable, which is always text. In a file, a value may also be a number or a
+/// boolean.
 fn text(given: &str) -> Result<Value, Infallible> {
     Ok(Value::String(given.to_owned()))
 }

@@ -1,7 +1,8 @@
 //! A block of a configuration file in HCL, JSON or TOML, which knows its file and lines.
 //!
-//! A getter takes its key out, so that what nobody has read is left over. Getters forgive what Vault forgives:
-//! `"true"` and `1` for `true`, `"30"` for `30`. No message quotes a value, since it may be a secret.
+//! Each getter removes its key, so that the keys that were never read remain. Getters are as lenient as
+//! Vault: they accept `"true"` and `1` for `true`, and `"30"` for `30`. No message quotes a value, since it
+//! may be a secret.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -11,7 +12,7 @@ use conclave_hcl::{Entry, Node};
 use serde_json::Value;
 use toml::de::{DeTable, DeValue};
 
-/// The blocks that have a label, as in `seal "transit" {}`, and the key that stands for it in TOML.
+/// The blocks that have a label, as in `seal "transit" {}`, each with the key that holds the label in TOML.
 const LABELLED: [(&str, &str); 10] = [
     ("audit", "type"),
     ("backend", "type"),
@@ -36,13 +37,13 @@ impl ConfigError {
     }
 }
 
-/// It has no `Debug`: its values may be secrets.
+/// A block of settings, or a whole file. It does not implement `Debug`, because its values may be secrets.
 #[derive(Clone)]
 pub struct Block {
     file: String,
     line: u32,
     is_toml: bool,
-    /// Empty for a whole file.
+    /// The block's name. Empty for a whole file.
     name: String,
     label: Option<String>,
     entries: Vec<Entry>,
@@ -74,12 +75,13 @@ impl Block {
         Self { name: name.to_owned(), label, line, ..Self::of_file(&self.file, self.is_toml, entries) }
     }
 
-    /// `transit` for `seal "transit" {}`. Blocks of a kind that takes a label always have one.
+    /// Returns the label, such as `transit` for `seal "transit" {}`. Blocks of a kind that takes a label
+    /// always have one.
     pub fn label(&self) -> Option<&str> {
         self.label.as_deref()
     }
 
-    /// The keys that nobody has taken yet, each once.
+    /// Returns the keys that have not been taken yet, each once, in the order of their lines.
     pub fn keys(&self) -> Vec<String> {
         let mut entries: Vec<_> = self.entries.iter().map(|entry| (&entry.name, entry.line)).collect();
         entries.sort();
@@ -88,7 +90,8 @@ impl Block {
         entries.into_iter().map(|(name, _)| name.clone()).collect()
     }
 
-    /// Names the file, the line and `key`. For a key that is missing, or `""`, the line is that of the block.
+    /// Creates an error that names the file, the line and `key`. If `key` is missing or empty, the line is
+    /// the block's.
     pub fn error(&self, key: &str, message: impl Display) -> ConfigError {
         let label = self.label.as_ref().map(|label| format!(" {label:?}")).unwrap_or_default();
         let (block, message) = (format!("{}{label}", self.name), message.to_string());
@@ -104,7 +107,8 @@ impl Block {
         warnings.extend(self.keys().iter().map(unknown));
     }
 
-    /// The keys that are left and that one of `patterns` names. Those stand apart by spaces, and may end in `*`.
+    /// Returns the remaining keys that match one of `patterns`. The patterns are separated by spaces, and may
+    /// end in `*`.
     fn matching(&self, patterns: &str) -> Vec<String> {
         let matches = |key: &String| {
             let fits = |pattern: &str| {
@@ -115,7 +119,7 @@ impl Block {
         self.keys().into_iter().filter(matches).collect()
     }
 
-    /// Takes these keys out, each with a warning.
+    /// Takes the keys that match `patterns`, with a warning for each.
     pub(super) fn warn_of(&mut self, patterns: &str, message: &str, warnings: &mut Vec<String>) {
         for key in self.matching(patterns) {
             self.take_all(&key);
@@ -123,7 +127,7 @@ impl Block {
         }
     }
 
-    /// Takes these keys out, and fails if one of them is neither false nor empty.
+    /// Takes the keys that match `patterns`, and fails if a value is neither false nor empty.
     pub(super) fn refuse(&mut self, patterns: &str, message: &str) -> Result<(), ConfigError> {
         for key in self.matching(patterns) {
             let is_off = |value| text_of(value).and_then(|text| flag_of(&text)) == Some(false);
@@ -139,7 +143,8 @@ impl Block {
         taken.filter(|entry| entry.node != Node::Scalar(Value::Null)).collect()
     }
 
-    /// Any value. Two values are an error: the second could hide the one that a reviewer has read.
+    /// Takes a value of any type. Two different values for one key are an error, because the second could
+    /// override the one that a reviewer has read.
     pub fn json(&mut self, key: &str) -> Result<Option<Value>, ConfigError> {
         let mut taken = self.take_all(key);
         let last = taken.pop();
@@ -159,7 +164,7 @@ impl Block {
         convert(value).map(Some).ok_or_else(|| self.error(key, format!("it must be {expected}")))
     }
 
-    /// A text. A number or a boolean is taken as its text.
+    /// Takes a string. A number or a boolean is converted to text.
     pub fn text(&mut self, key: &str) -> Result<Option<String>, ConfigError> {
         self.convert(key, "a text", text_of)
     }
@@ -172,14 +177,14 @@ impl Block {
         self.convert(key, "a whole number, 0 or more", |value| text_of(value)?.trim().parse().ok())
     }
 
-    /// A number counts seconds.
+    /// Takes a duration. A plain number means seconds.
     pub fn duration(&mut self, key: &str) -> Result<Option<Duration>, ConfigError> {
         self.convert(key, "a duration such as \"90s\" or \"24h\"", |value| {
             conclave_proto::duration::parse(text_of(value)?.trim()).ok()
         })
     }
 
-    /// A list, or one text with commas.
+    /// Takes a list of strings, which may also be written as one comma-separated string.
     pub fn texts(&mut self, key: &str) -> Result<Option<Vec<String>>, ConfigError> {
         self.convert(key, "a list of texts", |value| match value {
             Value::Array(items) => items.into_iter().map(text_of).collect(),
@@ -190,7 +195,7 @@ impl Block {
         })
     }
 
-    /// All blocks of this name, in their order.
+    /// Takes all blocks called `key`, in order.
     pub fn blocks(&mut self, key: &str) -> Result<Vec<Self>, ConfigError> {
         let mut blocks = Vec::new();
         for Entry { line, node, .. } in self.take_all(key) {
@@ -216,6 +221,8 @@ impl Block {
         if let Some(nested) = nested.filter(|nested| !self.is_toml && !nested.is_empty()) {
             return Ok(nested.concat());
         }
+
+        // Without a level of nesting, the label must be the value of `label_key`.
         self.label = Some(self.text(label_key)?.ok_or_else(|| match self.is_toml {
             true => self.error(label_key, "it is not set"),
             false => self.error("", format!("its {label_key} is missing: write it in quotes before the {{")),
@@ -245,7 +252,7 @@ fn text_of(value: Value) -> Option<String> {
     }
 }
 
-/// A boolean as Vault spells it. The empty text is false.
+/// Parses a boolean as Vault does. The empty string is false.
 pub(super) fn flag_of(text: &str) -> Option<bool> {
     match text.trim().to_ascii_lowercase().as_str() {
         "true" | "t" | "1" => Some(true),
@@ -254,7 +261,7 @@ pub(super) fn flag_of(text: &str) -> Option<bool> {
     }
 }
 
-/// `breaks`: the offsets of the line ends.
+/// Converts a TOML table into entries with line numbers. `breaks` has the byte offsets of the line ends.
 fn toml_entries(table: &DeTable<'_>, breaks: &[usize]) -> Vec<Entry> {
     let entries = table.iter().map(|(key, value)| Entry {
         name: key.get_ref().to_string(),
@@ -280,7 +287,8 @@ fn toml_node(value: &DeValue<'_>, breaks: &[usize]) -> Node {
     })
 }
 
-/// The parser's full message quotes the offending line, which could hold a secret: this gives only its number.
+/// Converts an error of the TOML parser. The parser's full message quotes the offending line, which could
+/// hold a secret, so only the line's number is given.
 pub(super) fn toml_error(file: &str, text: &str, error: &toml::de::Error) -> ConfigError {
     let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
     let index = before.matches('\n').count();
@@ -290,7 +298,7 @@ pub(super) fn toml_error(file: &str, text: &str, error: &toml::de::Error) -> Con
     ConfigError::at(file, u32::try_from(index + 1).unwrap_or(u32::MAX), message)
 }
 
-/// A message of serde, without the value that it quotes.
+/// Removes the quoted value from an error message of serde.
 pub(super) fn without_value(message: &str) -> String {
     let kinds = ["invalid type", "invalid value", "unknown variant"];
     match (kinds.iter().find(|kind| message.starts_with(**kind)), message.rsplit_once(", expected ")) {

@@ -1,6 +1,6 @@
 //! What the configuration files say together: their top-level keys, and the blocks that have no module of their own.
 //!
-//! Blocks add up over the files. Of a key that several files set, the last one counts.
+//! Blocks accumulate over the files. If several files set a key, the last file wins.
 
 use std::mem::take;
 use std::path::PathBuf;
@@ -20,7 +20,8 @@ use crate::logging;
 
 pub const NO_LOG_FILE: &str = "it has no effect: the log goes to standard output";
 
-/// Keys that change nothing here, and open nothing by that. A `*` stands for any ending.
+/// Vault's keys that have no effect here, and that can be ignored without opening any access. A `*` matches
+/// any ending.
 const UNUSED: &str = "disable_mlock disable_cache cache_size disable_clustering plugin* license_path reporting \
     default_max_request_duration disable_sealwrap disable_performance_standby disable_standby_reads \
     disable_printable_check disable_sentinel_trace enable_response_header_* log_requests_level detect_deadlocks \
@@ -34,15 +35,16 @@ const TTL_S_MAX: u64 = 200 * 365 * 86_400;
 #[derive(Default)]
 pub struct Declared {
     pub network: Network,
-    /// Those of TOML files.
+    /// The settings from TOML files.
     own: Settings,
-    /// Those of Vault's files and variables.
+    /// The settings from Vault's files and variables.
     pub vaults: Settings,
     pub has_storage: bool,
     pub is_in_memory: bool,
     /// Why the storage is refused, unless the node runs in development mode.
     pub other_storage: Option<ConfigError>,
-    /// Why a listener is left out. Without another one, the node would listen at all addresses instead.
+    /// Why a listener was left out. This is an error if there is no other listener, because the node would
+    /// then listen on all addresses.
     pub other_listener: Option<ConfigError>,
     pub listeners: Vec<ListenerSettings>,
     pub seals: Vec<Block>,
@@ -56,12 +58,13 @@ pub struct Declared {
     pub cluster_name: Option<String>,
     pub pid_file: Option<PathBuf>,
     pub mount_defaults: MountDefaults,
-    /// Of `user_lockout "all"`, and of `"userpass"` and `"ldap"`, which win.
+    /// The `user_lockout` blocks for `"all"`, `"userpass"` and `"ldap"`. The last two take precedence over
+    /// the first.
     lockouts: [Option<LockoutConfig>; 3],
     pub warnings: Vec<String>,
 }
 
-/// Judges the text of one file by itself, without reading anything else, and returns its warnings.
+/// Validates the text of a single file, without reading anything else, and returns its warnings.
 pub fn check_text(name: &str, text: &str) -> Result<Vec<String>, ConfigError> {
     let mut declared = Declared { network: Network::EXAMPLE, ..Declared::default() };
     declared.add_file(name, text)?;
@@ -79,13 +82,16 @@ impl Declared {
         Ok(declared)
     }
 
+    /// Takes the merged settings. TOML files take precedence over Vault's, except that audit devices
+    /// accumulate.
     pub fn take_settings(&mut self) -> Settings {
         let sections = [self.own.audit.take(), self.vaults.audit.take()];
         let audit = Some(sections.into_iter().flatten().flatten().collect());
         Settings { audit, ..take(&mut self.own).or(take(&mut self.vaults)) }
     }
 
-    /// Both we and Vault have always read a file of any name, so only `.toml` settles the language.
+    /// Parses a file and adds its settings. Both Conclave and Vault have always accepted any file name, so
+    /// only `.toml` fixes the language. Other files are tried in both languages.
     fn add_file(&mut self, name: &str, text: &str) -> Result<(), ConfigError> {
         let is_vaults_name = name.ends_with(".hcl") || name.ends_with(".json");
         let has_block = || text.lines().any(|line| line.trim_end().ends_with('{'));
@@ -100,19 +106,22 @@ impl Declared {
 
     fn add_toml(&mut self, mut file: Block, name: &str, text: &str) -> Result<(), ConfigError> {
         self.add_common(&mut file)?;
+
+        // The keys that are left must be plain settings, which serde reads.
         let left = file.keys();
         let error = |error| toml_error(name, text, &error);
         let mut table = DeTable::parse(text).map_err(error)?;
         let rest = take(table.get_mut()).into_iter();
         *table.get_mut() = rest.filter(|(key, _)| left.iter().any(|left| left == key.get_ref())).collect();
         let mut settings = Settings::deserialize(Deserializer::from(table)).map_err(error)?;
+
         let sections = [self.own.audit.take(), settings.audit.take()];
         settings.audit = Some(sections.into_iter().flatten().flatten().collect());
         self.own = settings.or(take(&mut self.own));
         Ok(())
     }
 
-    /// What is read alike in all languages.
+    /// Takes the keys and blocks that are read in the same way in all languages.
     fn add_common(&mut self, file: &mut Block) -> Result<(), ConfigError> {
         for block in file.blocks("listener")? {
             if block.label() == Some("unix") {
@@ -123,10 +132,12 @@ impl Declared {
             }
             self.listeners.push(listener::read(block, self.network, &mut self.warnings)?);
         }
+
         self.seals.extend(file.blocks("seal")?);
         self.retry_join.extend(file.blocks("retry_join")?);
         self.initialize.extend(file.blocks("initialize")?);
         self.founding.extend(file.blocks("founding")?);
+
         for mut block in file.blocks("service_registration")? {
             if block.label() == Some("consul") {
                 let message =
@@ -141,9 +152,11 @@ impl Declared {
             self.service_registration = Some(ServiceRegistration { namespace, pod_name });
             block.finish(&mut self.warnings);
         }
+
         for block in file.blocks("user_lockout")? {
             self.add_lockout(block)?;
         }
+
         self.non_voter = file.flag("retry_join_as_non_voter")?.unwrap_or(self.non_voter);
         self.ui = file.flag("ui")?.or(self.ui);
         self.cluster_name = filled(file, "cluster_name")?.or(self.cluster_name.take());
@@ -160,15 +173,17 @@ impl Declared {
         }
         self.add_common(&mut file)?;
         self.audit.extend(file.blocks("audit")?);
+
         for mut block in file.blocks("telemetry")? {
             if block.flag("unauthenticated_metrics_access")? == Some(true) {
                 let message = "it has no effect here: move it to the telemetry block of a listener";
                 self.warnings.push(block.error("unauthenticated_metrics_access", message).0);
             }
-            // Charts set these two in order to get what is always so here.
+            // Charts set these two keys to get behaviour that Conclave always has, so they cause no warning.
             drop((block.json("prometheus_retention_time")?, block.json("disable_hostname")?));
             block.warn_of("*", "it has no effect: sys/metrics serves the metrics", &mut self.warnings);
         }
+
         if let Err(refusal) =
             file.refuse("ha_storage ha_backend", "the nodes agree by Raft: use storage \"raft\" alone")
         {
@@ -185,6 +200,7 @@ impl Declared {
             let message = "it cannot be turned off: remove it, and let no policy allow sys/audit/*";
             return Err(file.error("unsafe_allow_api_audit_creation", message));
         }
+
         self.add_addresses(&mut file)?;
         self.add_log(&mut file)?;
         file.warn_of(UNUSED, "it has no effect in Conclave", &mut self.warnings);
@@ -210,6 +226,7 @@ impl Declared {
                 return Ok(());
             }
         }
+
         self.vaults.data_dir = filled(&mut block, "path")?.map(PathBuf::from).or(self.vaults.data_dir.take());
         if let Some(name) = filled(&mut block, "node_id")? {
             if !super::is_node_name(&name) {
@@ -217,6 +234,7 @@ impl Declared {
             }
             self.vaults.node_name = Some(name);
         }
+
         self.retry_join.extend(block.blocks("retry_join")?);
         if let Some(zone) = filled(&mut block, "autopilot_redundancy_zone")? {
             if !super::is_zone(zone.trim()) {
@@ -226,12 +244,13 @@ impl Declared {
         }
         self.non_voter = block.flag("retry_join_as_non_voter")?.unwrap_or(self.non_voter);
         self.add_addresses(&mut block)?;
+
         block.warn_of(UNUSED_OF_STORAGE, "it has no effect in Conclave", &mut self.warnings);
         block.finish(&mut self.warnings);
         Ok(())
     }
 
-    /// Old configurations have them in the block of the storage.
+    /// Takes the node's addresses from `block`. Old configurations have them in the `storage` block.
     fn add_addresses(&mut self, block: &mut Block) -> Result<(), ConfigError> {
         for key in ["redirect_addr", "api_addr", "cluster_addr"] {
             let Some(text) = filled(block, key)? else { continue };
@@ -259,13 +278,14 @@ impl Declared {
         Ok(())
     }
 
-    /// The keys of our TOML, such as `peer_unseal`, work in Vault's files too.
+    /// Takes Conclave's own settings, such as `peer_unseal`, which work in Vault's files too.
     fn add_own_settings(&mut self, file: &mut Block) -> Result<(), ConfigError> {
         let flags = Settings::augment_args(clap::Command::new(""));
         let is_setting = |key: &String| {
             let flag = key.replace('_', "-");
             key == "backup" || flags.get_arguments().any(|known| known.get_long() == Some(&flag))
         };
+
         for key in file.keys().into_iter().filter(is_setting) {
             let Some(value) = file.json(&key)? else { continue };
             let read = |value: &Value| Settings::deserialize(json!({ &key: value }));
@@ -291,6 +311,8 @@ impl Declared {
             Some("approle") if lockout.disabled => {}
             _ => return Err(block.error("", "only userpass and ldap lock users out: name one, or \"all\"")),
         }
+
+        // A method's own block takes its unset numbers from the block for "all".
         let all = self.lockouts[0].unwrap_or_default();
         let or = |own: u64, all: u64| if own == 0 { all } else { own };
         let merged = |own: LockoutConfig| LockoutConfig {
@@ -302,17 +324,19 @@ impl Declared {
         self.mount_defaults.lockout = merged(self.lockouts[1].unwrap_or(all));
         let of_ldap = merged(self.lockouts[2].unwrap_or(all));
         self.mount_defaults.ldap_lockout = (of_ldap != self.mount_defaults.lockout).then_some(of_ldap);
+
         block.finish(&mut self.warnings);
         Ok(())
     }
 }
 
-/// Templates leave a text empty where they have no value.
+/// Takes a string, and treats an empty one as not set, because templates leave a string empty where they have
+/// no value.
 pub fn filled(block: &mut Block, key: &str) -> Result<Option<String>, ConfigError> {
     Ok(block.text(key)?.filter(|text| !text.is_empty()))
 }
 
-/// Rounded up, since 0 stands for the default.
+/// Takes a duration in seconds. It is rounded up, because 0 stands for the default.
 fn seconds(block: &mut Block, key: &str) -> Result<Option<u64>, ConfigError> {
     match block.duration(key)? {
         Some(duration) if duration.as_secs() > TTL_S_MAX => {

@@ -10,15 +10,16 @@ use zeroize::Zeroizing;
 use super::ConfigError;
 
 const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// The files of a folder that are read.
+/// The extensions of the files that are read from a folder.
 const EXTENSIONS: [&str; 3] = ["hcl", "json", "toml"];
 
-/// The name and text of each file, those of a folder in the order of their names. A file that is named twice counts
-/// once, as when an entry script adds the folder that it lies in.
+/// Returns the name and text of each file. A folder's files are sorted by name. A file that is named twice
+/// counts once, which happens when an entrypoint script adds the file's folder.
 pub fn read(paths: &[PathBuf]) -> Result<Vec<(String, Zeroizing<String>)>, ConfigError> {
     let unreadable = |path: &Path, error: io::Error| {
         ConfigError(format!("cannot read the configuration file {}: {error}", path.display()))
     };
+
     let (mut seen, mut files) = (BTreeSet::new(), Vec::new());
     for path in paths {
         for file in files_at(path).map_err(|error| unreadable(path, error))? {
@@ -35,9 +36,10 @@ fn files_at(path: &Path) -> io::Result<Vec<PathBuf>> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
+
     let mut files: Vec<_> = fs::read_dir(path)?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?;
     files.retain(|file| {
-        // Editors keep their locks and copies under such names.
+        // Editors keep their lock files and backup copies in hidden files.
         let is_hidden = file.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."));
         let is_read = file.extension().is_some_and(|own| EXTENSIONS.iter().any(|known| own == *known));
         is_read && !is_hidden && !file.is_dir()

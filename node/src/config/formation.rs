@@ -8,7 +8,7 @@ pub use self::initialize::Step;
 pub use self::target::{Pem, Target};
 use super::block::{Block, ConfigError};
 
-/// Most `retry_join` blocks: each round asks all of them.
+/// The most `retry_join` blocks. There is a limit because each round of discovery contacts all listed nodes.
 pub const LISTED_MAX: usize = 32;
 
 pub const NO_AUTO_JOIN: &str = "nodes are not discovered through cloud providers: give each node's leader_api_addr, which may be a DNS name";
@@ -33,14 +33,18 @@ pub struct Formation {
     pub admitted: Vec<String>,
     /// The requests that set a new cluster up.
     pub steps: Vec<Step>,
-    /// Whether the settings leave each of these to the node's entry in the list.
+    /// Whether the settings leave `api_addr` (and, below, `cluster_addr`) to the node's own entry in
+    /// `listed`.
     pub gives_api_addr: bool,
     pub gives_cluster_addr: bool,
 }
 
 impl Formation {
-    /// The entries that a node may take its addresses from. A single address to join at may be that of a load balancer, and
-    /// loopback leads others to a node only if all are on one host.
+    /// Returns the entries that a node may take its own addresses from.
+    ///
+    /// A single entry counts only if the node founds the cluster, because a single address to join at may be
+    /// a load balancer's. Loopback entries count only if all nodes are on one host, because others cannot
+    /// reach them otherwise.
     pub fn entries(&self) -> impl Iterator<Item = &Target> {
         let has_several = self.listed.len() > 1;
         let is_used = (self.gives_api_addr || self.gives_cluster_addr) && (has_several || self.founds);
@@ -48,7 +52,8 @@ impl Formation {
         self.listed.iter().filter(move |entry| is_used && (is_one_host || !entry.is_loopback()))
     }
 
-    /// The node at `url`, if that matches one of the admitted patterns. It is reached as the first listed one is.
+    /// Returns the node at `url`, if that matches one of the `admitted` patterns. It gets the TLS settings of
+    /// the first listed node.
     pub fn admitted_at(&self, url: &str) -> Option<Target> {
         let target = Target::at(url).ok()?;
         let is_admitted = self.admitted.iter().any(|pattern| matches(pattern, target.url()));
@@ -69,6 +74,7 @@ pub fn read(blocks: Blocks, warnings: &mut Vec<String>) -> Result<Formation, Con
     let founds = !blocks.founding.is_empty() || !blocks.initialize.is_empty();
     let steps = initialize::read(blocks.initialize)?;
     let mut formation = Formation { founds, steps, ..Formation::default() };
+
     for mut block in blocks.retry_join {
         let target = read_target(&mut block)?;
         if formation.listed.iter().any(|other| other.url() == target.url()) {
@@ -80,6 +86,7 @@ pub fn read(blocks: Blocks, warnings: &mut Vec<String>) -> Result<Formation, Con
         formation.listed.push(target);
         block.finish(warnings);
     }
+
     let mut founding = blocks.founding.into_iter();
     if let Some(block) = founding.next() {
         if formation.steps.is_empty() {
@@ -98,12 +105,14 @@ fn read_target(block: &mut Block) -> Result<Target, ConfigError> {
     if block.text("auto_join")?.is_some_and(|provider| !provider.is_empty()) {
         return Err(block.error("auto_join", NO_AUTO_JOIN));
     }
-    // They have a meaning only beside `auto_join`.
+    // Accept and ignore these keys, which have a meaning only together with `auto_join`.
     block.json("auto_join_scheme")?;
     block.json("auto_join_port")?;
+
     let key = "leader_api_addr";
     let url = block.text(key)?.ok_or_else(|| block.error(key, "it is not set"))?;
     let mut target = Target::at(&url).map_err(|error| block.error(key, error))?;
+
     target.tls.server_name = block.text("leader_tls_servername")?.filter(|name| !name.is_empty());
     target.tls.authorities = read_pem(block, "leader_ca_cert")?;
     target.tls.certificate = read_pem(block, "leader_client_cert")?;
@@ -131,6 +140,7 @@ fn read_founding(mut block: Block, formation: &mut Formation) -> Result<(), Conf
     if !formation.config_map.iter().all(is_name) {
         return Err(block.error(key, "it must be a name of lower case letters, digits, '-' and '.'"));
     }
+
     let key = "admit_api_addrs";
     for pattern in block.texts(key)?.unwrap_or_default() {
         let pattern = pattern.trim_end_matches('/').to_owned();
@@ -141,6 +151,7 @@ fn read_founding(mut block: Block, formation: &mut Formation) -> Result<(), Conf
         }
         formation.admitted.push(pattern);
     }
+
     // A mistyped key would switch off the guard against a second cluster.
     refuse_the_rest(&block)
 }

@@ -12,14 +12,15 @@ use crate::config::block::{Block, ConfigError};
 
 const OPERATIONS: &str = "operation must be create, update, patch, read, list, scan or delete";
 
-/// One request. Its fields may hold sources, which are read when its turn has come.
+/// One request. Its fields may hold sources, which are read just before the request is made.
 #[derive(Clone)]
 pub struct Step {
-    /// `BLOCK.REQUEST`.
+    /// The step's name, as `BLOCK.REQUEST`.
     pub name: String,
-    /// A later request refers to it, so it and its response are kept until all are done.
+    /// Whether a later request refers to this one. If so, the request and its response are kept until all
+    /// steps are done.
     pub is_referred_to: bool,
-    /// Those of its block and its own.
+    /// The `when` conditions of the enclosing block and of the request itself.
     conditions: Vec<Value>,
     operation: Value,
     path: Value,
@@ -38,27 +39,29 @@ impl fmt::Debug for Step {
 pub struct Evaluated {
     pub operation: Operation,
     pub path: String,
-    /// `None`: the root token.
+    /// The token for the request. If it is `None`, the root token is used.
     pub token: Option<Secret<String>>,
     pub data: Value,
     pub allows_failure: bool,
-    /// As later requests can refer to it.
+    /// The request in the form in which later requests can refer to it.
     pub kept: Value,
 }
 
 impl Step {
-    /// `None`: it is skipped. May block on files.
+    /// Reads the request's sources. Returns `None` if a condition skips the request. May block on files.
     pub fn evaluate(&self, history: &History) -> Result<Option<Evaluated>, String> {
         let field = |name: &str, value: &Value, wanted| {
             source::evaluate(value, history, wanted).map_err(|error| format!("{name}: {error}"))
         };
         let text =
             |name, value| Ok::<_, String>(field(name, value, Type::Text)?.as_str().unwrap_or("").to_owned());
+
         for condition in &self.conditions {
             if field("when", condition, Type::Flag)? == false {
                 return Ok(None);
             }
         }
+
         let (operation, path) = (text("operation", &self.operation)?, text("path", &self.path)?);
         let data = field("data", &self.data, Type::Object)?;
         Ok(Some(Evaluated {
@@ -84,7 +87,8 @@ fn operation_of(name: &str) -> Option<Operation> {
     })
 }
 
-/// Checks all that can be known before the first request is made: afterwards the cluster exists.
+/// Reads the `initialize` blocks. Checks as much as possible now, because the cluster already exists when the
+/// first request is made.
 pub fn read(blocks: Vec<Block>) -> Result<Vec<Step>, ConfigError> {
     let (mut steps, mut names) = (Vec::new(), Vec::new());
     for mut block in blocks {
@@ -92,12 +96,14 @@ pub fn read(blocks: Vec<Block>) -> Result<Vec<Step>, ConfigError> {
         if names.contains(&name) {
             return Err(block.error("", "another block has this name"));
         }
+
         let condition = field(&mut block, "when", &mut steps)?;
         let requests = block.blocks("request")?;
         super::refuse_the_rest(&block)?;
         if requests.is_empty() {
             return Err(block.error("", "it has no request block"));
         }
+
         for request in requests {
             let step = read_request(request, &name, condition.clone(), &mut steps)?;
             steps.push(step);
@@ -117,16 +123,19 @@ fn read_request(
     if earlier.iter().any(|step| step.name == name) {
         return Err(block.error("", "another request of its block has this name"));
     }
+
     let mut required =
         |key| field(&mut block, key, earlier)?.ok_or_else(|| block.error(key, "it is not set"));
     let (operation, path) = (required("operation")?, required("path")?);
     if !operation.is_object() && operation.as_str().and_then(operation_of).is_none() {
         return Err(block.error("operation", OPERATIONS.trim_start_matches("operation ")));
     }
+
     let data = field(&mut block, "data", earlier)?.unwrap_or_default();
     if !data.is_object() && !data.is_null() {
         return Err(block.error("data", "it must be an object"));
     }
+
     let step = Step {
         name,
         is_referred_to: false,

@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 /// Largest file that is read, in bytes.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
-/// What is kept of the requests that are done, by `BLOCK.REQUEST`: an object with `request` and `response`.
+/// The completed requests that are kept, by `BLOCK.REQUEST`. Each is an object with `request` and `response`.
 pub type History = BTreeMap<String, Value>;
 
 pub enum Source<'a> {
@@ -19,7 +19,7 @@ pub enum Source<'a> {
         is_required: bool,
     },
     File(&'a str),
-    /// `part`: `request` or `response`.
+    /// A value from an earlier step. `part` is `request` or `response`.
     Earlier {
         step: String,
         part: &'a str,
@@ -55,7 +55,8 @@ pub fn replace(
     }
 }
 
-/// Reads variables and files, so it may block.
+/// Replaces the sources in `value`, and converts the result to the `wanted` type. May block, because it reads
+/// variables and files.
 pub fn evaluate(value: &Value, history: &History, wanted: Type) -> Result<Value, String> {
     wanted.convert(replace(value, &mut |source, wanted| wanted.convert(source.read(history)?))?)
 }
@@ -132,7 +133,7 @@ impl Type {
         })
     }
 
-    /// As leniently as OpenBao does. Null becomes the type's empty value.
+    /// Converts `value` to this type, as leniently as OpenBao does. Null becomes the type's empty value.
     fn convert(self, value: Value) -> Result<Value, String> {
         let scalar = match &value {
             Value::Null => Some(String::new()),
@@ -141,6 +142,7 @@ impl Type {
             _ => None,
         };
         let number = scalar.as_deref().map(str::trim).map(|text| if text.is_empty() { "0" } else { text });
+
         let (converted, name) = match self {
             Self::Text => (scalar.map(Value::from), "a text"),
             Self::Integer => {

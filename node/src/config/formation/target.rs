@@ -32,17 +32,18 @@ pub struct Tls {
 #[derive(Debug, Clone)]
 pub enum Pem {
     Text(Secret<String>),
-    /// Read for each connection, since certificates are renewed.
+    /// A PEM file. It is read for each connection, because certificates are renewed.
     File(PathBuf),
 }
 
 impl Target {
-    /// An address without a scheme is taken as `https://`.
+    /// Parses the address of a node's API. An address without a scheme is taken as `https://`.
     pub fn at(address: &str) -> Result<Self, &'static str> {
         const EXPECTED: &str = "it must be the URL of a node's API, such as https://node1:8200";
         let address = address.trim().trim_end_matches('/');
         let text = if address.contains("://") { address.to_owned() } else { format!("https://{address}") };
         let url = Url::parse(&text).map_err(|_| EXPECTED)?;
+
         let is_plain = matches!(url.scheme(), "http" | "https")
             && text.len() <= URL_BYTES_MAX
             && (url.username(), url.password(), url.path(), url.query()) == ("", None, "/", None);
@@ -57,12 +58,12 @@ impl Target {
         }
     }
 
-    /// In one spelling, with its port.
+    /// Returns the normalized URL, which always has a port.
     pub fn url(&self) -> &str {
         &self.url
     }
 
-    /// As a certificate names it.
+    /// Returns the host as a certificate names it: an IPv6 address has no brackets.
     pub fn host(&self) -> &str {
         self.host.trim_matches(['[', ']'])
     }
@@ -71,22 +72,25 @@ impl Target {
         self.host == "localhost" || self.host().parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
     }
 
-    /// Its host with another port.
+    /// Returns `host:port` for the target's host and the given port.
     pub fn at_port(&self, port: u16) -> String {
         format!("{}:{port}", self.host)
     }
 
-    /// Host and port.
+    /// Returns the target's `host:port`.
     pub fn authority(&self) -> String {
         self.at_port(self.port)
     }
 
-    /// The TLS of a connection to it; `None`: plain HTTP. Without an authority or a name to check, any certificate
-    /// will do: a new node has a self-signed one, and nodes prove themselves by their seal.
+    /// Returns the TLS configuration for a connection to the target, or `None` for plain HTTP.
+    ///
+    /// If neither a CA nor a server name is configured, any certificate is accepted: a new node has a
+    /// self-signed one, and nodes authenticate each other by their seal.
     pub fn tls_client(&self) -> Result<Option<(ClientConfig, ServerName<'static>)>, String> {
         if self.url.starts_with("http://") {
             return Ok(None);
         }
+
         let Tls { authorities, server_name, certificate, key } = &self.tls;
         let identity = match (certificate, key) {
             (Some(certificate), Some(key)) => {
@@ -96,6 +100,7 @@ impl Target {
             (None, None) => None,
             _ => return Err("leader_client_cert and leader_client_key must be given together".to_owned()),
         };
+
         let verify = match authorities {
             Some(pem) => Verify::Full(
                 Roots::from_pem(read(pem)?.as_bytes()).map_err(|error| format!("leader_ca_cert: {error}"))?,
@@ -104,6 +109,7 @@ impl Target {
             None => Verify::Nothing,
         };
         let config = conclave_tls::client_config(verify, identity.as_ref());
+
         let name = server_name.as_deref().unwrap_or(self.host());
         let name = ServerName::try_from(name.to_owned());
         Ok(Some((config, name.map_err(|_| "the server's name is neither a DNS name nor an IP address")?)))
