@@ -20,26 +20,26 @@ use super::route::{self, Route};
 use crate::failure::Failure;
 use crate::registry::{ENGINES, METHODS};
 
-/// The state's data on the target of a request. The default is for the built-in paths, such as `sys/`.
+/// What the state says about the target of a request. The default suits the built-in paths, such as `sys/`.
 #[derive(Default)]
 pub struct Target {
-    /// It would create a record that is not there yet.
+    /// Whether the request would create a record that does not exist yet.
     pub creates: bool,
-    /// [`Access::canonical_path`].
+    /// The path with its names spelled as they are stored, if that differs. See [`Access::canonical_path`].
     pub canonical_path: Option<String>,
     pub own_route: Option<OwnRoute>,
-    /// Policies must grant `sudo`, which the route does not say.
+    /// Whether the endpoint requires `sudo`. The route cannot know that for a path below a mount.
     pub root_protected: bool,
-    /// The body has no fields for policies to judge.
+    /// Whether the body is raw, so that it has no fields for policies to check.
     pub has_raw_body: bool,
     pub scope: Scope,
-    /// With their names, which are looked up only if statements have a say.
+    /// The caller with the names that IAM statements can ask about. Only set if such statements apply.
     pub caller: Option<Caller>,
 }
 
 impl Target {
-    /// Also returns the secret if statements have a say, since a change must then guard its records. `cached` keeps the caller for the
-    /// rest of the decision.
+    /// Looks up the target of `call`. If IAM statements apply, also returns the secret, because a change must
+    /// then add preconditions for its records. `cached` keeps the caller for the rest of the decision.
     pub fn find<'t>(
         ctx: &Context<'_>,
         by: &Identified,
@@ -61,22 +61,25 @@ impl Target {
             has_raw_body: endpoint.is_some_and(|endpoint| endpoint.takes_raw_body()),
             ..Self::default()
         };
+
         let secret = match Lookup::new(ctx, table, Some(by.identity.acl()), call.operation, &call.path)? {
             Lookup::Settled(scope) => return Ok((Self { scope, ..target }, None)),
             Lookup::Secret(secret) => secret,
         };
-        // A body that is no JSON is refused later, if the caller may learn that.
+
+        // A body that is not JSON is refused later, once it is known that the caller may learn that.
         let fields = match call.changes() {
             true => call.json().ok().map(Cow::Borrowed),
             false => Some(Cow::Owned(call.query.fields())),
         };
         let access = Access { parameters: fields.as_deref(), ..target.access(call) };
         let scope = secret.question(ctx, &access, call.cloud)?.into();
+
         let caller = caller_of(ctx, by, table, call.origin())?;
         Ok((Self { scope, caller: Some(cached.get_or_init(|| caller).clone()), ..target }, Some(secret)))
     }
 
-    /// Before its parameters are known.
+    /// Describes the access that `call` asks for, still without its parameters.
     fn access<'c>(&'c self, call: &'c Call) -> Access<'c> {
         Access {
             operation: call.operation,
@@ -92,7 +95,7 @@ impl Target {
     }
 }
 
-/// The caller with all that statements can ask about them.
+/// Returns the caller with all attributes that IAM statements can ask about.
 pub fn caller_of(
     ctx: &Context<'_>,
     by: &Identified,
@@ -105,11 +108,13 @@ pub fn caller_of(
     token::caller_of(ctx, mounts, (&by.entry, by.resolved.as_deref()), by.identity.shared_acl(), origin)
 }
 
-/// A path with its names as they are stored, if it is not spelled so.
+/// Returns `path` with its names in lower case, as they are stored. Returns `None` if it is already spelled
+/// that way, or if its route does not store names in lower case.
 fn canonical_path(operation: Operation, path: &str, mounts: &MountTable) -> Option<String> {
     if path.bytes().all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase()) {
         return None;
     }
+
     let path = path.trim_end_matches('/');
     let names = match route::find(operation, path).ok()? {
         route if route.is_login_method() => mounts.resolve(path)?.1,
@@ -120,7 +125,8 @@ fn canonical_path(operation: Operation, path: &str, mounts: &MountTable) -> Opti
     Some(format!("{prefix}{}", names.to_lowercase())).filter(|stored| stored != path)
 }
 
-/// The properties of a path on which rights depend beside the rules, as far as the caller may know them.
+/// Returns the properties of a path that affect rights besides the policy rules, as far as the caller may
+/// know them.
 pub fn place_of(
     ctx: &Context<'_>,
     operation: Operation,
@@ -132,12 +138,14 @@ pub fn place_of(
     let api_path = ENGINES.api_path(mounts, operation, path).filter(|(mount, _)| is_known(mount));
     let api_path = api_path.map(|(_, api_path)| api_path);
     let path = api_path.as_deref().unwrap_or(path);
+
     let route = route::find(operation, path).ok();
     let mount = mounts.resolve(path);
-    // The answer must not tell a mount that is hidden from the caller from a path without one.
+    // The answer must not reveal the difference between a hidden mount and a path without a mount.
     let is_hidden = mount.is_some_and(|(mount, _)| !is_known(mount));
     let is_login =
         mount.is_some_and(|(mount, rest)| METHODS.of(mount).is_some_and(|method| method.is_login(rest)));
+
     rights::PathProperties {
         is_open: is_login
             || route.is_some_and(|route| route.open)
@@ -159,6 +167,7 @@ pub fn only_updates(ctx: &Context<'_>, mounts: &MountTable, path: &str) -> bool 
     else {
         return false;
     };
+
     let mut rng = rand::rng();
     let empty = Context {
         view: &EmptyView,
@@ -198,23 +207,27 @@ impl Cursor for EmptyView {
 /// # Errors
 /// [`Failure::Rule`] with a denial; the body is no JSON.
 pub fn permit(identity: &Identity, call: &Call, target: &Target) -> Result<Permit, Failure> {
-    // For a path without a route only the policy rules count: there is nothing to do at it.
+    // A path without a route has no handler and no flags, so only the policy rules count.
     let route = route::find(call.operation, &call.path).ok();
     let root_protected = target.root_protected || route.is_some_and(|route| route.sudo);
     let access = Access { root_protected, ..target.access(call) };
     let caller = target.caller.as_ref().unwrap_or(identity.plain_caller());
     let refused =
         || Failure::NotAllowed { operation: call.operation, path: call.path.as_str().into(), advice: None };
+
     let verdict = caller.decide(&access, &target.scope);
     if !verdict.is_possible() {
         return Err(refused());
     }
+
     let has_fields = !target.has_raw_body && route.is_none_or(|route| !route.takes_upload());
     let body = if call.changes() && has_fields { call.json()? } else { &*NO_PARAMETERS };
     // Few rules have conditions, so most requests end here.
     if !verdict.fails_by_conditions() {
         return identity.permit(&verdict).map_err(|_| refused());
     }
+
+    // Rules with conditions need the request's parameters, so decide again with those.
     let fields = if call.changes() { Cow::Borrowed(body) } else { Cow::Owned(query(call)) };
     let parameters = match call.cloud {
         None => Some(&*fields),
@@ -228,7 +241,7 @@ pub fn permit(identity: &Identity, call: &Call, target: &Target) -> Result<Permi
     })
 }
 
-/// Checks that `identity` may read another path as well, whose content a request hands on.
+/// Checks that `identity` may also read another path, whose content the request passes on.
 pub fn permit_read(identity: &Identity, path: &str, scope: &Scope) -> Result<(), Failure> {
     match identity.plain_caller().decide(&Access::new(Operation::Read, path), scope).is_allowed() {
         true => Ok(()),
@@ -236,13 +249,14 @@ pub fn permit_read(identity: &Identity, path: &str, scope: &Scope) -> Result<(),
     }
 }
 
-/// The policies by which `call` is allowed, if it is.
+/// Returns the names of the policies that allow `call`.
 pub fn granting(identity: &Identity, call: &Call, target: &Target) -> Vec<Arc<str>> {
     let caller = target.caller.as_ref().unwrap_or(identity.plain_caller());
     caller.decide(&target.access(call), &target.scope).granting()
 }
 
-/// The query's parameters; of one that is given twice the first, as engines take it.
+/// Returns the query's parameters as fields. If a parameter is given twice, the first value counts, as it
+/// does in the engines.
 fn query(call: &Call) -> Map<String, Value> {
     let pairs = call.query.0.iter().rev();
     pairs.map(|(name, value)| (name.clone(), Value::from(value.as_str()))).collect()

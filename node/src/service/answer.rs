@@ -21,24 +21,25 @@ pub struct Answer {
     pub status: u16,
     pub body: Body,
     pub content_type: Cow<'static, str>,
-    /// The index that the answer was made from, or at which its effect can be read.
+    /// The log index of the state that the answer was made from, or at which the request's effect can be
+    /// read.
     pub index: Option<u64>,
-    /// Set on a stale answer: how old it may be.
+    /// The maximum age of the answer. Only set if the answer is stale.
     pub stale_for: Option<Duration>,
     pub retry_after: Option<Duration>,
     /// The client's remaining allowance, if the rate limit headers are enabled.
     pub allowance: Option<Allowance>,
     /// A download's file name.
     pub attachment: Option<&'static str>,
-    /// The audit record's description of the token that this answer issues. It contains the token: for that
-    /// record only.
+    /// Describes the token that this answer issues, for the audit record. It contains the token itself, so it
+    /// must be used for nothing else.
     pub granted: Option<Bytes>,
-    /// Those that a handler has set.
+    /// The response headers that a handler has set.
     pub headers: Vec<(String, String)>,
 }
 
 pub enum Body {
-    /// From the rules. The shape matters to Vault's wire API alone.
+    /// A reply from the rules. Only Vault's wire API uses the shape.
     Reply(Box<Reply>, Shape),
     Failure(Failure),
     /// Ready to be sent: a raw body, a node's answer about itself, or the answer of the leader to a forwarded request.
@@ -50,9 +51,10 @@ pub enum Body {
 
 /// An event on its way to a client.
 pub struct Streamed {
-    /// The client can resume after this id.
+    /// The ID after which the client can resume the stream.
     pub id: String,
-    /// JSON in one line. Empty: nothing has happened up to here.
+    /// The event as one line of JSON. If empty, it only tells the client that nothing has happened up to
+    /// `id`.
     pub text: Bytes,
 }
 
@@ -78,7 +80,8 @@ impl Answer {
         Self::new(204, Bytes::new())
     }
 
-    /// To a request that found nothing to change: without content, unless the client asks for all warnings.
+    /// Answers a request that found nothing to change. The answer has no content, unless the client asks for
+    /// all warnings.
     pub fn unchanged(call: &Call) -> Self {
         if !call.headers.all_warnings {
             return Self::no_content();
@@ -87,12 +90,13 @@ impl Answer {
         Self::of(reply, Shape::Envelope, None)
     }
 
-    /// `stale_for`: how old the reply may be, if it is not linearizable.
+    /// Turns a reply into an answer. `stale_for` is the maximum age of a reply that is not linearizable.
     pub fn of(mut reply: Reply, shape: Shape, stale_for: Option<Duration>) -> Self {
         let granted = reply.granted.as_ref().map(|text| Bytes::copy_from_slice(text));
         let mut headers = std::mem::take(&mut reply.headers);
         headers.extend(reply.access_ttl_ms.map(|ttl_ms| (HEADER_ACCESS_TTL.to_owned(), ttl_ms.to_string())));
         let answer = Self { stale_for, granted, headers, ..Self::new(reply.status, Bytes::new()) };
+
         if let Some(raw) = reply.raw.take() {
             return Self {
                 content_type: raw.content_type.into(),
@@ -100,6 +104,7 @@ impl Answer {
                 ..answer
             };
         }
+
         let shape = if reply.data.is_some() && reply.wrap_info.is_none() { shape } else { Shape::Envelope };
         if shape == Shape::Envelope {
             let is_empty = reply.data.is_none()
@@ -112,6 +117,7 @@ impl Answer {
             let warning = |age: Duration| format!("{WARNING_STALE}{} ms old", age.as_millis());
             reply.warnings.extend(stale_for.map(warning));
         }
+
         Self { body: Body::Reply(Box::new(reply), shape), ..answer }
     }
 
@@ -128,12 +134,13 @@ impl Answer {
         Self { retry_after, body, ..Self::new(failure.status(), Bytes::new()) }
     }
 
-    /// Whether a login still waits for its user. That has the status of a failed one.
+    /// Returns whether this answers a login that still waits for its user. Such an answer has the same status
+    /// as a failed login.
     pub fn is_pending_login(&self) -> bool {
         matches!(&self.body, Body::Failure(Failure::Rule(error)) if conclave_logins::is_pending(error))
     }
 
-    /// The result, for a wire API that shapes answers in its own way.
+    /// Converts the answer into a reply or a failure, for a wire API that formats responses in its own way.
     pub fn into_reply(self) -> Result<Reply, Failure> {
         let reply = match self.body {
             Body::Reply(reply, _) => *reply,
@@ -147,14 +154,14 @@ impl Answer {
         Ok(Reply { headers: self.headers, ..reply })
     }
 
-    /// JSON without an envelope, as health, seal-status and init answer.
+    /// Makes a JSON answer without an envelope, as the health, seal-status and init routes send it.
     pub fn bare(status: u16, value: &impl Serialize) -> Self {
         Self::new(status, envelope::to_json(value))
     }
 }
 
 impl Body {
-    /// As Vault's wire API and other nodes get it. Empty for a stream.
+    /// Renders the body as Vault's wire API and other nodes receive it. A stream renders as empty.
     pub fn into_vault_bytes(self, request_id: &str) -> Bytes {
         match self {
             Self::Reply(reply, shape) => {

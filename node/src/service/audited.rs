@@ -1,10 +1,10 @@
 //! The audit records of a request: one before its effect, one before its answer (I9).
 //!
-//! The node that a client asked writes both, whichever node decides. On its way a request gathers the caller's identity
-//! and the verdict of its policies ([`Trace`]); its record is left just before any step that may have an effect: before a
-//! transaction is proposed, before the leader is asked to decide, and before anything that a node does of itself. A
-//! request without effect has no step that a record must come before, so both of its records are written together, while
-//! the answer waits.
+//! The node that a client asked writes both records, whichever node decides. On its way, a request collects
+//! the caller's identity and the verdict of the policies in a [`Trace`]. The request's record is written just
+//! before any step that may have an effect: proposing a transaction, asking the leader to decide, or an
+//! action of the node itself. A request without an effect has no such step, so both of its records are
+//! written together, before the answer is sent.
 
 mod observed;
 mod response;
@@ -34,9 +34,9 @@ use crate::failure::Failure;
 use crate::limit::RateLimited;
 use crate::seal::Unsealed;
 
-/// How long the record of an act may wait for this node to know whether a token that it does not know is valid.
+/// How long the audit record of an action may wait for this node to catch up, if the token is unknown here.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(1);
-/// The error, in clear, in the record of a request that its token does not allow.
+/// The error in the audit record of a request that its token does not allow. It is written unhashed.
 const DENIED: &str = "permission denied";
 
 type RouteLookup = Result<&'static Route, Failure>;
@@ -62,19 +62,19 @@ impl<'a> From<&'a Call> for RejectedRequest<'a> {
 pub struct AuditContext {
     pub caller: Option<AuditCaller>,
     pub mounts: Option<Arc<MountTable>>,
-    /// It would create a record that is not there yet.
+    /// Whether the request would create a record that does not exist yet.
     pub creates: bool,
     /// The request needs no token, because its body has the proof: a login, or a key share.
     pub proves_identity_in_body: bool,
 }
 
-/// The holder of the token.
+/// The holder of the request's token, as the audit records describe them.
 pub struct AuditCaller {
     pub entry: Arc<TokenEntry>,
     pub resolved: Option<Arc<ResolvedEntity>>,
-    /// Unix milliseconds of the cluster's time at which the token expires; 0: never.
+    /// When the token expires, in Unix milliseconds of the cluster's time, or 0 if it never does.
     pub expires_at_ms: u64,
-    /// The policies by which it is allowed; `None`: it is not.
+    /// The policies that allow the request, or `None` if the request is denied.
     pub granted_by: Option<Vec<Arc<str>>>,
 }
 
@@ -90,27 +90,29 @@ impl AuditCaller {
     }
 }
 
-/// The data that a request gathers on its way for its records.
+/// The data that a request collects on its way for its audit records.
 pub struct Trace {
     devices: Arc<Devices>,
     arrived_ns: i128,
-    /// It needs no token.
+    /// Whether the route needs no token.
     open: bool,
-    /// If it needs none, it is a login.
+    /// Whether the path is below an auth mount, where a request that needs no token is a login.
     below_auth: bool,
-    /// The salts from before the request, which may be the one that seals the node.
+    /// The salts, taken before the request runs, because the request may seal the node.
     salts: Option<Arc<Salts>>,
     seen: Mutex<Option<AuditContext>>,
-    /// Set once that of the request is left.
+    /// The request's record for each device. Set once the devices have accepted these records.
     records: OnceLock<Vec<Record>>,
 }
 
 impl Service {
-    /// The data for a request's records, if there is a device for them.
+    /// Starts the trace for a request's audit records. Returns `None` if the route is not audited, or if
+    /// there is no audit device.
     pub(super) async fn trace(&self, lookup: &RouteLookup) -> Option<Trace> {
         if lookup.as_ref().is_ok_and(|route| !route.recorded) {
             return None;
         }
+
         self.adopt_audit_devices().await;
         let devices = self.node.audit().devices()?;
         Some(Trace {
@@ -124,15 +126,17 @@ impl Service {
         })
     }
 
-    /// Has this node use the devices that are enabled by now.
+    /// Makes this node use the audit devices that are enabled in its current state.
     pub async fn adopt_audit_devices(&self) {
         let audit_log = self.node.audit();
         let Some(cluster) = &*self.node.borrow_cluster() else { return };
+
         // Read this index before the state, which may advance meanwhile.
         let applied = cluster.reader.applied_index();
         if audit_log.is_checked_at(cluster.reader.visible_index()) {
             return;
         }
+
         match plan::audit_devices(cluster, Some(audit_log.revision())) {
             Ok(None) => audit_log.set_checked_at(applied),
             Err(Failure::Sealed) => {}
@@ -141,27 +145,32 @@ impl Service {
         }
     }
 
-    /// Answers a request, and leaves its records if there is an audit log.
+    /// Answers a request, and writes its audit records if there is an audit log.
     pub(super) async fn recorded(self: &Arc<Self>, lookup: &RouteLookup, call: &Call) -> Answer {
         let acts = lookup.as_ref().is_ok_and(|route| route.scope() != Scope::Replicated);
         let mut watched =
             call.trace.as_ref().map(|trace| AuditGuard { service: self, call, trace, is_answered: false });
+
+        // A node or the leader acts outside of any transaction, so the request must be recorded first.
         if acts && let Err(failure) = Box::pin(self.record_before_act(call)).await {
             // No device accepted the record of the request, so none would accept that of the response.
             watched.iter_mut().for_each(|watched| watched.is_answered = true);
             return Answer::failure(&failure);
         }
+
         let mut answer = self.decided(lookup, call).await;
         if let (Some(index), Some(cluster)) = (&mut answer.index, &*self.node.borrow_cluster()) {
             *index = crate::cluster::cuts::public_index(cluster.epoch_number(), *index);
         }
+
         match watched {
             None => answer,
             Some(watched) => watched.record(answer).await,
         }
     }
 
-    /// The records that are left once there is an answer: its own, and that of the request if there is none yet.
+    /// Returns a function that makes, for a device's index, the records to write once there is an answer: the
+    /// response's record, and before it the request's record if that has not been written yet.
     fn last_records(
         &self,
         call: &Call,
@@ -172,6 +181,7 @@ impl Service {
         if earlier.is_none() {
             self.look_up_caller(call, trace);
         }
+
         let error = trace.error(call);
         let made = earlier.map_or_else(|| trace.records_of(call), |_| Vec::new());
         let is_login = trace.is_login();
@@ -180,6 +190,7 @@ impl Service {
             let seen = trace.seen.lock();
             let mount = seen.as_ref().and_then(|seen| seen.mounts.as_ref()?.resolve_shown(&call.path));
             let plain = mount.map_or(&[][..], |mount| mount.audit_plain_response_keys());
+
             let mut records = Records::default();
             if earlier.is_none() {
                 records.add(|out| record.request(trace.arrived_ns, error, out));
@@ -189,14 +200,17 @@ impl Service {
         }
     }
 
-    /// Leaves the record of a request of a client of this node, once, before any step that may have an effect.
+    /// Writes the request's audit record, unless that is already done. Must be called before any step that
+    /// may have an effect. Does nothing for a request without a trace.
     pub(super) async fn record_before_effect(&self, call: &Call) -> Result<(), Failure> {
         let Some(trace) = call.trace.as_ref().filter(|trace| trace.records.get().is_none()) else {
             return Ok(());
         };
+
         self.look_up_caller(call, trace);
         let records = trace.records_of(call);
         let error = trace.error(call);
+
         let request =
             |device: usize| Records::of(|out| records[device].request(trace.arrived_ns, error, out));
         trace.devices.offer(request).taken().await.map_err(|_| Failure::Unrecorded)?;
@@ -204,20 +218,21 @@ impl Service {
         Ok(())
     }
 
-    /// As [`Service::record_before_effect`], for acts of this node or of the leader. No decision has
-    /// identified the caller for these, so this does.
+    /// Like [`Service::record_before_effect`], for actions of this node or of the leader. No decision has
+    /// identified their caller, so this function does.
     async fn record_before_act(&self, call: &Call) -> Result<(), Failure> {
         let Some(trace) = &call.trace else { return Ok(()) };
         self.look_up_caller(call, trace);
         if trace.has_unknown_token(call) {
+            // The token may be newer than this node's state, so catch up and look it up again.
             self.catch_up().await;
             *trace.seen.lock() = None;
         }
         self.record_before_effect(call).await
     }
 
-    /// Refuses a request that was not understood, and leaves its records. Like any other it counts for the rate limits: a client
-    /// that sends many must not fill the audit log.
+    /// Refuses a request that could not be parsed, and writes its audit records. It counts for the rate
+    /// limits like any other request, so that a client cannot fill the audit log with such requests.
     pub async fn refuse(&self, rejected: &RejectedRequest<'_>, failure: &Failure) -> Answer {
         match self.limit(rejected.path, rejected.client, |_| None) {
             Ok(allowance) => Answer { allowance, ..self.refused(rejected, failure).await },
@@ -234,16 +249,18 @@ impl Service {
         }
     }
 
-    /// Leaves both records of a request that passes no route. `false`: no required device has taken them.
+    /// Writes both audit records of a request that reaches no route. Returns `false` if no required device
+    /// has accepted them.
     pub(super) async fn record_undecided(&self, rejected: &RejectedRequest<'_>, answer: &Answer) -> bool {
         let &RejectedRequest { id, client, operation, path } = rejected;
         let asked = AuditedRequest { id, operation, path, client, ..AuditedRequest::default() };
         self.record_both(&asked, answer).await
     }
 
-    /// Leaves the records of a write, for a version that a rotation has made.
+    /// Writes the audit records of a write for a secret version that a rotation has made.
     pub async fn record_rotation(&self, WrittenVersion { mount, data_path, number }: &WrittenVersion) {
         self.adopt_audit_devices().await;
+
         let asked = AuditedRequest {
             id: &uuid::Uuid::new_v4().to_string(),
             operation: "update",
@@ -258,11 +275,14 @@ impl Service {
         }
     }
 
+    /// Writes the request's and the response's record together. Returns whether they were accepted, or `true`
+    /// if there is no audit device.
     async fn record_both(&self, asked: &AuditedRequest<'_>, answer: &Answer) -> bool {
         let Some(devices) = self.node.audit().devices() else { return true };
         let salts = self.salts(&devices);
         let salt = |device: usize| salts.as_ref().map(|salts| &salts.list()[device]);
         let (now, response) = (wall_clock_ns(), Response::of(answer));
+
         let left = devices.offer(|device| {
             let record = asked.write(salt(device));
             let mut records = Records::of(|out| record.request(now, None, out));
@@ -272,7 +292,8 @@ impl Service {
         left.taken().await.is_ok()
     }
 
-    /// Refuses a request that a rate limit does not let through, and records that if an operator wants it.
+    /// Refuses a request that exceeds a rate limit. The refusal is audited only if the operator has enabled
+    /// that.
     pub(super) async fn refuse_rate_limited(
         &self,
         rejected: &RejectedRequest<'_>,
@@ -311,18 +332,20 @@ impl Service {
 }
 
 impl Trace {
-    /// Notes the findings of a decision about the request; the last one counts.
+    /// Stores what a decision has found out about the request. A later decision replaces the earlier
+    /// findings.
     pub fn saw(&self, seen: AuditContext) {
         *self.seen.lock() = Some(seen);
     }
 
-    /// Whether the cluster may know the token, though this node does not.
+    /// Returns whether the request has a token that this node does not know. The cluster may still know it.
     fn has_unknown_token(&self, call: &Call) -> bool {
         let is_stranger = self.seen.lock().as_ref().is_none_or(|seen| seen.caller.is_none());
         self.salts.is_some() && is_stranger && call.headers.token.is_some()
     }
 
-    /// Whether the request itself proves the caller's identity, and the caller is then known by the token that they get.
+    /// Returns whether the request is a login: it proves the caller's identity itself, and the caller is
+    /// known by the token that they get.
     fn is_login(&self) -> bool {
         self.below_auth && self.seen.lock().as_ref().is_some_and(|seen| seen.proves_identity_in_body)
     }
@@ -331,10 +354,12 @@ impl Trace {
         self.salts.as_ref().map(|salts| &salts.list()[device])
     }
 
+    /// Makes the request's audit record for each device.
     fn records_of(&self, call: &Call) -> Vec<Record> {
         let seen = self.seen.lock();
         let nothing = AuditContext::default();
         let seen = seen.as_ref().unwrap_or(&nothing);
+
         // A node that is behind denies nothing: the leader's records have the verdict.
         let known = seen.caller.as_ref().filter(|known| known.granted_by.is_some() || !call.is_relayed());
         let caller = known.map(|known| Caller {
@@ -342,10 +367,12 @@ impl Trace {
             resolved: known.resolved.as_ref(),
             granted_by: known.granted_by.as_deref(),
         });
+
         // The bodies of unauthorized clients are not parsed.
         let reads_body =
             (caller.is_some() || seen.proves_identity_in_body) && call.changes() && call.json().is_ok();
         let headers = self.devices.recorded_headers(&call.headers.sent);
+
         let asked = AuditedRequest {
             id: &call.request_id,
             operation: match call.operation {
@@ -368,7 +395,7 @@ impl Trace {
         (0..self.devices.count()).map(|device| asked.write(self.salt(device))).collect()
     }
 
-    /// Why it is already known that the request will be refused.
+    /// Returns the error for the request's record, if it is already known that the request will be denied.
     fn error(&self, call: &Call) -> Option<&'static str> {
         let seen = self.seen.lock();
         let denied = match seen.as_ref().and_then(|seen| seen.caller.as_ref()) {
@@ -380,8 +407,8 @@ impl Trace {
     }
 }
 
-/// A request that is being answered. If the client disconnects, the request is still recorded in the audit
-/// log; twice if its own record was just being written.
+/// Guards a request that is being answered. If the client disconnects, the request is still recorded in the
+/// audit log. It is recorded twice if its request record was being written at that moment.
 struct AuditGuard<'a> {
     service: &'a Service,
     call: &'a Call,
@@ -390,7 +417,7 @@ struct AuditGuard<'a> {
 }
 
 impl AuditGuard<'_> {
-    /// Leaves the remaining records before the answer is given.
+    /// Writes the remaining audit records and returns `answer`, or a failure if they are not accepted.
     async fn record(mut self, answer: Answer) -> Answer {
         self.is_answered = true;
         let unrecorded = match self.trace.records.get() {
@@ -398,6 +425,7 @@ impl AuditGuard<'_> {
             // The request had no effect, or its record would have been written before that.
             None => Failure::Unrecorded,
         };
+
         let left = {
             let response = Response::of(&answer);
             self.trace.devices.offer(self.service.last_records(self.call, self.trace, &response))

@@ -12,16 +12,17 @@ use crate::fair::Turn;
 
 /// Memory for all bodies of requests that are not answered yet, in bytes.
 const BUDGET_BYTES: usize = 256 * 1024 * 1024;
-/// The part of it that large bodies may fill: the rest is for small ones, which few large ones must not crowd out.
+/// The part of the budget that large bodies may fill. The rest is kept for small bodies, so that a few large
+/// ones cannot crowd them out.
 const BUDGET_LARGE_BYTES: usize = 192 * 1024 * 1024;
-/// Most memory for a small body.
+/// The most memory that a body may take and still count as small.
 const SMALL_BYTES: usize = 64 * 1024;
-/// Most values, keys and brackets in one JSON body.
+/// The maximum number of values, keys and brackets in one JSON body.
 const JSON_TOKENS_MAX: usize = 1_000_000;
-/// Most memory for one of them once it is parsed, in bytes.
+/// The most memory that one value, key or bracket takes once it is parsed, in bytes.
 const JSON_TOKEN_BYTES: usize = 100;
-/// Begins the names by which serde_json marks its own numbers: an object that has one would be taken for a number, or
-/// for JSON in JSON, whose depth and values were not counted.
+/// The prefix of the keys with which serde_json marks its own numbers and raw values. An object with such a
+/// key would be parsed as a number, or as embedded JSON whose depth and values were not counted.
 const RESERVED_NAME_PREFIX: &str = "$serde_json::private::";
 
 /// Counts the memory of all bodies. Cheap: one atomic addition for a body, none for a request without one.
@@ -38,12 +39,13 @@ pub struct Reservation {
 }
 
 impl Reservation {
-    /// An empty share of `budget`. Without a budget, as [`Reservation::default`] is, it may grow for ever.
+    /// Creates an empty share of `budget`. In contrast, [`Reservation::default`] has no budget and may grow
+    /// without limit.
     pub fn of(budget: &Arc<Budget>) -> Self {
         Self { budget: Some(Arc::clone(budget)), bytes: 0 }
     }
 
-    /// Takes that many bytes more.
+    /// Reserves `bytes` more.
     ///
     /// # Errors
     /// [`Failure::Overloaded`]: other requests hold too much.
@@ -84,25 +86,26 @@ struct Parsed {
 }
 
 impl Body {
-    /// `reservation` has been grown for `bytes`.
+    /// Creates a body. The caller must already have grown `reservation` by the size of `bytes`.
     pub fn new(bytes: Bytes, reservation: Reservation) -> Self {
         Self { bytes, reservation, parsed: OnceLock::new(), _turn: None }
     }
 
-    /// Keeps the turn in which it was read.
+    /// Makes the body hold the fair queue's turn in which it was read, until the body is dropped.
     #[must_use]
     pub fn holding(self, turn: Option<Turn>) -> Self {
         Self { _turn: turn.map(Box::new), ..self }
     }
 
-    /// A body that has been received already, if there is memory for it as well.
+    /// Wraps a body that has already been received. Fails if the budget has no room for it.
     pub fn received(bytes: Bytes, budget: &Arc<Budget>) -> Result<Self, Failure> {
         let mut reservation = Reservation::of(budget);
         reservation.grow(bytes.len())?;
         Ok(Self::new(bytes, reservation))
     }
 
-    /// The same bytes, for a copy of the request that ends before this one.
+    /// Returns a body with the same bytes, for a copy of the request that ends before this one. The bytes are
+    /// not counted twice.
     pub fn share(&self) -> Self {
         Self::new(
             self.bytes.clone(),
@@ -114,7 +117,8 @@ impl Body {
         &self.bytes
     }
 
-    /// The body as a JSON object; empty and `null` are an empty object, as Vault's clients expect.
+    /// Returns the body as a JSON object. An empty body and `null` count as an empty object, as Vault's
+    /// clients expect.
     ///
     /// # Errors
     /// [`Failure`]: it is not a JSON object, is too complex, or there is no memory for it now.
@@ -137,7 +141,7 @@ impl Deref for Body {
 }
 
 impl From<String> for Body {
-    /// A body that this node made itself.
+    /// Wraps a body that this node made itself. It does not count against the budget.
     fn from(text: String) -> Self {
         Self::new(text.into(), Reservation::default())
     }
@@ -153,6 +157,8 @@ pub fn parse_object(body: &[u8], memory: &mut Reservation) -> Result<Map<String,
     if body[0] != b'{' {
         return Err(Failure::invalid("failed to decode JSON input: the body must be a JSON object"));
     }
+
+    // Check the shape first, because parsing takes memory for each value.
     let shape = shape_of(body);
     if shape.has_reserved_name {
         return Err(Failure::invalid(format!(
@@ -164,6 +170,7 @@ pub fn parse_object(body: &[u8], memory: &mut Reservation) -> Result<Map<String,
             "refused JSON input due to high complexity: more than {JSON_TOKENS_MAX} values"
         )));
     }
+
     memory.grow(shape.tokens * JSON_TOKEN_BYTES)?;
     serde_json::from_slice(body).map_err(|error| {
         let what = match error.classify() {
@@ -177,7 +184,7 @@ pub fn parse_object(body: &[u8], memory: &mut Reservation) -> Result<Map<String,
 
 /// The shape of a body, known before it is parsed.
 struct Shape {
-    /// Separators and brackets outside strings: at least as many as there will be values.
+    /// The number of separators and opening brackets outside strings. It bounds the number of values.
     tokens: usize,
     has_reserved_name: bool,
 }
@@ -204,7 +211,8 @@ fn shape_of(body: &[u8]) -> Shape {
     shape
 }
 
-/// The offset after the quote that ends the string at `at`, or the end of the body.
+/// Returns the offset after the closing quote of the string whose content starts at `at`, or the end of the
+/// body.
 fn string_end(body: &[u8], mut at: usize) -> usize {
     while let Some(found) = body.get(at..).and_then(|rest| memchr::memchr2(b'"', b'\\', rest)) {
         at += found + 1;
@@ -216,10 +224,10 @@ fn string_end(body: &[u8], mut at: usize) -> usize {
     body.len()
 }
 
-/// `literal` stands in quotes, or is empty.
+/// Returns whether a key begins with the reserved prefix. `literal` includes its quotes, or is empty.
 fn is_reserved_name(literal: &[u8]) -> bool {
     if literal.contains(&b'\\') {
-        // Spelled with escapes it is the same name.
+        // Escapes spell the same name differently, so decode them first.
         let name = serde_json::from_slice::<String>(literal);
         return name.is_ok_and(|name| name.starts_with(RESERVED_NAME_PREFIX));
     }

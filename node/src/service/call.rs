@@ -30,9 +30,9 @@ const ACTION: &str = "action";
 /// One request, whichever wire API it came by.
 pub struct Call {
     pub operation: Operation,
-    /// `None`: it is a request of Vault's API. See [`Call::set_cloud`].
+    /// The operation of a cloud's API, or `None` for a request of Vault's API. See [`Call::set_cloud`].
     pub cloud: Option<CloudOperation>,
-    /// HEAD: the answer goes without its body.
+    /// Whether the method is HEAD, so that the answer is sent without its body.
     pub head: bool,
     /// Decoded and canonical, without `/v1/`; a list may end in one slash.
     pub path: String,
@@ -41,25 +41,29 @@ pub struct Call {
     pub query: Query,
     pub headers: CallHeaders,
     pub body: Body,
-    /// A body that was not read yet. That of an upload is too large for memory, and left to its handler.
+    /// The body, if it has not been read yet. An upload is too large for memory, so its handler reads it.
     pub unread: Mutex<Option<Unread>>,
     pub client: Option<SocketAddr>,
-    /// The certificates that the client has shown in the TLS handshake, its own first; `None`: there was none.
+    /// The certificates that the client has shown in the TLS handshake, its own first. `None` if there was no
+    /// handshake.
     pub certificates: Option<Arc<[Bytes]>>,
-    /// It came by a listener at which the metrics need no token.
+    /// Whether the request came through a listener at which the metrics need no token.
     pub opens_metrics: bool,
     pub request_id: String,
-    /// Names a write that may be repeated, so that it is applied at most once: set when it is forwarded.
+    /// Identifies a write that may be repeated, so that it is applied at most once. Set when the write is
+    /// forwarded.
     pub attempt: OnceLock<Bytes>,
-    /// Set once this node leaves the request to the leader, because it is behind.
+    /// Set once this node relays the request to the leader because this node is behind.
     pub relayed: AtomicBool,
-    /// Each effect is run once, however often the request is planned.
+    /// The results of the request's effects. They are kept so that each effect runs once, however often the
+    /// request is planned.
     pub results: Mutex<EffectResults>,
-    /// The data for its audit records, if there is an audit log at this node and a client of this node asked.
+    /// The data for the request's audit records, if there is an audit log at this node and a client of this
+    /// node asked.
     pub trace: Option<Trace>,
 }
 
-/// The headers with a meaning here.
+/// The request headers that the service acts on.
 #[derive(Clone, Default)]
 pub struct CallHeaders {
     pub token: Option<Secret<String>>,
@@ -68,11 +72,11 @@ pub struct CallHeaders {
     pub merge_patch: bool,
     /// The client wants warnings also where Vault answers without a body.
     pub all_warnings: bool,
-    /// The change brings another server's state.
+    /// Whether the change is part of an import of another server's state.
     pub is_import: bool,
     /// The kind of warning for which the client wants a refusal instead.
     pub refuse: Option<&'static str>,
-    /// The answer is to be wrapped for so long, in seconds.
+    /// The lifetime of the wrapping token in seconds, if the client wants the response wrapped.
     pub wrap_ttl_s: Option<u64>,
     /// The MFA codes sent with a login.
     pub codes: Codes,
@@ -88,15 +92,17 @@ pub enum Consistency {
     /// As if there were one node.
     #[default]
     Linearizable,
-    /// The client has not said: linearizable, unless this node is cut off and `stale_fallback_s` allows its own state.
+    /// The client has named no consistency. The read is linearizable, unless this node is cut off and
+    /// `stale_fallback_s` lets it answer from its own state.
     Unspecified,
-    /// This node's own state, if it is not older than this.
+    /// A node that is cut off may answer from its own state, if that state is not older than `bound`.
     Stale { bound: Duration },
 }
 
 impl Call {
-    /// A request of a wire API that has paths of its own. `path` is that of the policies and the audit log, such as
-    /// `secret/data/shop`. The API then sets the token, the body and the client's address.
+    /// Creates a request for a wire API that has paths of its own. `path` is the path that policies and the
+    /// audit log see, such as `secret/data/shop`. The API then sets the token, the body and the client's
+    /// address.
     pub fn new(
         operation: Operation,
         path: String,
@@ -126,7 +132,8 @@ impl Call {
         })
     }
 
-    /// The same request at another path, for one decision. It keeps the URI, and so its idempotency key.
+    /// Returns a copy of the request at another path, for one decision. The copy keeps the URI, and so its
+    /// idempotency key stays valid.
     pub fn at(&self, path: String) -> Self {
         Self {
             path,
@@ -145,8 +152,9 @@ impl Call {
         }
     }
 
-    /// Makes a new call a cloud's operation. Between nodes that is the first parameter of the URI, byte for byte as in earlier
-    /// releases: their leaders must understand it, and a repeated write must have the same URI at every node.
+    /// Marks a new call as an operation of a cloud's API. Between nodes, the operation travels as the first
+    /// parameter of the URI, byte for byte as in earlier releases: their leaders must understand it, and a
+    /// repeated write must have the same URI at every node.
     pub fn set_cloud(&mut self, cloud: CloudOperation) {
         let start = self.uri.find('?').map_or(0, |mark| mark + 1);
         let separator = if self.query.0.is_empty() { "" } else { "&" };
@@ -163,7 +171,7 @@ impl Call {
         Ok(cloud)
     }
 
-    /// The request as a backend sees it, at `path` below its mount.
+    /// Returns the request as a backend sees it, at `path` below its mount.
     pub fn to_request<'r>(
         &'r self,
         path: &'r str,
@@ -182,24 +190,24 @@ impl Call {
         }
     }
 
-    /// Those of the named headers that the client has sent as text.
+    /// Returns the name and value of each header in `names` that the client has sent as text.
     pub fn sent_headers(&self, names: &[&str]) -> Vec<(String, String)> {
         let sent =
             |name: &&str| Some(((*name).to_owned(), self.headers.sent.get(*name)?.to_str().ok()?.to_owned()));
         names.iter().filter_map(sent).collect()
     }
 
-    /// The token, or the refusal of an anonymous caller.
+    /// Returns the client's token, or the failure that refuses an anonymous caller.
     pub fn token(&self) -> Result<&str, Failure> {
         self.headers.token.as_ref().map(|token| token.expose().as_str()).ok_or(Failure::NoToken)
     }
 
-    /// The body as a JSON object, parsed when this is first called: check the token before.
+    /// Returns the body as a JSON object. The first call parses it, so check the token before.
     pub fn json(&self) -> Result<&Map<String, Value>, Failure> {
         self.body.json()
     }
 
-    /// The body that was not read yet; only once.
+    /// Takes the body that has not been read yet. A second call returns `None`.
     pub fn take_unread(&self) -> Option<Unread> {
         self.unread.lock().take()
     }

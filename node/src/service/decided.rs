@@ -15,12 +15,14 @@ use crate::failure::Failure;
 pub struct Decided {
     pub plan: Plan,
     pub(super) shape: Shape,
-    /// The answer is no; only the fact of the request is committed.
+    /// If set, the request is refused with this failure. The transaction only records that the request was
+    /// made.
     pub(super) refusal: Option<Failure>,
-    /// Nothing is decided yet. The transaction records the intent, if there is one, and then this must be run.
+    /// If set, nothing is decided yet. The transaction records the intent, if there is one, and then this
+    /// effect must be run.
     pub(super) blocked_by: Option<Effect>,
-    /// The request itself changes records, beside those that its answering changes: the uses of a token, or the record of an
-    /// answer that is wrapped.
+    /// Whether the request itself changes records. Changes that only come from answering it do not count: the
+    /// use of a token, or the record of a wrapped response.
     pub(super) acts: bool,
 }
 
@@ -30,7 +32,7 @@ impl Decided {
         Self { plan, shape, refusal: None, blocked_by: None, acts }
     }
 
-    /// As `outcome` says, and answered in `shape`.
+    /// Converts a handler's outcome into a decision whose reply is sent in `shape`.
     pub(super) fn of(outcome: PlanOutcome, shape: Shape) -> Self {
         match outcome {
             PlanOutcome::Ready(plan) => Self::new(plan, shape),
@@ -45,7 +47,7 @@ impl Decided {
         }
     }
 
-    /// Whether something must be done elsewhere before there is an answer.
+    /// Returns whether an effect must be run before there is an answer.
     pub(super) fn is_blocked(&self) -> bool {
         self.blocked_by.is_some()
     }
@@ -66,12 +68,13 @@ impl Decided {
         call.changes() && self.refusal.is_none() && self.acts && !self.locks_out()
     }
 
-    /// Whether it is one part of the request, so that the next one is to be decided once this one is committed.
+    /// Returns whether this decision is only one step of the request. The next step is decided once this one
+    /// is committed.
     pub fn has_more_steps(&self) -> bool {
         self.plan.reply.has_more_steps
     }
 
-    /// Whether it takes away the last administrator.
+    /// Returns whether the change takes away the last administrator.
     pub(super) fn locks_out(&self) -> bool {
         self.plan.reply.warnings.iter().any(|warning| warning == WARNING_LOCK_OUT)
     }

@@ -12,10 +12,12 @@ use tokio::time::Instant;
 use crate::failure::Failure;
 use crate::fair::{Caller, Queues, Resource, Turn};
 
-/// Each runner has its own bounds for requests. All share the node's connections to other systems.
+/// Runs effects. Each runner has its own limits for external requests, but all runners share the node's
+/// connections to other systems.
 pub struct EffectRunner {
     client: ExternalClient,
-    /// The memory of the last hash, for the next. That of others which ran at the same time is freed: each has 19 MiB.
+    /// The memory of the last password hash, kept for the next one. Hashes that ran at the same time free
+    /// theirs, because each takes 19 MiB.
     hash_memory: Arc<Mutex<Option<HashMemory>>>,
     executor: Arc<dyn ExternalExecutor>,
 }
@@ -25,7 +27,8 @@ impl EffectRunner {
         Self { client, hash_memory: Arc::default(), executor }
     }
 
-    /// The caller has committed the intent. Another system's failure is a result, for the decision to deal with.
+    /// Runs an effect whose intent the caller has committed. A failure of another system is returned as a
+    /// result, for the decision to deal with.
     ///
     /// # Errors
     /// [`Failure::Overloaded`], [`Failure::Throttled`]: the effect has not begun, because too many others wait.
@@ -69,13 +72,14 @@ impl EffectRunner {
             *spare.lock() = Some(memory);
             done
         };
+
         let done = compute(queues.enter(Resource::PasswordHashes, &caller, 1), hash).await;
         queues.logins.remember(&caller, matches!(done, Ok(PasswordDone::Verified { matches: true, .. })));
         done
     }
 }
 
-/// Does `work` in its turn, away from the threads that answer requests.
+/// Waits for `turn`, and then runs `work` away from the threads that answer requests.
 async fn compute<T: Send + 'static>(
     turn: Turn,
     work: impl FnOnce() -> Result<T, conclave_kernel::Error> + Send + 'static,

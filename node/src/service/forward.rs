@@ -24,25 +24,28 @@ use crate::request_syntax::{
 
 /// Retry-After as it travels in a forwarded answer, in seconds.
 const HEADER_RETRY_AFTER: &str = "retry-after";
-/// The token's part in the asked node's audit record, as it travels in a forwarded answer.
+/// Carries the description of an issued token in a forwarded answer, for the audit record of the node that
+/// was asked.
 const HEADER_GRANTED: &str = "granted";
-/// Of a forwarded answer that is not JSON.
+/// Carries the content type of a forwarded answer that is not JSON.
 const HEADER_CONTENT_TYPE: &str = "content-type";
-/// Begins the names of the headers that an endpoint reads or sets, so that none is taken for one of the nodes' own.
+/// The prefix for headers that an endpoint reads or sets, so that none is mistaken for one of the nodes' own
+/// headers.
 const OWN_PREFIX: &str = "endpoint-";
-/// Bytes of the name that a node gives to one attempt to change something.
+/// The length of the ID that a node gives to one attempt at a write.
 pub const ATTEMPT_ID_BYTES: usize = 16;
 
 /// The outcome of carrying a request to the leader.
 pub enum Forwarded {
     Answered(Box<Answer>),
-    /// It was not executed there: try again, there or elsewhere.
+    /// The leader did not execute the request, so it can be tried again, there or elsewhere.
     NotTaken,
     /// The leader was lost while the request was in progress.
     Unknown,
 }
 
 impl Service {
+    /// Sends a request to `leader` and waits for its answer until `deadline`.
     pub(super) async fn forward(
         &self,
         cluster: &Cluster,
@@ -60,9 +63,11 @@ impl Service {
             let sent = call.sent_headers(endpoint.map_or(&[], |endpoint| endpoint.headers));
             request.headers.extend(sent.into_iter().map(own_header));
         }
+
         let answer = tokio::select! {
             answer = cluster.peers.forward(leader, request, deadline, &cluster.deadlines) => answer,
-            // An act on the cluster may be what has replaced the leader, and must not be repeated for that.
+            // An action on the cluster may itself have replaced the leader, and must not be repeated for that
+            // reason.
             () = cluster.deadlines.replaced_and_stuck(leader), if route.scope() == route::Scope::Replicated => return Forwarded::Unknown,
         };
         match answer {
@@ -72,7 +77,8 @@ impl Service {
         }
     }
 
-    /// Executes a request that another node forwarded. `None`: this node does not lead, or cannot decide; nothing was done.
+    /// Executes a request that another node has forwarded. Returns `NotTaken` if this node does not lead or
+    /// cannot decide, in which case nothing was done.
     pub async fn answer_forwarded(
         self: &Arc<Self>,
         request: ForwardRequest,
@@ -85,6 +91,7 @@ impl Service {
         if is_relayed && cluster.seal.is_sealed() {
             return Err(Unanswered::NotTaken);
         }
+
         let deadline = Instant::now() + self.node.config.request_wait;
         let request_id = request.request_id.clone();
         let answer = match forwarded_call(request, &self.body_budget) {
@@ -104,7 +111,8 @@ impl Service {
     }
 }
 
-/// The other node has checked the request. This node checks it again, because it is the one that executes it.
+/// Parses a forwarded request into its route and call. The other node has already checked the request, but
+/// this node checks it again because it is the one that executes it.
 pub fn forwarded_call(
     request: ForwardRequest,
     budget: &Arc<Budget>,
@@ -117,6 +125,7 @@ pub fn forwarded_call(
     if !is_request_id(&request.request_id) || request.attempt_id.len() != ATTEMPT_ID_BYTES {
         return Err(Failure::invalid("the forwarded request has an invalid ID"));
     }
+
     let mut headers = CallHeaders::default();
     let mut certificates: Option<Vec<Bytes>> = None;
     for Header { name, value } in &request.headers {
@@ -151,6 +160,7 @@ pub fn forwarded_call(
             }
         }
     }
+
     let call = Call {
         operation,
         cloud: Call::take_cloud(&mut query)?,
@@ -187,17 +197,18 @@ const HEAD: &str = "head";
 const MERGE_PATCH: &str = "merge-patch";
 /// The credentials by which an OAuth client proves its identity.
 const OAUTH_CLIENT: &str = "oauth-client";
-/// The certificates that a client has shown in its handshake with the node that forwards, one each; an empty one says
-/// that there was a handshake. No header of a client's request becomes one of these: nodes report only certificates
-/// that they have seen themselves.
+/// Carries one certificate that the client has shown to the forwarding node. An empty value says that there
+/// was a TLS handshake. No header of a client's request can become this header: nodes report only
+/// certificates that they have seen themselves.
 const CLIENT_CERTIFICATE: &str = "client-certificate";
 
-/// The request as it travels to the leader, which reads it with [`forwarded_call`].
+/// Encodes a request for the leader, which reads it with [`forwarded_call`].
 pub fn to_wire(call: &Call, attempt: &Bytes) -> ForwardRequest {
     let mut headers = Vec::with_capacity(3);
     let mut push = |name: &str, value: &str| {
         headers.push(Header { name: name.to_owned(), value: Bytes::copy_from_slice(value.as_bytes()) });
     };
+
     if let Some(token) = &call.headers.token {
         push(wire::HEADER_TOKEN, token.expose());
     }
@@ -225,11 +236,13 @@ pub fn to_wire(call: &Call, attempt: &Bytes) -> ForwardRequest {
     if call.headers.all_warnings {
         push(wire::HEADER_WARNINGS, wire::WARNINGS_ALL);
     }
+
     if let Some(shown) = &call.certificates {
         let one = |value: &Bytes| Header { name: CLIENT_CERTIFICATE.to_owned(), value: value.clone() };
         headers.push(one(&Bytes::new()));
         headers.extend(shown.iter().map(one));
     }
+
     ForwardRequest {
         method: request_syntax::method(call.operation).to_owned(),
         uri: call.uri.clone(),
@@ -241,7 +254,8 @@ pub fn to_wire(call: &Call, attempt: &Bytes) -> ForwardRequest {
     }
 }
 
-/// With all of the client's headers: this node may not know yet which of them the endpoint reads, or the audit log records.
+/// Returns the headers that mark a relayed request, and all of the client's headers. This node may not know
+/// yet which of those the endpoint reads or the audit log records.
 fn relay_headers(call: &Call) -> impl Iterator<Item = Header> {
     let marks = [RELAYED].into_iter().chain(call.head.then_some(HEAD));
     let sent = call.headers.sent.iter().map(|(name, value)| Header {
@@ -262,6 +276,7 @@ fn own_header((name, value): (String, String)) -> Header {
 fn answer_to_wire(answer: Answer, request_id: &str) -> ForwardResponse {
     // Only a node's answers about itself are streamed, and those are never forwarded.
     let body = answer.body.into_vault_bytes(request_id);
+
     let content_type = (answer.content_type != JSON).then(|| Bytes::from(answer.content_type.into_owned()));
     let retry_after = answer.retry_after.map(|pause| Bytes::from(pause.as_secs().to_string()));
     let headers = [
@@ -270,6 +285,7 @@ fn answer_to_wire(answer: Answer, request_id: &str) -> ForwardResponse {
         (HEADER_CONTENT_TYPE, content_type),
     ];
     let header = |(name, value): (&str, Option<Bytes>)| Some(Header { name: name.to_owned(), value: value? });
+
     ForwardResponse {
         status: u32::from(answer.status),
         headers: headers
@@ -286,6 +302,7 @@ fn from_wire(response: ForwardResponse) -> Answer {
     let status = u16::try_from(response.status).unwrap_or(500);
     let mut answer = Answer::new(status, response.body);
     answer.index = (response.index > 0).then_some(response.index);
+
     for Header { name, value } in response.headers {
         match name.as_str() {
             HEADER_RETRY_AFTER => {

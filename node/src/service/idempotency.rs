@@ -1,8 +1,9 @@
 //! Stores the response to a write under its idempotency key, so that a repeated write is applied at most once
 //! (I5).
 //!
-//! Three senders use it: a client with `X-Conclave-Idempotency-Key`, a node that forwards a write and may lose the
-//! leader before the answer, and a wire API that refuses replays of a signed write. The record is written in the change's own transaction and requires that none exists.
+//! Three senders use it: a client with `X-Conclave-Idempotency-Key`, a node that forwards a write and may
+//! lose the leader before the answer, and a wire API that refuses replays of a signed write. The record is
+//! written in the change's own transaction, which requires that no such record exists yet.
 
 use std::time::Duration;
 
@@ -25,36 +26,39 @@ const ATTEMPT_TTL: Duration = Duration::from_secs(120);
 
 /// How long a signature is remembered: longer than it is accepted.
 const SIGNATURE_TTL: Duration = Duration::from_millis(3 * SKEW_MS_MAX);
-/// No header can begin so: the keys of clients keep their meaning.
+/// Marks an idempotency key that was made from a signature. No header value can begin with a NUL, so a
+/// client's key is never mistaken for one.
 const SIGNATURE_PREFIX: &str = "\0signature:";
-/// The refusal of a second change by one signature.
+/// The error message for a second change with the same signature.
 pub const REPLAYED: &str =
     "This signature has already made a change, and is not accepted twice: sign the request again.";
 
-/// Where answers have new key shares. These are stored under a key that only the sender can derive: else the old shares would
-/// open the new ones in a later backup or in the log, and through them each new root key.
+/// The paths whose replies contain new key shares. Such a reply is stored under a key that only the sender
+/// can derive. Otherwise the old shares would open the new ones in a later backup or in the log, and through
+/// them each new root key.
 const NEW_SHARES_AT: [&str; 2] = ["sys/rekey", "sys/rotate/"];
-/// Begins such a reply, in the place of a status.
+/// Marks a stored reply that is encrypted for its sender. It stands where a plain reply has its status.
 const ENCRYPTED: &[u8] = &[0xff, 0xff];
 
-/// The idempotency key of a change that is signed. Nodes can repeat this very call; another with the same signature is refused.
+/// Makes the idempotency key for a signed change. Nodes can repeat this very call, but another call with the
+/// same signature is refused.
 pub fn single_use_key(signature: &[u8]) -> String {
     format!("{SIGNATURE_PREFIX}{}:{:032x}", hex::encode(signature), rand::random::<u128>())
 }
 
-/// The name of one change, and a digest of it.
+/// Identifies one change: the key of the record that stores its reply, and a digest of the request.
 pub struct Name {
     key: Vec<u8>,
-    /// A repeat under the same name must be the same request.
+    /// The digest of the request. A repeat under the same name must have the same digest.
     fingerprint: [u8; 32],
     ttl: Duration,
     is_signature: bool,
-    /// See [`NEW_SHARES_AT`].
+    /// The key that encrypts a reply with new key shares. See [`NEW_SHARES_AT`].
     reply_key: Option<Zeroizing<[u8; 32]>>,
 }
 
 impl Name {
-    /// The name that `call` goes by, if any.
+    /// Returns the name of `call`, or `None` if it has neither an idempotency key nor an attempt ID.
     pub fn of(ctx: &Context<'_>, call: &Call) -> Option<Self> {
         let signed = call
             .headers
@@ -62,9 +66,9 @@ impl Name {
             .as_ref()
             .and_then(|key| key.strip_prefix(SIGNATURE_PREFIX)?.split_once(':'));
         let (label, name, ttl) = match (&call.headers.idempotency_key, call.attempt.get()) {
-            // Keys of different callers never collide.
             (Some(_), _) if planted::is(Bug::IdempotencyIgnored) => return None,
             (Some(key), _) => {
+                // The token is part of the digest, so the keys of different callers never collide.
                 let token = call.headers.token.as_ref().map_or("", |token| token.expose());
                 match signed {
                     Some((signature, _)) => {
@@ -78,6 +82,7 @@ impl Name {
             (None, None) => return None,
         };
         let key = ctx.barrier.key(Kind::Dedup, [label, &hex::encode(name)]);
+
         let operation = match call.headers.wrap_ttl_s {
             None => format!("{:?}", call.operation),
             Some(ttl_s) => format!("{:?} wrapped for {ttl_s} s", call.operation),
@@ -89,17 +94,19 @@ impl Name {
         parts.extend(call.certificates.iter().filter_map(|shown| shown.first()).map(|own| &own[..]));
         parts.extend(signed.map(|(_, nonce)| nonce.as_bytes()));
         let fingerprint = digest(&parts);
+
         let has_shares = NEW_SHARES_AT.iter().any(|prefix| call.path.starts_with(prefix));
         let reply_key = has_shares.then(|| Zeroizing::new(digest(&[b"reply", &name])));
         Some(Self { key, fingerprint, ttl, is_signature: signed.is_some(), reply_key })
     }
 
-    /// The answer given before, if this change was made already.
+    /// Returns the stored reply, if this change has already been made.
     pub fn recall(&self, ctx: &Context<'_>) -> Result<Option<Reply>, Failure> {
         let Some(record) = ctx.view.get(&self.key)? else { return Ok(None) };
         if record.expires_at_ms <= ctx.now_ms {
             return Ok(None);
         }
+
         let opened = ctx.barrier.open(&self.key, &record.sealed)?;
         let (fingerprint, rest) = split(&opened.payload, 32)?;
         if fingerprint != self.fingerprint && self.is_signature {
@@ -110,6 +117,7 @@ impl Name {
                 "this X-Conclave-Idempotency-Key was used for another request: use a new key for each change",
             ));
         }
+
         let Some((key, encrypted)) = self.reply_key.as_ref().zip(rest.strip_prefix(ENCRYPTED)) else {
             return decode_reply(rest).map(Some);
         };
@@ -123,6 +131,7 @@ impl Name {
     pub fn remember(&self, ctx: &mut Context<'_>, plan: &mut Plan) -> Result<(), Failure> {
         let mut payload = Zeroizing::new(self.fingerprint.to_vec());
         encode_reply(&plan.reply, &mut payload);
+
         if let Some(key) = self.reply_key.as_ref().filter(|_| ctx.view.format() >= format::HISTORY) {
             let nonce: [u8; NONCE_BYTES] = rand::random();
             let (fingerprint, reply) = payload.split_at(self.fingerprint.len());
@@ -133,6 +142,7 @@ impl Name {
             encrypt_in_place(&cipher(key), &nonce, b"", &mut encrypted, start);
             payload = encrypted.into();
         }
+
         let sealed = ctx.barrier.seal(&self.key, "", &payload, ctx.rng)?;
         plan.txn.require(self.key.clone(), ctx.view.get(&self.key)?.map_or(0, |expired| expired.revision));
         let expires_at_ms = ctx.now_ms + u64::try_from(self.ttl.as_millis()).unwrap_or(u64::MAX);
@@ -150,10 +160,10 @@ fn digest(parts: &[&[u8]]) -> [u8; 32] {
     hash.finalize().into()
 }
 
-/// The kinds of parts of an answer.
+/// `ABSENT`, `PRESENT` and `WRAP_INFO` are the tags of the parts of a stored reply.
 const ABSENT: u8 = 0;
 const PRESENT: u8 = 1;
-/// In place of `auth`, which a wrapped answer has not.
+/// Tags the wrap info. It takes the place of `auth`, which a wrapped reply does not have.
 const WRAP_INFO: u8 = 2;
 
 /// The end of a stored reply. Releases without raw replies know only the first form.
@@ -164,9 +174,11 @@ enum Tail {
     Whole { warnings: Vec<String>, raw: Option<Box<RawBody>>, headers: Vec<(String, String)> },
 }
 
-/// `status u16`, then data and auth or wrap info, each `kind u8, length u32, JSON`, then the [`Tail`] as JSON.
+/// Appends a reply in its stored form: `status u16`, then two parts (the data, and the auth or wrap info) as
+/// `kind u8, length u32, JSON`, then the [`Tail`] as JSON.
 fn encode_reply(reply: &Reply, out: &mut Vec<u8>) {
     out.extend_from_slice(&reply.status.to_be_bytes());
+
     let second = match &reply.wrap_info {
         Some(_) => (&reply.wrap_info, WRAP_INFO),
         None => (&reply.auth, PRESENT),
@@ -178,6 +190,7 @@ fn encode_reply(reply: &Reply, out: &mut Vec<u8>) {
         out.extend_from_slice(&u32::try_from(text.len()).unwrap_or(u32::MAX).to_be_bytes());
         out.extend_from_slice(text);
     }
+
     let warnings = reply.warnings.clone();
     let tail = match (&reply.raw, reply.headers.as_slice()) {
         (None, []) => Tail::Warnings(warnings),

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use super::call::Call;
 use super::route::Route;
 
-/// Requests in one answer at most: those that began first.
+/// The maximum number of requests in the list. The oldest requests are listed.
 const LISTED_MAX: usize = 1_000;
 
 #[derive(Default)]
@@ -66,13 +66,15 @@ impl InFlight {
         Listed(own, number)
     }
 
-    /// By the requests' ids. The route's pattern stands for the path: people send this list to others, and names are secret.
+    /// Lists the running requests by their IDs. Each shows its route's pattern instead of its path, because
+    /// people send this list to others and names are secret.
     pub fn list(&self) -> BTreeMap<String, InFlightRequest> {
         let mut all = Vec::new();
         for shard in self.0.iter() {
             all.extend(shard.lock().requests.values().take(LISTED_MAX).cloned());
         }
         all.sort_by_key(|running| running.began);
+
         let describe = |running: Running| {
             let began_ms = wall_clock_ms().saturating_sub(running.began.elapsed().as_millis() as u64);
             let described = InFlightRequest {

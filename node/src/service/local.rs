@@ -12,12 +12,15 @@ use crate::cluster::Cluster;
 use crate::failure::Failure;
 
 impl Service {
-    /// Checks the caller's token as [`Service::authorized`] does; a node that is cut off goes by its own state.
+    /// Checks the caller's token like [`Service::authorized`], except that a node that is cut off uses its
+    /// own state.
     pub(super) async fn authorize_allowing_stale(&self, call: &Call) -> Result<(), Failure> {
         self.authorize_within(call, Some(self.node.config.stale_max)).await
     }
 
-    /// `age_max`: of the state that a node may go by while it is cut off. `None`: any, also if it has had no leader since its start.
+    /// Checks the caller's token, against this node's own state if the node is cut off. That state may be at
+    /// most `age_max` old. With `None` any age is accepted, even if the node has had no leader since it
+    /// started.
     pub(super) async fn authorize_within(
         &self,
         call: &Call,
@@ -28,6 +31,8 @@ impl Service {
         if self.try_read_index(&cluster).await?.is_some() {
             return self.admit(&cluster, call, Instant::now() + waited).await;
         }
+
+        // This node is cut off, so only its own state is left to check against.
         if let Some(bound) = age_max {
             age(&cluster, bound)?;
         }
@@ -42,7 +47,7 @@ impl Service {
         }
     }
 
-    /// The cluster, once the caller's token has been checked against its current state.
+    /// Checks the caller's token and policies against the current state, and returns the cluster.
     pub(super) async fn authorized(&self, call: &Call) -> Result<Arc<Cluster>, Failure> {
         let cluster = self.unsealed_cluster()?;
         self.read_index(&cluster).await?;

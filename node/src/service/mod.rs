@@ -81,11 +81,12 @@ pub struct Service {
     in_flight: in_flight::InFlight,
     write_groups: write_groups::WriteGroups,
     searcher: crate::audit::search::Searcher,
-    /// The last read that accepts stale data timed out at the read barrier.
+    /// Whether the last read that accepts stale data timed out while it waited for the read index.
     cut_off: AtomicBool,
 }
 
-/// The answer to a failure, at the node that decided it: that node also counts refusals by lease quotas.
+/// Turns a failure into an answer. The node that decided the request calls this, so that node counts the
+/// refusals by lease quotas.
 fn refusal(failure: &Failure) -> Answer {
     if let Failure::Rule(Error::LeaseQuota { quota, .. }) = failure {
         metrics::lease_refused(quota);
@@ -93,13 +94,13 @@ fn refusal(failure: &Failure) -> Answer {
     Answer::failure(failure)
 }
 
-/// The mount table as this node's last decision has read it. It may be outdated.
+/// Returns the mount table that this node's last decision has read. The table may be outdated.
 pub fn known_mounts(cluster: &Cluster) -> Option<Arc<MountTable>> {
     cluster.seal.unsealed().and_then(|unsealed| unsealed.caches.mounts.load_full())
 }
 
-/// The endpoint of a request by this node's cached mount table, which may be outdated: a decision that needs another path takes it
-/// later.
+/// Finds the endpoint of a request in this node's cached mount table. The table may be outdated: if the
+/// decision shows that the request must take another path through the pipeline, it takes that path later.
 fn known_endpoint(cluster: &Cluster, call: &Call) -> Option<&'static Endpoint> {
     let unsealed = cluster.seal.borrow_unsealed();
     let mounts = unsealed.as_ref()?.caches.mounts.load();
@@ -133,7 +134,7 @@ impl Service {
         &self.node.config.node_name
     }
 
-    /// The cluster, if this node takes part in one.
+    /// Returns the cluster, or the reason why this node takes part in none.
     pub fn cluster(&self) -> Result<Arc<Cluster>, Failure> {
         self.node.cluster().ok_or_else(|| match self.node.rejoining() {
             Some(reason) => Failure::Rejoining(reason.to_string()),
@@ -142,7 +143,7 @@ impl Service {
         })
     }
 
-    /// The cluster, if this node can read its state and still has a part in it.
+    /// Returns the cluster, if this node is unsealed and not fenced.
     pub fn unsealed_cluster(&self) -> Result<Arc<Cluster>, Failure> {
         let cluster = self.cluster()?;
         if cluster.fence.is_fenced() {
@@ -155,7 +156,7 @@ impl Service {
         Ok(cluster)
     }
 
-    /// The memory for bodies.
+    /// Returns the memory budget that all request bodies share.
     pub fn body_budget(&self) -> &Arc<Budget> {
         &self.body_budget
     }
@@ -169,9 +170,11 @@ impl Service {
         if planted::is(Bug::MemoryLeaked) {
             std::hint::black_box(vec![1_u8; 16 * 1024].leak());
         }
+
         let lookup = route::find(call.operation, &call.path);
         let _listed = lookup.as_ref().ok().map(|route| self.in_flight.add(route, call, began));
         let _counted = self.write_groups.count(call.changes());
+
         let role_of = |cluster: &Cluster| quotas::role_of_login(cluster, call);
         let answer = match self.limit(&call.path, call.client, role_of) {
             Ok(allowance) => {
@@ -188,6 +191,7 @@ impl Service {
                 Box::pin(self.refuse_rate_limited(&RejectedRequest::from(&*call), &limited)).await
             }
         };
+
         let route = lookup.as_ref().ok().copied();
         let label = route.map_or(metrics::UNKNOWN_OPERATION, |route| route.label.name(call.operation));
         metrics::request(label, answer.status, began.elapsed());
@@ -197,6 +201,7 @@ impl Service {
         {
             metrics::login_failed(method);
         }
+
         tracing::debug!(
             request_id = %call.request_id,
             route = route.map(|route| route.pattern),
@@ -206,6 +211,7 @@ impl Service {
             elapsed_us = began.elapsed().as_micros() as u64,
             "answered"
         );
+
         if let AnswerBody::Failure(failure) = &answer.body {
             pause_if_throttled(failure).await;
         }
@@ -219,8 +225,9 @@ impl Service {
         client: Option<SocketAddr>,
         role_of: impl Fn(&Cluster) -> Option<String>,
     ) -> Result<Option<Allowance>, RateLimited> {
-        // Both tell whether a key share is right, so they share their limits and their exemption.
+        // Both paths reveal whether a key share is correct, so they share their limits and their exemption.
         let path = if path == "sys/check-share" { "sys/unseal" } else { path };
+
         // A request without a client address was made by this node itself.
         match (&*self.node.borrow_cluster(), client) {
             (Some(cluster), Some(client)) => {
@@ -230,7 +237,7 @@ impl Service {
         }
     }
 
-    /// The method by which a request is to log a client in; `None`: it is no login.
+    /// Returns the name of the login method that a request uses, or `None` if the request is not a login.
     fn login_method(&self, route: &Route, call: &Call) -> Option<&'static str> {
         if route.is_login_method() {
             return quotas::login_method(self.node.cluster()?.as_ref(), call).map(Method::name);
@@ -244,6 +251,7 @@ impl Service {
         let role = || quotas::role_of_login(cluster, call);
         let is_open = self.limits.depend_on_role(&call.path) && role().is_none();
         learn();
+
         let (Some(client), Some(role)) = (call.client, is_open.then(role).flatten()) else { return Ok(()) };
         let admitted = self.limits.admit_role(&call.path, &role, client.ip(), Instant::now());
         admitted.map_err(|limited| Failure::RateLimited {
@@ -252,7 +260,7 @@ impl Service {
         })
     }
 
-    /// The answer, as it is decided and not yet recorded.
+    /// Decides a request and returns its answer, which is not in the audit log yet.
     async fn decided(self: &Arc<Self>, lookup: &Result<&'static Route, Failure>, call: &Call) -> Answer {
         let route = match lookup {
             Ok(route) => route,
@@ -260,6 +268,7 @@ impl Service {
                 return Answer::failure(&Box::pin(self.refuse_unknown(call, failure.clone())).await);
             }
         };
+
         self.dispatch(route, call).await.unwrap_or_else(|failure| {
             if failure.is_fault() {
                 tracing::error!(request_id = %call.request_id, route = route.pattern, %failure, "a request failed");
@@ -268,7 +277,8 @@ impl Service {
         })
     }
 
-    /// A node that a promotion has fenced was not removed, and comes back by itself.
+    /// Reports a fence as "rejoining" if a promotion has caused it. Such a node was not removed, and comes
+    /// back by itself.
     fn explained(&self, failure: Failure) -> Failure {
         let Failure::Fenced = failure else { return failure };
         match self.cluster().map(|cluster| cluster.epochs().departure()) {
@@ -287,29 +297,36 @@ impl Service {
         }
     }
 
-    /// Whether the caller may make this request, without counting a use of the token. The request's own decision says why not.
+    /// Returns whether the caller may make this request, without counting a use of the token. If not, the
+    /// caller learns the reason when the request itself is decided.
     async fn is_allowed(&self, cluster: &Cluster, call: &Call) -> bool {
         // The token may be newer than this node's state.
         matches!(Box::pin(self.try_read_index(cluster)).await, Ok(Some(_)))
             && matches!(plan::authorize(cluster, call), Ok((_, Ok(()))))
     }
 
+    /// Passes a request to the middleware, the handler, or the read or write path that its route and endpoint
+    /// call for.
     async fn dispatch(self: &Arc<Self>, route: &'static Route, call: &Call) -> Result<Answer, Failure> {
         // Here and below, the rarer paths are boxed, so that the future of a plain read stays small.
         if let Handler::WhenSealed(handler) = route.handler {
             return handler(self, call).await;
         }
+
         // Requests that have arrived together are all parsed first, and then all decided: the code of each step stays in the
         // processor's cache, which saves a tenth of their time.
         yield_now().await;
+
         let cluster = self.unsealed_cluster()?;
         if route.scope() != Scope::Replicated && !route.open && call.headers.wrap_ttl_s.is_some() {
             // The response does not come from the replicated state, so it cannot be wrapped there.
             return Err(plan::not_wrappable());
         }
+
         if let Some(middleware) = route.middleware {
             return middleware(self, &cluster, route, call).await;
         }
+
         let endpoint = known_endpoint(&cluster, call);
         match route.handler {
             Handler::Diagnostic(handler) => {

@@ -29,7 +29,8 @@ use crate::failure::Failure;
 use crate::raft::{ClusterHandler, ProposeError};
 use crate::seal::{keyring_revision, redact_outdated};
 
-/// How long proving a membership may take: before a peer is given the root key or a certificate, and of this node itself.
+/// How long it may take to confirm a membership: a peer's, before it gets the root key or a certificate, or
+/// this node's own.
 const MEMBERSHIP_PROOF_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Answers members for one node.
@@ -75,10 +76,12 @@ impl ClusterHandler for PeerService {
             &mut request.txns,
             revision.map_err(|error| Status::failed_precondition(error.to_string()))?,
         );
+
         cluster.accept(request).map_err(|error| match error {
             ProposeError::Overloaded => Status::resource_exhausted(error.to_string()),
             _ => Status::failed_precondition(error.to_string()),
         })?;
+
         // The leader counts how often the keys were used in the whole cluster.
         if let Some(unsealed) = cluster.seal.unsealed() {
             unsealed.barrier.count_more(values as u64);
@@ -94,6 +97,7 @@ impl ClusterHandler for PeerService {
         let cluster = self.cluster()?;
         let unsealed =
             cluster.seal.unsealed().ok_or_else(|| Status::failed_precondition("this node is sealed"))?;
+
         confirm_membership(&cluster, peer).await?;
         peer_unseal::admit(&self.0, &cluster, peer, address)
             .await
@@ -123,6 +127,7 @@ impl ClusterHandler for PeerService {
         let known = cluster.node(peer).ok_or_else(|| Status::permission_denied("not a member"))?;
         let zone = request.zone.filter(|zone| crate::config::is_zone(zone)).unwrap_or(known.zone);
         let member = Member { api_addr: request.api_addr, cluster_addr: request.cluster_addr, zone, ..known };
+
         cluster
             .membership
             .update_address(peer, member)
@@ -167,20 +172,24 @@ impl ClusterHandler for PeerService {
         if cluster.fence.is_fenced() {
             return Err(Status::failed_precondition("this node was removed from its cluster"));
         }
+
         let leader = cluster.leader();
         if leader == Some(cluster.node_id) {
             // In a task of its own, so that a caller that disconnects does not leave the change half made.
             let taking = tokio::spawn(async move { readmission::readmit(&cluster, peer, request).await });
             return taking.await.map_err(|error| Status::internal(error.to_string()))?;
         }
+
+        // Only the leader can readmit a node, so tell the caller where it is.
         let leader = leader
             .and_then(|id| Some(PeerAddress { node_id: id, cluster_addr: cluster.node(id)?.cluster_addr }));
         Ok(RejoinResponse { leader, ..RejoinResponse::default() })
     }
 }
 
-/// The membership that this node knows may be old: a removed node must get nothing from a member that has not heard of it.
-/// Sealed nodes vote, so there is a quorum to ask.
+/// Confirms that `peer` is a member in the cluster's current state. This node's membership may be outdated,
+/// and a removed node must get nothing from a member that has not heard of the removal. Sealed nodes vote, so
+/// there is a quorum to ask.
 async fn confirm_membership(cluster: &Cluster, peer: u64) -> Result<(), Status> {
     let proven = cluster.read_index.catch_up(Instant::now() + MEMBERSHIP_PROOF_TIMEOUT).await;
     if proven.is_err() || cluster.member(peer).is_none() {

@@ -60,7 +60,7 @@ use crate::seal::Unsealed;
 /// repeated.
 type LoadedMounts = RefCell<Option<Arc<MountTable>>>;
 
-/// The mount table as it stands in the view.
+/// Returns the mount table of `view`, from the cache if that is still current.
 ///
 /// # Errors
 /// [`Failure::Restoring`]: a member of an earlier release is restoring in place. Its marker is written and
@@ -79,6 +79,7 @@ fn mounts(
     {
         return Ok(Arc::clone(table));
     }
+
     if !RestoreMarker::load(view)?.is_whole() {
         return Err(Failure::Restoring);
     }
@@ -87,8 +88,8 @@ fn mounts(
     Ok(table)
 }
 
-/// Decides `call` on the current view of this node, at the time of its read point, or at the cluster's as this node knows
-/// it.
+/// Decides `call` on this node's current view. The decision's time is `read_at_ms`, the time of the read
+/// index, or else the cluster's time as this node knows it.
 pub async fn decide(
     cluster: &Cluster,
     route: &'static Route,
@@ -98,10 +99,11 @@ pub async fn decide(
     // Reading RocksDB never yields by itself: without this, busy readers starve the runtime's timers.
     tokio::task::consume_budget().await;
     if call.changes() || route.is(Special::ShowsKeyring) {
-        // That records decrypt does not show that the keyring is current, and a retired key must encrypt no
-        // more.
+        // Being able to decrypt records does not show that the keyring is current, and a retired key must not
+        // encrypt anything more.
         cluster.refresh_keys()?;
     }
+
     let excess = OnceLock::new();
     let attempt = |steps_max| {
         with_fresh_keys(cluster, |unsealed| {
@@ -123,32 +125,38 @@ pub async fn decide(
                 if let Some(found) = view.excess() {
                     excess.get_or_init(|| found);
                 }
+
                 let mut decided = decided?;
                 unsealed.guard(view, &mut decided.plan.txn)?;
                 decided.plan.txn = map_to_slot(view, decided.plan.txn)?;
                 Ok(decided)
             };
+
             // A list reads so much that an optimistic read would often have to be repeated.
             let decided = match route.scans || matches!(call.operation, Operation::List | Operation::Scan) {
                 true => cluster.view_at(read_at_ms, make),
                 false => cluster.optimistic_at(read_at_ms, make),
             };
+
             if let Some(table) = loaded_mounts.take() {
                 unsealed.caches.mounts.store(Some(table));
             }
             decided
         })
     };
+
     // Nearly all decisions are short, so each starts on this thread. One that exceeds its steps is run again
     // off it.
     let decided = attempt(long_read::STEPS_MAX);
     let Some(&excess) = excess.get() else { return decided };
+
     drop(decided);
     let excess = if route.scans { Resource::LongReads } else { excess };
     long_read::run(&cluster.queues, excess, queueing::caller_of(cluster, call), || attempt(usize::MAX)).await
 }
 
-/// Runs one step of a request that has several, apart from the threads that answer, with the caller's rights as they are now.
+/// Runs one step of a request that has several, away from the threads that answer. The caller's current
+/// rights are checked first.
 pub async fn as_caller<T>(
     cluster: &Cluster,
     call: &Call,
@@ -163,6 +171,7 @@ pub async fn as_caller<T>(
             Ok(step(ctx, &caller, &table)?)
         })
     };
+
     let caller = queueing::caller_of(cluster, call);
     long_read::run(&cluster.queues, Resource::LongReads, caller, || with_fresh_keys(cluster, run)).await
 }
@@ -175,8 +184,9 @@ fn map_to_slot(view: &dyn View, txn: Txn) -> Result<Txn, Failure> {
     Ok(RestoreMarker::load(view)?.map_txn(txn))
 }
 
-/// Checks the caller's token and the policy only, for acts that are then done outside the state. The transaction, if there
-/// is one, must be committed whatever the verdict is: a token was used that can be used only so often.
+/// Checks only the caller's token and policies, for actions outside the replicated state. Returns a
+/// transaction and the verdict. The transaction, if there is one, counts the use of a token with limited
+/// uses, and must be committed whatever the verdict is.
 pub fn authorize(cluster: &Cluster, call: &Call) -> Result<(Option<Txn>, Result<(), Failure>), Failure> {
     with_fresh_keys(cluster, |unsealed| {
         cluster.optimistic_at(time_of_rights(cluster, call), |view, now_ms| {
@@ -191,13 +201,15 @@ pub fn authorize(cluster: &Cluster, call: &Call) -> Result<(Option<Txn>, Result<
 
 pub(super) const PROMOTION_PATH: &str = "sys/cluster/promote";
 
-/// When the caller's token must have been valid, if not now. Without a leader nobody can renew a token or log in, so the request
-/// that brings one back goes by the time at which this node last had one.
+/// Returns the time at which the caller's token must have been valid, or `None` for now. Without a leader
+/// nobody can renew a token or log in, so the request that promotes a site uses the time at which this node
+/// last had a leader.
 fn time_of_rights(cluster: &Cluster, call: &Call) -> Option<u64> {
     (call.path == PROMOTION_PATH).then(|| cluster.raft().read_index.complete_until_ms())
 }
 
-/// Counts the use of a token that can be used only so often, and ties the writes to all records that they were decided by.
+/// Counts the use of a token with limited uses, and makes a non-empty `txn` require that the records which
+/// identified the caller are unchanged.
 fn charge(ctx: &mut Context<'_>, by: Identified, txn: &mut Txn) -> Result<(), Failure> {
     token_api::plan_use(ctx, &by, txn)?;
     let unguarded = planted::is(Bug::UnwrapUnguarded) && by.entry.uses_left > 0;
@@ -208,7 +220,8 @@ fn charge(ctx: &mut Context<'_>, by: Identified, txn: &mut Txn) -> Result<(), Fa
     Ok(())
 }
 
-/// The caller and the mounts, as this node's state stands: for the audit record of a request that is not decided from the state.
+/// Looks up the caller and the mounts in this node's state, for the audit record of a request that is not
+/// decided from the state.
 pub fn look_up_caller(cluster: &Cluster, call: &Call) -> Result<AuditContext, Failure> {
     with_fresh_keys(cluster, |unsealed| {
         let loaded_mounts = LoadedMounts::default();
@@ -233,6 +246,7 @@ pub fn look_up_caller(cluster: &Cluster, call: &Call) -> Result<AuditContext, Fa
             };
             Ok(AuditContext { caller, mounts, ..AuditContext::default() })
         });
+
         if let Some(table) = loaded_mounts.take() {
             unsealed.caches.mounts.store(Some(table));
         }
@@ -240,7 +254,7 @@ pub fn look_up_caller(cluster: &Cluster, call: &Call) -> Result<AuditContext, Fa
     })
 }
 
-/// The holder of a token, as this node's state stands.
+/// Identifies the holder of a token in this node's state, which may lag.
 pub fn look_up_token(cluster: &Cluster, token: &str, from: Option<IpAddr>) -> Result<Identified, Failure> {
     with_fresh_keys(cluster, |unsealed| {
         cluster.optimistic_now(|view, now_ms| identify_token(view, unsealed, now_ms, token, from))
@@ -257,7 +271,8 @@ pub fn read_state<T>(
     })
 }
 
-/// The audit devices that are enabled, as this node's state stands, if they are not those of `revision`.
+/// Returns the audit devices that are enabled in this node's state, or `None` if their table still has
+/// `revision`.
 pub fn audit_devices(cluster: &Cluster, revision: Option<u64>) -> Result<Option<DeviceTable>, Failure> {
     with_fresh_keys(cluster, |unsealed| {
         cluster.optimistic_now(|view, _| {
@@ -270,8 +285,8 @@ pub fn audit_devices(cluster: &Cluster, revision: Option<u64>) -> Result<Option<
     })
 }
 
-/// Runs `decide`; when a record does not open because the keyring has a newer term, or no token is known any more because
-/// all keys were replaced, takes that over and runs it again.
+/// Runs `decide`, and runs it again with newer keys if it may have failed because its keys were outdated. A
+/// record does not decrypt if the keyring has a newer term, and no token is found if all keys were replaced.
 fn with_fresh_keys<T>(
     cluster: &Cluster,
     decide: impl Fn(&Unsealed) -> Result<T, Failure>,
@@ -286,7 +301,8 @@ fn with_fresh_keys<T>(
     }
 }
 
-/// Whether there are newer keys than these; another request may have taken them over already.
+/// Refreshes the keys, and returns whether there are newer keys than `used`. Another request may already have
+/// loaded them.
 fn has_newer_keys(cluster: &Cluster, used: &Arc<Unsealed>) -> Result<bool, Failure> {
     let refreshed = cluster.refresh_keys()?;
     Ok(refreshed || cluster.seal.unsealed().is_none_or(|current| !Arc::ptr_eq(&current, used)))
@@ -306,7 +322,7 @@ fn identify_token(
     let barrier = &unsealed.barrier;
     let caches = unsealed.caches.tokens.local();
     match token::identify(view, barrier, caches, now_ms, token, from) {
-        // A token that is not there may be one that comes back.
+        // During a restore, a missing token may still come back.
         Err(Error::Denied) if !RestoreMarker::load(view)?.is_whole() => Err(Failure::Restoring),
         Err(Error::Denied) => Err(Failure::TokenNotValid),
         identified => Ok(identified?),
@@ -319,16 +335,19 @@ pub(super) struct Decision<'a> {
     pub unsealed: &'a Unsealed,
     pub route: &'static Route,
     pub call: &'a Call,
-    /// Of the request as it was sent, if `call` has followed a rename.
+    /// The trace of the request as it was sent. `call` has none if it has followed a rename.
     trace: Option<&'a Trace>,
     loaded_mounts: &'a LoadedMounts,
-    /// Made when it is first needed.
+    /// The caller with the attributes for IAM statements, looked up when first needed.
     caller: OnceCell<Caller>,
     has_passed_gate: Cell<bool>,
 }
 
 impl Decision<'_> {
+    /// Decides the request: identifies the caller if a token is needed, checks their rights, and runs the
+    /// handler.
     fn make(&self, ctx: &mut Context<'_>) -> Result<Decided, Failure> {
+        // First come the requests that need no token.
         if self.route.is(Special::ListsVisibleMounts) && self.call.headers.token.is_none() {
             let table = mounts(ctx.view, self.unsealed, self.loaded_mounts)?;
             self.trace(None, &table, &Target::default());
@@ -352,6 +371,8 @@ impl Decision<'_> {
         {
             return Ok(decided);
         }
+
+        // All other requests need a valid token.
         let identified = match identify(ctx.view, self.unsealed, ctx.now_ms, self.call) {
             Err(Failure::TokenNotValid) if self.route.is(Special::SpendsWrappingToken) => {
                 self.trace_unauthenticated(&Failure::TokenNotValid);
@@ -360,6 +381,7 @@ impl Decision<'_> {
             identified => identified.inspect_err(|failure| self.trace_unauthenticated(failure))?,
         };
         let table = table.map_or_else(|| load_mounts(ctx.view), Ok)?;
+
         let decided = self
             .at_present_path(ctx, &identified, &table)
             .map_err(|failure| advice::advised(ctx, &system::actor(&identified, &table), failure));
@@ -374,9 +396,11 @@ impl Decision<'_> {
         if decided.is_blocked() {
             return Ok(decided);
         }
+
         if decided.refusal.is_none() {
             self.wrap(ctx, &mut decided, Some(&identified))?;
         }
+
         if decided.has_more_steps() {
             // A request uses its token once, however many steps it has: only the last is charged.
             decided.plan.txn.preconditions.extend(identified.preconditions);
@@ -386,13 +410,14 @@ impl Decision<'_> {
         Ok(decided)
     }
 
-    /// The decision within the caller's policies.
+    /// Checks the caller's policies, and decides the request if they allow it.
     fn allowed(
         &self,
         ctx: &mut Context<'_>,
         caller: &Identified,
         table: &Arc<MountTable>,
     ) -> Result<Decided, Failure> {
+        // These two kinds of handlers need a token, but no policy.
         if let Handler::AnyToken(handler) = self.route.handler {
             self.trace(Some((caller, true)), table, &Target::default());
             let reply = handler(table, self.caller(ctx, caller, table)?, self.captured())?;
@@ -408,16 +433,20 @@ impl Decision<'_> {
                 Ok(Decided::new(plan, self.route.shape))
             });
         }
+
         let creates = self.creates(ctx, caller, table)?;
         let (target, secret) = Target::find(ctx, caller, &self.caller, table, self.call, creates)?;
         let permit = permit(&caller.identity, self.call, &target);
         self.trace(Some((caller, permit.is_ok())), table, &target);
         let permit = permit?;
+
         if self.route.scans {
-            // Leaves this thread, and only now: callers without rights must not take the turns for long reads.
+            // Use up the step limit, so that the decision is run again off this thread. This comes after the
+            // permit, because callers without rights must not take the turns for long reads.
             ctx.view.spend(long_read::STEPS_MAX)?;
         }
-        // Only now: the body of an unauthorized client is not worth parsing.
+
+        // The body is parsed only now, so that unauthorized clients cannot cause that work.
         let mut decided = self.with_fields(ctx, target.has_raw_body, |ctx, fields| {
             self.decide(ctx, &permit, caller, table, fields)
         })?;
@@ -427,8 +456,8 @@ impl Decision<'_> {
         Ok(decided)
     }
 
-    /// Calls `decide` with the fields of the request: those of the query for a read, and else those of the body. A change is
-    /// decided at most once.
+    /// Calls `decide` with the fields of the request: the query's for a read, and the body's for a change. A
+    /// repeated change gets its stored answer instead.
     pub fn with_fields(
         &self,
         ctx: &mut Context<'_>,
@@ -443,8 +472,8 @@ impl Decision<'_> {
         self.once(ctx, |ctx| decide(ctx, fields))
     }
 
-    /// Makes a change idempotent: returns the stored answer if it was made before, and else stores that of
-    /// `decide`.
+    /// Makes a change idempotent. Returns the stored answer if the change was made before. Otherwise calls
+    /// `decide` and stores its answer.
     fn once(
         &self,
         ctx: &mut Context<'_>,
@@ -454,6 +483,7 @@ impl Decision<'_> {
         if let Some(reply) = name.as_ref().map(|name| name.recall(ctx)).transpose()?.flatten() {
             return Ok(Decided::new(reply.into(), self.route.shape));
         }
+
         let mut decided = decide(ctx)?;
         let is_done = !decided.plan.txn.is_empty() && decided.answers() && !decided.has_more_steps();
         if let Some(name) = name.filter(|_| is_done) {
@@ -473,12 +503,14 @@ impl Decision<'_> {
         if decided.shape == Shape::Bare || decided.plan.reply.raw.is_some() {
             return Err(not_wrappable());
         }
+
         let path = self.call.path.trim_end_matches('/');
         let slash = if matches!(self.call.operation, Operation::List | Operation::Scan) { "/" } else { "" };
         Ok(wrapping::wrap(ctx, &mut decided.plan, caller, ttl_s, &format!("{path}{slash}"))?)
     }
 
-    /// Whether policies must allow `create`, and the audit record says so.
+    /// Returns whether the request creates a record. If so, policies must allow `create`, and the audit
+    /// record names that operation.
     fn creates(&self, ctx: &Context<'_>, caller: &Identified, table: &MountTable) -> Result<bool, Failure> {
         if self.route.is(Special::WritesTokenRole) {
             return Ok(!token::has_role(ctx, self.captured())?);
@@ -489,6 +521,7 @@ impl Decision<'_> {
         {
             return Ok(false);
         }
+
         if let Some(rest) = cubbyhole::below(&self.call.path) {
             return Ok(cubbyhole::creates(ctx, caller, rest)?);
         }
@@ -499,6 +532,8 @@ impl Decision<'_> {
         })
     }
 
+    /// Runs the route's handler for a permitted request, and then the checks and warnings that all handlers
+    /// share.
     fn decide(
         &self,
         ctx: &mut Context<'_>,
@@ -536,6 +571,7 @@ impl Decision<'_> {
             | Handler::Local(_)
             | Handler::Leader(_) => return Err(Failure::Unsupported),
         };
+
         self.refuse_ignored_fields(table, body, &outcome)?;
         self.track_objects(ctx, caller, table, &mut outcome)?;
         self.track_grants(ctx, caller, table, &mut outcome)?;
@@ -546,7 +582,7 @@ impl Decision<'_> {
         self.completed(ctx, permit, caller, outcome)
     }
 
-    /// The common end of all decisions that are made within policies.
+    /// Finishes a decision that policies have allowed: cuts a list to its page, and wraps the response.
     fn completed(
         &self,
         ctx: &mut Context<'_>,
@@ -558,16 +594,18 @@ impl Decision<'_> {
         if !decided.answers() {
             return Ok(decided);
         }
+
         let pages_itself = self.route.is_below_mount() || self.route.is(Special::PagesItself);
         if matches!(self.call.operation, Operation::List | Operation::Scan) && !pages_itself {
             decided.plan.reply = page_of(decided.plan.reply, &self.call.query.paged(permit.page()))?;
         }
+
         self.wrap(ctx, &mut decided, Some(caller))?;
         Ok(decided)
     }
 }
 
-/// The refusal to wrap an answer that is not made from the replicated state alone.
+/// Returns the failure for a request to wrap a response that is not made from the replicated state alone.
 pub fn not_wrappable() -> Failure {
     Failure::invalid("this response cannot be wrapped: remove the header X-Vault-Wrap-TTL")
 }

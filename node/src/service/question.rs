@@ -1,7 +1,7 @@
 //! Questions that a node puts to all members, itself included, about what only each of them knows.
 //!
-//! The node that asks has checked the client's rights. A member that does not answer is named with the reason, and never fails the
-//! whole.
+//! The node that asks has checked the client's rights. A member that does not answer is listed with the
+//! reason, and never fails the whole request.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,63 +25,68 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long the leader may take to answer a node that is behind.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Sent as JSON. A member that does not know the kind says that it runs an earlier release.
+/// A question to a member, sent as JSON. A member that does not know the kind says that it runs an earlier
+/// release.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(tag = "kind", content = "question", rename_all = "snake_case")]
 pub enum Question {
-    /// The entities and tokens that a name stands for in the member's audit files. `time`: how long it may search.
+    /// Asks for the entities and tokens that a name stands for in the member's audit files. `time` limits the
+    /// search.
     AuditIdentities {
         name: String,
         time: Duration,
     },
-    /// The requests in the member's audit files.
+    /// Asks for the requests in the member's audit files that match `query`.
     AuditQuery {
         query: Box<Query>,
         time: Duration,
     },
-    /// What follows from some credentials or objects in the member's audit files.
+    /// Asks what descends from some credentials or objects, according to the member's audit files.
     AuditProvenance {
         leads: Box<crate::audit::search::Leads>,
         time: Duration,
     },
     Doctor,
-    /// To the leader: a node's request to join, whose proof the member that asks has checked.
+    /// Passes a node's request to join on to the leader. The member that asks has checked its proof.
     Admit(Value),
-    /// Whether the member opens the slots of a seal configuration, which is in its stored form; or the slot `only`.
+    /// Asks whether the member can open the slots of a seal configuration, or just the slot `only`. `config`
+    /// is in its stored form.
     ProveSeals {
         config: String,
         only: Option<String>,
     },
-    /// Announces a root key, wrapped by the present one. The answer: which seals would stop working at the member with `config`.
+    /// Announces the next root key, wrapped by the present one. The member answers which of its seals would
+    /// stop working with `config`.
     NextRootKey {
         config: String,
         wrapped: Vec<u8>,
     },
-    /// The first term of the root key that the member uses, once it has caught up.
+    /// Asks for the first term of the root key that the member uses, once it has caught up.
     RootKeyTerm,
-    /// To the leader: a member's new certificate.
+    /// Asks the leader to pin the key of a member's new certificate.
     PinKey {
         certificate_pem: String,
     },
-    /// Is answered once the member's keys are as the state demands, and pinned.
+    /// Asks the member to refresh its key. It answers once its keys are as the state demands, and pinned.
     RefreshKey,
-    /// Whether an automatic seal opens the cluster at the member.
+    /// Asks whether an automatic seal can unseal the member.
     UnsealsItself,
-    /// What the member has set aside after promotions of another site.
+    /// Asks for the data folders that the member has set aside after promotions of another site.
     SupersededFolders,
     DeleteSuperseded {
         folder: String,
     },
-    /// To the leader: how far it has applied the log.
+    /// Asks the leader how far it has applied the log.
     AppliedIndex,
-    /// To the leader: what has become of a transaction.
+    /// Asks the leader for the outcome of a proposed transaction.
     Outcome(Proposal),
-    /// To the leader: the current records at these keys, still encrypted.
+    /// Asks the leader for the current records at these keys, still encrypted.
     Records(Vec<Vec<u8>>),
 }
 
 impl Service {
-    /// Each member's name with its answer, or with the reason why there is none within `wait`. In order of the names.
+    /// Asks all members, and returns each member's name with its answer, or with the reason why none came
+    /// within `wait`. The result is sorted by name.
     pub(super) async fn ask_members(
         self: &Arc<Self>,
         cluster: &Cluster,
@@ -101,17 +106,19 @@ impl Service {
             };
             (member.node.name, answer)
         });
+
         let mut answers = futures::future::join_all(asked).await;
         answers.sort_by(|one, other| one.0.cmp(&other.0));
         answers
     }
 
-    /// This node's own answer, or the reason why it has none.
+    /// Returns this node's own answer to a question, or the reason why it has none.
     pub(super) async fn answer_question(self: &Arc<Self>, question: Question) -> Result<Value, String> {
         let reason = |failure: Failure| failure.messages().concat();
         let cluster = self.unsealed_cluster().map_err(reason)?;
         match question {
-            // So no node relays requests that this one would refuse.
+            // Give no index while the audit log is blocked, so that no node relays requests that this one
+            // would refuse.
             Question::AppliedIndex if self.node.audit().is_blocked() => Err(reason(Failure::Unrecorded)),
             Question::AppliedIndex => Ok(cluster.reader.applied_index().into()),
             Question::Outcome(proposal) => Ok(json!(cluster.reader.outcome(&proposal))),
@@ -169,7 +176,7 @@ impl Service {
     }
 }
 
-/// `None`: no other node leads, or it has not answered.
+/// Asks the leader. Returns `None` if no other node leads, or if the leader does not answer.
 pub async fn ask_leader<T: DeserializeOwned>(cluster: &Cluster, question: &Question) -> Option<T> {
     let leader = cluster.leader().filter(|leader| *leader != cluster.node_id)?;
     let answer = ask_peer(cluster, leader, question, Instant::now() + LEADER_TIMEOUT).await.ok()?;
@@ -185,12 +192,13 @@ pub(super) async fn ask_peer(
     let question = serde_json::to_vec(question).map_err(|error| error.to_string())?.into();
     let response = cluster.peers.ask(node_id, AskRequest { question }, deadline).await;
     let answer = response.map_err(|error| error.to_string())?.answer;
-    // It may have megabytes.
+    // The answer may be megabytes long, so it is parsed on a blocking thread.
     let parsed = conclave_storage::blocking(move || serde_json::from_slice(&answer).ok()).await;
     parsed.ok().flatten().ok_or_else(|| "the node's answer is not JSON".to_owned())
 }
 
-/// Ends when a member stops responding. An answer may take long, but a frozen node must not cost the whole wait.
+/// Returns when a member stops responding. An answer may take long, but a frozen node must not use up the
+/// whole wait.
 async fn silence(cluster: &Cluster, node_id: u64) {
     loop {
         sleep(CHECK_PERIOD).await;

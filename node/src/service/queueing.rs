@@ -10,7 +10,8 @@ use crate::failure::Failure;
 use crate::fair::{Caller, Resource, Turn};
 use crate::limit::network_of;
 
-/// By this node's state, which may lag: it decides about a place in a queue, and about no right.
+/// Identifies the caller of a request for the fair queues. This node's state may lag, which is harmless: the
+/// result decides a place in a queue, and no right.
 pub fn caller_of(cluster: &Cluster, call: &Call) -> Arc<Caller> {
     if quotas::login_method(cluster, call).is_none() {
         return holder_of(cluster, call.token().unwrap_or_default(), call.client);
@@ -22,11 +23,12 @@ pub fn caller_of(cluster: &Cluster, call: &Call) -> Arc<Caller> {
 fn holder_of(cluster: &Cluster, credential: &str, client: Option<SocketAddr>) -> Arc<Caller> {
     match plan::look_up_token(cluster, credential, client.map(|client| client.ip())) {
         Ok(token) => Caller::of_token(&token),
-        // Marked, so that it cannot pass for the path of a login.
+        // The prefix keeps an invalid credential from passing for the path of a login.
         Err(_) => stranger(cluster, &format!("credential {credential}"), client),
     }
 }
 
+/// Returns the caller for a client without a valid token, from its address and the identity that it claims.
 fn stranger(cluster: &Cluster, claim: &str, client: Option<SocketAddr>) -> Arc<Caller> {
     let of =
         |client: SocketAddr| cluster.queues.logins.caller((network_of(client.ip()), client.port()), claim);

@@ -8,7 +8,7 @@ use super::call::Call;
 use crate::cluster::Cluster;
 use crate::registry::METHODS;
 
-/// The mount at exactly this path.
+/// Returns the mount at exactly this path.
 pub fn mounted(table: &MountTable, path: &str) -> Option<QuotaMount> {
     let mount = table.resolve_shown(path).filter(|mount| mount.path() == path)?;
     Some(QuotaMount {
@@ -18,7 +18,7 @@ pub fn mounted(table: &MountTable, path: &str) -> Option<QuotaMount> {
     })
 }
 
-/// The method of a login, as this node's state stands; `None`: it is no login.
+/// Returns the method of a login according to this node's state, or `None` if the request is not a login.
 pub fn login_method(cluster: &Cluster, call: &Call) -> Option<Method> {
     let unsealed = cluster.seal.unsealed()?;
     cluster.optimistic_now(|view, _| {
@@ -28,12 +28,14 @@ pub fn login_method(cluster: &Cluster, call: &Call) -> Option<Method> {
     })
 }
 
-/// The role that a login would be by, as this node's state stands and as far as its proof was looked at; `None`: it is no
-/// login, or that is not known yet. Errors in it are reported when it is decided.
+/// Returns the role that a login would use, according to this node's state and to the effects that have run
+/// so far. Returns `None` if the request is not a login, or if the role is not known yet. Errors in the
+/// request are reported when it is decided.
 pub fn role_of_login(cluster: &Cluster, call: &Call) -> Option<String> {
     let unsealed = cluster.seal.unsealed()?;
     let body = call.json().ok()?;
     let results = call.results.lock().clone();
+
     let role = |ctx: &mut Context<'_>| {
         let table = MountTable::load(ctx.view, ctx.barrier)?;
         let Some((mount, rest)) = table.resolve(&call.path) else { return Ok::<_, Error>(None) };

@@ -1,4 +1,5 @@
-//! Reads, at whichever node was asked: a proven read point, one view, one decision on it.
+//! Serves reads at whichever node was asked: it waits for the read index, takes one view, and decides on that
+//! view.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -20,11 +21,12 @@ use crate::raft::read_index::{ReadIndex, ReadIndexError};
 /// How long a client that accepts stale reads waits for a linearizable one, before this node counts as
 /// disconnected.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// The wait once an earlier request has timed out.
+/// The shorter wait that applies once an earlier request has timed out.
 const CUT_OFF_PATIENCE: Duration = Duration::from_millis(100);
-/// How often a read that may fall back looks whether this node is cut off.
+/// How often a read that may fall back to this node's state checks whether the node is cut off.
 const FALLBACK_INTERVAL: Duration = Duration::from_millis(100);
-/// The first such read looks so often before it falls back. A process that was paused seems to be cut off too, but only for a round trip.
+/// How many checks the first such read waits before it falls back. A process that was paused also seems to be
+/// cut off, but only for a round trip.
 const FALLBACK_LOOKS: u32 = 5;
 /// A state that was confirmed this recently shows that the node is connected, whatever its pings say.
 const FALLBACK_AGE_MIN: Duration = Duration::from_millis(500);
@@ -33,6 +35,7 @@ const FALLBACK_AGE_MIN: Duration = Duration::from_millis(500);
 type Basis = (u64, Option<u64>, Option<Duration>);
 
 impl Service {
+    /// Answers a read from this node's state, or relays it to the leader while this node is behind.
     pub(super) async fn read(
         &self,
         cluster: &Arc<Cluster>,
@@ -53,10 +56,13 @@ impl Service {
                 Err(failure) => return Err(failure),
             },
         };
-        // Agents ask the moment that a site is promoted, and only its hold withholds a password that may be outdated.
+
+        // Agents ask as soon as a site is promoted. Wait for the promotion's hold, because only the hold
+        // withholds a password that may be outdated.
         if stale_for.is_none() && call.path.contains("/static-creds/") {
             Box::pin(super::sys::promoted::settle(cluster)).await?;
         }
+
         let answer = match plan::decide(cluster, route, call, time_ms).await {
             // The read turns out to need a commit (its token has limited uses) or an external call.
             Ok(decided) if !decided.plan.txn.is_empty() || decided.is_blocked() => {
@@ -72,6 +78,7 @@ impl Service {
         Ok(Answer { index: Some(index), ..answer })
     }
 
+    /// Waits until this node's state is as fresh as the request demands, and returns the basis of the read.
     async fn basis(&self, cluster: &Cluster, route: &Route, call: &Call) -> Result<Basis, Failure> {
         Ok(match call.headers.consistency {
             Consistency::Linearizable | Consistency::Unspecified if planted::is(Bug::ReadWithoutBarrier) => {
@@ -106,7 +113,8 @@ impl Service {
         })
     }
 
-    /// Waits for a read index as any read does, also through an election, but only until this node turns out to be cut off.
+    /// Waits for a read index as any read does, even through an election. Falls back to this node's own state
+    /// once the node turns out to be cut off.
     async fn confirm_or_fall_back(&self, cluster: &Cluster) -> Result<Basis, Failure> {
         let cut_off = async {
             let mut looks = 0;
@@ -121,6 +129,7 @@ impl Service {
                 looks += 1;
             }
         };
+
         tokio::select! {
             biased;
             age = cut_off => Ok((cluster.reader.applied_index(), None, Some(age))),
@@ -128,7 +137,8 @@ impl Service {
         }
     }
 
-    /// The age of this node's state, while it answers reads from it that name no consistency.
+    /// Returns the age of this node's state if the node is cut off, and may answer reads that name no
+    /// consistency from that state.
     pub(super) fn fallback_age(&self, cluster: &Cluster) -> Option<Duration> {
         let bound = Some(self.node.config.stale_fallback).filter(|bound| !bound.is_zero())?;
         let age = age(cluster, bound).ok().filter(|age| *age >= FALLBACK_AGE_MIN)?;
@@ -136,15 +146,17 @@ impl Service {
         (is_cut_off && !cluster.fence.is_fenced()).then_some(age)
     }
 
-    /// The read index for a caller that accepts stale reads; `None`: this node is disconnected, and may serve
-    /// its own state. Only then, because stale reads are checked against stale policies: elsewhere, a client
-    /// could use them to keep a permission that was revoked.
+    /// Gets the read index for a caller that accepts stale reads. Returns `None` if this node is
+    /// disconnected, and only then may it serve its own state. Stale reads are checked against stale
+    /// policies, so at a connected node a client could use them to keep a permission that was revoked.
     pub(super) async fn try_read_index(&self, cluster: &Cluster) -> Result<Option<ReadIndex>, Failure> {
-        // Over a long link no proof may fit into the shorter wait, so one that was made meanwhile counts too.
+        // Over a slow link, no confirmation may arrive within the shorter wait. So a confirmation that has
+        // arrived since the last timeout also ends the cut-off.
         let is_cut_off = self.cut_off.load(Ordering::Relaxed)
             && cluster.read_index.age().is_none_or(|age| age >= PATIENCE);
         let patience = if is_cut_off { CUT_OFF_PATIENCE } else { PATIENCE };
         let deadline = Instant::now() + patience;
+
         // Long links and slow disks extend the deadline, also for some seconds after a cut.
         let isolated = async {
             tokio::time::sleep_until(deadline).await;
@@ -157,6 +169,7 @@ impl Service {
             proven = cluster.read_index.catch_up(deadline) => proven,
             () = isolated => Err(ReadIndexError::Timeout),
         };
+
         let point = match proven {
             Ok(point) => Some(point),
             Err(ReadIndexError::Fenced) => return Err(Failure::Fenced),
@@ -166,15 +179,18 @@ impl Service {
         Ok(point)
     }
 
-    /// A point from which a linearizable answer may be made; waits for a leader, within the node's bound.
+    /// Waits until this node can give a linearizable answer, and returns the read index. Waits for a leader
+    /// if there is none, for at most `request_wait`.
     pub async fn read_index(&self, cluster: &Cluster) -> Result<ReadIndex, Failure> {
         let waited = self.node.config.request_wait;
         let began = Instant::now();
         let point = cluster.read_index.catch_up(began + waited).await;
         metrics::barrier(began.elapsed());
+
         if point.is_ok() && self.cut_off.load(Ordering::Relaxed) {
             self.cut_off.store(false, Ordering::Relaxed);
         }
+
         point.map_err(|error| match error {
             ReadIndexError::NoLeader => Failure::NoLeader { waited },
             ReadIndexError::Timeout => Failure::NoQuorum { waited },
@@ -183,7 +199,7 @@ impl Service {
     }
 }
 
-/// How old this node's state may be, if that is not more than `bound`.
+/// Returns the maximum age of this node's state, or fails if that is unknown or exceeds `bound`.
 pub(super) fn age(cluster: &Cluster, bound: Duration) -> Result<Duration, Failure> {
     let age = cluster.read_index.age();
     age.filter(|age| *age <= bound || planted::is(Bug::StaleBoundIgnored))

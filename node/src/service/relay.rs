@@ -21,7 +21,7 @@ use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::raft::ProposeError;
 
-/// Between two questions for the outcome of a transaction.
+/// The pause before the leader is asked again for the outcome of a transaction.
 const ASK_PAUSE: Duration = Duration::from_millis(100);
 
 impl Service {
@@ -36,7 +36,8 @@ impl Service {
         self.forward_external_change(cluster, route, call).await
     }
 
-    /// The leader's side. Rate limits and metrics are those of the node that the client has asked.
+    /// Answers a relayed request at the leader. Rate limits and metrics are left to the node that the client
+    /// has asked.
     pub(super) async fn answer_relayed(self: &Arc<Self>, route: &'static Route, mut call: Call) -> Answer {
         let lookup = Ok(route);
         call.trace = self.trace(&lookup).await;
@@ -45,10 +46,11 @@ impl Service {
 }
 
 fn is_possible(route: &Route, call: &Call) -> bool {
-    // Middleware and this node's own requests go on with its state, and the list of members has its contacts.
+    // Middleware and this node's own requests continue with this node's state, and the list of members shows
+    // this node's contacts.
     let has_local_middleware = route.middleware.is_some() && !route.is(Special::Offboards);
     let needs_this_node = has_local_middleware || call.client.is_none() || route.is(Special::ListsMembers);
-    // The leader could not get a private response again: its code is accepted only once, say.
+    // The leader could not get a private response again, for example for a code that is accepted only once.
     route.scope() == Scope::Replicated && !needs_this_node && !call.results.lock().responses.has_private()
 }
 
@@ -56,7 +58,8 @@ pub(super) fn is_needed(cluster: &Cluster, route: &Route, call: &Call) -> bool {
     cluster.behind.get() && is_possible(route, call)
 }
 
-/// Runs a wait for this node's state. `None`: it was given up, and the request is to be relayed.
+/// Runs `wait`, which waits for this node's state. Returns `None` if the wait was abandoned because the node
+/// is behind, in which case the request must be relayed.
 pub(super) async fn unless_needed<T>(
     cluster: &Cluster,
     route: &Route,
@@ -66,7 +69,8 @@ pub(super) async fn unless_needed<T>(
     if is_possible(route, call) { cluster.behind.interrupt(wait).await } else { Some(wait.await) }
 }
 
-/// As [`Cluster::propose_stored_until`], but this node may not have applied the transaction when it returns.
+/// Like [`Cluster::propose_stored_until`], but asks the leader for the outcome if this node falls behind. So
+/// this node may not have applied the transaction on return.
 pub(super) async fn propose(
     cluster: &Cluster,
     route: &Route,
@@ -77,6 +81,7 @@ pub(super) async fn propose(
     if !is_possible(route, call) {
         return cluster.propose_stored_until(txn, deadline).await;
     }
+
     let pending = cluster.reader.pending_proposals();
     let mut proposal =
         Proposal { id: pending.assign_id(&mut txn), after_index: cluster.reader.applied_index(), term: None };
@@ -90,14 +95,16 @@ pub(super) async fn propose(
         outcome = cluster.propose_stored_until(txn, deadline) => outcome,
         outcome = from_leader => outcome,
     };
+
     if outcome != Err(ProposeError::Unknown) || cluster.deadlines.has_passed(deadline) {
         return outcome;
     }
-    // A snapshot has taken the place of the entries.
+    // The outcome is unknown here because a snapshot has replaced the log entries. The leader may still know
+    // it.
     cluster.deadlines.timeout_at(deadline, Box::pin(ask_outcome(cluster, proposal))).await.unwrap_or(outcome)
 }
 
-/// Asks until it is known.
+/// Asks the leader for the outcome of a proposal until the outcome is known.
 async fn ask_outcome(cluster: &Cluster, proposal: Proposal) -> Result<Outcome, ProposeError> {
     loop {
         match ask_leader(cluster, &Question::Outcome(proposal)).await {

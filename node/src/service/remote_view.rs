@@ -1,6 +1,7 @@
 //! Reads a few records of the leader's state, at a node that is behind. Wire APIs need them to make their calls.
 //!
-//! A view cannot wait. So the read is run to learn its keys, and again with their records, until it asks for no new key.
+//! A view cannot wait for the network. So the read is run once to learn its keys, and again with their
+//! records, until it asks for no new key.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -28,6 +29,7 @@ pub(super) fn records(cluster: &Cluster, keys: &[Vec<u8>]) -> Result<Value, Fail
     if keys.len() > KEYS_MAX {
         return Err(Failure::invalid("too many records are asked for"));
     }
+
     let send = |Record { revision, expires_at_ms, sealed }| SentRecord {
         revision,
         expires_at_ms,
@@ -38,7 +40,8 @@ pub(super) fn records(cluster: &Cluster, keys: &[Vec<u8>]) -> Result<Value, Fail
     Ok(json!(found?))
 }
 
-/// `None`: the leader does not answer, or the read fails, as it does if a record has a newer key than this node.
+/// Runs `read` on records fetched from the leader. Returns `None` if the leader does not answer or the read
+/// fails, as it does if a record is encrypted with a newer key than this node has.
 pub async fn read<T>(cluster: &Cluster, read: impl Fn(&mut Context<'_>) -> Result<T, Error>) -> Option<T> {
     let mut records = BTreeMap::new();
     loop {
@@ -51,7 +54,8 @@ pub async fn read<T>(cluster: &Cluster, read: impl Fn(&mut Context<'_>) -> Resul
             }
             view.records.into_inner().into_keys().collect()
         };
-        // All of them again, so that they are of one state.
+
+        // Fetch all records again, so that they come from one state.
         let sent: Vec<Option<SentRecord>> = ask_leader(cluster, &Question::Records(keys.clone())).await?;
         let receive = |SentRecord { revision, expires_at_ms, sealed }| Record {
             revision,
@@ -63,7 +67,7 @@ pub async fn read<T>(cluster: &Cluster, read: impl Fn(&mut Context<'_>) -> Resul
 }
 
 struct RemoteView {
-    /// A key that was not fetched is added, without a record.
+    /// The fetched records. Reading a key that was not fetched adds that key, without a record.
     records: RefCell<BTreeMap<Vec<u8>, Option<Record>>>,
     format: u32,
 }

@@ -18,11 +18,12 @@ use crate::failure::Failure;
 
 /// How long a client waits at most: many give up after a minute.
 const WAIT: Duration = Duration::from_secs(45);
-/// Pause between looks at the leases.
+/// The pause between two checks of the leases.
 const PAUSE: Duration = Duration::from_millis(100);
 
 impl Service {
-    /// Ends the leases, and waits while the leader revokes their secrets. If it has not done so in time, the answer says that it goes on.
+    /// Ends the leases, and waits while the leader revokes their secrets. If that takes too long, the answer
+    /// says that the revocation continues.
     ///
     /// # Errors
     /// As other writes. [`Error::Upstream`]: a secret could not be revoked.
@@ -38,6 +39,7 @@ impl Service {
         if answer.status != 202 || !waits(call.json()?)? {
             return Ok(answer);
         }
+
         let prefix = route.capture(&call.path).unwrap_or_default();
         while Instant::now() < deadline {
             let Some(unsealed) = cluster.seal.unsealed() else { break };
@@ -58,7 +60,8 @@ impl Service {
     }
 }
 
-/// Replaces the answer that the revocation has begun. A client that asks for all warnings gets those that still hold.
+/// Replaces the answer "the revocation has begun" once the revocation is complete. A client that asks for all
+/// warnings gets the warnings that still apply.
 fn completed(begun: Answer, route: &Route, call: &Call) -> Result<Answer, Failure> {
     let index = begun.index;
     let mut reply = Reply::no_content();

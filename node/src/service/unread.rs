@@ -16,20 +16,21 @@ use hyper::header::EXPECT;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
-/// Most bytes of an unread body that are taken in, and for how long.
+/// The maximum number of bytes of an unread body that are received and discarded. `LEFT_TIMEOUT` limits the
+/// time.
 const LEFT_BYTES_MAX: usize = 256 * 1024 * 1024;
 const LEFT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The part of a request's body that was not read yet.
 pub struct Unread {
-    /// `None`: there is no more.
+    /// `None` once the body has ended or failed.
     body: Option<Incoming>,
     /// The client sends no body before `100 Continue`, which is sent when the body is first read.
     awaits_continue: bool,
 }
 
 impl Unread {
-    /// `headers`: those of the request.
+    /// Wraps a request's body. `headers` are the request's headers.
     pub fn new(body: Incoming, headers: &HeaderMap) -> Self {
         Self { body: Some(body), awaits_continue: headers.contains_key(EXPECT) }
     }

@@ -30,11 +30,13 @@ use crate::failure::Failure;
 use crate::raft::proposer::ProposeError;
 use crate::raft::read_index::ReadIndexError;
 
-/// Plans for one write at most. The leader has the shortest way to the log, so its plans conflict least.
+/// The maximum number of plans for one write. The leader has the shortest way to the log, so its plans
+/// conflict least.
 const PLANS_MAX: usize = 32;
-/// Plans at a follower at most, before the request is forwarded to the leader.
+/// The maximum number of plans at a follower, before the request is forwarded to the leader.
 const PLANS_AT_FOLLOWER_MAX: usize = 3;
-/// Pause before the leader is asked again that said it is none, or that could not be reached.
+/// The pause before the next try, after the supposed leader has said that it does not lead, or could not be
+/// reached.
 const RETRY_PAUSE: Duration = Duration::from_millis(15);
 /// A request with less time left is not retried: a timeout in flight would leave its outcome unknown.
 const TRY_TIME: Duration = Duration::from_millis(100);
@@ -45,9 +47,9 @@ pub enum AttemptError {
     Failed(Failure),
     /// Nothing was done: this node does not lead, is behind, or leads but is sealed. Safe to try elsewhere.
     NotLeader,
-    /// It may have been done.
+    /// The write may or may not have been applied.
     Unknown,
-    /// Nothing was done: each time another change came in between.
+    /// Nothing was done: every plan conflicted with another change.
     Conflicted,
     /// Nothing was done: only the leader makes changes in other systems.
     LeaderOnly,
@@ -72,7 +74,8 @@ impl From<conclave_kernel::Error> for AttemptError {
 }
 
 impl Service {
-    /// `first`: the decision on a proven state, if a read has turned out to change something.
+    /// Plans and commits a write, or passes it to the leader. If a read has turned out to change something,
+    /// `first` is its decision, made behind a read barrier.
     pub(super) async fn write(
         &self,
         cluster: &Arc<Cluster>,
@@ -85,6 +88,7 @@ impl Service {
         if route.scope() != Scope::Replicated {
             return self.decide_at_leader(cluster, route, call, deadline, Duration::ZERO).await;
         }
+
         if !cluster.knows_time() {
             // The node has just started. A transaction planned by its own clock would outlast a correction of
             // that clock.
@@ -95,18 +99,20 @@ impl Service {
             confirmed?;
         }
         cluster.learn_format().await;
+
         loop {
             if relay::is_needed(cluster, route, call) {
                 return self.relay(cluster, route, call).await;
             }
+
             let leads = cluster.leader() == Some(cluster.node_id);
             let plans_max = if leads { PLANS_MAX } else { PLANS_AT_FOLLOWER_MAX };
             match self.plan_and_commit(cluster, route, call, first.take(), plans_max, deadline).await {
                 Ok(answer) => return Ok(answer),
                 Err(AttemptError::Failed(failure)) => return Err(failure),
                 Err(AttemptError::Unknown) => return Err(Failure::Unknown),
-                // The leader could not get the same response again, for a code that is accepted only once,
-                // say.
+                // The leader could not get the same private response again, for example for a code that is
+                // accepted only once.
                 Err(AttemptError::Conflicted) if call.results.lock().responses.has_private() => {
                     return Err(too_many_conflicts());
                 }
@@ -118,6 +124,8 @@ impl Service {
                 }
                 Err(AttemptError::NotLeader) => {}
             }
+
+            // Nothing was done. Wait for a leader and try again, while there is time.
             if cluster.fence.is_fenced() {
                 return Err(Failure::Fenced);
             }
@@ -128,7 +136,8 @@ impl Service {
         }
     }
 
-    /// Takes a change of the members or of their leader to the leader, with time for all its steps while a majority answers.
+    /// Has the leader change the members or the leadership. While a majority answers, the deadline leaves
+    /// time for all steps of the change.
     pub(super) async fn change_members(
         &self,
         cluster: &Arc<Cluster>,
@@ -140,6 +149,7 @@ impl Service {
         } else {
             sys::membership::CHANGE_WAIT
         };
+
         let deadline = Instant::now() + wait.max(self.node.config.request_wait);
         let changed = self.decide_at_leader(cluster, route, call, deadline, Duration::ZERO).await;
         changed.map_err(|failure| sys::membership::or_pending(cluster, failure))
@@ -167,7 +177,7 @@ impl Service {
         extra: Duration,
     ) -> Result<Answer, Failure> {
         let waited = self.node.config.request_wait;
-        // A request that was relayed to this node keeps its name.
+        // A request that was relayed to this node keeps its attempt ID.
         let attempt = call
             .attempt
             .get()
@@ -175,13 +185,16 @@ impl Service {
             .unwrap_or_else(|| Bytes::copy_from_slice(&rand::random::<[u8; ATTEMPT_ID_BYTES]>()));
         let began = Instant::now();
         let mut may_be_applied = false;
+
         // The node that the client asked writes the audit records, and the leader may act as soon as it has
         // the request (I9).
         self.record_before_effect(call).await?;
+
         loop {
             if cluster.fence.is_fenced() {
                 return Err(unknown_unless_definitive(Failure::Fenced, may_be_applied));
             }
+
             let outcome = match cluster.leader() {
                 Some(leader) if leader == cluster.node_id => {
                     match self.attempt(cluster, route, call, deadline).await {
@@ -204,6 +217,7 @@ impl Service {
                 Some(leader) => self.forward(cluster, leader, route, call, &attempt, deadline + extra).await,
                 None => Forwarded::NotTaken,
             };
+
             match outcome {
                 // An overloaded node does not know the outcome of the first attempt either.
                 Forwarded::Answered(answer) if may_be_applied && answer.status >= 500 => {
@@ -214,11 +228,12 @@ impl Service {
                 // The attempt has an id, by which the next leader recognises a write that was applied. Acts
                 // on the cluster itself are idempotent.
                 Forwarded::Unknown => {
-                    // Should this node lead next, it must know the repeat by the same name.
+                    // If this node becomes the next leader, it must recognise the repeat by the same ID.
                     let _already_named = call.attempt.set(attempt.clone());
                     may_be_applied = true;
                 }
             }
+
             let is_hopeless = began.elapsed() >= waited && crate::health::lacks_majority(cluster);
             if is_hopeless || cluster.deadlines.has_passed(deadline - TRY_TIME) {
                 return Err(if may_be_applied {
@@ -245,6 +260,7 @@ impl Service {
         let Handler::Leader(act) = route.handler else {
             return self.plan_and_commit(cluster, route, call, None, PLANS_MAX, deadline).await;
         };
+
         // No transaction's preconditions guard an act on the cluster, so the state is confirmed first.
         let deadline = Instant::now() + self.node.config.request_wait;
         read_barrier(cluster, deadline).await?;
@@ -254,8 +270,8 @@ impl Service {
         act(&self.node, cluster, call, route.capture(&call.path).unwrap_or_default()).await
     }
 
-    /// Checks the caller's token and policies for acts outside the state, and counts the use of a token that can be used
-    /// only so often.
+    /// Checks the caller's token and policies for an action outside the replicated state, and commits the use
+    /// of a token with limited uses.
     pub(super) async fn admit(
         &self,
         cluster: &Cluster,
@@ -265,6 +281,7 @@ impl Service {
         for _ in 0..PLANS_MAX {
             let (used, verdict) = plan::authorize(cluster, call)?;
             let Some(used) = used else { return verdict };
+
             self.record_before_effect(call).await?;
             match cluster.propose_stored_until(used, deadline).await {
                 Ok(Outcome::Applied { .. }) => return verdict,

@@ -11,20 +11,23 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 const WAIT_MAX: Duration = Duration::from_millis(10);
-/// A group has one write for so many concurrent reads. So most clients go on meanwhile, and the node is never idle.
+/// A group waits for one write per this many concurrent reads. So most clients continue meanwhile, and the
+/// node is never idle.
 const READS_PER_WRITE: usize = 4;
-/// A smaller group is not worth a wait.
+/// The minimum size of a group. A smaller group is not worth a wait.
 const WRITES_MIN: usize = 3;
-/// A larger one saves little more.
+/// The maximum size of a group. A larger group saves little more.
 const WRITES_MAX: usize = 8;
-/// Writes that do not wait after a group has stayed too small. So two clients that write in sequence are hardly slowed.
+/// The number of writes that do not wait after a group has stayed too small. So two clients that write in
+/// sequence are hardly slowed.
 const UNGROUPED: usize = 16;
 
 #[derive(Default)]
 pub struct WriteGroups {
     writes: AtomicUsize,
     reads: AtomicUsize,
-    /// The most concurrent reads since a write has last looked. They come and go in bursts.
+    /// The highest number of concurrent reads since a write last took this value. Reads come and go in
+    /// bursts.
     peak: AtomicUsize,
     state: Mutex<State>,
 }
@@ -69,11 +72,14 @@ impl WriteGroups {
         }
     }
 
+    /// Adds a write to the open group, or opens a group. Returns the group to wait for, if the write is to
+    /// wait.
     fn join(&self) -> Option<Group> {
         let (mut state, now) = (self.state.lock(), Instant::now());
         if state.open.take_if(|group| group.until <= now).is_some_and(|group| group.writes < WRITES_MIN) {
             state.ungrouped = UNGROUPED;
         }
+
         if let Some(group) = &mut state.open {
             group.writes += 1;
             if group.writes == group.wanted {

@@ -1,8 +1,9 @@
 //! Keeps a node's concurrent writes to one secret, or to one record, in order.
 //!
-//! Without it they would still be right, since a transaction names the revisions it was planned from; but of many
-//! writers to one key all but one would conflict and plan again. Each subject has a lock of its own, because its holder may
-//! wait in a fair queue. No request may wait for a second lock while holding a first.
+//! Writes would be correct without these locks, since a transaction names the revisions that it was planned
+//! from. But of many writers to one key, all but one would conflict and plan again. Each subject has a lock
+//! of its own, because its holder may wait in a fair queue. No request may wait for a second lock while
+//! holding a first.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::{Arc, Weak};

@@ -1,4 +1,4 @@
-//! Counts an answered request among those of its client: alerts are raised by these.
+//! Counts each answered request for its client. Alerts are raised from these counts.
 
 use conclave_access::token::{self, TOKEN_BYTES_MAX};
 use conclave_kernel::Operation;
@@ -10,20 +10,23 @@ use crate::node::Node;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
 
-/// There are no secrets of others here, and clients read them all the time.
+/// Reads below these paths are not counted as reads of secrets: they hold no secrets of others, and clients
+/// read them all the time.
 const WITHOUT_SECRETS: [&str; 4] = ["auth/", "sys/", "identity/", "cubbyhole/"];
 /// Where audit devices are enabled and disabled.
 const AUDIT_DEVICES: &str = "sys/audit/";
 
 pub(super) fn count(node: &Node, call: &Call, trace: &Trace, answer: &Answer) {
-    // Else every cluster that founds itself would begin with an alert about its root token. A client can choose its id.
+    // Skip the requests with which a cluster founds itself, or it would begin with an alert about its root
+    // token. The ID alone does not identify them, because a client can choose its request ID.
     if call.client.is_none() && call.request_id.starts_with(REQUEST_ID_PREFIX) {
         return;
     }
-    // The leader has counted it.
+    // The leader has already counted a relayed request.
     if call.is_relayed() {
         return;
     }
+
     let (status, is_login) = (answer.status, trace.is_login() && !answer.is_pending_login());
     let seen = trace.seen.lock();
     let Some(context) = seen.as_ref() else { return };
@@ -36,6 +39,7 @@ pub(super) fn count(node: &Node, call: &Call, trace: &Trace, answer: &Answer) {
         (200..300, _) if call.changes() && call.path.starts_with(AUDIT_DEVICES) => RequestKind::AuditChanged,
         _ => RequestKind::Other,
     };
+
     let sender = match &context.caller {
         Some(known) => Sender::Known {
             entry: &known.entry,
@@ -47,12 +51,14 @@ pub(super) fn count(node: &Node, call: &Call, trace: &Trace, answer: &Answer) {
         }
         None => return,
     };
+
     let from = call.client.map(|client| client.ip());
     let (path, request_id) = (call.path.as_str(), call.request_id.as_str());
     node.activities.count(&Observed { sender, from, path, request_id, request_kind });
 }
 
-/// The accessor that the token would have if it were valid: by that it is found among those that were.
+/// Returns the accessor that the request's token would have if it were valid. It identifies a token that was
+/// valid earlier.
 fn accessor(node: &Node, call: &Call) -> Option<String> {
     let token = call.token().ok().filter(|token| token.len() <= TOKEN_BYTES_MAX)?;
     let cluster = node.cluster()?;

@@ -1,4 +1,4 @@
-//! The data that an answer's record has, read from the answer itself.
+//! Extracts the data for a response's audit record from the answer itself.
 
 use conclave_core::audit::{self, AuditedResponse, Record, Salt};
 use conclave_kernel::Reply;
@@ -9,7 +9,7 @@ use conclave_runtime::clock::wall_clock_ns;
 use crate::envelope::{self, Shape};
 use crate::service::answer::{Answer, Body, JSON};
 
-/// The data that an answer's record has.
+/// The data for the audit record of a response.
 pub(super) struct Response<'a> {
     answer: &'a Answer,
     contents: Contents<'a>,
@@ -27,10 +27,12 @@ impl<'a> Response<'a> {
                 None => (Contents::of(body), None),
                 errors => (Contents::default(), errors),
             },
-            // A backup is as large as the state, and sealed. The changes behind events have records of their own.
+            // Streams are recorded without contents. A backup is as large as the state, and sealed. The
+            // changes behind events have audit records of their own.
             Body::Stream(_) | Body::Events(_) => (Contents::default(), None),
         };
-        // A path with nothing there is no refusal: it has no error message.
+
+        // A path with nothing at it is not a refusal: its answer has no error message.
         let refusal = errors.filter(|errors| !errors.is_empty()).map(|errors| errors.join("; "));
         Self { answer, contents, refusal, made_ns: wall_clock_ns() }
     }
@@ -51,7 +53,7 @@ impl<'a> Response<'a> {
             secret_version: version.and_then(|(_, number)| number.parse().ok()),
             references: targets_json(&self.answer.headers),
             data: *data,
-            // An answer that is a repeat has only the parts that its receiver gets.
+            // The answer to a repeated request has no `granted`, only the `auth` that its client gets.
             auth: self.answer.granted.as_deref().or(*auth),
             lease_id: lease_id.as_deref(),
             wrap_info: *wrap_info,
@@ -66,11 +68,11 @@ impl<'a> Response<'a> {
 /// The parts of an answer.
 #[derive(Default)]
 struct Contents<'a> {
-    /// All of it where there is no envelope.
+    /// The `data` of the envelope, or the whole body if there is no envelope.
     data: Option<&'a [u8]>,
-    /// The token that it hands out.
+    /// The token that the answer issues.
     auth: Option<&'a [u8]>,
-    /// As a JSON string.
+    /// The lease's ID, as a JSON string.
     lease_id: Option<Vec<u8>>,
     /// The wrapping token.
     wrap_info: Option<&'a [u8]>,
@@ -94,11 +96,13 @@ impl<'a> Contents<'a> {
         if !body.starts_with(b"{") {
             return Self::default();
         }
+
         let names = ["request_id", "errors", "data", "auth", "lease_id", "wrap_info", "warnings"];
         let [id, errors, data, auth, lease_id, wrap_info, warnings] = audit::members(body, names);
         if id.is_none() && errors.is_none() {
             return Self { data: Some(body), ..Self::default() };
         }
+
         let given = |part: &&[u8]| part.trim_ascii() != b"null";
         let warnings = warnings.filter(given).and_then(|list| serde_json::from_slice(list).ok());
         Self {

@@ -16,11 +16,14 @@ use super::review::{ONLY_LISTED, Readable, review, shared_readable_by};
 use super::{Permitted, probes};
 use crate::service::sys::audit_provenance::{credentials, may_list_accessors};
 
+/// Handles `sys/access/who`: lists who can read or change a path, also through replicas and references.
 pub fn who_reaches(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Reply, Error> {
     let rights = request.rights(ctx)?;
     let &Permitted { mounts, captured, fields, .. } = request;
     let mut all = probes::of(ctx, captured, mounts, rights)?;
     let mut warnings = Vec::new();
+
+    // Readers of a replica can read the same values.
     for replica in replicas(ctx, mounts, captured)? {
         let Some(read) =
             probes::of(ctx, &replica, mounts, rights)?.into_iter().find(|probe| probe.verb == "read")
@@ -37,12 +40,15 @@ pub fn who_reaches(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Rep
         ));
         all.push(Probe { verb: "read-replica", ..read });
     }
+
     warnings.extend(follow_references(ctx, &Rights { caller: rights, table: mounts }, captured, &mut all)?);
+
     let mut reply = who::answer(ctx, review(request), &all, fields)?;
     match no_secret_warning(ctx, mounts, rights, captured)? {
         Some(warning) => reply.warnings.push(warning),
         None => reply.warnings.extend(warnings),
     }
+
     if let Some((mount, path)) = mounts.resolve(captured)
         && let Some(note) = mount.approval_note(path)
         && may_name(ctx, rights, mounts, &format!("{}data/{path}", mount.path()))
@@ -52,7 +58,8 @@ pub fn who_reaches(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Rep
     Ok(reply)
 }
 
-/// Makes reading depend on the secret's targets. Returns notes about these, and about the secrets that refer to it.
+/// Makes the read probes in `all` depend on the targets of the secret's references. Returns notes about those
+/// targets, and about the secrets that refer to this one.
 fn follow_references(
     ctx: &Context<'_>,
     rights: &Rights<'_>,
@@ -78,9 +85,10 @@ fn follow_references(
         };
         notes.push(format!("It refers to {name}: who may change that changes it too, and who may not read that has only read-raw, unless the keys are shared"));
     }
+
     let listed =
         match references::list(ctx, rights, typed, &Map::from_iter([("limit".to_owned(), 10.into())])) {
-            // It is no secret, or none that the caller may know.
+            // The path is not a secret, or not one that the caller may know of.
             Err(Error::Invalid(_) | Error::Refused(_)) => return Ok(notes),
             listed => listed?,
         };
@@ -105,7 +113,8 @@ fn replicas(ctx: &Context<'_>, table: &MountTable, typed: &str) -> Result<Vec<St
     Ok(found)
 }
 
-/// The answer for a folder, or for a misspelled name, must not be taken for that of the secrets that were meant.
+/// Returns a warning if `typed` is a folder or names no secret. The answer for such a path must not be
+/// mistaken for the answer about the secrets that were meant.
 fn no_secret_warning(
     ctx: &Context<'_>,
     table: &MountTable,
@@ -116,6 +125,7 @@ fn no_secret_warning(
     let request = Map::from_iter([("path".to_owned(), typed.into()), ("limit".to_owned(), 1.into())]);
     let scope = Scope::of(caller, table, &request)?;
     let listed = Readable::find(ctx, &scope, &[Acl::root().into()], &request)?;
+
     let shown = location.shown();
     Ok(match listed.paths.first() {
         Some(first) if *first == shown => None,
@@ -129,16 +139,21 @@ fn no_secret_warning(
     })
 }
 
+/// Handles `sys/access/of`: lists what a principal or credential can reach and, if asked, the secrets that it
+/// can read.
 pub fn access_of(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Reply, Error> {
     let review = review(permitted);
     let caller = permitted.rights(ctx)?;
     let request = permitted.fields;
+
     let key = AccessKey::load(ctx.view, ctx.barrier, permitted.captured)?
         .filter(|_| may_list_accessors(review.acl));
     let accessor = key.map(|key| token::public_id(ctx.view, ctx.barrier, &key.token)).transpose()?;
+
     let reach = reach::of(ctx, review, accessor.as_deref().unwrap_or(permitted.captured))?;
     let mut report = ReachReport { principals: reach.rows, readable: None };
     let mut warnings = reach.warnings;
+
     if ReachRequest::parse(request)?.secrets {
         let scope = Scope::of(caller, review.mounts, request)?;
         let Readable { paths, page } = Readable::find(ctx, &scope, &reach.callers, request)?;

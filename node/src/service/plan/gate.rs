@@ -1,4 +1,4 @@
-//! Where requests meet the gate for old and foreign state, and the ledger of grants.
+//! Passes requests through the gate for old and foreign state, and keeps the ledger of grants up to date.
 
 use conclave_access::policy::{Acl, Named, Subject, api};
 use conclave_access::review::Review;
@@ -22,7 +22,7 @@ struct GatedRequest {
     dry_run: bool,
 }
 
-/// `named`: the API path that the request asks for.
+/// Creates the gate for a caller's request. `named` is the API path that the request asks for.
 pub fn gate<'a>(
     present: &'a dyn View,
     caller: &'a Identified,
@@ -44,7 +44,8 @@ pub fn gate<'a>(
 }
 
 impl Permitted<'_> {
-    /// For the plan of a rollback or of the trash. A dry run loses its transaction only here, so it reports the same.
+    /// Passes the plan of a rollback, or of a restore from the trash, through the gate. A dry run drops its
+    /// transaction only afterwards, so that it reports the same as a real run.
     pub fn pass_gate(&self, ctx: &mut Context<'_>, mut plan: Plan) -> Result<Plan, Error> {
         let passed = gate(ctx.view, self.caller, self.mounts, self.captured).pass(ctx, &mut plan.txn)?;
         self.decision.has_passed_gate.set(true);
@@ -57,7 +58,8 @@ impl Permitted<'_> {
 }
 
 impl Decision<'_> {
-    /// Every change that policies have allowed passes here, whatever its handler.
+    /// Updates the ledger of grants for a change, or passes the change through the gate if it is an import.
+    /// Runs for every change that policies have allowed, whatever its handler.
     pub(super) fn track_grants(
         &self,
         ctx: &mut Context<'_>,
@@ -72,6 +74,7 @@ impl Decision<'_> {
         if !self.is_import() {
             return conclave_teams::grant::track(ctx, &mut plan.txn, || caller.maker());
         }
+
         let mut gate = gate(ctx.view, caller, table, "");
         gate.replay.is_import = true;
         let mut warnings = gate.pass(ctx, &mut plan.txn)?.warnings;
@@ -85,6 +88,7 @@ impl Decision<'_> {
                 gate.replay.author,
             )?);
         }
+
         plan.reply.warnings.extend(warnings.iter().map(|warning| format!("{WARNING_IMPORT}{warning}")));
         // Other programs rely on the status 204.
         if self.call.headers.is_import {
@@ -101,7 +105,8 @@ impl Decision<'_> {
             || is_below("identity/import/")
     }
 
-    /// What an imported policy allows only because this server has more routes.
+    /// Returns a warning if an imported policy allows more here, only because this server has more routes
+    /// than Vault or OpenBao.
     fn own_routes_warning(
         &self,
         ctx: &Context<'_>,
@@ -112,9 +117,11 @@ impl Decision<'_> {
         let Some(policy) = body.and_then(|body| api::written(api::Form::Policies, body)) else {
             return Ok(None);
         };
+
         let name = self.captured();
         let named = Named { name: name.into(), policy: policy.into(), expires_ms: None };
         let acl = Acl::compile(&[named], &Subject::default(), ctx.now_ms)?;
+
         let visible = table.iter().filter(|mount| caller.identity.acl().reaches_below(mount.path()));
         let gained = acl.gained_routes(visible, &|operation, path| {
             let route = route::find(operation, path).ok()?;
@@ -123,6 +130,7 @@ impl Decision<'_> {
                 None => (!route.is_engine()).then_some(route.sudo),
             }
         });
+
         Ok((!gained.is_empty()).then(|| {
             format!(
                 "Access is gained by all who have the policy {name:?}: its wildcards match routes that Vault or OpenBao lacks. Deny \

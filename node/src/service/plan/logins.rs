@@ -14,16 +14,17 @@ use crate::failure::Failure;
 use crate::registry::METHODS;
 
 impl Decision<'_> {
-    /// A login, which is its own proof of identity; `None`: it is none.
+    /// Decides a login, which is its own proof of identity. Returns `None` if the request is not a login.
     pub(super) fn login(&self, ctx: &mut Context<'_>) -> Result<Option<Decided>, Failure> {
         let table = mounts(ctx.view, self.unsealed, self.loaded_mounts)?;
         let Some((mount, rest)) = table.resolve(&self.call.path) else { return Ok(None) };
         let Some(method) = METHODS.of(mount).filter(|method| method.is_login(rest)) else { return Ok(None) };
+
         self.trace_open(&table);
         let body = self.call.json()?;
         let results = self.call.results.lock().clone();
         let request = self.call.to_request(rest, body, &results);
-        // A repeat has the secret of the first time in its body.
+        // A repeat may get the stored answer, because its body has the same secret as the first request.
         let decided = self.once(ctx, |ctx| {
             let outcome = method.login(ctx, mount, &request)?;
             self.logged_in(ctx, outcome)
@@ -36,9 +37,10 @@ impl Decision<'_> {
             && plan.reply.auth.is_none()
             && self.call.headers.wrap_ttl_s.is_some()
         {
-            // The caller is not known yet, and gets no token: nothing is kept for them.
+            // The caller is not known yet and gets no token, so no wrapped response may be stored for them.
             return Err(not_wrappable());
         }
+
         let mut decided = Decided::of(outcome, Shape::Envelope);
         if decided.answers() {
             self.wrap(ctx, &mut decided, None)?;
@@ -46,7 +48,7 @@ impl Decision<'_> {
         Ok(decided)
     }
 
-    /// The rest of a login that waits for another factor.
+    /// Completes a login that waits for a second factor.
     pub fn validate(&self, ctx: &mut Context<'_>) -> Result<Decided, Failure> {
         let table = mounts(ctx.view, self.unsealed, self.loaded_mounts)?;
         self.trace_open(&table);
@@ -58,7 +60,7 @@ impl Decision<'_> {
         })
     }
 
-    /// A request of a caller with a token below an auth mount.
+    /// Decides a request below an auth mount that is not a login, and so comes with a token.
     pub(super) fn below_auth(
         &self,
         ctx: &mut Context<'_>,
@@ -70,6 +72,7 @@ impl Decision<'_> {
         let found = table.resolve(&self.call.path);
         let found = found.and_then(|(mount, rest)| Some((METHODS.of(mount)?, mount, rest)));
         let (method, mount, rest) = found.ok_or_else(|| Failure::NoRoute { path: self.call.path.clone() })?;
+
         let results = self.call.results.lock().clone();
         let query = self.call.query.paged(permit.page());
         let hash = caller.hash();

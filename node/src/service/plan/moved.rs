@@ -21,7 +21,7 @@ const PROJECTS: &str = "sys/projects/";
 /// An API path in a mount that has former folders.
 struct Place<'a> {
     mount: &'a Mount,
-    /// Such as `data`.
+    /// The first segment below the mount, such as `data`.
     endpoint: &'a str,
     secret: &'a str,
 }
@@ -39,12 +39,12 @@ impl<'a> Place<'a> {
     }
 }
 
-/// `None`: it is in no former folder.
+/// Returns the present path for a path in a former folder, or `None` if it is in no former folder.
 pub(super) fn present_path(table: &MountTable, api_path: &str) -> Option<String> {
     Place::find(table, api_path)?.present_path()
 }
 
-/// The event at each former path of its secret.
+/// Returns a copy of the event for each former path of its secret.
 pub(super) fn former_events(table: &MountTable, event: &Event) -> Vec<Event> {
     let Some(Place { mount, secret, .. }) = Place::find(table, &event.data_path) else { return Vec::new() };
     let paths = mount.former_paths(secret).into_iter().enumerate();
@@ -52,7 +52,8 @@ pub(super) fn former_events(table: &MountTable, event: &Event) -> Vec<Event> {
 }
 
 impl Decision<'_> {
-    /// As [`Decision::allowed_and_recorded`].
+    /// Like [`Decision::allowed_and_recorded`], but a request with a former name is decided at the present
+    /// path.
     pub(super) fn at_present_path(
         &self,
         ctx: &mut Context<'_>,
@@ -65,9 +66,11 @@ impl Decision<'_> {
             self.moved_project(ctx)?
         };
         let Some(path) = moved else { return self.allowed_and_recorded(ctx, caller, table) };
+
         let call = &self.call.at(path);
         let decision = Decision { call, caller: OnceCell::new(), has_passed_gate: Cell::new(false), ..*self };
         let mut decided = decision.allowed_and_recorded(ctx, caller, table);
+
         // Only members, and callers with a rule for the former path, learn the present one from a denial.
         if let Err(Failure::NotAllowed { operation, path, .. }) = &mut decided
             && caller.identity.acl().find(&self.call.path, *operation).is_none()
@@ -76,8 +79,10 @@ impl Decision<'_> {
             *path = self.call.path.as_str().into();
         }
         let mut decided = decided?;
-        // Only after the rights are checked, since the refusal has the present path.
+
+        // This check must follow the check of rights, because its refusal names the present path.
         self.check_no_deletion(table)?;
+
         if let Some(path) = typed_path(table, &call.path) {
             let operation = call.changes().then(|| "update".to_owned());
             add_target(
@@ -94,6 +99,7 @@ impl Decision<'_> {
         Ok(decided)
     }
 
+    /// Refuses a request that would delete secrets through a former path.
     fn check_no_deletion(&self, table: &MountTable) -> Result<(), Error> {
         let Some(place) = Place::find(table, &self.call.path) else { return Ok(()) };
         // Somebody who tidies up the old folder must not delete the new one.
@@ -105,6 +111,8 @@ impl Decision<'_> {
         Ok(())
     }
 
+    /// Returns the present path of a request below `sys/projects/`, if that differs from the path as it was
+    /// sent.
     fn moved_project(&self, ctx: &Context<'_>) -> Result<Option<String>, Error> {
         let Some(below) = self.call.path.strip_prefix(PROJECTS) else { return Ok(None) };
         let (name, rest) = below.split_at(below.find('/').unwrap_or(below.len()));
@@ -112,6 +120,7 @@ impl Decision<'_> {
         if self.call.changes() && matches!(rest, "" | "/") {
             return Ok(None);
         }
+
         let Some(project) = Project::find(ctx, name)?.map(|found| found.value) else { return Ok(None) };
         let mut segments = Vec::from_iter(rest.split('/'));
         if let [_, route, environment, ..] = segments[..]
@@ -125,7 +134,8 @@ impl Decision<'_> {
     }
 }
 
-/// The audit record has the path as it was sent. A search for the present path must find it too.
+/// Adds `target` to those that the reply reports to the audit log. The audit record has the path as it was
+/// sent, but a search for the present path must find it too.
 fn add_target(reply: &mut Reply, target: TargetRead) -> Result<(), Error> {
     let known = read_rights::targets_json(&reply.headers).unwrap_or("[]");
     let mut targets: Vec<TargetRead> = serde_json::from_str(known).map_err(|_| stored::unknown())?;

@@ -1,4 +1,4 @@
-//! Where requests meet the history, the trash and the protection of objects.
+//! Applies the history, the trash and the protection of objects to requests.
 
 use conclave_access::token::Identified;
 use conclave_core::undo::{Realm, Tracker, Undo, VersionCause};
@@ -11,7 +11,8 @@ use super::{Decision, Permitted};
 use crate::registry::RECORD_TYPES;
 
 impl Decision<'_> {
-    /// Every change that policies have allowed passes here, whatever its handler.
+    /// Refuses changes to protected objects, and adds the history and trash records for other objects. Runs
+    /// for every change that policies have allowed, whatever its handler.
     pub(super) fn track_objects(
         &self,
         ctx: &mut Context<'_>,
@@ -22,13 +23,14 @@ impl Decision<'_> {
         let (txn, reply) = match outcome {
             PlanOutcome::Ready(plan) => (&mut plan.txn, Some(&mut plan.reply)),
             PlanOutcome::Blocked(intent, _) => (intent, None),
-            // It records an attempt, or takes back its own intent.
+            // A denial's transaction only records an attempt, or takes back its own intent.
             PlanOutcome::Denied(..) => return Ok(()),
         };
         debug_assert!(is_declared(ctx, table, &self.call.path, txn), "a record has no row in `record_types`");
         if txn.is_empty() || !self.call.changes() {
             return Ok(());
         }
+
         let (realm, path) = Realm::of(RECORD_TYPES, table, &self.call.path);
         let (query, author) = (&self.call.query, requester(caller, ""));
         let undo_hint = Tracker { realm, path, query, author, cause: VersionCause::Write }.track(ctx, txn)?;
@@ -54,7 +56,7 @@ fn is_declared(ctx: &Context<'_>, table: &MountTable, path: &str, txn: &Txn) -> 
 }
 
 impl Permitted<'_> {
-    /// For the objects at a whole path. Also returns the path below their mount.
+    /// Returns the `Undo` for the objects at a full API path, and the part of that path below their mount.
     pub fn undo<'p>(&self, ctx: &Context<'_>, path: &'p str) -> Result<(Undo<'_>, &'p str), Error> {
         let (realm, below) = Realm::of(RECORD_TYPES, self.mounts, path);
         Ok((Undo { realm, caller: self.rights(ctx)?, author: self.author(), place_of }, below))

@@ -12,7 +12,8 @@ use super::super::access::{only_updates, place_of};
 use super::super::route;
 use crate::registry::ENGINES;
 
-/// A word, the folder of the engine, the operation, and whether it creates.
+/// One way to use a path: the verb that a review shows, the engine's folder, the operation, and whether it
+/// creates a record.
 type Way = (&'static str, &'static str, Operation, bool);
 
 const VERSIONED: &[Way] = &[
@@ -44,13 +45,15 @@ const PLAIN: &[Way] = &[
     ("delete", "", Delete, false),
 ];
 
-/// `typed` is a secret as `kv get` takes it, or any other path of the API.
+/// Returns a probe for each way to read or change `typed`, which is a secret as `kv get` takes it, or any
+/// other path of the API.
 pub fn of(ctx: &Context<'_>, typed: &str, table: &MountTable, caller: &Caller) -> Result<Vec<Probe>, Error> {
     let versioned = Location::find(table, typed).ok().filter(|location| location.mount.is_versioned());
     let (ways, mount, rest) = match &versioned {
         Some(Location { mount, path: Some(path) }) => (VERSIONED, mount.path(), path.as_str()),
         _ => (PLAIN, "", typed),
     };
+
     let probe = |&(verb, folder, operation, creates): &Way| {
         let path = format!("{mount}{folder}{rest}");
         let place = place_of(ctx, operation, &path, table, caller);
@@ -68,16 +71,19 @@ pub fn of(ctx: &Context<'_>, typed: &str, table: &MountTable, caller: &Caller) -
         (is_possible, (verb, right, None))
     };
     let mut probes: Vec<_> = ways.iter().map(probe).collect();
-    // Where nothing is served yet, the rules alone count.
+
+    // If no way is served at the path yet, all probes stay, and the policy rules alone count.
     if probes.iter().any(|(is_possible, _)| *is_possible) {
         probes.retain(|(is_possible, _)| *is_possible);
     }
     let mut probes: Vec<_> = probes.into_iter().map(|(_, probe)| probe).collect();
+
     if !mount.is_empty() {
-        // Who may write the secret's policy can give themselves all other rights.
+        // A caller who may write the secret's policy can give themselves all other rights.
         let right = Right::new(Write, format!("{mount}metadata/{rest}"));
         probes.push(("write-policy", right, Some(Action::PutResourcePolicy.operation())));
     }
+
     let scoped = probes.into_iter().map(|(verb, right, cloud)| {
         let lookup = Lookup::new(ctx, table, None, right.operation, &right.path)?;
         Ok(Probe { verb, scope: lookup.into_scope(ctx, &right.access(), cloud)?, right, targets: Vec::new() })

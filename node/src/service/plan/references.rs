@@ -8,7 +8,7 @@ use conclave_teams::project::unshared;
 
 use super::Decision;
 
-/// Costs nothing until a reference is met.
+/// The caller's read rights for the KV engine. They cost nothing until a reference is met.
 pub(super) struct Reader<'a> {
     pub decision: &'a Decision<'a>,
     pub caller: &'a Identified,
@@ -44,7 +44,8 @@ impl ReadRights for Reader<'_> {
 }
 
 impl Decision<'_> {
-    /// Only for clients that ask for all warnings, and for new references: the other writes of programs must not pay for the search.
+    /// Warns of references that a change leaves broken or unshared. Runs only for clients that ask for all
+    /// warnings, and for new references, so that the other writes of programs do not pay for the search.
     pub(super) fn warn_of_broken_references(
         &self,
         ctx: &mut Context<'_>,

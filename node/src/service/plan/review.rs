@@ -20,7 +20,7 @@ pub(super) const ONLY_LISTED: &str = "Only secrets that you may list are named";
 const UNFINISHED: &str = "The person is locked out, and not everything is removed yet: repeat the request.";
 const BEFORE_RESTORE: &str =
     "Credentials that the last restore has removed are not listed: if you undo it, offboard again";
-/// Secrets outside KV that one answer names.
+/// The maximum number of secrets outside KV that one answer names.
 const SHARED_MAX: usize = 10_000;
 
 pub fn try_policy(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Reply, Error> {
@@ -44,7 +44,8 @@ pub(super) fn review<'a>(request: &Permitted<'a>) -> Review<'a> {
     Review { acl: request.caller.identity.acl(), mounts: request.mounts, methods: METHODS }
 }
 
-/// A warning would come too late: without its `dry_run` or its `mount`, a request ends more than was meant.
+/// Refuses a request with unknown fields or with a query. A warning would come too late: if its `dry_run` or
+/// `mount` is ignored, a request ends more than was meant.
 pub fn refuse_unknown_fields(request: &Permitted<'_>) -> Result<(), Error> {
     if request.call.query.names().next().is_some() {
         return Err(Error::invalid("this request takes its fields in the body, not in the query"));
@@ -73,8 +74,8 @@ impl Readable {
     }
 }
 
-/// The table as if the mounts in the trash were mounted: one that comes back must not let a person in again who has left, and their
-/// secrets may still be in use.
+/// Returns the mount table as if the mounts in the trash were mounted. A mount that comes back must not let
+/// in a person who has left, and the secrets of trashed mounts may still be in use.
 fn with_trashed(table: &MountTable) -> MountTable {
     let mut all = table.clone();
     for trashed in table.trashed.iter().filter(|trashed| !trashed.is_incomplete) {
@@ -91,6 +92,8 @@ fn with_trashed(table: &MountTable) -> MountTable {
     all
 }
 
+/// Plans one step of offboarding a person, or a dry run. The reply of the last step reports what they held
+/// and could read.
 pub fn offboard(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Plan, Error> {
     refuse_unknown_fields(permitted)?;
     let &Permitted { caller, captured: name, fields: request, .. } = permitted;
@@ -103,6 +106,8 @@ pub fn offboard(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Plan
     }
     // A request with a wrong `limit` or `after` must fail before its first step.
     SortedPage::<String>::parse(request)?;
+
+    // The caller's own token must outlive all steps.
     let person = Person::find(ctx, review, name, mount.as_deref())?;
     if person.is_caller(&caller.entry.entity_id, &caller.hash()) {
         return Err(Error::invalid(
@@ -115,6 +120,7 @@ pub fn offboard(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Plan
              or set your password anew at auth/MOUNT/users/NAME/password and log in again",
         ));
     }
+
     let all = Credentials {
         engines: ENGINES,
         methods: METHODS,
@@ -130,6 +136,7 @@ pub fn offboard(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Plan
             Reply { has_more_steps: true, warnings: vec![UNFINISHED.to_owned()], ..Reply::empty(202) };
         return Ok(Plan { txn, reply });
     };
+
     // With `revoke_created`, earlier steps may have ended all that there was.
     match person.standing {
         _ if belongings.held.total != 0 || belongings.created.total != 0 => {}
@@ -143,28 +150,33 @@ pub fn offboard(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Plan
         }
         _ => {}
     }
+
     let mut warnings = Vec::from_iter((!review.acl.is_root()).then(|| ONLY_LISTED.to_owned()));
     warnings.extend(restore::kept_state_warning(ctx)?.map(|_| BEFORE_RESTORE.to_owned()));
     if dry_run && revoke_created && !request.contains_key("after") {
         warnings.extend(conclave_teams::grant::lockout_warnings(ctx, &offboard::selection(&person))?);
     }
+
+    // Report the secrets that the person could read, and those that they are known to have.
     let entity_ids = offboard::selection(&person).holders;
     let callers = person.into_callers(ctx, &mut warnings)?;
     let everywhere = Scope::of(rights, review.mounts, &Map::new())?;
     let Readable { paths: could_read, page } = Readable::find(ctx, &everywhere, &callers, request)?;
     let could_read_other = shared_readable_by(ctx, all, review.acl, &callers, &mut warnings)?;
     let mut knows = None;
-    // Only with the first page, since it opens every secret.
+    // Only the first page has this list, since making it decrypts every secret.
     if !request.contains_key("after") {
         let by_requests = conclave_teams::request::revoke::known_secrets(ctx, &entity_ids)?;
         let known = everywhere.known_to(ctx, &entity_ids, &by_requests)?;
         knows = Some(known.into_iter().map(|(path, reason)| (path, reason.to_owned())).collect());
     }
+
     let moved = dry_run.then(|| everywhere.moved(ctx)).transpose()?;
     let present_paths = moved.iter().flat_map(|moved| moved.values().flatten()).chain(&could_read);
     let renamed = present_paths
         .flat_map(|path| mounts.former_paths(path).into_iter().map(move |former| (former, path.clone())));
     let renamed = Vec::from_iter(renamed);
+
     let report = OffboardReport {
         belongings,
         could_read,
@@ -173,7 +185,7 @@ pub fn offboard(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Plan
         knows,
         moved,
         renamed: (!renamed.is_empty()).then(|| renamed.into_iter().collect()),
-        // `sys::offboard` adds it.
+        // The middleware in `sys::offboard` fills this in.
         to_rotate: None,
         dry_run,
         revoke_created,
@@ -181,7 +193,8 @@ pub fn offboard(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Plan
     Ok(Plan { txn, reply: Reply { warnings, ..Reply::of(&report) } })
 }
 
-/// The secrets outside KV that one of `readers` may read, as far as `own` may read them or list their folder.
+/// Returns the secrets outside KV that one of `readers` may read. Names only those that `own` may read or
+/// whose folder it may list, and counts the others in a warning.
 pub(super) fn shared_readable_by(
     ctx: &Context<'_>,
     all: Credentials<'_>,
@@ -207,6 +220,7 @@ pub(super) fn shared_readable_by(
             left_out += 1;
         }
     })?;
+
     if left_out > 0 {
         warnings.push(format!("Further secrets outside KV could be read and are not named: {left_out}"));
     }

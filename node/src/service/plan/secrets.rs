@@ -20,6 +20,7 @@ use crate::failure::Failure;
 use crate::registry::ENGINES;
 
 impl Decision<'_> {
+    /// Decides a permitted request to a secrets engine or to the cubbyhole.
     pub(super) fn secret(
         &self,
         ctx: &mut Context<'_>,
@@ -33,6 +34,7 @@ impl Decision<'_> {
             let request = Request::new(self.call.operation, path, &query, body);
             return Ok(cubbyhole::handle(ctx, permit, caller, &request)?.into());
         }
+
         let (mount, rest) = table
             .resolve(&self.call.path)
             .ok_or_else(|| Failure::NoRoute { path: self.call.path.clone() })?;
@@ -41,6 +43,8 @@ impl Decision<'_> {
                 "PATCH requires Content-Type of application/merge-patch+json".to_owned(),
             ));
         }
+
+        // Some requests need more rights than the permit for their path shows.
         let engine = ENGINES.of(mount)?;
         if self.call.operation == Operation::Write
             && let Some(source) = engine.source_of(rest, body)?
@@ -54,6 +58,7 @@ impl Decision<'_> {
             access::permit(&caller.identity, self.call, &target)
                 .map_err(|_| Error::refused(format!("permission denied: {what} needs sudo")))?;
         }
+
         let hash = caller.hash();
         let reader = Reader { decision: self, caller, table };
         let endpoint = ENGINES.endpoint(table, self.call.operation, &self.call.path);
@@ -84,6 +89,7 @@ impl Decision<'_> {
             } else {
                 dispatch::permitted(ctx, permit, mount, &request)?
             };
+
             if self.call.operation == Operation::Read && mount.is_kv() {
                 let path = if mount.is_versioned() { rest.strip_prefix("data/") } else { Some(rest) };
                 if let (Some(path), PlanOutcome::Ready(plan)) = (path, &outcome)
@@ -96,7 +102,8 @@ impl Decision<'_> {
         })
     }
 
-    /// Decides a request to an endpoint that needs no token; `None`: it is to another.
+    /// Decides a request to an endpoint that needs no token. Returns `None` if the request is for any other
+    /// endpoint.
     pub(super) fn open_endpoint(
         &self,
         ctx: &mut Context<'_>,
@@ -109,10 +116,12 @@ impl Decision<'_> {
         else {
             return Ok(None);
         };
-        // A caller without a token must not make the token of a wrapped answer.
+
+        // A caller without a token must not be able to create wrapping tokens.
         if self.call.headers.wrap_ttl_s.is_some() {
             return Err(not_wrappable());
         }
+
         self.trace_open(table);
         let decide = |ctx: &mut Context<'_>, body: &Map<String, Value>| {
             let outcome = self

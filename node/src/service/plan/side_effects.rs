@@ -35,6 +35,7 @@ impl Decision<'_> {
         if self.call.operation != Operation::Write || plan.txn.is_empty() {
             return Ok(());
         }
+
         let pattern = self.route.pattern;
         let found = if self.route.is_engine() {
             let rights = Rights { caller: self.caller(ctx, caller, table)?, table };
@@ -60,6 +61,7 @@ impl Decision<'_> {
         } else {
             return Ok(());
         };
+
         match found {
             // A damaged record must not hold up its own revocation or replacement.
             Err(Error::Corrupt(_)) => {}
@@ -81,7 +83,7 @@ impl Decision<'_> {
                 Ok(Some(ROOT_ROTATED.to_owned()))
             }
             (_, Some(("data", path))) if mount.is_versioned() => {
-                // The look at the current version would be listed as a read in the caller's access request.
+                // Reading the current version would be listed as a read in the caller's access request.
                 if RecordingView::of(ctx.view, caller, ctx.now_ms).is_some() {
                     return Ok(None);
                 }

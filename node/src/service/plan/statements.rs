@@ -15,7 +15,8 @@ use super::Decision;
 const UNDOING_ROUTES: [&str; 2] = ["sys/trash/restore/", "sys/history/rollback/"];
 
 impl Decision<'_> {
-    /// The caller with all that statements can ask about them.
+    /// Returns the caller with all attributes that IAM statements can ask about. They are looked up once per
+    /// decision.
     pub(super) fn caller(
         &self,
         ctx: &Context<'_>,
@@ -29,7 +30,8 @@ impl Decision<'_> {
         Ok(self.caller.get_or_init(|| made))
     }
 
-    /// The caller of a request to this mount, which is cheaper if no statement can have a say.
+    /// Returns the caller for a request to `mount`. Skips the lookup of their attributes for a read to which
+    /// no IAM statement can apply.
     pub(super) fn caller_at<'c>(
         &'c self,
         ctx: &Context<'_>,
@@ -79,6 +81,7 @@ impl Decision<'_> {
         if self.route.is_engine() || plan.txn.is_empty() {
             return Ok(());
         }
+
         let is_undo = UNDOING_ROUTES.iter().any(|route| self.call.path.starts_with(route));
         plan.reply.warnings.extend(principals::follow(
             ctx,
@@ -87,7 +90,8 @@ impl Decision<'_> {
             &mut plan.txn,
             is_undo,
         )?);
-        // Its clients expect warnings. Elsewhere programs rely on the status 204.
+
+        // Clients of this route expect warnings. Elsewhere programs rely on the status 204.
         if self.route.pattern == "sys/config/cloud-apis" {
             plan.reply.show_warnings();
         }

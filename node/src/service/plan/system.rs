@@ -25,7 +25,7 @@ pub(in crate::service) struct Permitted<'a> {
     pub mounts: &'a MountTable,
     /// The variable part of the path.
     pub captured: &'a str,
-    /// Those of the query for a read, else those of the body.
+    /// The fields of the query for a read, and else the fields of the body.
     pub fields: &'a Map<String, Value>,
 }
 
@@ -38,19 +38,19 @@ impl Permitted<'_> {
         actor(self.caller, self.mounts)
     }
 
-    /// What `{name}` stands for in a pattern with several variable parts.
+    /// Returns the value of `{name}` in a pattern with several variable parts.
     pub fn param(&self, name: &str) -> &str {
         let call = self.call;
         let request = Request::new(call.operation, call.path.trim_end_matches('/'), &call.query, self.fields);
         Request { pattern: self.decision.route.pattern, ..request }.param(name)
     }
 
-    /// For handlers that ask what the caller may do at other paths.
+    /// Returns the caller's rights, for handlers that ask what the caller may do at other paths.
     pub fn rights(&self, ctx: &Context<'_>) -> Result<&Caller, Error> {
         self.decision.caller(ctx, self.caller, self.mounts)
     }
 
-    /// The caller as the author of a change. It owns no lease.
+    /// Returns the caller as the author of a change. It has no token hash, and so cannot own a lease.
     pub fn author(&self) -> Requester<'_> {
         requester(self.caller, "")
     }
@@ -69,7 +69,7 @@ impl Permitted<'_> {
 }
 
 impl Decision<'_> {
-    /// The variable part of the path.
+    /// Returns the variable part of the path.
     pub fn captured(&self) -> &str {
         self.route.capture(&self.call.path).unwrap_or_default()
     }
@@ -95,12 +95,14 @@ impl Decision<'_> {
         if !self.call.changes() {
             return Err(Failure::NoToken);
         }
+
         match mounts(ctx.view, self.unsealed, self.loaded_mounts) {
             Ok(table) => self.trace_open(&table),
             // An operator without a token needs a new one to end a restore that was interrupted.
             Err(Failure::Restoring) => {}
             Err(failure) => return Err(failure),
         }
+
         let body = self.call.json()?;
         self.once(ctx, |ctx| {
             let plan = self.ceremony(ctx, step, form, ceremony::Caller::Keeper, body)?;

@@ -1,4 +1,4 @@
-//! Decides for callers who have access for a time, so that their requests list what they read.
+//! Decides for callers with time-limited access, and records what they read in their access requests.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use super::Decision;
 use crate::failure::Failure;
 
 impl Decision<'_> {
-    /// As [`Decision::allowed`].
+    /// Like [`Decision::allowed`], but records the values that a caller with time-limited access reads.
     pub(super) fn allowed_and_recorded(
         &self,
         ctx: &mut Context<'_>,
@@ -23,6 +23,7 @@ impl Decision<'_> {
     ) -> Result<Decided, Failure> {
         let view = RecordingView::of(ctx.view, caller, ctx.now_ms).filter(|_| !self.shows_only_keys(table));
         let Some(view) = view else { return self.allowed(ctx, caller, table) };
+
         let mut decided =
             self.allowed(&mut Context { view: &view, rng: &mut *ctx.rng, ..*ctx }, caller, table)?;
         let copied_to = if decided.acts { self.copy_target(ctx)? } else { None };
@@ -30,7 +31,8 @@ impl Decision<'_> {
         Ok(decided)
     }
 
-    /// From the request, since the answer may be wrapped.
+    /// Returns the path to which the request copies secrets, if it does. The path is taken from the request,
+    /// since the response may be wrapped.
     fn copy_target(&self, ctx: &Context<'_>) -> Result<Option<String>, Failure> {
         match self.call.path.split('/').collect::<Vec<_>>()[..] {
             ["sys", "secrets", "copy" | "move", ..] => {
@@ -50,7 +52,8 @@ impl Decision<'_> {
         }
     }
 
-    /// These open values for the names of their keys, which all members may see.
+    /// Returns whether the request decrypts values only for the names of their keys, which all members may
+    /// see.
     fn shows_only_keys(&self, table: &MountTable) -> bool {
         self.route.pattern == "sys/secrets/search"
             || table

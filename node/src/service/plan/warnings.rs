@@ -25,14 +25,16 @@ use crate::cluster::long_read::StepLimitedView;
 use crate::failure::Failure;
 use crate::registry::{ENGINES, METHODS};
 
-/// A revocation waits for the count of what it leaves alive, so that gets a fraction of a second.
+/// Limits the count of the credentials that a revocation leaves valid. The revocation waits for that count,
+/// so it may take only a fraction of a second.
 const SURVIVORS_STEPS_MAX: usize = 50_000;
 const CLOCK_JUMP: &str = "The cluster's time is far behind its clocks, so what is issued now may expire early. \
     An operator should run 'conclave doctor'";
 
 impl Decision<'_> {
-    /// Warns of unknown fields. A client that asks for all warnings also learns of policies that do not exist, of tokens
-    /// that outlive their user or role, and that its request changed nothing, and gets a body with them where others get the status 204.
+    /// Warns of unknown fields and of a jump of the clocks. A client that asks for all warnings also learns
+    /// of policies that do not exist, of tokens that outlive their user or role, and that its request changed
+    /// nothing. It gets a body with the warnings where other clients get the status 204.
     pub(super) fn warn(
         &self,
         ctx: &mut Context<'_>,
@@ -45,12 +47,14 @@ impl Decision<'_> {
         if !self.call.changes() || plan.reply.status >= 300 {
             return Ok(());
         }
+
         let wants_all = self.call.headers.all_warnings;
         let is_silent =
             plan.reply.status == 204 || (plan.reply.status == 202 && plan.reply.warnings.is_empty());
         if wants_all && is_silent && plan.txn.is_empty() && self.call.results.lock().change.is_none() {
             plan.reply.warnings.push(WARNING_NOTHING_CHANGED.to_owned());
         }
+
         if !body.is_empty()
             && let Some(known) = self.known_fields(table)
         {
@@ -60,9 +64,11 @@ impl Decision<'_> {
                 warnings::of_policies(ctx, &mut plan.reply, body, known, may_list)?;
             }
         }
+
         if ctx.view.clock_jump().is_pending() {
             plan.reply.warnings.push(CLOCK_JUMP.to_owned());
         }
+
         if wants_all {
             if self.call.operation != Operation::Delete {
                 plan.reply.warnings.extend(advice::written(ctx, &actor(caller, table), &self.call.path));
@@ -87,6 +93,7 @@ impl Decision<'_> {
         if self.route.is_engine() || plan.txn.is_empty() {
             return Ok(());
         }
+
         let review = Review { acl: caller.identity.acl(), mounts: table, methods: METHODS };
         let remembered = &self.unsealed.caches.administrator;
         let before = remembered.lock().clone();
@@ -98,18 +105,20 @@ impl Decision<'_> {
         if !locks_out {
             return Ok(());
         }
+
         if self.call.headers.refuse == Some(REFUSE_LOCK_OUT) {
             return Err(Failure::invalid(WARNING_LOCK_OUT));
         }
         plan.reply.warnings.push(WARNING_LOCK_OUT.to_owned());
-        // Only there must every client expect warnings. Elsewhere programs rely on the status 204.
+        // Only clients that write policies must expect warnings. Elsewhere programs rely on the status 204.
         if self.route.is(Special::WritesPolicy) {
             plan.reply.show_warnings();
         }
         Ok(())
     }
 
-    /// For a client that has asked for it: before the change has any effect, here or in another system.
+    /// Refuses a change with unknown fields, if the client has asked for that. This happens before the change
+    /// has any effect, here or in another system.
     pub(super) fn refuse_ignored_fields(
         &self,
         table: &MountTable,
@@ -120,6 +129,7 @@ impl Decision<'_> {
         if !is_asked || planted::is(Bug::UnknownFieldsTaken) {
             return Ok(());
         }
+
         let mut said = Reply::no_content();
         if let PlanOutcome::Ready(plan) = outcome {
             said.warnings.clone_from(&plan.reply.warnings);
@@ -127,13 +137,15 @@ impl Decision<'_> {
         if let Some(known) = self.known_fields(table) {
             known_fields::warn_of_unknown(&mut said, body, known);
         }
+
         match said.warnings.iter().find_map(|warning| warning.strip_prefix(known_fields::IGNORED)) {
             Some(names) => Err(Failure::invalid(format!("correct or remove these unknown fields{names}"))),
             None => Ok(()),
         }
     }
 
-    /// If the request deletes a user or a role: how many of its tokens stay valid.
+    /// If the request deletes a user or a role, returns a warning that says how many of its tokens stay
+    /// valid.
     fn survivors_warning(&self, ctx: &Context<'_>, table: &MountTable) -> Result<Option<String>, Error> {
         if self.route.is(Special::DeletesTokenRole) {
             return tokens::survivors_warning(ctx, None, self.captured());
@@ -141,6 +153,7 @@ impl Decision<'_> {
         if !self.route.is_login_method() || self.call.operation != Operation::Delete {
             return Ok(None);
         }
+
         let deleted = table.resolve(self.call.path.trim_end_matches('/')).and_then(|(mount, rest)| {
             let name = rest.strip_prefix(METHODS.of(mount)?.subject_folder())?.strip_prefix('/')?;
             (!name.contains('/')).then_some((mount, name))
@@ -148,7 +161,8 @@ impl Decision<'_> {
         deleted.map_or(Ok(None), |(mount, name)| tokens::survivors_warning(ctx, Some(mount), name))
     }
 
-    /// If the request revokes a token, or disables or deletes an entity: which of its credentials stay valid.
+    /// If the request revokes a token, or disables or deletes an entity, returns a warning that says which of
+    /// its credentials stay valid.
     fn credentials_warning(
         &self,
         ctx: &mut Context<'_>,
@@ -159,6 +173,7 @@ impl Decision<'_> {
             return Ok(None);
         }
         let Some(ended) = Ended::by(ctx, txn)? else { return Ok(None) };
+
         let view = StepLimitedView::new(ctx.view, SURVIVORS_STEPS_MAX);
         let ctx = &mut Context { view: &view, rng: &mut *ctx.rng, ..*ctx };
         // Neither many credentials nor a damaged one may hold up a revocation.

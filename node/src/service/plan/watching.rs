@@ -27,6 +27,7 @@ pub fn notification(cluster: &Cluster, change: &Change) -> Result<Option<Notific
     if change.key.first() == Some(&(Kind::RestoreMarker as u8)) {
         return Ok((change.key == plain_key(Kind::RestoreMarker)).then_some(Notification::All));
     }
+
     let (name, id) = (cluster.name(), event_id(cluster.epoch_number(), change.at));
     with_mounts(cluster, |view, unsealed, table| {
         let Some(key) = RestoreMarker::load(view)?.slot.key_at(&change.key) else { return Ok(None) };
@@ -39,10 +40,12 @@ pub fn notification(cluster: &Cluster, change: &Change) -> Result<Option<Notific
         let Some(event) = Event::of(&unsealed.barrier, ENGINES, table, &sealed, (&*name, &*id))? else {
             return Ok(None);
         };
+
         // A renamed secret is not deleted, and no tool that mirrors it must think so.
         if moved::present_path(table, &event.data_path).is_some() {
             return Ok(None);
         }
+
         let follow = |view: &dyn View| {
             let found = cluster.plan_on(view, change.time_ms, &unsealed.barrier, |ctx| {
                 references::events(ctx, table, &event.event_type, &event.data_path)
@@ -63,6 +66,8 @@ pub fn notification(cluster: &Cluster, change: &Change) -> Result<Option<Notific
             events.sort_unstable_by(|one, other| one.data_path.cmp(&other.data_path));
             Ok::<_, Failure>(Some(events))
         };
+
+        // Most secrets have few referrers. A long search is repeated as blocking work.
         let limited = StepLimitedView::new(view, STEPS_MAX);
         let followed = match follow(&limited) {
             Err(_) if limited.excess().is_some() => run_blocking(|| follow(view)),
@@ -84,12 +89,14 @@ pub fn may_see(cluster: &Cluster, subscriber: &Subscriber, event: Option<&Event>
             permit_read(&caller.identity, &subscriber.path, &Scope::default())?;
             let acl = caller.identity.acl();
             let Some(event) = event else { return Ok(true) };
+
             let table = mounts(view, unsealed, &LoadedMounts::default())?;
             let moved = moved::present_path(&table, &event.data_path);
             let path = moved.as_ref().unwrap_or(&event.data_path);
             if acl.is_root() || !(acl.has_statements() || event.has_resource_policies) {
                 return Ok(acl.may_subscribe(path, &event.event_type));
             }
+
             Ok(cluster.plan_on(view, now_ms, &unsealed.barrier, |ctx| {
                 let caller = caller_of(ctx, &caller, &table, subscriber.origin)?;
                 let metadata = event.metadata.as_deref().map(Vec::as_slice);
@@ -99,7 +106,7 @@ pub fn may_see(cluster: &Cluster, subscriber: &Subscriber, event: Option<&Event>
     })
 }
 
-/// The path at which a secret is read, for the path of a secret as people type it.
+/// Converts the path of a secret as people type it into the API path at which the secret is read.
 ///
 /// # Errors
 /// The node is sealed, or its state cannot be read.

@@ -43,6 +43,7 @@ pub fn find(operation: Operation, path: &str) -> Result<&'static Route, Failure>
     if !is_reserved(path) {
         return Ok(&ENGINE);
     }
+
     let path = path.trim_end_matches('/');
     let mut known = false;
     for route in beside(path).filter(|route| route.matches(path)) {
@@ -51,6 +52,7 @@ pub fn find(operation: Operation, path: &str) -> Result<&'static Route, Failure>
         }
         known = true;
     }
+
     if is_below_auth_mount(path) {
         return if LOGIN_METHOD.operations.contains(&operation) {
             Ok(&LOGIN_METHOD)
@@ -68,7 +70,8 @@ pub fn takes_upload(operation: Operation, path: &str) -> bool {
     is_reserved(path) && beside(path).any(takes_it)
 }
 
-/// The routes that begin with the same two segments: no other can match, since no pattern has a variable part there.
+/// Returns the routes that begin with the same two segments as `path`. No other route can match, since no
+/// pattern has a variable part there.
 fn beside(path: &str) -> impl Iterator<Item = &'static Route> {
     static BY_BEGINNING: LazyLock<HashMap<&str, Vec<&Route>>> = LazyLock::new(|| {
         let mut by_beginning = HashMap::<_, Vec<_>>::new();
@@ -141,7 +144,8 @@ impl Route {
         matches!(self.body, Body::Raw(_))
     }
 
-    /// The fields that the server compares a body with. A deletion goes by those of the write to its path.
+    /// Returns the fields that a body is checked against. A deletion uses the fields of the write to the same
+    /// path.
     pub fn known_fields(&self) -> Option<Fields> {
         beside(self.pattern)
             .filter(|route| route.pattern == self.pattern)
@@ -163,9 +167,11 @@ impl Route {
         self.capture(path).is_some()
     }
 
-    /// What the pattern's variable part stands for in `path`; empty when it has none.
+    /// Returns the part of `path` that the pattern's variable part matches, which is empty if the pattern has
+    /// none. Returns `None` if the path does not match.
     pub fn capture<'p>(&self, path: &'p str) -> Option<&'p str> {
-        // An engine's `{path}` may be empty. Here that is another route, such as the list of all mounts.
+        // An engine's `{path}` may be empty. In this table an empty part means another route, such as the
+        // list of all mounts.
         endpoint::capture(self.pattern, path)
             .filter(|captured| !captured.is_empty() || !self.pattern.contains('{'))
     }

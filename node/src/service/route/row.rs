@@ -33,30 +33,34 @@ use crate::service::{Answer, Call, Service};
 /// Some operations at one path.
 pub struct Route {
     pub operations: &'static [Operation],
-    /// As an endpoint's. Of several variable parts, the last is the captured one.
+    /// The path, in the syntax of an endpoint's pattern. If it has several variable parts, the last one is
+    /// captured.
     pub pattern: &'static str,
     /// One line for the API's description and for `?help=1`.
     pub summary: &'static str,
     pub body: Body,
-    /// Those that the pattern names are in the path, the others in the query.
+    /// The request's parameters. A parameter that the pattern names is in the path, and the others are in the
+    /// query.
     pub parameters: Fields,
     /// The `data` of a successful answer.
     pub response: Option<&'static Schema>,
     /// For the API's description: the handler sends that `data` without an envelope.
     pub has_bare_answer: bool,
-    /// Of the replies that are decided from the state. The other handlers make whole answers.
+    /// The shape of the replies that are decided from the state. The other handlers make whole answers.
     pub shape: Shape,
     /// For the API's description: a successful answer is not always one JSON document.
     pub has_raw_answer: bool,
-    /// Needs no token. Else the `Handler` says what the caller needs.
+    /// Whether the route needs no token. Otherwise the `Handler` says what the caller needs.
     pub open: bool,
     /// Policies must grant `sudo` as well: where OpenBao requires it, and for all that adds or removes a node.
     pub sudo: bool,
     /// The variable part is a name that is kept in lower case, so policies are asked about that spelling too.
     pub lower_case: bool,
-    /// Requests are written to the audit log. Polls of a node's state need no token and would only fill it.
+    /// Whether requests are written to the audit log. Polls of a node's state need no token, and would only
+    /// fill the log.
     pub recorded: bool,
-    /// Reads very many records: it is decided apart from the threads that answer, on a view that does not change.
+    /// Whether a request reads very many records. If so, it is decided away from the threads that answer, on
+    /// a view that does not change.
     pub scans: bool,
     pub(in crate::service) label: Label,
     pub(in crate::service) format: Format,
@@ -66,37 +70,43 @@ pub struct Route {
     pub(super) special: Option<Special>,
 }
 
-/// Who decides a request, and what has been checked by then. Unless a variant says otherwise: the token, and its policies.
+/// Who decides a request, and what has been checked by then. Unless a variant says otherwise, the token and
+/// its policies have been checked.
 #[derive(Clone, Copy)]
 pub(in crate::service) enum Handler {
-    /// The mount's engine, by its own rows.
+    /// The mount's engine decides, by its own endpoints.
     Engine,
-    /// The mount's login method, by its own rows. These also say what is a login, which needs no token.
+    /// The mount's login method decides, by its own endpoints. The method also says which requests are
+    /// logins, which need no token.
     LoginMethod,
-    /// Changes nothing.
+    /// A handler that changes nothing.
     Reply(PermittedFn<Reply, Error>),
     Plan(PermittedFn<Plan, Error>),
-    /// May ask for effects, or fail for a reason of the server.
+    /// A handler that may ask for effects, or fail for a reason of the server.
     Decide(PermittedFn<PlanOutcome, Failure>),
-    /// A client without a token submits a key share instead.
+    /// A step of a key ceremony. A client without a token submits a key share instead.
     Ceremony(Step, ceremony::Form),
-    /// Clients send these before any other request, so they need no policy. The answer names only what the caller may see.
+    /// A handler for requests that clients send before any other, and that therefore need a token but no
+    /// policy. The answer names only what the caller may see.
     AnyToken(AnyTokenFn),
-    /// The caller's own affairs, which need no policy either. The handler gets the request's fields.
+    /// A handler for the caller's own affairs, which need a token but no policy. It gets the request's
+    /// fields.
     Personal(PersonalFn),
     /// Nothing is checked: the answer is public, or the request has credentials of its own.
     Anonymous(AnonymousFn),
-    /// This node, also while it is sealed. So nothing is checked.
+    /// This node answers, even while it is sealed. So nothing is checked.
     WhenSealed(WhenSealedFn),
-    /// This node. These are needed most when it has no leader: then it checks the token against its own state.
+    /// This node answers. Diagnostics are needed most when it has no leader, so it then checks the token
+    /// against its own state.
     Diagnostic(fn(&Service, &Call) -> Result<Answer, Failure>),
-    /// This node. A handler that commits must require its storage format itself.
+    /// This node answers. A handler that commits must require its storage format itself.
     Local(LocalFn),
-    /// The leader, which acts on the cluster itself. Formats as for `Local`.
+    /// The leader acts on the cluster itself. As with `Local`, a handler that commits must require its
+    /// storage format itself.
     Leader(LeaderFn),
 }
 
-// A `&str` is the variable part of the path.
+// In these signatures, a `&str` is the variable part of the path.
 pub(super) type Answering<'a, E = Failure> = BoxFuture<'a, Result<Answer, E>>;
 type PermittedFn<T, E> = fn(&mut Context<'_>, &Permitted<'_>) -> Result<T, E>;
 type AnyTokenFn = fn(&MountTable, &Caller, &str) -> Result<Reply, Failure>;
@@ -137,27 +147,29 @@ pub(in crate::service) enum Special {
     /// Operators need it when most nodes are lost: a disconnected node answers from its own state, marked as stale, even to
     /// clients that have not asked for stale reads.
     ListsMembers,
-    /// It is the way to get a leader: a disconnected node checks the token against its own state, however old that is.
+    /// The route is the way to get a leader, so a disconnected node checks the token against its own state,
+    /// however old that is.
     EndsOutage,
-    /// Without a token it lists the mounts that are visible to all.
+    /// Without a token, the route lists the mounts that are visible to all.
     ListsVisibleMounts,
-    /// It reports the keys in memory, so these are refreshed first.
+    /// The route reports the keys in memory, so these are refreshed first.
     ShowsKeyring,
     /// The handler reads only the page that was asked for.
     PagesItself,
-    /// Most callers without a valid token show a wrapping token that was used, and are told so.
+    /// A caller without a valid token has most likely shown a used wrapping token, and is told so.
     SpendsWrappingToken,
     /// A refusal counts as a failed login.
     CompletesLogin,
-    /// Its clients expect warnings, so it has a body for them where others answer 204.
+    /// The route's clients expect warnings, so it sends a body with them where other routes answer 204.
     WritesPolicy,
     /// A new role needs the capability `create`.
     WritesTokenRole,
-    /// It warns of the role's tokens, which stay valid.
+    /// The route warns of the role's tokens, which stay valid.
     DeletesTokenRole,
-    /// Its plan depends on all leases below a path.
+    /// The route's plan depends on all leases below a path.
     RevokesByPrefix,
-    /// A node that is behind relays it in spite of its middleware: locking a person out must not wait.
+    /// A node that is behind relays the request in spite of its middleware, because locking a person out must
+    /// not wait.
     Offboards,
 }
 
@@ -288,12 +300,12 @@ impl Route {
         Self { parameters: Fields(groups), ..self }
     }
 
-    /// A list needs this only if it has more than `keys`.
+    /// Declares the type of the response's `data`. A list needs this only if it has more than `keys`.
     pub(super) const fn returns<T: Response>(self) -> Self {
         Self { response: Some(T::SCHEMA), ..self }
     }
 
-    /// For a handler that makes the whole answer, and leaves out the envelope.
+    /// Declares the response's type for a handler that makes the whole answer and leaves out the envelope.
     pub(super) const fn returns_bare<T: Response>(self) -> Self {
         Self { has_bare_answer: true, ..self.returns::<T>() }
     }
@@ -336,7 +348,8 @@ impl Route {
     }
 }
 
-/// For a handler that waits for nothing, in a place where others do.
+/// Wraps a finished answer in a future, for a synchronous handler in a place that expects an asynchronous
+/// one.
 pub(super) fn ready<'a>(answer: Result<Answer, Failure>) -> Answering<'a> {
     Box::pin(std::future::ready(answer))
 }

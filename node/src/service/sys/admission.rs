@@ -36,11 +36,11 @@ use crate::service::write::AttemptError;
 
 /// Largest request to join, in bytes. Its sender is not authenticated yet.
 const REQUEST_BYTES_MAX: usize = 64 * 1024;
-/// Most names of one certificate.
+/// The maximum number of names in one certificate.
 pub(super) const NAMES_MAX: usize = 16;
 /// Longest address of a node, in bytes.
 const ADDRESS_BYTES_MAX: usize = 512;
-/// How often a plan is made anew when another admission came in between.
+/// The maximum number of plans for one change, when concurrent admissions conflict with it.
 const PLANS_MAX: usize = 32;
 
 /// The request of a node that wants to join.
@@ -53,7 +53,7 @@ pub struct JoinRequest {
     pub api_addr: String,
     pub cluster_addr: String,
     pub names: Vec<String>,
-    /// The newest storage format that the node reads; 0: it is of a release that did not say.
+    /// The newest storage format that the node reads, or 0 if its release does not report one.
     #[serde(default)]
     pub storage_format: u32,
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -63,7 +63,7 @@ pub struct JoinRequest {
 }
 
 impl JoinRequest {
-    /// That of `node`, without a token.
+    /// Builds the request with which `node` asks to join, still without a token.
     pub fn of(node: &Node, key: &NodeKey) -> Result<Self, IdentityError> {
         let Address { name, api_addr, cluster_addr, zone, suffrage, .. } = node.address();
         let names = node.certificate_names();
@@ -81,17 +81,18 @@ impl JoinRequest {
         })
     }
 
-    /// # Errors
-    /// [`Failure`]: it is no such request, or says more than there is room for.
+    /// Parses a request to join. Fails if the body is not such a request, or if a field exceeds its limit.
     pub fn parse(body: &[u8]) -> Result<Self, Failure> {
         if body.len() > REQUEST_BYTES_MAX {
             return Err(Failure::TooLarge(format!(
                 "a request to join has at most {REQUEST_BYTES_MAX} bytes"
             )));
         }
+
         let request: Self = serde_json::from_slice(body).map_err(|_| {
             Failure::invalid("a join needs token, csr, name, api_addr, cluster_addr and names")
         })?;
+
         if request.names.len() > NAMES_MAX {
             return Err(Failure::invalid(format!("a certificate may have at most {NAMES_MAX} names")));
         }
@@ -107,8 +108,9 @@ impl JoinRequest {
         Ok(request)
     }
 
-    /// The hash of what it says of the node. A voter's is the same in every release; so it lacks the zone, which a member reports
-    /// again anyway. Earlier releases find the proof of any other node wrong, and so do not give it a vote.
+    /// Returns the hash of what the request says about the node. A voter's hash must be the same in every
+    /// release, so it leaves out the zone, which a member reports again anyway. The hash of any other node
+    /// includes its suffrage: earlier releases then reject its proof, and so do not give it a vote.
     pub fn sha256(&self) -> [u8; 32] {
         let Self { token: _, csr, name, api_addr, cluster_addr, names, storage_format: _, zone: _, suffrage } =
             self;
@@ -119,7 +121,7 @@ impl JoinRequest {
         Sha256::digest(text).into()
     }
 
-    /// Refuses a node that is not to vote while a member would not know that.
+    /// Refuses a node that is not meant to vote, unless all members run a release that knows suffrages.
     pub(super) async fn check_suffrage(&self, cluster: &Cluster) -> Result<(), Failure> {
         if self.suffrage.is_voter() { Ok(()) } else { cluster.require_format(PLACEMENT_SINCE_FORMAT).await }
     }
@@ -160,17 +162,21 @@ pub async fn admit(cluster: &Arc<Cluster>, data_dir: &Path, call: &Call) -> Resu
     check_release(data_dir, &request)?;
     request.check_suffrage(cluster).await?;
     let holder = request.holder()?;
+
     let unsealed = cluster.seal.unsealed().ok_or(AttemptError::NotLeader)?;
     forget_excluded(cluster, &unsealed, data_dir).await?;
     let replaced = lost_member(cluster, &unsealed, &token, &request).await?;
     let response = commit(cluster, || plan_admission(cluster, &unsealed, &token, holder, &request)).await?;
     let node_id = response.node_id;
     hit(Point::AdmitCommitted);
-    // A removal that came first must stay one; one that comes later finds the node in the membership.
+
+    // A removal that came first must stay in force. A removal that comes later finds the node in the
+    // membership.
     let _no_removal_meanwhile = cluster.admitting.lock().await;
     if !cluster.plan(&unsealed, |ctx| Ok::<_, Error>(Registry::load(ctx)?.0.has(node_id)))? {
         return Err(Failure::Denied.into());
     }
+
     let replaced = replaced.filter(|lost| *lost != node_id);
     tracing::info!(node_id, name = request.name, replaced, "admitting a node");
     seat(cluster, node_id, request.into_address(), replaced.as_slice()).await?;
@@ -178,8 +184,9 @@ pub async fn admit(cluster: &Arc<Cluster>, data_dir: &Path, call: &Call) -> Resu
     Ok(Answer::bare(200, &json!({ "data": response })))
 }
 
-/// Adds a node as a learner. If it takes the place of `former_ids`, they are removed first, and it inherits their suffrage: its own
-/// configuration knows nothing of later promotions and demotions. The caller holds [`Cluster::admitting`].
+/// Adds a node as a learner. If it takes the place of `former_ids`, they are removed first, and it inherits
+/// their suffrage, because its own configuration knows nothing of later promotions and demotions. The caller
+/// holds [`Cluster::admitting`].
 pub(super) async fn seat(
     cluster: &Cluster,
     node_id: u64,
@@ -190,6 +197,9 @@ pub(super) async fn seat(
         // The node reports it after the upgrade.
         address.zone.clear();
     }
+
+    // Commit the suffrage before the former member is removed, so that an interrupted replacement does not
+    // lose it.
     let name = address.name.clone();
     if let Some(former) = former_ids.iter().find_map(|former| cluster.node(*former)) {
         note_vacancy(cluster, &name, (former.suffrage != address.suffrage).then_some(former.suffrage))
@@ -198,9 +208,11 @@ pub(super) async fn seat(
             address.zone = former.zone;
         }
     }
+
     let unsealed = cluster.seal.unsealed().ok_or(AttemptError::NotLeader)?;
     let (registry, _) = cluster.plan(&unsealed, |ctx| Registry::load(ctx))?;
     address.suffrage = registry.vacancies.get(&name).copied().unwrap_or(address.suffrage);
+
     for former in former_ids {
         cluster.membership.remove(*former).await?;
     }
@@ -208,6 +220,7 @@ pub(super) async fn seat(
     note_vacancy(cluster, &name, None).await
 }
 
+/// Records the suffrage that the next node with this name inherits, or clears it with `None`.
 async fn note_vacancy(cluster: &Cluster, name: &str, suffrage: Option<Suffrage>) -> Result<(), AttemptError> {
     change_registry(cluster, |registry| match suffrage {
         Some(suffrage) => registry.vacancies.insert(name.to_owned(), suffrage) != Some(suffrage),
@@ -216,8 +229,8 @@ async fn note_vacancy(cluster: &Cluster, name: &str, suffrage: Option<Suffrage>)
     .await
 }
 
-/// Frees the names of the members that a recovery has left out. It could not: the register is encrypted. The recovered node is the
-/// only member afterwards, so the next admission is its own.
+/// Frees the names of the members that a recovery has left out. The recovery could not do that, because the
+/// registry is encrypted. The recovered node is the only member afterwards, so it handles the next admission.
 pub(super) async fn forget_excluded(
     cluster: &Cluster,
     unsealed: &Unsealed,
@@ -229,10 +242,11 @@ pub(super) async fn forget_excluded(
     if excluded.is_empty() {
         return Ok(());
     }
+
     commit(cluster, || {
         cluster.plan(unsealed, |ctx| {
             let (mut registry, mut txn) = Registry::load(ctx)?;
-            // The recovered data may be older than some ids.
+            // The recovered data may be older than some of the IDs, which must not be given out again.
             let highest = excluded.iter().copied().fold(cluster.node_id, u64::max);
             let knows_all = registry.has_given(highest);
             registry.skip_ids_below(highest + 1);
@@ -259,7 +273,8 @@ pub(super) fn check_release(data_dir: &Path, request: &JoinRequest) -> Result<()
     Ok(())
 }
 
-/// The member whose place the holder of `token` takes, if it is one. It must be lost: it does not answer.
+/// Returns the member that the holder of `token` replaces, if there is one. Fails if that member still
+/// answers.
 async fn lost_member(
     cluster: &Cluster,
     unsealed: &Unsealed,
@@ -273,6 +288,7 @@ async fn lost_member(
     if !cluster.plan(unsealed, replaces)? {
         return Ok(None);
     }
+
     let Some(member) = cluster.find_member(&request.name) else { return Ok(None) };
     if cluster.status_of(member.node_id, Instant::now() + patience::ANSWER).await.is_some() {
         return Err(Failure::invalid(
@@ -289,7 +305,7 @@ pub async fn revoke(cluster: &Arc<Cluster>, name: &str) -> Result<(), AttemptErr
     change_registry(cluster, |registry| registry.forget(name)).await
 }
 
-/// Commits the register if `change` says that it has changed it.
+/// Applies `change` to the registry, and commits the result if `change` returns `true`.
 pub(super) async fn change_registry(
     cluster: &Cluster,
     change: impl Fn(&mut Registry) -> bool,
@@ -313,8 +329,9 @@ pub async fn commit<T>(
     cluster: &Cluster,
     plan: impl Fn() -> Result<(Txn, T), Failure>,
 ) -> Result<T, AttemptError> {
-    // Else an id could be given out that a superseded site has used.
+    // Settle a promotion first. Otherwise an ID could be given out that the superseded site has used.
     super::promoted::settle(cluster).await?;
+
     for _ in 0..PLANS_MAX {
         let (txn, result) = plan()?;
         if txn.is_empty() {
@@ -358,9 +375,11 @@ pub(super) fn certify(
     Ok(JoinResponse { node_id, cluster_id, certificate, ca })
 }
 
-/// The id for the node that shows `token`, and the transaction that must be committed before the node has it.
+/// Returns the ID for the node that shows `token`, and the transaction that must be committed before the node
+/// gets that ID.
 ///
-/// All admissions require the register's revision, so of two under one name the second is planned again and refused.
+/// All admissions require the registry's revision, so of two under one name the second is planned again and
+/// refused.
 fn plan_id(
     ctx: &mut Context<'_>,
     token: &JoinProof,
@@ -372,11 +391,11 @@ fn plan_id(
     let (mut registry, mut txn) = Registry::load(ctx)?;
     match join_token::redeem(ctx, token, &request.sha256(), holder)? {
         Redemption::Again { node_id } if registry.has(node_id) => Ok((Txn::default(), node_id)),
-        // It was removed since.
+        // The token has admitted this node before, but the node has been removed since.
         Redemption::Again { .. } => Err(Failure::Denied),
         Redemption::First(unused) => {
             if registry.replaced_by(&token.id()) == Some(name) {
-                // Nothing of the lost node opens the cluster to it any more.
+                // Forget the lost node, so that none of its credentials lets it back into the cluster.
                 registry.forget(name);
             } else if is_member {
                 return Err(name_is_taken());

@@ -36,7 +36,7 @@ pub struct HashRequest {
     input: Zeroizing<String>,
 }
 
-/// The text with any byte order mark in it, since that is a part of its hash.
+/// Reads a text field without removing a byte order mark, since the mark is part of what is hashed.
 fn exact_text(body: &Map<String, Value>, name: &str) -> Result<Zeroizing<String>, Invalid> {
     match body.get(name) {
         Some(Value::String(text)) if !text.is_empty() => Ok(text.clone().into()),
@@ -69,7 +69,7 @@ struct AuditAnchor {
     opening: u64,
 }
 
-/// The devices of this node, in Vault's shape.
+/// Lists this node's audit devices, in Vault's format.
 pub fn list(service: &Service, cluster: &Cluster) -> Result<Answer, Failure> {
     let audit_log = service.node().audit();
     let mut shown = AuditDevices::new();
@@ -84,6 +84,7 @@ pub fn list(service: &Service, cluster: &Cluster) -> Result<Answer, Failure> {
         };
         shown.insert(path, device);
     };
+
     for enabled in plan::audit_devices(cluster, None)?.unwrap_or_default().devices {
         show(&enabled.name, &enabled.r#type, &enabled.description, AuditLog::shown_options(&enabled));
     }
@@ -102,6 +103,7 @@ pub async fn enable(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
     let audit_log = service.node().audit();
     let mut enabled = Enabled::from_request(name, call.json()?, &mut rand::rng())?;
     let warnings = remove_idle(&mut enabled, false);
+
     if audit_log.is_configured(name) {
         return Err(audit::in_use(name).into());
     }
@@ -109,10 +111,12 @@ pub async fn enable(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
     if table.devices.iter().any(|other| other.name == name) {
         return Err(audit::in_use(name).into());
     }
+
     // A node that does not know an option cannot open the device, and would refuse all requests.
     if let Some(since) = audit_log.since_format(&enabled) {
         cluster.require_format(since).await?;
     }
+
     audit_log.prepare(enabled.clone(), table, probe(&call.request_id)).await.map_err(Failure::invalid)?;
     let changed = change(cluster, |ctx| audit::plan_enable(ctx, &enabled).map(Some)).await;
     // If the device was not enabled after all, this closes it.
@@ -134,7 +138,8 @@ pub async fn disable(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> 
     Ok(if has_changed { Answer::no_content() } else { Answer::unchanged(call) })
 }
 
-/// Returns whether there was anything to commit.
+/// Commits the transaction that `plan` makes, and plans again after a conflict. Returns whether there was
+/// anything to commit.
 async fn change(
     cluster: &Cluster,
     plan: impl Fn(&mut Context<'_>) -> Result<Option<Txn>, conclave_kernel::Error>,
@@ -160,7 +165,8 @@ fn name_in(call: &Call) -> &str {
     call.path.trim_end_matches('/').rsplit('/').next().unwrap_or_default()
 }
 
-/// The hash that stands for a text in the audit log of one device, to look for it there.
+/// Returns the hash that stands for a text in one device's audit log, so that the text can be searched for
+/// there.
 pub fn hash(service: &Service, cluster: &Cluster, call: &Call) -> Result<Answer, Failure> {
     let name = name_in(call);
     let HashRequest { input } = HashRequest::parse(call.json()?)?;
@@ -168,13 +174,14 @@ pub fn hash(service: &Service, cluster: &Cluster, call: &Call) -> Result<Answer,
     if !devices.is_some_and(|devices| devices.iter().any(|(device, ..)| device == name)) {
         return Err(Failure::invalid(format!("unknown audit backend \"{name}/\"")));
     }
+
     let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
     let hash = audit::Salt::of_device(&unsealed.barrier, name).hash(&input);
     Ok(Answer::of(Reply::of(&AuditHash { hash }), Shape::Doubled, None))
 }
 
-/// The heads of all nodes' audit logs in the replicated state: the input of `conclave audit verify
-/// --anchors`.
+/// Returns the heads of all nodes' audit logs from the replicated state. They are the input of `conclave
+/// audit verify --anchors`.
 pub fn anchors(cluster: &Cluster) -> Result<Answer, Failure> {
     let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
     let (anchors, _) = cluster.plan(&unsealed, |ctx| audit::anchors(ctx))?;

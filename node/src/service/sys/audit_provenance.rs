@@ -51,7 +51,8 @@ pub fn may_list_accessors(acl: &Acl) -> bool {
     acl.could(&listing_accessors())
 }
 
-/// All requests that hand out credentials. They go by the type of the mount, which may be gone by now.
+/// Lists all kinds of requests that issue credentials. They are identified by the mount's type, because the
+/// mount itself may be gone by now.
 pub fn issuing() -> Vec<Issuing> {
     let mut all = Vec::new();
     let mut add = |mount_type: &str, kind: &CredentialType| {
@@ -63,6 +64,7 @@ pub fn issuing() -> Vec<Issuing> {
             advice: kind.advice().map(str::to_owned),
         }));
     };
+
     own_types().for_each(|kind| add("", kind));
     for engine in ENGINES.iter() {
         engine.credential_types().iter().for_each(|kind| add(engine.name(), kind));
@@ -73,7 +75,8 @@ pub fn issuing() -> Vec<Issuing> {
     all
 }
 
-/// Asks until no member finds more: a token may be made at one node, and make another at the next.
+/// Follows `leads` through the audit files of all members. Asks again until no member finds more, because a
+/// token may be made at one node and make another token at the next.
 pub async fn follow(
     service: &Arc<Service>,
     cluster: &Cluster,
@@ -100,6 +103,7 @@ pub async fn follow(
             lacking
                 .extend(reason.map(|reason| (name, format!("what was made there may be missing: {reason}"))));
         }
+
         if !std::mem::take(&mut leads.provenance.has_grown)
             || leads.provenance.truncated
             || Instant::now() >= deadline
@@ -113,7 +117,8 @@ pub fn parse<T: DeserializeOwned>(answer: Result<Value, String>) -> Result<T, St
     serde_json::from_value(answer?).map_err(|_| "its answer is not understood: upgrade all nodes".to_owned())
 }
 
-/// Gives each row the `accessor` for its `accessor_hash`, if that is one of `known`, or of a valid token or its makers.
+/// Fills in each row's `accessor` from its `accessor_hash`, if the accessor is in `known`, or belongs to a
+/// valid token or to one of its makers.
 pub fn add_accessors(
     ctx: &Context<'_>,
     rows: &mut AuditRows,
@@ -124,6 +129,8 @@ pub fn add_accessors(
     let requests = rows.requests.iter_mut().flatten().map(|row| &mut row.access);
     let summary = rows.summary.iter_mut().flatten().map(|row| &mut row.access);
     let rows: Vec<_> = requests.chain(summary).collect();
+
+    // A hash cannot be reversed, so hash each candidate until no row is left open.
     let mut open: BTreeSet<_> = rows.iter().filter_map(|row| row.accessor_hash.clone()).collect();
     let mut found = BTreeMap::new();
     let mut offer = |accessor: &String| {
@@ -138,6 +145,7 @@ pub fn add_accessors(
             Ok(token.entry.maker.chain.iter().chain([&own]).try_for_each(&mut offer))
         })?;
     }
+
     for row in rows {
         row.accessor = Some(row.accessor_hash.as_ref().and_then(|hash| found.get(hash)).cloned());
     }

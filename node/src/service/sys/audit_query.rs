@@ -51,7 +51,7 @@ use crate::service::{Service, plan};
 pub(super) const SEARCH_TIME: Duration = Duration::from_secs(45);
 pub(super) const LIMIT_MAX: usize = AUDIT_ROWS_MAX as usize;
 const OTHER_PATHS_MAX: usize = 50_000;
-/// Each costs a search of all objects of its type.
+/// The maximum number of objects that one query resolves. Each costs a search of all objects of its type.
 const RESOLVED_MAX: usize = 16;
 /// A node saves an anchor about once a minute, so its last records may be this much newer.
 const ANCHOR_LAG_MS: u64 = 90_000;
@@ -75,7 +75,10 @@ pub async fn handle(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
             "limit must be at most {LIMIT_MAX}: narrow the query, or ask for a summary"
         )));
     }
+
     let mut added = scan(cluster, call, |ctx| complete(ctx, &mut query)).await?;
+
+    // Follow the credentials and objects, and then the name, through the audit files of all members.
     let followed_by = Instant::now() + FOLLOWING_TIME;
     let mut lacking = Lacking::new();
     if !added.leads.own.is_empty() || !added.leads.objects.is_empty() {
@@ -91,6 +94,7 @@ pub async fn handle(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
             service.ask_members(cluster, &Question::AuditIdentities { name, time }, time + ANSWER_TIME).await;
         added.knows_name |= run_blocking(|| follow(answers, &mut query, &mut lacking));
     }
+
     let is_known = query.by.is_some().then_some(added.knows_name || added.knows_credential);
     let mut data =
         Search { query, lacking, accessors: added.accessors, deadline }.find(service, cluster, call).await?;
@@ -100,7 +104,7 @@ pub async fn handle(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
     Ok(run_blocking(|| Answer::of(Reply::of(&data), Shape::Envelope, None)))
 }
 
-/// Reads the state apart from the threads that answer.
+/// Reads the state away from the threads that answer requests.
 async fn scan<T>(
     cluster: &Cluster,
     call: &Call,
@@ -114,7 +118,7 @@ async fn scan<T>(
 /// A query whose names have been followed.
 pub(super) struct Search {
     pub query: Query,
-    /// The nodes at which following has failed.
+    /// The nodes at which following the names has failed.
     pub lacking: Lacking,
     /// Accessors that rows may have, though their tokens have ended.
     pub accessors: BTreeSet<String>,
@@ -122,7 +126,7 @@ pub(super) struct Search {
 }
 
 impl Search {
-    /// The rows that all members find, with `nodes` and `lacking`.
+    /// Has all members search their audit files, and returns the merged rows with `nodes` and `lacking`.
     pub(super) async fn find(
         self,
         service: &Arc<Service>,
@@ -134,9 +138,11 @@ impl Search {
         let unversioned = mounts.iter().filter(|mount| mount.is_kv() && !mount.is_versioned());
         query.unversioned = unversioned.map(|mount| mount.accessor().to_owned()).collect();
         query.issuing = audit_provenance::issuing();
+
         let time = deadline.saturating_duration_since(Instant::now());
         let question = Question::AuditQuery { query: Box::new(query.clone()), time };
         let answers = service.ask_members(cluster, &question, time + ANSWER_TIME).await;
+
         let shows_accessors =
             plan::look_up_token(cluster, call.token()?, call.client.map(|client| client.ip()))
                 .is_ok_and(|caller| audit_provenance::may_list_accessors(caller.identity.acl()));
@@ -146,11 +152,12 @@ impl Search {
             let (found, nodes, mut lacking) = merge(answers, query.limit);
             lacking.extend(removed);
             for (name, reason) in unfollowed {
-                // A node that is named already has told its reason.
+                // A node that is already listed as lacking keeps the reason that it has.
                 if lacking.iter().all(|(other, _)| *other != name) {
                     lacking.push((name, reason));
                 }
             }
+
             let devices = found.devices.clone();
             let mut owners = BTreeMap::new();
             let mut found = found.into_rows(&query, |id| {
@@ -166,7 +173,7 @@ impl Search {
     }
 }
 
-/// The nodes that are no members, but whose audit logs have anchors since `since_ns`.
+/// Returns the nodes that are no longer members, but whose audit logs have anchors since `since_ns`.
 fn removed_nodes(
     ctx: &Context<'_>,
     members: &BTreeSet<&str>,
@@ -178,6 +185,7 @@ fn removed_nodes(
     let mut ends_ms: BTreeMap<_, _> =
         anchors.into_iter().map(|anchor| (anchor.head.node, anchor.noted_ms + ANCHOR_LAG_MS)).collect();
     ends_ms.retain(|name, end_ms| !members.contains(name.as_str()) && *end_ms > since_ms);
+
     let reason = |end_ms| {
         format!(
             "the node was removed, and may have records until {}. Search its files: conclave audit query PATH FILE",
@@ -187,10 +195,13 @@ fn removed_nodes(
     Ok(ends_ms.into_iter().map(|(name, end_ms)| (name, reason(end_ms))).collect())
 }
 
-/// Adds what the state knows and the logs do not.
+/// Adds to a query what the state knows and the audit logs do not: the entities or credentials behind a name,
+/// and the other paths of objects and secrets.
 fn complete(ctx: &Context<'_>, query: &mut Query) -> Result<Additions, Error> {
     let mounts = MountTable::load(ctx.view, ctx.barrier)?;
     let mut added = Additions::default();
+
+    // `by` may name an entity, a user or role, or else a credential.
     if let Some(name) = &query.by {
         query.entity_ids = identity::entity_ids(ctx, &mounts, name)?;
         let former = identity::former::load(ctx.view, ctx.barrier, name)?;
@@ -210,6 +221,7 @@ fn complete(ctx: &Context<'_>, query: &mut Query) -> Result<Additions, Error> {
             (added.leads.own, added.leads.made) = (leak.names(), leak.made_ids);
         }
     }
+
     let is_object = |path: &&str| {
         Location::find(&mounts, path).is_err()
             && named_object(path).is_some_and(|(_, name)| !name.is_empty() && !name.ends_with('*'))
@@ -217,7 +229,7 @@ fn complete(ctx: &Context<'_>, query: &mut Query) -> Result<Additions, Error> {
     for path in
         query.paths.iter().map(|path| path.trim_start_matches('/')).filter(is_object).take(RESOLVED_MAX)
     {
-        // Logins make entities, so no record of the logs may have both the name and the ID.
+        // Logins create entities, so the audit logs may have no record that links an entity's name to its ID.
         if let Some(("identity/entity", name)) = named_object(path)
             && let Some(entity) = identity::entity(ctx, name)?.or(identity::entity_by_name(ctx, name)?)
         {
@@ -228,11 +240,13 @@ fn complete(ctx: &Context<'_>, query: &mut Query) -> Result<Additions, Error> {
         let lasting = realm.resolve(ctx, below)?.map(|below| realm.full_path(&below));
         added.leads.objects.extend(lasting.into_iter().chain([path.to_owned()]));
     }
+
     add_other_paths(ctx, &mounts, query, &mut added)?;
     Ok(added)
 }
 
-/// Has the query also select the paths at which the same values were or are: before a move, and in other regions.
+/// Extends the query to the other paths that hold or held the same values: the paths before a move, and
+/// replicas in other regions.
 fn add_other_paths(
     ctx: &Context<'_>,
     mounts: &MountTable,
@@ -246,13 +260,14 @@ fn add_other_paths(
             if all.len() > OTHER_PATHS_MAX {
                 return;
             }
-            // A path that is asked about for all its versions stays so.
+            // If the query asks for all versions of a path, do not narrow that path to some versions.
             let is_unlimited = !versions.contains_key(other) && paths.iter().any(|path| path == other);
             if let Some(wanted) = versions.get(own).filter(|_| !is_unlimited).cloned() {
                 versions.entry(other.to_owned()).or_default().extend(wanted);
             }
             all.insert(other.to_owned());
         };
+
         let mut earlier = typed.clone();
         for moved in mounts.moves.iter().rev() {
             if let Some(below) = earlier.strip_prefix(&moved.target) {
@@ -263,6 +278,7 @@ fn add_other_paths(
         for other in renamed_paths(mounts, typed) {
             add(&mut added.former_paths, typed, &other);
         }
+
         let Ok(location) = Location::find(mounts, folder.unwrap_or(typed)) else { continue };
         let is_meant = |own: &str| folder.is_some() || own == location.shown();
         location.each_former_path(ctx, |own, former| {
@@ -276,6 +292,7 @@ fn add_other_paths(
             }
         })?;
     }
+
     if added.former_paths.len().max(added.replica_paths.len()) > OTHER_PATHS_MAX {
         return Err(Error::invalid(format!(
             "more than {OTHER_PATHS_MAX} of these secrets were moved or have replicas: name a smaller folder"
@@ -285,7 +302,8 @@ fn add_other_paths(
     Ok(())
 }
 
-/// The same path under the other names of its project and environment, whether or not a secret is there now.
+/// Returns the same path under the other names of its project and environment, whether or not a secret is
+/// there now.
 fn renamed_paths(mounts: &MountTable, typed: &str) -> Vec<String> {
     let Some((mount, rest)) = mounts.resolve(typed.trim_start_matches('/')) else { return Vec::new() };
     let endpoint = rest.split_once('/').map(|(first, _)| first).filter(|first| ENDPOINTS.contains(first));
@@ -298,7 +316,8 @@ fn renamed_paths(mounts: &MountTable, typed: &str) -> Vec<String> {
     paths
 }
 
-/// Returns whether a log knows the name.
+/// Widens `query` by the identities that the members have found for its name. Returns whether any audit log
+/// knows the name.
 fn follow(answers: Vec<(String, Result<Value, String>)>, query: &mut Query, lacking: &mut Lacking) -> bool {
     let mut all = Identities::default();
     for (name, answer) in answers {
@@ -314,12 +333,13 @@ fn follow(answers: Vec<(String, Result<Value, String>)>, query: &mut Query, lack
             reason.map(|reason| (name, format!("tokens that were made there may be missing: {reason}"))),
         );
     }
+
     let is_known = all.is_known;
     all.widen(query);
     is_known
 }
 
-/// What all have found, and the answer's `nodes` and `lacking`.
+/// Merges the members' findings, and returns them with the answer's `nodes` and `lacking`.
 fn merge(answers: Vec<(String, Result<Value, String>)>, limit: usize) -> (Found, Vec<SearchedNode>, Lacking) {
     let mut all = Found::default();
     let mut nodes = Vec::new();
@@ -340,7 +360,8 @@ fn merge(answers: Vec<(String, Result<Value, String>)>, limit: usize) -> (Found,
     (all, nodes, lacking)
 }
 
-/// The name by which people know an entity. One that a login has made has a random name; the alias of an AppRole is its role ID.
+/// Returns the name by which people know an entity. An entity that a login has created has a random name, so
+/// an alias is used instead. AppRole aliases are skipped, because they are role IDs.
 pub(super) fn owner(ctx: &Context<'_>, id: &str) -> Option<String> {
     let entity = ResolvedEntity::load(ctx.view, ctx.barrier, id).ok()??.entity;
     let alias = entity.aliases.iter().find(|alias| !alias.mount_accessor.starts_with("auth_approle_"));

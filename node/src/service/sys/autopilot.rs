@@ -24,13 +24,15 @@ use crate::raft::membership::guard::{STATUS_TIMEOUT, SYNC_HUNG, is_disk_full, sy
 use crate::raft::{Member, Role};
 use crate::service::answer::Answer;
 
-/// The least values with which dead servers may be removed, as in Vault.
+/// `QUORUM_MIN` and `DEAD_AFTER_S_MIN` are the lowest settings with which dead servers may be removed, as in
+/// Vault.
 const QUORUM_MIN: u64 = 3;
 const DEAD_AFTER_S_MIN: u64 = 60;
 
-/// Longer than a restart takes.
+/// The default time before a spare replaces a dead voter. It is longer than a restart takes.
 const SPARE_AFTER_S: u64 = 30;
-/// Earlier releases would drop zones, suffrages and the settings for them, and give every node a vote.
+/// The storage format that placement needs. Earlier releases would drop zones, suffrages and the settings for
+/// them, and give every node a vote.
 pub const PLACEMENT_SINCE_FORMAT: u32 = 8;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -42,7 +44,7 @@ pub struct Settings {
     pub max_trailing_logs: u64,
     pub min_quorum: u64,
     pub stabilization_s: u64,
-    /// Empty: any.
+    /// The zone that should lead. If empty, any zone may lead.
     pub leader_zone: String,
     pub spare_after_s: u64,
 }
@@ -63,13 +65,14 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// As this node's state has them.
+    /// Loads the settings from this node's state.
     pub fn of(cluster: &Cluster) -> Result<Self, Error> {
         let Some(unsealed) = cluster.seal.unsealed() else { return Ok(Self::unread()) };
         cluster.plan(&unsealed, |ctx| Self::load(ctx))
     }
 
-    /// What a leader goes by that cannot read them. It may need a new voter to hand over to, but replaces and removes none.
+    /// Returns the settings for a leader that cannot read the stored ones. Such a leader may need a new voter
+    /// to hand over to, but it replaces and removes no voter.
     pub fn unread() -> Self {
         Self { spare_after_s: u64::MAX, ..Self::default() }
     }
@@ -78,7 +81,8 @@ impl Settings {
         Ok(Registry::load(ctx)?.0.autopilot.unwrap_or_default())
     }
 
-    /// Whether a member that has given this status is well, and follows a log that ends at `last_index`.
+    /// Returns whether a member with this status is healthy, and keeps up with a log that ends at
+    /// `last_index`.
     pub fn is_healthy(&self, member: &Member, status: Option<&StatusResponse>, last_index: u64) -> bool {
         status.is_some_and(|status| {
             sync_latency(status) < Some(SYNC_HUNG)
@@ -97,11 +101,12 @@ impl Settings {
             last_contact_s: or(request.last_contact_threshold.get()?, self.last_contact_s),
             max_trailing_logs: or(request.max_trailing_logs, self.max_trailing_logs),
             min_quorum: or(request.min_quorum, self.min_quorum),
-            // Here 0 is the default, to which there must be a way back.
+            // Here 0 is taken as given, because it is the default and there must be a way back to it.
             stabilization_s: request.server_stabilization_time.get()?.unwrap_or(self.stabilization_s),
             leader_zone: request.leader_zone.as_ref().unwrap_or(&self.leader_zone).trim().to_owned(),
             spare_after_s: or(request.spare_promotion_threshold.get()?, self.spare_after_s),
         };
+
         if new.cleanup_dead_servers && new.min_quorum < QUORUM_MIN {
             return Err(Error::invalid(format!(
                 "min_quorum must be set when cleanup_dead_servers is: give the number of voters to keep, at \
@@ -136,6 +141,7 @@ pub fn configure(cluster: &Cluster, ctx: &mut Context<'_>, body: &Map<String, Va
     let (mut registry, mut txn) = Registry::load(ctx)?;
     let old = registry.autopilot.take().unwrap_or_default();
     let new = old.with(&AutopilotConfigRequest::parse(body)?)?;
+
     if !new.leader_zone.is_empty() && new.leader_zone != old.leader_zone {
         let there = members_in(cluster, &new.leader_zone)?;
         if !there.iter().any(|member| member.node.suffrage.is_voter()) {
@@ -149,18 +155,21 @@ pub fn configure(cluster: &Cluster, ctx: &mut Context<'_>, body: &Map<String, Va
             "a member may run an earlier release, which has no spares: upgrade or start all nodes first",
         ));
     }
+
     registry.autopilot = Some(new);
     registry.put(ctx, &mut txn)?;
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-/// The members of a zone that an operator has named. The error lists the zones that exist.
+/// Returns the members of a zone that an operator has named. If there are none, the error lists the zones
+/// that exist.
 pub fn members_in(cluster: &Cluster, zone: &str) -> Result<Vec<Member>, Error> {
     let placed = cluster.members().into_iter().filter(|member| !member.node.zone.is_empty());
     let (there, others): (Vec<_>, Vec<_>) = placed.partition(|member| member.node.zone == zone);
     if !there.is_empty() {
         return Ok(there);
     }
+
     if others.is_empty() {
         return Err(Error::invalid(
             "no member has a zone: set 'zone' in each node's configuration, and restart it",
@@ -173,7 +182,7 @@ pub fn members_in(cluster: &Cluster, zone: &str) -> Result<Vec<Member>, Error> {
     )))
 }
 
-/// Asks every member how it is.
+/// Asks every member for its status, and reports the health of the cluster.
 pub async fn state(cluster: &Cluster) -> Result<Answer, Error> {
     let settings = Settings::of(cluster)?;
     let last_index = cluster.raft_metrics().last_log_index.unwrap_or(0);
@@ -182,6 +191,7 @@ pub async fn state(cluster: &Cluster) -> Result<Answer, Error> {
         let status = cluster.status_of(member.node_id, deadline).await;
         (member, status)
     });
+
     let mut state = AutopilotState { healthy: true, ..AutopilotState::default() };
     let mut healthy_voters = BTreeSet::new();
     for (member, status) in futures::future::join_all(asked).await {
@@ -199,6 +209,7 @@ pub async fn state(cluster: &Cluster) -> Result<Answer, Error> {
         }
         state.servers.insert(name, server_state(&member, status.as_ref(), healthy));
     }
+
     state.failure_tolerance = failure_tolerance(&cluster.membership.quorum_sets(), &healthy_voters) as i64;
     for zone in cluster.zones() {
         let servers = zone.voters.iter().cloned().chain(zone.non_voters).collect();
@@ -207,7 +218,8 @@ pub async fn state(cluster: &Cluster) -> Result<Answer, Error> {
     Ok(Answer::data(&state, Shape::Envelope))
 }
 
-/// How many nodes may be lost, whichever they are: in the middle of a change every set of voters needs its majority.
+/// Returns how many nodes may be lost, whichever they are. In the middle of a membership change, every set of
+/// voters needs its majority.
 fn failure_tolerance(quorum_sets: &[BTreeSet<u64>], healthy: &BTreeSet<u64>) -> usize {
     let spare = |set: &BTreeSet<u64>| set.intersection(healthy).count().saturating_sub(set.len() / 2 + 1);
     quorum_sets.iter().map(spare).min().unwrap_or(0)

@@ -1,4 +1,5 @@
-//! The rows of all tables in one form, for those who describe the API: OpenAPI and `path-help`.
+//! The rows of all route and endpoint tables in one form, for the code that describes the API: OpenAPI and
+//! `path-help`.
 
 use conclave_core::cubbyhole;
 use conclave_kernel::Operation;
@@ -16,7 +17,7 @@ use crate::service::route::routes;
 pub struct Row {
     /// The engine or login method; empty for the server's own paths.
     pub mount_type: &'static str,
-    /// With the mount.
+    /// The path's pattern, including the mount.
     pub pattern: String,
     pub operations: Vec<Operation>,
     pub summary: &'static str,
@@ -30,7 +31,7 @@ pub struct Row {
     pub is_bare: bool,
 }
 
-/// The paths that are below no mount.
+/// Returns the rows for the paths that are not below a mount.
 pub fn server_rows() -> Vec<Row> {
     let routes = routes().map(|route| Row {
         mount_type: "",
@@ -49,6 +50,7 @@ pub fn server_rows() -> Vec<Row> {
             .collect(),
         is_bare: route.has_bare_answer || route.shape == Shape::Bare,
     });
+
     let cubbyhole = Row {
         mount_type: "",
         pattern: cubbyhole::PATTERN.to_owned(),
@@ -65,7 +67,7 @@ pub fn server_rows() -> Vec<Row> {
     routes.chain([cubbyhole]).collect()
 }
 
-/// `mount_path` ends in a slash.
+/// Returns the rows for the endpoints of one mount. `mount_path` ends in a slash.
 pub fn mount_rows(mount_type: &'static str, mount_path: &str, endpoints: &[Endpoint]) -> Vec<Row> {
     let row = |endpoint: &Endpoint| Row {
         mount_type,
@@ -92,7 +94,7 @@ impl Row {
         self.operations.iter().any(|operation| operations.contains(operation))
     }
 
-    /// The `data` of a successful answer; `None`: it has none.
+    /// Returns the schema of a successful answer's `data`, or `None` if the answer has no data.
     pub fn response(&self, operation: Operation) -> Option<&'static Schema> {
         let declared = self.responses.iter().find(|(own, _)| *own == operation).map(|(_, schema)| *schema);
         declared.or(match operation {
@@ -103,7 +105,7 @@ impl Row {
         })
     }
 
-    /// The names in braces.
+    /// Returns the names that stand in braces in the pattern.
     pub fn variables(&self) -> impl Iterator<Item = &str> {
         self.pattern.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'))
     }
@@ -112,7 +114,7 @@ impl Row {
         self.variables().any(|name| name == field.name)
     }
 
-    /// The query parameters that any of `operations` reads.
+    /// Returns the query parameters that any of `operations` reads.
     pub fn query(&self, operations: &[Operation]) -> Vec<&'static Field> {
         const GET: [Operation; 3] = [Read, List, Scan];
         let is_default =

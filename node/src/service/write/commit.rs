@@ -38,11 +38,12 @@ use crate::service::{Service, known_endpoint, known_mounts, plan, relay};
 
 /// A decision that takes longer has computed something, such as a new key.
 const LONG_DECISION: Duration = Duration::from_secs(1);
-/// The least time that is left for committing after a slow step.
+/// The minimum time that is left for committing after a slow step.
 const TIME_LEFT: Duration = Duration::from_secs(2);
 
 impl Service {
-    /// Plans on this node's state, again whenever that changes meanwhile, and has the plan committed by the present leader.
+    /// Plans a write on this node's state, and has the current leader commit it. Plans again if the state has
+    /// changed meanwhile.
     ///
     /// `first`: a decision that was already made behind a read barrier.
     pub(super) async fn plan_and_commit(
@@ -68,6 +69,7 @@ impl Service {
             locked_out: false,
             has_room: false,
         };
+
         write.lock_secret().await?;
         while write.may_plan(plans_max) {
             if relay::is_needed(cluster, route, call) {
@@ -90,25 +92,26 @@ struct PendingWrite<'a> {
     deadline: Instant,
     /// A read barrier has shown that this node's state is current.
     is_confirmed: bool,
-    /// Plans made so far, which are bounded.
+    /// The number of plans made so far, which is limited.
     plans: usize,
     lock: WriteLock,
-    /// The turn that it has waited for, for its next plan.
+    /// The turn in the queue of proposals that the write has waited for. Its next plan uses it.
     turn: Option<Turn>,
-    /// One of its steps has taken away the last administrator.
+    /// Whether a step of the write has taken away the last administrator.
     locked_out: bool,
-    /// Disk space was checked for its first transaction. What it has begun, it may finish.
+    /// Whether disk space has been checked. Only the first transaction is checked, so that a write can finish
+    /// what it has begun.
     has_room: bool,
 }
 
-/// The lock by which a write avoids conflicts with others at this node. It holds one at most.
+/// The lock by which a write avoids conflicts with other writes at this node. A write holds at most one.
 enum WriteLock {
     None,
-    /// The lock of its secret, taken before the first plan.
+    /// The lock of the secret that is written, taken before the first plan.
     Secret {
         _guard: OwnedMutexGuard<()>,
     },
-    /// The lock of the record that its last conflict was about.
+    /// The lock of the record that caused the last conflict.
     Record {
         key: Bytes,
         _guard: OwnedMutexGuard<()>,
@@ -116,17 +119,19 @@ enum WriteLock {
 }
 
 impl PendingWrite<'_> {
-    /// A request that has got a private response from another server (for a code that is accepted once, say) cannot be
-    /// repeated at the leader, so it may plan here as often as the leader would.
+    /// Returns whether the write may be planned once more. A request that has received a private response
+    /// from another server (say, for a code that is accepted once) cannot be repeated at the leader, so it
+    /// may plan here as often as the leader would.
     fn may_plan(&self, plans_max: usize) -> bool {
         self.plans < plans_max || (self.plans < PLANS_MAX && self.call.results.lock().responses.has_private())
     }
 
-    /// Makes one decision and acts on it. `None`: another one is needed.
+    /// Makes one decision and acts on it. Returns `None` if another decision is needed.
     async fn step(&mut self, first: Option<Box<Decided>>) -> Result<Option<Answer>, AttemptError> {
         if !self.is_confirmed && self.needs_current_state() {
             self.confirm().await?;
         }
+
         let began = Instant::now();
         let decided = match first {
             Some(first) => Ok(*first),
@@ -135,6 +140,7 @@ impl PendingWrite<'_> {
         if began.elapsed() >= LONG_DECISION {
             self.extend_deadline();
         }
+
         // A turn is for a proposal, and must not be held through an effect.
         let turn = self.turn.take().filter(|_| decided.as_ref().is_ok_and(|decided| !decided.is_blocked()));
         match decided {
@@ -153,13 +159,14 @@ impl PendingWrite<'_> {
                 return Ok(Some(self.answer(decided, self.cluster.reader.applied_index())));
             }
             Err(failure) if self.is_confirmed => return Err(failure.into()),
+            // The decision may come from a stale state, so confirm the state and decide again.
             Ok(_) | Err(_) => self.confirm().await?,
         }
         Ok(None)
     }
 
-    /// Whether a plan on a stale state is of no use: it depends on all records below a path, which no precondition covers, or
-    /// it will send a secret to another system.
+    /// Returns whether a plan on a stale state would be useless: it depends on all records below a path,
+    /// which no precondition covers, or it will send a secret to another system.
     fn needs_current_state(&self) -> bool {
         // The warning about a deleted user or role counts their tokens.
         let counts_tokens = self.call.headers.all_warnings
@@ -167,11 +174,13 @@ impl PendingWrite<'_> {
             && (self.route.is_login_method() || self.route.is(Special::DeletesTokenRole));
         self.route.depends_on_key_range()
             || counts_tokens
-            // A node that has just started may have a replaced key, and as the next leader would append what that encrypts.
+            // A node that has just started may still hold a replaced key. If it became the next leader, it
+            // would append records encrypted with that key.
             || self.cluster.read_index.age().is_none()
             || known_endpoint(self.cluster, self.call).is_some_and(|endpoint| endpoint.at_leader)
     }
 
+    /// Waits behind a read barrier, so that the next decision is made on a current state.
     async fn confirm(&mut self) -> Result<(), AttemptError> {
         let barrier = pin!(read_barrier(self.cluster, self.deadline));
         relay::unless_needed(self.cluster, self.route, self.call, barrier)
@@ -197,8 +206,8 @@ impl PendingWrite<'_> {
         Answer { index: Some(index), ..decided.into_answer(None) }
     }
 
-    /// Proposes at once if there is room. Else it waits for its turn and has to plan again: plans that wait would fill the
-    /// memory, and grow stale.
+    /// Proposes at once if the queue has room. Otherwise drops the plan, waits for a turn, and returns `None`
+    /// so that the write is planned again: waiting plans would fill the memory and grow stale.
     async fn propose_in_turn(
         &mut self,
         decided: Decided,
@@ -228,14 +237,17 @@ impl PendingWrite<'_> {
         self.check_room(&decided.plan.txn)?;
         // Checked only now, so that unauthorized clients do not learn which releases run here.
         self.check_format().await?;
-        // Audit devices have time limits of their own.
+
+        // Audit devices have time limits of their own, so this wait is added to the deadline.
         let began = Instant::now();
         self.service.record_before_effect(self.call).await?;
-        // After a conflict, others wait for this one. And a read that writes would wait for its own kind.
+        // Only the first plan of a change waits for a group. After a conflict, other writes wait for this
+        // one. And a read that writes is counted among the reads, so it would wait because of its own kind.
         if self.plans == 1 && self.call.changes() {
             self.service.write_groups.gather().await;
         }
         self.deadline += began.elapsed();
+
         let outcome =
             relay::propose(self.cluster, self.route, self.call, decided.plan.txn.clone(), self.deadline)
                 .await?;
@@ -248,7 +260,7 @@ impl PendingWrite<'_> {
             }
             Outcome::Applied { revision } => return Ok(Some(revision)),
             Outcome::Conflict { precondition } => {
-                // The holder of the lock may wait for it.
+                // Free the room in the queue first, because the holder of the lock may be waiting for it.
                 drop(room);
                 self.lock_record(conflicting_key(&decided.plan.txn, precondition)).await?
             }
@@ -289,12 +301,14 @@ impl PendingWrite<'_> {
             Effect::Request(request) => request.is_private(),
             Effect::PasswordHash(_) | Effect::RsaKey { .. } => false,
         };
+
+        // A rehearsal calls no other system.
         if service.node.config.is_rehearsal
             && let Effect::Request(request) = effect
             && !acts_outside
             && !matches!(request.task, Task::PodFile(_))
         {
-            // Imported settings are stored all the same, as when their provider is down.
+            // Imported settings are still stored, as they are when their provider is down.
             let outcome = Err("a rehearsal calls no other system".to_owned());
             call.results.lock().add(EffectResult::Response(request.clone(), outcome.into()));
             return Ok(());
@@ -305,13 +319,16 @@ impl PendingWrite<'_> {
             )
             .into());
         }
-        // A plain request counts as no plan: one leads to the next, and they have a bound of their own.
+
+        // An external request without an intent does not count as a plan: one such request leads to the next,
+        // and they have a limit of their own.
         self.plans += usize::from(!matches!(effect, Effect::Request(_)) || !intent.is_empty());
         if acts_outside || !intent.is_empty() {
             self.check_room(&intent)?;
             self.check_format().await?;
             service.record_before_effect(call).await?;
         }
+
         if self.commit_intent(intent).await? {
             // Other systems may be slower than this cluster. But if this node was held up, the intent may fall due soon.
             let change_max = Duration::from_millis(CHANGE_MS_MAX);
@@ -331,12 +348,14 @@ impl PendingWrite<'_> {
                 result => call.results.lock().add(result),
             }
         }
+
         self.extend_deadline();
         self.is_confirmed &= !matches!(effect, Effect::Change(_));
         Ok(())
     }
 
-    /// `false`: it conflicts, and the request must be decided again.
+    /// Commits the intent of an effect. Returns `false` if it conflicts, so that the request must be decided
+    /// again.
     async fn commit_intent(&self, intent: Txn) -> Result<bool, AttemptError> {
         if intent.is_empty() {
             return Ok(true);
@@ -356,21 +375,22 @@ impl PendingWrite<'_> {
         Ok(())
     }
 
-    /// Logins at one mount, or all requests that make tokens, share a path but as a rule no record. So they take a lock only
-    /// after a conflict, and only that of the record that it was about.
+    /// Locks the record that caused a conflict. Logins at one mount, or all requests that make tokens, share
+    /// a path but usually no record. So they take a lock only after a conflict, and only for that record.
     async fn lock_record(&mut self, key: Bytes) -> Result<(), AttemptError> {
         match &self.lock {
             WriteLock::Secret { .. } => return Ok(()),
             WriteLock::Record { key: held, .. } if *held == key => return Ok(()),
             _ => {}
         }
-        // Released first: two writes could else wait for each other.
+
+        // Release the old lock first, or two writes could wait for each other.
         self.lock = WriteLock::None;
         self.lock = WriteLock::Record { _guard: self.acquire(&key).await?, key };
         Ok(())
     }
 
-    /// A request that times out here has changed nothing.
+    /// Waits for the lock of `subject`. A request that times out here has changed nothing.
     async fn acquire(&self, subject: &[u8]) -> Result<OwnedMutexGuard<()>, AttemptError> {
         let guard =
             self.cluster.deadlines.timeout_at(self.deadline, self.service.write_locks.lock(subject)).await;
@@ -378,9 +398,11 @@ impl PendingWrite<'_> {
     }
 }
 
-/// Names the record that a write changes, for which others wait; `None`: they only wait if there was a conflict.
+/// Returns the name of the record to lock before a write is planned. Returns `None` for writes that take a
+/// lock only after a conflict.
 fn record_of(cluster: &Cluster, route: &Route, call: &Call) -> Option<String> {
-    // All that a token keeps for itself is one record: that is waited for.
+    // A token's whole cubbyhole is one record, which the path does not name. That record is locked after a
+    // conflict.
     if !route.is_engine() || !call.changes() || cubbyhole::below(&call.path).is_some() {
         return None;
     }
@@ -393,7 +415,7 @@ fn record_of(cluster: &Cluster, route: &Route, call: &Call) -> Option<String> {
     )
 }
 
-/// The record, or the count of records, for whose sake a transaction was not applied.
+/// Returns the key of the record, or of the count of records, whose precondition has failed.
 fn conflicting_key(txn: &Txn, precondition: usize) -> Bytes {
     let required = txn.preconditions.iter().map(|required| &required.key);
     let limited = txn.limits.iter().map(|limit| &limit.count_key);

@@ -25,9 +25,10 @@ use crate::service::route::Route;
 use crate::service::{known_endpoint, known_mounts, quotas};
 
 const LARGE_BYTES: usize = 64 * 1024;
-/// What ending something may add, such as its record in the trash.
+/// How many bytes a deletion or revocation may add, for example for its record in the trash.
 const BOOKKEEPING_BYTES: usize = 4 * 1024;
-/// A heavy writer has lately written this part of the margin between the two shortages.
+/// A writer is heavy if it has recently written more than the margin between the two shortages divided by
+/// this.
 const HEAVY_PART: u64 = 32;
 
 /// Counts the first transaction of a request, and decides whether it may be proposed.
@@ -35,10 +36,13 @@ pub fn admit(cluster: &Cluster, route: &Route, call: &Call, txn: &Txn) -> Result
     let bytes = txn.size_bytes();
     cluster.writers.note(bytes as u64, || writer_of(cluster, call));
     let Some(shortage) = cluster.shortage() else { return Ok(()) };
+
+    // Writes that end something, and an operator's small writes, are always taken.
     let is_below = |prefixes: &[&str]| prefixes.iter().any(|prefix| call.path.starts_with(prefix));
     let is_operators = is_below(&["sys/"]) && !is_below(&["sys/wrapping/", "sys/import/"]);
     let endpoint = known_endpoint(cluster, call);
-    // These may only add records, as revoking a certificate does.
+    // A withdrawal may do nothing but add records, as revoking a certificate does, so it is recognised by its
+    // path.
     let pattern = endpoint.map_or(route.pattern, |endpoint| endpoint.pattern);
     let withdraws = ["revoke", "offboard", "leak"].iter().any(|word| pattern.contains(word));
     let slot = cluster.marker()?.slot;
@@ -49,6 +53,7 @@ pub fn admit(cluster: &Cluster, route: &Route, call: &Call, txn: &Txn) -> Result
     {
         return Ok(());
     }
+
     let heavy_bytes =
         cluster.space.own().map_or(u64::MAX, |own| own.margin_bytes.unsigned_abs() / HEAVY_PART);
     let issues_credential = endpoint.is_some_and(|endpoint| endpoint.shares_no_record);
@@ -62,7 +67,8 @@ pub fn admit(cluster: &Cluster, route: &Route, call: &Call, txn: &Txn) -> Result
     Ok(())
 }
 
-/// Whether it frees more than it writes; or is small, and adds no record unless it deletes one.
+/// Returns whether `txn` frees at least twice what it writes, or else is small and adds no record without
+/// deleting one.
 fn ends_something(view: &StateView<'_>, slot: Slot, txn: &Txn) -> Result<bool, StorageError> {
     let mut written = 0;
     let mut freed = 0;
@@ -76,6 +82,7 @@ fn ends_something(view: &StateView<'_>, slot: Slot, txn: &Txn) -> Result<bool, S
         freed += before.map_or(0, |record| record.sealed.len());
         written += write.value.as_ref().map_or(0, |value| value.len());
     }
+
     Ok(freed >= 2 * written || ((deletes || !adds) && written <= LARGE_BYTES.min(freed + BOOKKEEPING_BYTES)))
 }
 
