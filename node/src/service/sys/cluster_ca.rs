@@ -33,13 +33,14 @@ pub struct OverlapRequest {
     overlap: Option<u64>,
 }
 
-/// Has each member bring its keys in line with the state. Returns those that have not, each with its reason.
+/// Has each member bring its keys in line with the state. Returns the members that have not done so, each
+/// with its reason.
 pub async fn unconfirmed_members(service: &Arc<Service>, cluster: &Cluster) -> Vec<String> {
     let answers = service.ask_members(cluster, &Question::RefreshKey, ANSWER_TIMEOUT).await;
     answers.into_iter().filter_map(|(member, answer)| Some(format!("{member}: {}", answer.err()?))).collect()
 }
 
-/// Refuses a replacement that could not be completed.
+/// Refuses a replacement of the CA that could not be completed.
 pub async fn check_replaceable(service: &Arc<Service>, cluster: &Cluster) -> Result<(), Failure> {
     cluster.require_format(conclave_kernel::format::NODE_KEYS).await?;
     let missing = unconfirmed_members(service, cluster).await;
@@ -49,6 +50,7 @@ pub async fn check_replaceable(service: &Arc<Service>, cluster: &Cluster) -> Res
             missing.join("; ")
         )));
     }
+
     if KeySettings::load(cluster)?.authorities.replacement.is_some() {
         return Err(Failure::invalid(
             "the last replacement of the CA is not over, so nothing was changed. Once all clients have tls/ca.pem, end it: \
@@ -58,7 +60,8 @@ pub async fn check_replaceable(service: &Arc<Service>, cluster: &Cluster) -> Res
     Ok(())
 }
 
-/// To be called after the root key was replaced, so that the old one does not open the new CA's key.
+/// Begins to replace the CA. Call this after the root key was replaced, so that the old root key does not
+/// open the new CA's key.
 pub async fn begin(cluster: &Cluster, overlap_s: u64) -> Result<(), Failure> {
     let began = change(cluster, |ctx, present| {
         let next = ClusterCa::generate(cluster.cluster_id, agreed_time(ctx)).map_err(Failure::internal)?;
@@ -82,7 +85,8 @@ async fn set_overlap(cluster: &Cluster, overlap_s: u64) -> Result<(), Failure> {
     changed.await?.then_some(()).ok_or_else(|| Failure::invalid("the CA has changed meanwhile: try again"))
 }
 
-/// Goes through all stages that are due. Returns the members that it waits for.
+/// Advances the replacement of the CA through all stages that are due. Returns the members that it still
+/// waits for.
 pub async fn advance(service: &Arc<Service>, cluster: &Cluster) -> Result<Vec<String>, Failure> {
     loop {
         let before = KeySettings::load(cluster)?.authorities;
@@ -91,6 +95,7 @@ pub async fn advance(service: &Arc<Service>, cluster: &Cluster) -> Result<Vec<St
         if !is_due(&before, cluster.now_ms()) || (before.trusts_both() && !missing.is_empty()) {
             return Ok(missing);
         }
+
         let step = |_: &Context<'_>, present: Authorities| {
             Ok((present.stage() == before.stage()).then(|| present.advanced()))
         };
@@ -98,7 +103,7 @@ pub async fn advance(service: &Arc<Service>, cluster: &Cluster) -> Result<Vec<St
     }
 }
 
-/// The leader's round.
+/// Does the leader's periodic work: renews the CA's certificate if that is due, and advances a replacement.
 pub async fn maintain(service: &Arc<Service>, cluster: &Cluster) -> Result<(), Failure> {
     let renewed = change(cluster, |ctx, Authorities { current, replacement }| {
         let renewed = current.renewed(agreed_time(ctx)).map_err(Failure::internal)?;
@@ -107,6 +112,7 @@ pub async fn maintain(service: &Arc<Service>, cluster: &Cluster) -> Result<(), F
     if renewed.await? {
         tracing::info!("renewed the certificate of the cluster's CA: give clients the new tls/ca.pem");
     }
+
     if is_due(&KeySettings::load(cluster)?.authorities, cluster.now_ms()) {
         advance(service, cluster).await?;
     }
@@ -135,13 +141,14 @@ fn is_due(authorities: &Authorities, now_ms: u64) -> bool {
         || authorities.replacement.as_ref().is_some_and(|replacement| replacement.overlap_until_ms <= now_ms)
 }
 
-/// Returns whether a change was committed.
+/// Commits the authorities that `changed` returns, if it returns any. Returns whether a change was committed.
 async fn change(
     cluster: &Cluster,
     changed: impl FnOnce(&Context<'_>, Authorities) -> Result<Option<Authorities>, Failure>,
 ) -> Result<bool, Failure> {
     cluster.refresh_keys()?;
     let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
+
     let mut txn = Txn::default();
     cluster.plan(&unsealed, |ctx| {
         if let Some(next) = changed(ctx, load_ca(cluster, ctx)?)? {
@@ -149,6 +156,7 @@ async fn change(
         }
         Ok::<_, Failure>(unsealed.guard(ctx.view, &mut txn)?)
     })?;
+
     Ok(!txn.is_empty() && matches!(cluster.propose_with_retries(txn).await?, Outcome::Applied { .. }))
 }
 
@@ -160,7 +168,7 @@ fn end_of(ctx: &Context<'_>, overlap_s: u64) -> u64 {
     ctx.now_ms.saturating_add(overlap_s.saturating_mul(1_000))
 }
 
-/// `sys/cluster/ca`.
+/// Handles `sys/cluster/ca`.
 pub async fn answer(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> Result<Answer, Failure> {
     if call.changes() {
         let overlap_s = OverlapRequest::parse(call.json()?)?

@@ -86,6 +86,7 @@ pub fn sanitized(node: &Node) -> SanitizedConfig {
         };
         SanitizedListener { kind: "tcp".to_owned(), config: settings }
     };
+
     let seals = config
         .seals
         .iter()
@@ -94,6 +95,7 @@ pub fn sanitized(node: &Node) -> SanitizedConfig {
     if seals.is_empty() {
         seals.push(SanitizedSeal { kind: "shamir".to_owned(), disabled: false });
     }
+
     SanitizedConfig {
         api_addr: own.api_addr,
         cluster_addr: format!("https://{}", own.cluster_addr),

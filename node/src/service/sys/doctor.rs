@@ -41,19 +41,19 @@ use crate::service::{Service, plan};
 
 /// How long the members may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// The thresholds of the alert rules that are shipped.
+/// These thresholds match the alert rules that Conclave ships.
 const NODE_CERTIFICATE_MS: u64 = 7 * DAY_MS;
 const AUTHORITY_CERTIFICATE_MS: u64 = 90 * DAY_MS;
 const CLOCK_OFFSET_MS_MAX: u64 = 2_000;
 
-/// A part of the answer: that from the state, or a member's.
+/// A part of the answer: the findings from the state, or those of one member.
 #[derive(Serialize, Deserialize)]
 struct Findings {
     findings: Vec<Finding>,
 }
 
 impl Findings {
-    /// What several nodes have in common is one finding.
+    /// Adds a node's finding. A finding that several nodes share is listed once, with all their names.
     fn add_of(&mut self, node: &str, finding: Finding) {
         let is_same =
             |known: &&mut Finding| known.problem == finding.problem && known.commands == finding.commands;
@@ -73,16 +73,19 @@ pub async fn answer(
     if call.headers.wrap_ttl_s.is_some() {
         return Err(plan::not_wrappable());
     }
+
     // This checks the caller's rights, so it comes before any member is asked.
     let of_state = service.read(cluster, route, call).await?;
     if of_state.status != 200 {
         return Ok(of_state);
     }
+
     let index = of_state.index;
     let stale_for = of_state.stale_for;
     let reply = of_state.into_reply()?;
     let data = reply.data.as_deref().map_or(&[][..], Vec::as_slice);
     let of_state: Findings = serde_json::from_slice(data).map_err(Failure::internal)?;
+
     let findings = [of_nodes(service, cluster).await?, of_state.findings].concat();
     let all = DoctorReport {
         findings: Some(findings.into_iter().map(described).collect()),
@@ -91,7 +94,7 @@ pub async fn answer(
     Ok(Answer { index, ..Answer::of(Reply::of(&all), Shape::Envelope, stale_for) })
 }
 
-/// The part of the answer that is decided as any other read.
+/// Returns the findings from the replicated state. This part of the answer is decided like any other read.
 pub fn of_state(
     ctx: &Context<'_>,
     cluster: &Cluster,
@@ -139,18 +142,20 @@ async fn of_members(service: &Arc<Service>, cluster: &Cluster) -> Findings {
     let mut all = Findings { findings: Vec::from_iter(of_voters(voters)) };
     all.findings.extend(of_lost_majority(cluster, &members).await);
     all.findings.extend(placement::examine(cluster));
+
     for (name, answer) in service.ask_members(cluster, &Question::Doctor, ANSWER_TIMEOUT).await {
         let Some(member) = members.iter().find(|member| member.node.name == name) else { continue };
         match answer.and_then(|answer| Findings::deserialize(answer).map_err(|error| error.to_string())) {
             Ok(own) => own.findings.into_iter().for_each(|finding| all.add_of(&name, finding)),
             Err(reason) => all.add_of(&name, unanswered(cluster, member, &reason).await),
         }
-        // Not from the member's examination, which may need its disk.
+        // These warnings are not taken from the member's own examination, because that may need its disk.
         for warning in cluster.warnings_of(member.node_id) {
             let problem = format!("The node has a {}", warning.message);
             all.add_of(&name, Finding::new(&warning.code.replace('_', "-"), problem, warning.remedy));
         }
     }
+
     let contacts = members.iter().filter_map(|member| cluster.contacts.of(member.node_id));
     let others = contacts.filter(|contact| contact.is_reached()).map(|contact| contact.version);
     let versions: BTreeSet<_> = others.chain([crate::version::current().to_owned()]).collect();
@@ -178,7 +183,8 @@ fn of_voters(voters: usize) -> Option<Finding> {
     Some(Finding::new("voters", problem, remedy).with_command("conclave join-token"))
 }
 
-/// Why a member did not examine itself. The last contact may be seconds old, so it is asked again.
+/// Returns the finding for a member that did not examine itself. The last contact may be seconds old, so the
+/// member is asked for its status again.
 async fn unanswered(cluster: &Cluster, member: &Member, reason: &str) -> Finding {
     let deadline = tokio::time::Instant::now() + STATUS_TIMEOUT;
     match cluster.status_of(member.node_id, deadline).await {
@@ -211,12 +217,15 @@ async fn unanswered(cluster: &Cluster, member: &Member, reason: &str) -> Finding
 /// This node's answer to `Question::Doctor`.
 pub async fn examine_here(service: &Arc<Service>) -> Result<Value, String> {
     let cluster = service.cluster().map_err(|failure| failure.messages().concat())?;
-    // A device that was enabled a moment ago must count. A node without a leader has a finding for that.
+
+    // Catch up first, so that an audit device that was enabled a moment ago counts. A failure is ignored,
+    // since a node without a leader has a finding for that.
     let (_unconfirmed, of_seals) =
         tokio::join!(service.try_read_index(&cluster), super::seals::examine(&cluster));
     service.adopt_audit_devices().await;
+
     let node = Arc::clone(service.node());
-    // Certificates are read from files.
+    // This runs on a blocking thread, because it reads certificates from files.
     let examine = move || {
         let mut findings = of_condition(&node, &cluster);
         findings.extend(of_seals);
@@ -257,6 +266,7 @@ fn of_condition(node: &Node, cluster: &Cluster) -> Vec<Finding> {
     findings.extend(crate::warnings::ALL.iter().flat_map(|warning| warning.findings(node, cluster)));
     findings.extend(of_remote_audit(node));
     findings.extend(node.config.max_storage_format.map(|max| of_kept_format(max, cluster.storage_format())));
+
     let offset_ms = cluster.contacts.clock_ahead_ms().unsigned_abs();
     if offset_ms > CLOCK_OFFSET_MS_MAX {
         let problem = format!("The node's clock differs from the others' by {} s", offset_ms / 1_000);
@@ -266,11 +276,13 @@ fn of_condition(node: &Node, cluster: &Cluster) -> Vec<Finding> {
     findings
 }
 
-/// One required device that works is enough for a request, so two collectors are no single point of failure.
+/// Reports a remote audit device that is the only required one. One working required device is enough for a
+/// request, so two collectors are not a single point of failure.
 fn of_remote_audit(node: &Node) -> Option<Finding> {
     let devices = node.audit().devices()?;
     let required: Vec<_> = devices.iter().filter(|(.., is_required)| *is_required).collect();
     let [(name, "socket" | "http" | "syslog", _)] = required.as_slice() else { return None };
+
     let problem =
         format!("{name} is the only required audit device: without its collector, every request is refused");
     let options = BTreeMap::from([("file_path".to_owned(), "fallback.jsonl".to_owned())]);
@@ -278,9 +290,10 @@ fn of_remote_audit(node: &Node) -> Option<Finding> {
     Some(Finding::new("audit-collector", problem, "Add a file beside it").with_command(command))
 }
 
-/// Says which data the members have that answer.
+/// Reports a lost majority, and how far the log of each member that answers reaches.
 pub async fn of_lost_majority(cluster: &Cluster, members: &[Member]) -> Option<Finding> {
     let problem = health::without_leader(cluster).filter(|_| health::lacks_majority(cluster))?;
+
     let deadline = tokio::time::Instant::now() + STATUS_TIMEOUT;
     let describe = async |member: &Member| {
         let status = cluster.status_of(member.node_id, deadline).await;
@@ -292,6 +305,7 @@ pub async fn of_lost_majority(cluster: &Cluster, members: &[Member]) -> Option<F
         }
     };
     let data = futures::future::join_all(members.iter().map(describe)).await.join("; ");
+
     let remedy = "Start the missing nodes, or repair their links: that loses nothing. If they are lost for good, stop the others, \
                   and run this at the one with the highest term, and then the highest index";
     let finding =
@@ -322,18 +336,20 @@ fn of_audit(node: &Node, cluster: &Cluster) -> Result<Vec<Finding>, Failure> {
         let command = format!("conclave audit enable file {}", with_rotation(options));
         return Ok(vec![Finding::new("audit", problem, "Enable one").with_command(command)]);
     }
+
     let unbounded = |name: &str, remedy: &str| {
         let problem = format!("The files of the audit device {name} grow until their disk is full");
         Finding::new("audit-rotation", problem, remedy)
     };
     let mut findings = Vec::new();
-    // A number of files cannot be set without a size or an age.
+    // Checking `files_max` is enough, because it cannot be set without a size or an age.
     for device in &node.config.audit.devices {
         if matches!(&device.target, Target::File { rotation, .. } if rotation.files_max.is_none()) {
             let remedy = "Configure it as a section [[audit]] with rotate_bytes and rotate_max_files, and restart the node";
             findings.push(unbounded(&device.name, remedy));
         }
     }
+
     for device in plan::audit_devices(cluster, None)?.unwrap_or_default().devices {
         let path = device.options.get("file_path").or(device.options.get("path"));
         let is_stream = path.is_some_and(|path| Stream::of_file_path(path).is_some());
@@ -359,7 +375,8 @@ fn is_set(options: &BTreeMap<String, String>, name: &str) -> bool {
     options.get(name).is_some_and(|number| number.parse::<u64>().is_ok_and(|number| number > 0))
 }
 
-/// The options of a file device as arguments, with those that limit its files.
+/// Formats the options of a file device as command arguments, and adds rotation limits where they are not
+/// set.
 fn with_rotation(mut options: BTreeMap<String, String>) -> String {
     for (name, suggested) in [("rotate_bytes", 1_u64 << 30), ("rotate_max_files", 10)] {
         if !is_set(&options, name) {
@@ -372,13 +389,14 @@ fn with_rotation(mut options: BTreeMap<String, String>) -> String {
 
 fn of_certificates(node: &Node) -> Vec<Finding> {
     let mut findings = Vec::new();
-    // The certificate in use, which may not be the one in the files.
+    // Check the certificate in use, which may not be the one in the files.
     if let Some(warning) = node.api_certificates().iter().find_map(|certificate| certificate.warning()) {
         let remedy = "The node loads new files by itself. Then check them on its machine";
         let finding =
             Finding::new("certificate", format!("Clients may be refused, because {warning}"), remedy);
         findings.push(finding.with_command("conclave server --check --config FILE"));
     }
+
     let of_expiry = |(purpose, end): (&str, std::time::SystemTime)| {
         let end_ms = end.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
         of_own_certificate(purpose, end_ms, wall_clock_ms())
@@ -387,7 +405,7 @@ fn of_certificates(node: &Node) -> Vec<Finding> {
     findings
 }
 
-/// Of a certificate that the cluster has issued.
+/// Reports a certificate that the cluster has issued, if it expires soon.
 fn of_own_certificate(purpose: &str, end_ms: u64, now_ms: u64) -> Option<Finding> {
     let (whose, remedy) = match (purpose, end_ms.saturating_sub(now_ms)) {
         ("node", ..NODE_CERTIFICATE_MS) => (

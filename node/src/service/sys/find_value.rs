@@ -24,16 +24,19 @@ pub fn find(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Erro
     if wanted.is_empty() {
         return Err(Error::invalid("missing value"));
     }
+
     Scope::of(caller, table, request.fields)?.find_value(ctx, wanted, &mut page)?;
     if folder.path.is_none_or(|path| path.is_empty()) {
         add_passwords(ctx, caller.acl(), table, wanted, &mut page)?;
         add_credentials(ctx, caller.acl(), table, wanted, &mut page)?;
     }
+
     let Rows { rows, total, next } = page.into_rows();
     Ok(Reply::of(&ValueMatches { versions: rows, total, next }).into())
 }
 
-/// Those of static roles, connections, clients and all other objects that declare one.
+/// Adds the matches among the passwords of static roles, connections, clients and all other objects that
+/// declare one.
 fn add_passwords(
     ctx: &Context<'_>,
     acl: &Acl,
@@ -41,19 +44,21 @@ fn add_passwords(
     wanted: &str,
     page: &mut SortedPage<ValueMatch>,
 ) -> Result<(), Error> {
-    // A comparison that ends early would let a caller guess a password piece by piece.
+    // Compare MACs, because a comparison that ends early would let a caller guess a password piece by piece.
     let mac = ctx.barrier.token_mac(wanted.as_bytes());
     let holds = |text: &str| {
         let in_url =
             text.rsplit_once('@').and_then(|(user, _)| user.rsplit_once(':')).map(|(_, password)| password);
         in_url.into_iter().chain([text.trim()]).any(|part| ctx.barrier.token_mac(part.as_bytes()) == mac)
     };
+
     let trashed: Vec<Mount> = table
         .trashed
         .iter()
         .filter(|trashed| !trashed.is_incomplete)
         .map(|trashed| table.mount_of(trashed.record.clone()))
         .collect();
+
     for range in RECORD_TYPES.index(ctx.barrier, table.iter().chain(&trashed)).ranges {
         let Some(object_type) = range.row.object() else { continue };
         let (mount_uuid, mount_path) = range.mount.map_or(("", ""), |mount| (mount.uuid(), mount.path()));
@@ -69,7 +74,8 @@ fn add_passwords(
                 let (Secrets::Password { settings }, path) = (secrets, format!("{mount_path}{path}")) else {
                     continue;
                 };
-                // Readers get the password of a static role at another path, and the audit log knows them by that.
+                // The password of a static role is read at another path, and the audit log knows its readers
+                // by that path.
                 let read_at = path.replacen("/static-roles/", "/static-creds/", 1);
                 if has_text(&WipedValue::parse(&whole)?.0, &holds)
                     && !has_text(&WipedValue::parse(&settings)?.0, &holds)
@@ -95,7 +101,8 @@ fn may_name(acl: &Acl, path: &str) -> bool {
     acl.could(&Right::new(Operation::List, folder)) || acl.could(&Right::new(Operation::Read, path))
 }
 
-/// Only their types and IDs: whose they are is for those who may investigate a leak.
+/// Adds the matching credentials, with only their types and IDs. Their holders are shown only to callers who
+/// may investigate a leak.
 fn add_credentials(
     ctx: &Context<'_>,
     acl: &Acl,
@@ -114,7 +121,8 @@ fn add_credentials(
             "lease" => id.clone(),
             _ => mount.to_owned(),
         };
-        // IDs and user names find credentials too, and are no secrets.
+
+        // An ID or a user name also finds a credential, but is not a secret.
         let is_secret = !id.eq_ignore_ascii_case(wanted) && !found.credential.description.contains(wanted);
         if is_secret && mounts.resolve(&path).is_none_or(|(mount, _)| acl.reaches_below(mount.path())) {
             let state = if found.credential.is_revoked { "revoked" } else { "in use" };

@@ -1,8 +1,8 @@
 //! Requests between nodes that share no certificate authority yet, proven by a MAC ([`crate::formation::proof`]).
 //!
-//! The caller fetches a [`Challenge`], which proves nothing. Its request then has a MAC over the challenge's nonce, one of
-//! its own, the path and the message. The answer has a MAC over all that and its own message. Nothing in either is secret,
-//! so this works over plain HTTP.
+//! The caller fetches a [`Challenge`], which proves nothing. Its request then has a MAC over the challenge's
+//! nonce, a nonce of its own, the path and the message. The answer has a MAC over all that and its own
+//! message. Neither contains a secret, so this works over plain HTTP.
 
 use std::time::Duration;
 
@@ -28,29 +28,30 @@ use crate::service::answer::Answer;
 use crate::service::call::Call;
 
 const PATH: &str = "sys/cluster/handshake";
-/// How long a node may take to answer: longer than its KMS may.
+/// How long a node may take to answer. This is longer than the node waits for its KMS.
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// How long a member that has been cut off may take to find a majority, and a node to be free to vote.
+/// How long to wait for a member that has been cut off to find a majority, or for a node to be free to vote.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(1);
-/// Offers of one challenge that are looked at.
+/// The maximum number of offers in one challenge that are tried.
 const OFFERS_MAX: usize = 8;
-/// Characters of another node's refusal that are repeated.
+/// The maximum number of characters that are quoted from another node's refusal.
 const REFUSAL_CHARS_MAX: usize = 400;
 const MALFORMED: &str = "only the program conclave sends this request";
 
-/// What a node says to anybody.
+/// What a node tells any caller, before either has proven anything.
 #[derive(Serialize, Deserialize)]
 pub struct Challenge {
     nonce: String,
     pub instance: String,
     pub cluster_id: Option<ClusterId>,
     offers: Vec<Offer>,
-    /// Of an unsealed member.
+    /// The lock of the cluster's key shares. Only an unsealed member sends it.
     pub share_lock: Option<ShareLock>,
-    /// None of its seals opens the cluster, as after a restore of a backup that had others.
+    /// Whether none of the node's seals opens the cluster, as after the restore of a backup that had other
+    /// seals.
     #[serde(default)]
     pub needs_shares: bool,
-    /// Earlier releases make a voter of every node.
+    /// Whether the node's release knows suffrages. Earlier releases make a voter of every node.
     #[serde(default)]
     pub knows_suffrage: bool,
 }
@@ -61,7 +62,7 @@ pub struct Challenge {
 pub enum Basis {
     /// The caller's own offer.
     Seal(Offer),
-    /// The numbers of the key shares that it was given.
+    /// The numbers of the key shares that the caller was given.
     Shares(Vec<u8>),
 }
 
@@ -99,7 +100,7 @@ pub struct SignedAnswer {
 #[derive(Serialize, Deserialize)]
 struct Greeting {
     name: String,
-    /// The caller founds this cluster, and asks for the node's vote.
+    /// If set, the caller founds the cluster with this ID, and asks for the node's vote.
     proposal: Option<ClusterId>,
     /// The node refuses unless it reaches these cluster ports.
     #[serde(default)]
@@ -111,15 +112,15 @@ struct Greeting {
 pub struct State {
     pub name: String,
     pub instance: String,
-    /// `None`: it is of release 0.3.
+    /// `None` if the node runs release 0.3.
     #[serde(default)]
     pub cluster_addr: Option<String>,
-    /// `None`: it is empty.
+    /// `None` if the node is empty.
     pub cluster_id: Option<ClusterId>,
     pub vote: Option<Vote>,
     /// The Raft ids of all members, if a majority has just confirmed this node's state.
     pub members: Option<Vec<u64>>,
-    /// When the epoch began that they are members of.
+    /// When the epoch of `members` began.
     #[serde(default)]
     pub epoch_began_ms: u64,
 }
@@ -128,7 +129,7 @@ pub struct State {
 pub struct Peer {
     pub target: Target,
     pub challenge: Option<Challenge>,
-    /// Or why nothing is known for sure.
+    /// The node's proven state, or the reason why nothing is known for sure.
     pub state: Result<State, String>,
 }
 
@@ -167,7 +168,7 @@ pub async fn fetch_challenge(node: &Node, target: &Target) -> Result<Challenge, 
     send(node.formation.transport(), target, PATH, None, TIMEOUT).await
 }
 
-/// The means of a caller to prove itself to one node.
+/// The key with which a caller proves itself to one node, and where that key comes from.
 pub struct Credential {
     pub basis: Basis,
     pub key: SharedKey,
@@ -211,6 +212,7 @@ impl Credential {
         let mac = self.key.mac(Role::Caller, &[&nonce, &own_nonce, path, &message]);
         let signed = Signed { nonce, own_nonce, basis: self.basis.clone(), message, mac };
         let body = serde_json::to_vec(&signed).map_err(|error| error.to_string())?;
+
         let answer: SignedAnswer = send(node.formation.transport(), target, path, Some(body), wait).await?;
         if !self.key.verifies(Role::Callee, &[&signed.mac, &answer.message], &answer.mac) {
             return Err("its answer does not prove that it has the cluster's seal".to_owned());
@@ -229,11 +231,13 @@ pub async fn send<T: DeserializeOwned>(
     let sent = timeout(wait, transport.send(target, path, body.map(Into::into))).await;
     let sent = sent.unwrap_or_else(|_| Err("timed out".to_owned()));
     let (status, body) = sent.map_err(|error| format!("it does not answer ({error})"))?;
+
     let stranger =
         || format!("it answers with status {status}, and not as a Conclave node of this release does");
     if status == 200 {
         return serde_json::from_slice(&body).map_err(|_| stranger());
     }
+
     let refusal: Value = serde_json::from_slice(&body).unwrap_or_default();
     let reason = refusal["errors"][0].as_str().ok_or_else(stranger)?;
     let reason: String = reason.chars().filter(|sign| !sign.is_control()).take(REFUSAL_CHARS_MAX).collect();
@@ -244,20 +248,24 @@ pub fn enabled_seals(node: &Node) -> impl Iterator<Item = &Seal> {
     node.config.seals.iter().filter(|seal| !seal.is_disabled())
 }
 
-/// `GET sys/cluster/handshake`.
+/// Handles `GET sys/cluster/handshake`.
 pub async fn challenge(node: &Node) -> Answer {
     let cluster = node.cluster();
     let prover = &node.formation.prover;
     let opens = |seal: &Seal| cluster.as_ref().is_some_and(|cluster| cluster.seal.proofs.opens(seal.name()));
-    // A caller takes the first that works, and is admitted only by one of the cluster's own.
+
+    // Offer the seals that open the cluster first. A caller takes the first offer that works, and only one of
+    // the cluster's own seals gets it admitted.
     let mut seals: Vec<_> = enabled_seals(node).collect();
     seals.sort_by_key(|seal| !opens(seal));
     let offers = join_all(seals.into_iter().map(|seal| prover.offer(seal))).await;
+
     let serving = cluster.as_ref().filter(|cluster| !cluster.seal.is_sealed() && !cluster.fence.is_fenced());
     let config = serving.and_then(|cluster| cluster.seal_config());
     let are_tried = serving.zip(config.as_ref()).is_some_and(|(cluster, config)| {
         config.slots().iter().all(|slot| cluster.seal.proofs.of(&slot.name).is_some())
     });
+
     let challenge = Challenge {
         nonce: prover.nonce(),
         instance: prover.instance.clone(),
@@ -278,7 +286,7 @@ pub struct Verified<'a> {
     signed: Signed,
 }
 
-/// The body of a caller who has proven nothing yet.
+/// Parses the body of a caller that has proven nothing yet, within a size limit.
 pub fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
     if body.len() > MESSAGE_BYTES_MAX {
         return Err(Failure::TooLarge(format!("such a request has at most {MESSAGE_BYTES_MAX} bytes")));
@@ -287,13 +295,15 @@ pub fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
 }
 
 impl<'a> Verified<'a> {
-    /// Whatever is wrong with the proof, the refusal is the same: a stranger learns nothing of what was unwrapped.
+    /// Verifies a request's MAC, and uses up its nonce. Whatever is wrong with the proof, the refusal is the
+    /// same, so that a stranger learns nothing about what was unwrapped.
     pub async fn of(node: &'a Node, call: &Call) -> Result<Self, Failure> {
         let signed = parse::<Signed>(&call.body)?;
         let prover = &node.formation.prover;
         if !prover.is_fresh(&signed.nonce) {
             return Err(Failure::Denied);
         }
+
         let (seal, key) = match &signed.basis {
             Basis::Seal(offer) => {
                 let seal =
@@ -302,6 +312,7 @@ impl<'a> Verified<'a> {
             }
             Basis::Shares(numbers) => (None, key_by_shares(node, numbers).await),
         };
+
         let parts = [signed.nonce.as_str(), &signed.own_nonce, &call.path, &signed.message];
         let key = key
             .filter(|key| key.verifies(Role::Caller, &parts, &signed.mac) && prover.use_nonce(&signed.nonce));
@@ -321,12 +332,12 @@ impl<'a> Verified<'a> {
 
 async fn key_by_shares(node: &Node, numbers: &[u8]) -> Option<SharedKey> {
     let cluster = node.cluster()?;
-    // A member that lags would still take the shares that a rekey has replaced.
+    // Catch up first, because a member that lags would still accept the shares that a rekey has replaced.
     cluster.read_index.catch_up(Instant::now() + patience::STEP).await.ok()?;
     cluster.seal_config()?.proof_key(&cluster.seal.unsealed()?.root_key, numbers).map(SharedKey)
 }
 
-/// `POST sys/cluster/handshake`.
+/// Handles `POST sys/cluster/handshake`.
 pub async fn state(node: &Node, call: &Call) -> Result<Answer, Failure> {
     let verified = Verified::of(node, call).await?;
     let Greeting { name, proposal, cluster_addrs } = verified.message()?;
@@ -334,6 +345,7 @@ pub async fn state(node: &Node, call: &Call) -> Result<Answer, Failure> {
         return Err(Failure::invalid("the caller's name is not a node's"));
     }
     reach_all(node, &cluster_addrs).await?;
+
     let vote = match proposal {
         Some(_) if node.config.formation.listed.is_empty() => {
             return Err(Failure::invalid("it has no retry_join, so it would never join"));
@@ -341,12 +353,13 @@ pub async fn state(node: &Node, call: &Call) -> Result<Answer, Failure> {
         Some(cluster_id) => cast_vote(node, Vote { cluster_id, founder: name }).await,
         None => Vote::load(&node.config.data_dir),
     };
+
     let mut state = State {
         name: node.config.node_name.clone(),
         instance: node.formation.prover.instance.clone(),
         cluster_addr: Some(node.address().cluster_addr),
         vote: vote.map_err(Failure::invalid)?,
-        // After the vote, which is forgotten only once the node is a member.
+        // Read this after the vote, which is forgotten only once the node is a member.
         cluster_id: node.tls.peer().ok().map(|peer| peer.cluster_id),
         members: None,
         epoch_began_ms: node.cluster().map_or(0, |cluster| cluster.epochs().current().began_ms),
@@ -370,7 +383,8 @@ async fn reach_all(node: &Node, cluster_addrs: &[String]) -> Result<(), Failure>
     })
 }
 
-/// The vote that stands afterwards; `None`: this node is not empty.
+/// Casts this node's vote for founding a cluster. Returns the vote that stands afterwards, or `None` if this
+/// node is not empty.
 pub async fn cast_vote(node: &Node, vote: Vote) -> Result<Option<Vote>, String> {
     let bootstrap = timeout(LOOK_TIMEOUT, node.lock_bootstrap()).await;
     let _no_join_meanwhile = bootstrap.map_err(|_| "it is joining a cluster, or being initialized")?;

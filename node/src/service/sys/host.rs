@@ -68,7 +68,7 @@ struct StateHash {
     hash: String,
 }
 
-/// `sys/host-info`: Linux's figures under `/proc`, and how far this node's state is.
+/// Handles `sys/host-info`: reports Linux's figures from `/proc`, and how far this node has applied the log.
 pub async fn host_info(service: &Service) -> Result<Answer, Failure> {
     let data_dir = service.node().config.data_dir.clone();
     let cluster = service.node().cluster();
@@ -101,7 +101,8 @@ pub async fn host_info(service: &Service) -> Result<Answer, Failure> {
     Ok(Answer::data(&data, Shape::Envelope))
 }
 
-/// Hashes of the state at indexes that all nodes pass, to be compared with other nodes' at the same index (I2).
+/// Returns hashes of the state at indexes that all nodes pass, to be compared with those of other nodes at
+/// the same index (I2).
 fn state(cluster: &Cluster) -> AppliedState {
     let hashes = cluster.reader.state_hashes().unwrap_or_else(|error| {
         tracing::error!(%error, "the state's hashes cannot be read");
@@ -126,7 +127,7 @@ fn cpus() -> Vec<HostCpu> {
         .collect()
 }
 
-/// `/proc/meminfo` in bytes, under the names that Vault's clients know.
+/// Reads `/proc/meminfo`, in bytes and under the names that Vault's clients know.
 fn memory() -> HostMemory {
     let text = fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let bytes = |name: &str| {

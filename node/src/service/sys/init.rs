@@ -49,18 +49,24 @@ pub async fn init(service: &Service, call: &Call) -> Result<Answer, Failure> {
     if let Some(reason) = node.rejoining() {
         return Err(Failure::Rejoining(reason.to_string()));
     }
+
     let body = call.json()?;
     let automatic = node.config.seals.iter().any(|seal| !seal.is_disabled());
     let Sealing { mut parameters, peer_unseal } = sealing(body, automatic)?;
+
     let mut bootstrap = node.lock_bootstrap().await;
     check_is_new(node)?;
     super::seal_join::check_init(node)?;
-    // Only now, since it takes long and anybody may ask; and before anything is made that a refusal would leave behind.
+
+    // Parse the PGP keys only after those checks, since that takes long and anybody may ask. But do it before
+    // anything is created that a refusal would leave behind.
     let recipients = run_blocking(|| Recipients::of(body, parameters.shares, automatic, wall_clock_ms()))?;
+
     // An earlier attempt may have died after the node became a member: then its cluster is finished, not replaced.
     let cluster_id = node.tls.identity().peer().map_or_else(ClusterId::random, |peer| peer.cluster_id);
     parameters.slots = new_slots(node, cluster_id).await?;
     let (cluster, ca) = start_alone(node, &mut bootstrap, cluster_id).await?;
+
     let mut keys = seal::initialize(&parameters, *cluster_id.as_bytes(), wall_clock_ms(), &mut rand::rng())?;
     keys.config.peer_unseal = peer_unseal;
     let (root_token, txn) = first_records(node, &cluster, &keys, &ca, |_, _| Ok(Txn::default()))?;
@@ -81,12 +87,14 @@ pub async fn initialize_unattended(
     if node.tls.identity().peer().is_some_and(|peer| peer.cluster_id != cluster_id) {
         return Err(Failure::AlreadyInitialized);
     }
+
     let parameters = Parameters { shares: 0, threshold: 0, slots: new_slots(node, cluster_id).await? };
     if parameters.slots.is_empty() {
         return Err(Failure::invalid(
             "without an operator, only an automatic seal can seal a cluster: configure one",
         ));
     }
+
     let (cluster, ca) = start_alone(node, &mut bootstrap, cluster_id).await?;
     let keys = seal::initialize(&parameters, *cluster_id.as_bytes(), wall_clock_ms(), &mut rand::rng())?;
     let (root_token, txn) = first_records(node, &cluster, &keys, &ca, extra)?;
@@ -103,7 +111,8 @@ fn check_is_new(node: &Node) -> Result<(), Failure> {
     check_may_found(node).map_err(Failure::invalid)
 }
 
-/// A node that is meant to join another's cluster must not begin a second one.
+/// Refuses to found a cluster with a node that is not a voter. Such a node is meant to join another cluster,
+/// and must not begin a second one.
 pub fn check_may_found(node: &Node) -> Result<(), String> {
     if node.config.suffrage.is_voter() {
         return Ok(());
@@ -115,7 +124,8 @@ pub fn check_may_found(node: &Node) -> Result<(), String> {
     ))
 }
 
-/// A slot of each enabled seal. All must work: nobody would notice that a cluster began without one.
+/// Creates a slot for each enabled seal. All seals must work, because nobody would notice that a cluster
+/// began without one of them.
 async fn new_slots(node: &Node, cluster_id: ClusterId) -> Result<Vec<NewSlot>, Failure> {
     let mut slots = Vec::new();
     for seal in node.config.seals.iter().filter(|seal| !seal.is_disabled()) {
@@ -143,7 +153,8 @@ async fn start_alone(
 /// Commits the first records, and unseals the node if the cluster has an automatic seal.
 async fn commit(cluster: &Cluster, keys: Initialized, txn: Txn) -> Result<(), Failure> {
     hit(Point::InitRecords);
-    // The entries of the election must not use up the time of a commit whose keys would be lost with its answer.
+    // Wait for the entries of the election first, so that they do not use up the commit's time. If the commit
+    // timed out, the new keys would be lost with its answer.
     let _is_current = cluster.read_index.catch_up(Instant::now() + patience::STEP).await;
     match cluster.propose_with_retries(txn).await {
         Ok(Outcome::Applied { .. }) => {}
@@ -153,9 +164,10 @@ async fn commit(cluster: &Cluster, keys: Initialized, txn: Txn) -> Result<(), Fa
         }
     }
     hit(Point::InitCommitted);
+
     let Initialized { config, root_key, .. } = keys;
     if config.is_automatic() {
-        // Each was read back a moment ago.
+        // Each slot was read back a moment ago, which proves its seal.
         for slot in config.slots() {
             cluster.seal.proofs.note(&slot.name, Ok(slot.name.clone()));
         }
@@ -165,18 +177,19 @@ async fn commit(cluster: &Cluster, keys: Initialized, txn: Txn) -> Result<(), Fa
     Ok(())
 }
 
-/// Whom the new secrets are encrypted to, if anybody.
+/// The PGP keys that the new key shares and the root token are encrypted to, if any.
 pub struct Recipients {
     pub of_shares: Vec<Recipient>,
     pub of_root_token: Option<Recipient>,
 }
 
 impl Recipients {
-    /// Reads them from the body of `init`. A list of keys that does not apply is refused, not ignored: the
-    /// shares would be returned in clear.
+    /// Reads the recipients from the body of `init`. A list of keys that does not apply is refused, because
+    /// ignoring it would return the shares in clear.
     pub fn of(body: &Map<String, Value>, shares: u8, automatic: bool, now_ms: u64) -> Result<Self, Failure> {
         let field = match (pgp::is_given(body, "recovery_pgp_keys"), automatic) {
-            // Like `secret_shares`, it stands for the recovery keys of a cluster that unseals itself.
+            // Like `secret_shares`, `pgp_keys` also applies to the recovery keys of a cluster that unseals
+            // itself.
             (false, _) => "pgp_keys",
             (true, false) => {
                 return Err(Failure::invalid(
@@ -207,8 +220,8 @@ pub struct Sealing {
 pub fn sealing(body: &Map<String, Value>, automatic: bool) -> Result<Sealing, Failure> {
     let request = InitRequest::parse(body)?;
     let (shares, threshold) = if automatic {
-        // Not every client knows that a cluster which unseals itself has keys of another name: without any, a lost root token
-        // could never be replaced.
+        // Not every client knows that a cluster which unseals itself has recovery keys instead of key shares,
+        // so both names count. Without any keys, a lost root token could never be replaced.
         match (request.recovery_shares.get()?, request.recovery_threshold.get()?) {
             (0, 0) => (request.secret_shares.get()?, request.secret_threshold.get()?),
             given => given,
@@ -221,6 +234,7 @@ pub fn sealing(body: &Map<String, Value>, automatic: bool) -> Result<Sealing, Fa
         }
         (request.secret_shares.get()?, request.secret_threshold.get()?)
     };
+
     let wrong = |message: &str| Err(Failure::invalid(format!("invalid seal configuration: {message}")));
     match (shares, threshold) {
         (0, 0) if automatic => {}
@@ -231,6 +245,7 @@ pub fn sealing(body: &Map<String, Value>, automatic: bool) -> Result<Sealing, Fa
         (_, ..=0) => return wrong("threshold must be at least one"),
         _ => {}
     }
+
     let byte =
         |number: i64| u8::try_from(number).map_err(|_| Failure::invalid("shares must be less than 256"));
     let parameters = Parameters { shares: byte(shares)?, threshold: byte(threshold)?, slots: Vec::new() };
@@ -270,7 +285,8 @@ async fn wait_for_leadership(cluster: &Cluster) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Everything that a cluster begins with, in one transaction.
+/// Plans all records that a cluster begins with in one transaction. Returns the root token and the
+/// transaction.
 fn first_records(
     node: &Node,
     cluster: &Cluster,
@@ -287,11 +303,13 @@ fn first_records(
         txn.writes.extend(root_txn.writes);
         put_ca(ctx, ca, None, &mut txn)?;
         Registry::new(FIRST_NODE_ID).put(ctx, &mut txn)?;
+
         // Only a new cluster begins with a trash: the users of an upgraded one rely on deletion being final.
         let mut mounts = MountTable::load(ctx.view, ctx.barrier)?;
         mounts.trash_retention_s = trash::RETENTION_DEFAULT_S;
         mounts.defaults = node.config.mount_defaults;
         txn.append(mounts.into_txn(ctx)?);
+
         txn.append(RecordedJump::txn(None));
         txn.append(extra(ctx, &root_token)?);
         Ok((root_token, txn))

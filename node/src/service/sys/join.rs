@@ -35,6 +35,7 @@ pub async fn join(service: &Service, call: &Call) -> Result<Answer, Failure> {
         return Err(Failure::invalid(NO_AUTO_JOIN));
     }
     let token = (!request.token.is_empty()).then(|| JoinToken::parse(&request.token)).transpose()?;
+
     if let Some(cluster) = node.cluster()
         && is_member_of_its_cluster(node, &cluster, token.as_ref()).await?
     {
@@ -46,9 +47,11 @@ pub async fn join(service: &Service, call: &Call) -> Result<Answer, Failure> {
             "'leader_api_addr' must be the URL of a member, such as https://node1:8200",
         ));
     }
+
     let asked = request.non_voter.get()?.then_some(Suffrage::NonVoter);
     let before = std::mem::replace(&mut *node.formation.suffrage.lock(), asked);
-    // A refused request has no say in a join that waits for key shares, or is tried in the background.
+    // Restore the earlier suffrage on failure. A refused request must not affect a join that waits for key
+    // shares or is tried in the background.
     join_as_asked(node, token, request).await.inspect_err(|_| *node.formation.suffrage.lock() = before)
 }
 
@@ -65,12 +68,14 @@ async fn join_as_asked(
     if token.is_none() && node.tls.peer().is_err() {
         return super::seal_join::raft_join(node, &request).await.map(answer);
     }
+
     let token = token.ok_or_else(|| {
         Failure::invalid(
             "this node has been a member before, so it needs a join token: run 'conclave join-token' on a \
              member, and then 'conclave join' here",
         )
     })?;
+
     // In a task of its own, so that a caller that disconnects does not leave the node between two clusters.
     let node = Arc::clone(node);
     let joining = tokio::spawn(async move { join_at(&node, &request.leader_api_addr, &token).await });
@@ -87,7 +92,7 @@ async fn is_member_of_its_cluster(
     if let Some(token) = token {
         check_cluster(node, token)?;
     }
-    // It may have been removed and not have heard of that.
+    // Ask the cluster, because this node may have been removed without having heard of it.
     let proven = cluster.read_index.catch_up(Instant::now() + patience::ANSWER).await;
     match (cluster.fence.is_fenced(), proven) {
         (true, _) => Ok(false),
@@ -96,7 +101,8 @@ async fn is_member_of_its_cluster(
     }
 }
 
-/// The authority may have been renewed since the token was made.
+/// Returns whether the token pins any certificate in `ca_pem`. The CA may have been renewed since the token
+/// was made.
 fn is_pinned(ca_pem: &str, token: &JoinToken) -> bool {
     certificates_in(ca_pem).filter_map(certificate_der).any(|der| token.pins(&der))
 }
@@ -125,23 +131,28 @@ pub async fn join_at(node: &Arc<Node>, addr: &str, token: &JoinToken) -> Result<
     if node.tls.peer().is_ok() {
         check_cluster(node, token)?;
     }
-    // The key that it has kept since it was first started: should the answer be lost, even in a crash, the member
-    // knows by it that the same node asks again.
+
+    // Use the key that the node has had since its first start. If the answer is lost, even in a crash, the
+    // member recognises by this key that the same node asks again.
     let mut key = node.tls.identity().key().clone();
-    // A key that was replaced may be on other copies of its disk.
+    // But a key that the cluster has replaced may be on other copies of this node's disk, so it must not be
+    // used again.
     if node.must_join_anew.load(Ordering::Relaxed) {
         key = bootstrap.joining_key.get_or_insert(NodeKey::generate().map_err(Failure::internal)?).clone();
     }
+
     let mut request = JoinRequest::of(node, &key).map_err(Failure::internal)?;
     request.token = token.show(&request.sha256()).to_text();
     hit(Point::JoinAsk);
     let response = ask(node, addr, token, &request).await?;
     hit(Point::JoinAnswered);
+
     if !is_pinned(&response.ca, token) {
         return Err(Failure::invalid(
             "the member at leader_api_addr does not belong to the cluster that created this join token",
         ));
     }
+
     let cluster_id = response.cluster_id.parse().map_err(Failure::internal)?;
     let peer = PeerIdentity { cluster_id, node_id: response.node_id };
     let identity = Identity::member(&node.config.node_name, peer, key, response.certificate, response.ca)
@@ -152,7 +163,8 @@ pub async fn join_at(node: &Arc<Node>, addr: &str, token: &JoinToken) -> Result<
     wait_for_leader(node, &cluster).await
 }
 
-/// Waits until the leader has reached this node: before that it has nothing of the cluster but a name.
+/// Waits until the leader has reached this node. Until then, the node has nothing of the cluster but its
+/// identity.
 pub(super) async fn wait_for_leader(node: &Node, cluster: &Cluster) -> Result<(), Failure> {
     let deadline = Instant::now() + patience::STEP;
     while cluster.leader().is_none() {
@@ -178,6 +190,7 @@ async fn ask(
     let body = serde_json::to_value(request).map_err(Failure::internal)?;
     let answer =
         member_api::ask(&node.config, addr, "sys/cluster/join", tls, Some(body), patience::ADMISSION).await;
+
     let unreachable = |error: &dyn std::fmt::Display| {
         Failure::invalid(format!("the request to the member at leader_api_addr failed: {error}"))
     };

@@ -19,14 +19,14 @@ use crate::seal::Unsealed;
 
 /// Shortest interval between automatic rotations, as OpenBao has it.
 const INTERVAL_MIN: Duration = Duration::from_secs(24 * 3600);
-/// Fewest seals after which keys may rotate.
+/// The lowest value for `max_operations`, the number of encryptions after which the key rotates.
 const OPERATIONS_MIN: u64 = 1_000_000;
 
 /// When the keyring rotates by itself.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Rotation {
     pub enabled: bool,
-    /// 0: only the number of seals counts.
+    /// The age at which the key rotates. With 0, only the number of encryptions counts.
     pub interval_ms: u64,
     pub max_operations: u64,
 }
@@ -38,7 +38,7 @@ impl Default for Rotation {
 }
 
 impl Rotation {
-    /// The stored settings, with their revision.
+    /// Loads the stored settings, with their revision.
     pub fn load(ctx: &Context<'_>) -> Result<(Self, u64), Error> {
         let key = ctx.barrier.key(Kind::RotateConfig, []);
         let Some(record) = ctx.view.get(&key)? else { return Ok((Self::default(), 0)) };
@@ -58,7 +58,7 @@ impl Rotation {
         Ok(txn)
     }
 
-    /// Whether the active term has been used enough.
+    /// Returns whether the active term is old enough, or has been used often enough, to be rotated.
     pub fn is_due(&self, seals_done: u64, term_since_ms: u64, now_ms: u64) -> bool {
         let old = self.interval_ms > 0 && now_ms.saturating_sub(term_since_ms) >= self.interval_ms;
         self.enabled && (old || seals_done >= self.max_operations)

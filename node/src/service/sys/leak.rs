@@ -1,10 +1,12 @@
-//! `POST sys/leaked`: whose a credential is, what it has read and created, and on request the end of all that.
+//! `POST sys/leaked`: reports whose a credential is and what it has read and created, and on request revokes
+//! all of that.
 //!
 //! ```text
 //! the state's records  ->  end  ->  the audit logs  ->  what only they knew of  ->  end  ->  its requests
 //! ```
 //!
-//! The logs may take long, so what the state knows ends before they are searched. `node/docs/guides/leaked.md` has the answer's fields.
+//! Searching the audit logs may take long, so the credentials that the state knows are revoked first.
+//! `node/docs/guides/leaked.md` has the answer's fields.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +35,8 @@ use crate::service::answer::Answer;
 use crate::service::call::Call;
 use crate::service::{Service, plan};
 
-/// A request ends credentials for so long, and in so many transactions however long these take. Then it says how many remain.
+/// A sweep revokes credentials for this long, but runs at least `STEPS_MIN` steps however long these take.
+/// Then the answer says how many credentials remain.
 const ENDING_TIME: Duration = Duration::from_secs(10);
 const STEPS_MIN: usize = 4;
 const OWN_TOKEN: &str = "your own token is this credential or was made with it, and would be revoked before the rest: use \
@@ -50,15 +53,18 @@ struct Incident<'a> {
 
 pub async fn handle(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> Result<Answer, Failure> {
     let body = call.json()?;
-    // After a typing error in `revoke`, nobody must believe that the credential has ended.
+    // Refuse unknown fields, so that nobody who has mistyped `revoke` believes that the credential is
+    // revoked.
     if call.query.names().next().is_some() || body.keys().any(|name| name != "credential" && name != "revoke")
     {
         return Err(Failure::invalid("this request takes only credential and revoke, in its body"));
     }
     let LeakRequest { credential: pasted, revoke: revokes } = LeakRequest::parse(body)?;
+
     let incident = Incident { service, cluster, call, revokes };
     let deadline = Instant::now() + SEARCH_TIME;
     cluster.learn_format().await;
+
     let begun = plan::as_caller(cluster, call, |ctx, caller, mounts| {
         let acl = caller.identity.acl();
         acl.require(&listing_accessors())?;
@@ -74,8 +80,11 @@ pub async fn handle(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
             "this text names several credentials, and nothing was revoked: ask without revoke for their IDs, and revoke each that has leaked",
         ));
     }
+
+    // First handle the credentials that the state knows of, because the audit logs may take long.
     let (mut found, mut left) = incident.sweep(&mut leak, false).await?;
 
+    // Then follow the audit logs, and sweep again for the credentials that only they know of.
     let leads = Leads { own: leak.names(), made: leak.made_ids.clone(), ..Leads::default() };
     let (provenance, lacking) =
         audit_provenance::follow(service, cluster, leads, Instant::now() + FOLLOWING_TIME).await;
@@ -104,6 +113,7 @@ pub async fn handle(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
     if let (Some(rows), Some(issued)) = (&mut activity.has_created, &audit.issued) {
         rows.retain(|row| row.last != issued.time);
     }
+
     let status = LeakStatus {
         active: advice.is_none().then(|| now.active().next().is_some()),
         ended: left.as_ref().map(|left| ended(&found, left)),
@@ -119,6 +129,7 @@ pub async fn handle(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
         activity,
         status,
     };
+
     let mut warnings = warnings(&found, &provenance, can_end_batch && !leak.ids.is_empty());
     if revokes && plan::read_state(cluster, |ctx| restore::kept_state_warning(ctx))?.is_some() {
         warnings.push(AFTER_UNDO.to_owned());
@@ -127,13 +138,15 @@ pub async fn handle(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
 }
 
 impl Incident<'_> {
-    /// What the state has of the leak; and if that was to end, what a later view still has. `is_known`: it was a credential, even if
-    /// no record says so.
+    /// Finds the leak's credentials in the state, and revokes them if the request asks for that. Returns what
+    /// was found and, after revoking, what a later view still has. `is_known` says that the text was a
+    /// credential, even if no record shows that.
     async fn sweep(&self, leak: &mut Leak, is_known: bool) -> Result<(Extent, Option<Extent>), Failure> {
         let deadline = Instant::now() + ENDING_TIME;
         let (mut found, mut txn) = self.step(leak, is_known).await?;
         leak.learn(&found);
-        // A login with a certificate names only that certificate, not who has made it.
+        // A login with a certificate names only that certificate, and not its maker. So search again once the
+        // created credentials are known.
         if found.created.first.iter().any(|one| !one.mount.is_auth()) {
             (found, txn) = self.step(leak, is_known).await?;
             leak.learn(&found);
@@ -141,10 +154,12 @@ impl Incident<'_> {
         if !self.revokes {
             return Ok((found, None));
         }
+
         let mut steps = 0;
         loop {
             if !txn.writes.is_empty() {
-                // Whether it was applied, has conflicted or is not known: the next view shows what is left.
+                // Whether the transaction was applied, has conflicted or has an unknown outcome, the next
+                // view shows what is left.
                 match self.cluster.propose_with_retries(txn).await {
                     Ok(_) | Err(Failure::Unknown) => self.service.read_index(self.cluster).await?,
                     Err(failure) => return Err(failure),
@@ -174,7 +189,7 @@ impl Incident<'_> {
         planned.await
     }
 
-    /// What the credential and its descendants have done.
+    /// Searches the audit logs for what the credential and its descendants have done.
     async fn requests(
         &self,
         leak: &Leak,
@@ -193,6 +208,7 @@ impl Incident<'_> {
         let search = Search { query, lacking, accessors: &leak.ids | &leak.made_ids, deadline };
         let AuditQueryResponse { found, nodes, lacking, .. } =
             search.find(self.service, self.cluster, self.call).await?;
+
         let was_searched = !nodes.is_empty();
         let with_effect = |effect: &str| {
             let rows = found.summary().iter().filter(|row| row.access.effect.as_deref() == Some(effect));
@@ -209,7 +225,8 @@ impl Incident<'_> {
     }
 }
 
-/// It never repeats the text, which may be a secret of somewhere else.
+/// Returns the failure for an unknown credential. The message never repeats the pasted text, which may be a
+/// secret of another system.
 fn unknown(lacking: &Lacking) -> Failure {
     let logs = match lacking.first() {
         None => "and no audit log shows that it ever was one".to_owned(),
@@ -224,7 +241,7 @@ fn unknown(lacking: &Lacking) -> Failure {
     ))
 }
 
-/// As an assumed AWS role does.
+/// Returns whether a credential keeps working after its lease is revoked, as an assumed AWS role does.
 fn outlives_lease(found: &Found) -> bool {
     found.kind.name == LEASE.name && found.credential.description.starts_with(ONLY_THE_LEASE)
 }
@@ -239,7 +256,7 @@ fn describe(ctx: &Context<'_>, found: &Found) -> LeakedCredential {
     }
 }
 
-/// By type, how many worked before and no longer do.
+/// Counts, by type, the credentials that worked before and no longer do.
 fn ended(before: &Extent, after: &Extent) -> CredentialCounts {
     let [mut ended, left] = [before, after].map(|extent| {
         let mut counts = extent.created.counts.clone();
@@ -262,13 +279,16 @@ fn warnings(found: &Extent, provenance: &Provenance, ends_batch_tokens: bool) ->
             found.without_maker
         ));
     }
+
     let lasting = found.created.first.iter().filter(|one| outlives_lease(one)).count();
     if lasting > 0 {
         warnings.push(format!(
             "Credentials that it got work until they expire, even after their leases are revoked: {lasting}"
         ));
     }
-    // A credential with a maker is no older than makers are, so all its batch tokens name it.
+
+    // A credential with a recorded maker was issued by a release that records makers, so all its batch tokens
+    // name it.
     let is_recent = found.own.iter().any(|own| !own.credential.maker.is_unknown());
     if !(ends_batch_tokens && is_recent) && i128::from(provenance.batch_until_ns) > wall_clock_ns() {
         let until = conclave_kernel::finding::shown(provenance.batch_until_ns.unsigned_abs() / 1_000_000);
@@ -278,6 +298,7 @@ fn warnings(found: &Extent, provenance: &Provenance, ends_batch_tokens: bool) ->
              replace the root key, which invalidates all batch tokens"
         ));
     }
+
     if found.created.counts.contains_key(LEASE.name)
         || found.own.iter().any(|own| own.kind.name == LEASE.name)
     {

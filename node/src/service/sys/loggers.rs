@@ -17,10 +17,10 @@ pub struct LevelRequest {
     level: Option<String>,
 }
 
-/// By the logger's name.
+/// The log levels, by the logger's name.
 pub type Levels = BTreeMap<String, String>;
 
-/// `name` is empty for all loggers.
+/// Reads, sets or resets the level of the logger `name`, or of all loggers if `name` is empty.
 pub fn answer(call: &Call, name: &str) -> Result<Answer, Failure> {
     let name = Some(name).filter(|name| !name.is_empty());
     let levels = loggers::levels();
@@ -30,6 +30,7 @@ pub fn answer(call: &Call, name: &str) -> Result<Answer, Failure> {
         let names = levels.map(|(name, _)| name).join(", ");
         return Err(Failure::invalid(format!("logger not found: the loggers are {names}")));
     }
+
     let level = match call.operation {
         Operation::Write => {
             let level = LevelRequest::parse(call.json()?)?.level.as_deref().and_then(level_of);
@@ -38,7 +39,8 @@ pub fn answer(call: &Call, name: &str) -> Result<Answer, Failure> {
         Operation::Delete => None,
         _ => return Ok(Answer::data(&meant, Shape::Envelope)),
     };
-    // Before the change, which may silence this line.
+
+    // Log this before the change, which may silence the line.
     let to = level.map_or_else(|| "configured".to_owned(), |level| level.to_string());
     tracing::warn!(request_id = %call.request_id, logger = name.unwrap_or("all"), to, "a client sets the log's level");
     loggers::set(name, level);

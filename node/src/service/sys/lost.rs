@@ -42,7 +42,8 @@ use crate::service::{Service, access, plan, queueing};
 
 /// How long a member may take to open or delete its folders.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(25);
-/// Tells restores that a backup is outside this history. Its true number may be this epoch's, if two zones were promoted apart.
+/// An epoch number that tells restores that a backup is outside this history. The backup's true number may
+/// equal this epoch's, if two zones were promoted independently.
 const NO_EPOCH: u64 = epoch::NUMBER_MAX + 1;
 
 const LOG_IS_SHORT: &str = "The old site's log does not reach back to the cut. So some times are unknown, and the list may lack \
@@ -50,7 +51,7 @@ const LOG_IS_SHORT: &str = "The old site's log does not reach back to the cut. S
 const RESTORED_THERE: &str =
     "The old site has restored a backup after the cut, so the list may have too much or too little";
 
-/// The folders of all members, the most advanced first.
+/// Lists the set-aside folders of all members, the most advanced first.
 pub async fn overview(service: &Arc<Service>, cluster: &Cluster) -> Result<Answer, Failure> {
     let mut folders = Vec::new();
     let mut unanswered = Vec::new();
@@ -67,7 +68,8 @@ pub async fn overview(service: &Arc<Service>, cluster: &Cluster) -> Result<Answe
             Err(error) => unanswered.push(UnansweredMember { node, error }),
         }
     }
-    // Of equal ones this node's comes first, since the client is known to reach it.
+
+    // Among equally advanced folders, this node's comes first, since the client is known to reach this node.
     folders.sort_by_key(|folder: &LostFolder| {
         let last = folder.summary.extent.as_ref().map(|extent| (extent.last_term, extent.last_index));
         std::cmp::Reverse((last, folder.node == service.node_name()))
@@ -75,7 +77,7 @@ pub async fn overview(service: &Arc<Service>, cluster: &Cluster) -> Result<Answe
     Ok(Answer::data(&LostFolders { folders, unanswered }, Shape::Envelope))
 }
 
-/// This node's part of the overview.
+/// Returns this node's part of the overview.
 pub fn folders_here(data_dir: &Path) -> Result<Value, Failure> {
     let describe = |folder: String| match Folder::open(data_dir, &folder) {
         Ok(opened) => LostFolderSummary { folder, extent: Some(opened.extent()), error: None },
@@ -111,6 +113,7 @@ pub fn delete_here(data_dir: &Path, name: &str) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Lists the changes that the old site made after the cut, as far as the caller may see them.
 pub async fn changes(
     service: &Service,
     cluster: &Cluster,
@@ -127,6 +130,7 @@ pub async fn changes(
             [listing_accessors(), Right::new(Operation::Write, "sys/leaked").with_sudo(true)]
                 .iter()
                 .all(|right| caller.acl().could(right));
+
         let mut counts = BTreeMap::<String, u64>::new();
         let mut hidden = 0;
         let compare = |view: &dyn View| {
@@ -154,10 +158,11 @@ pub async fn changes(
                 }
                 let count = counts.entry(loss.category.name().to_owned()).or_default();
                 *count += 1;
-                // The count tells apart changes with one path.
+                // The count keeps the sort keys of several changes to one path apart.
                 page.add(format!("{} {} {count}", loss.category as u8, loss.path), || loss.described());
             })
         };
+
         // A node that was behind lacks records without having deleted them.
         if folder.index > folder.cut_index {
             folder.view(compare)?;
@@ -165,6 +170,7 @@ pub async fn changes(
         let Rows { rows: changes, total, next } = page.into_rows();
         Ok((LostChanges { changes, total, next, counts, hidden }, has_all_deletions))
     });
+
     let (data, has_all_deletions) = listed.await?;
     let warnings =
         [(!has_all_deletions, LOG_IS_SHORT), (folder.marker.revision > folder.cut_index, RESTORED_THERE)];
@@ -173,7 +179,7 @@ pub async fn changes(
     Ok(Answer::of(Reply { warnings, ..Reply::of(&data) }, Shape::Envelope, None))
 }
 
-/// Up to `count` of a folder's revocations that this node's state lacks.
+/// Returns up to `count` of a folder's revocations that this node's state lacks.
 pub async fn revocations(
     service: &Service,
     cluster: &Cluster,
@@ -183,10 +189,12 @@ pub async fn revocations(
     let (folder, barrier) = open(service, cluster, name).await?;
     let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
     let mut found = Vec::new();
-    // Behind the cut, or after a restore, a missing record is no revocation.
+    // If the folder has nothing beyond the cut, or was restored after it, a missing record does not mean a
+    // revocation.
     if folder.index <= folder.cut_index || folder.marker.revision > folder.cut_index {
         return Ok(found);
     }
+
     let mut compare = |view: &dyn View, present: &Context<'_>| {
         let (cut, _) = folder.cut()?;
         let old = &Context {
@@ -215,11 +223,13 @@ fn comparison<'a, 'o, 'p>(
     Comparison { old, present, cut, types: RECORD_TYPES, methods: METHODS, describe_secret }
 }
 
-/// A backup of the old site's records under this cluster's keys and seals, so that it restores here like any other.
+/// Answers with a backup of the old site's records under this cluster's keys and seals, so that it restores
+/// here like any other backup.
 pub async fn save(service: &Service, cluster: &Cluster, call: &Call, name: &str) -> Result<Answer, Failure> {
     // A rule for `sys/cluster/*` must not give out all records.
     let backups = Right::new(Operation::Read, "sys/storage/raft/snapshot");
     plan::as_caller(cluster, call, |_, caller, _| caller.identity.acl().require(&backups)).await?;
+
     let (folder, old_barrier) = open(service, cluster, name).await?;
     let draft = move || {
         let moment = Moment { epoch: NO_EPOCH, index: folder.index, time_ms: folder.time_ms };
@@ -242,11 +252,13 @@ pub async fn save(service: &Service, cluster: &Cluster, call: &Call, name: &str)
     let draft =
         long_read::run(&cluster.queues, Resource::LongReads, queueing::caller_of(cluster, call), draft)
             .await?;
-    // Its index is none of this history.
+
+    // The backup's log index does not belong to this history, so the answer has none.
     Ok(Answer { index: None, ..snapshot::answer_with(draft)? })
 }
 
-/// Both sites may have added a term of one number to the keyring. What the old site's has encrypted is encrypted again.
+/// Copies the old site's records and this cluster's keys into a backup. Both sites may have added a key term
+/// with the same number, so records that the old site's term has encrypted are encrypted again.
 fn copy(
     (old, old_barrier): (&dyn View, &Barrier),
     (present, barrier): (&dyn View, &Barrier),
@@ -259,6 +271,7 @@ fn copy(
             Some(Backup::Keys) => present.cursor(),
             _ => continue,
         };
+
         let mut from = vec![kind];
         while let Some((key, mut record)) =
             cursor.seek(&from).map_err(io::Error::other)?.filter(|(key, _)| key[0] == kind)
@@ -277,11 +290,12 @@ fn copy(
     Ok(())
 }
 
-/// A folder with its own keys.
+/// Opens a folder, and a barrier with the folder's own keys.
 async fn open(service: &Service, cluster: &Cluster, name: &str) -> Result<(Folder, Barrier), Failure> {
     let folder = run_blocking(|| Folder::open(&service.node().config.data_dir, name))?;
     cluster.refresh_keys()?;
     let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
+
     let cluster_id = unsealed.barrier.cluster_id();
     let config = folder.view(seal::load_config)?.filter(|(config, _)| config.cluster_id == *cluster_id);
     let (Some((config, _)), Some(wrapped)) =
@@ -291,6 +305,7 @@ async fn open(service: &Service, cluster: &Cluster, name: &str) -> Result<(Folde
             "the data that was set aside has no keys in common with this cluster: one of the sites has restored another cluster's backup",
         ));
     };
+
     let keyring = match unsealed.barrier.keyring().unwrap_related(
         &unsealed.root_key,
         cluster_id,

@@ -38,12 +38,12 @@ use crate::version;
 pub const CHANGE_WAIT: Duration = Duration::from_secs(45);
 /// How long a leader that steps down waits for its last write. Its own disk may be the one that hangs.
 const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a removed node may take to notice that it is none any more, before the removal is answered.
+/// How long the answer to a removal waits for the removed node to notice that it is no longer a member.
 const FENCE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a join token lives when the caller does not say.
 const JOIN_TOKEN_TTL_MS: u64 = 10 * 60 * 1000;
 
-/// The cluster's authority, from the state.
+/// Loads the cluster's certificate authority from the state.
 pub fn load_ca(cluster: &Cluster, ctx: &Context<'_>) -> Result<Authorities, Failure> {
     let missing = || Failure::Rule(Error::Corrupt("the cluster's certificate authority".to_owned()));
     let key = ctx.barrier.key(Kind::ClusterCa, []);
@@ -78,6 +78,7 @@ pub fn plan_join_token(
         Some(name) => Some(cluster.find_member(name).ok_or_else(JoinTokenRequest::unknown_member)?.node.name),
         None => None,
     };
+
     let ca = cluster.ca_certificate_der().map_err(Failure::internal)?;
     let (token, mut txn) = join_token::plan_create(ctx, &ca, ttl_ms)?;
     let expires_ms = ctx.now_ms + ttl_ms;
@@ -87,6 +88,7 @@ pub fn plan_join_token(
         txn.preconditions.extend(changed.preconditions);
         registry.put(ctx, &mut txn)?;
     }
+
     let data = NewJoinToken {
         token: token.to_text().expose().clone().into(),
         ttl: ttl_ms / 1000,
@@ -104,10 +106,11 @@ pub async fn remove_peer(cluster: &Arc<Cluster>, call: &Call) -> Result<Answer, 
     if name.is_empty() {
         return Err(Failure::invalid("no server id provided").into());
     }
+
     let _no_admission_meanwhile = cluster.admitting.lock().await;
     let Some(member) = cluster.find_member(name) else {
         admission::revoke(cluster, name).await?;
-        // As with Vault, removing a node that is no member is done already.
+        // As in Vault, removing a node that is not a member succeeds.
         return Ok(Answer::unchanged(call));
     };
     remove(cluster, &member).await?;
@@ -120,7 +123,8 @@ pub async fn remove(cluster: &Arc<Cluster>, member: &Member) -> Result<(), Attem
     // The leader hands over first, and the next leader removes it: no write waits for an election.
     cluster.membership.remove_after(node_id, admission::revoke(cluster, &member.node.name)).await?;
     tracing::info!(node_id, "removed a node");
-    // Otherwise the node would serve stale reads until it notices by itself, within a second.
+
+    // Tell the node, which would otherwise serve stale reads for up to a second until it notices by itself.
     let notified =
         cluster.peers.check_membership(node_id, &member.node, Instant::now() + FENCE_TIMEOUT).await;
     if let Err(error) = notified {
@@ -154,16 +158,19 @@ pub async fn leave(service: &Arc<Service>, call: &Call) -> Result<Answer, Failur
         results: Default::default(),
         trace: None,
     };
+
     let answer = Box::pin(service.answer(&mut request)).await;
     if answer.status != 204 {
         return Ok(answer);
     }
+
     let still_member = cluster.find_member(&own.name).is_some_and(|member| member.node_id != cluster.node_id);
     if still_member {
         return Err(Failure::Internal(
             "another node has this node's name: remove one of them manually".to_owned(),
         ));
     }
+
     // Fence at once, without waiting for the other members' refusals.
     cluster.fence.fence();
     crate::node::forget_cluster(node).map_err(Failure::internal)?;
@@ -171,8 +178,8 @@ pub async fn leave(service: &Arc<Service>, call: &Call) -> Result<Answer, Failur
     Ok(answer)
 }
 
-/// This node's identity and the address of its cluster port, for members that moved and look for the others. None of them
-/// believes it before the node has proven itself there.
+/// Returns this node's ID and the address of its cluster port, for members that have moved and look for the
+/// others. They do not trust the answer before the node has proven itself at that port.
 pub fn address(service: &Service) -> Result<Answer, Failure> {
     let node = service.node();
     let peer = node.tls.peer().map_err(|_| Failure::NotInitialized)?;
@@ -190,7 +197,9 @@ pub async fn step_down(cluster: &Arc<Cluster>) -> Result<Answer, AttemptError> {
             Failure::invalid("this is the cluster's only node: no other node can become the leader").into()
         );
     }
-    // A node whose disk has hung since the last write falls behind by this one, and is not chosen.
+
+    // Commit an empty write first. A node whose disk has hung since the last write then falls behind, and is
+    // not chosen.
     let _any_outcome =
         cluster.propose_stored_until(Txn::default(), Instant::now() + LAST_WRITE_TIMEOUT).await;
     cluster.membership.transfer_leadership().await?;
@@ -215,7 +224,8 @@ impl From<MembershipError> for AttemptError {
     }
 }
 
-/// A request for a change that has run out of time must not look refused while a change is in the log.
+/// Reports a timeout as "pending" if a membership change is in the log. The change may still commit, so the
+/// request must not look refused.
 pub fn or_pending(cluster: &Cluster, failure: Failure) -> Failure {
     match cluster.membership.pending_text().filter(|_| failure.bound() == Some("time")) {
         Some(change) => Failure::Pending(MembershipError::Pending(change).to_string()),
@@ -223,7 +233,8 @@ pub fn or_pending(cluster: &Cluster, failure: Failure) -> Failure {
     }
 }
 
-/// The members, with no leader if this node is cut off: the one that it knew may lead no more.
+/// Returns the members. If this node is cut off, none is shown as leader, because the leader that it knew may
+/// no longer lead.
 fn members_now(cluster: &Cluster) -> Vec<Member> {
     let mut members = cluster.members();
     if cluster.is_cut_off() {
@@ -235,7 +246,7 @@ fn members_now(cluster: &Cluster) -> Vec<Member> {
     members
 }
 
-/// `sys/storage/raft/configuration`.
+/// Handles `sys/storage/raft/configuration`.
 pub fn raft_configuration(cluster: &Cluster) -> RaftConfiguration {
     let server = |member: Member| RaftPeer {
         node_id: member.node.name,
@@ -248,7 +259,7 @@ pub fn raft_configuration(cluster: &Cluster) -> RaftConfiguration {
     RaftConfiguration { config: RaftPeers { servers, index: 0 } }
 }
 
-/// `sys/ha-status`.
+/// Handles `sys/ha-status`.
 pub fn ha_status(cluster: &Cluster) -> HaStatus {
     let node = |member: Member| {
         let contact = cluster.contacts.of(member.node_id);
@@ -275,7 +286,8 @@ pub(super) fn zone_of(member: &Member) -> Option<String> {
     Some(member.node.zone.clone()).filter(|zone| !zone.is_empty())
 }
 
-/// `sys/cluster/members`: as `raft/configuration`, with the figures that operators need first.
+/// Handles `sys/cluster/members`, which is like `raft/configuration` but adds the figures that operators need
+/// first.
 pub fn members(cluster: &Cluster) -> ClusterMembers {
     let describe = |member: Member| {
         let contact = cluster.contacts.of(member.node_id);
@@ -289,7 +301,9 @@ pub fn members(cluster: &Cluster) -> ClusterMembers {
             }
             _ => (None, None),
         };
-        // Whether it is sealed is known from a later moment. A node that is unsealed is initialized too.
+
+        // `sealed` is more recent than the reasons, so drop the reasons that it contradicts. An unsealed node
+        // is also initialized.
         let reasons = reasons.map(|mut reasons| {
             let outdated = [Problem::Sealed.code(), Problem::NotInitialized.code()];
             reasons.retain(|why| !outdated.contains(&why.code.as_str()) || sealed == Some(true));
@@ -299,6 +313,7 @@ pub fn members(cluster: &Cluster) -> ClusterMembers {
         let reasons = reasons.into_iter().flatten();
         let reasons: Vec<_> =
             reasons.map(|why| NodeProblem { code: why.code, message: why.message }).collect();
+
         let ms = |took: Duration| took.as_micros() as f64 / 1000.0;
         let round_trips = cluster.round_trips_of(member.node_id).into_iter();
         let round_trips = round_trips.map(|(name, took)| (name, ms(took))).collect();
@@ -307,6 +322,7 @@ pub fn members(cluster: &Cluster) -> ClusterMembers {
             warnings.map(|why| NodeProblem { code: why.code.to_owned(), message: why.message }).collect();
         let pending = cluster.membership.pending().filter(|(node_id, _)| *node_id == member.node_id);
         let lag = cluster.lag_of(member.node_id);
+
         ClusterMember {
             id: member.node.name.clone(),
             raft_id: member.node_id,
@@ -332,11 +348,12 @@ pub fn members(cluster: &Cluster) -> ClusterMembers {
             round_trip_ms: round_trips,
         }
     };
+
     let members: Vec<_> = members_now(cluster).into_iter().map(describe).collect();
     ClusterMembers { members, zones: cluster.zones() }
 }
 
-/// When a member was heard from last, by the cluster's time, in whole seconds.
+/// Returns when a member was last heard from, by the cluster's time, in whole seconds.
 fn time_of(cluster: &Cluster, contact: &Contact) -> String {
     let now_s = cluster.now_ms() / 1000;
     time_text(now_s.saturating_sub(contact.last.elapsed().as_secs()) * 1000)

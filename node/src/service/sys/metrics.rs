@@ -45,7 +45,8 @@ struct MetricSample {
     labels: BTreeMap<String, String>,
 }
 
-/// Answers a request for the metrics that was let in, with its records if it is to leave any.
+/// Answers a request for the metrics that has passed the rate limits, and audits it unless the metrics need
+/// no token.
 pub async fn answer(
     service: &Arc<Service>,
     lookup: &Result<&'static Route, Failure>,
@@ -55,11 +56,14 @@ pub async fn answer(
         return render_answer(service, call, without_callers)
             .unwrap_or_else(|failure| Answer::failure(&failure));
     }
+
     call.trace = service.trace(lookup).await;
     let answer = service.recorded(lookup, call).await;
     if answer.status < 500 {
         return answer;
     }
+
+    // This node could not check or record the caller, so it serves only its health metrics.
     let filter = |text: &str| metrics::public_only(text);
     render_answer(service, call, filter).unwrap_or_else(|failure| Answer::failure(&failure))
 }
@@ -68,7 +72,7 @@ fn without_callers(text: &str) -> String {
     text.split_inclusive('\n').filter(|line| !line.contains(metrics::HEAVY_CALLER)).collect()
 }
 
-/// All metrics, for clients that may read them.
+/// Answers with all metrics, for clients that may read them.
 ///
 /// # Errors
 /// There is no such format.
@@ -76,7 +80,7 @@ pub fn all(service: &Service, call: &Call) -> Result<Answer, Failure> {
     render_answer(service, call, str::to_owned)
 }
 
-/// Prometheus text, or a JSON form of the same for clients that ask for none.
+/// Renders the metrics as Prometheus text, or as JSON for clients that name no format.
 fn render_answer(service: &Service, call: &Call, filter: impl Fn(&str) -> String) -> Result<Answer, Failure> {
     let node = service.node();
     gauges::observe(node);
@@ -92,7 +96,7 @@ fn render_answer(service: &Service, call: &Call, filter: impl Fn(&str) -> String
     }
 }
 
-/// All stand under Vault's key for gauges.
+/// Converts Prometheus text into Vault's JSON form. All samples are listed as gauges.
 fn samples_in(text: &str) -> Metrics {
     let gauges: Vec<_> = text
         .lines()

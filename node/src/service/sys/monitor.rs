@@ -20,7 +20,7 @@ use crate::service::{Answer, Call, Service, plan};
 /// How often it is checked that the caller may still read the log.
 const RIGHTS_CHECKED_EVERY: Duration = Duration::from_secs(1);
 
-/// Answers with the lines from now on, for as long as the caller reads them and may.
+/// Streams the log lines from now on, for as long as the caller reads them and is allowed to.
 pub fn stream(service: &Service, call: &Call) -> Result<Answer, Failure> {
     let query = MonitorQuery::parse(&call.query.first_fields())?;
     let level = if query.log_level.is_empty() { "info" } else { &query.log_level };
@@ -31,16 +31,20 @@ pub fn stream(service: &Service, call: &Call) -> Result<Answer, Failure> {
         "json" => LogFormat::Json,
         _ => return Err(Failure::invalid("log_format must be standard or json")),
     };
+
+    // Keep a copy of the request, to check the caller's rights again while the stream runs.
     let mut kept =
         Call::new(Operation::Read, call.path.clone(), call.query.clone(), call.request_id.clone())?;
     kept.headers.token = call.headers.token.clone();
     kept.client = call.client;
     let cluster = service.cluster()?;
     let stale_max = service.node().config.stale_max;
+
     let monitor = Monitor::open(level, format).ok_or_else(|| {
         Failure::Overloaded(format!("this node has {MONITORS_MAX} monitors already: end one of them"))
     })?;
     tracing::info!(request_id = %call.request_id, %level, "a client monitors the log");
+
     let (sender, lines) = mpsc::channel(1);
     tokio::spawn(async move {
         tokio::select! {
@@ -49,6 +53,7 @@ pub fn stream(service: &Service, call: &Call) -> Result<Answer, Failure> {
             () = rights_end(cluster, kept, stale_max) => {}
         }
     });
+
     let content_type = "text/plain; charset=utf-8".into();
     Ok(Answer { body: Body::Stream(lines), content_type, ..Answer::new(200, Bytes::new()) })
 }
@@ -61,7 +66,7 @@ async fn forward(mut monitor: Monitor, sender: &mpsc::Sender<io::Result<Bytes>>)
     }
 }
 
-/// Returns when the caller has lost the right, or this node cannot tell any more.
+/// Returns once the caller has lost the right to read the log, or this node can no longer tell.
 async fn rights_end(cluster: Arc<Cluster>, call: Call, stale_max: Duration) {
     loop {
         tokio::time::sleep(RIGHTS_CHECKED_EVERY).await;

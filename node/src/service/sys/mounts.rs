@@ -32,12 +32,13 @@ pub struct PublicMount {
     options: Option<Option<BTreeMap<String, String>>>,
 }
 
-/// The mounts that are listed for callers without a token, with few details.
+/// Returns the mounts that are listed for callers without a token, with few details.
 pub fn visible_to_all(table: &MountTable, query: &Query) -> Result<VisibleMounts<PublicMount>, Error> {
     let wants_userpass = VisibleQuery::parse(&query.first_fields())?.userpass == "true";
     let secret = public(mount::list_engines(table, Mount::is_listed_for_all));
     let mut auth = public(mount::list_auth(table, Mount::is_listed_for_all));
-    // Anybody can find that out by trying to log in there.
+
+    // Listing this mount reveals nothing, since anybody can find it by trying to log in there.
     let is_usual =
         |mount: &&Mount| mount.path() == "auth/userpass/" && mount.record.listing_visibility.is_empty();
     if wants_userpass && let Some(mount) = table.iter().find(is_usual) {
@@ -56,30 +57,28 @@ fn public(mounts: Mounts) -> BTreeMap<String, PublicMount> {
     mounts.into_iter().map(|(path, mount)| (path, reduce(mount))).collect()
 }
 
-/// The mounts in which the caller's policies reach anything.
+/// Returns the mounts that are listed for all, or in which the caller's policies reach anything.
 pub fn visible(table: &MountTable, caller: &Caller) -> VisibleMounts<MountInfo> {
     let is_seen = |mount: &Mount| mount.is_listed_for_all() || reaches(caller, mount);
     VisibleMounts { auth: mount::list_auth(table, is_seen), secret: mount::list_engines(table, is_seen) }
 }
 
-/// The mount that serves `path`, if there may be something for the caller in it; clients ask this before each secret, to
-/// learn the mount's version.
+/// Returns the mount that serves `path`, if the caller's policies may reach something in it. Clients ask this
+/// before each secret, to learn the mount's version.
 pub fn serving(table: &MountTable, caller: &Caller, path: &str) -> Result<Reply, Failure> {
     let reply = mount::ui_mount(table, path, |mount| reaches(caller, mount));
     reply.ok_or_else(|| Failure::NoMountToSee { path: path.to_owned(), advice: None })
 }
 
-/// `sys/mounts/PATH/tune`.
-///
-/// # Errors
-/// As the table's rules say.
+/// Handles `sys/mounts/PATH/tune`. The rules of the mount table decide which requests fail.
 pub(in crate::service) fn tune(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
     let &Permitted { permit, caller, mounts, captured, fields, .. } = request;
     let path = path_to_tune(mounts, &caller.identity, captured, fields)?;
     mount::tune(ctx, permit, mounts, path, fields)
 }
 
-/// Terraform's provider tunes a `gcp` login mount at the path of its `config`. That needs the right at the mount's own path too.
+/// Returns the path of the mount to tune. Terraform's provider tunes a `gcp` login mount at the path of its
+/// `config`, which needs the right at the mount's own path too.
 fn path_to_tune<'p>(
     table: &MountTable,
     identity: &Identity,

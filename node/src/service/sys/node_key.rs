@@ -37,12 +37,13 @@ impl KeySettings {
     }
 }
 
-/// Whether this node's certificate ends soon, or lacks a name.
+/// Returns whether this node's certificate must be renewed: it expires soon, is not valid yet, or lacks a
+/// name.
 pub fn is_certificate_due(node: &Node, cluster: &Cluster) -> bool {
     let identity = node.tls.identity();
     let now = members_time(cluster);
     identity.renew_at().is_ok_and(|at| at <= now)
-        // It was issued while the clocks were ahead.
+        // The certificate was issued while the clocks were ahead.
         || identity.validity().is_ok_and(|(from, _)| now < from)
         || identity.covers(&node.certificate_names()).is_ok_and(|covers| !covers)
 }
@@ -53,14 +54,17 @@ pub async fn refresh(node: &Node, cluster: &Cluster) -> Result<(), Failure> {
     let names = node.certificate_names();
     let new_terms =
         || next_origin(node, cluster).map(|origin| terms(cluster, cluster.node_id, &names, Some(origin)));
+
     if node.tls.lacks_peer_key() {
-        // Only to reach the leader. It is not pinned, since neither the time nor the state may be current.
+        // This key only serves to reach the leader. It is not pinned, since this node's time and state may be
+        // outdated.
         let credential = KeySettings::load(cluster)?
             .authorities
             .peer_credential(new_terms()?, true)
             .map_err(Failure::internal)?;
         node.tls.replace(node.tls.identity().with_peer_credential(credential)).map_err(Failure::internal)?;
     }
+
     if is_key_due(node, cluster)? {
         catch_up(cluster).await?;
         let KeySettings { authorities, is_strict } = KeySettings::load(cluster)?;
@@ -70,6 +74,7 @@ pub async fn refresh(node: &Node, cluster: &Cluster) -> Result<(), Failure> {
             .map_err(|error| Failure::Overloaded(error.to_string()))?;
         tracing::info!("replaced this node's key");
     }
+
     have_pinned(node, cluster).await
 }
 
@@ -78,7 +83,7 @@ pub async fn catch_up(cluster: &Cluster) -> Result<(), Failure> {
     proven.map(drop).map_err(|_| Failure::NoLeader { waited: TIMEOUT })
 }
 
-/// That of the key on disk.
+/// Returns the origin of the key on disk.
 fn saved_origin(node: &Node) -> Result<KeyOrigin, Failure> {
     Ok(KeyPin::of_pem(node.tls.identity().certificate_pem()).map_err(Failure::internal)?.origin)
 }
@@ -98,7 +103,8 @@ fn is_key_due(node: &Node, cluster: &Cluster) -> Result<bool, Failure> {
         || is_certificate_due(node, cluster))
 }
 
-/// Also for a sealed node, which may have crashed between saving and pinning.
+/// Has the leader pin this node's saved key, unless it is pinned already. This also works at a sealed node,
+/// which may have crashed between saving and pinning.
 pub async fn have_pinned(node: &Node, cluster: &Cluster) -> Result<(), Failure> {
     let Some(own) = node.tls.identity().peer_credential() else { return Ok(()) };
     let key = KeyPin::of_pem(&own.certificate_pem).map_err(Failure::internal)?;
@@ -106,6 +112,7 @@ pub async fn have_pinned(node: &Node, cluster: &Cluster) -> Result<(), Failure> 
     if is_pinned() || key.origin == KeyOrigin::default() || key.origin != saved_origin(node)? {
         return Ok(());
     }
+
     catch_up(cluster).await?;
     match cluster.leader().filter(|leader| *leader != cluster.node_id) {
         None => pin(node, cluster, &own.certificate_pem).await,
@@ -119,7 +126,7 @@ pub async fn have_pinned(node: &Node, cluster: &Cluster) -> Result<(), Failure> 
     }
 }
 
-/// The leader's part. The certificate is the proof, so any member may bring it.
+/// Pins a member's key at the leader. The certificate is the proof, so any member may bring it.
 pub async fn pin(node: &Node, cluster: &Cluster, certificate_pem: &str) -> Result<(), Failure> {
     let certificate = certificate_der(certificate_pem).unwrap_or_default().into();
     let holder = node.tls.verify_peer(&certificate).map_err(invalid)?;
@@ -127,6 +134,7 @@ pub async fn pin(node: &Node, cluster: &Cluster, certificate_pem: &str) -> Resul
     if key.origin == KeyOrigin::default() {
         return Err(Failure::invalid("only a key that an unsealed node has made is pinned"));
     }
+
     cluster
         .membership
         .pin_key(holder.node_id, key)
@@ -146,6 +154,7 @@ pub fn sign(
     if pin.is_some_and(|pin| !pin.is_for(&public_key)) || authorities.trusts_both() {
         return Err(Failure::invalid("this key is not renewed: unseal the node, which then makes another"));
     }
+
     let terms = terms(cluster, peer, &request.names, pin.map(|pin| pin.origin));
     let certificate_pem = authorities
         .issuer_for_peers()
@@ -161,13 +170,15 @@ fn terms<'a>(
     origin: Option<KeyOrigin>,
 ) -> Terms<'a> {
     let now = members_time(cluster);
-    // If all clocks are wrong, it must still be valid when they are set right: a sealed node cannot renew it.
+    // If all clocks are wrong, the certificate must still be valid once they are corrected, because a sealed
+    // node cannot renew it.
     let cluster_time = SystemTime::UNIX_EPOCH + Duration::from_millis(cluster.now_ms());
     let apart = now.duration_since(cluster_time).unwrap_or_else(|behind| behind.duration());
     Terms { node_id, api_names, from: now.min(cluster_time), validity: NODE_VALIDITY + apart, origin }
 }
 
-/// By the members' clocks: if this node's own is wrong, clients would refuse its certificates.
+/// Returns the time by the members' clocks. If this node's own clock is wrong, clients would refuse
+/// certificates that are dated by it.
 fn members_time(cluster: &Cluster) -> SystemTime {
     let ahead_ms = cluster.contacts.clock_ahead_ms();
     let off = Duration::from_millis(ahead_ms.unsigned_abs());

@@ -32,6 +32,7 @@ pub async fn answer(
     if planned.status != 200 || call.is_relayed() || !OffboardRequest::parse(call.json()?)?.to_rotate {
         return Ok(planned);
     }
+
     let index = planned.index;
     let (mut report, mut warnings) = run_blocking(|| decode::<OffboardReport>(planned))?;
     let mut reads = Vec::new();
@@ -42,13 +43,14 @@ pub async fn answer(
             warnings.push(READS_INCOMPLETE.to_owned());
         }
     }
+
     Ok(run_blocking(move || {
         report.to_rotate = Some(report.exposures(&reads));
         Answer { index, ..Answer::of(Reply { warnings, ..Reply::of(&report) }, Shape::Envelope, None) }
     }))
 }
 
-/// Returns whether the logs were searched in full.
+/// Runs `queries` and adds their rows to `reads`. Returns whether the audit logs were searched in full.
 async fn collect_reads(
     service: &Arc<Service>,
     call: &Call,
@@ -68,7 +70,8 @@ async fn collect_reads(
     is_complete
 }
 
-/// It is a request of the caller's, so policies, rate limits and the audit log treat it like any other search.
+/// Searches the audit logs with a request in the caller's name, so that policies, rate limits and the audit
+/// log treat it like any other search.
 async fn search(
     service: &Arc<Service>,
     call: &Call,
@@ -81,17 +84,20 @@ async fn search(
     search.client = call.client;
     search.certificates = call.certificates.clone();
     search.body = query.to_body().to_string().into();
-    // Refusals raise alerts, and the caller has tried nothing that is forbidden.
+
+    // Check the rights first, without a request: a refusal would raise alerts, though the caller has tried
+    // nothing forbidden.
     let cluster = service.cluster()?;
     if !service.is_allowed(&cluster, &search).await {
         return Err(Error::Denied.into());
     }
+
     let answer = service.answer(&mut search).await;
     let (response, _warnings) = run_blocking(|| decode(answer))?;
     Ok(response)
 }
 
-/// The data and the warnings.
+/// Returns the data and the warnings of an answer.
 fn decode<T: Response>(answer: Answer) -> Result<(T, Vec<String>), Failure> {
     let reply = answer.into_reply()?;
     let data = reply.data.as_deref().map_or(&[][..], Vec::as_slice);

@@ -12,7 +12,7 @@ use super::catalog::{Row, mount_rows, server_rows};
 use crate::failure::Failure;
 use crate::registry::{ENGINES, METHODS};
 
-/// How a path that is asked about stands to a template.
+/// How a path that is asked about matches a template.
 #[derive(PartialEq, Eq)]
 enum Fit {
     Is,
@@ -20,7 +20,8 @@ enum Fit {
     Begins,
 }
 
-/// The operations at `path`, else those below it, and else those of its mount.
+/// Describes the operations at `path`. If there are none, describes those below it, or else those of its
+/// mount.
 ///
 /// # Errors
 /// [`Failure::NoRoute`]: there is nothing, or nothing that the caller may know of.
@@ -42,11 +43,12 @@ pub fn answer(table: &MountTable, acl: &Acl, path: &str) -> Result<Reply, Failur
 fn describe(rows: &[Row], path: &str) -> Option<String> {
     let fits: Vec<(Fit, &Row)> =
         rows.iter().filter_map(|row| Some((fit(&row.pattern, path)?, row))).collect();
-    // As in routing, `cert/ca` is not one of `cert/{serial}`.
+    // As in routing, the most specific template wins: `cert/ca` is not an instance of `cert/{serial}`.
     let fixed_parts = |row: &Row| row.pattern.split('/').count() - row.variables().count();
     let best = fits.iter().filter(|(fit, _)| *fit == Fit::Is).map(|(_, row)| fixed_parts(row)).max();
     let is_exact = best.is_some();
     let is_shown = |fit: &Fit, row: &Row| !is_exact || (*fit == Fit::Is && best == Some(fixed_parts(row)));
+
     let mut text = String::new();
     for (_, row) in fits.iter().filter(|(fit, row)| is_shown(fit, row)) {
         let name = |operation: &Operation| {
@@ -85,6 +87,7 @@ fn describe_input(text: &mut String, row: &Row) {
                 writeln!(text, "      {} ({kind}{required})\n          {}", field.name, field.help);
         }
     }
+
     let _written = match row.body {
         Body::Any => writeln!(text, "\n    A write takes any fields."),
         Body::Raw(media_type) if row.writes() => writeln!(text, "\n    The body of a write is {media_type}."),
@@ -92,7 +95,7 @@ fn describe_input(text: &mut String, row: &Row) {
     };
 }
 
-/// The type of a mount, and all paths below it.
+/// Returns the type of a mount, and the rows of all paths below it.
 fn below(mount: &Mount) -> Result<(&'static str, Vec<Row>), Failure> {
     let (name, endpoints) = match METHODS.of(mount) {
         Some(method) => (method.kind().name(), method.endpoints()),

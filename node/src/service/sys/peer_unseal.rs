@@ -1,4 +1,4 @@
-//! Whether this node hands the root key to a member, and the records that this leaves.
+//! Decides whether this node hands the root key to a sealed member, and records that it did.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -16,7 +16,8 @@ use crate::service::Service;
 use crate::service::answer::Answer;
 use crate::service::audited::RejectedRequest;
 
-/// For the member's status, and for the audit record. Both together are shorter than the member waits.
+/// The time limit for each of two steps: asking for the member's status, and writing the audit record. Both
+/// together are shorter than the member waits.
 const STEP_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub async fn admit(
@@ -32,11 +33,14 @@ pub async fn admit(
     if !is_allowed || settings.is_strict || settings.authorities.trusts_both() {
         return Err(Failure::invalid("this node does not unseal its peers"));
     }
-    // Asked at the member's own address, not on the caller's connection.
+
+    // Ask at the member's own address, and not on the caller's connection.
     let verdict = match cluster.status_of(peer, Instant::now() + STEP_TIMEOUT).await {
         Some(status) if !status.sealed => Err(Failure::invalid("that member is running and unsealed")),
         _ => Ok(()),
     };
+
+    // A refusal is audited too, so the verdict is returned only afterwards.
     let id = uuid::Uuid::new_v4().to_string();
     let path = format!("sys/cluster/unseal/{}", cluster.membership.name(peer));
     let answer = verdict.as_ref().map_or_else(Answer::failure, |()| Answer::no_content());
@@ -47,16 +51,18 @@ pub async fn admit(
             .await
     };
     let is_recorded = tokio::time::timeout(STEP_TIMEOUT, record).await == Ok(true);
+
     verdict?;
     if !is_recorded {
-        // Restarting the nodes in turn is how a broken audit device is repaired, so an alert is the record then.
+        // A broken audit device is repaired by restarting the nodes in turn, which needs this unsealing. So
+        // an alert replaces the audit record.
         raise_alert(cluster, peer, client.map(|client| client.ip()), &format!("{path}/{id}")).await?;
     }
     tracing::info!(peer, "unsealing a peer");
     Ok(())
 }
 
-/// `path` names the event: several nodes may report it.
+/// Raises an alert about a member's key. `path` identifies the event, since several nodes may report it.
 pub async fn raise_alert(
     cluster: &Cluster,
     node_id: u64,
@@ -66,6 +72,7 @@ pub async fn raise_alert(
     if cluster.storage_format() < format::TEAMS {
         return Ok(());
     }
+
     let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
     let client = alert::Client {
         display_name: cluster.membership.name(node_id),

@@ -27,13 +27,13 @@ const TOLERANT_VOTERS: usize = 3;
 const READ_BACK_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(5);
 
-/// `POST sys/storage/raft/promote`.
+/// Handles `POST sys/storage/raft/promote`.
 pub async fn promote(cluster: &Cluster, call: &Call) -> Result<Answer, AttemptError> {
     let request = PromotePeerRequest::parse(call.json()?)?;
     set_suffrage(cluster, call, &request.server_id, Suffrage::Voter).await
 }
 
-/// `POST sys/storage/raft/demote`.
+/// Handles `POST sys/storage/raft/demote`.
 pub async fn demote(cluster: &Cluster, call: &Call) -> Result<Answer, AttemptError> {
     let request = DemotePeerRequest::parse(call.json()?)?;
     let suffrage = if request.spare { Suffrage::Spare } else { Suffrage::NonVoter };
@@ -50,12 +50,14 @@ async fn set_suffrage(
         return Err(Failure::invalid("no server id provided").into());
     }
     cluster.require_format(PLACEMENT_SINCE_FORMAT).await?;
+
     let _no_other_change = cluster.admitting.lock().await;
     let unknown = || Failure::invalid("no member has this name: 'conclave members' lists them");
     let member = cluster.find_member(name.trim()).ok_or_else(unknown)?;
     if is_settled(&member, suffrage) {
         return Ok(Answer::unchanged(call));
     }
+
     let membership = &cluster.membership;
     let node_id = member.node_id;
     let suffrages = BTreeMap::from([(node_id, suffrage)]);
@@ -66,17 +68,20 @@ async fn set_suffrage(
         membership.demote(node_id).await
     };
     changed.map_err(interrupted)?;
+
     read_back(cluster, &suffrages).await?;
     tracing::info!(member = name, suffrage = suffrage.name(), "changed a member's suffrage");
     Ok(Answer::no_content())
 }
 
-/// `POST sys/cluster/switch`: the nodes of a zone become the voters, and all others non-voters. Spares stay spares.
+/// Handles `POST sys/cluster/switch`: the nodes of a zone become the voters, and all others non-voters.
+/// Spares stay spares.
 pub async fn switch(cluster: &Cluster, call: &Call) -> Result<Answer, AttemptError> {
     let request = ZoneSwitchRequest::parse(call.json()?)?;
     let zone = request.zone.trim();
     cluster.require_format(PLACEMENT_SINCE_FORMAT).await?;
     let _no_other_change = cluster.admitting.lock().await;
+
     let is_no_spare = |member: &Member| member.node.suffrage != Suffrage::Spare;
     let voters: Vec<_> = members_in(cluster, zone)?.into_iter().filter(is_no_spare).collect();
     let members: Vec<_> = cluster.members().into_iter().filter(is_no_spare).collect();
@@ -112,7 +117,8 @@ pub async fn switch(cluster: &Cluster, call: &Call) -> Result<Answer, AttemptErr
     Ok(Answer::data(&data, Shape::Envelope))
 }
 
-/// An operator who has a voter in each of three zones, and wants another leader, must not end up with one voter.
+/// Refuses a switch that leaves no voter or, unless forced, too few. An operator who has a voter in each of
+/// three zones, and only wants another leader, must not end up with one voter.
 fn check_size(before: usize, after: usize, is_forced: bool) -> Result<(), Failure> {
     if after == 0 {
         return Err(Failure::invalid(
@@ -129,7 +135,7 @@ fn check_size(before: usize, after: usize, is_forced: bool) -> Result<(), Failur
     Ok(())
 }
 
-/// A preference for another zone could not be met any more.
+/// Changes the preferred leader zone to `zone`, if another is set. That preference could no longer be met.
 async fn move_leader_zone(cluster: &Cluster, zone: &str) -> Result<(), AttemptError> {
     change_registry(cluster, |registry| match &mut registry.autopilot {
         Some(settings) if !settings.leader_zone.is_empty() && settings.leader_zone != zone => {
@@ -139,7 +145,7 @@ async fn move_leader_zone(cluster: &Cluster, zone: &str) -> Result<(), AttemptEr
         _ => false,
     })
     .await
-    // The switch has begun, so this is no refusal.
+    // The switch has begun, so a failure must not look like a refusal.
     .map_err(|error| if matches!(error, AttemptError::Failed(_)) { AttemptError::Unknown } else { error })
 }
 
@@ -147,7 +153,7 @@ fn is_settled(member: &Member, suffrage: Suffrage) -> bool {
     member.node.suffrage == suffrage && !member.awaits_vote() && !member.awaits_demotion()
 }
 
-/// The members, once they are what was asked for.
+/// Waits until the members have the requested suffrages, and returns the members.
 async fn read_back(
     cluster: &Cluster,
     suffrages: &BTreeMap<u64, Suffrage>,
@@ -165,7 +171,8 @@ async fn read_back(
     Err(MembershipError::Pending("the change of the voters".to_owned()).into())
 }
 
-/// Once the suffrages are recorded, no answer may say that nothing was changed.
+/// Reports a change that cannot continue as pending. Once the suffrages are recorded, no answer may say that
+/// nothing was changed.
 fn interrupted(error: MembershipError) -> AttemptError {
     match error {
         MembershipError::NotNow(unfit) | MembershipError::NoSuccessor(unfit) | MembershipError::NoMajorityLeft { unfit, .. } => {

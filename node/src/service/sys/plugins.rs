@@ -46,7 +46,7 @@ pub fn list(plugin_type: &str) -> Result<Reply, Error> {
     Ok(Reply::of(&Keys { keys: names(plugin_type.trim_end_matches('/'))? }))
 }
 
-/// `path`: TYPE/NAME.
+/// Describes one plugin. `path` has the form TYPE/NAME.
 pub fn read(path: &str) -> Result<Reply, Error> {
     let (plugin_type, name) = path.split_once('/').ok_or(Error::NotFound)?;
     let is_known = names(plugin_type)?.iter().any(|known| known == name);

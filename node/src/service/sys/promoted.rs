@@ -13,12 +13,14 @@ use crate::failure::Failure;
 use crate::raft::roster::epoch::number_of;
 use crate::seal::Unsealed;
 
-/// Each epoch takes its Raft ids from a random range, since two zones that are promoted apart have the same number.
+/// Each epoch takes its Raft IDs from a random range, since two zones that are promoted independently have
+/// the same epoch number.
 const RANGES_PER_EPOCH: u64 = 100_000;
 const IDS_PER_RANGE: u64 = 10_000;
 const TRIES_MAX: usize = 5;
 
-/// Returns once this node's state has the transaction. Any member may call it at any time; the leader does by itself.
+/// Settles the last promotion, and returns once this node's state has that transaction. Any member may call
+/// this at any time, and the leader does so by itself.
 pub async fn settle(cluster: &Cluster) -> Result<(), Failure> {
     for _ in 0..TRIES_MAX {
         if cluster.optimistic_now(|view, _| cluster.is_settled(view))? {
@@ -40,6 +42,7 @@ fn plan(cluster: &Cluster, ctx: &mut Context<'_>, unsealed: &Unsealed) -> Result
     if cuts.epoch() >= epoch {
         return Ok(None);
     }
+
     let (mut registry, mut txn) = Registry::load(ctx)?;
     registry
         .skip_ids_below((epoch * RANGES_PER_EPOCH + ctx.rng.next_u64() % RANGES_PER_EPOCH) * IDS_PER_RANGE);
@@ -59,13 +62,14 @@ fn plan(cluster: &Cluster, ctx: &mut Context<'_>, unsealed: &Unsealed) -> Result
     Hold { scope: Scope::Cluster, since_ms: ctx.now_ms, reason: reason(earlier), is_promotion, revision: 0 }
         .put(ctx, &mut txn)?;
 
-    // Nobody can count what the old site encrypts with the active term, so this one takes a new one.
+    // Nobody can count what the old site encrypts with the active key term, so this site starts a new term.
     let (config, _) = seal::load_config(ctx.view)?.ok_or_else(|| Error::Corrupt("the seal".to_owned()))?;
     txn.append(seal::plan_rotation(ctx.view, &config, &unsealed.root_key, ctx.now_ms, ctx.rng)?);
     Ok(Some(txn))
 }
 
-/// An activation ends an earlier hold too, so the operator must still learn of it.
+/// Returns the reason for the new hold. It includes the reason of an earlier hold, because an activation ends
+/// that one too and the operator must still learn of it.
 fn reason(earlier: Option<Hold>) -> String {
     const PROMOTED: &str = "a site was promoted, and the old one may still run";
     match earlier {

@@ -35,13 +35,15 @@ pub async fn promote(cluster: &Cluster, call: &Call) -> Result<Answer, Failure> 
     run(cluster, call.json()?).await
 }
 
-/// For those who could make a root token, if there were a leader.
+/// Promotes a zone for a caller with key shares or a root recovery proof, who could make a root token if
+/// there were a leader.
 pub async fn promote_without_token(service: &Service, call: &Call) -> Result<Answer, Failure> {
     let cluster = service.unsealed_cluster()?;
     let credential = ZonePromotionCredential::parse(call.json()?)?;
     let others =
         call.json()?.iter().filter(|(name, _)| !Fields(&[ZonePromotionCredential::FIELDS]).has(name));
     let body = others.map(|(name, value)| (name.clone(), value.clone())).collect();
+
     match (credential.keys, credential.proof) {
         (Some(Value::String(keys)), None) => check_shares(&cluster, keys)?,
         (None, Some(proof)) => root_recovery::check_promotion(service.node(), proof, &body)?,
@@ -61,7 +63,7 @@ fn check_shares(cluster: &Cluster, keys: &str) -> Result<(), Failure> {
 }
 
 async fn run(cluster: &Cluster, body: &Map<String, Value>) -> Result<Answer, Failure> {
-    // A dry run that is misspelt must not promote.
+    // Refuse unknown fields, so that a misspelt `dry_run` does not promote.
     if body.keys().any(|field| !Fields(&[ZonePromotionRequest::FIELDS]).has(field)) {
         return Err(Failure::invalid("this request takes only the fields zone and dry_run"));
     }
@@ -69,6 +71,7 @@ async fn run(cluster: &Cluster, body: &Map<String, Value>) -> Result<Answer, Fai
     if zone.trim().is_empty() {
         return Err(Failure::invalid("missing zone: name the zone to promote"));
     }
+
     let promotion =
         cluster.raft().promotions.promote(zone.trim(), dry_run).await.map_err(|error| match error {
             PromotionError::Unfinished(_) | PromotionError::Departed(_) => {
@@ -76,8 +79,9 @@ async fn run(cluster: &Cluster, body: &Map<String, Value>) -> Result<Answer, Fai
             }
             _ => Failure::invalid(error.to_string()),
         })?;
+
     if !dry_run {
-        // So that an activation right after this answer finds the hold.
+        // Settle now, so that an activation right after this answer finds the hold.
         super::promoted::settle(cluster).await.map_err(|failure| {
             Failure::Pending(format!("the zone is promoted, and scheduled jobs wait, but its hold is not recorded yet ({failure}): repeat the command"))
         })?;
@@ -102,7 +106,7 @@ fn report(cluster: &Cluster, promotion: &Promotion) -> ZonePromotion {
     }
 }
 
-/// For `doctor`: the data that this node has set aside when a promotion was given up.
+/// Returns `doctor`'s findings about the data that this node has set aside when a promotion was given up.
 pub fn findings(data_dir: &Path) -> std::io::Result<Vec<Finding>> {
     let mut findings = Vec::new();
     for entry in std::fs::read_dir(data_dir)? {

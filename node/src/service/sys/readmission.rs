@@ -2,7 +2,7 @@
 //!
 //! The caller's certificate proves that it is the node itself. Its old id is removed first, which the others must be able
 //! to commit without it; then it is added as a learner under an id that no node has had. Each step can be repeated, by
-//! this leader or the next one. An operator's removal stands: it takes the node's successions with it.
+//! this leader or the next one. An operator's removal stands, because it also forgets the node's successions.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -24,12 +24,13 @@ use crate::raft::Role;
 use crate::seal::Unsealed;
 use crate::service::write::AttemptError;
 
-/// Bytes that name one loss.
+/// The length of the ID that identifies one loss of data.
 const ATTEMPT_ID_BYTES: usize = 16;
-/// A node that answered this short a time ago runs, so a node that asks in its name is a copy of it, or it has only just died.
+/// A member that answered this recently counts as running. A node that asks in its name is a copy of it, or
+/// the member has only just died.
 const ALIVE_MAX: Duration = Duration::from_secs(2);
 
-/// Gives the node that is or was `caller` a new id and a place as a learner. This node leads.
+/// Gives the node that is or was `caller` a new ID and a place as a learner. Runs at the leader.
 ///
 /// # Errors
 /// `PermissionDenied` for a node that was removed; `Unavailable` and `FailedPrecondition` when asking again may help.
@@ -44,11 +45,13 @@ pub async fn readmit(
     if !is_bounded {
         return Err(Status::invalid_argument("the request to rejoin is malformed"));
     }
+
     let sealed = || Status::failed_precondition("the leader is sealed: unseal it");
     let unsealed = cluster.seal.unsealed().ok_or_else(sealed)?;
-    // Neither the membership nor the register may be those of a leader of the past.
+    // Confirm the leadership, so that the membership and the registry are not those of a deposed leader.
     let proven = cluster.read_index.catch_up(Instant::now() + patience::ANSWER).await;
     proven.map_err(|_| Status::unavailable("the leader could not be confirmed by a majority"))?;
+
     let _no_other_change = cluster.admitting.lock().await;
     let (registry, _) =
         cluster.plan(&unsealed, |ctx| Registry::load(ctx)).map_err(|error| refusal(error.into()))?;
@@ -60,6 +63,7 @@ pub async fn readmit(
     {
         return Err(crate::raft::replaced_key());
     }
+
     let granted = commit(cluster, || plan(cluster, &unsealed, caller, &request)).await.map_err(refusal)?;
     let Granted { response, name, former_ids } = granted;
     let node_id = response.node_id;
@@ -74,7 +78,8 @@ pub async fn readmit(
     Ok(response)
 }
 
-/// A former ID has no pin, so any of its keys gets this far. It only serves to repeat a request whose answer was lost.
+/// Returns whether the caller uses a former ID for anything but repeating a request whose answer was lost. A
+/// former ID has no pin, so any of its keys gets this far.
 fn has_former_key(cluster: &Cluster, registry: &Registry, caller: u64, request: &RejoinRequest) -> bool {
     let present = registry.present_id(caller);
     let is_repeated = registry.is_for(present, &hex::encode(&request.attempt_id))
@@ -86,7 +91,7 @@ fn has_former_key(cluster: &Cluster, registry: &Registry, caller: u64, request: 
 struct Granted {
     response: RejoinResponse,
     name: String,
-    /// Its former ids, under which it must not act any more.
+    /// The node's former IDs, under which it must not act any more.
     former_ids: Vec<u64>,
 }
 
@@ -105,8 +110,10 @@ fn plan(
             (None, Some(name)) => name.to_owned(),
             (None, None) => return Err(Failure::Denied),
         };
+
         let attempt_id = hex::encode(&request.attempt_id);
-        // An id under which anything was stored stands for that, and is not given again.
+        // Give the same ID again only if nothing was stored under it, since an ID stands for the data that
+        // its node has stored.
         let is_unused = member
             .as_ref()
             .is_none_or(|member| member.role == Role::Learner && member.last_log_index.is_none());
@@ -123,6 +130,7 @@ fn plan(
             registry.put(ctx, &mut txn)?;
             node_id
         };
+
         let ca = load_ca(cluster, ctx)?;
         let certificate_pem = ca
             .issuer_for_peers()
@@ -153,7 +161,7 @@ fn refusal(attempt: AttemptError) -> Status {
     }
 }
 
-/// Whatever stands in the way of the change may pass.
+/// Reports a failed membership change as `Unavailable`, because whatever stands in its way may be temporary.
 fn change_failed(error: AttemptError) -> Status {
     Status::unavailable(refusal(error).message())
 }

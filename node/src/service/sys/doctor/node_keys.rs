@@ -1,4 +1,5 @@
-//! The findings about what a copy of a node's disk is worth.
+//! The findings about node keys and the CA, which decide what an attacker could do with a copy of a node's
+//! disk.
 
 use conclave_kernel::finding::{Finding, shown};
 
@@ -6,7 +7,7 @@ use crate::certificates::KeyPin;
 use crate::cluster::Cluster;
 use crate::service::sys::node_key::KeySettings;
 
-/// A key is replaced after one day.
+/// The age from which a key is reported. A key is normally replaced after one day.
 const KEY_AGE_MS_MAX: u64 = 2 * 86_400_000;
 
 pub fn examine(cluster: &Cluster, settings: &KeySettings) -> Vec<Finding> {
@@ -14,7 +15,8 @@ pub fn examine(cluster: &Cluster, settings: &KeySettings) -> Vec<Finding> {
     for member in cluster.members() {
         let since = match KeyPin::parse(&member.node.key_pin).map(|pin| pin.origin.generation) {
             Some(made_ms) if cluster.now_ms().saturating_sub(made_ms) > KEY_AGE_MS_MAX => shown(made_ms),
-            // One that runs unsealed is about to replace it.
+            // A member without a pinned key is reported only if it is dead. A running, unsealed member is
+            // about to replace its key.
             None if cluster.contacts.of(member.node_id).is_some_and(|contact| contact.is_dead()) => {
                 "it has joined".to_owned()
             }
@@ -30,6 +32,7 @@ pub fn examine(cluster: &Cluster, settings: &KeySettings) -> Vec<Finding> {
             "Start and unseal it, so that it replaces its key, or remove it",
         ));
     }
+
     if settings.authorities.trusts_both() {
         let problem = "The nodes still trust the CA that is being replaced, and unseal no peer meanwhile";
         findings.push(Finding::new(
@@ -51,7 +54,7 @@ pub fn examine(cluster: &Cluster, settings: &KeySettings) -> Vec<Finding> {
     findings
 }
 
-/// States a choice that has no wrong answer, so it is no finding.
+/// Returns a note on strict mode. Neither setting is wrong, so this is not a finding.
 pub fn note(cluster: &Cluster, settings: &KeySettings) -> &'static str {
     if cluster.storage_format() < conclave_kernel::format::NODE_KEYS {
         "Until the upgrade is finished, the nodes keep their keys: a copy of a disk of any age can take the place of a node that is down."

@@ -9,6 +9,7 @@ use crate::service::sys::autopilot::Settings;
 pub fn examine(cluster: &Cluster) -> Vec<Finding> {
     let zones = cluster.zones();
     let mut findings: Vec<_> = zones.iter().filter_map(|zone| of_loss(zone, &zones)).collect();
+
     let unplaced = cluster.members().into_iter().filter(|member| member.node.zone.is_empty());
     let nodes: Vec<_> = unplaced.map(|member| member.node.name).collect();
     if !zones.is_empty() && !nodes.is_empty() {
@@ -16,6 +17,7 @@ pub fn examine(cluster: &Cluster) -> Vec<Finding> {
         let remedy = "Set zone in its configuration, and restart it";
         findings.push(Finding { nodes, ..Finding::new("zone-missing", problem, remedy) });
     }
+
     findings.extend(of_spelling(&zones));
     findings.extend(match Settings::of(cluster) {
         Ok(settings) => of_leader_zone(&settings.leader_zone, &zones),
@@ -28,11 +30,13 @@ pub fn examine(cluster: &Cluster) -> Vec<Finding> {
     findings
 }
 
-/// Two sites are a choice, so they have a code of their own: ignoring it hides no other layout's trouble.
+/// Reports a zone whose loss the cluster would not survive. A layout with two sites is a choice, so it has a
+/// code of its own: ignoring that code hides no problem of another layout.
 fn of_loss(zone: &Zone, all: &[Zone]) -> Option<Finding> {
     if zone.survives_loss {
         return None;
     }
+
     let problem = format!("The cluster would not survive the loss of zone {}", zone.name);
     let second = all.iter().filter(|other| other.name != zone.name && other.voters.is_empty());
     let has_all_votes = all.iter().all(|other| other.name == zone.name || other.voters.is_empty());
@@ -57,7 +61,8 @@ fn of_loss(zone: &Zone, all: &[Zone]) -> Option<Finding> {
     })
 }
 
-/// One site under two names would pass for two that fail apart.
+/// Reports two zones whose names differ only in case or punctuation. One site under two names would pass for
+/// two sites that fail independently.
 fn of_spelling(zones: &[Zone]) -> Option<Finding> {
     let letters = |zone: &Zone| zone.name.to_lowercase().replace(|sign: char| !sign.is_alphanumeric(), "");
     zones.iter().enumerate().find_map(|(at, zone)| {

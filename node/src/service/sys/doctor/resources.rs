@@ -1,4 +1,4 @@
-//! The findings about a node's disks and file descriptors. They block on the disk.
+//! The findings about a node's disks and file descriptors. These functions block on the disk.
 
 use std::path::Path;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::disk::{Disk, MIB, Space};
 use crate::node::Node;
 use crate::warnings::what_grows;
 
-/// The thresholds of the alert rules that are shipped.
+/// These thresholds match the alert rules that Conclave ships.
 const FREE_PERCENT_MIN: u64 = 10;
 const TIME_UNTIL_FULL_MIN: Duration = Duration::from_secs(7 * 24 * 3_600);
 
@@ -22,6 +22,7 @@ pub fn examine(node: &Node, cluster: &Cluster) -> Vec<Finding> {
         let aside = if aside.is_empty() { aside } else { format!(". Old data is kept in {aside}") };
         format!("{}. {}{aside}", what_grows(cluster), audit())
     };
+
     // The audit folder exists only once there is a device.
     let audit_folder =
         Some(node.audit().folder().in_use()).filter(|folder| !matches!(folder.try_exists(), Ok(false)));
@@ -35,7 +36,7 @@ pub fn examine(node: &Node, cluster: &Cluster) -> Vec<Finding> {
     findings.into_iter().flatten().collect()
 }
 
-/// Measures the disk again, since its last good measurement may be old.
+/// Reports a disk that cannot be measured. Measures it again, since its last good measurement may be old.
 fn unmeasured(setting: &str, disk: &Disk, folder: &Path) -> Option<Finding> {
     let reason = match disk.measure(folder) {
         Ok(Some(_)) => return None,
@@ -57,6 +58,7 @@ fn of_disk(
     if free >= size / 100 * FREE_PERCENT_MIN && !(Space { free, size }).is_full() && time_left.is_none() {
         return None;
     }
+
     let trend =
         time_left.map(|left| format!(", and at this rate is full in {} hours", left.as_secs() / 3_600));
     let problem = format!(

@@ -20,11 +20,11 @@ use crate::failure::Failure;
 use crate::node::aside::SUPERSEDED_PREFIX;
 use crate::raft::roster::epoch;
 
-/// Deleted keys of the log that are kept in memory.
+/// The maximum number of deleted keys that are read from the log into memory.
 const DELETED_MAX: usize = 500_000;
 const IN_USE_WAIT: Duration = Duration::from_secs(10);
 
-/// The names of the folders, the oldest first.
+/// Returns the names of the folders, the oldest first.
 pub fn names(data_dir: &Path) -> Result<Vec<String>, Failure> {
     let mut names = Vec::new();
     for entry in std::fs::read_dir(data_dir).map_err(Failure::internal)? {
@@ -36,7 +36,7 @@ pub fn names(data_dir: &Path) -> Result<Vec<String>, Failure> {
     Ok(names)
 }
 
-/// `name` is a client's text, so it must be one of [`names`].
+/// Returns the path of a folder. `name` comes from a client, so it must be one of [`names`].
 fn path_of(data_dir: &Path, name: &str) -> Result<PathBuf, Failure> {
     if !names(data_dir)?.iter().any(|known| known == name) {
         return Err(Failure::invalid(
@@ -52,7 +52,8 @@ pub fn delete(data_dir: &Path, name: &str) -> Result<(), Failure> {
     std::fs::remove_dir_all(&path).map_err(Failure::internal)
 }
 
-/// The node itself reads a new folder, to repeat its revocations.
+/// Runs `open`, and waits for a while if the folder is in use. The node itself reads a new folder, to repeat
+/// its revocations.
 fn when_free<T>(open: impl Fn() -> Result<T, StorageError>) -> Result<T, Failure> {
     let began = Instant::now();
     loop {
@@ -84,11 +85,11 @@ pub struct Folder {
     /// Only `drop` takes it.
     store: Option<SupersededStore>,
     pub marker: RestoreMarker,
-    /// Of its last entry.
+    /// `term`, `index` and `time_ms` describe the last entry of the folder's log.
     pub term: u64,
     pub index: u64,
     pub time_ms: u64,
-    /// The promoted history has its entries up to this one.
+    /// The index of the last entry that the promoted history shares with this folder.
     pub cut_index: u64,
     cut_ms: u64,
 }
@@ -98,6 +99,7 @@ impl Folder {
         let path = path_of(data_dir, name)?;
         let departure = epoch::departure_at(&path).map_err(unusable)?;
         let departure = departure.ok_or_else(|| unusable("the note of its promotion is missing"))?;
+
         let store = when_free(|| SupersededStore::open(&path))?;
         let marker = store
             .reader()
@@ -132,7 +134,7 @@ impl Folder {
         self.store().reader().view(|view| read(&SlotView { view, slot: self.marker.slot }))
     }
 
-    /// What the log says beyond the cut, and whether it has all deletions since.
+    /// Reads the log beyond the cut. Also returns whether the result has all deletions since the cut.
     pub fn cut(&self) -> Result<(Cut, bool), ViewError> {
         let mut cut = Cut { index: self.cut_index, time_ms: self.cut_ms, ..Cut::default() };
         let read = self.store().each_entry(self.cut_index + 1, |entry| {
@@ -148,19 +150,22 @@ impl Folder {
             Ok(())
         });
         read.map_err(|error| ViewError(error.to_string()))?;
+
         let is_whole = self.store().first_index() <= self.cut_index + 1 && cut.deleted.len() < DELETED_MAX;
         Ok((cut, is_whole))
     }
 }
 
-/// Closing waits for RocksDB's threads, also when a request has failed or its client is gone.
+/// Closes the store as blocking work, because closing waits for RocksDB's threads. This also covers a request
+/// that has failed or whose client is gone.
 impl Drop for Folder {
     fn drop(&mut self) {
         run_blocking(|| drop(self.store.take()));
     }
 }
 
-/// Unlike the view of the running replica, it shares no cache, and damage does not stop the node.
+/// A view of one slot of a folder. Unlike the view of the running replica, it shares no cache, and damage
+/// does not stop the node.
 struct SlotView<'a> {
     view: &'a StateView<'a>,
     slot: Slot,

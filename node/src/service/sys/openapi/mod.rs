@@ -23,7 +23,7 @@ use crate::registry::{ENGINES, METHODS};
 use crate::version;
 
 pub const PARAMETERS: &[Field] = DescriptionRequest::FIELDS;
-/// How the token is sent, as operations name it.
+/// The name of the security scheme by which operations say how the token is sent.
 const TOKEN: &str = "token";
 /// The engines or login methods that an operation, a parameter or a body belongs to.
 const MOUNT_TYPES: &str = "x-conclave-mount-types";
@@ -38,7 +38,7 @@ struct DescriptionRequest {
 }
 
 pub fn answer(query: &Query) -> Result<Reply, Error> {
-    // They never change, and take far less memory as text than as a tree.
+    // The two documents never change, and take far less memory as text than as a tree.
     static TEXTS: [OnceLock<Vec<u8>>; 2] = [OnceLock::new(), OnceLock::new()];
     let by_type = DescriptionRequest::parse(&query.fields())?.generic_mount_paths;
     let text = TEXTS[usize::from(by_type)].get_or_init(|| {
@@ -66,10 +66,12 @@ fn document(by_type: bool) -> Value {
             row.pattern.split('/').map(|part| if part.starts_with('{') { "{}" } else { part }).collect();
         by_path.entry((by_type.then_some(row.mount_type), shape)).or_default().push(row);
     }
+
     let mut builder =
         Builder { by_type, paths: Map::new(), schemas: Map::new(), responses: Responses::new() };
     by_path.values().for_each(|rows| builder.add_path(rows));
     builder.schemas.append(&mut builder.responses.schemas);
+
     json!({
         "openapi": "3.0.2",
         "info": {
@@ -96,14 +98,15 @@ struct Builder {
 }
 
 impl Builder {
-    /// The first row names the variable parts.
+    /// Adds one path with the operations of all its rows. The first row gives the variable parts their names.
     fn add_path(&mut self, rows: &[&Row]) {
         let first = rows[0];
         let mount = match self.by_type {
             true => format!("{}_mount_path", first.mount_type.replace('-', "_")),
             false => "mount".to_owned(),
         };
-        // What one engine says of a part need not hold for the others.
+
+        // One engine's description of a variable part need not hold for the other engines.
         let is_shared = rows.iter().any(|row| row.mount_type != first.mount_type);
         let variables = first.variables().map(|name| {
             let mut described = rows.iter().flat_map(|row| row.parameters.described());
@@ -113,6 +116,7 @@ impl Builder {
             };
             parameter(if name == "mount" { &mount } else { name }, "path", true, schema)
         });
+
         let mut item = json!({ "parameters": variables.collect::<Value>() });
         for (method, operations) in HTTP_METHODS {
             let rows: Vec<&Row> = rows.iter().copied().filter(|row| row.supports_any(operations)).collect();
@@ -130,12 +134,14 @@ impl Builder {
         };
         let mut summaries: Vec<String> = rows.iter().map(summary).collect();
         summaries.dedup();
+
         let open: Vec<String> = rows.iter().filter(|row| row.open).map(summary).collect();
         let security = match open.len() {
             0 => json!([{ TOKEN: [] }]),
             count if count == rows.len() => json!([]),
             _ => json!([{ TOKEN: [] }, {}]),
         };
+
         let verb = match operations[0] {
             Write => "write",
             Patch => "patch",
@@ -145,6 +151,7 @@ impl Builder {
         };
         let mount = if self.by_type { rows[0].mount_type } else { "mount" };
         let id = format!("{verb}{}", camel_case(rows[0], mount));
+
         let answer = self.responses.add(&id, rows, operations);
         let mut described = json!({
             "operationId": id,
@@ -159,12 +166,14 @@ impl Builder {
             },
         });
         set_mount_types(&mut described, rows);
+
         if !open.is_empty() {
             described["x-conclave-without-token"] = open.into();
         }
         if rows.iter().all(|row| row.sudo.iter().any(|operation| operations.contains(operation))) {
             described["x-vault-sudo"] = true.into();
         }
+
         let body = match operations {
             [Write] => self.request_body(rows, JSON),
             [Patch] => self.request_body(rows, "application/merge-patch+json"),
@@ -198,15 +207,18 @@ impl Builder {
                     json!({ "type": "object", "properties": properties })
                 }
             };
+
             // OpenAPI 3.0 forbids an empty list.
             if !required.is_empty() {
                 schema["required"] = required.into();
             }
+
             set_mount_types(&mut schema, &[row]);
             let name = format!("{}Request", camel_case(row, row.mount_type));
             choices.push(reference("schemas", &name));
             self.schemas.insert(name, schema);
         }
+
         if !choices.is_empty() {
             let schema = if choices.len() == 1 { choices.remove(0) } else { json!({ "anyOf": choices }) };
             content.insert(json_type.to_owned(), json!({ "schema": schema }));
@@ -231,6 +243,7 @@ fn query_parameters(rows: &[&Row], operations: &[Operation]) -> Vec<Value> {
             parameters.push(parameter(field.name, "query", is_required, schema));
         }
     }
+
     for field in rows.iter().flat_map(|row| row.query(operations)) {
         if parameters.iter().any(|known| known["name"] == field.name) {
             continue;
@@ -247,7 +260,7 @@ fn query_parameters(rows: &[&Row], operations: &[Operation]) -> Vec<Value> {
 
 fn parameter(name: &str, place: &str, is_required: bool, schema: Value) -> Value {
     let mut parameter = json!({ "name": name, "in": place, "required": is_required });
-    // Viewers look for it here, and generators in the schema.
+    // Viewers look for the description in the parameter, and generators look in the schema.
     if let Some(help) = schema.get("description") {
         parameter["description"] = help.clone();
     }
@@ -255,7 +268,8 @@ fn parameter(name: &str, place: &str, is_required: bool, schema: Value) -> Value
     parameter
 }
 
-/// It has no `default`: generated clients would send that, and so reset what an update should leave alone.
+/// Describes a field. The schema has no `default`, because generated clients would send it, and so reset what
+/// an update should leave alone.
 fn field_schema(field: &Field) -> Value {
     let plain = |name: &str| json!({ "type": name });
     let formatted = |name: &str, format: &str| json!({ "type": name, "format": format });
@@ -296,7 +310,7 @@ fn set_mount_types(described: &mut Value, rows: &[&Row]) {
     }
 }
 
-/// `PkiIssueByRole` for `{mount}/issue/{role}`.
+/// Makes a name from a row's path, such as `PkiIssueByRole` for `{mount}/issue/{role}`.
 fn camel_case(row: &Row, mount: &str) -> String {
     capitalized_words(&row.pattern.replace("{mount}", mount).replace('{', "by-"))
 }
@@ -315,8 +329,9 @@ fn tag(path: &str) -> &'static str {
     }
 }
 
-/// A value with its name. `Value` sorts the members of objects, but fields are meant to be read in the order of their row. So
-/// `properties` may be a list of pairs, which becomes an object here.
+/// Serializes a named JSON value with its properties in order. `Value` sorts the members of objects, but
+/// fields are meant to be read in the order of their row. So `properties` may be a list of pairs, which
+/// becomes an object here.
 struct InOrder<'a>(&'a str, &'a Value);
 
 impl Serialize for InOrder<'_> {

@@ -13,7 +13,7 @@ use super::{JSON, Row, bytes_schema, capitalized_words, reference};
 pub(super) struct Responses {
     pub responses: Map<String, Value>,
     pub schemas: Map<String, Value>,
-    /// Rust's paths of the described structs, by their names here.
+    /// The Rust paths of the described structs, by their component names.
     paths: BTreeMap<String, &'static str>,
 }
 
@@ -40,12 +40,14 @@ impl Responses {
         if rows.iter().any(|row| row.has_raw_answer) {
             return reference("responses", "Bytes");
         }
+
         let declared =
             rows.iter().flat_map(|row| operations.iter().filter_map(|operation| row.response(*operation)));
         let declared: Vec<&Schema> = declared.collect();
         if declared.is_empty() {
             return reference("responses", "Answer");
         }
+
         let mut schema = self.any_of(&declared);
         if !rows[0].is_bare {
             // An answer that is wrapped, or has only warnings, has no data.
@@ -118,7 +120,8 @@ impl Responses {
         object
     }
 
-    /// Returns the names of those that are always there.
+    /// Adds the members of `schema` to `object`, and returns the names of the members that are always
+    /// present.
     fn add_members(&mut self, object: &mut Value, schema: &Schema) -> Vec<&'static str> {
         match *schema {
             Schema::Struct { members, .. } => {
@@ -150,7 +153,8 @@ impl Responses {
     }
 }
 
-/// Adds a keyword, which OpenAPI 3.0 would ignore beside a reference.
+/// Adds a keyword to a schema. A reference is wrapped in `allOf` first, because OpenAPI 3.0 ignores keywords
+/// beside a reference.
 fn with(mut schema: Value, keyword: &str, value: impl Into<Value>) -> Value {
     if schema.get("$ref").is_some() {
         schema = json!({ "allOf": [schema] });
@@ -159,7 +163,7 @@ fn with(mut schema: Value, keyword: &str, value: impl Into<Value>) -> Value {
     schema
 }
 
-/// `PkiRole` for `conclave_pki::role::Role`.
+/// Makes a component's name from a Rust path, such as `PkiRole` for `conclave_pki::role::Role`.
 fn component_name(path: &str) -> String {
     let segments: Vec<&str> = path.trim_start_matches("conclave_").split("::").collect();
     let (area, name) = match segments[..] {
