@@ -1,4 +1,5 @@
-//! The issuers, keys and settings of a mount. They are one record, which every node keeps parsed, with its keys ready to sign.
+//! The catalog: the issuers, keys and settings of a mount. They are stored as one record, which every node
+//! caches in parsed form, with its keys ready to sign.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
@@ -20,7 +21,7 @@ use crate::x509::signature::{Algorithm, PrivateKey};
 
 pub const CATALOG: &str = "catalog";
 pub const DEFAULT: &str = "default";
-/// Of issuers, and of keys.
+/// Maximum number of issuers in a mount, and also of keys.
 const ENTRIES_MAX: usize = 256;
 const NAME_BYTES_MAX: usize = 128;
 /// The paths that templates read to follow the default issuer.
@@ -32,7 +33,7 @@ const OF_DEFAULT_ISSUER: [&str; 6] =
 pub struct Catalog {
     pub issuers: Vec<Issuer>,
     pub keys: Vec<Key>,
-    /// Ids; empty: there is none.
+    /// The IDs of the default issuer and the default key. Each is empty if there is no default.
     pub default_issuer: String,
     pub default_key: String,
     pub default_follows_latest_issuer: bool,
@@ -40,9 +41,10 @@ pub struct Catalog {
     pub cluster: PkiCluster,
     pub crl: CrlSettings,
     pub tidy: TidySettings,
-    /// For restores: the fingerprints of deleted issuers, each until its end in Unix seconds.
+    /// The fingerprints of deleted issuers, so that a restore does not bring them back. Each maps to the
+    /// certificate's expiry in Unix seconds, and is kept until then.
     pub deleted: BTreeMap<String, i64>,
-    /// Signatures of OCSP responses, by the hash of what they sign.
+    /// Cached signatures of OCSP responses, keyed by the algorithm and the hash of the signed content.
     #[serde(skip)]
     pub ocsp_signatures: Arc<OnceLock<Cache<Vec<u8>, Vec<u8>>>>,
 }
@@ -79,7 +81,7 @@ impl Usage {
         }
     }
 
-    /// Those that verifiers accept of a certificate.
+    /// Returns the usages that the certificate's key usage extension permits. Verifiers accept no others.
     pub fn possible(certificate: &Certificate) -> Vec<Self> {
         let fits = |usage: &Self| match (usage, certificate.key_usage()) {
             (Self::CrlSigning, Some(bits)) => bits.signs_crls(),
@@ -96,19 +98,19 @@ impl Usage {
 pub enum NotAfterBehavior {
     #[default]
     Err,
-    /// Also for the certificates of other authorities.
+    /// Like `Err`, but also applies to the certificates of intermediate CAs.
     AlwaysEnforceErr,
     Truncate,
     Permit,
 }
 
-/// The place of an issuer among those that renewal has made of each other.
+/// The position of an issuer in its lineage.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Stage {
     #[default]
     Current,
-    /// It is published, and replaces the current one at this time, in Unix seconds.
+    /// The issuer is already published, and replaces the current one at this time, in Unix seconds.
     Next(i64),
     Replaced,
 }
@@ -118,37 +120,42 @@ pub struct Issuer {
     pub id: String,
     pub name: String,
     pub certificate: Certificate,
-    /// Empty: its key is elsewhere.
+    /// The ID of the issuer's key. Empty if this mount does not have the key.
     pub key_id: String,
     /// See [`Certificate::scope`].
     pub scope: String,
-    /// That of the certificate's signer; empty: the mount does not know it.
+    /// The scope of the CA that signed the certificate. Empty if the mount does not know that CA.
     pub parent_scope: String,
-    /// Ids, its own first; empty: the chain is found automatically.
+    /// The IDs of the issuers in the chain, beginning with this one. If empty, the chain is built
+    /// automatically.
     pub manual_chain: Vec<String>,
     pub usage: Vec<Usage>,
     pub not_after_behavior: NotAfterBehavior,
-    /// A name of an [`Algorithm`]; empty: what fits the key.
+    /// The name of the [`Algorithm`] that signs CRLs. If empty, the default for the key is used.
     pub revocation_algorithm: String,
-    /// If it has none, those of the mount apply.
+    /// The issuer's own URLs. If there are none, the mount's URLs apply.
     pub urls: PkiUrls,
     pub skips_name_constraints: bool,
-    /// Unix milliseconds; 0: it is not revoked.
+    /// When the issuer was revoked, in Unix milliseconds, or 0 if it is not revoked.
     pub revoked_ms: u64,
-    /// The id of the first issuer of those that renewal has made of each other.
+    /// Identifies the lineage: the ID of the first issuer, which each renewal passes on to the successor.
     pub lineage: String,
     pub stage: Stage,
-    /// The uuid of the mount that renews it; empty: none does.
+    /// The UUID of the parent's mount, which renews this issuer. Empty if it is not renewed automatically.
     pub renewing_mount: String,
-    /// That of the first of its lineage: its own may have been cut short by its parent's end.
+    /// Lifetime that each renewal asks for. It is taken from the first issuer of the lineage, because this
+    /// issuer's own certificate may have been shortened to expire with its parent CA.
     pub lifetime_s: i64,
-    /// The scopes that its lineage has had. Earlier releases renewed with a new key, and login roles may still trust an old one.
+    /// The scopes that the issuer's lineage has had. Earlier releases renewed with a new key, and login roles
+    /// may still trust an old one.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub lineage_scopes: BTreeSet<String>,
-    /// Its deletion is recorded, which earlier releases did not do. So its mere absence is an exact restore's doing.
+    /// Whether deleting this issuer leaves an entry in `Catalog::deleted`, which earlier releases did not
+    /// write. If such an issuer is absent without an entry, an exact restore has removed it.
     #[serde(default)]
     pub is_deletion_recorded: bool,
-    /// It came after another signer's certificate for the same authority. Earlier releases did not note that, so their chains stay as they were.
+    /// Whether the mount already had another signer's certificate for the same CA when this one was added.
+    /// Earlier releases did not set this flag, so the chains of their issuers stay as they were.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_cross_signed: bool,
 }
@@ -163,7 +170,7 @@ impl Issuer {
         self.usage.retain(|usage| *usage != Usage::IssuingCertificates);
     }
 
-    /// How a command names it.
+    /// Returns the issuer's name, or its ID if it has no name, for use in commands and messages.
     pub fn reference(&self) -> &str {
         if self.name.is_empty() { &self.id } else { &self.name }
     }
@@ -183,7 +190,9 @@ impl Catalog {
         self.issuers.iter_mut().find(|issuer| issuer.id == id).ok_or_else(stored::unknown)
     }
 
-    /// By id, by name, or the default. Terraform knows a deleted issuer by the status and the words of the error.
+    /// Finds an issuer by ID or name. An empty reference or `default` means the default issuer.
+    ///
+    /// Terraform recognizes a deleted issuer by the status and the wording of the error.
     pub fn issuer(&self, reference: &str) -> Result<&Issuer, Error> {
         let (found, problem) = match reference {
             "" | DEFAULT => {
@@ -210,7 +219,7 @@ impl Catalog {
         found.ok_or_else(|| Error::Unresolved(problem.to_owned()))
     }
 
-    /// The key of an issuer, if it may be used like this.
+    /// Returns the issuer's private key, or an error if the issuer lacks `usage` or the mount lacks the key.
     pub fn key_for(&self, issuer: &Issuer, usage: Usage) -> Result<&PrivateKey, Error> {
         if !issuer.usage.contains(&usage) {
             let why = if issuer.revoked_ms == 0 { "" } else { ": it is revoked, so choose or make another" };
@@ -234,7 +243,7 @@ impl Catalog {
         self.issuers.iter().any(|issuer| issuer.scope == scope && !issuer.key_id.is_empty())
     }
 
-    /// Its issuer with the same certificate as one of another catalog.
+    /// Returns the issuer that has the same certificate as `other`, an issuer of another catalog.
     pub fn twin_of(&self, other: &Issuer) -> Option<&Issuer> {
         self.issuers.iter().find(|issuer| issuer.certificate.der == other.certificate.der)
     }
@@ -244,12 +253,13 @@ impl Catalog {
         lineage.map(|other| &other.scope).chain(&issuer.lineage_scopes).cloned().collect()
     }
 
-    /// What a record needs that names an issuer of the mount at this path.
+    /// Builds the reference for a record that depends on the issuer `issuer_ref`. `mount` is the mount's
+    /// path.
     pub fn reference(&self, mount: &str, issuer_ref: &str) -> Reference {
         Reference::object("issuer", format!("{mount}issuer/{issuer_ref}"), self.issuer(issuer_ref).is_ok())
     }
 
-    /// The issuer that signs for a scope: the newest that can.
+    /// Returns the newest issuer of a scope that can sign for `usage`, with its key.
     pub fn signer_of(&self, scope: &str, usage: Usage) -> Option<(&Issuer, &PrivateKey)> {
         let mut all = self.issuers.iter().rev().filter(|issuer| issuer.scope == scope);
         all.find_map(|issuer| Some((issuer, self.key_for(issuer, usage).ok()?)))
@@ -259,7 +269,8 @@ impl Catalog {
         if issuer.urls.is_empty() { &self.urls } else { &issuer.urls }
     }
 
-    /// What clients get: [`Catalog::chain`], and then the paths that cross-signing has added.
+    /// Returns the chain that clients get: [`Catalog::chain`], followed by the additional paths that
+    /// cross-signing has created.
     pub fn ca_chain<'c>(&'c self, issuer: &'c Issuer, now_s: i64) -> Vec<&'c Issuer> {
         let mut all = self.chain(issuer, now_s);
         let mut next = 0;
@@ -280,17 +291,21 @@ impl Catalog {
         all
     }
 
-    /// The issuer and those above it, by the best path.
+    /// Returns the issuer and its ancestors, along its manual chain or else along the best path.
     pub fn chain<'c>(&'c self, issuer: &'c Issuer, now_s: i64) -> Vec<&'c Issuer> {
         if !issuer.manual_chain.is_empty() {
             return issuer.manual_chain.iter().filter_map(|id| self.issuer_by_id(id)).collect();
         }
+
         let mut chain = vec![issuer];
         let mut last = issuer;
         loop {
+            // Each scope is visited once, which ends the walk at a root or in a cycle of cross-signed CAs.
             let is_new = |parent: &&Issuer| chain.iter().all(|link| link.scope != parent.scope);
             let parents =
                 self.issuers.iter().filter(|parent| parent.scope == last.parent_scope).filter(is_new);
+            // Prefer a parent that is not revoked, then one that has not expired, then a root, then the one
+            // that expires last.
             let best = parents.max_by_key(|parent| {
                 let end_s = parent.certificate.not_after_s;
                 (parent.revoked_ms == 0, end_s >= now_s, parent.is_root(), end_s)
@@ -301,7 +316,7 @@ impl Catalog {
         }
     }
 
-    /// Returns the key's id, and whether it is new.
+    /// Adds a key unless the catalog already has it. Returns the key's ID, and whether it is new.
     pub fn add_key(
         &mut self,
         ctx: &mut Context<'_>,
@@ -312,7 +327,7 @@ impl Catalog {
         self.add_key_as(ctx, id, private, name)
     }
 
-    /// As [`Catalog::add_key`]. `id`: the one that it gets if it is new.
+    /// Like [`Catalog::add_key`], but a new key gets the given `id`.
     pub fn add_key_as(
         &mut self,
         ctx: &Context<'_>,
@@ -327,8 +342,11 @@ impl Catalog {
                 return Ok((key.id.clone(), false));
             }
         }
+
         self.check_key_name(name, "")?;
         has_room("keys", self.keys.len())?;
+
+        // Issuers that were imported before their key can sign from now on.
         for issuer in self.issuers.iter_mut().filter(|issuer| issuer.certificate.public_key.der == public.der)
         {
             issuer.key_id.clone_from(&id);
@@ -336,6 +354,7 @@ impl Catalog {
                 self.default_issuer.clone_from(&issuer.id);
             }
         }
+
         if self.default_key.is_empty() {
             self.default_key.clone_from(&id);
         }
@@ -343,7 +362,8 @@ impl Catalog {
         Ok((id, true))
     }
 
-    /// Returns the issuer's id, and whether it is new. `id`: the one that it gets if it is.
+    /// Adds an issuer under `id` unless the catalog already has its certificate. Returns the issuer's ID, and
+    /// whether it is new.
     pub fn add_issuer(
         &mut self,
         ctx: &Context<'_>,
@@ -354,6 +374,7 @@ impl Catalog {
         if let Some(known) = self.issuers.iter().find(|issuer| issuer.certificate.der == certificate.der) {
             return Ok((known.id.clone(), false));
         }
+
         if !certificate.is_authority() {
             return Err(Error::invalid(
                 "refusing to import a certificate that is not of a CA: its basic constraints must say so",
@@ -364,6 +385,8 @@ impl Catalog {
         }
         self.check_issuer_name(name, "")?;
         has_room("issuers", self.issuers.len())?;
+
+        // Certificates arrive in any order, so look both for this one's parent and for its children.
         let scope = certificate.scope();
         let mut parent_scope =
             if certificate.is_issued_by(ctx, &certificate)? { scope.clone() } else { String::new() };
@@ -375,13 +398,15 @@ impl Catalog {
                 other.parent_scope.clone_from(&scope);
             }
         }
+
         let key_id = self.key_id_of(&certificate);
-        // A default that was imported without its key gives way to one that can sign.
+        // A default issuer that is missing or has no key is replaced by an issuer that can sign.
         let lacks_key =
             self.issuer_by_id(&self.default_issuer).is_none_or(|default| default.key_id.is_empty());
         if lacks_key && !key_id.is_empty() {
             self.default_issuer.clone_from(&id);
         }
+
         let is_cross_signed =
             self.issuers.iter().any(|other| other.scope == scope && other.parent_scope != parent_scope);
         self.issuers.push(Issuer {
@@ -409,11 +434,13 @@ impl Catalog {
         Ok((id, true))
     }
 
-    /// Adds a key of an earlier or later catalog under its id, unless it is there.
+    /// Adds a key from an earlier or later catalog, unless its ID is already present. The key loses its name
+    /// if another key has that name.
     pub fn insert_key(&mut self, mut key: Key) {
         if self.keys.iter().any(|known| known.id == key.id) {
             return;
         }
+
         if self.check_key_name(&key.name, &key.id).is_err() {
             key.name.clear();
         }
@@ -427,11 +454,14 @@ impl Catalog {
         self.keys.push(key);
     }
 
-    /// Adds an issuer of an earlier or later catalog, with its settings. It takes no name or stage from another.
+    /// Adds an issuer from an earlier or later catalog, with its settings. The issuer loses its name if
+    /// another issuer has that name, and becomes `Replaced` if another of its lineage has its stage or is
+    /// ahead of it.
     pub fn insert_issuer(&mut self, mut issuer: Issuer) {
         if self.check_issuer_name(&issuer.name, &issuer.id).is_err() {
             issuer.name.clear();
         }
+
         let is_ahead = |other: &Issuer| {
             other.stage == issuer.stage
                 || other.stage == Stage::Current
@@ -440,13 +470,14 @@ impl Catalog {
         if self.issuers.iter().any(|other| other.lineage == issuer.lineage && is_ahead(other)) {
             issuer.stage = Stage::Replaced;
         }
+
         if self.keys.iter().all(|key| key.id != issuer.key_id) {
             issuer.key_id = self.key_id_of(&issuer.certificate);
         }
         self.issuers.push(issuer);
     }
 
-    /// Empty: the mount lacks its key.
+    /// Returns the ID of the certificate's key, or an empty string if the mount does not have the key.
     fn key_id_of(&self, certificate: &Certificate) -> String {
         self.keys.iter().find(|key| key.is_of(certificate)).map(|key| key.id.clone()).unwrap_or_default()
     }
@@ -472,7 +503,7 @@ impl Catalog {
         }
     }
 
-    /// The issuers that expired more than `buffer_s` ago, except the default.
+    /// Returns the IDs of the issuers that expired more than `buffer_s` ago, except the default issuer.
     pub fn expired_issuers(&self, now_s: i64, buffer_s: u64) -> Vec<String> {
         let is_expired = |issuer: &&Issuer| after_s(issuer.certificate.not_after_s, buffer_s) < now_s;
         self.issuers
@@ -544,24 +575,28 @@ impl<'m> Authority<'m> {
         Ok(Self { mount_uuid, revision, catalog })
     }
 
+    /// Makes `txn` require that the catalog has not changed since it was loaded.
     pub fn guard(&self, ctx: &Context<'_>, txn: &mut Txn) {
         txn.require(record_key(ctx, self.mount_uuid), self.revision);
     }
 
-    /// A copy to change.
+    /// Returns a copy of the catalog that can be changed and passed to `replace`.
     pub fn edit(&self) -> Catalog {
         Catalog::clone(&self.catalog)
     }
 
-    /// Writes `catalog` in its place, and returns the authority as it is then.
+    /// Stores `catalog` as the mount's new catalog, and returns an `Authority` with the new content.
     pub fn replace(&self, ctx: &mut Context<'_>, txn: &mut Txn, mut catalog: Catalog) -> Result<Self, Error> {
         ctx.view.spend(10 * (catalog.issuers.len() + catalog.keys.len()))?;
+
+        // Remember deleted issuers until they expire, so that a restore does not bring them back.
         for issuer in &self.issuers {
             if catalog.twin_of(issuer).is_none() {
                 catalog.deleted.insert(issuer.certificate.fingerprint(), issuer.certificate.not_after_s);
             }
         }
         catalog.deleted.retain(|_, end_s| *end_s >= records::confirmed_s(ctx));
+
         self.guard(ctx, txn);
         stored::put(ctx, txn, &record_key(ctx, self.mount_uuid), CATALOG, &catalog, 0)?;
         if catalog.default_issuer != self.default_issuer {

@@ -1,4 +1,5 @@
-//! The engine's parsers without a mount, for fuzzers. Most bytes never get past a signature or base64 in a request.
+//! Exposes the engine's parsers to fuzzers, without a mount. In a whole request, most inputs would never get
+//! past a signature check or base64.
 
 use conclave_kernel::Context;
 
@@ -13,7 +14,7 @@ use crate::{crl, ocsp};
 /// Gives `input` to every parser.
 ///
 /// # Panics
-/// A name or a serial number that was read does not come back the same after it is written.
+/// A parsed name or serial number changes when it is encoded and parsed again.
 pub fn parse(ctx: &Context<'_>, input: &[u8]) {
     let _ = (
         Csr::verified(ctx, input),
@@ -21,6 +22,7 @@ pub fn parse(ctx: &Context<'_>, input: &[u8]) {
         ocsp::is_request(input),
         COMMON_NAME.values_in(input),
     );
+
     if let Some(certificate) = Certificate::parse(input) {
         let _ = (
             certificate.is_issued_by(ctx, &certificate),
@@ -33,6 +35,7 @@ pub fn parse(ctx: &Context<'_>, input: &[u8]) {
             &certificate.names(),
         );
     }
+
     if let Some(names) = GeneralName::parse_all(input) {
         let again = GeneralName::parse_all(&der::list(der::SEQUENCE, names.iter().map(GeneralName::der)));
         assert!(again == Some(names), "a name has two readings");
@@ -41,6 +44,7 @@ pub fn parse(ctx: &Context<'_>, input: &[u8]) {
         input,
         &[GeneralName::Dns("*.example.com".to_owned()), GeneralName::Ip([10, 0, 0, 1].into())],
     );
+
     let text = String::from_utf8_lossy(input);
     let _ = (der::oid(&text), host_name(&text), GeneralName::parse_other(&text));
     if let Some(serial) = Serial::parse(&text) {

@@ -13,20 +13,22 @@ use crate::x509::certificate::Certificate;
 use crate::x509::serial::Serial;
 use crate::{CERTIFICATE_RECORDS, records};
 
+/// The stored record of a certificate.
 #[derive(Serialize, Deserialize)]
 pub struct Issued {
     pub certificate: Certificate,
-    /// That of its issuer.
+    /// The scope of the certificate's issuer.
     pub scope: String,
-    /// The role that it was issued by.
+    /// The role under which the certificate was issued, if any.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub role: String,
-    /// The lineage of the issuer that has agreed to renew this certificate of an authority.
+    /// For a CA certificate that was signed with `auto_renew`: the lineage of the issuer that has agreed to
+    /// renew it. Otherwise empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub renewed_by: String,
     #[serde(default, skip_serializing_if = "Maker::is_unknown")]
     pub maker: Maker,
-    /// It is its maker's own, and ends when they are offboarded.
+    /// Whether the certificate is its maker's personal one, and so is revoked when they are offboarded.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_held: bool,
 }
@@ -43,9 +45,12 @@ impl Issued {
         }
     }
 
-    /// Whether the mount speaks for it. A mount also revokes what an issuer has signed of which it has only the certificate.
+    /// Whether this mount has signed the certificate or has its issuer's key, and so is authoritative for it.
+    /// A mount can also revoke certificates of an issuer whose key it lacks, and is not authoritative for
+    /// those.
     pub fn is_signed_at(&self, authority: &Authority<'_>) -> bool {
-        // These fields are set only as it is signed. Its issuer may have been deleted since.
+        // The issuer may have been deleted since. But `role`, `renewed_by` and `maker` are set only by
+        // signing, so any of them proves that this mount has signed.
         authority.has_key_of(&self.scope)
             || !(self.role.is_empty() && self.renewed_by.is_empty() && self.maker.is_unknown())
     }
@@ -63,7 +68,7 @@ pub fn find(ctx: &Context<'_>, mount_uuid: &str, serial: &Serial) -> Result<Opti
     Ok(stored::load(ctx.view, ctx.barrier, &key, ctx.now_ms)?.map(|found| found.value))
 }
 
-/// Calls `visit` with all certificates, in no order.
+/// Calls `visit` with each stored certificate, in arbitrary order.
 pub fn each(
     ctx: &Context<'_>,
     mount_uuid: &str,

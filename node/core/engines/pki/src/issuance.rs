@@ -4,7 +4,8 @@
 //! Issuing::of -> Leaf::checked (role, validity, name constraints) -> the key is there -> Leaf::issue
 //! ```
 //!
-//! Issuing only requires the catalog and the role, and writes one record under a random serial number. So nodes never conflict.
+//! Issuing only requires the catalog and the role, and writes one record under a random serial number. So
+//! requests on different nodes never conflict.
 
 use conclave_access::identity::ResolvedEntity;
 use conclave_api::pki::UrlLists;
@@ -34,9 +35,9 @@ use crate::x509::template::{Identity, Signer, Template};
 pub struct Issuing<'a> {
     pub authority: &'a Authority<'a>,
     pub issuer: &'a Issuer,
-    /// The issuer and those above it.
+    /// The certificates of the issuer and its ancestors.
     pub chain: Vec<&'a Certificate>,
-    /// The same, with the other paths after cross-signing.
+    /// `chain`, followed by the additional paths that cross-signing has created.
     pub ca_chain: Vec<&'a Certificate>,
     key: &'a PrivateKey,
     urls: UrlLists,
@@ -56,6 +57,7 @@ impl<'a> Issuing<'a> {
                 issuer.id
             )));
         }
+
         let chain = authority.chain(issuer, now_s(ctx)).into_iter().map(|link| &link.certificate).collect();
         Ok(Self {
             authority,
@@ -75,7 +77,8 @@ impl<'a> Issuing<'a> {
         !self.urls.is_empty()
     }
 
-    /// The end of a certificate, within that of the issuer.
+    /// Returns the expiry that a certificate gets. If `not_after_s` is after the issuer's expiry, `behavior`
+    /// decides whether it is refused, truncated or permitted.
     pub fn limit(&self, not_after_s: i64, behavior: NotAfterBehavior) -> Result<i64, Error> {
         let own_s = self.issuer.certificate.not_after_s;
         match behavior {
@@ -91,7 +94,8 @@ impl<'a> Issuing<'a> {
         }
     }
 
-    /// Refuses names that verifiers would refuse.
+    /// Refuses names that violate the name constraints of the issuer's chain, because verifiers would refuse
+    /// them.
     pub fn check_constraints(&self, ctx: &Context<'_>, identity: &Identity) -> Result<(), Error> {
         let all = self.chain.iter().filter_map(|link| link.extension(extension::NAME_CONSTRAINTS));
         for value in all.filter(|_| !self.issuer.skips_name_constraints) {
@@ -105,11 +109,13 @@ impl<'a> Issuing<'a> {
         Ok(())
     }
 
-    /// Without a host among the alternative names, verifiers such as OpenSSL take a common name with a dot for one.
+    /// Checks the common name against the name constraints if there is no DNS name among the alternative
+    /// names. Verifiers such as OpenSSL then treat a common name with a dot as a host name.
     fn check_common_name(&self, ctx: &Context<'_>, identity: &Identity) -> Result<(), Error> {
         if identity.names().iter().any(|name| matches!(name, GeneralName::Dns(_))) {
             return Ok(());
         }
+
         let names = COMMON_NAME.values_in(identity.subject()).unwrap_or_default();
         let hosts = names.iter().filter_map(|name| host_name(name)).filter(|host| host.contains('.'));
         self.check_constraints(ctx, &Identity::new(Vec::new(), hosts.map(GeneralName::Dns).collect())?)
@@ -137,7 +143,8 @@ impl<'a> Issuing<'a> {
     }
 }
 
-/// The extensions of a CSR whose values a request wants. It cannot make itself an authority, nor get usages that its key lacks.
+/// Returns the extensions of a CSR to copy into the certificate, for requests that use the CSR's values. A
+/// CSR cannot make itself a CA, nor get usages that its type of key does not support.
 pub fn requested_extensions(csr: &Csr, is_authority: bool) -> Result<Vec<Extension>, Error> {
     let mut extensions = Vec::new();
     for given in &csr.extensions {
@@ -147,7 +154,7 @@ pub fn requested_extensions(csr: &Csr, is_authority: bool) -> Result<Vec<Extensi
             extension::KEY_USAGE => {
                 let usage = KeyUsage::parse(&given.value)
                     .ok_or_else(|| Error::invalid("the key usage in the CSR is malformed"))?;
-                // If the key can have none of them, those of the request or the defaults apply.
+                // If the key supports none of the CSR's usages, the request's usages or the defaults apply.
                 extensions.extend(usage.extension(csr.public_key.family(), is_authority).unwrap_or_default());
             }
             _ => extensions.push(given.clone()),
@@ -156,21 +163,21 @@ pub fn requested_extensions(csr: &Csr, is_authority: bool) -> Result<Vec<Extensi
     Ok(extensions)
 }
 
-/// The certificate of a server, a client or a person that has passed all checks.
+/// An end-entity certificate that has passed all checks and is ready to be signed.
 pub struct Leaf<'a> {
     pub issuing: &'a Issuing<'a>,
     pub role: &'a Role,
     template: Template,
 }
 
-/// What a certificate is asked for with.
+/// The content that a request asks for in a certificate.
 pub struct Order<'a> {
     pub identity: Identity,
     pub family: Family,
     pub validity: Wanted,
-    /// `None`: any name is signed, as by `sign-verbatim`.
+    /// The policy for names. With `None`, any name is signed, as by `sign-verbatim`.
     pub policy: Option<Policy<'a>>,
-    /// They come before those of the role.
+    /// Extensions that take precedence over the role's.
     pub extensions: Vec<Extension>,
 }
 
@@ -188,15 +195,18 @@ impl<'a> Leaf<'a> {
         }
         issuing.check_constraints(ctx, &order.identity)?;
         issuing.check_common_name(ctx, &order.identity)?;
+
         let mut validity = order.validity.granted(ctx, mount, role, warnings)?;
         validity.not_after_s = issuing.limit(validity.not_after_s, issuing.issuer.not_after_behavior)?;
+
         let mut template = Template::new(order.identity, validity);
         template.offer(order.extensions);
         template.offer(role.extensions(order.family, false)?);
         Ok(Self { issuing, role, template })
     }
 
-    /// Signs it, and stores it unless the role says otherwise. `entity_id`: that of the caller; empty: they have none.
+    /// Signs the certificate, and stores it unless the role has `no_store`. `entity_id` is the caller's
+    /// entity, or empty if they have none.
     pub fn issue(
         self,
         ctx: &mut Context<'_>,
@@ -207,13 +217,16 @@ impl<'a> Leaf<'a> {
         entity_id: &str,
     ) -> Result<Issued, Error> {
         let Self { issuing, role, mut template } = self;
-        // Offboarding cannot list an unstored one for an operator to judge.
+        // A certificate that is not stored always counts as the caller's own, because offboarding could not
+        // list it for an operator to judge.
         template.is_held =
             !entity_id.is_empty() && (role.no_store || names_entity(ctx, &template.identity, entity_id)?);
         template.maker = maker;
+
         let algorithm = issuing.algorithm(role.usage.signature_bits, role.usage.use_pss);
         let issued = issuing.sign(ctx, txn, template, key, algorithm)?;
         let issued = Issued { role: role_name.to_owned(), ..issued };
+
         if !role.no_store {
             issued.put(ctx, txn, issuing.authority)?;
         }
@@ -224,8 +237,9 @@ impl<'a> Leaf<'a> {
     }
 }
 
-/// Whether a certificate is somebody's own, and not one that they got for a service: one of its names is that of their entity or of
-/// an alias, or has it as its first label, its mailbox, or the end of its URI.
+/// Whether a certificate is the entity's personal one, rather than one that it got for a service. That is the
+/// case if the entity's name, its ID or the name of an alias is one of the certificate's names, or is such a
+/// name's first label, its mailbox, or the end of its URI.
 fn names_entity(ctx: &Context<'_>, identity: &Identity, entity_id: &str) -> Result<bool, Error> {
     let Some(ResolvedEntity { entity, .. }) = ResolvedEntity::load(ctx.view, ctx.barrier, entity_id)? else {
         return Ok(false);
@@ -233,6 +247,7 @@ fn names_entity(ctx: &Context<'_>, identity: &Identity, entity_id: &str) -> Resu
     let own = entity.aliases.iter().map(|alias| &alias.name).chain([&entity.name, &entity.id]);
     let own: Vec<String> =
         own.map(|name| name.split('@').next().unwrap_or_default().to_lowercase()).collect();
+
     let in_subject = [COMMON_NAME, USER_ID]
         .into_iter()
         .filter_map(|attribute| attribute.values_in(identity.subject()))

@@ -11,8 +11,12 @@
 //!              [mount, "status"]                    how much of it certificate logins know       (status.rs)
 //! ```
 //!
-//! `x509/` has the formats, and `api/` reads Vault's requests and shapes its answers. The rules between them, above all
-//! `issuance.rs` and `revocation.rs`, know no wire API. `acme/` is a second protocol above them, with records of its own.
+//! `x509/` has the formats, and `api/` parses Vault's requests and builds their responses. The rules between
+//! the two, above all `issuance.rs` and `revocation.rs`, know no wire API. `acme/` is a second protocol on
+//! top of these rules, with records of its own.
+//!
+//! A *scope* identifies a subject together with its key. All issuers of a scope share one CRL. A *lineage* is
+//! an issuer together with the successors that automatic renewal has made for it.
 
 mod acme;
 mod api;
@@ -85,7 +89,8 @@ const CATALOG_RECORDS: RecordType = RecordType::engine(
 const ROLE_RECORDS: RecordType =
     RecordType::engine(&["roles"], "PKI roles", Class::Configuration(&record_types::ROLE, Merge::Backup))
         .with_references(record_types::role_references);
-/// Without its record a certificate would still be valid, and could not be revoked by its serial number.
+/// A restore keeps the certificates of both states. A certificate that lost its record would still be valid,
+/// but could not be revoked by its serial number.
 const CERTIFICATE_RECORDS: RecordType =
     RecordType::engine(&["certs"], "X.509 certificates", Class::Credential(None, Merge::Union));
 const REVOCATION_RECORDS: RecordType = RecordType::engine(
@@ -118,7 +123,7 @@ impl Engine for Pki {
         &ALL
     }
 
-    /// The renewals go on after the caller's rights have ended.
+    /// Demands `sudo` for `auto_renew`, because the renewals continue after the caller has lost their rights.
     fn sudo_reason(&self, path: &str, body: &Map<String, Value>) -> Option<&'static str> {
         let is_wanted = body.get("auto_renew").and_then(lenient::boolean_of) == Some(true);
         (is_wanted && path.ends_with("/sign-intermediate")).then_some("auto_renew")
@@ -184,12 +189,17 @@ impl Leases for Pki {
         let found = serial.map(|serial| inventory::find(ctx, mount.uuid(), &serial)).transpose()?.flatten();
         let issued =
             found.ok_or_else(|| Error::invalid("its certificate is not here: import the whole mount"))?;
-        // One with a role or a maker was issued here, and ending the lease would revoke it.
+
+        // A certificate with a role or a maker was issued by this cluster. A foreign lease must not claim it,
+        // because ending the lease would revoke it.
         if !issued.role.is_empty() || !issued.maker.is_unknown() || issued.certificate.is_authority() {
             return Err(Error::invalid("its certificate is not a leaf that the other server has issued"));
         }
-        // Its token may run out here while it is renewed there, and a revocation cannot be taken back.
+
+        // Hold the mount's due work. The lease's token may expire here while it is still renewed on the other
+        // server, and a revocation cannot be undone.
         Hold::add_imported(ctx, txn, mount.uuid())?;
+
         let group = foreign.path.rsplit('/').next().unwrap_or_default().to_owned();
         Ok(Adopted { group, data: issued.certificate.serial.text().into(), ..Adopted::default() })
     }
@@ -198,7 +208,8 @@ impl Leases for Pki {
         Ok(None)
     }
 
-    /// A lease that has merely run out revokes nothing: CRLs would fill with certificates that were simply left to expire.
+    /// Revokes the certificate if its lease ends early. A lease that merely expires revokes nothing, because
+    /// CRLs would fill up with certificates that were simply left to expire.
     fn revoke_within(&self, ctx: &mut Context<'_>, txn: &mut Txn, lease: &SecretLease) -> Result<(), Error> {
         let serial = lease.data.as_str().and_then(Serial::parse).ok_or_else(stored::unknown)?;
         let has_ended_early = ctx.now_ms.min(lease.due_ms) < lease.expires_ms;
@@ -209,7 +220,7 @@ impl Leases for Pki {
         Ok(())
     }
 
-    /// The certificate has come with the mount's records.
+    /// Does nothing, because the restore already keeps the certificate with the mount's records.
     fn keep_for_revocation(
         &self,
         _: &mut Context<'_>,
@@ -221,7 +232,7 @@ impl Leases for Pki {
     }
 }
 
-/// Due work is the queue of a CRL, or the validation of an ACME challenge.
+/// The engine's due work either publishes the queued revocations of a CRL, or validates an ACME challenge.
 impl Schedule for Pki {
     fn fall_due(
         &self,

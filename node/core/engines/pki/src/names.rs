@@ -18,7 +18,7 @@ pub struct UserIds {
     user_ids: Vec<String>,
 }
 
-/// Empty texts are absent.
+/// The requested names of a certificate. An empty string means that the name is absent.
 #[derive(Default)]
 pub struct Names {
     pub common_name: String,
@@ -27,7 +27,7 @@ pub struct Names {
     pub alternative: Vec<GeneralName>,
 }
 
-/// An address or a host, as an alternative name.
+/// Converts an email address or a host name to an alternative name. Returns `None` if `text` is neither.
 fn alternative_name(text: &str) -> Option<GeneralName> {
     if text.contains('@') {
         Some(GeneralName::Email(text.to_owned()))
@@ -65,6 +65,8 @@ impl Names {
             ..Self::default()
         };
         let alt_names = list(&given.alt_names.get()?, "alt_names")?;
+
+        // Complete the subject from the CSR, as far as the role allows.
         if let Some(csr) = csr {
             if role.use_csr_common_name && !names.common_name.is_empty() {
                 warnings.push("the common_name field was provided but the role is set with \"use_csr_common_name\" set to true".to_owned());
@@ -85,6 +87,9 @@ impl Names {
                  unless \"require_cn\" is set to false",
             ));
         }
+
+        // The alternative names come from either the CSR or the request. The common name is repeated among
+        // them unless the request excludes it.
         let includes_common_name = !given.exclude_cn_from_sans.get()?;
         let own =
             alternative_name(&names.common_name).filter(|name| includes_common_name && name.is_well_formed());
@@ -124,11 +129,13 @@ impl Names {
                 .alternative
                 .extend(list(&given.uri_sans.get()?, "uri_sans")?.into_iter().map(GeneralName::Uri));
         }
+
         names.alternative.extend(other_names(&given.other)?);
         Ok(names)
     }
 
-    /// For an authority: its common name is as a rule a title, and a title of one word is no host.
+    /// Removes the common name from the DNS names if it has no dot. This is for CAs, whose common name is
+    /// usually a title: a title of one word is not a host name.
     pub fn without_title(mut self) -> Self {
         self.alternative.retain(|name| !matches!(name, GeneralName::Dns(host) if *host == self.common_name && !host.contains('.')));
         self
@@ -145,6 +152,7 @@ impl Names {
             );
             long_common_name = Some(std::mem::take(&mut self.common_name));
         }
+
         let mut parts = role.subject_parts()?;
         let single = [(COMMON_NAME, &self.common_name), (SERIAL_NUMBER, &self.serial_number)];
         for (attribute, value) in single.into_iter().chain(self.user_ids.iter().map(|id| (USER_ID, id))) {
@@ -153,6 +161,7 @@ impl Names {
             }
         }
         warnings.extend(role.subject_warning());
+
         let mut identity = Identity::new(der::list(SEQUENCE, parts), self.alternative)?;
         identity.long_common_name = long_common_name;
         Ok(identity)

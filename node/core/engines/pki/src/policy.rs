@@ -1,6 +1,8 @@
-//! Checks the names of a certificate against its role: once, in the form in which they are signed, wherever they came from.
+//! Checks the names of a certificate against its role. They are checked once, in the form in which they are
+//! signed, wherever they came from.
 //!
-//! Refusals name the place of a name and not its text, as all errors do.
+//! A refusal gives the position of a name and not its text, because no error message repeats a client's
+//! values.
 
 use conclave_access::identity::ResolvedEntity;
 use conclave_access::policy::template;
@@ -14,7 +16,8 @@ use crate::x509::name::{
 };
 use crate::x509::template::Identity;
 
-/// Patterns that are compared with a name in one step of [`View::spend`](conclave_kernel::View::spend).
+/// How many comparisons of a pattern with a name count as one step of
+/// [`View::spend`](conclave_kernel::View::spend).
 const COMPARISONS_PER_STEP: usize = 16;
 
 /// A role, with its templates filled in for one caller.
@@ -25,7 +28,7 @@ pub struct Policy<'r> {
 }
 
 impl<'r> Policy<'r> {
-    /// `entity_id`: that of the caller; empty: they have none.
+    /// Fills in the role's templates. `entity_id` is the caller's entity, or empty if they have none.
     pub fn of(ctx: &Context<'_>, role: &'r Role, entity_id: &str) -> Result<Self, Error> {
         let entity = match entity_id {
             _ if !role.allowed_domains_template && !role.allowed_uri_sans_template => None,
@@ -33,7 +36,9 @@ impl<'r> Policy<'r> {
             id => ResolvedEntity::load(ctx.view, ctx.barrier, id)?,
         };
         let subject = entity.map(|entity| entity.subject).unwrap_or_default();
-        // The lists were split before, so a comma in a value is only a comma. A pattern without its value allows nothing.
+
+        // The lists are already split, so a comma in a filled value adds no entry. A pattern whose value is
+        // missing is dropped, and so allows nothing.
         let filled = |patterns: &[String], are_templates: bool| -> Vec<String> {
             let accepts = |value: &str| role.allow_globs_in_identity_templates || !value.contains('*');
             let fill = |pattern: &String| {
@@ -53,6 +58,8 @@ impl<'r> Policy<'r> {
             + role.allowed_other_sans.len()
             + role.allowed_ip_sans_cidr.len();
         ctx.view.spend((identity.names().len() + 1) * patterns / COMPARISONS_PER_STEP)?;
+
+        // Check the attributes of the subject.
         let all = |attribute: Attribute, field: &str, allows: &dyn Fn(&str) -> bool| match attribute
             .values_in(identity.subject())
             .ok_or_else(stored::unknown)?
@@ -74,6 +81,8 @@ impl<'r> Policy<'r> {
                 .iter()
                 .any(|pattern| pattern.eq_ignore_ascii_case(id) || matches_glob(pattern, id))
         })?;
+
+        // Check the alternative names.
         if planted::is(Bug::RequestedNamesUnchecked) {
             return Ok(());
         }
@@ -120,17 +129,20 @@ impl<'r> Policy<'r> {
             || validations.iter().any(|allowed| allowed == kind) && self.allows_host(name)
     }
 
-    /// `name` is a host, perhaps with a wildcard, or an email address.
+    /// Whether the role allows `name`, which is an email address or a host name, possibly with a wildcard.
     fn allows_host(&self, name: &str) -> bool {
         let role = self.role;
         let name = name.to_ascii_lowercase();
         let (is_email, host) = name.split_once('@').map_or((false, name.as_str()), |(_, host)| (true, host));
+
+        // Only a host name may have a wildcard: a single `*` in its first label.
         let is_wildcard = host.contains('*');
         let (first, rest) = if is_wildcard { host.split_once('.').unwrap_or((host, "")) } else { ("", host) };
         let is_misplaced = is_email || first.matches('*').count() != 1 || rest.contains('*');
         if host.contains('@') || is_wildcard && (is_misplaced || !role.allow_wildcard_certificates) {
             return false;
         }
+
         let is_host = || {
             (is_wildcard && rest.is_empty() || host_name(rest).is_some())
                 && first.split('*').all(|part| part.is_empty() || is_label(part))
@@ -138,6 +150,7 @@ impl<'r> Policy<'r> {
         if role.enforce_hostnames && !is_host() {
             return false;
         }
+
         let is_subdomain =
             |domain: &str| role.allow_subdomains && (is_below(rest, domain) || is_wildcard && rest == domain);
         let is_local = |domain: &str| host == domain || is_subdomain(domain);

@@ -34,6 +34,7 @@ pub const IN_CATALOG: ObjectType = ObjectType {
     put_back,
 };
 
+/// Splits the catalog record into its objects: keys, issuers and settings.
 fn read_catalog(ctx: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
     let catalog = source.parse::<Catalog>()?;
     let mut objects = Vec::new();
@@ -44,6 +45,7 @@ fn read_catalog(ctx: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, E
         let fingerprints = vec![fingerprint(&object.path)];
         objects.push(if is_protected { object.with_keys(fingerprints) } else { object });
     };
+
     for key in &catalog.keys {
         let is_default = key.id == catalog.default_key;
         add(
@@ -58,14 +60,17 @@ fn read_catalog(ctx: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, E
             true,
         );
     }
+
     for issuer in &catalog.issuers {
         let is_default = issuer.id == catalog.default_issuer;
         let shown = api::issuers::described(ctx, &catalog, issuer).to_json();
         let mut object = Object::new("issuer", format!("issuer/{}", issuer.id), &(issuer, is_default), shown);
         object.requires.extend((!issuer.key_id.is_empty()).then(|| format!("key/{}", issuer.key_id)));
-        // `tidy` deletes those that have expired, also in a protected mount.
+        // An expired issuer is not protected, because `tidy` deletes expired issuers even in a protected
+        // mount.
         add(object, &issuer.name, is_default, issuer.certificate.not_after_s >= now_s(ctx));
     }
+
     for (name, settings) in [
         ("urls", json!(catalog.urls)),
         ("cluster", json!(catalog.cluster)),
@@ -77,11 +82,13 @@ fn read_catalog(ctx: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, E
     Ok(objects)
 }
 
+/// Writes an earlier version of one object into the present catalog.
 fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
     let mount = earlier.mount()?;
     let authority = Authority::load(ctx, mount.uuid())?;
     let mut catalog = authority.edit();
     let mut back = PutBack::default();
+
     match earlier.path.split_once('/').unwrap_or_default() {
         ("config", "urls") => catalog.urls = earlier.parse()?,
         ("config", "cluster") => catalog.cluster = earlier.parse()?,
@@ -101,13 +108,14 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
         }
         _ => return Err(stored::unknown()),
     }
+
     let mut txn = Txn::default();
     let changed = authority.replace(ctx, &mut txn, catalog)?;
     crl::refresh(ctx, &mut txn, &changed)?;
     Ok(PutBack { txn, ..back })
 }
 
-/// Returns warnings.
+/// Adds an earlier issuer to `catalog` again, and returns warnings about what could not be restored.
 fn put_back_issuer(
     ctx: &Context<'_>,
     earlier: &Earlier<'_>,
@@ -121,15 +129,20 @@ fn put_back_issuer(
         Some(_) => {
             return Err(Error::invalid(format!("another issuer has the id {id} now: delete that one first")));
         }
-        // Also if its certificate was imported again: URLs and roles have the old id.
+        // Add the issuer even if its certificate was imported again under a new ID, because URLs and roles
+        // refer to the old ID.
         None => {}
     }
+
+    // A restore must not undo a revocation.
     if let Some(at_ms) = withdrawal::revoked_ms(ctx, &issuer.certificate)? {
         issuer.mark_revoked(at_ms);
     }
     if issuer.revoked_ms != 0 {
         warnings.push(format!("The issuer {id} stays revoked: it only signs its CRL."));
     }
+
+    // The issuer gets its name and its place as the default back only if no other issuer has taken them.
     if catalog.check_issuer_name(&issuer.name, &id).is_err() {
         warnings
             .push(format!("The issuer {id} has no name, because another has the name {} now.", issuer.name));
@@ -141,6 +154,7 @@ fn put_back_issuer(
             "Another issuer stays the default. To change that, write default={id} to config/issuers."
         ));
     }
+
     catalog.insert_issuer(issuer);
     Ok(warnings)
 }
@@ -156,7 +170,7 @@ pub fn role_references(
     Ok(vec![(format!("{mount}roles/{}", source.name()), issuer)])
 }
 
-/// An issuer that renews itself needs its parent.
+/// Returns a reference to the parent of each issuer that renews itself, because renewal needs the parent.
 pub fn issuer_references(
     ctx: &Context<'_>,
     table: &MountTable,

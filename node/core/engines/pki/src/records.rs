@@ -1,4 +1,4 @@
-//! Where a mount's records are, and times as they are stored.
+//! Helpers for the records of a mount: their keys, lists and events, and the times that they store.
 
 use std::ops::ControlFlow;
 
@@ -13,22 +13,22 @@ use crate::x509::serial::Serial;
 
 pub const ENGINE: &str = "pki";
 pub const DAY_S: i64 = 86_400;
-/// Serial numbers in one answer at most.
+/// Maximum number of serial numbers in one response.
 const LISTED_MAX: usize = 100_000;
 
-/// All mounts of this engine, with those in the trash.
+/// Returns all PKI mounts, including those in the trash.
 pub fn mounts(table: &MountTable) -> Vec<Mount> {
     let all =
         table.iter().map(|mount| &mount.record).chain(table.trashed.iter().map(|trashed| &trashed.record));
     all.filter(|record| record.engine_type == ENGINE).map(|record| table.mount_of(record.clone())).collect()
 }
 
-/// Empty: it is not mounted.
+/// Returns the path of a mount, or an empty string if it is not mounted.
 pub fn mount_path<'t>(table: &'t MountTable, mount_uuid: &str) -> &'t str {
     table.iter().find(|mount| mount.uuid() == mount_uuid).map_or("", Mount::path)
 }
 
-/// Tells those who watch a path that it reads differently now.
+/// Adds an event that tells the watchers of `path` that its content has changed.
 pub fn announce(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -42,13 +42,16 @@ pub fn announce(
         .put(ctx, txn, mount_uuid)
 }
 
-/// Keys are hashes, so a sorted page would have to read all records. Below their first byte, it reads those of its own range.
+/// Returns the record key for a serial number. Records are grouped by the serial number's first byte, so that
+/// a sorted page reads only the groups in its range. Keys are hashes, so without the groups it would have to
+/// read all records.
 pub fn serial_key(ctx: &Context<'_>, mount_uuid: &str, row: &RecordType, serial: &Serial) -> Vec<u8> {
     let text = serial.text();
     row.key(ctx.barrier, mount_uuid, &[&text[..2], &text])
 }
 
-/// A page of the serial numbers of a row. Each record's path is its serial number.
+/// Returns a sorted page of the serial numbers that have a record of type `row`. Each record's path is its
+/// serial number.
 pub fn serials(
     ctx: &Context<'_>,
     mount_uuid: &str,
@@ -57,6 +60,8 @@ pub fn serials(
 ) -> Result<Vec<String>, Error> {
     let after = page.after.as_deref().unwrap_or_default().to_ascii_lowercase().replace('-', ":");
     let limit = page.limit.unwrap_or(usize::MAX);
+
+    // Read whole groups in ascending order until the page is full. Within a group the order is arbitrary.
     let mut serials = Vec::new();
     for first in (0..=u8::MAX).map(|byte| hex::encode([byte])) {
         if serials.len() >= limit.min(LISTED_MAX + 1) {
@@ -74,6 +79,7 @@ pub fn serials(
             Ok(ControlFlow::Continue(()))
         })?;
     }
+
     serials.sort_unstable();
     serials.truncate(limit);
     match serials.len() {
@@ -85,12 +91,12 @@ pub fn serials(
     }
 }
 
-/// Unix seconds by the clocks of those who verify certificates.
+/// Returns the time in Unix seconds by the wall clocks, which is what verifiers of certificates go by.
 pub fn now_s(ctx: &Context<'_>) -> i64 {
     (ctx.agreed_ms / 1_000).cast_signed()
 }
 
-/// As [`Context::confirmed_ms`], in seconds.
+/// Returns [`Context::confirmed_ms`] in seconds.
 pub fn confirmed_s(ctx: &Context<'_>) -> i64 {
     (ctx.confirmed_ms() / 1_000).cast_signed()
 }
@@ -99,7 +105,8 @@ pub fn after_s(at_s: i64, duration_s: u64) -> i64 {
     at_s.saturating_add_unsigned(duration_s)
 }
 
-/// The cluster's time at which a record expires that is kept for `buffer_s` after a certificate's end.
+/// Returns the cluster's time at which a record must expire so that it is kept for `buffer_s` after its
+/// certificate expires.
 pub fn expiry_ms(ctx: &Context<'_>, not_after_s: i64, buffer_s: u64) -> u64 {
     let left_s = u64::try_from(not_after_s.saturating_sub(confirmed_s(ctx))).unwrap_or(0);
     ctx.now_ms.saturating_add(left_s.saturating_add(buffer_s).saturating_add(1).saturating_mul(1_000))

@@ -17,7 +17,7 @@ use crate::x509::signature::{PublicKey, family_name};
 
 pub const ANY: &str = "any";
 pub const PERMIT: &str = "permit";
-/// How far certificates are dated back, for verifiers whose clocks are behind.
+/// How far certificates are backdated by default, for verifiers whose clocks are behind.
 pub const BACKDATING_S: u64 = 30;
 
 /// Its fields have the names and types that the API has. Durations are seconds.
@@ -131,7 +131,8 @@ pub struct Role {
     pub allow_token_displayname: bool,
 }
 
-/// Policies with qualifiers come as JSON in a text, which must not be split at its commas.
+/// Parses the field `policy_identifiers`. Policies with qualifiers arrive as JSON in a string, which must not
+/// be split at its commas like other lists.
 fn policy_identifiers(body: &Object, name: &str) -> Result<Vec<String>, Invalid> {
     match body.get(name).and_then(Value::as_str).map(serde_json::from_str::<Vec<Policy>>) {
         Some(Ok(policies)) => {
@@ -192,7 +193,8 @@ impl Default for Role {
 }
 
 impl Role {
-    /// For requests that have no role: any key, and no purpose that they do not name.
+    /// Returns the role for requests that name none. It accepts any key, and adds no extended key usage that
+    /// the request does not ask for.
     pub fn unrestricted() -> Self {
         Self {
             key_type: ANY.to_owned(),
@@ -211,11 +213,12 @@ impl Role {
         stored::names_below(ctx.view, ctx.barrier, &ROLE_RECORDS.key(ctx.barrier, mount_uuid, &[]), 0)
     }
 
-    /// Checks a role that is to be stored, and fills in what follows from its other fields.
+    /// Validates a role before it is stored, fills in defaults, and brings its fields into canonical form.
     pub fn normalize(&mut self) -> Result<(), Error> {
         if self.max_ttl > 0 && self.ttl > self.max_ttl {
             return Err(Error::invalid("\"ttl\" value must be less than \"max_ttl\" value"));
         }
+
         if self.key_type != ANY {
             self.key_bits = key_bits(&self.key_type, self.key_bits)?;
         }
@@ -228,6 +231,7 @@ impl Role {
                 default.clone_into(field);
             }
         }
+
         if ![PERMIT, "forbid", "duration"].contains(&self.not_before_bound.as_str()) {
             return Err(Error::invalid("not_before_bound must be permit, forbid or duration"));
         }
@@ -237,6 +241,7 @@ impl Role {
         self.latest_end_s()?;
         der::time_of_field("not_before", &self.not_before)?;
         der::time_of_field("not_after", &self.not_after)?;
+
         self.cn_validations.iter_mut().for_each(|kind| kind.make_ascii_lowercase());
         if self.cn_validations.is_empty() {
             self.cn_validations = Self::default().cn_validations;
@@ -248,6 +253,7 @@ impl Role {
                 "cn_validations must be disabled alone, or any of email and hostname",
             ));
         }
+
         for range in &mut self.allowed_ip_sans_cidr {
             let parsed = range.trim().parse::<ipnet::IpNet>();
             *range = parsed
@@ -258,6 +264,9 @@ impl Role {
         if self.allowed_other_sans != ["*"] {
             self.allowed_other_sans.iter().try_for_each(|other| GeneralName::parse_other(other).map(drop))?;
         }
+
+        // Encode the subject and the extensions now, so that a mistake fails this write and not a later
+        // issuance.
         self.subject_parts()?;
         self.purposes()?;
         extension::policies(&self.policy_identifiers)?;
@@ -269,7 +278,7 @@ impl Role {
         (!self.subject.country.iter().all(is_code)).then(|| "country should be a code of two letters, such as DE: strict verifiers refuse others (RFC 5280)".to_owned())
     }
 
-    /// The relative names of its subjects, in Vault's order.
+    /// Returns the relative distinguished names that the role adds to a subject, in Vault's order.
     pub fn subject_parts(&self) -> Result<Vec<Vec<u8>>, Error> {
         let mut parts = Vec::new();
         for (attribute, values) in [
@@ -300,7 +309,7 @@ impl Role {
         }
     }
 
-    /// The time in `not_after_bound`, if it is one.
+    /// Returns the time in `not_after_bound`, or `None` if that field has a keyword.
     pub fn latest_end_s(&self) -> Result<Option<i64>, Error> {
         match self.not_after_bound.as_str() {
             PERMIT | "forbid" | "ttl-limited" => Ok(None),
@@ -331,6 +340,7 @@ impl Role {
         }
     }
 
+    /// Builds the extended key usage extension from the role's flags and lists.
     fn purposes(&self) -> Result<Option<Extension>, Error> {
         let flags = [
             (self.server_flag, "ServerAuth"),
@@ -343,7 +353,7 @@ impl Role {
         extension::extended_key_usage(&names, &self.usage.ext_key_usage_oids)
     }
 
-    /// What its certificates may be used for.
+    /// Returns the extensions that say what the role's certificates may be used for.
     pub fn extensions(&self, family: Family, is_authority: bool) -> Result<Vec<Extension>, Error> {
         let constraints =
             (self.basic_constraints_valid_for_non_ca && !is_authority).then(extension::leaf_constraints);
@@ -359,7 +369,7 @@ pub fn record_key(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Vec<u8> {
     ROLE_RECORDS.key(ctx.barrier, mount_uuid, &[name])
 }
 
-/// The size that 0 stands for, or the given one if there is such a key.
+/// Validates a key size for `key_type` and returns it. The size 0 selects the type's default.
 fn key_bits(key_type: &str, bits: u64) -> Result<u64, Error> {
     match (key_type, bits) {
         ("rsa", 0) => Ok(2_048),
@@ -373,7 +383,7 @@ fn key_bits(key_type: &str, bits: u64) -> Result<u64, Error> {
     }
 }
 
-/// The type of a key that is to be generated.
+/// Returns the type of key to generate for the fields `key_type` and `key_bits`.
 pub fn generated_type(key_type: &str, bits: u64) -> Result<KeyType, Error> {
     match (key_type, key_bits(key_type, bits)?) {
         ("ed25519", _) => Ok(KeyType::Ed25519),

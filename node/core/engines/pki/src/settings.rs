@@ -15,12 +15,14 @@ const HOUR_S: u64 = 3_600;
 const DURATION_S_MAX: u64 = 100 * 366 * 24 * HOUR_S;
 const ISSUER_ID: &str = "{{issuer_id}}";
 
-/// Templates may name settings that are made later, so they are checked with examples.
+/// Validates URLs. Templates are filled with example values, because they may name settings that are made
+/// later.
 pub fn check_urls(urls: &PkiUrls) -> Result<(), Error> {
     let example = "http://example.com".to_owned();
     filled_urls(urls, &PkiCluster { path: example.clone(), aia_path: example }, "id").map(drop)
 }
 
+/// Returns the URLs with their templates filled in, or an error if a result is not a valid URL.
 pub fn filled_urls(urls: &PkiUrls, cluster: &PkiCluster, issuer_id: &str) -> Result<UrlLists, Error> {
     let PkiUrls { lists, enable_templating } = urls;
     let fill = |field: &str, urls: &[String]| -> Result<Vec<String>, Error> {
@@ -35,10 +37,12 @@ pub fn filled_urls(urls: &PkiUrls, cluster: &PkiCluster, issuer_id: &str) -> Res
                 *url = url.replace(name, value.trim_end_matches('/'));
             }
         }
-        // The names in Active Directory's URLs have spaces, which RFC 4516 wants encoded.
+
+        // The names in Active Directory's URLs contain spaces, which RFC 4516 requires to be encoded.
         for url in urls.iter_mut().filter(|url| url.starts_with("ldap://")) {
             *url = url.replace(' ', "%20");
         }
+
         if urls.len() <= URLS_MAX && urls.iter().all(|url| is_url(url)) {
             return Ok(urls);
         }
@@ -47,6 +51,7 @@ pub fn filled_urls(urls: &PkiUrls, cluster: &PkiCluster, issuer_id: &str) -> Res
              absolute URLs, and templates need enable_templating and the paths in config/cluster"
         )))
     };
+
     Ok(UrlLists {
         issuing_certificates: fill("issuing_certificates", &lists.issuing_certificates)?,
         crl_distribution_points: fill("crl_distribution_points", &lists.crl_distribution_points)?,
@@ -138,12 +143,12 @@ impl CrlSettings {
         seconds_in(&self.expiry).unwrap_or_default()
     }
 
-    /// 0: responses have no `nextUpdate`.
+    /// Returns the lifetime of an OCSP response. With 0, responses have no `nextUpdate`.
     pub fn ocsp_expiry_s(&self) -> u64 {
         seconds_in(&self.ocsp_expiry).unwrap_or_default()
     }
 
-    /// The age at which a CRL is renewed. A tenth of its lifetime always remains for that.
+    /// Returns the age at which a CRL is renewed. At least a tenth of its lifetime is left for the renewal.
     pub fn renewal_s(&self) -> u64 {
         let expiry_s = self.expiry_s();
         let grace_s = seconds_in(&self.auto_rebuild_grace_period).unwrap_or_default();
@@ -160,6 +165,7 @@ impl CrlSettings {
                 "expiry, ocsp_expiry, auto_rebuild_grace_period and delta_rebuild_interval must be durations, such as 72h",
             ));
         };
+
         Err(Error::invalid(match self {
             _ if expiry_s < 2 => "expiry must be at least 2s",
             Self { auto_rebuild: true, .. } if grace_s >= expiry_s => {

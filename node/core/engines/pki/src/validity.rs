@@ -1,4 +1,4 @@
-//! When a certificate begins and ends, by its request, its role and its mount.
+//! Computes a certificate's validity period from its request, its role and its mount.
 
 use conclave_api::pki::ValidityFields;
 use conclave_kernel::{Context, Error, Mount};
@@ -9,10 +9,10 @@ use crate::role::{BACKDATING_S, Role};
 use crate::x509::der::time_of_field;
 use crate::x509::template::Validity;
 
-/// What a request asks for.
+/// The validity period that a request asks for.
 #[derive(Default)]
 pub struct Wanted {
-    /// 0: the default.
+    /// The lifetime in seconds, or 0 for the default.
     pub ttl_s: u64,
     pub not_before_s: Option<i64>,
     pub not_after_s: Option<i64>,
@@ -27,6 +27,8 @@ impl Wanted {
         })
     }
 
+    /// Returns the validity period that the role and the mount allow. A TTL above the maximum is shortened,
+    /// with a warning. A fixed time in the role overrides the request's.
     pub fn granted(
         &self,
         ctx: &Context<'_>,
@@ -63,6 +65,7 @@ impl Wanted {
                 "Either ttl or not_after should be provided. Both should not be provided in the same request.",
             ));
         }
+
         let ttl_s = if self.ttl_s > 0 { self.ttl_s } else { role.default_ttl_s(mount) };
         let max_ttl_s = role.max_ttl_s(mount);
         let by_ttl_s = after_s(now_s, ttl_s.min(max_ttl_s));
@@ -89,6 +92,7 @@ impl Wanted {
                 by_ttl_s
             }
         };
+
         if role.latest_end_s()?.is_some_and(|latest_s| not_after_s > latest_s) {
             return Err(Error::invalid(
                 "the certificate would expire after the time in the role's not_after_bound",
