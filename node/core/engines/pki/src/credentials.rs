@@ -1,4 +1,4 @@
-//! Certificates as credentials: whose they are, and how they are found and ended.
+//! Certificates as credentials: who holds them, and how they are listed, found and revoked.
 
 use conclave_kernel::Operation::{self, Write};
 use conclave_kernel::credential::{Credential, CredentialType, Selection, Tracking, Visit};
@@ -73,7 +73,8 @@ fn credential(ctx: &Context<'_>, mount: &Mount, issued: Issued) -> Result<Creden
     })
 }
 
-/// Leaves out the cluster's own issuers: they must not end with the person who has set them up.
+/// Visits the selected certificates that are neither expired nor revoked. Leaves out the cluster's own
+/// issuers, because they must not be revoked along with the person who set them up.
 fn each(ctx: &Context<'_>, mount: &Mount, selection: &Selection, visit: Visit<'_>) -> Result<(), Error> {
     let mounts = records::mounts(&MountTable::load(ctx.view, ctx.barrier)?);
     let all = catalog::load_all(ctx, &mounts)?;
@@ -90,17 +91,18 @@ fn each(ctx: &Context<'_>, mount: &Mount, selection: &Selection, visit: Visit<'_
         {
             return Ok(());
         }
+
         let found = credential(ctx, mount, issued)?;
         if found.is_revoked { Ok(()) } else { visit(found) }
     })
 }
 
-/// In hex, or in decimal as the metadata of a login has it.
+/// Finds a certificate by its serial number: in hex, or in decimal as in the metadata of a login.
 fn find(ctx: &Context<'_>, mount: &Mount, text: &str, visit: Visit<'_>) -> Result<(), Error> {
     let text = text.trim().trim_start_matches("serial=").trim_start_matches("0x");
     for serial in Serial::parse(text).into_iter().chain(Serial::parse_decimal(text)) {
         if let Some(issued) = inventory::find(ctx, mount.uuid(), &serial)? {
-            // A root is on no CRL.
+            // A root is on no CRL, so also look at the cluster-wide status.
             let is_revoked = withdrawal::revoked_ms(ctx, &issued.certificate)?.is_some();
             let found = credential(ctx, mount, issued)?;
             return visit(Credential { is_revoked: is_revoked || found.is_revoked, ..found });
@@ -114,13 +116,14 @@ fn end(ctx: &mut Context<'_>, txn: &mut Txn, mount: &Mount, credentials: &[Crede
     for credential in credentials {
         let serial = Serial::parse(&credential.id).ok_or_else(stored::unknown)?;
         match inventory::find(ctx, mount.uuid(), &serial)? {
-            // A transaction can sign a CRL only once.
+            // Leave the CRL to the leader here, because a transaction can sign a CRL only once.
             Some(issued) if issued.certificate.is_authority() => {
                 drop(withdrawal::revoke(ctx, txn, mount, &issued, Publisher::Leader)?)
             }
             found => leaves.extend(found),
         }
     }
+
     let authority = Authority::load(ctx, mount.uuid())?;
     revocation::revoke(ctx, txn, &authority, &leaves, 0, Publisher::Request)
 }

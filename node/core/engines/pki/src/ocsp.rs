@@ -1,8 +1,8 @@
 //! The OCSP responder (RFC 6960, with the profile of RFC 5019).
 //!
-//! Strangers ask it, so a request is small, writes nothing and costs at most one signature. The status is read for each request.
-//! Only signatures are cached, by what they sign: times are rounded and nonces are not repeated, so that the same question gets the
-//! same bytes for a minute.
+//! Anybody can query the responder, so a request is small, writes nothing and costs at most one signature.
+//! The status is read anew for each request. Only signatures are cached, keyed by the content that they sign.
+//! Times are rounded and nonces are not echoed, so that the same question gets the same bytes for a minute.
 
 use conclave_kernel::{Context, Error, Reply};
 use conclave_keys::hash::HashAlgorithm;
@@ -21,7 +21,7 @@ pub const REQUEST_BYTES_MAX: usize = 2_048;
 const CONTENT_TYPE: &str = "application/ocsp-response";
 const BASIC_RESPONSE: &[u8] = b"\x2b\x06\x01\x05\x05\x07\x30\x01\x01";
 const ROUNDING_S_MAX: u64 = 60;
-/// Of one mount.
+/// Maximum number of cached signatures per mount.
 const SIGNATURES_MAX: usize = 4_096;
 
 /// An `OCSPResponseStatus` other than success.
@@ -66,7 +66,9 @@ impl<'a> Question<'a> {
         let hash = signature::hash_in(algorithm)?;
         let (name_hash, key_hash, length) =
             (name_hash.of(OCTETS)?, key_hash.of(OCTETS)?, hash.digest(&[]).len());
-        // The response repeats the question, so it must have no room for bytes of a stranger's choice.
+
+        // The signed response repeats the question, so the question must have no room for bytes that an
+        // attacker chooses.
         let is_plain =
             algorithm.children(SEQUENCE)?[1..].iter().map(|rest| rest.raw).all(|rest| rest == [5, 0]);
         (is_plain && name_hash.len() == length && key_hash.len() == length).then_some(())?;
@@ -90,7 +92,9 @@ pub fn respond(ctx: &mut Context<'_>, authority: &Authority<'_>, request: &[u8])
     }
     let Some(questions) = Question::parse_all(request) else { return Ok(Refusal::Malformed.reply()) };
     ctx.view.spend(authority.issuers.len())?;
-    // As in Vault, the default issuer says that it does not know another's certificate.
+
+    // As in Vault, a question about a foreign issuer is answered by the default issuer, with status
+    // `unknown`.
     let asked = authority
         .issuers
         .iter()
@@ -100,6 +104,8 @@ pub fn respond(ctx: &mut Context<'_>, authority: &Authority<'_>, request: &[u8])
     else {
         return Ok(Refusal::Unauthorized.reply());
     };
+
+    // Look up each status. The tags of `CertStatus` are 0 for good, 1 for revoked and 2 for unknown.
     let (now_s, expiry_s) = (now_s(ctx), authority.crl.ocsp_expiry_s());
     let mut this_update_s = now_s - now_s % (expiry_s / 10).clamp(1, ROUNDING_S_MAX).cast_signed();
     let mut statuses = Vec::new();
@@ -113,10 +119,11 @@ pub fn respond(ctx: &mut Context<'_>, authority: &Authority<'_>, request: &[u8])
                     revocation.reason_der().map(|reason| tlv(constructed(0), &[&reason])).unwrap_or_default();
                 tlv(constructed(1), &[&generalized_time(revocation.revoked_s()), &reason])
             }
-            // Certificates of roles with `no_store` are not known, so an unknown serial number cannot be denied.
+            // An unknown serial number counts as good, because roles with `no_store` leave no record.
             None => tlv(primitive(0), &[]),
         });
     }
+
     let this_update = generalized_time(this_update_s);
     let next_update = match expiry_s {
         0 => Vec::new(),

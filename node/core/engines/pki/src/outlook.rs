@@ -1,4 +1,4 @@
-//! The day on which each role will begin to fail, and what `sys/doctor` and the alert say about it.
+//! Predicts when each role will begin to fail because its issuer expires, for `sys/doctor` and for the alert.
 
 use conclave_kernel::finding::Finding;
 use conclave_kernel::shell::quoted;
@@ -11,22 +11,22 @@ use crate::x509::der::{time_of_field, time_text};
 use crate::x509::signature::family_name;
 use crate::{renewal, revocation};
 
-/// How long before a role fails it is a finding: a parent outside the cluster may need a ceremony to sign.
+/// How long in advance a failing role is reported. A parent outside the cluster may need a ceremony to sign.
 const WARNING_S: i64 = 30 * DAY_S;
-/// Roles that one finding names.
+/// Maximum number of roles that one finding names.
 const NAMED_MAX: usize = 5;
 
 /// A role that will fail unless somebody acts.
 pub struct Failure<'a> {
     pub role: String,
     pub issuer: &'a Issuer,
-    /// Unix seconds.
+    /// When the role begins to fail, in Unix seconds.
     pub from_s: i64,
-    /// Why no renewal prevents it.
+    /// Why renewal does not prevent the failure.
     pub reason: String,
 }
 
-/// When a successor takes over, or why none will.
+/// Returns when a successor takes over from the issuer, or else the reason why none will.
 pub fn takeover_s(
     ctx: &Context<'_>,
     table: &MountTable,
@@ -40,13 +40,14 @@ pub fn takeover_s(
     }
 }
 
-/// The end of the first certificate of the chain to end.
+/// Returns the earliest expiry of any certificate in the issuer's chain.
 fn chain_end_s(ctx: &Context<'_>, authority: &Authority<'_>, issuer: &Issuer) -> i64 {
     let ends = authority.chain(issuer, now_s(ctx)).into_iter().map(|link| link.certificate.not_after_s);
     ends.fold(issuer.certificate.not_after_s, i64::min)
 }
 
-/// The earliest first. A role fails once a certificate of its usual lifetime would outlast the issuer.
+/// Returns when each role will fail, the earliest first. A role fails once a certificate of its usual
+/// lifetime would outlast the issuer.
 pub fn failures<'a>(
     ctx: &Context<'_>,
     table: &MountTable,
@@ -57,6 +58,9 @@ pub fn failures<'a>(
     for name in Role::names(ctx, mount.uuid())? {
         let Some(role) = Role::load(ctx, mount.uuid(), &name)?.map(|found| found.value) else { continue };
         let Ok(issuer) = authority.issuer(&role.issuer_ref) else { continue };
+
+        // Find when the role fails if its issuer is not renewed. `refused_s` maps the expiry of an issuer to
+        // the time from which the role's requests are refused.
         let fixed_s = time_of_field("not_after", &role.not_after)?;
         let refused_s = |end_s: i64| match (issuer.not_after_behavior, fixed_s) {
             (NotAfterBehavior::Truncate | NotAfterBehavior::Permit, _) => end_s,
@@ -70,6 +74,8 @@ pub fn failures<'a>(
         if issuer.revoked_ms != 0 {
             from_s = from_s.min((issuer.revoked_ms / 1_000).cast_signed());
         }
+
+        // Renewal can postpone the failure, but only until an ancestor expires.
         let reason = match takeover_s(ctx, table, authority, issuer)? {
             _ if issuer.revoked_ms != 0 => "it is revoked".to_owned(),
             Ok(_) if role.issuer_ref == issuer.id => {
@@ -87,11 +93,13 @@ pub fn failures<'a>(
         };
         failures.push(Failure { role: name, issuer, from_s, reason });
     }
+
     failures.sort_by_key(|failure| failure.from_s);
     Ok(failures)
 }
 
-/// Why nothing replaces an issuer, if it is the default and ends soon. A root has no roles, as a rule, and all below it ends with it.
+/// If `issuer` is the default and expires soon, returns the reason why nothing replaces it. Checking roles is
+/// not enough: a root usually has none, yet everything below it expires with it.
 fn why_default_ends(
     ctx: &Context<'_>,
     table: &MountTable,
@@ -105,7 +113,8 @@ fn why_default_ends(
     Ok(if is_ending { takeover_s(ctx, table, authority, issuer)?.err() } else { None })
 }
 
-/// For the alert: the roles that fail soon, and the default issuer if it ends soon.
+/// Returns the paths and times for the alert: the roles that fail soon, and the default issuer if it expires
+/// soon.
 pub fn deadlines(ctx: &Context<'_>, table: &MountTable, mount: &Mount) -> Result<Vec<(String, i64)>, Error> {
     let (authority, horizon_s) = (Authority::load(ctx, mount.uuid())?, now_s(ctx) + WARNING_S);
     let soon = failures(ctx, table, mount, &authority)?.into_iter().filter(|one| one.from_s <= horizon_s);
@@ -118,7 +127,8 @@ pub fn deadlines(ctx: &Context<'_>, table: &MountTable, mount: &Mount) -> Result
     Ok(deadlines)
 }
 
-/// An issuer still issues if an earlier release revoked it at its parent, or if it was imported after that.
+/// Returns a finding if an issuer still issues although its parent has revoked it. That happens if an earlier
+/// release revoked it at the parent, or if it was imported after the revocation.
 fn revoked_by_parent(
     ctx: &Context<'_>,
     table: &MountTable,
@@ -129,6 +139,7 @@ fn revoked_by_parent(
     if !authority.can_issue(issuer) {
         return Ok(None);
     }
+
     for parent in table.iter().filter(|parent| parent.engine_type() == ENGINE) {
         let found = revocation::find(ctx, parent.uuid(), &issuer.certificate.serial)?;
         if found.is_some_and(|revocation| revocation.scope == issuer.parent_scope) {
@@ -157,9 +168,12 @@ pub fn findings(ctx: &Context<'_>, table: &MountTable, mount: &Mount) -> Result<
     let (authority, horizon_s, path) =
         (Authority::load(ctx, mount.uuid())?, now_s(ctx) + WARNING_S, mount.path());
     let failures = failures(ctx, table, mount, &authority)?;
+
     let mut findings = Vec::new();
     for issuer in &authority.issuers {
         findings.extend(revoked_by_parent(ctx, table, mount, &authority, issuer)?);
+
+        // Report the issuer if one of its roles fails soon, or if it is the default and expires soon.
         let roles: Vec<_> = failures
             .iter()
             .filter(|failure| failure.issuer.id == issuer.id && failure.from_s <= horizon_s)
@@ -170,6 +184,7 @@ pub fn findings(ctx: &Context<'_>, table: &MountTable, mount: &Mount) -> Result<
             None => why_default_ends(ctx, table, &authority, issuer)?,
         };
         let Some(reason) = reason else { continue };
+
         let mut problem = format!(
             "The issuer {} at {path} is valid until {}, and {reason}",
             issuer.reference(),
@@ -188,6 +203,7 @@ pub fn findings(ctx: &Context<'_>, table: &MountTable, mount: &Mount) -> Result<
             };
             problem.push_str(&format!(". These roles will fail: {}{more}", named.join(", ")));
         }
+
         let (remedy, endpoint, ttl) = match issuer.is_root() {
             true => (
                 "Make a new root, give it to all verifiers, and then make it the default and have it sign new intermediates",

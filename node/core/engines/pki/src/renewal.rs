@@ -4,10 +4,11 @@
 //! half of its life: the next is signed and published -> a while later it takes over -> the old one is deleted after its end
 //! ```
 //!
-//! The successor has the same subject and key. So verifiers see one issuer with one CRL, and need not be told.
+//! The successor has the same subject and key. So verifiers see one issuer with one CRL, and need no update.
 //!
-//! Both sides agree to this. The parent's mount has signed the certificate with `auto_renew`, which its record says, and ends that
-//! by revoking it. The issuer's mount has imported it, and can switch it off.
+//! Both mounts must agree to renewal. The parent's mount agrees by signing the certificate with `auto_renew`,
+//! which is noted in the certificate's record, and withdraws by revoking it. The issuer's mount agrees by
+//! importing the certificate, and can switch renewal off.
 
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::event::Announcement;
@@ -26,10 +27,10 @@ use crate::{REVOCATION_RECORDS, crl, revocation};
 
 /// With more issuers or keys than this, a renewal might not fit into the catalog.
 const ENTRIES_MAX: usize = 100;
-/// Cross-signed issuers may renew each other in a circle.
+/// Bounds the walk up through renewing parents, because cross-signed issuers may renew each other in a cycle.
 const LEVELS_MAX: usize = 8;
 
-/// The mount that has agreed to renew a certificate.
+/// Returns the UUID of the mount that has agreed to renew a certificate, if any.
 pub fn renewing_mount(
     ctx: &Context<'_>,
     table: &MountTable,
@@ -43,6 +44,8 @@ pub fn renewing_mount(
     Ok(None)
 }
 
+/// Returns the lineage of the issuer in the mount `parent_uuid` that has agreed to renew a certificate.
+/// Returns `None` if there is none, or if that mount has revoked the certificate.
 fn agreed_lineage(
     ctx: &Context<'_>,
     parent_uuid: &str,
@@ -56,12 +59,14 @@ fn agreed_lineage(
     Ok(issued.map(|issued| issued.renewed_by).filter(|lineage| !lineage.is_empty()))
 }
 
+/// Returns when the issuer's successor is to be signed, in Unix seconds.
 fn due_s(issuer: &Issuer) -> i64 {
     issuer.certificate.not_after_s - issuer.lifetime_s / 2
 }
 
-/// When the next issuer takes over. Those who copy the list of issuers have it by then. A late renewal, as after a restore, does not
-/// wait for them: roles would fail meanwhile.
+/// Returns when the successor takes over. The delay after `due_s` gives clients that copy the list of issuers
+/// time to fetch the successor. A late renewal, as after a restore, does not wait for them, because roles
+/// would fail meanwhile.
 fn switch_s(issuer: &Issuer) -> i64 {
     due_s(issuer) + (issuer.lifetime_s / 10).min(DAY_S)
 }
@@ -74,7 +79,7 @@ fn next_of<'c>(catalog: &'c Catalog, issuer: &Issuer) -> Option<&'c Issuer> {
     in_stage(catalog, &issuer.lineage, |stage| matches!(stage, Stage::Next(_)))
 }
 
-/// The parent's mount, and the lineage of its issuer that renews this one.
+/// Returns the catalog of the parent's mount, and the lineage in it that renews `issuer`.
 fn parent_of<'i>(
     ctx: &Context<'_>,
     table: &MountTable,
@@ -93,7 +98,8 @@ fn parent_of<'i>(
     ))
 }
 
-/// The parent that an issuer needs for its renewals; `None`: that has ended them.
+/// Returns a reference to the parent that an issuer needs for its renewals, or `None` if the parent has ended
+/// them.
 pub fn parent_reference(
     ctx: &Context<'_>,
     table: &MountTable,
@@ -104,13 +110,14 @@ pub fn parent_reference(
     if mount.is_empty() {
         return Ok(Some(Reference::Mount(uuid.clone())));
     }
+
     let Some(lineage) = agreed_lineage(ctx, uuid, &issuer.certificate)? else { return Ok(None) };
     let parent = Authority::load(ctx, uuid)?;
     let exists = in_stage(&parent, &lineage, |stage| stage == Stage::Current).is_some();
     Ok(Some(Reference::object("issuer", format!("{mount}issuer/{lineage}"), exists)))
 }
 
-/// Checks all that could keep a renewal from succeeding.
+/// Checks everything that could make a renewal fail. Returns the signing parent and the successor's template.
 fn prepare<'p>(
     ctx: &Context<'_>,
     own: &Catalog,
@@ -122,23 +129,27 @@ fn prepare<'p>(
     if own.issuers.len().max(own.keys.len()) >= ENTRIES_MAX {
         return Err(Error::invalid("its mount has too many issuers or keys"));
     }
+
     let signer = in_stage(parent, lineage, |stage| stage == Stage::Current)
         .ok_or_else(|| Error::invalid("its parent was deleted"))?;
     let issuing = Issuing::of(ctx, parent, &signer.id)?;
+
+    // A successor is useful only if it outlasts the issuer by more than a tenth of the lifetime.
     let not_before_s = now_s(ctx).max(due_s(issuer)).saturating_sub_unsigned(BACKDATING_S);
     let not_after_s = issuing.limit(not_before_s + issuer.lifetime_s, NotAfterBehavior::Truncate)?;
     if not_after_s <= issuer.certificate.not_after_s + issuer.lifetime_s / 10 {
         return Err(Error::invalid("its parent expires too soon"));
     }
+
     let template = Template::like(&issuer.certificate, Validity { not_before_s, not_after_s })?;
     issuing.check_constraints(ctx, &template.identity)?;
     Ok((issuing, template))
 }
 
-/// When a successor will take the issuer's place, in Unix seconds.
+/// Returns when a successor will take the issuer's place, in Unix seconds.
 ///
 /// # Errors
-/// [`Error::Invalid`]: none will, and why.
+/// [`Error::Invalid`]: no successor will take over. The message gives the reason.
 pub fn takeover_s(
     ctx: &Context<'_>,
     table: &MountTable,
@@ -156,7 +167,8 @@ pub fn takeover_s(
     Ok(switch_s(issuer).max(now_s(ctx)))
 }
 
-/// The end that no renewal of an issuer gets beyond: that of the first issuer above it which does not renew itself.
+/// Returns the time beyond which no renewal can extend an issuer: the expiry of its first ancestor that does
+/// not renew itself.
 pub fn last_end_s(ctx: &Context<'_>, table: &MountTable, issuer: &Issuer) -> Result<i64, Error> {
     let mut top = issuer.clone();
     for _ in 0..LEVELS_MAX {
@@ -171,7 +183,8 @@ pub fn last_end_s(ctx: &Context<'_>, table: &MountTable, issuer: &Issuer) -> Res
     Ok(top.certificate.not_after_s)
 }
 
-/// Makes the next step for one issuer of the mount, if any is due. One that cannot be made is left to the doctor's findings.
+/// Plans the next renewal step for one issuer of the mount, if any is due. A step that is not possible is
+/// skipped, and left to the findings of `sys/doctor`.
 pub fn advance(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -189,7 +202,8 @@ pub fn advance(
             {
                 renew(ctx, &mut step, table, authority, issuer)
             }
-            // An earlier release has given it a new key. Another successor is made instead.
+            // An earlier release has given this successor a new key. Set it aside, so that another successor
+            // is made.
             Stage::Next(_)
                 if in_stage(authority, &issuer.lineage, |stage| stage == Stage::Current)
                     .is_some_and(|old| old.scope != issuer.scope)
@@ -200,7 +214,8 @@ pub fn advance(
                 Ok(catalog)
             }
             Stage::Next(at_s) if now_s >= at_s => take_over(ctx, &mut step, table, authority, issuer),
-            // With `permit`, its certificates may outlast it.
+            // A replaced issuer is deleted after it expires, except with `permit`, where its certificates may
+            // outlast it.
             Stage::Replaced
                 if issuer.not_after_behavior != NotAfterBehavior::Permit
                     && issuer.id != authority.default_issuer =>
@@ -212,6 +227,7 @@ pub fn advance(
             }
             _ => continue,
         };
+
         match changed {
             Ok(catalog) => {
                 let changed = authority.replace(ctx, &mut step, catalog)?;
@@ -226,6 +242,7 @@ pub fn advance(
     Ok(())
 }
 
+/// Has the parent sign a successor for `old`, and returns the catalog with the successor in the stage `Next`.
 fn renew(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -236,6 +253,8 @@ fn renew(
     let (parent, lineage) = parent_of(ctx, table, old)?;
     let (issuing, mut template) = prepare(ctx, authority, old, &parent, &lineage)?;
     txn.require(records::serial_key(ctx, parent.mount_uuid, &REVOCATION_RECORDS, &old.certificate.serial), 0);
+
+    // Sign the same key again, with the same key identifier and, if possible, the same kind of algorithm.
     let mut catalog = authority.edit();
     template.key_id = Some(old.certificate.key_id());
     let like = old.certificate.algorithm.filter(|algorithm| !algorithm.name.is_empty());
@@ -246,6 +265,8 @@ fn renew(
         ..issuing.sign(ctx, txn, template, &old.certificate.public_key, algorithm)?
     };
     issued.put(ctx, txn, &parent)?;
+
+    // Import the parent's chain and the successor. Neither may become the default issuer yet.
     for link in &issuing.chain {
         let id = new_uuid(ctx);
         catalog.add_issuer(ctx, id, Certificate::clone(link), "")?;
@@ -253,6 +274,8 @@ fn renew(
     let id = new_uuid(ctx);
     catalog.add_issuer(ctx, id.clone(), issued.certificate, "")?;
     catalog.default_issuer.clone_from(&authority.default_issuer);
+
+    // The successor inherits the old issuer's settings, except its name and its manual chain.
     let next = catalog.issuer_mut(&id)?;
     let Issuer { certificate, key_id, scope, parent_scope, .. } = next.clone();
     let name = String::new();
@@ -270,11 +293,13 @@ fn renew(
         lineage_scopes: authority.scopes_of_lineage(old),
         ..old.clone()
     };
+
     announce(ctx, txn, authority, "pki/issuer-renew", &id)?;
     Ok(catalog)
 }
 
-/// The successor gets the name and the place as the default, so roles follow unless they name the old issuer's id.
+/// Makes `next` the current issuer of its lineage. It inherits the old issuer's name and its place as the
+/// default, so roles follow unless they name the old issuer's ID.
 fn take_over(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -284,9 +309,11 @@ fn take_over(
 ) -> Result<Catalog, Error> {
     parent_of(ctx, table, next)?;
     authority.key_for(next, Usage::IssuingCertificates)?;
+
     let mut catalog = authority.edit();
     if let Some(old) = in_stage(authority, &next.lineage, |stage| stage == Stage::Current) {
-        // The revocation of the old one may be about a key that both have.
+        // Do not take over from a revoked issuer: the revocation may be about the key, which both issuers
+        // share.
         parent_of(ctx, table, old)?;
         let replaced = catalog.issuer_mut(&old.id)?;
         (replaced.stage, replaced.name) = (Stage::Replaced, String::new());
@@ -300,6 +327,7 @@ fn take_over(
             catalog.default_key.clone_from(&next.key_id);
         }
     }
+
     catalog.issuer_mut(&next.id)?.stage = Stage::Current;
     announce(ctx, txn, authority, "pki/issuer-switch", &next.id)?;
     Ok(catalog)

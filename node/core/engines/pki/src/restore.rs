@@ -1,4 +1,5 @@
-//! How a restore merges a mount: verifiers and holders have seen its issuers, revocations and CRL numbers since the backup.
+//! How a restore merges a mount. The backup cannot simply win, because verifiers and certificate holders have
+//! seen newer issuers, revocations and CRL numbers.
 
 use conclave_faults::{Bug, planted};
 use conclave_kernel::context::new_uuid;
@@ -14,6 +15,7 @@ use crate::withdrawal;
 pub const REVOCATIONS: &str = "revocations of X.509 certificates";
 pub const ISSUERS: &str = "PKI issuers";
 
+/// Keeps a revocation that the backup lacks, and queues it for the next CRL.
 pub fn merge_revocation(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -28,12 +30,14 @@ pub fn merge_revocation(
     crl::enqueue(ctx, txn, difference.mount_uuid(), &revocation.value)
 }
 
+/// Makes sure that the next CRL number is above the present one.
 pub fn merge_crl(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
     let Some(head) = difference.load_present::<Head>(ctx)? else { return Ok(()) };
     crl::raise_number(ctx, txn, difference.mount_uuid(), &head.value.scope, head.value.number)
 }
 
-/// Settings go back. Keys and issuers of both states are kept, except those that were withdrawn.
+/// Restores the backup's settings, and keeps the keys and issuers of both states. Issuers that were withdrawn
+/// stay withdrawn.
 pub fn merge_catalog(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -47,6 +51,8 @@ pub fn merge_catalog(
         }
         return Ok(());
     };
+
+    // Apply what has happened to the backup's issuers since: revocations, deletions and renewals.
     let names: Vec<String> = catalog.issuers.iter().map(|issuer| issuer.name.clone()).collect();
     keep_revoked(ctx, &mut catalog, &present, difference)?;
     if difference.is_present_newer {
@@ -54,6 +60,8 @@ pub fn merge_catalog(
         follow_renewals(&mut catalog, &present);
     }
     catalog.deleted.extend(present.deleted.clone());
+
+    // Keep the issuers that the backup lacks.
     let added = add_newer(ctx, &mut catalog, &present, difference.is_present_newer);
     follow_replacements(&mut catalog, &present, &names, &added);
     let mount = difference.mount.map_or("", Mount::path);
@@ -66,6 +74,7 @@ pub fn merge_catalog(
             ));
         }
     }
+
     match difference.put(ctx, txn, &catalog) {
         Err(Error::TooLarge(_)) => {
             difference.take_present(txn);
@@ -76,6 +85,7 @@ pub fn merge_catalog(
     }
 }
 
+/// Marks the backup's issuers as revoked if the present state knows them to be revoked.
 fn keep_revoked(
     ctx: &mut Context<'_>,
     catalog: &mut Catalog,
@@ -85,7 +95,7 @@ fn keep_revoked(
     for issuer in catalog.issuers.iter_mut().filter(|issuer| issuer.revoked_ms == 0) {
         let revoked_ms = match present.twin_of(issuer) {
             Some(twin) => Some(twin.revoked_ms).filter(|at_ms| *at_ms != 0),
-            // It may have been revoked before it was deleted.
+            // The issuer may have been revoked before it was deleted.
             None => {
                 let now = Context { view: difference.present_view, rng: &mut *ctx.rng, ..*ctx };
                 withdrawal::revoked_ms(&now, &issuer.certificate)?
@@ -99,7 +109,9 @@ fn keep_revoked(
     Ok(())
 }
 
-/// A deleted issuer counts as withdrawn if its mount went on with another. If none is left, the restore may be meant to get it back.
+/// Removes the backup's issuers that were deleted since, provided that the mount still has an issuer with a
+/// key: the deletion then counts as a withdrawal. If no such issuer is left, they come back, because that may
+/// be the purpose of the restore.
 fn keep_deleted(
     ctx: &Context<'_>,
     catalog: &mut Catalog,
@@ -114,6 +126,7 @@ fn keep_deleted(
             && (!would_be_recorded || present.deleted.contains_key(&issuer.certificate.fingerprint()))
     };
     let deleted: Vec<Issuer> = catalog.issuers.iter().filter(is_deleted).cloned().collect();
+
     for issuer in deleted {
         let path = format!("{}issuer/{}", difference.mount.map_or("", Mount::path), issuer.id);
         let (outcome, warning) = if has_another {
@@ -136,6 +149,7 @@ fn keep_deleted(
     }
 }
 
+/// Gives the backup's issuers their present stage and name if a renewal has changed their stage since.
 fn follow_renewals(catalog: &mut Catalog, present: &Catalog) {
     for issuer in &mut catalog.issuers {
         if let Some(twin) = present
@@ -148,7 +162,9 @@ fn follow_renewals(catalog: &mut Catalog, present: &Catalog) {
     }
 }
 
-/// Returns the ids of the new issuers. They do not issue unless renewal has made them: the restore may be meant to be rid of them.
+/// Adds the keys and issuers that only the present state has, and returns the IDs of the added issuers.
+/// Unless renewal has made them, they lose the right to issue, because the restore may be meant to get rid of
+/// them.
 fn add_newer(
     ctx: &mut Context<'_>,
     catalog: &mut Catalog,
@@ -157,6 +173,7 @@ fn add_newer(
 ) -> Vec<String> {
     let lineages: Vec<String> = catalog.issuers.iter().map(|issuer| issuer.lineage.clone()).collect();
     present.keys.iter().for_each(|key| catalog.insert_key(key.clone()));
+
     let mut added = Vec::new();
     for newer in &present.issuers {
         if catalog.twin_of(newer).is_some() {
@@ -175,7 +192,8 @@ fn add_newer(
     added
 }
 
-/// Roles keep working: where the backup's default or one of its `names` has ended, the issuer that took its place has it.
+/// Keeps roles working if the backup's default issuer, or an issuer with one of the backup's `names`, has
+/// been withdrawn or replaced. The issuer that took its place keeps that place, and its present usages.
 fn follow_replacements(catalog: &mut Catalog, present: &Catalog, names: &[String], added: &[String]) {
     let has_default =
         catalog.issuer(DEFAULT).is_ok_and(|issuer| issuer.revoked_ms == 0 && issuer.stage != Stage::Replaced);
@@ -190,6 +208,7 @@ fn follow_replacements(catalog: &mut Catalog, present: &Catalog, names: &[String
             issuer.usage.clone_from(&twin.usage);
         }
     }
+
     if catalog.default_key.is_empty() {
         catalog.default_key.clone_from(&present.default_key);
     }

@@ -1,4 +1,5 @@
-//! Revokes certificates. The record of a revocation is what OCSP answers from, so it counts at every node once it is committed.
+//! Revokes certificates. OCSP answers from the revocation's record, so a revocation takes effect on every
+//! node as soon as it is committed.
 
 use std::collections::BTreeMap;
 
@@ -19,15 +20,18 @@ pub fn find(ctx: &Context<'_>, mount_uuid: &str, serial: &Serial) -> Result<Opti
     Ok(stored::load(ctx.view, ctx.barrier, &key, ctx.now_ms)?.map(|found| found.value))
 }
 
-/// Who signs the CRL.
+/// Who signs the CRL that lists a new revocation.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Publisher {
-    /// The same transaction, if the CRL is small: Vault's clients expect to find the entry at once, unless `auto_rebuild` is set.
+    /// The request's own transaction signs it if the CRL is small and `auto_rebuild` is off, because Vault's
+    /// clients then expect to find the entry at once. Otherwise the revocation is queued.
     Request,
+    /// The revocation is always queued for the leader.
     Leader,
 }
 
-/// The record of a certificate that a client has sent. It is stored if it was not, as with `no_store`.
+/// Returns the record of a certificate that a client has sent. If there is none, as with `no_store`, one is
+/// stored, provided that an issuer of the mount has signed the certificate.
 pub fn adopt(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -43,6 +47,7 @@ pub fn adopt(
         }
         None => {}
     }
+
     for issuer in &authority.issuers {
         if certificate.is_issued_by(ctx, &issuer.certificate)? {
             let issued = Issued::new(certificate, &issuer.scope);
@@ -53,7 +58,7 @@ pub fn adopt(
     Err(Error::invalid("unable to verify signature on presented cert from any present issuer in this mount"))
 }
 
-/// Revokes certificates now, except those that were before.
+/// Revokes certificates as of now, skipping those that are already revoked.
 pub fn revoke(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -68,6 +73,7 @@ pub fn revoke(
             by_scope.entry(&issued.scope).or_default().push(revocation);
         }
     }
+
     for (scope, added) in by_scope {
         let crl = Crl::load(ctx, authority, scope)?;
         if publisher == Publisher::Request && !authority.crl.auto_rebuild && crl.is_small() {
@@ -79,7 +85,7 @@ pub fn revoke(
     Ok(())
 }
 
-/// Records what another server has revoked at `revoked_ms`.
+/// Records that another server revoked a certificate at `revoked_ms`.
 pub fn import(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -87,7 +93,7 @@ pub fn import(
     issued: &Issued,
     revoked_ms: u64,
 ) -> Result<(), Error> {
-    // A root is on no CRL, and an issuer whose parent is elsewhere on none of this mount.
+    // A root is on no CRL. An issuer whose parent is elsewhere is on no CRL of this mount.
     let is_listed = !issued.scope.is_empty() && issued.scope != issued.certificate.scope();
     match record(ctx, txn, authority, issued, 0, revoked_ms)? {
         Some(revocation) if is_listed => crl::enqueue(ctx, txn, authority.mount_uuid, &revocation),
@@ -95,7 +101,7 @@ pub fn import(
     }
 }
 
-/// `None`: it was revoked before.
+/// Stores the revocation of one certificate and announces it. Returns `None` if it was already revoked.
 fn record(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -115,6 +121,7 @@ fn record(
         }
         None => {}
     }
+
     let revocation = Revocation {
         serial: serial.clone(),
         scope: issued.scope.clone(),
@@ -128,6 +135,7 @@ fn record(
     let expires_at_ms = records::expiry_ms(ctx, *not_after_s, authority.tidy.run.revoked_safety_buffer);
     stored::put(ctx, txn, &key, &text, &revocation, expires_at_ms)?;
     status::revoke(ctx, txn, authority, issued, revocation.revoked_ms)?;
+
     let event_type = "pki/revoke".to_owned();
     let path = "revoke".to_owned();
     let data_path = format!("cert/{text}");

@@ -1,6 +1,8 @@
-//! Keeps the cluster's [`certificate_status`] current, by which certificate logins know this engine's revocations and renewals.
+//! Keeps the cluster's [`certificate_status`] records up to date. Certificate logins learn this engine's
+//! revocations and renewals from them.
 //!
-//! A revocation writes it in its own transaction. The leader adds the issuers, and what earlier releases have revoked.
+//! A revocation writes its status in its own transaction. In the background, the leader adds the issuers, and
+//! the revocations that earlier releases have made.
 
 use std::ops::ControlFlow;
 
@@ -18,19 +20,20 @@ use crate::x509::certificate::Certificate;
 use crate::{PROGRESS_RECORDS, REVOCATION_RECORDS};
 
 pub const PROGRESS: &str = "status";
-/// Earlier revocations that one transaction adds.
+/// Maximum number of earlier revocations that one transaction adds.
 const BATCH: usize = if cfg!(test) { 4 } else { 512 };
 
-/// How much of a mount the cluster's records have.
+/// How much of a mount has been copied into the cluster's status records.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Progress {
-    /// The revocations before this key.
+    /// The revocations before this record key have been copied.
     Revocations(Vec<u8>),
-    /// All revocations, and the catalog of this revision.
+    /// All revocations have been copied, and so have the issuers as of this revision of the catalog.
     Catalog(u64),
 }
 
+/// Records a revocation for the whole cluster, if the mount is authoritative for the certificate.
 pub fn revoke(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -46,7 +49,8 @@ pub fn revoke(
     certificate_status::put_revoked(ctx, txn, &issued.certificate.fingerprint(), revoked_ms, expires_at_ms)
 }
 
-/// Records revoked authorities. Where one has no other certificate, the issuers below it end too.
+/// Records the CA certificates in `ended` as revoked. If that leaves a CA without a valid certificate, the CA
+/// is recorded as withdrawn, and the issuers below it are treated as revoked too.
 pub fn withdraw<'c>(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -60,11 +64,13 @@ pub fn withdraw<'c>(
     };
     let mut valid: Vec<&Issuer> =
         all.iter().flat_map(|authority| &authority.issuers).filter(is_valid).collect();
+
     while let Some(certificate) = ended.pop() {
         let scope = certificate.scope();
         let fingerprint = certificate.fingerprint();
         let expires_at_ms = records::expiry_ms(ctx, certificate.not_after_s, 0);
         certificate_status::put_revoked(ctx, txn, &fingerprint, revoked_ms, expires_at_ms)?;
+
         valid.retain(|issuer| issuer.certificate.der != certificate.der);
         if valid.iter().all(|issuer| issuer.scope != scope) {
             let name = certificate_status::name(&certificate.subject);
@@ -81,7 +87,7 @@ pub fn withdraw<'c>(
     Ok(())
 }
 
-/// Adds the next batch of what the cluster's records lack of a mount.
+/// Copies the next batch of a mount's revocations and issuers that the cluster's status records lack.
 pub fn advance(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -95,6 +101,7 @@ pub fn advance(
     if is_current || own.revision == 0 || !certificate_status::is_kept(ctx) {
         return Ok(());
     }
+
     let mounts = records::mounts(table);
     let all = catalog::load_all(ctx, &mounts)?;
     let stopped = match &progress {
@@ -107,10 +114,13 @@ pub fn advance(
             add_revocations(ctx, txn, &own, &all, None)?
         }
     };
-    // Last, because logins ask no responder about these.
+
+    // The issuers come last. Logins ask no OCSP responder about certificates of a recorded issuer, so all
+    // revocations must be recorded first.
     if stopped.is_none() {
         add_issuers(ctx, txn, &own, &all)?;
     }
+
     own.guard(ctx, txn);
     stored::put(
         ctx,
@@ -122,7 +132,8 @@ pub fn advance(
     )
 }
 
-/// Returns the key to go on from.
+/// Copies a batch of revocations, starting at the key `from`. Returns the key to continue from, or `None`
+/// when all are copied.
 fn add_revocations(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -149,7 +160,8 @@ fn add_revocations(
     })
 }
 
-/// Leaves out imported issuers: another server may have their keys too, and revocations that this cluster lacks.
+/// Records the mount's issuers that were made or renewed in this cluster. Imported issuers are left out,
+/// because another server may have their keys too, and revocations that this cluster does not know.
 fn add_issuers(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -176,6 +188,7 @@ fn add_issuers(
         if !is_made_here && parent.is_none() {
             continue;
         }
+
         let renewed_by = parent.map(|parent| parent.certificate.der.clone()).unwrap_or_default();
         let record = certificate_status::Authority { certificate: certificate.der.clone(), renewed_by };
         let expires_at_ms = records::expiry_ms(ctx, certificate.not_after_s, 0);

@@ -1,4 +1,5 @@
-//! What the leader does for a mount unasked: it publishes revocations, renews CRLs and issuers, and deletes expired issuers.
+//! The leader's background work for a mount: it publishes revocations, renews CRLs and issuers, and deletes
+//! expired issuers.
 
 use conclave_kernel::due::{Entry, Step};
 use conclave_kernel::{Context, Error, Mount, MountTable};
@@ -9,10 +10,12 @@ use crate::crl::{self, Crl};
 use crate::records::{ENGINE, confirmed_s};
 use crate::{renewal, status};
 
-/// It follows from the records alone, so it also works after a restore, and during a hold.
+/// Plans the next transaction of background work, if there is any. The work is derived from the records
+/// alone, so it is also done after a restore and during a hold.
 pub fn next_batch(ctx: &mut Context<'_>, table: &MountTable, mount: &Mount) -> Result<Option<Txn>, Error> {
     let mut txn = mount.guarded_txn(ctx);
     let authority = Authority::load(ctx, mount.uuid())?;
+
     for scope in crl::scopes(ctx, &authority)? {
         let crl = Crl::load(ctx, &authority, &scope)?;
         if crl.needs_renewal(ctx)? || crl.is_forgotten(ctx)? {
@@ -20,11 +23,14 @@ pub fn next_batch(ctx: &mut Context<'_>, table: &MountTable, mount: &Mount) -> R
             return Ok(Some(txn));
         }
     }
-    // An issuer that is renewed by wrong clocks would not be valid yet.
+
+    // Wait while the clocks are in doubt. An issuer that is renewed by wrong clocks would not be valid yet.
     if ctx.view.clock_jump().is_pending() {
         return Ok(None);
     }
-    // Mounts in the trash have no upkeep of their own.
+
+    // Bring the status for certificate logins up to date. Mounts in the trash are included, because they get
+    // no background work of their own.
     let trashed =
         table.trashed.iter().map(|trashed| &trashed.record).filter(|record| record.engine_type == ENGINE);
     for record in std::iter::once(&mount.record).chain(trashed) {
@@ -33,6 +39,7 @@ pub fn next_batch(ctx: &mut Context<'_>, table: &MountTable, mount: &Mount) -> R
             return Ok(Some(txn));
         }
     }
+
     renewal::advance(ctx, &mut txn, table, &authority)?;
     let expired = &authority.tidy.run.issuers;
     if txn.is_empty() && authority.tidy.enabled && expired.tidy_expired_issuers {
@@ -51,6 +58,7 @@ pub fn remove_expired_issuers(
     if expired.is_empty() {
         return Ok(());
     }
+
     let mut catalog = authority.edit();
     expired.iter().for_each(|id| catalog.remove_issuer(id));
     let changed = authority.replace(ctx, txn, catalog)?;
@@ -69,6 +77,7 @@ pub fn publish_queue(
     txn.require(MountTable::record_key(ctx.barrier), table.revision());
     // A revocation that this view lacks may have written the entry again.
     txn.require(entry.key.clone(), ctx.view.stamp(&entry.key)?.map_or(0, |stamp| stamp.revision));
+
     let mut is_done = true;
     if table.iter().any(|mount| mount.uuid() == mount_uuid) {
         let authority = Authority::load(ctx, mount_uuid)?;
@@ -77,6 +86,7 @@ pub fn publish_queue(
             is_done = crl.publish(ctx, &mut txn, &[], false)?;
         }
     }
+
     if is_done {
         txn.delete(entry.key.clone());
     }

@@ -1,6 +1,7 @@
-//! Revokes an authority in all mounts at once: its parent lists it, and it issues no more.
+//! Revokes a CA in all mounts at once: its parent lists it on the CRL, and the CA stops issuing.
 //!
-//! Renewal keeps the key, and a thief could show any certificate of it. So those that renewal has made of each other end together.
+//! Renewal keeps the key, so a thief of the key could present any of its certificates. All certificates of a
+//! lineage that share the key are therefore revoked together.
 
 use conclave_access::certificate_status;
 use conclave_kernel::{Context, Error, Mount, MountTable};
@@ -13,15 +14,15 @@ use crate::revocation::{self, Publisher};
 use crate::status;
 use crate::x509::certificate::Certificate;
 
-/// What a revocation has reached.
+/// The result of revoking a CA.
 #[derive(Default)]
 pub struct Withdrawal {
-    /// A mount has its parent, and lists it.
+    /// Whether some mount has the CA's parent, and so lists the CA as revoked.
     pub is_listed: bool,
     pub warnings: Vec<String>,
 }
 
-/// The certificate, and the others that renewal has made for its key.
+/// Returns the certificate of `issued` and all others that renewal has made for the same key.
 fn family(
     ctx: &Context<'_>,
     own: &Authority<'_>,
@@ -38,13 +39,15 @@ fn family(
         .filter(|issuer| issuer.certificate.fingerprint() == fingerprint)
         .map(|issuer| &issuer.lineage)
         .collect();
+
     let mut family = vec![Issued::new(issued.certificate.clone(), &issued.scope)];
     family.extend(
         issuers
             .filter(|issuer| lineages.contains(&&issuer.lineage))
             .map(|issuer| Issued::new(issuer.certificate.clone(), &issuer.parent_scope)),
     );
-    // Its own mount no longer has it, so only the parent's records know the others.
+
+    // If no mount has the certificate as an issuer with a key, only the parent's records know its renewals.
     if lineages.is_empty() && !issued.renewed_by.is_empty() {
         inventory::each(ctx, own.mount_uuid, |other| {
             if other.renewed_by == issued.renewed_by && other.certificate.scope() == scope {
@@ -53,12 +56,14 @@ fn family(
             Ok(())
         })?;
     }
+
     family.sort_by(|one, other| one.certificate.serial.cmp(&other.certificate.serial));
     family.dedup_by(|one, other| one.certificate.serial == other.certificate.serial);
     Ok(family)
 }
 
-/// Revokes those of `family` that a mount has signed, and returns whether it has signed any.
+/// Revokes the certificates of `family` that `parent` has signed, and returns whether there are any.
+/// Self-signed certificates are skipped, because a root is on no CRL.
 fn list_at(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -79,11 +84,13 @@ fn list_at(
             _ => {}
         }
     }
+
     revocation::revoke(ctx, txn, parent, &signed, 0, publisher)?;
     Ok(!signed.is_empty())
 }
 
-/// Anybody can import a certificate. So it reaches other mounts only if `mount` has its key, or has signed it.
+/// Revokes a CA certificate together with its renewals. Other mounts are affected only if `mount` has the
+/// CA's key or has signed its certificate, because anybody can import a certificate.
 pub fn revoke(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -99,11 +106,14 @@ pub fn revoke(
         vec![mount.clone()]
     };
     let mut all = catalog::load_all(ctx, &mounts)?;
+
+    // Renewals that have expired need no revocation, but their issuers are still marked as revoked below.
     let mut family = family(ctx, &own, &all, issued)?;
     let fingerprints: Vec<String> = family.iter().map(|one| one.certificate.fingerprint()).collect();
     family.retain(|one| {
         one.certificate.not_after_s >= confirmed_s(ctx) || one.certificate.serial == issued.certificate.serial
     });
+
     let mut done = Withdrawal::default();
     if family.len() > 1 {
         let serials: Vec<String> = family.iter().map(|one| one.certificate.serial.text()).collect();
@@ -112,6 +122,9 @@ pub fn revoke(
             serials.join(", ")
         ));
     }
+
+    // In each mount, stop the CA from issuing, and revoke those of its certificates that the mount has
+    // signed.
     for (other, authority) in mounts.iter().zip(&mut all) {
         let is_own = other.uuid() == mount.uuid();
         let is_meant = |issuer: &Issuer| {
@@ -133,13 +146,15 @@ pub fn revoke(
         }
         done.is_listed |= list_at(ctx, txn, authority, &family, publisher)?;
     }
+
+    // Certificate logins must refuse the CA too.
     if is_entitled {
         status::withdraw(ctx, txn, &all, family.iter().map(|one| &one.certificate).collect())?;
     }
     Ok(done)
 }
 
-/// When any mount has revoked a certificate, in Unix milliseconds. That mount may be gone.
+/// Returns when a certificate was revoked by any mount, in Unix milliseconds. The mount may no longer exist.
 pub fn revoked_ms(ctx: &Context<'_>, certificate: &Certificate) -> Result<Option<u64>, Error> {
     certificate_status::revoked_ms(ctx, &mut Txn::default(), &certificate.fingerprint())
 }

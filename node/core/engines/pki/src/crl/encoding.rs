@@ -1,4 +1,5 @@
-//! The form of a CRL (RFC 5280, 5). Its entries are kept apart from the frame around them, so that they are stored only once.
+//! The encoding of a CRL (RFC 5280, 5). The entries are kept apart from the frame around them, so that they
+//! are stored only once.
 
 use conclave_kernel::{Context, Error};
 use serde::{Deserialize, Serialize};
@@ -16,13 +17,13 @@ pub fn entry(serial: &Serial, revoked_s: i64, extensions: &[Extension]) -> Resul
     Ok(sequence(&[&serial.der(), &der::time(revoked_s)?, &extensions]))
 }
 
-/// All of a CRL but its entries.
+/// Everything that is needed to sign a CRL, except its entries.
 pub struct Header<'a> {
     pub issuer: &'a Certificate,
     pub key: &'a PrivateKey,
     pub algorithm: Algorithm,
     pub number: u64,
-    /// Of the complete CRL that a delta CRL adds to.
+    /// For a delta CRL: the number of the complete CRL that it adds to.
     pub base_number: Option<u64>,
     pub this_update_s: i64,
     pub next_update_s: i64,
@@ -40,6 +41,7 @@ impl Header<'_> {
             self.base_number.map(|base| Extension::new(extension::DELTA_CRL, true, der::integer(base))),
         );
         extensions.extend_from_slice(&self.extensions);
+
         let mut frame = Frame {
             before: [
                 der::integer(1),
@@ -70,28 +72,28 @@ pub struct Frame {
 
 impl Frame {
     fn content(&self, entries: &[u8]) -> Vec<u8> {
-        // A list without entries must be absent.
+        // RFC 5280 requires an empty list of entries to be omitted.
         let entries = if entries.is_empty() { Vec::new() } else { sequence(&[entries]) };
         sequence(&[&self.before, &entries, &self.after])
     }
 
-    /// The CRL, from the entries that were signed.
+    /// Assembles the CRL in DER. `entries` must be the entries that were signed.
     pub fn around(&self, entries: &[u8]) -> Vec<u8> {
         sequence(&[&self.content(entries), &self.seal])
     }
 }
 
-/// An entry of a CRL from elsewhere.
+/// An entry of a CRL that a client has sent.
 pub struct ForeignEntry<'a> {
     pub serial: Serial,
     pub revoked_s: i64,
     pub der: &'a [u8],
 }
 
-/// The signed part of a CRL, and its entries.
+/// Parses a CRL into its signed envelope and its entries. Does not verify the signature.
 pub fn parse(crl: &[u8]) -> Option<(Signed<'_>, Vec<ForeignEntry<'_>>)> {
     let signed = Signed::parse(crl)?;
-    // The algorithm and the issuer come first.
+    // The entries are the third sequence, after the algorithm and the issuer.
     let list = signed.content.children(SEQUENCE)?.into_iter().filter(|part| part.tag == SEQUENCE).nth(2);
     let entries =
         list.map_or(Some(Vec::new()), |list| list.children(SEQUENCE))?.into_iter().map(foreign_entry);

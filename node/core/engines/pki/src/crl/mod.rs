@@ -4,8 +4,9 @@
 //! a revocation -> a queued record and a due entry -> the leader moves it into the last piece, signs, and writes the head
 //! ```
 //!
-//! The head has the number and the signatures, and each transaction requires the previous head. So a number has one content,
-//! whichever node has signed. Numbers follow the cluster's time, so that they also grow where a restore has lost the last one.
+//! The head record has the CRL number and the signatures, and each transaction requires the previous head. So
+//! each number belongs to exactly one content, whichever node has signed it. Numbers follow the cluster's
+//! time, so that they keep growing even if a restore has lost the last one.
 
 pub mod encoding;
 mod pieces;
@@ -38,20 +39,20 @@ pub const HEADS: &str = "crl";
 pub const QUEUE: &str = "crl-queue";
 /// Revocations within this time share one CRL.
 const GATHER_MS: u64 = 250;
-/// Queued revocations that one transaction publishes.
+/// Maximum number of queued revocations that one transaction publishes.
 const BATCH: usize = if cfg!(test) { 16 } else { 4_096 };
-/// Up to this many entries, a revocation publishes the CRL itself.
+/// While a CRL has fewer entries than this, a revoking request may publish the CRL itself.
 const SMALL_ENTRIES_MAX: usize = pieces::ENTRIES_MAX / 4;
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Revocation {
     pub serial: Serial,
-    /// That of the issuer.
+    /// The scope of the certificate's issuer.
     pub scope: String,
     /// Unix milliseconds.
     pub revoked_ms: u64,
     pub not_after_s: i64,
-    /// A `CRLReason`; 0: none was given.
+    /// The `CRLReason` code, or 0 if no reason was given.
     #[serde(default)]
     pub reason: u8,
 }
@@ -80,6 +81,7 @@ pub enum Extent {
     Delta,
 }
 
+/// The stored state of a scope's latest CRLs. Their entries are stored separately, in pieces.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Head {
@@ -88,27 +90,28 @@ pub struct Head {
     pub this_update_s: i64,
     pieces: Vec<String>,
     count: usize,
-    /// The complete CRL that delta CRLs add to, the number of its entries, and its time.
+    /// The number, entry count and time of the base CRL: the complete CRL that delta CRLs add to.
     base_number: u64,
     base_count: usize,
     base_s: i64,
-    /// A hash of the settings that it was signed by.
+    /// A hash of the settings with which the CRLs were signed.
     settings: String,
-    /// The last restore whose revocations it has.
+    /// The marker of the last restore whose revocations the CRLs include.
     restore: u64,
-    /// The complete and the delta CRL, each with the place of its first entry; `None`: no issuer signs.
+    /// The frames of the complete CRL and the delta CRL, each with the index of its first entry. `None` if no
+    /// issuer of the scope signs CRLs.
     signed: Option<[(Frame, usize); 2]>,
     #[serde(skip)]
     assembled: [OnceLock<Vec<u8>>; 2],
 }
 
 impl Head {
-    /// Whether it may lack revocations that a restore has merged.
+    /// Whether the CRLs may lack revocations that a restore has merged.
     pub fn is_behind_restore(&self, ctx: &Context<'_>) -> Result<bool, Error> {
         Ok(self.restore != restore::marker(ctx)?)
     }
 
-    /// A CRL in DER; `None`: no issuer of the scope signs CRLs.
+    /// Returns the complete or the delta CRL in DER, or `None` if no issuer of the scope signs CRLs.
     pub fn der(&self, ctx: &Context<'_>, mount_uuid: &str, extent: Extent) -> Result<Option<&[u8]>, Error> {
         let Some(signed) = &self.signed else { return Ok(None) };
         let ((frame, first), assembled) = (&signed[extent as usize], &self.assembled[extent as usize]);
@@ -129,7 +132,7 @@ impl Head {
     }
 }
 
-/// The revision and the head of a scope, which is empty if there is none.
+/// Returns the revision and the head of a scope. If none is stored, returns revision 0 and an empty head.
 pub fn head(ctx: &Context<'_>, mount_uuid: &str, scope: &str) -> Result<(u64, Arc<Head>), Error> {
     let found =
         stored::load_shared(ctx.view, ctx.barrier, &CRL_RECORDS.key(ctx.barrier, mount_uuid, &[scope]))?;
@@ -139,7 +142,8 @@ pub fn head(ctx: &Context<'_>, mount_uuid: &str, scope: &str) -> Result<(u64, Ar
     ))
 }
 
-/// The scopes that have a CRL, or should have one. That of a deleted issuer stays while it has entries, for when it is imported again.
+/// Returns the scopes that have a CRL or should have one. The CRL of a deleted issuer is kept while it has
+/// entries, in case the issuer is imported again.
 pub fn scopes(ctx: &Context<'_>, authority: &Authority<'_>) -> Result<BTreeSet<String>, Error> {
     let with_keys = authority.issuers.iter().filter(|issuer| !issuer.key_id.is_empty());
     let mut scopes: BTreeSet<String> = with_keys.map(|issuer| issuer.scope.clone()).collect();
@@ -152,7 +156,8 @@ pub fn scopes(ctx: &Context<'_>, authority: &Authority<'_>) -> Result<BTreeSet<S
     Ok(scopes)
 }
 
-/// Leaves a revocation to the leader. Nothing that it writes is required by another revocation.
+/// Queues a revocation for the leader to publish. Concurrent revocations do not conflict, because none of
+/// them requires a record that this function writes.
 pub fn enqueue(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -161,6 +166,8 @@ pub fn enqueue(
 ) -> Result<(), Error> {
     let key = CRL_QUEUE_RECORDS.key(ctx.barrier, mount_uuid, &[&revocation.scope, &revocation.serial.text()]);
     stored::put(ctx, txn, &key, QUEUE, revocation, 0)?;
+
+    // Rounding the time up gives all revocations of one interval the same due entry.
     let item = Item::Record {
         engine: ENGINE.to_owned(),
         mount_uuid: mount_uuid.to_owned(),
@@ -169,7 +176,7 @@ pub fn enqueue(
     due::put(ctx, txn, (ctx.now_ms / GATHER_MS + 1) * GATHER_MS, &item)
 }
 
-/// Makes sure that the next number of a scope is above `number`.
+/// Makes sure that the next CRL number of a scope is above `number`.
 pub fn raise_number(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -181,8 +188,9 @@ pub fn raise_number(
     if head.number >= number {
         return Ok(());
     }
+
     txn.require(CRL_RECORDS.key(ctx.barrier, mount_uuid, &[scope]), revision);
-    // Without its settings it is stale, so it is signed again.
+    // Clearing the hash of the settings makes the CRL stale, so that it is signed again.
     Head { number, settings: String::new(), ..Head::clone(&head) }.put(ctx, txn, mount_uuid)
 }
 
@@ -203,15 +211,16 @@ impl<'a> Crl<'a> {
         self.head.count < SMALL_ENTRIES_MAX
     }
 
-    /// Whether it was signed by other settings than the mount has.
+    /// Whether the CRL was signed with settings that differ from the mount's present ones.
     pub fn is_stale(&self) -> bool {
         self.head.settings != self.settings()
     }
 
-    /// Whether it is time for a new complete CRL that delta CRLs begin at.
+    /// Whether it is time for a new base CRL: a complete CRL that later delta CRLs add to.
     pub fn needs_renewal(&self, ctx: &Context<'_>) -> Result<bool, Error> {
         let is_old = !(self.head.base_s - DAY_S..after_s(self.head.base_s, self.authority.crl.renewal_s()))
             .contains(&now_s(ctx));
+        // After a promotion, the old site may have published higher numbers that this site does not know.
         let may_be_superseded = self.head.number < promotion::time_ms(ctx.view)?;
         Ok(is_old || may_be_superseded || self.head.is_behind_restore(ctx)? || self.is_stale())
     }
@@ -220,7 +229,8 @@ impl<'a> Crl<'a> {
         any_below(ctx.view, &self.queue_key(ctx))
     }
 
-    /// Whether revocations are queued that due work should have published by now: a restore or a hold may have lost its entry.
+    /// Whether the queue has revocations that due work should have published by now. A restore or a hold may
+    /// have lost the due entry.
     pub fn is_forgotten(&self, ctx: &Context<'_>) -> Result<bool, Error> {
         let stopped = scan(ctx.view, &self.queue_key(ctx), None, |_, _| Ok(ControlFlow::Break(())))?;
         let Some(key) = stopped else { return Ok(false) };
@@ -232,6 +242,7 @@ impl<'a> Crl<'a> {
         CRL_QUEUE_RECORDS.key(ctx.barrier, self.authority.mount_uuid, &[&self.head.scope])
     }
 
+    /// Returns the header of a complete CRL, or `None` if no issuer of the scope can sign CRLs.
     fn header(&self, number: u64, now_s: i64) -> Option<Header<'a>> {
         let authority: &'a Authority<'a> = self.authority;
         let (issuer, key) = authority.signer_of(&self.head.scope, Usage::CrlSigning)?;
@@ -252,6 +263,7 @@ impl<'a> Crl<'a> {
         })
     }
 
+    /// Returns a hash of the settings that affect the signed CRLs.
     fn settings(&self) -> String {
         let flags = [self.authority.crl.disable, self.authority.crl.enable_delta].map(u8::from).to_vec();
         let parts = self.header(0, 0).map(|header| {
@@ -262,8 +274,9 @@ impl<'a> Crl<'a> {
         hex::encode(&HashAlgorithm::Sha2_256.digest(&parts.unwrap_or_default())[..8])
     }
 
-    /// Signs the next CRLs, with the queued revocations and with `added`. Returns whether the queue is then empty.
-    /// `renew`: delta CRLs begin at this one, even if it is not time for that.
+    /// Signs the next complete and delta CRLs, adding a batch of queued revocations and `added`. Returns
+    /// whether the queue is then empty. With `renew`, the complete CRL becomes the new base even if that is
+    /// not due yet.
     pub fn publish(
         &self,
         ctx: &mut Context<'_>,
@@ -279,11 +292,14 @@ impl<'a> Crl<'a> {
         if !planted::is(Bug::CrlUnguarded) {
             txn.require(key.clone(), self.revision);
         }
+
         let (mut new, is_all) = self.dequeue(ctx, txn)?;
         for revocation in added {
             new.push(revocation.entry()?);
         }
         self.announce(ctx, txn)?;
+
+        // List each serial number only once.
         let mut pieces = Pieces::load(ctx, mount_uuid, &old.scope, &old.pieces)?;
         let mut unlisted: BTreeSet<Vec<u8>> = new.iter().map(|entry| entry.serial().to_vec()).collect();
         pieces.entries().for_each(|entry| _ = unlisted.remove(entry.serial()));
@@ -292,7 +308,8 @@ impl<'a> Crl<'a> {
         let clocks_ms = ctx.now_ms + ctx.view.clock_jump().ahead_ms;
         let number = clocks_ms.max(old.number + 1);
         let renew = renew || self.needs_renewal(ctx)?;
-        // An entry must be on a scheduled CRL after its certificate's end (RFC 5280, 3.3).
+        // Expired entries are dropped only on renewal, and only once a scheduled CRL has listed them after
+        // the certificate's expiry (RFC 5280, 3.3).
         pieces.change(
             ctx,
             txn,
@@ -300,11 +317,14 @@ impl<'a> Crl<'a> {
             new,
             renew.then_some(old.base_s.min(records::confirmed_s(ctx) - DAY_S)),
         )?;
+
+        // The CRL of a deleted issuer is kept only while it has entries.
         let count = pieces.entries().count();
         if count == 0 && !self.authority.has_key_of(&old.scope) {
             txn.delete(key);
             return Ok(is_all);
         }
+
         let is_base = renew || !self.authority.crl.enable_delta;
         let mut head = Head {
             scope: old.scope.clone(),
@@ -319,11 +339,13 @@ impl<'a> Crl<'a> {
             restore: if is_all { restore::marker(ctx)? } else { old.restore },
             ..Head::default()
         };
+
         if let Some(complete) = self.header(number, now_s) {
+            // Disabled CRLs are still signed, but list no entries.
             let [first, delta_first] =
                 if self.authority.crl.disable { [count; 2] } else { [0, head.base_count] };
             let signed = (complete.sign(ctx, &pieces.der_from(first))?, first);
-            // Both say the same of one moment, so they have the same number (RFC 5280, 5.2.3).
+            // Both CRLs describe the same moment, so they have the same number (RFC 5280, 5.2.3).
             let delta = Header { base_number: Some(head.base_number), extensions: Vec::new(), ..complete };
             head.signed = Some([signed, (delta.sign(ctx, &pieces.der_from(delta_first))?, delta_first)]);
         }
@@ -331,7 +353,8 @@ impl<'a> Crl<'a> {
         Ok(is_all)
     }
 
-    /// Each path that templates can read it at gets an event, since policies decide by that path who sees one.
+    /// Adds an event for each path at which templates can read the CRL. One event is not enough, because
+    /// policies decide by the path who sees an event.
     fn announce(&self, ctx: &mut Context<'_>, txn: &mut Txn) -> Result<(), Error> {
         let authority = self.authority;
         let now_s = now_s(ctx);
@@ -339,6 +362,7 @@ impl<'a> Crl<'a> {
         let mut add = |complete: String, delta: String| {
             paths.extend(std::iter::once(complete).chain(authority.crl.enable_delta.then_some(delta)))
         };
+
         for issuer in authority
             .issuers
             .iter()
@@ -354,10 +378,12 @@ impl<'a> Crl<'a> {
                 add(format!("issuer/{reference}/crl"), format!("issuer/{reference}/crl/delta"));
             }
         }
+
         paths.iter().try_for_each(|path| records::announce(ctx, txn, authority.mount_uuid, "pki/crl", path))
     }
 
-    /// Takes a batch out of the queue, and says whether that was all.
+    /// Removes a batch of revocations from the queue. Returns their entries, and whether the queue is then
+    /// empty.
     fn dequeue(&self, ctx: &Context<'_>, txn: &mut Txn) -> Result<(Vec<Entry>, bool), Error> {
         let mut entries = Vec::new();
         let stopped = scan(ctx.view, &self.queue_key(ctx), None, |key, record| {
@@ -374,7 +400,7 @@ impl<'a> Crl<'a> {
     }
 }
 
-/// Renews the CRLs that a change of the catalog concerns. `authority` is the changed one.
+/// Renews the CRLs that a change of the catalog has made stale. `authority` must have the changed catalog.
 pub fn refresh(ctx: &mut Context<'_>, txn: &mut Txn, authority: &Authority<'_>) -> Result<(), Error> {
     for scope in scopes(ctx, authority)? {
         let crl = Crl::load(ctx, authority, &scope)?;

@@ -1,5 +1,6 @@
-//! The entries of one CRL, in records of a bounded size. A piece is never rewritten: its successor has another name. So the
-//! revision of the list of pieces stands for all of them.
+//! The entries of one CRL, split into records of bounded size, called pieces. A piece is never changed in
+//! place: its replacement gets a new name. So the revision of the head, which lists the names, covers all
+//! pieces.
 
 use conclave_kernel::{Context, Error, stored};
 use conclave_proto::log::Txn;
@@ -9,14 +10,14 @@ use crate::x509::der::Element;
 use crate::x509::signature::BYTES_PER_STEP;
 
 pub const PIECES: &str = "crl-pieces";
-/// Entries of a piece, of about 50 bytes each. A revocation rewrites one piece.
+/// Maximum number of entries in a piece. An entry has about 50 bytes, and a revocation replaces one piece.
 pub const ENTRIES_MAX: usize = if cfg!(test) { 8 } else { 1_024 };
-/// Pieces that one transaction replaces at most.
+/// Maximum number of pieces that one transaction replaces.
 const REPLACED_MAX: usize = 128;
 
 #[derive(Clone)]
 pub struct Entry {
-    /// The end of the certificate, in Unix seconds.
+    /// When the certificate expires, in Unix seconds.
     pub not_after_s: i64,
     pub der: Vec<u8>,
 }
@@ -51,6 +52,8 @@ impl<'a> Pieces<'a> {
                 .ok_or_else(|| Error::Corrupt("a piece of a CRL is missing".to_owned()))?;
             ctx.view.spend(record.sealed.len() / BYTES_PER_STEP)?;
             let payload = ctx.barrier.open(&key, &record.sealed)?.payload;
+
+            // Each entry is stored as eight bytes of expiry, followed by its DER.
             let mut rest = payload.as_slice();
             let mut entries = Vec::new();
             while let Some((end, after)) = rest.split_first_chunk() {
@@ -75,13 +78,14 @@ impl<'a> Pieces<'a> {
         self.all.iter().flat_map(|(_, entries)| entries)
     }
 
-    /// The entries from this place on, as a CRL has them.
+    /// Returns the concatenated DER of the entries from index `first` on.
     pub fn der_from(&self, first: usize) -> Vec<u8> {
         self.entries().skip(first).map(|entry| entry.der.as_slice()).collect::<Vec<_>>().concat()
     }
 
-    /// Adds entries at the end. With `expired_before_s`, it also drops entries, which changes the order of the others.
-    /// `number` is that of the new CRL.
+    /// Appends `added`. With `expired_before_s`, also drops the entries of certificates that expired before
+    /// that time, which changes the order of the remaining entries. New pieces are named after `number`, the
+    /// number of the new CRL.
     pub fn change(
         &mut self,
         ctx: &mut Context<'_>,
@@ -96,6 +100,9 @@ impl<'a> Pieces<'a> {
         let mut replaced = 0;
         let mut pool = Vec::new();
         let is_changing = !added.is_empty() || self.entries().any(is_expired);
+
+        // Dissolve the pieces that have expired entries or that can take more. Unless entries may be dropped,
+        // only the last piece takes more, because the delta CRL relies on the order.
         for (at, (name, entries)) in std::mem::take(&mut self.all).into_iter().enumerate() {
             let has_room =
                 is_changing && entries.len() < ENTRIES_MAX && (at + 1 == count || expired_before_s.is_some());
@@ -107,6 +114,8 @@ impl<'a> Pieces<'a> {
                 self.all.push((name, entries));
             }
         }
+
+        // Store the remaining and the added entries as new pieces.
         pool.extend(added);
         for (at, entries) in pool.chunks(ENTRIES_MAX).enumerate() {
             let name = format!("{number}-{at}");
