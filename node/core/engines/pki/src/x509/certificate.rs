@@ -13,11 +13,11 @@ use super::name::{COMMON_NAME, GeneralName};
 use super::serial::Serial;
 use super::signature::{Algorithm, PublicKey, Signed, trimmed_pem};
 
-/// Of a certificate or a CSR.
+/// Maximum size of a certificate or a CSR in DER.
 pub const BYTES_MAX: usize = 64 * 1024;
 pub const LABEL: &str = "CERTIFICATE";
 
-/// It is stored as base64.
+/// A parsed X.509 certificate. It is stored as its DER in base64.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Certificate {
@@ -47,6 +47,7 @@ impl Certificate {
             Some(part) => Extension::parse_all(Element::whole(part.content)?)?,
             None => Vec::new(),
         };
+
         Some(Self {
             der: der.to_vec(),
             serial: Serial::of_element(*serial)?,
@@ -60,14 +61,14 @@ impl Certificate {
         })
     }
 
-    /// As [`Certificate::parse`], for one that a request has.
+    /// Like [`Certificate::parse`], for a certificate in a request: returns an error for the client.
     pub fn given(der: &[u8]) -> Result<Self, Error> {
         Self::parse(der).ok_or_else(|| {
             Error::invalid("error parsing certificate: it is malformed, or its type of key is not supported")
         })
     }
 
-    /// The only certificate in a field of a request.
+    /// Parses a request's field that must have exactly one certificate in PEM.
     pub fn from_pem(text: &str) -> Result<Self, Error> {
         match &pem::certificates(text)[..] {
             [der] => Self::given(der),
@@ -75,7 +76,7 @@ impl Certificate {
         }
     }
 
-    /// As [`Certificate::from_pem`], but those of authorities may follow it.
+    /// Like [`Certificate::from_pem`], but CA certificates may follow the first certificate.
     pub fn first_of_chain(text: &str) -> Result<Self, Error> {
         let is_authority = |der: &Vec<u8>| Self::parse(der).is_some_and(|link| link.is_authority());
         match pem::certificates(text).split_first() {
@@ -102,12 +103,12 @@ impl Certificate {
         self.basic_constraints().first().and_then(|flag| flag.of(BOOLEAN)).is_some_and(|flag| flag != [0])
     }
 
-    /// The number of authorities that may follow; `None`: any.
+    /// Returns how many CAs may follow this one in a chain, or `None` if there is no limit.
     pub fn path_length(&self) -> Option<u64> {
         self.basic_constraints().get(1)?.number()
     }
 
-    /// `None`: it does not restrict its key.
+    /// Returns the key usage, or `None` if the certificate does not restrict its key.
     pub fn key_usage(&self) -> Option<KeyUsage> {
         KeyUsage::parse(self.extension(extension::KEY_USAGE)?)
     }
@@ -126,7 +127,8 @@ impl Certificate {
         self.extension(extension::ALTERNATIVE_NAMES).and_then(GeneralName::parse_all).unwrap_or_default()
     }
 
-    /// Names its subject and key. To verifiers, all certificates with these two are one issuer, so they share a CRL.
+    /// Returns an ID for the subject and key. To verifiers, all certificates with the same subject and key
+    /// are one issuer, so they share a CRL.
     pub fn scope(&self) -> String {
         certificate_status::scope(&self.subject, &self.public_key.der)
     }

@@ -7,6 +7,7 @@ use super::der::{self, Element, SEQUENCE, constructed, list, sequence, tlv};
 use super::extension::{Extension, NAME_CONSTRAINTS};
 use super::name::{self, DNS, EMAIL, GeneralName, IP, URI, is_below};
 
+/// Builds the name constraints extension from a request. Returns `None` if the request has no constraints.
 pub fn of_request(given: &Constraints) -> Result<Option<Extension>, Error> {
     let permitted = [
         ("permitted_dns_domains", DNS, &given.permitted_dns_domains),
@@ -18,6 +19,8 @@ pub fn of_request(given: &Constraints) -> Result<Option<Extension>, Error> {
         ("excluded_email_addresses", EMAIL, &given.excluded_email_addresses),
         ("excluded_uri_domains", URI, &given.excluded_uri_domains),
     ];
+
+    // The extension has two halves: field 0 has the permitted subtrees, and field 1 the excluded ones.
     let mut halves = Vec::new();
     for (number, lists, ranges) in
         [(0, permitted, &given.permitted_ip_ranges), (1, excluded, &given.excluded_ip_ranges)]
@@ -46,7 +49,8 @@ pub fn of_request(given: &Constraints) -> Result<Option<Extension>, Error> {
     Ok((!halves.is_empty()).then(|| Extension::new(NAME_CONSTRAINTS, true, list(SEQUENCE, halves))))
 }
 
-/// Whether the value of an authority's extension allows all of `names`. A malformed one allows nothing.
+/// Whether the value of a CA's name constraints extension allows all of `names`. A malformed value allows
+/// nothing.
 pub fn allow(constraints: &[u8], names: &[GeneralName]) -> bool {
     let Some(halves) = der::sequence_in(constraints) else { return false };
     halves.into_iter().all(|half| {
@@ -56,6 +60,8 @@ pub fn allow(constraints: &[u8], names: &[GeneralName]) -> bool {
         let bases: Option<Vec<_>> =
             half.children(half.tag).and_then(|all| all.into_iter().map(base).collect());
         let Some(bases) = bases else { return false };
+
+        // Permitted subtrees restrict only the types of name that they mention.
         let is_excluded = half.tag == constructed(1);
         names.iter().all(|name| {
             let verdicts: Vec<bool> =
@@ -69,18 +75,20 @@ pub fn allow(constraints: &[u8], names: &[GeneralName]) -> bool {
     })
 }
 
-/// `None`: the constraint is about another type of name.
+/// Whether the subtree `base` contains `name`. Returns `None` if the constraint is for another type of name.
 fn covers(tag: u8, base: &[u8], name: &GeneralName, is_excluded: bool) -> Option<bool> {
     let text = str::from_utf8(base).unwrap_or("\0");
-    // A leading dot means the hosts below a domain; without it, only a DNS name includes them.
+    // A base with a leading dot matches only subdomains. Without the dot it matches the host itself, and for
+    // DNS names also its subdomains.
     let has_host = |host: &str| match text.strip_prefix('.') {
         Some(domain) => is_below(host, domain),
         None => text.is_empty() || host.eq_ignore_ascii_case(text) || tag == DNS && is_below(host, text),
     };
+
     Some(match (tag, name) {
         (DNS, GeneralName::Dns(host)) => {
             let parents = host.strip_prefix("*.").zip(text.split_once('.'));
-            // A wildcard stands for the excluded host too.
+            // A wildcard is excluded if it could match the excluded host.
             has_host(host)
                 || is_excluded && parents.is_some_and(|(own, (_, other))| own.eq_ignore_ascii_case(other))
         }

@@ -14,10 +14,11 @@ const EXTENSION_REQUEST: &[u8] = b"\x2a\x86\x48\x86\xf7\x0d\x01\x09\x0e";
 const RSA_BITS_MIN: u64 = 2_048;
 pub const LABEL: &str = "CERTIFICATE REQUEST";
 
-/// A request whose sender has the private key.
+/// A CSR whose signature has been verified, which proves that its creator has the private key.
 pub struct Csr {
     pub subject: Vec<u8>,
-    /// The last of each in the subject, as Vault reads them; empty: there is none.
+    /// The subject's last common name and last serial number, as Vault reads them. Each is empty if there is
+    /// none.
     pub common_name: String,
     pub serial_number: String,
     pub user_ids: Vec<String>,
@@ -34,6 +35,7 @@ impl Csr {
         if text.len() > 2 * BYTES_MAX {
             return Err(too_large());
         }
+
         // Windows and Java use the older label.
         let der = pem::request(&text.replace("NEW CERTIFICATE REQUEST", LABEL));
         Self::verified(ctx, &der.ok_or_else(|| Error::invalid("csr contains no data: it must be PEM"))?)
@@ -43,6 +45,7 @@ impl Csr {
         if der.len() > BYTES_MAX {
             return Err(too_large());
         }
+
         let parsed = Signed::parse(der).and_then(|signed| Some((Self::parse(&signed)?, signed)));
         let (csr, signed) = parsed.ok_or_else(|| {
             Error::invalid(
@@ -50,6 +53,7 @@ impl Csr {
                  P-256, P-384, P-521 or Ed25519",
             )
         })?;
+
         if csr.public_key.family() == Family::Rsa && csr.public_key.bits < RSA_BITS_MIN {
             return Err(Error::invalid("RSA keys < 2048 bits are unsafe and not supported"));
         }
@@ -69,6 +73,7 @@ impl Csr {
                 extensions = Some(Extension::parse_all(*all)?);
             }
         }
+
         let extensions = extensions.unwrap_or_default();
         let names = extension::find(&extensions, extension::ALTERNATIVE_NAMES);
         Some(Self {
@@ -87,7 +92,7 @@ fn too_large() -> Error {
     Error::invalid(format!("a certificate request has at most {BYTES_MAX} bytes"))
 }
 
-/// A request in DER.
+/// Creates and signs a CSR, and returns it in DER.
 pub fn create(
     ctx: &mut Context<'_>,
     key: &PrivateKey,

@@ -19,7 +19,8 @@ pub const SEQUENCE: u8 = 0x30;
 pub const SET: u8 = 0x31;
 pub const TRUE: &[u8] = &[BOOLEAN, 1, 0xff];
 
-/// The end of a certificate that does not expire (RFC 5280, 4.1.2.5). It is beyond the range of `jiff`.
+/// The `notAfter` of a certificate that does not expire (RFC 5280, 4.1.2.5). It is beyond the range of
+/// `jiff`.
 pub const FOREVER_S: i64 = 253_402_300_799;
 const FOREVER: &str = "9999-12-31T23:59:59Z";
 const OID_BYTES_MAX: usize = 256;
@@ -38,12 +39,12 @@ pub const fn primitive(number: u8) -> u8 {
 pub struct Element<'a> {
     pub tag: u8,
     pub content: &'a [u8],
-    /// With tag and length.
+    /// The whole element, including its tag and length.
     pub raw: &'a [u8],
 }
 
 impl<'a> Element<'a> {
-    /// The first element, and the bytes after it.
+    /// Parses the first element of `input`, and returns it with the remaining bytes.
     pub fn split(input: &'a [u8]) -> Option<(Self, &'a [u8])> {
         let (&[tag, first], rest) = input.split_first_chunk()?;
         let (length, rest) = match first {
@@ -61,7 +62,7 @@ impl<'a> Element<'a> {
         Some((Self { tag, content, raw: &input[..input.len() - rest.len()] }, rest))
     }
 
-    /// The element that is all of `input`.
+    /// Parses `input` as exactly one element.
     pub fn whole(input: &'a [u8]) -> Option<Self> {
         Self::split(input).filter(|(_, rest)| rest.is_empty()).map(|(element, _)| element)
     }
@@ -81,7 +82,8 @@ impl<'a> Element<'a> {
         Some(children)
     }
 
-    /// The digits of an integer that is not negative, without a leading zero unless it is zero.
+    /// Returns the big-endian bytes of a non-negative integer, without a leading zero unless the integer is
+    /// zero.
     pub fn magnitude(self) -> Option<&'a [u8]> {
         match self.of(INTEGER)? {
             [0, rest @ ..] if rest.first().is_some_and(|first| *first >= 0x80) => Some(rest),
@@ -100,13 +102,13 @@ impl<'a> Element<'a> {
         self.of(BITS)?.strip_prefix(&[0])
     }
 
-    /// Unix seconds.
+    /// Parses a time into Unix seconds.
     pub fn time_s(self) -> Option<i64> {
         ASN1Time::from_der(self.raw).ok().map(|(_, time)| time.timestamp())
     }
 }
 
-/// The elements of the sequence that is all of `input`.
+/// Parses `input` as exactly one sequence, and returns its elements.
 pub fn sequence_in(input: &[u8]) -> Option<Vec<Element<'_>>> {
     Element::whole(input)?.children(SEQUENCE)
 }
@@ -124,7 +126,7 @@ pub fn without_leading_zeros(digits: &[u8]) -> &[u8] {
     &digits[zeros.min(digits.len().saturating_sub(1))..]
 }
 
-/// An integer from its digits, the highest first.
+/// Encodes a non-negative integer from its big-endian bytes.
 pub fn unsigned(digits: &[u8]) -> Vec<u8> {
     let digits = without_leading_zeros(digits);
     let sign: &[u8] = if digits.first().is_some_and(|first| *first < 0x80) { &[] } else { &[0] };
@@ -139,13 +141,15 @@ pub fn bits(bytes: &[u8]) -> Vec<u8> {
     tlv(BITS, &[&[0], bytes])
 }
 
-/// The content of an object identifier, from its dotted form.
+/// Encodes an object identifier from its dotted form, without tag and length.
 pub fn oid(text: &str) -> Option<Vec<u8>> {
     let arc = |arc: &str| arc.parse::<u128>().ok().filter(|_| !arc.starts_with('+'));
     let arcs: Vec<u128> =
         text.split('.').map(arc).collect::<Option<_>>().filter(|_| text.len() <= OID_BYTES_MAX)?;
     let [first @ 0..=2, second, rest @ ..] = &arcs[..] else { return None };
     let joined = second.checked_add(first * 40).filter(|_| *first == 2 || *second < 40)?;
+
+    // Each arc is written in groups of seven bits. All groups but the last have the high bit set.
     let mut content = Vec::new();
     for arc in std::iter::once(&joined).chain(rest) {
         let groups = (128 - arc.leading_zeros()).div_ceil(7).max(1);
@@ -156,13 +160,13 @@ pub fn oid(text: &str) -> Option<Vec<u8>> {
     Some(content)
 }
 
-/// As [`oid`], for a field of a request.
+/// Like [`oid`], but returns an error that names the request's field.
 pub fn oid_of_field(field: &str, text: &str) -> Result<Vec<u8>, Error> {
     oid(text.trim())
         .ok_or_else(|| Error::invalid(format!("{field} must have object identifiers, such as 1.3.6.1.4")))
 }
 
-/// A moment in a certificate or a CRL.
+/// Encodes a time for a certificate or a CRL.
 pub fn time(at_s: i64) -> Result<Vec<u8>, Error> {
     if at_s == FOREVER_S {
         return Ok(tlv(GENERALIZED_TIME, &[b"99991231235959Z"]));
@@ -170,12 +174,12 @@ pub fn time(at_s: i64) -> Result<Vec<u8>, Error> {
     conclave_keys::x509::time(at_s.saturating_mul(1_000))
 }
 
-/// A moment in an OCSP response, which always has the long form.
+/// Encodes a time for an OCSP response, which always uses `GeneralizedTime`.
 pub fn generalized_time(at_s: i64) -> Vec<u8> {
     tlv(GENERALIZED_TIME, &[time_text(at_s).replace(['-', ':', 'T'], "").as_bytes()])
 }
 
-/// RFC 3339.
+/// Formats Unix seconds according to RFC 3339.
 pub fn time_text(at_s: i64) -> String {
     match at_s {
         FOREVER_S => FOREVER.to_owned(),
@@ -183,7 +187,7 @@ pub fn time_text(at_s: i64) -> String {
     }
 }
 
-/// Unix seconds of a field that has a time; `None`: it is empty.
+/// Parses the time in a field into Unix seconds. Returns `None` if the field is empty.
 pub fn time_of_field(field: &str, text: &str) -> Result<Option<i64>, Error> {
     match text {
         "" => Ok(None),

@@ -31,7 +31,7 @@ const USER_NOTICE: &[u8] = b"\x2b\x06\x01\x05\x05\x07\x02\x02";
 const EXTENSIONS_MAX: usize = 64;
 const NOTICE_CHARS_MAX: usize = 200;
 
-/// By their bits, the highest first.
+/// The names of the key usages in the order of their bits, from the highest bit down.
 const USAGES: [&str; 9] = [
     "DigitalSignature",
     "ContentCommitment",
@@ -72,7 +72,8 @@ impl Extension {
         Self { oid: oid.to_vec(), is_critical, value }
     }
 
-    /// `None` also if one is there twice: verifiers disagree on which of them counts.
+    /// Parses a sequence of extensions. Returns `None` if it is malformed, or if an extension occurs twice,
+    /// because verifiers disagree on which of the two counts.
     pub fn parse_all(extensions: Element<'_>) -> Option<Vec<Self>> {
         let mut all: Vec<Self> = Vec::new();
         for extension in extensions.children(SEQUENCE).filter(|all| all.len() <= EXTENSIONS_MAX)? {
@@ -81,10 +82,12 @@ impl Extension {
                 [oid, flag, value] => (oid, flag.of(BOOLEAN)? != [0], value),
                 _ => return None,
             };
-            // A padded arc would be a second spelling of an identifier.
+
+            // Refuse padded arcs, which would give one identifier a second encoding.
             let is_padded = |oid: &[u8]| oid.split_inclusive(|byte| *byte < 0x80).any(|arc| arc[0] == 0x80);
             let oid =
                 oid.of(OID).filter(|oid| oid.last().is_some_and(|last| *last < 0x80) && !is_padded(oid))?;
+
             if find(&all, oid).is_some() {
                 return None;
             }
@@ -122,7 +125,7 @@ impl KeyUsage {
     const CRLS: u16 = 0x0200;
     const ONE_WAY: u16 = 0x0180;
 
-    /// Unknown names count for nothing, as in Vault.
+    /// Converts names of key usages to their bits. Unknown names are ignored, as in Vault.
     pub fn named(names: &[String]) -> Self {
         let is_named = |usage: &str| names.iter().any(|name| name.trim().eq_ignore_ascii_case(usage));
         Self(
@@ -151,7 +154,9 @@ impl KeyUsage {
         self.0 & Self::CRLS != 0
     }
 
-    /// Without the usages that RFC 3279, 8410 and 8813 forbid for the key. `None`: none was asked for.
+    /// Builds the key usage extension, without the usages that RFC 3279, 8410 and 8813 forbid for this family
+    /// of keys. A CA always gets certificate and CRL signing. Returns `None` for a leaf that asks for no
+    /// usage.
     pub fn extension(self, family: Family, is_authority: bool) -> Result<Option<Extension>, Error> {
         let possible = match family {
             Family::Rsa => Self::SIGNATURES | Self::ENCIPHERMENT,
@@ -162,9 +167,10 @@ impl KeyUsage {
             _ => Self::SIGNATURES,
         };
         let bits = self.0 & possible | if is_authority { Self::CERTIFICATES | Self::CRLS } else { 0 };
+
         match bits {
             0 if self.0 == 0 => Ok(None),
-            // Without the extension, the key could be used for anything.
+            // Omitting the extension instead would allow the key to be used for anything.
             0 => Err(Error::invalid("none of the usages in key_usage is possible with this type of key")),
             _ => {
                 let unused = (bits.trailing_zeros() % 8) as u8;
@@ -176,7 +182,7 @@ impl KeyUsage {
     }
 }
 
-/// From the names of purposes and from object identifiers.
+/// Builds the extended key usage extension from names of purposes and from object identifiers.
 pub fn extended_key_usage(names: &[&str], oids: &[String]) -> Result<Option<Extension>, Error> {
     let named = PURPOSES
         .iter()
@@ -188,13 +194,14 @@ pub fn extended_key_usage(names: &[&str], oids: &[String]) -> Result<Option<Exte
             purposes.push(purpose);
         }
     }
-    // RFC 3161 demands this of a certificate for time stamps.
+
+    // RFC 3161 requires the extension to be critical in a certificate for time stamping.
     let is_critical = purposes == [tlv(OID, &[b"\x2b\x06\x01\x05\x05\x07\x03\x08"])];
     Ok((!purposes.is_empty())
         .then(|| Extension::new(EXTENDED_KEY_USAGE, is_critical, list(SEQUENCE, purposes))))
 }
 
-/// `path_length`: the number of authorities that may follow.
+/// Builds the basic constraints of a CA. `path_length` is the number of CAs that may follow it in a chain.
 pub fn authority_constraints(path_length: Option<u64>) -> Extension {
     Extension::new(
         BASIC_CONSTRAINTS,
@@ -218,7 +225,7 @@ pub fn authority_access(ocsp: &[String], certificates: &[String]) -> Option<Exte
     (!all.is_empty()).then(|| Extension::new(AUTHORITY_ACCESS, false, list(SEQUENCE, all)))
 }
 
-/// `oid`: [`CRL_POINTS`] or [`FRESHEST_CRL`].
+/// Builds an extension that lists the URLs of CRLs. `oid` is [`CRL_POINTS`] or [`FRESHEST_CRL`].
 pub fn distribution_points(oid: &[u8], urls: &[String]) -> Option<Extension> {
     let point = |url: &String| {
         sequence(&[&tlv(constructed(0), &[&tlv(constructed(0), &[&tlv(URI, &[url.as_bytes()])])])])
@@ -237,7 +244,8 @@ pub struct Policy {
     notice: String,
 }
 
-/// Each of `policies` is an object identifier, or a [`Policy`].
+/// Builds the certificate policies extension. Each of `policies` is an object identifier, or a [`Policy`] in
+/// JSON.
 pub fn policies(policies: &[String]) -> Result<Option<Extension>, Error> {
     let (mut oids, mut encoded) = (Vec::new(), Vec::new());
     for text in policies {
@@ -249,6 +257,7 @@ pub fn policies(policies: &[String]) -> Result<Option<Extension>, Error> {
                 "policy_identifiers names each policy once, with a cps in ASCII and a notice of at most {NOTICE_CHARS_MAX} characters"
             )));
         }
+
         let mut qualifiers = Vec::new();
         if !policy.cps.is_empty() {
             qualifiers

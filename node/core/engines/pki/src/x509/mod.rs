@@ -1,7 +1,7 @@
 //! The formats of RFC 5280 and RFC 2986, without any rule of the engine.
 //!
-//! Names and keys are kept as the bytes that they came as. Verifiers compare an issuer's name byte for byte, and libraries that
-//! decode and encode it again may change it.
+//! Names and keys are kept as their original bytes. Verifiers compare an issuer's name byte for byte, and a
+//! library that decodes and re-encodes the name may change it.
 
 pub mod certificate;
 pub mod constraints;

@@ -15,15 +15,15 @@ pub const IP: u8 = primitive(7);
 const HOST_BYTES_MAX: usize = 253;
 const LABEL_BYTES_MAX: usize = 63;
 const NAME_BYTES_MAX: usize = 2_048;
-/// A name without attributes.
+/// A distinguished name without attributes.
 pub const EMPTY: &[u8] = &[SEQUENCE, 0];
 
-/// A part of a distinguished name.
+/// A type of attribute in a distinguished name.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Attribute {
     field: &'static str,
     oid: &'static [u8],
-    /// The bound of RFC 5280, appendix A, or of X.520.
+    /// The maximum length of a value, from RFC 5280, appendix A, or from X.520.
     pub chars_max: usize,
 }
 
@@ -31,7 +31,7 @@ const fn attribute(field: &'static str, oid: &'static [u8], chars_max: usize) ->
     Attribute { field, oid, chars_max }
 }
 
-/// RFC 5280 allows two letters, but Vault takes names, and roles that come from it have them.
+/// RFC 5280 allows only two letters. But Vault accepts full names of countries, and imported roles have them.
 pub const COUNTRY: Attribute = attribute("country", b"\x55\x04\x06", 64);
 pub const PROVINCE: Attribute = attribute("province", b"\x55\x04\x08", 128);
 pub const LOCALITY: Attribute = attribute("locality", b"\x55\x04\x07", 128);
@@ -44,8 +44,8 @@ pub const SERIAL_NUMBER: Attribute = attribute("serial_number", b"\x55\x04\x05",
 pub const USER_ID: Attribute = attribute("user_ids", b"\x09\x92\x26\x89\x93\xf2\x2c\x64\x01\x01", 256);
 
 impl Attribute {
-    /// A relative name with this one attribute. Its type of string is the one that Vault chooses, so that a cross-signed
-    /// certificate has the same name.
+    /// Encodes a relative distinguished name with this one attribute. The string type is the one that Vault
+    /// chooses, so that a cross-signed certificate has the same name.
     pub fn encode(self, value: &str) -> Result<Vec<u8>, Error> {
         let is_printable =
             value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b" '()+,-./:=?".contains(&byte));
@@ -66,7 +66,8 @@ impl Attribute {
         Err(Error::invalid(format!("{field} {problem}")))
     }
 
-    /// Its values in a distinguished name. `None`: the name is malformed, or one of them is no text.
+    /// Returns this attribute's values in a distinguished name, or `None` if the name is malformed or one of
+    /// these values is not text.
     pub fn values_in(self, name: &[u8]) -> Option<Vec<String>> {
         pairs(name)?
             .into_iter()
@@ -76,7 +77,7 @@ impl Attribute {
     }
 }
 
-/// The types and values of a distinguished name, in its order.
+/// Returns the attribute types and values of a distinguished name, in their original order.
 fn pairs(name: &[u8]) -> Option<Vec<(&[u8], Element<'_>)>> {
     let mut pairs = Vec::new();
     for relative in der::sequence_in(name)? {
@@ -99,7 +100,8 @@ pub fn has_same_values(one: &[u8], other: &[u8]) -> bool {
     one.is_some() && one == other
 }
 
-/// A distinguished name as Vault encodes it: the values of one type are in one relative name. Linters refuse that.
+/// Re-encodes a distinguished name as Vault does, with adjacent values of one type joined in one relative
+/// name. Linters refuse this form.
 pub fn joined(name: &[u8]) -> Option<Vec<u8>> {
     let pairs = pairs(name)?;
     let relatives = pairs.chunk_by(|one, other| one.0 == other.0).map(|same| {
@@ -138,12 +140,12 @@ pub enum GeneralName {
         oid: Vec<u8>,
         value: String,
     },
-    /// Any other, with its tag. No role allows it.
+    /// Any other type of name, as its whole DER element. No role allows such a name.
     Opaque(Vec<u8>),
 }
 
 impl GeneralName {
-    /// The value of the extension with alternative names.
+    /// Parses the value of a subject alternative name extension.
     pub fn parse_all(value: &[u8]) -> Option<Vec<Self>> {
         der::sequence_in(value)?.into_iter().map(Self::parse).collect()
     }
@@ -151,7 +153,7 @@ impl GeneralName {
     fn parse(element: Element<'_>) -> Option<Self> {
         let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).ok();
         Some(match element.tag {
-            // With a last dot, a name would get past the constraints that exclude it.
+            // Strip trailing dots, with which a name would get past the constraints that exclude it.
             DNS => Self::Dns(text(element.content)?.trim_end_matches('.').to_owned()),
             EMAIL => Self::Email(text(element.content)?),
             URI => Self::Uri(text(element.content)?),
@@ -163,13 +165,14 @@ impl GeneralName {
                     None => Self::Opaque(element.raw.to_vec()),
                 }
             }
-            // The four that remain. A lenient verifier might take another tag for one of those above.
+            // These are the four remaining types of name. Any other tag is refused, because a lenient
+            // verifier might take it for one of the types above.
             0xa3..=0xa5 | 0x88 => Self::Opaque(element.raw.to_vec()),
             _ => return None,
         })
     }
 
-    /// `OID;UTF8:value`, as requests and roles have it.
+    /// Parses `OID;UTF8:value`, the form of an `otherName` in requests and roles.
     pub fn parse_other(text: &str) -> Result<(Vec<u8>, &str), Error> {
         let parsed =
             text.split_once(';').and_then(|(oid, rest)| Some((der::oid(oid)?, rest.split_once(':')?)));
@@ -181,7 +184,8 @@ impl GeneralName {
         }
     }
 
-    /// Whether verifiers can only read it in one way: a zero byte, for example, ends the name for some.
+    /// Whether all verifiers read the name in the same way. A zero byte, for example, ends the name for some
+    /// of them.
     pub fn is_well_formed(&self) -> bool {
         let is_graphic = |text: &str| {
             (1..=NAME_BYTES_MAX).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic())
@@ -213,7 +217,7 @@ impl GeneralName {
         }
     }
 
-    /// For people; `None`: it has no short form.
+    /// Returns the name for display, or `None` if its type has no short form.
     pub fn text(&self) -> Option<String> {
         match self {
             Self::Dns(name) | Self::Email(name) | Self::Uri(name) => Some(name.clone()),
@@ -230,7 +234,8 @@ pub fn octets(address: IpAddr) -> Vec<u8> {
     }
 }
 
-/// An IPv4 address in the form of IPv6 becomes IPv4, so that it has one spelling for ranges.
+/// Parses an IP address. An IPv4-mapped IPv6 address becomes IPv4, so that checks against ranges see one
+/// form.
 fn address_in(bytes: &[u8]) -> Option<IpAddr> {
     let address = <[u8; 4]>::try_from(bytes)
         .map(IpAddr::from)
@@ -245,13 +250,14 @@ pub fn is_label(label: &str) -> bool {
         && !label.ends_with('-')
 }
 
-/// The name as DNS has it, if it is that of a host. It may begin with `*.`.
+/// Returns a host name in its ASCII form, without a trailing dot, or `None` if `name` is not a host name. The
+/// name may begin with `*.`.
 pub fn host_name(name: &str) -> Option<String> {
     let name = name.strip_suffix('.').unwrap_or(name);
     let (wildcard, host) = name.strip_prefix("*.").map_or(("", name), |host| ("*.", host));
     let host = match host {
         _ if host.is_ascii() => host.to_owned(),
-        // The parser of URLs would decode escapes.
+        // The URL parser would decode percent escapes.
         _ if host.contains('%') || host.len() > 4 * HOST_BYTES_MAX => return None,
         _ => url::Host::parse(host).ok()?.to_string(),
     };
@@ -259,7 +265,7 @@ pub fn host_name(name: &str) -> Option<String> {
         .filter(|name| name.len() <= HOST_BYTES_MAX && host.split('.').all(is_label))
 }
 
-/// Whether `name` has more labels in front of `domain`.
+/// Whether `name` is a subdomain of `domain`, at any depth.
 pub fn is_below(name: &str, domain: &str) -> bool {
     let Some(dot) = name.len().checked_sub(domain.len() + 1).filter(|dot| *dot > 0) else { return false };
     name.as_bytes()[dot] == b'.' && name.as_bytes()[dot + 1..].eq_ignore_ascii_case(domain.as_bytes())

@@ -1,4 +1,5 @@
-//! Serial numbers of certificates. Each has one spelling, so that no request can miss a revocation by another.
+//! Serial numbers of certificates. Each has one canonical form, so that a request cannot miss a revocation by
+//! spelling the number differently.
 
 use conclave_access::certificate_status::{SERIAL_BYTES, tag_serial};
 use conclave_kernel::Context;
@@ -7,17 +8,19 @@ use serde::{Deserialize, Serialize};
 
 use super::der::{self, Element};
 
-/// Other authorities have issued longer ones than RFC 5280 allows.
+/// Maximum length of a parsed serial number. Other CAs have issued longer ones than RFC 5280 allows.
 const READ_BYTES_MAX: usize = 32;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Serial(#[serde(with = "hex")] Vec<u8>);
 
 impl Serial {
-    /// Random, so that nodes need no counter in common. For the other arguments, see [`tag_serial`].
+    /// Generates a serial number. It is random, so that nodes need no shared counter. For `maker` and
+    /// `is_held`, see [`tag_serial`].
     pub fn random(ctx: &mut Context<'_>, maker: &Maker, is_held: bool) -> Self {
         let mut digits = [0; SERIAL_BYTES];
-        // Positive and of full length, with an even spread over the first byte, by which lists find their pages.
+        // The number must be positive and of full length. Its first byte is evenly distributed, because lists
+        // are paged by that byte.
         while !(1..0x80).contains(&digits[0]) {
             ctx.rng.fill_bytes(&mut digits);
             digits[0] &= 0x7f;
@@ -35,7 +38,7 @@ impl Serial {
         Self::of_digits(element.magnitude()?)
     }
 
-    /// Hex, with colons, hyphens or nothing between the bytes.
+    /// Parses hex, with colons, hyphens or nothing between the bytes.
     pub fn parse(text: &str) -> Option<Self> {
         let digits = text.trim().replace([':', '-'], "");
         Self::of_digits(&hex::decode(if digits.len() % 2 == 1 { format!("0{digits}") } else { digits }).ok()?)

@@ -33,7 +33,7 @@ const HASHES: [(HashAlgorithm, &[u8]); 4] = [
 ];
 /// A larger key would make each check of a signature costly.
 const RSA_BITS_MAX: u64 = 8_192;
-/// Bytes that are hashed or copied in one step of [`View::spend`](conclave_kernel::View::spend).
+/// How many hashed or copied bytes count as one step of [`View::spend`](conclave_kernel::View::spend).
 pub const BYTES_PER_STEP: usize = 512;
 
 /// The hash that an `AlgorithmIdentifier` names.
@@ -42,7 +42,7 @@ pub fn hash_in(algorithm: Element<'_>) -> Option<HashAlgorithm> {
     HASHES.iter().find(|(_, known)| *known == oid).map(|(hash, _)| *hash)
 }
 
-/// `rsa`, `ec` or `ed25519`.
+/// Returns the API's name for a family of keys: `rsa`, `ec` or `ed25519`.
 pub fn family_name(family: Family) -> &'static str {
     match family {
         Family::Rsa => "rsa",
@@ -53,7 +53,7 @@ pub fn family_name(family: Family) -> &'static str {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Algorithm {
-    /// As Go names it; empty: it is only verified.
+    /// The algorithm's name in Go. Empty for algorithms that are only verified, and never used to sign.
     pub name: &'static str,
     family: Family,
     hash: HashAlgorithm,
@@ -75,13 +75,14 @@ const ALGORITHMS: [Algorithm; 12] = [
     row("ECDSAWithSHA384", Family::Ec, Sha2_384, b"\x2a\x86\x48\xce\x3d\x04\x03\x03"),
     row("ECDSAWithSHA512", Family::Ec, Sha2_512, b"\x2a\x86\x48\xce\x3d\x04\x03\x04"),
     row("PureEd25519", Family::Ed25519, HashAlgorithm::None, ED25519),
-    // Devices still sign their CSRs like this, and old roots themselves.
+    // SHA-1 is verified because devices still sign their CSRs with it, and old roots are self-signed with it.
     row("", Family::Rsa, Sha1, b"\x2a\x86\x48\x86\xf7\x0d\x01\x01\x05"),
     row("", Family::Ec, Sha1, b"\x2a\x86\x48\xce\x3d\x04\x01"),
 ];
 
 impl Algorithm {
-    /// For a key that signs. `bits` of the hash; 0: what fits the key.
+    /// Returns the algorithm with which a key signs. `bits` is the size of the hash, or 0 for the key's
+    /// default.
     pub fn of_key(key_type: KeyType, bits: u64, use_pss: bool) -> Self {
         let hash = match (key_type, bits) {
             (KeyType::Ed25519, _) => HashAlgorithm::None,
@@ -122,7 +123,7 @@ impl Algorithm {
         self.hash.digest(&[]).len() as u64 * 8
     }
 
-    /// `AlgorithmIdentifier`.
+    /// Encodes the algorithm as an `AlgorithmIdentifier`.
     pub fn der(self) -> Vec<u8> {
         let oid = tlv(OID, &[self.oid]);
         match HASHES.iter().find(|(hash, _)| *hash == self.hash) {
@@ -146,10 +147,10 @@ impl Algorithm {
     }
 }
 
-/// What is signed, with the algorithm and the signature.
+/// The envelope of a certificate, CSR or CRL: the signed content, the algorithm and the signature.
 pub struct Signed<'a> {
     pub content: Element<'a>,
-    /// `None`: it is not known here.
+    /// `None` if the algorithm is not supported.
     pub algorithm: Option<Algorithm>,
     pub signature: &'a [u8],
 }
@@ -170,23 +171,23 @@ impl<'a> Signed<'a> {
 
 #[derive(Clone)]
 pub struct PublicKey {
-    /// `SubjectPublicKeyInfo`.
+    /// The `SubjectPublicKeyInfo`.
     pub der: Vec<u8>,
-    /// The content of its bit string.
+    /// The content of the bit string in `der`.
     pub bytes: Vec<u8>,
-    /// RSA keys of other sizes have the type that is nearest in cost.
+    /// The type of the key. An RSA key of another size gets the type that is nearest in cost.
     pub key_type: KeyType,
     pub bits: u64,
 }
 
 impl PublicKey {
-    /// `None`: it is malformed, or of a type that is not supported.
+    /// Parses a `SubjectPublicKeyInfo`. Returns `None` if it is malformed, or if its type is not supported.
     pub fn parse(der: &[u8]) -> Option<Self> {
         let [algorithm, bytes] = der::sequence_in(der)?[..] else { return None };
         let (algorithm, bytes) = (algorithm.children(SEQUENCE)?, bytes.bytes_of_bits()?);
         let (key_type, bits) = match (algorithm.first()?.of(OID)?, &algorithm[1..]) {
             (ED25519, []) if bytes.len() == 32 => (KeyType::Ed25519, 256),
-            // Few verifiers read compressed points.
+            // Accept only uncompressed points, because few verifiers read compressed ones.
             (EC, [curve]) if bytes.first() == Some(&4) => CURVES
                 .iter()
                 .find(|(.., oid)| curve.of(OID) == Some(oid))
@@ -232,7 +233,8 @@ impl PublicKey {
 pub struct PrivateKey {
     pub key_type: KeyType,
     material: Material,
-    /// Lasts as long as the record that has the key is cached.
+    /// The key in the form that signs. It is prepared on first use, and lives as long as the key's record is
+    /// cached.
     #[serde(skip)]
     prepared: Arc<OnceLock<PreparedKey>>,
 }
@@ -242,7 +244,7 @@ impl PrivateKey {
         Self { key_type, material, prepared: Arc::default() }
     }
 
-    /// From PKCS#8, PKCS#1 or SEC 1.
+    /// Parses a key in PKCS#8, PKCS#1 or SEC 1.
     pub fn parse(ctx: &Context<'_>, der: &[u8]) -> Result<Self, Error> {
         ctx.view.spend(KeyType::Rsa4096.steps())?;
         let mut types = KeyType::ALL.into_iter().filter(|key_type| key_type.signs());
@@ -259,14 +261,16 @@ impl PrivateKey {
         PublicKey::parse(&self.material.public_der(self.key_type)?).ok_or_else(stored::unknown)
     }
 
-    /// The label for PEM, and the key in the form that OpenSSL has for its type, or in PKCS#8.
+    /// Returns the PEM label and the DER of the key: in PKCS#8 if `as_pkcs8` is set, or else in the format
+    /// that OpenSSL has for the key's type.
     pub fn export(&self, as_pkcs8: bool) -> Result<(&'static str, Zeroizing<Vec<u8>>), Error> {
         let (secret, public) = (self.material.secret(), self.material.public());
         Ok(match CURVES.iter().find(|(key_type, ..)| *key_type == self.key_type) {
             _ if as_pkcs8 || self.key_type == KeyType::Ed25519 => {
                 ("PRIVATE KEY", self.material.secret_der(self.key_type)?)
             }
-            // The library would compute the public key again, which costs as much as the signature.
+            // Encode SEC 1 by hand. The library would compute the public key again, which costs as much as a
+            // signature.
             Some((.., curve)) => {
                 let (curve, public) =
                     (tlv(constructed(0), &[&tlv(OID, &[curve])]), tlv(constructed(1), &[&der::bits(public)]));
@@ -277,7 +281,7 @@ impl PrivateKey {
         })
     }
 
-    /// The algorithm and the signature, as they follow the content.
+    /// Signs `content`, and returns the encoded algorithm and signature that follow it in the envelope.
     pub fn seal(
         &self,
         ctx: &mut Context<'_>,
@@ -292,10 +296,12 @@ impl PrivateKey {
                 self.prepared.get_or_init(|| prepared)
             }
         };
+
         let signature = prepared.sign(algorithm.scheme(Salt::AsHash), content, ctx.rng)?;
         Ok([algorithm.der(), der::bits(&signature)].concat())
     }
 
+    /// Signs `content`, and returns the whole envelope.
     pub fn sign(
         &self,
         ctx: &mut Context<'_>,
@@ -306,7 +312,7 @@ impl PrivateKey {
     }
 }
 
-/// PEM without its last line break, as most answers have it.
+/// Encodes PEM without the final line break, as most responses have it.
 pub fn trimmed_pem(label: &str, der: &[u8]) -> String {
     let mut text = pem::write(label, der);
     text.pop();

@@ -12,18 +12,19 @@ use super::signature::{Algorithm, PrivateKey, PublicKey};
 
 pub const NAMES_MAX: usize = 1_000;
 
-/// Unix seconds, both included.
+/// A validity period in Unix seconds. Both ends are inclusive.
 #[derive(Clone, Copy)]
 pub struct Validity {
     pub not_before_s: i64,
     pub not_after_s: i64,
 }
 
-/// The names of a certificate. They cannot be changed once they are here, so what a role has checked is what is signed.
+/// The subject and alternative names of a certificate. They cannot be changed after construction, so the
+/// names that a role has checked are the names that are signed.
 pub struct Identity {
     subject: Vec<u8>,
     names: Vec<GeneralName>,
-    /// One that was asked for, and does not fit into the subject. A role must allow it all the same.
+    /// A requested common name that is too long for the subject. The role must allow it all the same.
     pub long_common_name: Option<String>,
 }
 
@@ -35,6 +36,7 @@ impl Identity {
         if let Some(at) = given.iter().position(|name| !name.is_well_formed()) {
             return Err(Error::invalid(format!("subject alternative name number {} is malformed", at + 1)));
         }
+
         let mut seen = std::collections::BTreeSet::new();
         Ok(Self {
             subject,
@@ -51,9 +53,11 @@ impl Identity {
         &self.names
     }
 
+    /// Returns the subject alternative name extension, or `None` if there are no such names.
     pub fn extension(&self) -> Option<Extension> {
         let value = der::list(SEQUENCE, self.names.iter().map(GeneralName::der));
-        // Without a subject, a verifier that skips these names has none (RFC 5280, 4.2.1.6).
+        // With an empty subject the extension must be critical, because a verifier that skipped it would have
+        // no name at all (RFC 5280, 4.2.1.6).
         (!self.names.is_empty())
             .then(|| Extension::new(ALTERNATIVE_NAMES, self.subject == name::EMPTY, value))
     }
@@ -62,9 +66,9 @@ impl Identity {
 pub struct Template {
     pub identity: Identity,
     pub validity: Validity,
-    /// `None`: it follows from the key.
+    /// The subject key identifier. With `None`, it is derived from the key.
     pub key_id: Option<Vec<u8>>,
-    /// Who has asked for it, and whether it ends with them.
+    /// Who requested the certificate. `is_held` says whether it is revoked when they are offboarded.
     pub maker: Maker,
     pub is_held: bool,
     extensions: Vec<Extension>,
@@ -74,7 +78,7 @@ pub struct Template {
 pub struct Signer<'a> {
     pub key: &'a PrivateKey,
     pub algorithm: Algorithm,
-    /// `None`: the certificate signs itself.
+    /// The signer's certificate, or `None` for a self-signed certificate.
     pub certificate: Option<&'a Certificate>,
 }
 
@@ -90,7 +94,8 @@ impl Template {
         }
     }
 
-    /// With the names and extensions of a certificate, except those that are about its key or its issuer.
+    /// Creates a template with the names and extensions of `model`, except the extensions that describe its
+    /// key or its issuer.
     pub fn like(model: &Certificate, validity: Validity) -> Result<Self, Error> {
         let mut template = Self::new(Identity::new(model.subject.clone(), model.names())?, validity);
         let of_issuer = [extension::AUTHORITY_ACCESS, extension::CRL_POINTS, extension::FRESHEST_CRL];
@@ -100,7 +105,8 @@ impl Template {
         Ok(template)
     }
 
-    /// Adds the extensions that it does not have yet. Names and key identifiers never come this way.
+    /// Adds the extensions that the template does not have yet, so the first offer wins. Alternative names
+    /// and key identifiers are ignored, because `sign` adds them.
     pub fn offer(&mut self, offered: impl IntoIterator<Item = Extension>) {
         for extension in offered {
             let is_reserved =
@@ -128,10 +134,12 @@ impl Template {
                 "the certificate would expire before it is valid: check not_before and not_after",
             ));
         }
+
         let key_id = key_id.unwrap_or_else(|| key.id());
         extensions.push(Extension::new(SUBJECT_KEY_ID, false, tlv(OCTETS, &[&key_id])));
         extensions.push(extension::authority_key_id(&signer.certificate.map_or(key_id, Certificate::key_id)));
         extensions.extend(identity.extension());
+
         let content = sequence(&[
             &tlv(constructed(0), &[&der::integer(2)]),
             &Serial::random(ctx, &maker, is_held).der(),
@@ -142,6 +150,7 @@ impl Template {
             &key.der,
             &tlv(constructed(3), &[&extension::encode_all(&extensions)]),
         ]);
+
         let too_large = || {
             Error::invalid(format!(
                 "the certificate would have more than {BYTES_MAX} bytes, or too many extensions"
