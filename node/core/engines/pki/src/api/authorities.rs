@@ -1,4 +1,4 @@
-//! Makes the certificates of authorities: roots, requests for intermediates, and signatures on those.
+//! Creates CA certificates: generates roots and CSRs for intermediates, and signs intermediates.
 
 use conclave_api::pki::{
     AuthorityKey, Constraints, IssuerReference, NameFields, NewCsrRequest, Organization, PkiCsr,
@@ -42,7 +42,7 @@ pub struct CrossSigned {
     issuing_ca: String,
 }
 
-/// These requests name no role: they have some of its fields themselves.
+/// Builds a role from the request's own fields, because requests for CA certificates name no role.
 fn role_of(
     names: &NameFields,
     subject: Organization,
@@ -68,14 +68,15 @@ fn identity_of(
     csr: Option<&Csr>,
     warnings: &mut Vec<String>,
 ) -> Result<Identity, Error> {
-    // An authority gets no user IDs, but malformed ones are refused.
+    // A CA gets no user IDs, but malformed ones are still refused.
     let user_ids = UserIds::parse(request.body)?;
     let names = Names { user_ids: Vec::new(), ..Names::of_request(role, given, &user_ids, csr, warnings)? };
     names.without_title().into_identity(role, warnings)
 }
 
-/// A key that exists may have signed certificates, and verifiers compare their issuer's name byte by byte. So it keeps the encoding that
-/// one of its issuers has. Without an issuer, it gets Vault's.
+/// Re-encodes the subject for an existing key. The key may already have signed certificates, and verifiers
+/// compare their issuer's name byte for byte. So the subject keeps the encoding that one of the key's issuers
+/// has for it, or else gets Vault's encoding.
 fn identity_of_existing(catalog: &Catalog, key_id: &str, identity: &Identity) -> Result<Identity, Error> {
     let mut subjects = catalog
         .issuers
@@ -94,12 +95,14 @@ fn check_subject(identity: &Identity) -> Result<(), Error> {
     Ok(())
 }
 
-/// `max_path_length`; `None`: it is absent. A negative number is no limit.
+/// Reads `max_path_length`. Returns `None` if the field is absent, and `Some(None)` if it is negative, which
+/// means no limit.
 fn path_length(given: &Constraints) -> Option<Option<u64>> {
     given.max_path_length.map(|length| u64::try_from(length).ok())
 }
 
-/// Calls `then` with a catalog that has the key which the path asks for, the key's id, and the key.
+/// Finds or generates the key that `source` asks for. Calls `then` with a catalog that contains the key, the
+/// key's ID, and the key.
 fn with_key(
     ctx: &mut Context<'_>,
     request: &Request<'_>,
@@ -142,12 +145,15 @@ pub fn generate_root(
     let output = Output::with_key(&given.encoding)?;
     let source = request.param("exported");
     let mut warnings = Vec::new();
+
     let mut issuer_name = given.issuer_name;
     if issuer_name.is_empty() && request.path.starts_with("root/rotate/") && authority.issuer("next").is_err()
     {
         "next".clone_into(&mut issuer_name);
     }
     authority.check_issuer_name(&issuer_name, "")?;
+
+    // Prepare everything that needs no key first, so that these checks fail before a key is generated.
     let identity = identity_of(request, &given.names, &role, None, &mut warnings)?;
     check_subject(&identity)?;
     let validity = Wanted::of_request(&given.validity.period)?.granted(ctx, mount, &role, &mut warnings)?;
@@ -171,11 +177,13 @@ pub fn generate_root(
         let algorithm = Algorithm::of_key(key.key_type, role.usage.signature_bits, role.usage.use_pss);
         let certificate =
             template.sign(ctx, &key.public()?, &Signer { key, algorithm, certificate: None })?;
+
         catalog.add_issuer(ctx, issuer_id.clone(), certificate.clone(), &issuer_name)?;
         algorithm.name.clone_into(&mut catalog.issuer_mut(&issuer_id)?.revocation_algorithm);
         if catalog.default_follows_latest_issuer {
             catalog.default_issuer.clone_from(&issuer_id);
         }
+
         let exported = (source == "exported").then(|| output.exported(key)).transpose()?;
         let root = PkiRoot {
             signed: output.signed(&certificate, &certificate, &[], exported.as_ref()),
@@ -186,6 +194,7 @@ pub fn generate_root(
             key: exported,
         };
         let reply = answer(&root, warnings);
+
         let mut txn = save(ctx, mount, &authority, catalog)?;
         let scope = certificate.scope();
         Issued { maker: request.requester.maker(), ..Issued::new(certificate, &scope) }
@@ -194,7 +203,8 @@ pub fn generate_root(
     })
 }
 
-/// Also `intermediate/cross-sign`, which takes a key that exists.
+/// Generates the CSR of an intermediate CA. Also handles `intermediate/cross-sign`, which uses an existing
+/// key.
 pub fn generate_intermediate(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -205,6 +215,7 @@ pub fn generate_intermediate(
     let role = role_of(&given.names, given.subject, given.usage, given.not_before_duration)?;
     let output = Output::with_key(&given.encoding)?;
     let source = Some(request.param("exported")).filter(|source| !source.is_empty()).unwrap_or("existing");
+
     let mut warnings = Vec::from_iter(authority.urls.is_empty().then(|| NO_URLS.to_owned()));
     let identity = identity_of(request, &given.names, &role, None, &mut warnings)?;
     let mut extensions = Vec::from_iter(identity.extension());
@@ -218,6 +229,7 @@ pub fn generate_intermediate(
         let identity =
             if source == "existing" { identity_of_existing(&catalog, &key_id, &identity)? } else { identity };
         let der = csr::create(ctx, key, algorithm, identity.subject(), &extensions)?;
+
         let exported = (source == "exported").then(|| output.exported(key)).transpose()?;
         let csr = output.document(csr::LABEL, &der, &[], exported.as_ref());
         let reply = answer(&PkiCsr { csr, key_id, key: exported }, warnings);
@@ -229,7 +241,8 @@ pub fn generate_intermediate(
     })
 }
 
-/// The length of the path below a new intermediate, unless its request names one.
+/// Returns the default path length of a new intermediate: one less than its issuer's, if the issuer has a
+/// limit. Fails if the issuer's limit is zero.
 fn inherited_path_length(issuing: &Issuing<'_>) -> Result<Option<u64>, Error> {
     let refuse = || {
         Error::invalid(
@@ -258,6 +271,7 @@ pub fn sign_intermediate(ctx: &mut Context<'_>, mount: &Mount, request: &Request
     let issuing = Issuing::of(ctx, &authority, &issuer_reference(request, &given.signer)?)?;
     let csr = Csr::from_pem(ctx, &given.input.csr)?;
     let mut warnings = Vec::from_iter((!issuing.has_urls()).then(|| NO_URLS.to_owned()));
+
     let mut identity = match given.use_csr_values {
         true => Identity::new(
             csr.subject.clone(),
@@ -265,12 +279,13 @@ pub fn sign_intermediate(ctx: &mut Context<'_>, mount: &Mount, request: &Request
         )?,
         false => identity_of(request, &given.names, &role, Some(&csr), &mut warnings)?,
     };
-    // An authority from Vault keeps its name when it is signed again.
+    // A CA that comes from Vault keeps Vault's encoding of its name when it is signed again.
     if name::joined(identity.subject()).as_ref() == Some(&csr.subject) {
         identity = Identity::new(csr.subject.clone(), identity.names().to_vec())?;
     }
     check_subject(&identity)?;
     issuing.check_constraints(ctx, &identity)?;
+
     let mut validity =
         Wanted::of_request(&given.validity.period)?.granted(ctx, mount, &role, &mut warnings)?;
     let behavior = issuing.issuer.not_after_behavior;
@@ -280,13 +295,14 @@ pub fn sign_intermediate(ctx: &mut Context<'_>, mount: &Mount, request: &Request
     if validity.not_after_s > issuing.issuer.certificate.not_after_s {
         warnings.push("The expiration time for the signed certificate is after the CA's expiration time: it stops being valid with the CA.".to_owned());
     }
+
     let path_length = path_length(&given.constraints).unwrap_or(inherited_path_length(&issuing)?);
     warnings.extend((path_length == Some(0)).then(|| NO_INTERMEDIATES.to_owned()));
 
     let mut template = Template::new(identity, validity);
     template.key_id = key_id_of(&given.skid)?;
     template.maker = request.requester.maker();
-    // The signer's constraints come before those that the CSR would like.
+    // The first offer wins, so the signer's constraints take precedence over those in the CSR.
     template.offer(
         [extension::authority_constraints(path_length)]
             .into_iter()
@@ -296,6 +312,7 @@ pub fn sign_intermediate(ctx: &mut Context<'_>, mount: &Mount, request: &Request
         template.offer(requested_extensions(&csr, true)?);
     }
     template.offer(role.extensions(csr.public_key.family(), true)?);
+
     let mut txn = mount.guarded_txn(ctx);
     let mut issued = issuing.sign(
         ctx,
@@ -308,6 +325,7 @@ pub fn sign_intermediate(ctx: &mut Context<'_>, mount: &Mount, request: &Request
         issued.renewed_by.clone_from(&issuing.issuer.lineage);
     }
     issued.put(ctx, &mut txn, &authority)?;
+
     let certificate = &issued.certificate;
     let chain = std::iter::once(certificate).chain(issuing.ca_chain.iter().copied());
     let intermediate = PkiIntermediate {
@@ -328,6 +346,7 @@ pub fn sign_self_issued(ctx: &mut Context<'_>, mount: &Mount, request: &Request<
     if root.issuer != root.subject {
         return Err(Error::invalid("given certificate is not self-issued"));
     }
+
     let issuing = Issuing::of(ctx, &authority, &issuer_reference(request, &given.signer)?)?;
     let own = &issuing.issuer.certificate;
     if given.require_matching_certificate_algorithms && own.public_key.family() != root.public_key.family() {
@@ -335,6 +354,7 @@ pub fn sign_self_issued(ctx: &mut Context<'_>, mount: &Mount, request: &Request<
             "signing certificate's public key algorithm does not match submitted certificate's",
         ));
     }
+
     let mut template =
         Template::like(&root, Validity { not_before_s: root.not_before_s, not_after_s: root.not_after_s })?;
     template.key_id = Some(root.key_id());

@@ -1,4 +1,4 @@
-//! Reads and lists certificates. Those of single certificates need no token.
+//! Reads and lists certificates. Reading a single certificate needs no token.
 
 use std::collections::BTreeMap;
 
@@ -22,9 +22,9 @@ use crate::{CERTIFICATE_RECORDS, REVOCATION_RECORDS, inventory, revocation};
 
 const DER: &str = "application/pkix-cert";
 const PEM: &str = "application/pem-certificate-chain";
-/// DNS names of one certificate in a detailed list.
+/// Maximum number of DNS names per certificate in a detailed list.
 const LISTED_NAMES_MAX: usize = 5;
-/// Certificates of a detailed list at most.
+/// Maximum number of certificates in a detailed list.
 const DETAILED_MAX: usize = 10_000;
 
 #[derive(Response)]
@@ -39,7 +39,8 @@ pub struct CertificateInfo {
     not_after: String,
 }
 
-/// Consul tells a mount without a CA from a missing mount by the status 204.
+/// Builds a raw response, with status 204 if there is no content. Consul relies on that status to tell a
+/// mount without a CA from a missing mount.
 pub fn raw(content_type: &str, bytes: Option<Vec<u8>>) -> Reply {
     Reply {
         status: if bytes.is_some() { 200 } else { 204 },
@@ -47,12 +48,12 @@ pub fn raw(content_type: &str, bytes: Option<Vec<u8>>) -> Reply {
     }
 }
 
-/// How `cert/` shows what is not revoked.
+/// Builds the response of a `cert/` path, without a revocation time.
 pub fn unrevoked(certificate: String) -> PkiCertificate {
     PkiCertificate { certificate, ..PkiCertificate::default() }
 }
 
-/// The default issuer, or its chain.
+/// Responds with the default issuer's certificate or with its chain, depending on the path.
 pub fn read_authority(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let issuer = authority.issuer(DEFAULT).map_err(as_invalid);
@@ -65,6 +66,7 @@ pub fn read_authority(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_
             .collect::<Vec<_>>()
             .join("\n")
     });
+
     Ok(match request.pattern {
         "ca" | "cert/ca/raw" => raw(DER, own.ok().map(|own| own.der.clone())),
         "ca/pem" | "cert/ca/raw/pem" => raw(PEM, own.ok().map(|own| own.pem().into())),
@@ -115,6 +117,7 @@ pub fn list_detailed(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>
             "there are more than {DETAILED_MAX} certificates: list them with limit and after"
         )));
     }
+
     for (text, serial) in serials.iter().filter_map(|text| Some((text, Serial::parse(text)?))) {
         info.extend(
             inventory::find(ctx, mount.uuid(), &serial)?
@@ -132,7 +135,7 @@ fn detailed(certificate: &Certificate) -> CertificateInfo {
     CertificateInfo {
         common_name: certificate.common_name(),
         dns_names: Some(hosts).filter(|hosts| !hosts.is_empty()),
-        // In the order of RFC 4514.
+        // RFC 4514 lists the attributes in reverse order.
         issuer: issuer.rsplit(", ").collect::<Vec<_>>().join(","),
         key_type: family_name(certificate.public_key.family()).to_owned(),
         key_bits: certificate.public_key.bits,

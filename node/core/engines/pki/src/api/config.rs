@@ -1,4 +1,5 @@
-//! `config/`, and `tidy`, which has next to nothing to do.
+//! The handlers of `config/` and `tidy`. `tidy` has almost nothing to do, because records expire by
+//! themselves.
 
 use conclave_api::pki::PkiDefaultIssuer;
 use conclave_kernel::time::time_text;
@@ -77,7 +78,7 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
     Ok(described(&authority, request.pattern).into())
 }
 
-/// The field `default`, which must name something else than the default.
+/// Reads the field `default`, which must name an issuer or a key, and not be the keyword `default` itself.
 fn new_default(request: &Request<'_>, kind: &str) -> Result<String, Error> {
     let name = match request.pattern {
         "root/replace" => match Replacement::parse(request.body)?.default {
@@ -94,12 +95,13 @@ fn new_default(request: &Request<'_>, kind: &str) -> Result<String, Error> {
     Ok(name)
 }
 
-/// Changes the settings that it names.
+/// Changes the settings that the request names, and keeps the others.
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let mut catalog = authority.edit();
     let mut warnings = Vec::new();
     let body = request.body;
+
     match request.pattern {
         "config/urls" => {
             catalog.urls = catalog.urls.updated(body)?;
@@ -139,13 +141,14 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
             catalog.default_follows_latest_issuer = follows.unwrap_or(catalog.default_follows_latest_issuer);
         }
     }
+
     let reply = Reply { warnings, ..described(&catalog, request.pattern) };
     Ok(Plan { txn: save(ctx, mount, &authority, catalog)?, reply })
 }
 
 pub fn tidy(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let mut txn = mount.guarded_txn(ctx);
-    // Also the settings that have no effect must be well-formed.
+    // Even the settings that have no effect must be well-formed.
     let wanted = TidySettings::parse(request.body)?.run;
     wanted.check()?;
     if wanted.issuers.tidy_expired_issuers {
@@ -160,7 +163,7 @@ pub fn cancel_tidy(_: &mut Context<'_>, _: &Mount, _: &Request<'_>) -> Result<Pl
     Ok(warning(200, "Tidy operation cannot be cancelled as none is currently running.").into())
 }
 
-/// Records expire all the time, so a run has always just finished.
+/// Reports that a run has just finished, because records expire continuously.
 pub fn tidy_status(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Plan, Error> {
     let now = time_text(ctx.agreed_ms);
     let status = TidyStatus {

@@ -90,12 +90,13 @@ pub struct CrlRotation {
     success: bool,
 }
 
-/// It takes and refuses the same encodings as a request for a certificate.
+/// Parses the output format. It accepts and refuses the same encodings as a request for a certificate.
 fn output(body: &Object, _: &str) -> Result<Output, Invalid> {
     Output::with_key(&KeyEncoding::parse(body)?)
 }
 
-/// All paths of CRLs. Those without an issuer are the default's, and their PEM has no last line break.
+/// Handles all paths that serve a single CRL. Paths that name no issuer serve the default issuer's CRL, and
+/// their PEM has no final line break.
 pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let path = request.pattern;
@@ -107,6 +108,7 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
         path.starts_with("cert/") && !path.contains("/raw")
     };
     let content_type = if is_pem { PEM } else { DER };
+
     let issuer = match authority.issuer(request.param("issuer_ref")) {
         Err(_) if !is_of_issuer && !is_json => return Ok(raw(content_type, None).into()),
         found => found?,
@@ -115,7 +117,10 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
     if !issuer.key_id.is_empty() && head.is_behind_restore(ctx)? {
         return Ok(try_later().into());
     }
-    // Strictly later: two CRLs may be of one second. The default issuer may have changed to one with an older CRL.
+
+    // Respond with 304 only if the client's time is strictly later, because two CRLs may be signed within one
+    // second. The path must name the issuer by ID, because the default issuer may have changed to one with an
+    // older CRL.
     let since =
         request.header(IF_MODIFIED_SINCE).and_then(|text| DateTimeParser::new().parse_timestamp(text).ok());
     if request.param("issuer_ref") == issuer.id
@@ -123,12 +128,14 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
     {
         return Ok(Reply { status: 304, ..Reply::raw(content_type, Vec::new()) }.into());
     }
+
     let der =
         head.der(ctx, mount.uuid(), if path.contains("delta") { Extent::Delta } else { Extent::Complete })?;
-    // `pki health-check` skips an issuer only after an error.
+    // This must be an error, because `pki health-check` skips an issuer only after an error.
     if is_of_issuer && der.is_none() {
         return Err(Error::Unresolved("unable to find CRL for issuer: it has no key that signs CRLs".into()));
     }
+
     let text = || der.map(|der| if is_of_issuer { pem::write(LABEL, der) } else { trimmed_pem(LABEL, der) });
     Ok(match (is_json, is_of_issuer) {
         (true, true) => Reply::of(&EncodedCrl { crl: text().unwrap_or_default() }),
@@ -139,7 +146,7 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
     .into())
 }
 
-/// The complete CRLs of all issuers in one text, as nginx and OpenSSL take them.
+/// Responds with the complete CRLs of all issuers in one text, the form that nginx and OpenSSL read.
 pub fn read_all(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let mut text = String::new();
@@ -150,6 +157,7 @@ pub fn read_all(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> 
         }
         text.extend(head.der(ctx, mount.uuid(), Extent::Complete)?.map(|der| pem::write(LABEL, der)));
     }
+
     if text.is_empty() {
         return Err(Error::invalid("the mount has no issuer with a key that signs CRLs"));
     }
@@ -161,13 +169,15 @@ pub fn read_all(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> 
     .into())
 }
 
-/// A restored CRL may lack revocations, so it is never served.
+/// Builds the response for a CRL that has not been signed again since a restore. Such a CRL may lack
+/// revocations, so it is never served.
 fn try_later() -> Reply {
     let body = r#"{"errors":["the CRL is being signed again after a restore: try again in a moment"]}"#;
     Reply { status: 503, ..Reply::raw("application/json", body.into()) }.with_header("retry-after", "1")
 }
 
-/// Delta CRLs follow each revocation, so `crl/rotate-delta` only publishes what is queued.
+/// Signs all CRLs again. Delta CRLs already follow each revocation, so `crl/rotate-delta` only publishes the
+/// queued revocations.
 pub fn rotate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let mut txn = mount.guarded_txn(ctx);
@@ -178,7 +188,7 @@ pub fn rotate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     Ok(Plan { txn, reply: Reply::of(&CrlRotation { success: true }) })
 }
 
-/// Signs entries under the number that the request has. The mount's own CRL is not changed.
+/// Signs a CRL with `entries`, under the number that the request gives. The mount's own CRL is not changed.
 fn sign(
     ctx: &mut Context<'_>,
     given: &HeaderFields,
@@ -194,6 +204,7 @@ fn sign(
             "next_update must be greater than 0, and delta_crl_base_number -1 or greater",
         ));
     }
+
     let header = Header {
         issuer: &issuer.certificate,
         key,
@@ -214,6 +225,7 @@ pub fn resign(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     let authority = Authority::load(ctx, mount.uuid())?;
     let issuer = authority.issuer(request.param("issuer_ref")).map_err(as_invalid)?;
     let given = ResignRequest::parse(request.body)?;
+
     let mut entries = BTreeMap::<Serial, (i64, Vec<u8>)>::new();
     let mut warnings = Vec::new();
     for text in given.crls {
@@ -234,6 +246,7 @@ pub fn resign(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
             }
         }
     }
+
     let entries: Vec<u8> = entries.into_values().flat_map(|(_, der)| der).collect();
     Ok(answer(&sign(ctx, &given.header, (&authority, issuer), &entries, Vec::new())?, warnings).into())
 }
@@ -266,7 +279,8 @@ fn extensions_in(objects: &[&Object]) -> Result<Vec<Extension>, Error> {
     Ok(extensions)
 }
 
-/// Here a serial number is decimal, unless it has colons, hyphens or `0x`.
+/// Parses a serial number in `revoked_certs`. Unlike in other requests it is decimal, unless it has colons,
+/// hyphens or the prefix `0x`.
 fn serial_in(text: &str) -> Option<Serial> {
     if text.contains([':', '-']) || text.starts_with("0x") {
         return Serial::parse(text.trim_start_matches("0x")).filter(|_| !text.starts_with('-'));
@@ -278,6 +292,7 @@ pub fn sign_list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) ->
     let authority = Authority::load(ctx, mount.uuid())?;
     let issuer = authority.issuer(request.param("issuer_ref")).map_err(as_invalid)?;
     let given = SignListRequest::parse(request.body)?;
+
     let mut entries = BTreeMap::new();
     ctx.view.spend(given.revoked_certs.len())?;
     for object in given.revoked_certs {
@@ -292,6 +307,7 @@ pub fn sign_list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) ->
             return Err(Error::invalid("revoked_certs has a duplicate serial number"));
         }
     }
+
     let entries: Vec<u8> = entries.into_values().flatten().collect();
     let extensions = extensions_in(&given.extensions)?;
     Ok(Reply::of(&sign(ctx, &given.header, (&authority, issuer), &entries, extensions)?).into())

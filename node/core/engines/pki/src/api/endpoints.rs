@@ -1,4 +1,4 @@
-//! The table of the engine's paths. Those that need no token only read.
+//! The table of the engine's endpoints. The endpoints that need no token only read.
 
 use conclave_api::pki::{
     ExpiringRequest, ImportIssuersRequest, KeyName, NewCsrRequest, PkiCertificate, PkiCluster, PkiCsr,
@@ -30,7 +30,8 @@ const SOURCE_IN_PATH: &[Field] = &[choice(
 const EXPORT_IN_PATH: &[Field] =
     &[choice("exported", "internal exported", "Whether the private key is returned.")];
 
-/// With `no_store` it writes nothing. Else its plan is committed as it is, so a certificate is signed only once.
+/// Declares an endpoint that issues certificates. It is marked `only_reads`, because with `no_store` it
+/// writes nothing. Otherwise its plan is committed as it is, so a certificate is signed only once.
 const fn issuing(pattern: &'static str, summary: &'static str, handlers: &'static [Handler]) -> Endpoint {
     Endpoint::new(pattern, summary, handlers).only_reads().shares_no_record()
 }

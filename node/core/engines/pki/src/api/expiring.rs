@@ -1,4 +1,5 @@
-//! `expiring`: what ends soon, and has not been replaced.
+//! `expiring`: reports the certificates that expire soon and have not been replaced, the issuers that expire
+//! soon, and the roles that will fail.
 
 use std::collections::HashMap;
 
@@ -18,10 +19,12 @@ use crate::x509::name::GeneralName;
 use crate::{outlook, revocation};
 
 const WITHIN_S: u64 = 30 * DAY_S.cast_unsigned();
-/// Holders whose latest certificate is remembered. The certificates of any others count as not replaced.
+/// Maximum number of holders whose latest expiry is remembered. The certificates of any further holders count
+/// as not replaced.
 const HOLDERS_MAX: usize = 1_000_000;
 
-/// Certificates with the same names are taken to be of one holder.
+/// Returns a hash of the certificate's names. Certificates with the same names are assumed to have the same
+/// holder.
 fn holder(certificate: &Certificate) -> [u8; 16] {
     let mut names: Vec<Vec<u8>> = certificate.names().iter().map(GeneralName::der).collect();
     names.sort_unstable();
@@ -40,7 +43,8 @@ fn row(Issued { certificate, role, .. }: &Issued) -> PkiExpiringCertificate {
     }
 }
 
-/// There is no index: it reads all certificates of the mount, apart from the threads that answer.
+/// Builds the report. There is no index by expiry, so this reads all certificates of the mount, on a thread
+/// apart from those that answer requests.
 pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let ctx = &*ctx;
     let query = request.query.fields();
@@ -54,6 +58,9 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
         )
     };
     let mut page = SortedPage::parse(&query)?;
+
+    // The first pass finds each holder's latest expiry. A certificate that expires earlier counts as
+    // replaced.
     let mut latest = HashMap::new();
     if given.include_replaced != Some(true) {
         inventory::each(ctx, uuid, |Issued { certificate, .. }| {
@@ -64,6 +71,8 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
             Ok(())
         })?;
     }
+
+    // The second pass collects the valid certificates that expire soon.
     inventory::each(ctx, uuid, |issued| {
         let certificate = &issued.certificate;
         let end_s = issued.certificate.not_after_s;
@@ -92,6 +101,7 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
             });
         }
     }
+
     let failures = outlook::failures(ctx, &table, mount, &authority)?
         .into_iter()
         .filter(|failure| failure.from_s <= horizon_s);
@@ -101,6 +111,7 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
         fails_from: time_text(failure.from_s),
         reason: failure.reason,
     });
+
     let Rows { rows: certificates, total, next } = page.into_rows();
     Ok(Reply::of(&PkiExpiring { certificates, total, next, issuers, roles: roles.collect() }).into())
 }

@@ -1,4 +1,5 @@
-//! What comes from the storage of another server: keys and issuers under their IDs, certificates, and revocations with their times.
+//! Imports from the storage of another server: keys and issuers under their original IDs, certificates, and
+//! revocations with their original times.
 
 use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::{Context, Error, Mount};
@@ -93,7 +94,8 @@ fn check_id(id: &str) -> Result<(), Error> {
     if is_uuid(id) { Ok(()) } else { Err(Error::invalid("the ID must be a UUID in lower case")) }
 }
 
-/// The defaults are settings of their own: what happens to come first must not become one.
+/// Stores `catalog`, but keeps the present default issuer and key. The defaults are imported separately, so
+/// the issuer or key that happens to be imported first must not become one.
 fn save_without_defaults(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -111,6 +113,7 @@ fn key(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Value>
     let der = der.ok_or_else(|| {
         Error::invalid("its key is in a KMS or HSM: cross-sign an issuer whose key is here")
     })?;
+
     let authority = Authority::load(ctx, mount.uuid())?;
     let private = PrivateKey::parse(ctx, &der)?;
     let mut catalog = authority.edit();
@@ -136,17 +139,21 @@ fn issuer(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Val
     save_without_defaults(ctx, mount, &authority, catalog)
 }
 
-/// All names and chains at once, by ID: two issuers may have swapped names, and a chain needs all of its issuers. It also sets the
-/// defaults, but for one that was made here.
+/// Sets the names and chains of all imported issuers and keys, which `body` lists by ID. They are set at
+/// once, because two issuers may have swapped names, and a chain needs all of its issuers. Also sets the
+/// default issuer and key, unless the present default was made in this cluster.
 fn names(ctx: &mut Context<'_>, mount: &Mount, _: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let mut catalog = authority.edit();
+
+    // Clear the old names first, so that swapped names do not collide.
     catalog
         .issuers
         .iter_mut()
         .filter(|issuer| body.contains_key(&issuer.id))
         .for_each(|issuer| issuer.name.clear());
     catalog.keys.iter_mut().filter(|key| body.contains_key(&key.id)).for_each(|key| key.name.clear());
+
     for id in authority.issuers.iter().map(|issuer| &issuer.id) {
         let Some(given) = lenient::object(body, id)? else { continue };
         let given = ForeignName::parse(given)?;
@@ -160,6 +167,7 @@ fn names(ctx: &mut Context<'_>, mount: &Mount, _: &str, body: &Map<String, Value
         catalog.check_key_name(&name, &key.id)?;
         catalog.keys[place].name = name;
     }
+
     let given = ForeignDefaults::parse(body)?;
     let is_own = |id: &String| !id.is_empty() && !body.contains_key(id);
     if let Some(issuer) =
@@ -171,10 +179,12 @@ fn names(ctx: &mut Context<'_>, mount: &Mount, _: &str, body: &Map<String, Value
         catalog.default_key.clone_from(&key.id);
     }
     catalog.default_follows_latest_issuer = given.default_follows_latest_issuer;
+
     save(ctx, mount, &authority, catalog)
 }
 
-/// A certificate in base64, with its `revocation_time` if it has one. A revocation is never taken back.
+/// Imports a certificate in base64, and revokes it if it has a `revocation_time`. An import never undoes a
+/// revocation.
 fn certificate(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -192,7 +202,8 @@ fn certificate(
     Ok(txn)
 }
 
-/// As [`revocation::adopt`], also for an issuer of the mount whose parent is elsewhere, and for a root that was deleted.
+/// Like [`revocation::adopt`], but also accepts an issuer of the mount whose parent is elsewhere, and a root
+/// that was deleted.
 fn adopt(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -211,6 +222,7 @@ fn adopt(
         issued.put(ctx, txn, authority)?;
         return Ok(issued);
     }
+
     revocation::adopt(ctx, txn, authority, certificate).map_err(|error| match error {
         Error::Invalid(why) => Error::Invalid(format!(
             "{why}: if its issuer was deleted, write that issuer's certificate to issuers/import/cert on the other server, and import a new snapshot"
@@ -230,6 +242,7 @@ fn revoked_issuer(
     if issuer.revoked_ms != 0 {
         return Ok(Txn::default());
     }
+
     let revoked_ms =
         ForeignRevocation::parse(body)?.revocation_time.filter(|at_ms| *at_ms > 0).unwrap_or(ctx.agreed_ms);
     let mut catalog = authority.edit();
@@ -240,7 +253,8 @@ fn revoked_issuer(
     Ok(txn)
 }
 
-/// The next CRL has a higher `number`, and the revocations that came before this item.
+/// Makes sure that the issuer's next CRL has a number above the imported `number`, and lists the revocations
+/// that were imported before this item.
 fn crl_number(
     ctx: &mut Context<'_>,
     mount: &Mount,

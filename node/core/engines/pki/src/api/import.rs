@@ -18,7 +18,7 @@ use crate::x509::signature::PrivateKey;
 const BLOCKS_MAX: usize = 64;
 const NOT_DEFAULT: &str =
     "The default issuer is unchanged, so roles do not use the new one yet: write config/issuers.";
-/// What users' bundles often have, and what to do with it.
+/// Markers of unreadable blocks that users' bundles often contain, each with advice for the error message.
 const UNREADABLE: [(&str, &str); 4] = [
     ("BEGIN ENCRYPTED", "an encrypted key: decrypt it with openssl pkey"),
     ("Proc-Type: 4,ENCRYPTED", "an encrypted key: decrypt it with openssl pkey"),
@@ -43,7 +43,7 @@ pub struct ImportedIssuers {
     imported_issuers: Option<Vec<String>>,
 }
 
-/// The certificates and the keys of a request.
+/// Parses the certificates and the private keys in a request.
 fn bundle(ctx: &Context<'_>, request: &Request<'_>) -> Result<(Vec<Certificate>, Vec<PrivateKey>), Error> {
     let ImportIssuersRequest { pem_bundle: bundle, certificate } = ImportIssuersRequest::parse(request.body)?;
     let (given, may_have_keys) = match (bundle.is_empty(), certificate.is_empty()) {
@@ -54,6 +54,7 @@ fn bundle(ctx: &Context<'_>, request: &Request<'_>) -> Result<(Vec<Certificate>,
         (false, true) => (&bundle, matches!(request.path, "config/ca" | "issuers/import/bundle")),
         (true, false) => (&certificate, false),
     };
+
     let certificates = pem::certificates(given);
     let keys = pem::private_keys(given);
     if !keys.is_empty() && !may_have_keys {
@@ -61,10 +62,11 @@ fn bundle(ctx: &Context<'_>, request: &Request<'_>) -> Result<(Vec<Certificate>,
             "private keys found in the PEM bundle but not allowed by the path; use /issuers/import/bundle",
         ));
     }
+
     if let Some((_, advice)) = UNREADABLE.iter().find(|(sign, _)| given.contains(sign)) {
         return Err(Error::invalid(format!("the bundle has {advice}")));
     }
-    // No other block that cannot be read must be skipped in silence either.
+    // No other unreadable block may be skipped silently either. Only EC parameters and CRLs are ignored.
     let count = certificates.len() + keys.len();
     let skipped = ["-----BEGIN EC PARAM", "-----BEGIN X509 CRL"].map(|start| given.matches(start).count());
     if !(1..=BLOCKS_MAX).contains(&count)
@@ -74,6 +76,7 @@ fn bundle(ctx: &Context<'_>, request: &Request<'_>) -> Result<(Vec<Certificate>,
             "the bundle must have 1 to {BLOCKS_MAX} certificates and unencrypted keys in PEM: perhaps a path was passed rather than the content of a file"
         )));
     }
+
     let certificates = certificates.iter().map(|der| Certificate::given(der)).collect::<Result<_, _>>()?;
     Ok((certificates, keys.iter().map(|der| PrivateKey::parse(ctx, der)).collect::<Result<_, _>>()?))
 }
@@ -83,7 +86,8 @@ pub fn is_uuid(id: &str) -> bool {
         && id.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f' | b'-'))
 }
 
-/// The ID that an issuer had on another server, which is in the URLs of its certificates.
+/// Returns the ID that the issuer had on another server, if the request gives one. The ID matters because it
+/// is in the URLs of the issuer's certificates.
 fn given_id(request: &Request<'_>, certificates: &[Certificate]) -> Result<Option<String>, Error> {
     let id = IssuerId::parse(request.body)?.issuer_id;
     if id.is_empty() || request.path != "issuers/import/cert" {
@@ -100,14 +104,17 @@ pub fn import(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     let authority = Authority::load(ctx, mount.uuid())?;
     let table = MountTable::load(ctx.view, ctx.barrier)?;
     let mut catalog = authority.edit();
-    // The ids of those that were there, and of the new ones.
+
+    // Index 0 has the IDs that already existed, and index 1 the new ones.
     let mut key_ids = [Vec::new(), Vec::new()];
     let mut issuer_ids = [Vec::new(), Vec::new()];
     for key in keys {
         let (id, is_new) = catalog.add_key(ctx, key, "")?;
         key_ids[usize::from(is_new)].push(id);
     }
+
     let mut mapping = BTreeMap::new();
+    // The IDs of the new issuers that have a key, and so can sign.
     let mut able = Vec::new();
     let given_id = given_id(request, &certificates)?;
     for certificate in certificates {
@@ -122,9 +129,11 @@ pub fn import(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
         mapping.insert(id.clone(), issuer.key_id.clone());
         issuer_ids[usize::from(is_new)].push(id);
     }
+
     if let ([only], true) = (&able[..], catalog.default_follows_latest_issuer) {
         catalog.default_issuer.clone_from(only);
     }
+
     let mut warnings = Vec::from_iter(catalog.urls.is_empty().then(|| NO_URLS.to_owned()));
     warnings.extend(
         (!able.is_empty() && !able.contains(&catalog.default_issuer)).then(|| NOT_DEFAULT.to_owned()),

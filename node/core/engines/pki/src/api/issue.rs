@@ -1,4 +1,4 @@
-//! `issue`, `sign` and `sign-verbatim`.
+//! The handlers that issue leaf certificates: `issue`, `sign` and `sign-verbatim`.
 
 use std::sync::Arc;
 
@@ -134,7 +134,8 @@ impl<'a> Call<'a> {
         Ok(found.value)
     }
 
-    /// Policies know the path, so only the path may name another issuer than the role's.
+    /// Returns the issuer that the path names, or else the role's. The body cannot override the role's
+    /// issuer, because policies restrict paths.
     fn issuing<'b>(
         &self,
         ctx: &Context<'_>,
@@ -174,6 +175,7 @@ impl<'a> Call<'a> {
         }
     }
 
+    /// Signs the certificate and builds the response, with a lease if the role asks for one.
     fn finish(
         self,
         ctx: &mut Context<'_>,
@@ -188,6 +190,7 @@ impl<'a> Call<'a> {
         let certificate = leaf
             .issue(ctx, &mut txn, role_name, public, request.requester.maker(), request.requester.entity_id)?
             .certificate;
+
         let without_roots = chain.remove_roots_from_chain;
         let chain = issuing.ca_chain.iter().filter(|link| !(without_roots && link.issuer == link.subject));
         let key = private.map(|key| output.exported(key)).transpose()?;
@@ -198,6 +201,7 @@ impl<'a> Call<'a> {
             key,
         };
         let mut reply = answer(&issued, warnings);
+
         if has_lease {
             let ttl_s = (certificate.not_after_s - now_s(ctx)).max(1).cast_unsigned();
             let path = request.full_path.to_owned();
@@ -214,6 +218,7 @@ pub fn issue(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     let mut call = Call::new(ctx, mount, request, request.param("role"), Output::with_key(&given.encoding)?);
     let role = call.role(ctx)?;
     let authority = Authority::load(ctx, mount.uuid())?;
+
     let new_key = NewKey { key_type: given.key_type, key_bits: given.key_bits };
     let key_type = if role.key_type != ANY {
         if new_key.is_given() {
@@ -228,9 +233,10 @@ pub fn issue(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     } else {
         key_type(&new_key)?
     };
+
     let issuing = call.issuing(ctx, &authority, &role)?;
     let order = call.order(ctx, &role, &given.leaf, None, key_type.family())?;
-    // First, so that a request that is refused costs no key.
+    // Check first, so that no key is generated for a request that is refused.
     let leaf = Leaf::checked(ctx, mount, &issuing, &role, order, &mut call.warnings)?;
     with_new_key(ctx, request, key_type, |ctx, key| {
         call.finish(ctx, leaf, &key.public()?, Some(&key), &given.leaf.chain)
@@ -243,6 +249,7 @@ pub fn sign(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
     let role = call.role(ctx)?;
     let authority = Authority::load(ctx, mount.uuid())?;
     let issuing = call.issuing(ctx, &authority, &role)?;
+
     let csr = Csr::from_pem(ctx, &given.input.csr)?;
     role.check_key(&csr.public_key)?;
     let order = call.order(ctx, &role, &given.leaf, Some(&csr), csr.public_key.family())?;
@@ -251,12 +258,14 @@ pub fn sign(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
     call.finish(ctx, leaf, &csr.public_key, None, &given.leaf.chain)
 }
 
-/// A role gives only its issuer, its limits of time, and what is stored.
+/// Signs a CSR with its own names and extensions. A role contributes only its issuer, its time limits, its
+/// settings for storage and leases, and the default for basic constraints.
 pub fn sign_verbatim(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let given = VerbatimRequest::parse(request.body)?;
     let role_name =
         if request.param("role").is_empty() { given.role.get()? } else { request.param("role").to_owned() };
     let mut call = Call::new(ctx, mount, request, &role_name, Output::of(&given.encoding)?);
+
     let named = if role_name.is_empty() {
         Arc::new(Role { issuer_ref: issuer_reference(request, &given.signer)?, ..Role::default() })
     } else {
@@ -278,6 +287,7 @@ pub fn sign_verbatim(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>
         ..Role::unrestricted()
     };
     role.check_signature_bits()?;
+
     let authority = Authority::load(ctx, mount.uuid())?;
     let issuing = call.issuing(ctx, &authority, &role)?;
     let csr = Csr::from_pem(ctx, &given.input.csr)?;

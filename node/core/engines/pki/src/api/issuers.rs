@@ -49,7 +49,7 @@ pub struct Settings {
     urls: UrlLists,
 }
 
-/// What `null` stands for.
+/// The values that `null` restores in a request.
 impl Default for Settings {
     fn default() -> Self {
         Self {
@@ -83,12 +83,14 @@ impl Settings {
         }
     }
 
+    /// Validates the settings, and returns a copy of `old` that has them.
     fn applied_to(self, catalog: &Catalog, old: &Issuer) -> Result<Issuer, Error> {
         catalog.check_issuer_name(&self.issuer_name, &old.id)?;
         let behavior = serde_json::from_value(self.leaf_not_after_behavior.into());
         let not_after_behavior = behavior.map_err(|_| {
             Error::invalid("leaf_not_after_behavior must be err, always_enforce_err, truncate or permit")
         })?;
+
         let usage: Vec<Usage> = Usage::ALL
             .into_iter()
             .filter(|usage| self.usage.iter().any(|name| name == usage.name()))
@@ -104,6 +106,7 @@ impl Settings {
                 "usage has more than the issuer may do: it is revoked, or its certificate lacks the key usage",
             ));
         }
+
         let algorithm = match self.revocation_signature_algorithm.as_str() {
             "" => "",
             name => {
@@ -111,6 +114,7 @@ impl Settings {
                 algorithm.ok_or_else(|| Error::invalid("revocation_signature_algorithm must fit the issuer's key, such as SHA256WithRSA or ECDSAWithSHA256"))?.name
             }
         };
+
         let link = |reference: &String| {
             if reference == "self" {
                 Ok(old.id.clone())
@@ -125,8 +129,10 @@ impl Settings {
                 "manual_chain must begin with the issuer itself, and has at most {CHAIN_MAX} issuers"
             )));
         }
+
         let urls = PkiUrls { lists: self.urls, enable_templating: self.enable_aia_url_templating };
         check_urls(&urls)?;
+
         Ok(Issuer {
             name: self.issuer_name,
             manual_chain,
@@ -146,18 +152,19 @@ fn possible_usage(issuer: &Issuer) -> Vec<Usage> {
     usage
 }
 
-/// The settings that do not depend on other issuers.
+/// Returns the issuer's settings that do not depend on other issuers, in JSON.
 pub fn own_settings(issuer: &Issuer) -> Value {
     Settings { issuer_name: String::new(), manual_chain: Vec::new(), ..Settings::of_issuer(issuer) }.to_json()
 }
 
-/// For an import: changes the settings that `body` names.
+/// Changes the settings of an imported issuer that `body` names.
 pub fn configure(catalog: &mut Catalog, id: &str, body: &Map<String, Value>) -> Result<(), Error> {
     let settings = Settings::of_issuer(catalog.issuer(id)?).updated(body)?;
     apply_imported(catalog, id, settings)
 }
 
-/// For an import: sets what depends on other issuers.
+/// Sets the name and the manual chain of an imported issuer. These are the settings that depend on other
+/// issuers.
 pub fn set_name_and_chain(
     catalog: &mut Catalog,
     id: &str,
@@ -168,7 +175,7 @@ pub fn set_name_and_chain(
     apply_imported(catalog, id, settings)
 }
 
-/// A usage that the issuer cannot have is left out.
+/// Applies imported settings. A usage that the issuer cannot have is dropped instead of refused.
 fn apply_imported(catalog: &mut Catalog, id: &str, mut settings: Settings) -> Result<(), Error> {
     let old = catalog.issuer(id)?;
     settings.usage.retain(|name| possible_usage(old).iter().any(|usage| usage.name() == name));
@@ -201,6 +208,7 @@ pub fn described(ctx: &Context<'_>, catalog: &Catalog, issuer: &Issuer) -> PkiIs
         Stage::Next(_) => "next",
         Stage::Replaced => "replaced",
     };
+
     PkiIssuer {
         public: public(ctx, catalog, issuer),
         key_id: issuer.key_id.clone(),
@@ -209,7 +217,7 @@ pub fn described(ctx: &Context<'_>, catalog: &Catalog, issuer: &Issuer) -> PkiIs
         usage: settings.usage.join(","),
         revocation_signature_algorithm: settings.revocation_signature_algorithm,
         urls: settings.urls,
-        // OpenBao's answer lacks it for an issuer without URLs.
+        // OpenBao's response omits this field for an issuer without URLs.
         enable_aia_url_templating: (has_templates || !issuer.urls.is_empty()).then_some(has_templates),
         disable_name_constraint_checks: settings.disable_name_constraint_checks,
         revoked,
@@ -244,7 +252,7 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
     Ok(Reply::of(&described(ctx, &authority, authority.issuer(request.param("issuer_ref"))?)).into())
 }
 
-/// `issuer/REF/json`, `/pem` and `/der`.
+/// Handles `issuer/REF/json`, `/pem` and `/der`.
 pub fn read_public(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let issuer = authority.issuer(request.param("issuer_ref"))?;
@@ -258,7 +266,8 @@ pub fn read_public(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) 
     .into())
 }
 
-/// A write resets what it does not name, except `auto_renew`, which Vault's clients do not know. A patch keeps it.
+/// Changes an issuer's settings. A patch keeps the fields that it omits. A write resets them, except
+/// `auto_renew`, which Vault's clients do not know.
 pub fn update(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let old = authority.issuer(request.param("issuer_ref"))?;
@@ -269,6 +278,7 @@ pub fn update(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     let settings = base.updated(request.body)?;
     let auto_renew = settings.auto_renew.get()?;
     let mut issuer = settings.applied_to(&authority, old)?;
+
     match auto_renew {
         Some(true) => {
             let parent =
@@ -282,6 +292,7 @@ pub fn update(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
         Some(false) => issuer.renewing_mount.clear(),
         None => {}
     }
+
     let mut catalog = authority.edit();
     *catalog.issuer_mut(&old.id)? = issuer.clone();
     let reply = Reply::of(&described(ctx, &catalog, &issuer));
@@ -293,6 +304,7 @@ pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     let Ok(issuer) = authority.issuer(request.param("issuer_ref")) else {
         return Ok(Reply::empty(200).into());
     };
+
     let mut catalog = authority.edit();
     catalog.remove_issuer(&issuer.id);
     let reply = match issuer.id == authority.default_issuer {
@@ -323,12 +335,14 @@ pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     let old = authority.issuer(request.param("issuer_ref"))?;
     let mut txn = mount.guarded_txn(ctx);
     let issued = Issued::new(old.certificate.clone(), &old.parent_scope);
-    // Also if it is revoked already: an earlier release did not tell its parent.
+
+    // Do this even if the issuer is already revoked, because an earlier release did not tell its parent.
     let withdrawal::Withdrawal { is_listed, mut warnings } =
         withdrawal::revoke(ctx, &mut txn, mount, &issued, Publisher::Request)?;
     if old.revoked_ms != 0 {
         return Ok(Plan { txn, reply: Reply::of(&described(ctx, &authority, old)) });
     }
+
     let mut issuer = old.clone();
     issuer.mark_revoked(ctx.agreed_ms);
     if old.is_root() {

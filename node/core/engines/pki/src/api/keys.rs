@@ -128,6 +128,7 @@ pub fn generate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> 
         }
     };
     authority.check_key_name(&name, "")?;
+
     with_new_key(ctx, request, key_type(&given.key)?, |ctx, key| {
         let private_key = is_exported.then(|| output.private_key(&key)).transpose()?;
         let mut catalog = authority.edit();
@@ -137,7 +138,7 @@ pub fn generate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> 
     })
 }
 
-/// The only private key in a field.
+/// Parses a request's field that must have exactly one private key in PEM.
 pub fn private_key(ctx: &Context<'_>, text: &str, field: &str) -> Result<PrivateKey, Error> {
     match &pem::private_keys(text)[..] {
         [der] => PrivateKey::parse(ctx, der),

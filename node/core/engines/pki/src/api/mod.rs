@@ -1,4 +1,4 @@
-//! Vault's API of the engine: reads the fields of requests, and shapes the answers.
+//! The engine's Vault-compatible API: parses the fields of requests, and builds the responses.
 
 mod authorities;
 mod certificates;

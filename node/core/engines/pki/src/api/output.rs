@@ -1,4 +1,4 @@
-//! The formats in which answers have certificates and keys.
+//! Encodes certificates and keys for responses, in the format that the request asks for.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -20,7 +20,7 @@ enum Format {
     Bundle,
 }
 
-/// The fields `format` and `private_key_format`.
+/// The output format that the fields `format` and `private_key_format` select.
 #[derive(Clone, Copy)]
 pub struct Output {
     format: Format,
@@ -70,7 +70,8 @@ impl Output {
         })
     }
 
-    /// A certificate or a CSR. In a bundle, `key` comes before it, and `chain` after it.
+    /// Encodes a certificate or a CSR. In the format `pem_bundle`, `key` comes before it and `chain` after
+    /// it.
     pub fn document(
         self,
         label: &str,
@@ -82,6 +83,7 @@ impl Output {
         if self.format != Format::Bundle {
             return main.into();
         }
+
         let chain: Vec<String> = chain.iter().map(|link| link.pem()).collect();
         let mut parts = Vec::from_iter(key.map(|key| key.private_key.as_str()));
         parts.push(&main);

@@ -1,4 +1,4 @@
-//! What several handlers read from a request, or do for it.
+//! Helpers that several request handlers share.
 
 use conclave_api::pki::{IssuerReference, NewKey};
 use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request};
@@ -11,7 +11,8 @@ use crate::catalog::{Authority, Catalog};
 use crate::x509::signature::PrivateKey;
 use crate::{crl, role};
 
-/// The issuer that the path names, or else the body; empty: the default.
+/// Returns the issuer reference from the path, or else from the body. An empty result means the default
+/// issuer.
 pub fn issuer_reference(request: &Request<'_>, given: &IssuerReference) -> Result<String, Error> {
     match request.param("issuer_ref") {
         "" => Ok(given.issuer_ref.get()?),
@@ -19,7 +20,8 @@ pub fn issuer_reference(request: &Request<'_>, given: &IssuerReference) -> Resul
     }
 }
 
-/// For the fields that Vault answers with status 400 if they name nothing.
+/// Turns an unresolved reference into an invalid request, for the fields for which Vault responds with status
+/// 400.
 pub fn as_invalid(error: Error) -> Error {
     match error {
         Error::Unresolved(message) => Error::Invalid(message),
@@ -48,7 +50,7 @@ pub fn with_new_key(
     }
 }
 
-/// Stores a changed catalog, with the CRLs that the change concerns.
+/// Stores a changed catalog, and renews the CRLs that the change affects.
 pub fn save(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -65,7 +67,7 @@ pub fn answer(data: &dyn Encode, warnings: Vec<String>) -> Reply {
     Reply { warnings, ..Reply::of(data) }
 }
 
-/// An answer that has only a warning.
+/// Builds a response that has only a warning.
 pub fn warning(status: u16, text: &str) -> Reply {
     Reply { warnings: vec![text.to_owned()], ..Reply::empty(status) }
 }

@@ -1,4 +1,4 @@
-//! `revoke`, `revoke-with-key` and `ocsp`.
+//! The handlers of `revoke`, `revoke-with-key` and `ocsp`.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
@@ -43,6 +43,7 @@ pub struct Revoked {
 pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let mut txn = mount.guarded_txn(ctx);
+
     let given = RevokeRequest::parse(request.body)?;
     let issued = match (given.serial_number.as_str(), given.certificate.as_str()) {
         ("", "") => {
@@ -63,12 +64,14 @@ pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
         }
     };
     let certificate = &issued.certificate;
+
     if request.pattern == "revoke-with-key" {
         let proof = KeyProof::parse(request.body)?;
         if private_key(ctx, &proof.private_key, "private_key")?.public()?.der != certificate.public_key.der {
             return Err(Error::invalid("provided private key does not match certificate's public key"));
         }
     }
+
     if let Some(issuer) = authority.issuers.iter().find(|issuer| issuer.certificate.der == certificate.der) {
         return Err(Error::invalid(format!(
             "adding issuer (id: {0}) to its own CRL is not allowed: use issuer/{0}/revoke",
@@ -89,12 +92,15 @@ pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
         )
         .into());
     }
+
+    // An intermediate CA that this mount has signed must also stop issuing, in whichever mount it is.
     let mut warnings = Vec::new();
     if certificate.is_authority() && issued.is_signed_at(&authority) && issued.scope != certificate.scope() {
         warnings = withdrawal::revoke(ctx, &mut txn, mount, &issued, Publisher::Request)?.warnings;
     } else {
         revocation::revoke(ctx, &mut txn, &authority, &[issued], 0, Publisher::Request)?;
     }
+
     let revoked_ms = earlier.map_or(ctx.agreed_ms, |earlier| earlier.revoked_ms);
     let data = Revoked {
         state: "revoked".to_owned(),
@@ -109,7 +115,7 @@ pub fn ocsp_by_post(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>)
     ocsp::respond(ctx, &authority, request.raw_body).map(Plan::from)
 }
 
-/// The request is the rest of the path, in base64 of either alphabet.
+/// Answers an OCSP request that is the rest of the path, in standard or URL-safe base64.
 pub fn ocsp_by_get(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let given = request.param("path").trim_end_matches('=');

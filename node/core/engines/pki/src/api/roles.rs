@@ -1,4 +1,4 @@
-//! `roles`.
+//! Lists, reads, writes and deletes roles.
 
 use conclave_kernel::{Context, Error, Mount, Operation, Plan, Reply, Request, fields, paging, stored};
 use conclave_schema::list::Keys;
@@ -17,12 +17,13 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
     Ok(Reply::of(&*found.value).into())
 }
 
-/// A write resets what it does not name, and a patch keeps it.
+/// Creates or changes a role. A write resets the fields that it omits, and a patch keeps them.
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let name = request.param("name");
     if !fields::is_name(name) {
         return Err(Error::invalid("the name of a role has letters, digits, '_', '-' and '.'"));
     }
+
     let key = role::record_key(ctx, mount.uuid(), name);
     let mut txn = mount.guarded_txn(ctx);
     let mut base = Role::default();
@@ -34,6 +35,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     }
     let mut role = base.updated(request.body)?;
     role.normalize()?;
+
     let mut warnings = Vec::from_iter(role.subject_warning());
     if role.no_store && role.generate_lease {
         role.generate_lease = false;
@@ -42,6 +44,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     if Authority::load(ctx, mount.uuid())?.issuer(&role.issuer_ref).is_err() {
         warnings.push("The role's issuer does not exist yet, so the role cannot issue: see issuer_ref and config/issuers.".to_owned());
     }
+
     stored::put(ctx, &mut txn, &key, name, &role, 0)?;
     Ok(Plan { txn, reply: answer(&role, warnings) })
 }
