@@ -22,14 +22,15 @@ use crate::x509::name::GeneralName;
 
 const BINDING: &str = "externalAccountBinding";
 const CONTACTS_MAX: usize = 8;
-/// Of all contacts together.
+/// Maximum size of all contacts of an account together.
 const CONTACT_BYTES_MAX: usize = 512;
 
 fn reply(exchange: &Exchange<'_>, status: u16, account: &Account) -> Reply {
     reply_with(exchange, status, account, &Value::Null)
 }
 
-/// The answer to a new account repeats its binding (RFC 8555, 7.3.4).
+/// Builds the response for an account. The response for a new account repeats its `binding` (RFC 8555,
+/// 7.3.4).
 fn reply_with(exchange: &Exchange<'_>, status: u16, account: &Account, binding: &Value) -> Reply {
     let mut body = json!({ "status": account.status, "contact": account.contact, "orders": exchange.directory.url("orders") });
     if !binding.is_null() {
@@ -38,7 +39,7 @@ fn reply_with(exchange: &Exchange<'_>, status: u16, account: &Account, binding: 
     json_reply(status, &body).with_header("location", exchange.directory.account_url(&account.id))
 }
 
-/// `None`: the request names none.
+/// Validates and returns the request's contacts, or `None` if it has no field `contact`.
 fn contacts(jws: &Jws) -> Result<Option<Vec<String>>, Refusal> {
     let listed = serde_json::from_value::<Option<Vec<String>>>(jws.field("contact").clone());
     let Some(listed) = listed.map_err(|_| MALFORMED.because("contact must be a list of URLs"))? else {
@@ -49,6 +50,7 @@ fn contacts(jws: &Jws) -> Result<Option<Vec<String>>, Refusal> {
             "an account has up to {CONTACTS_MAX} contacts, of {CONTACT_BYTES_MAX} bytes in all"
         )));
     }
+
     for url in &listed {
         let address = url
             .strip_prefix("mailto:")
@@ -60,7 +62,8 @@ fn contacts(jws: &Jws) -> Result<Option<Vec<String>>, Refusal> {
     Ok(Some(listed))
 }
 
-/// Uses up the binding that a new account brings.
+/// Verifies and uses up the binding in a request for a new account. Returns the binding with its ID, or
+/// `None` if the request has none and needs none.
 fn bind(
     ctx: &Context<'_>,
     exchange: &mut Exchange<'_>,
@@ -76,6 +79,7 @@ fn bind(
         Value::Null => return Ok(None),
         given => Jws::inner(given.as_object(), &outer.url)?,
     };
+
     let refusal = || {
         UNAUTHORIZED
             .because("the binding is unknown, used up, for another directory, or signed with another key")
@@ -90,6 +94,7 @@ fn bind(
     if Jwk::parse(&json!(inner.payload))? != *key {
         return Err(MALFORMED.because("the payload of the binding must be the key of the account"));
     }
+
     exchange.store.delete(ctx, &BINDINGS, &[id]);
     Ok(Some((id.clone(), binding)))
 }
@@ -100,6 +105,8 @@ pub fn create(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
     let (Signer::Key(key), Some(_)) = (&jws.signer, &jws.payload) else {
         return Err(MALFORMED.because("a request for an account needs jwk and a payload"));
     };
+
+    // A key that is already registered gets its existing account.
     if let Some(id) = exchange.store.get::<String>(ctx, &KEYS, &[&directory.path, &key.thumbprint])?
         && let Some(account) = exchange.store.get(ctx, &ACCOUNTS, &[&id])?
     {
@@ -109,6 +116,7 @@ pub fn create(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
     if jws.field("onlyReturnExisting") == true {
         return Err(ACCOUNT_DOES_NOT_EXIST.because("this directory has no account with this key"));
     }
+
     let contact = contacts(&jws)?.unwrap_or_default();
     let bound = bind(ctx, exchange, &jws, key)?;
     let mut account = Account {
@@ -124,6 +132,9 @@ pub fn create(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
         binding: bound.map(|(id, binding)| (id, binding.created_ms)),
         has_certificate: false,
     };
+
+    // Anybody can create an account without a binding, so it is charged to a budget, and expires unless it
+    // gets a certificate.
     if account.is_stranger() {
         Payer::stranger(exchange.request.from).charge(ctx, &mut exchange.store, ACCOUNT_COST)?;
         account.expires_ms = ctx.now_ms + directory.authority.tidy.run.acme_account_safety_buffer * 1_000;
@@ -137,6 +148,7 @@ pub fn update(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
     if account.id != exchange.request.param("kid") {
         return Err(UNAUTHORIZED.because("this is the URL of another account"));
     }
+
     let contact = contacts(&jws)?;
     let deactivates = jws.field("status") == "deactivated";
     if contact.is_some() || deactivates {
@@ -159,11 +171,13 @@ pub fn change_key(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer 
     {
         return Err(MALFORMED.because("account and oldKey must be those of the outer JWS"));
     }
+
     if let Some(id) = exchange.store.get::<String>(ctx, &KEYS, &[&directory.path, &key.thumbprint])? {
         return Err(CONFLICT
             .because("an account has the new key already")
             .with_header("location", directory.account_url(&id)));
     }
+
     exchange.store.delete(ctx, &KEYS, &[&directory.path, &account.key.thumbprint]);
     account.key = key.clone();
     account.put(ctx, &mut exchange.store)?;

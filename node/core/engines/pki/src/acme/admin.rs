@@ -1,4 +1,5 @@
-//! What operators do with a token: the settings, keys for external account binding, and a look at accounts.
+//! The ACME endpoints for operators, which need a token: settings, keys for external account binding, and
+//! accounts.
 
 use conclave_kernel::backend::RecordType;
 use conclave_kernel::context::new_uuid;
@@ -18,7 +19,8 @@ use super::store::Store;
 use crate::catalog::Authority;
 use crate::x509::der::time_text;
 
-/// As in Vault, so that scanners for leaked secrets know the key. It is base64url itself, and part of the key.
+/// The prefix of binding keys. It is the same as in Vault, so that scanners for leaked secrets recognize the
+/// keys. The prefix is valid base64url itself, and counts as part of the key.
 pub const KEY_PREFIX: &str = "vault-eab-0-";
 const KEY_TYPE: &str = "hs";
 
@@ -122,6 +124,7 @@ pub fn write_settings(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_
         settings.check_references(ctx, &mut store)?;
     }
     store.put(ctx, &SETTINGS, &[], &settings, 0)?;
+
     let mut reply = describe_settings(&settings);
     if settings.enabled
         && settings.default_directory_policy == SIGN_VERBATIM
@@ -217,6 +220,7 @@ pub fn account(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> R
     let mut store = store_of(ctx, mount);
     let mut account: Account =
         store.get(ctx, &ACCOUNTS, &[request.param("keyid")])?.ok_or(Error::NotFound)?;
+
     let mut orders = None;
     if request.operation == Operation::Write {
         let wanted = AccountRequest::parse(request.body)?.status;
@@ -231,6 +235,7 @@ pub fn account(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> R
     } else {
         orders = Some(describe_orders(ctx, &mut store, &account)?);
     }
+
     let used = account.binding.map(|(eab_id, created_ms)| UsedBinding {
         eab_id,
         directory: account.directory.clone(),

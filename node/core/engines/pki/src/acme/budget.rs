@@ -1,7 +1,8 @@
-//! Bounds the accounts and orders that lead to no certificate. They are charged when they are made, and refunded with the
-//! certificate, so a client that works never meets a limit.
+//! Limits the accounts and orders that lead to no certificate. They are charged to a budget when they are
+//! created, and refunded when the certificate is issued, so a working client never meets a limit.
 //!
-//! A budget refills within a day. Its record is the time at which it is full again, and expires then.
+//! A budget refills within a day. Its record holds the time at which the budget is full again, and expires at
+//! that time.
 
 use std::net::IpAddr;
 
@@ -14,15 +15,15 @@ use super::record_types::BUDGETS;
 use super::store::Store;
 
 const REFILL_MS: u64 = 24 * 3_600_000;
-/// What an account costs; a name in an order costs 1.
+/// The cost of a new account. Each name in an order costs 1.
 pub const ACCOUNT_COST: usize = 5;
 
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Payer {
-    /// One with a binding or a certificate. No flood by strangers touches its budget.
+    /// The ID of an account that has a binding or a certificate. No flood of strangers touches its budget.
     Account(String),
-    /// The network of any other. All of them together also have one budget.
+    /// The IPv4 address or IPv6 network of any other client. All strangers also share one common budget.
     Stranger(String),
 }
 
@@ -35,7 +36,8 @@ impl Payer {
         })
     }
 
-    /// The name and the size of each of its budgets, and who has used it up.
+    /// Returns the name and the size of each of the payer's budgets, and the words that begin the error
+    /// message when the budget is used up.
     fn budgets(&self) -> Vec<(&str, u64, &'static str)> {
         match self {
             Self::Account(id) => vec![(id, 5_000, "this account has")],

@@ -33,13 +33,14 @@ use crate::x509::der::{time_of_field, time_text};
 use crate::x509::extension::{self, AUTHORITY_KEY_ID};
 use crate::x509::name::COMMON_NAME;
 
-/// Unspecified, key compromise, affiliation changed, superseded, cessation of operation. The others are not for holders to give.
+/// The revocation reasons that a holder may give: unspecified, key compromise, affiliation changed,
+/// superseded, and cessation of operation.
 const REASONS: [u8; 5] = [0, 1, 3, 4, 5];
-/// How long a client may go without asking whether it should renew, in seconds.
+/// Bounds for how long a client is told to wait before it asks for renewal information again, in seconds.
 const ASK_AGAIN_S_MIN: i64 = 60;
 const ASK_AGAIN_S_MAX: i64 = 3_600;
 
-/// The directory's role, within the settings of ACME.
+/// Returns the directory's role, with its lifetime and extended key usages limited by the ACME settings.
 fn effective_role(ctx: &Context<'_>, exchange: &Exchange<'_>, issuer: &Issuer) -> Result<Role, Error> {
     let Directory { role: given, settings, .. } = exchange.directory;
     let left_s = |end_s: i64| (end_s - now_s(ctx)).max(1).cast_unsigned();
@@ -48,12 +49,14 @@ fn effective_role(ctx: &Context<'_>, exchange: &Exchange<'_>, issuer: &Issuer) -
         Some(end_s) => left_s(end_s),
         None => given.default_ttl_s(exchange.mount).min(given.max_ttl_s(exchange.mount)),
     };
-    // A client cannot ask for less, so it gets what the issuer has left.
+    // An ACME client cannot ask for a shorter lifetime, so it gets the issuer's remaining time instead of an
+    // error.
     if issuer.not_after_behavior == NotAfterBehavior::Err {
         ttl_s = ttl_s.min(left_s(issuer.certificate.not_after_s));
     }
     let ttl = ttl_s.min(settings.max_ttl);
     let mut role = Role { ttl, max_ttl: ttl, not_after: String::new(), ..Role::clone(given) };
+
     if !settings.allow_role_ext_key_usage {
         role.server_flag = true;
         role.client_flag = false;
@@ -65,7 +68,8 @@ fn effective_role(ctx: &Context<'_>, exchange: &Exchange<'_>, issuer: &Issuer) -
     Ok(role)
 }
 
-/// Only names that were proven get into a certificate: the rest of the CSR's subject and its extensions do not.
+/// Checks that the CSR has exactly the order's identifiers, and returns the certificate's names. Only
+/// validated names get into a certificate: the rest of the CSR's subject and its extensions are ignored.
 fn names(order: &Order, csr: &Csr, role: &Role) -> Result<Names, Error> {
     let own = (!csr.common_name.is_empty()).then(|| Identifier::of_common_name(&csr.common_name));
     let asked: Option<BTreeSet<_>> = csr.names.iter().map(Identifier::of_name).chain(own.clone()).collect();
@@ -74,6 +78,9 @@ fn names(order: &Order, csr: &Csr, role: &Role) -> Result<Names, Error> {
             "the CSR must have the identifiers of the order as its names, and no others",
         ));
     }
+
+    // Use the CSR's common name if it fits into a subject. Otherwise use the first host name that fits, if
+    // the role requires a common name.
     let own = own.flatten();
     let mut candidates = own.iter().chain(order.identifiers.iter().filter(|_| role.require_cn));
     let common_name =
@@ -101,6 +108,7 @@ fn issue(
         if csr.public_key.der == account.key.der {
             return Err(Error::invalid("a certificate must not have the key of the account"));
         }
+
         let warnings = &mut Vec::new();
         let wanted = issuance::Order {
             identity: names(order, &csr, &role)?.into_identity(&role, warnings)?,
@@ -122,13 +130,15 @@ fn issue(
     Ok(sign().map_err(|error| BAD_CSR.of(error))?.certificate)
 }
 
-/// The order becomes valid in the transaction that stores its certificate, so it is never `processing`.
+/// Issues the certificate of an order. The order becomes valid in the transaction that stores the
+/// certificate, so it is never `processing`.
 pub fn finalize(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
     let ((jws, mut account), directory) = (exchange.by_account(ctx)?, exchange.directory);
     let mut order = orders::find(ctx, exchange, &account)?;
     let csr = jws.bytes("csr");
     let csr_hash = hex::encode(Sha2_256.digest(&csr));
-    // The first answer may have been lost with its node.
+
+    // Accept a repeated request, because the first response may have been lost with its node.
     if order.outcome.as_ref().is_some_and(|outcome| outcome.csr_hash == csr_hash) {
         return Ok(orders::reply(ctx, directory, &order, Status::Valid));
     }
@@ -136,11 +146,14 @@ pub fn finalize(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
         return Err(ORDER_NOT_READY
             .because("the order has an authorization that is not valid, or has its certificate already"));
     }
+
     let Certificate { serial, not_after_s, .. } = issue(ctx, exchange, &account, &order, &csr)?;
     if let Some((old, holder)) = orders::replaced(ctx, exchange, &order)? {
         let holder = Holder { is_replaced: true, ..holder };
         exchange.store.put(ctx, &HOLDERS, &[&old], &holder, holder.expires_ms)?;
     }
+
+    // The order and the record of the holder are kept at least until the certificate expires.
     let store = &mut exchange.store;
     let tidy = &directory.authority.tidy;
     let expires_ms = expiry_ms(ctx, not_after_s, 0).max(order.expires_ms);
@@ -148,6 +161,9 @@ pub fn finalize(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
     store.put(ctx, &HOLDERS, &[&serial.text()], &holder, expires_ms)?;
     order.outcome = Some(Outcome { serial, not_after_s, csr_hash });
     store.put(ctx, &ORDERS, &[&account.id, &order.id], &order, expires_ms)?;
+
+    // The order has led to a certificate, so refund its cost, and with the first certificate also the
+    // account's.
     let is_first = account.is_stranger() && matches!(order.payer, Payer::Stranger(_));
     order.payer.refund(ctx, store, order.identifiers.len() + if is_first { ACCOUNT_COST } else { 0 })?;
 
@@ -163,7 +179,8 @@ pub fn finalize(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
     Ok(orders::reply(ctx, directory, &order, Status::Valid))
 }
 
-/// Several issuers may have the same subject and key.
+/// Returns the issuer of a certificate. Several issuers may have the same subject and key, so this prefers
+/// one that is not revoked, then the directory's own, then one in the stage `Current`.
 fn issuer_of<'d>(directory: &'d Directory<'_>, issued: &Issued) -> Option<&'d Issuer> {
     let fitting = directory.authority.issuers.iter().filter(|issuer| issuer.scope == issued.scope);
     fitting.max_by_key(|issuer| {
@@ -178,17 +195,20 @@ pub fn download(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
     let issued =
         outcome.map(|outcome| inventory::find(ctx, exchange.mount.uuid(), &outcome.serial)).transpose()?;
     let issued = issued.flatten().ok_or_else(|| NOT_FOUND.because("the order has no certificate"))?;
+
     let above = issuer_of(directory, &issued)
         .map(|issuer| directory.authority.chain(issuer, now_s(ctx)))
         .unwrap_or_default();
-    // Verifiers have the root. But certbot refuses a chain of one certificate, so a root that issues is sent.
+    // Leave out the root, which verifiers already have. A root that has issued the certificate itself is
+    // sent, because certbot refuses a chain of one certificate.
     let above = above.iter().enumerate().filter(|(place, link)| *place == 0 || !link.is_root());
     let chain = std::iter::once(&issued.certificate).chain(above.map(|(_, link)| &link.certificate));
     let text: String = chain.map(|link| link.pem() + "\n").collect();
     Ok(Reply::raw("application/pem-certificate-chain", text.into_bytes()))
 }
 
-/// Whether an account has ordered a certificate, or has proven all names of one that another account has ordered.
+/// Whether `account` may revoke a certificate: it has ordered the certificate, or another account has and
+/// `account` has proven control of all its names.
 fn may_revoke(
     ctx: &Context<'_>,
     exchange: &mut Exchange<'_>,
@@ -201,6 +221,7 @@ fn may_revoke(
         Some(holder) if holder.account == account => return Ok(true),
         Some(_) => {}
     }
+
     for name in certificate.names() {
         let Some(id) = store.get::<String>(ctx, &PROVEN, &[account, &name.text().unwrap_or_default()])?
         else {
@@ -221,11 +242,13 @@ pub fn revoke(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
         given => REASONS.into_iter().find(|reason| given.as_u64() == Some(u64::from(*reason))),
     };
     let reason = reason.ok_or_else(|| BAD_REVOCATION_REASON.because("reason must be 0, 1, 3, 4 or 5"))?;
+
     let given = Certificate::given(&jws.bytes("certificate")).map_err(|error| MALFORMED.of(error))?;
-    // Anybody can make a certificate with their own key and this serial number.
+    // Compare the whole certificate, because anybody can make one with their own key and this serial number.
     let issued = inventory::find(ctx, authority.mount_uuid, &given.serial)?
         .filter(|issued| issued.certificate.der == given.der);
     let issued = issued.ok_or_else(|| NOT_FOUND.because("this mount has no such certificate"))?;
+
     let is_allowed = match (&jws.signer, account) {
         (Signer::Key(key), _) => key.der == given.public_key.der && !given.is_authority(),
         (_, Some(account)) => may_revoke(ctx, exchange, &account.id, &given)?,
@@ -236,17 +259,20 @@ pub fn revoke(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
             "a certificate is revoked with its key, by its account, or by one that has proven all its names",
         ));
     }
+
     if revocation::find(ctx, authority.mount_uuid, &given.serial)?.is_some() {
         return Err(ALREADY_REVOKED.because("the certificate was revoked before"));
     }
     if given.not_after_s < confirmed_s(ctx) && !authority.crl.allow_expired_cert_revocation {
         return Err(UNAUTHORIZED.because("the certificate has expired"));
     }
+
     revocation::revoke(ctx, &mut exchange.store.txn, authority, &[issued], reason, Publisher::Request)?;
     Ok(Reply::raw("application/json", Vec::new()))
 }
 
-/// A certificate is to be renewed after two thirds to three quarters of its lifetime, and at once if it is no longer accepted.
+/// Suggests when to renew a certificate: after two thirds to three quarters of its lifetime, or at once if it
+/// or an issuer in its chain is revoked.
 pub fn renewal_info(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
     let directory = exchange.directory;
     let mount_uuid = exchange.mount.uuid();
@@ -257,6 +283,7 @@ pub fn renewal_info(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answe
     let issued = inventory::find(ctx, mount_uuid, &serial)?;
     let issued = issued.filter(|issued| issued.certificate.extension(AUTHORITY_KEY_ID) == Some(&named));
     let issued = issued.ok_or_else(|| NOT_FOUND.because("this mount has no such certificate"))?;
+
     let above = issuer_of(directory, &issued)
         .map(|issuer| directory.authority.chain(issuer, now_s(ctx)))
         .unwrap_or_default();
@@ -269,6 +296,7 @@ pub fn renewal_info(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answe
     } else {
         [not_before_s + lifetime_s * 2 / 3, not_before_s + lifetime_s * 3 / 4 + 1]
     };
+
     let body = json!({ "suggestedWindow": { "start": time_text(start_s), "end": time_text(end_s) } });
     Ok(json_reply(200, &body)
         .with_header("retry-after", (lifetime_s / 24).clamp(ASK_AGAIN_S_MIN, ASK_AGAIN_S_MAX).to_string()))

@@ -15,15 +15,16 @@ use crate::role::Role;
 pub struct Directory<'m> {
     pub authority: Authority<'m>,
     pub settings: Arc<Settings>,
-    /// Below the mount, such as `roles/web/acme/`. An account belongs to one.
+    /// The directory's path below the mount, such as `roles/web/acme/`. Each account belongs to one
+    /// directory.
     pub path: String,
-    /// Empty: any name is signed.
+    /// Empty if the directory has no role, in which case any name is signed.
     pub role_name: String,
     pub role: Arc<Role>,
     pub issuer_id: String,
 }
 
-/// The directory that a request is below.
+/// Returns the path of the directory that a request belongs to.
 pub fn path_of(request: &Request<'_>) -> String {
     let depth = request.pattern.split('/').take_while(|part| *part != "acme").count();
     request.path.split_inclusive('/').take(depth + 1).collect()
@@ -43,6 +44,7 @@ impl<'m> Directory<'m> {
         if authority.cluster.path.is_empty() {
             return Err(SERVER_INTERNAL.because("ACME needs path in config/cluster"));
         }
+
         let role_name = match request.param("role") {
             "" if settings.default_directory_policy == FORBID => {
                 return Err(UNAUTHORIZED.because("the default directory is forbidden: use that of a role"));
@@ -54,6 +56,7 @@ impl<'m> Directory<'m> {
             Some(name) => settings.role(ctx, store, name).map_err(|error| MALFORMED.of(error))?,
             None => Arc::new(Role { allow_any_name: true, server_flag: true, ..Role::unrestricted() }),
         };
+
         let reference = match request.param("issuer_ref") {
             "" => &role.issuer_ref,
             reference => reference,
@@ -62,11 +65,13 @@ impl<'m> Directory<'m> {
         if !settings.allows_issuer(&authority, &issuer.lineage) {
             return Err(UNAUTHORIZED.because("the issuer is not among allowed_issuers in config/acme"));
         }
+
         let (role_name, issuer_id) = (role_name.unwrap_or_default().to_owned(), issuer.id.clone());
         Ok(Self { authority, settings, path: path_of(request), role_name, role, issuer_id })
     }
 
-    /// The URL of a path below the mount. It comes from the settings, never from a header that a client has chosen.
+    /// Returns the URL of a path below the mount. The base comes from the settings, never from a header that
+    /// a client has chosen.
     pub fn url_in_mount(&self, path: &str) -> String {
         format!("{}/{path}", self.authority.cluster.path.trim_end_matches('/'))
     }

@@ -10,7 +10,8 @@ use super::exchange::{self, HEADERS, serve};
 use super::settings::Settings;
 use super::{accounts, admin, certificates, orders};
 
-/// Its caller has no token. It is decided behind a read barrier, since the step before it may have been taken at another node.
+/// Declares an endpoint for ACME clients, which have no token. Its requests are decided after a read index,
+/// like reads, because the client's previous step may have gone to another node.
 const fn open(pattern: &'static str, summary: &'static str, handlers: &'static [Handler]) -> Endpoint {
     Endpoint::new(pattern, summary, handlers)
         .open()

@@ -1,4 +1,5 @@
-//! One request of an ACME client: its directory, its signature, its nonce and its account, and the headers of its answer.
+//! The steps that all ACME requests share: finding the directory, checking the signature, nonce and account,
+//! and setting the headers of the response.
 
 use conclave_kernel::{Context, Error, Mount, Operation, Plan, Reply, Request};
 use conclave_proto::wire::HEADER_IDEMPOTENCY_KEY;
@@ -25,11 +26,12 @@ pub struct Exchange<'a> {
     pub request: &'a Request<'a>,
     pub directory: &'a Directory<'a>,
     pub store: Store<'a>,
-    /// The writes that also a refusal commits: that of an account's nonce. A caller without an account causes none.
+    /// How many of the transaction's first writes are committed even if the request is refused. They mark an
+    /// account's nonce as used. A refused caller without an account causes no write.
     kept_writes: usize,
 }
 
-/// Plans a request below a directory. Every answer has a new nonce, refusals too.
+/// Plans a request below a directory by calling `handle`. Every response gets a new nonce, even a refusal.
 pub fn serve(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -41,6 +43,7 @@ pub fn serve(
         Err(Refusal::Problem(reply)) => Ok(*reply),
         Err(Refusal::Rule(error)) => Err(error),
     };
+
     let mut store = Store { mount_uuid: mount.uuid(), txn: mount.guarded_txn(ctx) };
     let mut plan = match Directory::of(ctx, &mut store, request) {
         Ok(directory) => {
@@ -50,6 +53,7 @@ pub fn serve(
                 exchange.store.txn.writes.truncate(exchange.kept_writes);
             }
             let mut reply = reply_of(answer)?;
+
             let index = format!("<{}>;rel=\"index\"", directory.url("directory"));
             match reply.headers.iter_mut().find(|(name, _)| name == "link") {
                 Some((_, links)) => *links = format!("{links}, {index}"),
@@ -59,27 +63,31 @@ pub fn serve(
         }
         Err(refusal) => reply_of(Err(refusal))?.into(),
     };
+
     plan.reply = plan.reply.with_header("replay-nonce", nonce::new(ctx, mount.uuid())?);
     Ok(plan)
 }
 
 impl Exchange<'_> {
-    /// The message of a POST, with its account unless it is signed by a key that it has itself.
+    /// Verifies a POST, and returns its JWS with the account that signed it. There is no account if the JWS
+    /// is signed by a key that it carries itself (`jwk`).
     pub fn authenticate(&mut self, ctx: &mut Context<'_>) -> Result<(Jws, Option<Account>), Refusal> {
         let media_type = self.request.header(CONTENT_TYPE).and_then(|value| value.split(';').next());
         if !media_type.is_some_and(|name| name.trim().eq_ignore_ascii_case("application/jose+json")) {
             return Err(MEDIA_TYPE.because("Content-Type must be application/jose+json"));
         }
-        // Its answer would be stored for a day, outside of all budgets.
+        // With an idempotency key, the response would be stored for a day, and no budget would limit that.
         if self.request.header(HEADER_IDEMPOTENCY_KEY).is_some() {
             return Err(MALFORMED.because("ACME has nonces: remove the header X-Conclave-Idempotency-Key"));
         }
+
         let jws = Jws::of_body(ctx, self.request.raw_body)?;
         if jws.url != self.directory.url_in_mount(self.request.path) {
             return Err(UNAUTHORIZED.because("url is not the URL of this request, by path in config/cluster"));
         }
-        // Before the signature, since it costs less.
+        // Check the nonce before the signature, because that is cheaper.
         nonce::redeem(ctx, &mut self.store, jws.nonce.as_deref().unwrap_or_default())?;
+
         let url = match &jws.signer {
             Signer::Key(key) => {
                 jws.verify(ctx, key)?;
@@ -95,16 +103,19 @@ impl Exchange<'_> {
         })?;
         jws.verify(ctx, &account.key)?;
         self.admit(&account)?;
+
+        // From here on, even a refusal uses up the nonce.
         self.kept_writes = self.store.txn.writes.len();
         Ok((jws, Some(account)))
     }
 
+    /// Like `authenticate`, but the request must be signed by an account.
     pub fn by_account(&mut self, ctx: &mut Context<'_>) -> Result<(Jws, Account), Refusal> {
         let (jws, account) = self.authenticate(ctx)?;
         Ok((jws, account.ok_or_else(|| MALFORMED.because("this request must name its account by kid"))?))
     }
 
-    /// The account of a POST-as-GET.
+    /// Authenticates a POST-as-GET request, and returns its account.
     pub fn reader(&mut self, ctx: &mut Context<'_>) -> Result<Account, Refusal> {
         match self.by_account(ctx)? {
             (Jws { payload: None, .. }, account) => Ok(account),
@@ -112,6 +123,7 @@ impl Exchange<'_> {
         }
     }
 
+    /// Refuses an account that is no longer valid, or that lacks a binding which the settings now require.
     pub fn admit(&self, account: &Account) -> Result<(), Refusal> {
         if account.status != Status::Valid {
             return Err(DEACTIVATED.because("the account is deactivated or revoked"));

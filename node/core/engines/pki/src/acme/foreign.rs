@@ -1,4 +1,5 @@
-//! Accounts and unused bindings of another server, under their IDs: clients keep the URL of their account.
+//! Imports the accounts and unused bindings of another server. They keep their IDs, because clients store the
+//! URL of their account.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -101,7 +102,8 @@ fn new_account(id: &str, given: Registration<'_>) -> Result<Account, Error> {
     })
 }
 
-/// An account that has ended here stays so, and one that is here keeps its key: its client may have changed it.
+/// Imports an account. If it already exists here, it keeps its key, because its client may have changed the
+/// key. If it is deactivated or revoked here, it stays so.
 fn account(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
     let mut store = store_of(ctx, mount);
     let mut account = match store.get::<Account>(ctx, &ACCOUNTS, &[id])? {
@@ -115,6 +117,7 @@ fn account(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Va
     {
         return Err(Error::invalid("another account has its key here: its client has registered again"));
     }
+
     let given = AccountState::parse(body)?;
     account.status = serde_json::from_value(given.status.into())
         .map_err(|_| Error::invalid("status must be valid, deactivated or revoked"))?;
@@ -137,13 +140,14 @@ fn binding(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Va
             "key must be at least {BINDING_KEY_BYTES_MIN} bytes in base64url"
         )));
     }
-    // Required, since an account may be using it up right now.
+
+    // The read makes the transaction require the binding, because an account may be using it up right now.
     store.get::<Binding>(ctx, &BINDINGS, &[id])?;
     store.put(ctx, &BINDINGS, &[id], &Binding { directory, created_ms, key, maker: Maker::default() }, 0)?;
     Ok(store.txn)
 }
 
-/// The `account` that has ordered a certificate, and so may revoke it.
+/// Imports which `account` has ordered a certificate, and so may revoke it.
 fn holder(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -154,6 +158,7 @@ fn holder(
         Serial::parse(serial).map(|serial| inventory::find(ctx, mount.uuid(), &serial)).transpose()?;
     let certificate =
         found.flatten().ok_or_else(|| Error::invalid("its certificate is not here"))?.certificate;
+
     let mut store = store_of(ctx, mount);
     let serial = certificate.serial.text();
     if store.get::<Holder>(ctx, &HOLDERS, &[&serial])?.is_none() {

@@ -10,15 +10,17 @@ use super::jwk::Jwk;
 use super::jws::{Jws, Signer};
 use super::{orders, validation};
 
-/// Reads `input` as a request, and also as the header, payload and signature of one, a line each: few changes get past base64.
+/// Parses `input` as a request. Also parses its lines as the header, payload and signature of a request,
+/// because few mutations get past base64.
 ///
 /// # Panics
-/// An identifier has two spellings, or is another host in a URL.
+/// An identifier changes when it is formatted and parsed again, or names a different host in a URL.
 pub fn parse(ctx: &Context<'_>, input: &[u8]) {
     let mut lines = input.splitn(3, |byte| *byte == b'\n');
     let [protected, payload, signature] =
         [(); 3].map(|()| URL_SAFE_NO_PAD.encode(lines.next().unwrap_or_default()));
     let wrapped = json!({ "protected": protected, "payload": payload, "signature": signature }).to_string();
+
     for jws in [input, wrapped.as_bytes()].into_iter().filter_map(|body| Jws::of_body(ctx, body).ok()) {
         if let Signer::Key(key) = &jws.signer {
             let _ = jws.verify(ctx, key);
@@ -40,5 +42,6 @@ pub fn parse(ctx: &Context<'_>, input: &[u8]) {
             }
         }
     }
+
     validation::is_alpn_proof(input, &Identifier::Dns("example.com".to_owned()), &[0; 32]);
 }

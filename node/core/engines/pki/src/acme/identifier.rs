@@ -1,4 +1,4 @@
-//! The names that certificates are ordered for. Each has one spelling.
+//! Identifiers: the names that certificates are ordered for. Each has one canonical form.
 
 use std::net::IpAddr;
 
@@ -9,23 +9,24 @@ use serde_json::Value;
 use super::problem::{MALFORMED, REJECTED_IDENTIFIER, Refusal, UNSUPPORTED_IDENTIFIER};
 use crate::x509::name::{GeneralName, host_name};
 
-/// Of one order.
+/// Maximum number of identifiers in one order.
 const IDENTIFIERS_MAX: usize = 100;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(tag = "type", content = "value", rename_all = "lowercase")]
 pub enum Identifier {
-    /// In lower case; it may begin with `*.`.
+    /// A host name in lower case. It may begin with `*.`.
     Dns(String),
     Ip(IpAddr),
 }
 
 impl Identifier {
-    /// Those of a new order, each once.
+    /// Parses the identifiers of a new order, and drops duplicates.
     pub fn parse_all(listed: &Value) -> Result<Vec<Self>, Refusal> {
         let listed = listed.as_array().filter(|listed| (1..=IDENTIFIERS_MAX).contains(&listed.len()));
         let listed = listed
             .ok_or_else(|| MALFORMED.because(&format!("an order has 1 to {IDENTIFIERS_MAX} identifiers")))?;
+
         let mut all = Vec::new();
         for (given, place) in listed.iter().zip(1..) {
             let value = given["value"].as_str().unwrap_or_default();
@@ -48,7 +49,7 @@ impl Identifier {
 
     fn host(text: &str) -> Option<Self> {
         let name = host_name(text).filter(|name| name == text)?.to_ascii_lowercase();
-        // In a URL, `0x7f.1` and its like are addresses.
+        // Refuse names such as `0x7f.1`, which are IP addresses when they appear in a URL.
         let host = url::Host::parse(name.strip_prefix("*.").unwrap_or(&name)).ok()?;
         matches!(host, url::Host::Domain(_)).then_some(Self::Dns(name))
     }
@@ -83,13 +84,14 @@ impl Identifier {
         }
     }
 
-    /// The domain that a wildcard is below.
+    /// Returns `example.com` for `*.example.com`, or `None` if the identifier is not a wildcard.
     pub fn below_wildcard(&self) -> Option<Self> {
         let Self::Dns(host) = self else { return None };
         host.strip_prefix("*.").map(|domain| Self::Dns(domain.to_owned()))
     }
 
-    /// The challenges that can prove it: one host does not speak for a wildcard, and an address has no zone.
+    /// Returns the types of challenge that can prove control of the identifier. A wildcard needs DNS, because
+    /// one host proves nothing about the others. An IP address cannot use DNS, because it has no zone.
     pub fn challenges(&self) -> &'static [ChallengeType] {
         match self {
             Self::Dns(host) if host.starts_with('*') => &[Dns],

@@ -22,7 +22,7 @@ impl Jwk {
     }
 
     fn read(jwk: &Value) -> Option<Self> {
-        // A key whose private part was sent along is no secret any more.
+        // Refuse a key that includes its private part (`d`), because that key is no longer secret.
         let key = Key::from_jwk(jwk).filter(|_| jwk.get("d").is_none())?;
         Some(Self { der: key.to_der().ok()?, thumbprint: key.thumbprint().ok()? })
     }

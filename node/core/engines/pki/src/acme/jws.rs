@@ -12,7 +12,8 @@ use super::jwk::Jwk;
 use super::problem::{BAD_SIGNATURE_ALGORITHM, MALFORMED, Refusal};
 use crate::x509::signature::BYTES_PER_STEP;
 
-/// Enough for a CSR or a certificate with the most and the longest names, in base64 twice.
+/// Maximum size of a request. It fits a CSR or a certificate with the most and the longest names, encoded in
+/// base64 twice.
 pub const BYTES_MAX: usize = 64 * 1024;
 const MACS: [(&str, HashAlgorithm); 3] = [("HS256", Sha2_256), ("HS384", Sha2_384), ("HS512", Sha2_512)];
 
@@ -27,7 +28,7 @@ pub struct Jws {
     pub signer: Signer,
     pub url: String,
     pub nonce: Option<String>,
-    /// `None`: it is empty, which makes a request a read.
+    /// `None` if the payload is empty, which makes the request a read (POST-as-GET).
     pub payload: Option<Map<String, Value>>,
     algorithm: String,
     signed: String,
@@ -51,6 +52,7 @@ impl Jws {
                 MALFORMED.because("a JWS has the members protected, payload and signature, and no others")
             );
         };
+
         let decode = |part: &str| {
             URL_SAFE_NO_PAD
                 .decode(part)
@@ -60,6 +62,7 @@ impl Jws {
             strict_json::object(&decode(part)?)
                 .ok_or_else(|| MALFORMED.because("the header or the payload is no JSON object"))
         };
+
         let header = object(protected)?;
         let text = |name: &str| header.get(name).and_then(Value::as_str).map(str::to_owned);
         let (Some(algorithm), Some(url), None, None) =
@@ -72,6 +75,7 @@ impl Jws {
             (None, Some(Value::String(id))) => Signer::Id(id.clone()),
             _ => return Err(MALFORMED.because("the header needs either jwk or kid")),
         };
+
         Ok(Self {
             signer,
             url,
@@ -83,7 +87,7 @@ impl Jws {
         })
     }
 
-    /// A message within the payload of one to `url`: that of a key change or of a binding.
+    /// Parses the JWS of a key change or a binding, which is nested in the payload of a request to `url`.
     pub fn inner(message: Option<&Map<String, Value>>, url: &str) -> Result<Self, Refusal> {
         let inner = Self::parse(message.unwrap_or(&Map::new()))?;
         if inner.url != url || inner.nonce.is_some() {
@@ -92,12 +96,12 @@ impl Jws {
         Ok(inner)
     }
 
-    /// `Null` if it is absent.
+    /// Returns a field of the payload, or `Null` if it is absent.
     pub fn field(&self, name: &str) -> &Value {
         self.payload.as_ref().and_then(|payload| payload.get(name)).unwrap_or(&Value::Null)
     }
 
-    /// The bytes of a field in base64url; empty if it is absent or malformed.
+    /// Decodes a base64url field of the payload. Returns no bytes if it is absent or malformed.
     pub fn bytes(&self, name: &str) -> Vec<u8> {
         self.field(name).as_str().and_then(|text| URL_SAFE_NO_PAD.decode(text).ok()).unwrap_or_default()
     }
@@ -111,6 +115,7 @@ impl Jws {
             document["algorithms"] = Algorithm::ALL.into_iter().map(Algorithm::name).collect();
             return Err(BAD_SIGNATURE_ALGORITHM.refuse_with(&document));
         };
+
         let steps = key.key_type().public_steps() + self.signed.len() / BYTES_PER_STEP;
         ctx.view.spend(steps).map_err(conclave_kernel::Error::from)?;
         match key.verifies(algorithm, self.signed.as_bytes(), &self.signature) {

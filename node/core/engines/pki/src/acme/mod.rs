@@ -13,8 +13,11 @@
 //! EngineMoment [mount, "acme", "nonces", bucket]              nonces that were used           (nonce.rs)
 //! ```
 //!
-//! `exchange.rs` authenticates a request and shapes its answer. Challenges are validated as due work (`validation.rs`), so
-//! the next leader finishes what another has begun.
+//! `exchange.rs` authenticates a request and builds its response. Challenges are validated as due work
+//! (`validation.rs`), so a new leader finishes the validations that the previous one has begun.
+//!
+//! A *binding* is a key for external account binding (EAB). A *stranger* is an account that has neither a
+//! binding nor a certificate, so that anybody could have created it.
 
 mod accounts;
 mod admin;

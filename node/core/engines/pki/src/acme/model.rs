@@ -17,7 +17,7 @@ use super::record_types::{ACCOUNTS, AUTHORIZATIONS, KEYS, ORDERS};
 use super::store::Store;
 use crate::x509::serial::Serial;
 
-/// Orders of an account that one answer names.
+/// Maximum number of an account's orders in one response.
 const LISTED_MAX: usize = 1_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,12 +53,12 @@ pub fn random_text(ctx: &mut Context<'_>) -> Zeroizing<String> {
     URL_SAFE_NO_PAD.encode(&bytes[..]).into()
 }
 
-/// A key for external account binding. It is deleted as it is used.
+/// A key for external account binding. It is deleted when an account uses it.
 #[derive(Serialize, Deserialize)]
 pub struct Binding {
     pub directory: String,
     pub created_ms: u64,
-    /// In base64url, as clients are given it.
+    /// The MAC key in base64url, as clients receive it.
     pub key: Zeroizing<String>,
     #[serde(default, skip_serializing_if = "Maker::is_unknown")]
     pub maker: Maker,
@@ -72,10 +72,11 @@ pub struct Account {
     pub status: Status,
     pub contact: Vec<String>,
     pub created_ms: u64,
-    /// 0: never, as below.
+    /// When the account was revoked or deactivated, or 0 if it was not.
     pub revoked_ms: u64,
+    /// When the account expires, or 0 if it never does.
     pub expires_ms: u64,
-    /// The id of its binding, and when that was made.
+    /// The ID and the creation time of the binding with which the account was created.
     pub binding: Option<(String, u64)>,
     pub has_certificate: bool,
     #[serde(default, skip_serializing_if = "Maker::is_unknown")]
@@ -83,7 +84,7 @@ pub struct Account {
 }
 
 impl Account {
-    /// Anybody could have made it.
+    /// Whether the account has neither a binding nor a certificate, so that anybody could have created it.
     pub fn is_stranger(&self) -> bool {
         self.binding.is_none() && !self.has_certificate
     }
@@ -96,7 +97,7 @@ impl Account {
     pub fn orders(&self, ctx: &Context<'_>, store: &mut Store<'_>) -> Result<Vec<(Order, Status)>, Error> {
         let folder = store.key(ctx, &ORDERS, &[&self.id]);
         let mut orders = Vec::new();
-        // A list changes nothing, so its many records need not be required.
+        // Listing changes nothing, so the transaction need not require the many records that are read here.
         let required = store.txn.preconditions.len();
         for id in stored::first_names_below(ctx.view, ctx.barrier, &folder, ctx.now_ms, LISTED_MAX)? {
             let order: Order = store.get(ctx, &ORDERS, &[&self.id, &id])?.ok_or_else(stored::unknown)?;
@@ -115,31 +116,34 @@ pub struct Order {
     pub identifiers: Vec<Identifier>,
     pub expires_ms: u64,
     pub payer: Payer,
-    /// The certificate that it renews, as RFC 9773 names one.
+    /// The RFC 9773 identifier of the certificate that this order renews.
     pub replaces: Option<String>,
     pub outcome: Option<Outcome>,
 }
 
+/// The certificate that was issued for an order.
 #[derive(Serialize, Deserialize)]
 pub struct Outcome {
     pub serial: Serial,
     /// Unix seconds.
     pub not_after_s: i64,
-    /// By which a repeated request is known.
+    /// The hash of the CSR, by which a repeated request to finalize the order is recognized.
     pub csr_hash: String,
 }
 
 impl Order {
-    /// One for each identifier.
+    /// Returns the IDs of the order's authorizations, one for each identifier.
     pub fn authorization_ids(&self) -> impl Iterator<Item = String> {
         (0..self.identifiers.len()).map(|place| format!("{}.{place}", self.id))
     }
 
-    /// It follows from the authorizations, so that validations share no record.
+    /// Derives the order's status from its authorizations. The status is not stored, so that concurrent
+    /// validations write no common record.
     pub fn status(&self, ctx: &Context<'_>, store: &mut Store<'_>) -> Result<Status, Error> {
         if self.outcome.is_some() {
             return Ok(Status::Valid);
         }
+
         let mut status = Status::Ready;
         for id in self.authorization_ids() {
             match store
@@ -163,7 +167,7 @@ pub struct Authorization {
     pub status: Status,
     pub expires_ms: u64,
     pub token: String,
-    /// The one that the client has chosen.
+    /// The challenge that the client has chosen, if any.
     pub challenge: Option<Challenge>,
 }
 
@@ -171,11 +175,11 @@ pub struct Authorization {
 pub struct Challenge {
     pub challenge_type: ChallengeType,
     pub status: Status,
-    /// The token, and the thumbprint of the account's key when the client responded.
+    /// The token, joined with the thumbprint of the key that the account had when the client responded.
     pub key_authorization: String,
     pub is_of_stranger: bool,
     pub attempts: usize,
-    /// When the next attempt is due, or when the last one has succeeded.
+    /// When the next attempt is due, or when the validation finished.
     pub at_ms: u64,
     /// The problem document of the last attempt.
     pub error: Option<Value>,
@@ -187,7 +191,7 @@ impl Authorization {
     }
 }
 
-/// Who has ordered a certificate.
+/// Records which account has ordered a certificate.
 #[derive(Serialize, Deserialize)]
 pub struct Holder {
     pub account: String,
@@ -195,7 +199,7 @@ pub struct Holder {
     pub expires_ms: u64,
 }
 
-/// Empty for 0.
+/// Formats a time for a response, or returns an empty string for 0.
 pub fn time_or_empty(ctx: &Context<'_>, at_ms: u64) -> String {
     if at_ms == 0 { String::new() } else { agreed_time_text(ctx, at_ms) }
 }

@@ -1,8 +1,9 @@
-//! Nonces. Any node makes one without a write, and any node takes it once.
+//! Nonces. Any node can create one without a write, and any node can redeem it, but only once.
 //!
-//! A nonce is sealed with its end, its mount and the last restore. Used ones are noted in a fixed number of buckets. A full
-//! bucket forgets its oldest nonce and from then on refuses all that are as old. So a flood only makes nonces end earlier,
-//! and clients try again with a new one.
+//! A nonce is encrypted, and contains its expiry and a hash of its mount and the last restore. Used nonces
+//! are recorded in a fixed number of buckets. A full bucket forgets its oldest nonce, and from then on
+//! refuses all nonces that are at least as old. So a flood only makes nonces expire earlier, and clients
+//! retry with a new one.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -20,13 +21,14 @@ const IN_BUCKET_MAX: usize = 16;
 
 #[derive(Default, Serialize, Deserialize)]
 struct Bucket {
-    /// Nonces that end by then count as used.
+    /// Nonces that expire at or before this time count as used.
     floor_ms: u64,
-    /// The end and the number of each, in order.
+    /// The expiry and the random number of each used nonce, sorted.
     used: Vec<(u64, u64)>,
 }
 
-/// Backups have no used nonces, so none from before a restore may be valid after it.
+/// Returns a hash that ties a nonce to its mount and to the last restore. Backups do not contain the used
+/// nonces, so no nonce from before a restore may be valid after it.
 fn scope(ctx: &Context<'_>, mount_uuid: &str) -> Result<Vec<u8>, Error> {
     Ok(Sha2_256.digest(format!("{mount_uuid} {}", restore::marker(ctx)?).as_bytes())[..8].to_vec())
 }
@@ -37,6 +39,7 @@ pub fn new(ctx: &mut Context<'_>, mount_uuid: &str) -> Result<String, Error> {
     Ok(URL_SAFE_NO_PAD.encode(ctx.barrier.seal_carried(Carried::AcmeNonce, &payload, ctx.rng)))
 }
 
+/// Checks a nonce and marks it as used.
 pub fn redeem(ctx: &mut Context<'_>, store: &mut Store<'_>, text: &str) -> Result<(), Refusal> {
     let refusal =
         || BAD_NONCE.because("the nonce is not valid, or was used before: try again with the new one");
@@ -47,6 +50,8 @@ pub fn redeem(ctx: &mut Context<'_>, store: &mut Store<'_>, text: &str) -> Resul
     if end_ms <= ctx.now_ms || own_scope[..] != scope(ctx, store.mount_uuid)? {
         return Err(refusal());
     }
+
+    // Refuse the nonce if its bucket has it, or may have forgotten it.
     let name = (number % BUCKETS).to_string();
     let key = ctx.barrier.key(Kind::EngineMoment, [store.mount_uuid, FOLDER, "nonces", &name]);
     let mut bucket = store.load_at::<Bucket>(ctx, &key)?.map(|found| found.value).unwrap_or_default();
@@ -54,6 +59,8 @@ pub fn redeem(ctx: &mut Context<'_>, store: &mut Store<'_>, text: &str) -> Resul
     if end_ms <= bucket.floor_ms {
         return Err(refusal());
     }
+
+    // Record the nonce. The bucket expires together with its newest nonce.
     bucket.used.insert(place, (end_ms, number));
     if bucket.used.len() > IN_BUCKET_MAX || bucket.used[0].0 <= ctx.now_ms {
         bucket.floor_ms = bucket.used.remove(0).0;

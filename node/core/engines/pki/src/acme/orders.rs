@@ -21,19 +21,21 @@ use crate::x509::name;
 use crate::x509::serial::Serial;
 use crate::x509::template::Identity;
 
-/// Of an order that has no certificate, and of its authorizations.
+/// Lifetime of authorizations, and of an order until it has a certificate.
 const LIFETIME_MS: u64 = 24 * 3_600_000;
 const CERTIFICATE_ID_BYTES_MAX: usize = 128;
 
-/// The identifier of the issuer's key and the serial number, from the name that RFC 9773 has for a certificate.
+/// Parses a certificate's RFC 9773 identifier into the issuer's key identifier and the serial number.
 pub fn certificate_id(text: &str) -> Option<(Vec<u8>, Serial)> {
     let decode = |part: &str| URL_SAFE_NO_PAD.decode(part.trim_end_matches('=')).ok();
     let (key_id, serial) = text.split_once('.').filter(|_| text.len() <= CERTIFICATE_ID_BYTES_MAX)?;
     Some((decode(key_id)?, Serial::of_digits(&decode(serial)?)?))
 }
 
-/// The record of the certificate that an order replaces, if it is the account's own. Clients also name certificates of an
-/// account that they have lost, or of another CA, and not all of them try again after a refusal.
+/// Returns the serial number and the holder record of the certificate that an order replaces, if the same
+/// account has ordered it. Any other certificate is ignored instead of refused: clients also name
+/// certificates of an account that they have lost, or of another CA, and not all of them retry after a
+/// refusal.
 pub fn replaced(
     ctx: &Context<'_>,
     exchange: &mut Exchange<'_>,
@@ -73,7 +75,9 @@ pub fn create(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
             MALFORMED.because("notBefore and notAfter are not supported: the role decides the lifetime")
         );
     }
-    // The final certificate is checked again. This only saves challenges that would be in vain.
+
+    // Check the names early, only to spare the client challenges that would be in vain. The final certificate
+    // is checked again.
     let issuing = directory.issuing(ctx)?;
     let checked = Identity::new(name::EMPTY.to_vec(), identifiers.iter().map(Identifier::name).collect())
         .and_then(|identity| {
@@ -81,6 +85,7 @@ pub fn create(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
             issuing.check_constraints(ctx, &identity)
         });
     checked.map_err(|error| REJECTED_IDENTIFIER.of(error))?;
+
     let order = Order {
         id: new_uuid(ctx),
         payer: if account.is_stranger() {
@@ -97,6 +102,7 @@ pub fn create(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
     if replaced(ctx, exchange, &order)?.is_some_and(|(_, holder)| holder.is_replaced) {
         return Err(ALREADY_REPLACED.because("another order has replaced this certificate"));
     }
+
     order.payer.charge(ctx, &mut exchange.store, order.identifiers.len())?;
     for (id, identifier) in order.authorization_ids().zip(&order.identifiers) {
         let authorization = Authorization {
@@ -114,7 +120,8 @@ pub fn create(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
     Ok(Reply { status: 201, ..reply(ctx, directory, &order, Status::Pending) })
 }
 
-/// The order that the path names. Records are below their account, so that of another is not found.
+/// Loads the order that the path names. Orders are stored below their account, so another account's order is
+/// not found.
 pub fn find(ctx: &Context<'_>, exchange: &mut Exchange<'_>, account: &Account) -> Result<Order, Refusal> {
     let found = exchange.store.get(ctx, &ORDERS, &[&account.id, exchange.request.param("order_id")])?;
     found.ok_or_else(|| NOT_FOUND.because("the account has no such order, or it has expired"))
@@ -144,7 +151,7 @@ fn find_authorization(
     found.ok_or_else(|| NOT_FOUND.because("the account has no such authorization, or it has expired"))
 }
 
-/// Once the client has chosen a challenge, there is no other.
+/// Describes the challenges of an authorization. Once the client has chosen one, only that one is listed.
 fn challenges(ctx: &Context<'_>, directory: &Directory<'_>, authorization: &Authorization) -> Vec<Value> {
     let describe = |challenge_type: ChallengeType, status: Status| {
         let name = json!(challenge_type);
@@ -160,6 +167,7 @@ fn challenges(ctx: &Context<'_>, directory: &Directory<'_>, authorization: &Auth
             .map(|offered| describe(*offered, Status::Pending))
             .collect();
     };
+
     let mut body = describe(chosen.challenge_type, chosen.status);
     if chosen.status == Status::Valid {
         body["validated"] = agreed_time_text(ctx, chosen.at_ms).into();
@@ -170,7 +178,8 @@ fn challenges(ctx: &Context<'_>, directory: &Directory<'_>, authorization: &Auth
     vec![body]
 }
 
-/// Without a hint, clients wait for seconds before they ask again.
+/// Builds the response for a resource that clients poll. While the authorization is pending it has
+/// `Retry-After`, because without that hint clients wait for seconds before they ask again.
 fn polled(authorization: &Authorization, body: &Value) -> Reply {
     let reply = json_reply(200, body);
     if authorization.status == Status::Pending { reply.with_header("retry-after", "1") } else { reply }
@@ -179,6 +188,7 @@ fn polled(authorization: &Authorization, body: &Value) -> Reply {
 pub fn authorization(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
     let (jws, account) = exchange.by_account(ctx)?;
     let mut authorization = find_authorization(ctx, exchange, &account)?;
+
     if jws.payload.is_some() && jws.field("status") != "deactivated" {
         return Err(MALFORMED.because("an authorization can only be read or deactivated"));
     }
@@ -186,6 +196,7 @@ pub fn authorization(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answ
         authorization.status = Status::Deactivated;
         authorization.put(ctx, &mut exchange.store)?;
     }
+
     let mut body = json!({
         "status": authorization.status,
         "expires": agreed_time_text(ctx, authorization.expires_ms),
@@ -201,6 +212,8 @@ pub fn authorization(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answ
 pub fn challenge(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
     let (jws, account) = exchange.by_account(ctx)?;
     let mut authorization = find_authorization(ctx, exchange, &account)?;
+
+    // The first request with a payload chooses the challenge and starts its validation. Any other only reads.
     let name = exchange.request.param("challenge_type");
     let offered = authorization.identifier.challenges().iter().find(|offered| json!(offered) == name);
     if let (Some(offered), Some(_), None, Status::Pending) =
@@ -217,6 +230,7 @@ pub fn challenge(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
         });
         validation::schedule(ctx, &mut exchange.store, &mut authorization, 0)?;
     }
+
     let body =
         challenges(ctx, exchange.directory, &authorization).into_iter().find(|body| body["type"] == name);
     let body = body.ok_or_else(|| {

@@ -3,7 +3,7 @@
 use conclave_kernel::{Error, Reply};
 use serde_json::{Value, json};
 
-/// The type of a problem, and its status.
+/// The type of a problem, and its HTTP status.
 #[derive(Clone, Copy)]
 pub struct Kind(&'static str, u16);
 
@@ -34,9 +34,10 @@ pub const UNSUPPORTED_CONTACT: Kind = Kind("unsupportedContact", 400);
 pub const UNSUPPORTED_IDENTIFIER: Kind = Kind("unsupportedIdentifier", 400);
 
 pub enum Refusal {
-    /// The reply, with the problem document.
+    /// A response for the client, with a problem document.
     Problem(Box<Reply>),
-    /// The state cannot be read, or the decision is to be made again: the server deals with that.
+    /// An error that is left to the server, for example because the state cannot be read or the request must
+    /// be planned again.
     Rule(Error),
 }
 
@@ -70,7 +71,7 @@ impl Kind {
         self.refuse_with(&self.document(detail))
     }
 
-    /// Gives this type to a refusal by the engine's other rules.
+    /// Converts a refusal by the engine's other rules into a problem of this type. Other errors pass through.
     pub fn of(self, error: Error) -> Refusal {
         match error {
             Error::Invalid(detail) | Error::Unresolved(detail) => self.because(&detail),

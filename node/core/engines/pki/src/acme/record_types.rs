@@ -1,4 +1,4 @@
-//! The server's rows in the table of record types, and its credentials: accounts, and the keys that bind new ones.
+//! The ACME server's record types, and its credential types: accounts, and the keys that bind new accounts.
 
 use std::ops::ControlFlow;
 
@@ -66,7 +66,8 @@ const CONFIG: ObjectType = ObjectType {
     put_back: object::put_unchanged,
 };
 
-/// An account ends by its status. Newer ones are kept, because few clients register again by themselves.
+/// Merges an account in a restore. An account ends by a change of its status, and one that has ended stays
+/// ended. Accounts that are newer than the backup are kept, because few clients register again by themselves.
 fn merge_account(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
     let [restored, present] = [difference.load_restored::<Account>(ctx)?, difference.load_present(ctx)?]
         .map(|found| found.map(|found| found.value.status == Status::Valid));
@@ -80,7 +81,7 @@ fn merge_account(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Differen
     Ok(())
 }
 
-/// A key that its account has replaced stays unknown.
+/// Merges the index of account keys in a restore, so that a key that its account has replaced stays unknown.
 fn merge_key(_: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
     if difference.is_present_newer || difference.restored.is_none() {
         difference.take_present(txn);
@@ -98,11 +99,13 @@ fn references(
     if !settings.enabled {
         return Ok(Vec::new());
     }
+
     let authority = Authority::load(ctx, source.mount_uuid)?;
     let mut all = Vec::new();
     let is_lineage = |name: &str| authority.issuers.iter().any(|issuer| issuer.lineage == name);
     let issuers = settings.allowed_issuers.iter().filter(|name| *name != ALL && !is_lineage(name));
     all.extend(issuers.map(|name| authority.reference(mount, name)));
+
     for name in settings
         .allowed_roles
         .iter()
@@ -119,7 +122,8 @@ fn references(
     Ok(all.into_iter().map(|reference| (format!("{mount}{CONFIG_PATH}"), reference)).collect())
 }
 
-/// Its maker is that of its binding. One without a binding was made with no credential of this cluster.
+/// An account inherits the maker of its binding. Accounts without a binding are not listed, because no
+/// credential of this cluster was used to create them.
 pub const ACCOUNT: CredentialType = CredentialType {
     name: "acme-account",
     issued_at: &[],
@@ -133,7 +137,7 @@ pub const ACCOUNT: CredentialType = CredentialType {
                 }
             })
         },
-        // Clients know it by its URL.
+        // Clients know an account by its URL, which ends in the ID.
         find: |ctx, mount, text, visit| {
             let id = text.rsplit('/').next().unwrap_or_default();
             each(ctx, mount, &ACCOUNTS, &[id], |_, account| visit(of_account(account)))
@@ -215,7 +219,7 @@ fn of_binding(id: String, binding: Binding) -> Credential {
     }
 }
 
-/// By its id, or by the key itself.
+/// Finds a binding by its ID, or by the key itself.
 fn find_binding(ctx: &Context<'_>, mount: &Mount, text: &str, visit: Visit<'_>) -> Result<(), Error> {
     if !text.starts_with(KEY_PREFIX) {
         return each(ctx, mount, &BINDINGS, &[text], |id, binding| visit(of_binding(id, binding)));
@@ -237,7 +241,8 @@ fn end_bindings(
 ) -> Result<(), Error> {
     let mut store = Store { mount_uuid: mount.uuid(), txn: Txn::default() };
     for credential in bindings {
-        // Reading requires it, so that an account which takes it meanwhile is found.
+        // The read makes the transaction require the binding, so that an account which uses it meanwhile is
+        // not missed.
         store.get::<Binding>(ctx, &BINDINGS, &[&credential.id])?;
         store.delete(ctx, &BINDINGS, &[&credential.id]);
     }

@@ -20,7 +20,7 @@ pub const FORBID: &str = "forbid";
 pub const NOT_REQUIRED: &str = "not-required";
 pub const ALWAYS_REQUIRED: &str = "always-required";
 pub const ALL: &str = "*";
-/// Entries of each list.
+/// Maximum number of entries in each list.
 const LISTED_MAX: usize = 256;
 
 #[derive(Clone, Serialize, Deserialize, Request, Response)]
@@ -86,12 +86,12 @@ impl Settings {
         Ok(settings)
     }
 
-    /// The role of the directories whose path names none.
+    /// Returns the role for directories whose path names none, if the settings give one.
     pub fn default_role(&self) -> Option<&str> {
         self.default_directory_policy.strip_prefix("role:")
     }
 
-    /// A role, if ACME may issue by it.
+    /// Loads a role, and fails if ACME may not issue with it.
     pub fn role(&self, ctx: &Context<'_>, store: &mut Store<'_>, name: &str) -> Result<Arc<Role>, Error> {
         let is_allowed = self.allowed_roles.iter().any(|allowed| allowed == ALL || allowed == name);
         let found = Role::load(ctx, store.mount_uuid, name)?.filter(|_| is_allowed).ok_or_else(|| {
@@ -104,7 +104,8 @@ impl Settings {
         Ok(found.value)
     }
 
-    /// An issuer that has renewed itself stands for the one that was allowed.
+    /// Whether `allowed_issuers` names an issuer of this lineage. Comparing lineages keeps an issuer allowed
+    /// after it has renewed itself.
     pub fn allows_issuer(&self, authority: &Authority<'_>, lineage: &str) -> bool {
         self.allowed_issuers.iter().any(|name| {
             name == ALL || name == lineage || authority.issuer(name).is_ok_and(|own| own.lineage == lineage)
@@ -132,6 +133,7 @@ impl Settings {
         let is_mixed =
             |list: &&Vec<String>| list.len() != 1 && (list.is_empty() || list.iter().any(|name| name == ALL));
         let is_policy = [SIGN_VERBATIM, FORBID].contains(&self.default_directory_policy.as_str());
+
         let problem = if lists.any(|list| list.len() > LISTED_MAX) {
             &format!("each list has at most {LISTED_MAX} entries")
         } else if names.iter().any(is_mixed) {
@@ -151,6 +153,8 @@ impl Settings {
         if !problem.is_empty() {
             return Err(Error::invalid(problem));
         }
+
+        // Building a probe validates the resolver and the networks.
         self.probe(ChallengeType::Http, false).map(drop)
     }
 

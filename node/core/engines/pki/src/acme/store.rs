@@ -1,4 +1,5 @@
-//! Reads and writes the server's records. The transaction requires all that was read, or found missing (I7).
+//! Reads and writes the ACME server's records. The transaction requires every record that was read or found
+//! missing (I7).
 
 use conclave_kernel::backend::RecordType;
 use conclave_kernel::{Context, Error, Stored, stored};
@@ -36,7 +37,7 @@ impl Store<'_> {
         Ok(self.load_at(ctx, &self.key(ctx, row, path))?.map(|found| found.value))
     }
 
-    /// `expires_ms`: 0 for never.
+    /// Writes a record that expires at `expires_ms`, or never if that is 0.
     pub fn put(
         &mut self,
         ctx: &mut Context<'_>,

@@ -1,6 +1,7 @@
-//! Validates challenges, as due work of the leader. A driver fetches the proof, and it is judged here.
+//! Validates challenges, as due work of the leader. A driver fetches the proof, and this module checks it.
 //!
-//! No error repeats what a server has answered: a stranger chooses the server, and must not read it through this one.
+//! No error message repeats what the challenged server has sent. Anybody can choose that server, and must not
+//! be able to read its responses through this cluster.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -22,15 +23,15 @@ use crate::records::ENGINE;
 use crate::x509::certificate::Certificate;
 use crate::x509::der::{OCTETS, tlv};
 
-/// The names of its due items begin with this.
+/// The prefix of the names of due items that validate a challenge.
 pub const PREFIX: &str = "acme/";
-/// After each failed attempt but the last: a server may need a moment.
+/// The pauses between failed attempts. The client's server may need a moment to get ready.
 const PAUSES_MS: &[u64] = &[1_000, 2_000, 4_000];
-/// A record needs longer to reach all name servers.
+/// The pauses for DNS challenges. They last longer, because a record needs time to reach all name servers.
 const DNS_PAUSES_MS: &[u64] = &[1_000, 2_000, 4_000, 8_000, 15_000];
-/// An attempt counts as lost after this time, as with its leader.
+/// An attempt without a result counts as lost after this time, for example because its leader has failed.
 const LOST_MS: u64 = ANSWER_MS_MAX + 1_000;
-/// Also those that were lost.
+/// Maximum number of attempts, including the lost ones.
 const ATTEMPTS_MAX: usize = 8;
 const ACME_IDENTIFIER: &[u8] = b"\x2b\x06\x01\x05\x05\x07\x01\x1f";
 
@@ -39,7 +40,7 @@ fn item(store: &Store<'_>, authorization: &Authorization) -> Item {
     Item::Record { engine: ENGINE.to_owned(), mount_uuid: store.mount_uuid.to_owned(), name }
 }
 
-/// Stores the authorization, with its next attempt after a pause.
+/// Stores the authorization, and schedules its next attempt after `pause_ms`, replacing any earlier schedule.
 pub(super) fn schedule(
     ctx: &mut Context<'_>,
     store: &mut Store<'_>,
@@ -56,7 +57,7 @@ pub(super) fn schedule(
     authorization.put(ctx, store)
 }
 
-/// Ends the validation: with a problem document, or as a success.
+/// Ends the validation: as a failure if `error` has a problem document, and otherwise as a success.
 fn finish(
     ctx: &mut Context<'_>,
     mut store: Store<'_>,
@@ -69,6 +70,7 @@ fn finish(
     store.txn.delete(due::key(ctx.barrier, challenge.at_ms, &item));
     (challenge.status, challenge.error, challenge.at_ms, authorization.status) =
         (status, error, ctx.now_ms, status);
+
     if status == Status::Valid {
         let path = [authorization.account.as_str(), &authorization.identifier.text()];
         store.put(ctx, &PROVEN, &path, &authorization.id, authorization.expires_ms)?;
@@ -77,7 +79,7 @@ fn finish(
     Ok(Step::Commit(store.txn))
 }
 
-/// The authorization of a due item, if it still waits for its validation.
+/// Loads the authorization of a due item, if it still waits for its validation.
 fn waiting(ctx: &Context<'_>, store: &mut Store<'_>, name: &str) -> Result<Option<Authorization>, Error> {
     let (account, id) =
         name.strip_prefix(PREFIX).and_then(|rest| rest.split_once('/')).ok_or_else(stored::unknown)?;
@@ -85,6 +87,7 @@ fn waiting(ctx: &Context<'_>, store: &mut Store<'_>, name: &str) -> Result<Optio
     Ok(found.filter(|found| found.status == Status::Pending && found.challenge.is_some()))
 }
 
+/// Returns the URL, DNS name or host at which the proof is expected.
 fn target(authorization: &Authorization, challenge_type: ChallengeType) -> String {
     let Authorization { identifier, token, .. } = authorization;
     let host = identifier.below_wildcard().as_ref().unwrap_or(identifier).text();
@@ -98,6 +101,7 @@ fn target(authorization: &Authorization, challenge_type: ChallengeType) -> Strin
     }
 }
 
+/// Starts the next attempt to validate a challenge.
 pub fn fall_due(ctx: &mut Context<'_>, entry: &Entry, mount_uuid: &str, name: &str) -> Result<Step, Error> {
     let mut store = Store { mount_uuid, txn: Txn::default() };
     let is_due = |found: &Authorization| {
@@ -107,12 +111,14 @@ pub fn fall_due(ctx: &mut Context<'_>, entry: &Entry, mount_uuid: &str, name: &s
         store.txn.delete(entry.key.clone());
         return Ok(Step::Commit(store.txn));
     };
+
     let settings = Settings::load(ctx, &mut store)?;
     let challenge = authorization.challenge.as_mut().ok_or_else(stored::unknown)?;
     if !settings.enabled || challenge.attempts >= ATTEMPTS_MAX {
         let error = SERVER_INTERNAL.document("the validation was interrupted: order again");
         return finish(ctx, store, authorization, Some(error));
     }
+
     challenge.attempts += 1;
     let probe = settings.probe(challenge.challenge_type, challenge.is_of_stranger)?;
     let url = target(&authorization, probe.challenge_type);
@@ -122,10 +128,13 @@ pub fn fall_due(ctx: &mut Context<'_>, entry: &Entry, mount_uuid: &str, name: &s
         headers: Vec::new(),
         task: Task::Challenge(Box::new(probe)),
     };
+
+    // Schedule a retry now, in case the result of this attempt never arrives.
     schedule(ctx, &mut store, &mut authorization, LOST_MS)?;
     Ok(Step::Blocked(store.txn, request.into()))
 }
 
+/// Handles the result of an attempt: finishes the validation, or schedules a retry.
 pub fn on_response(
     ctx: &mut Context<'_>,
     mount_uuid: &str,
@@ -142,6 +151,7 @@ pub fn on_response(
         Err(detail) if challenge.challenge_type == ChallengeType::Dns => Some(DNS.document(detail)),
         Err(detail) => Some(CONNECTION.document(detail)),
     };
+
     let pauses_ms = if challenge.challenge_type == ChallengeType::Dns { DNS_PAUSES_MS } else { PAUSES_MS };
     match pauses_ms.get(challenge.attempts.saturating_sub(1)) {
         Some(pause_ms) if error.is_some() => {
@@ -153,6 +163,7 @@ pub fn on_response(
     }
 }
 
+/// Checks that `response` proves the challenge. The error is the detail for the problem document.
 fn judge(identifier: &Identifier, challenge: &Challenge, response: &ExternalResponse) -> Result<(), String> {
     let expected = challenge.key_authorization.as_bytes();
     let body = response.body.as_slice();
