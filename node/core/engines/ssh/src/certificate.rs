@@ -19,7 +19,7 @@ use crate::records::items;
 use crate::revocation::Issued;
 use crate::role::{self, CaRole, Role};
 
-/// OpenSSH's limit.
+/// OpenSSH's limit for the number of principals in a certificate.
 const PRINCIPALS_MAX: usize = 256;
 const OPTIONS_MAX: usize = 64;
 const TEXT_BYTES_MAX: usize = 4_096;
@@ -46,7 +46,7 @@ fn bounded(given: &Options, field: &str) -> Result<Options, Error> {
     Ok(given.clone())
 }
 
-/// What a role allows one caller.
+/// Checks one caller's request against a role.
 struct Rules<'a> {
     role: &'a CaRole,
     request: &'a Request<'a>,
@@ -55,7 +55,8 @@ struct Rules<'a> {
 }
 
 impl Rules<'_> {
-    /// A list of the role. It is split before it is filled in, so a value cannot add an item unless the role allows that.
+    /// Splits a comma-separated list, and fills in its templates if `is_template` is set. A filled value
+    /// cannot add items or wildcards unless the role allows that.
     fn list(&self, list: &str, is_template: bool) -> BTreeSet<String> {
         let CaRole {
             allow_commas_in_identity_templates: commas,
@@ -89,12 +90,15 @@ impl Rules<'_> {
                 (self.list(&role.default_user, role.default_user_template), !role.default_user.is_empty())
             }
         };
-        // To older servers, a certificate without principals is that of everybody. A template without its value must not lead there.
+
+        // Older servers accept a certificate without principals for every user. Even if the role allows such
+        // certificates, a template whose value is missing must not produce one.
         if wanted.is_empty() && (has_source || !role.allow_empty_principals) {
             return Err(Error::invalid(
                 "refusing to issue unsafe, globally-valid certificate with no principals specified; set valid_principals or default_user",
             ));
         }
+
         let (list, is_template) = if is_host {
             (&role.allowed_domains, role.allowed_domains_template)
         } else {
@@ -115,6 +119,7 @@ impl Rules<'_> {
             }
             false => allowed.contains(name),
         };
+
         if wanted.len() > PRINCIPALS_MAX || !wanted.iter().all(is_allowed) {
             return Err(Error::invalid(format!(
                 "valid_principals has a name that the role does not allow, or more than {PRINCIPALS_MAX}"
@@ -123,7 +128,8 @@ impl Rules<'_> {
         Ok(wanted)
     }
 
-    /// Options restrict a certificate, so a request can add to those of the role, and replace only those that it allows by name.
+    /// Returns the certificate's critical options. Options restrict a certificate, so a request can add to
+    /// the role's defaults, but can replace only those that the role allows by name.
     fn critical_options(&self) -> Result<Options, Error> {
         let mut options = self.role.default_critical_options.clone();
         let allowed = &self.role.allowed_critical_options;
@@ -141,6 +147,7 @@ impl Rules<'_> {
         Ok(options)
     }
 
+    /// Returns the requested extensions, or the role's defaults if the request has none.
     fn extensions(&self, warnings: &mut Vec<String>) -> Result<Options, Error> {
         let role = self.role;
         let given = bounded(&self.given.extensions, "extensions")?;
@@ -152,6 +159,7 @@ impl Rules<'_> {
         if !given.is_empty() || !role.default_extensions_template {
             return Ok(if given.is_empty() { role.default_extensions.clone() } else { given });
         }
+
         let fill = |(name, value): (&String, &String)| {
             Some((name.clone(), template::fill(value, &self.subject, |_| true)?))
         };
@@ -174,7 +182,8 @@ impl Rules<'_> {
         }
     }
 
-    /// `None`: it follows from the key.
+    /// Returns the key ID that the request chooses, or `None` if the ID is to be built from the role's
+    /// format.
     fn given_key_id(&self) -> Result<Option<String>, Error> {
         match self.given.key_id.clone() {
             id if id.is_empty() => Ok(None),
@@ -199,7 +208,8 @@ impl Rules<'_> {
         };
         let hash =
             hex::encode(HashAlgorithm::Sha2_256.digest(&key.to_bytes().map_err(|_| stored::unknown())?));
-        // The name comes last, since callers can choose it.
+
+        // Substitute the display name last, because callers can choose it, and it could contain placeholders.
         Ok(format
             .replace("{{public_key_hash}}", &hash)
             .replace("{{role_name}}", self.request.param("role"))
@@ -222,7 +232,9 @@ impl Rules<'_> {
                 ));
             }
         };
-        // The name of an algorithm has the size in it, except that of RSA.
+
+        // The role lists a family with its sizes, or the exact name of an algorithm. Such a name implies the
+        // size, except for RSA.
         let fits = |(name, lengths): (&String, &Vec<i64>)| match names.contains(&name.as_str()) {
             true => bits == 0 || lengths.contains(&bits),
             false => name == key.algorithm().as_str(),
@@ -268,6 +280,7 @@ impl<'a> Draft<'a> {
         };
         let rules =
             Rules { role, request, given, subject: entity.map(|entity| entity.subject).unwrap_or_default() };
+
         let mut warnings = Vec::new();
         let cert_type = rules.cert_type()?;
         Ok(Self {
@@ -291,11 +304,13 @@ impl<'a> Draft<'a> {
         let mut nonce = vec![0; 32];
         let now_s = ctx.agreed_ms / 1_000;
         ctx.rng.fill_bytes(&mut nonce);
+
         let from_s = now_s.saturating_sub(self.rules.role.not_before_duration);
         let until_s = now_s.saturating_add(self.ttl_s);
         let mut content = Builder::new(nonce, key.key_data().clone(), from_s, until_s)?;
         // A KRL cannot name the serial number 0.
         content.serial(ctx.rng.next_u64().max(1))?.cert_type(self.cert_type)?.key_id(key_id)?;
+
         if self.principals.is_empty() {
             content.all_principals_valid()?;
         }
@@ -326,7 +341,9 @@ impl<'a> Draft<'a> {
             HashAlg::Sha256
         };
         let certificate = issuer.key.certify(ctx, content, hash)?;
-        // A host's certificate must not end with the person who has set the host up.
+
+        // A host's certificate has no holder, because it must not be revoked along with the person who set
+        // the host up.
         let holder =
             if self.cert_type == CertType::User { self.rules.request.requester.entity_id } else { "" };
         Issued::of(
@@ -336,6 +353,7 @@ impl<'a> Draft<'a> {
             self.rules.request.requester.maker(),
         )?
         .put(ctx, &mut txn, mount.uuid())?;
+
         let data = SshSignedKey {
             serial_number: format!("{:x}", certificate.serial()),
             signed_key: certificate.to_openssh().map_err(|_| stored::unknown())? + "\n",
@@ -365,7 +383,7 @@ pub fn sign(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
     draft.sign(ctx, txn, (mount, issuer), &key, None).map(PlanOutcome::Ready)
 }
 
-/// Also generates the key.
+/// Like `sign`, but also generates the key.
 pub fn issue(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
     let (issuers, mut txn) = issuer::load(ctx, mount)?;
     let role = role::of_request(ctx, &mut txn, mount, request)?;
@@ -373,6 +391,7 @@ pub fn issue(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     let given = IssueRequest::parse(request.body)?;
     let draft = Draft::of(ctx, mount, request, &given.certificate, role)?;
     let issuer = issuers.find(&role.issuer_ref)?;
+
     let private_key_type =
         Some(given.key.key_type.get()?).filter(|name| !name.is_empty()).unwrap_or_else(|| "rsa".to_owned());
     key::with_new(ctx, request, &given.key, |ctx, key| {

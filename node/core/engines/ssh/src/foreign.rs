@@ -1,4 +1,4 @@
-//! The authorities of another server, under their IDs.
+//! Imports the issuers of another server, under their original IDs.
 
 use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::{Context, Error, Mount, Reply};
@@ -34,7 +34,8 @@ fn issuer(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Val
         if issuers.twin_of(&new).is_none() && issuers.check_name(id, "").is_err() {
             return Err(Error::invalid("its ID is malformed, or another issuer has it here"));
         }
-        // The deletion has cleared the default, and the item that names it may count as unchanged.
+        // If a deleted issuer is imported again as the only one, make it the default here. The deletion has
+        // cleared the default, and the import item that sets it may count as unchanged.
         if issuers.deleted.remove(id) && issuers.all.is_empty() {
             id.clone_into(&mut issuers.default);
         }
@@ -48,7 +49,9 @@ fn issuer(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Val
     Ok(plan?.txn)
 }
 
-/// All names at once, by ID: two issuers may have swapped theirs. A default that was made here stays.
+/// Sets the names of all imported issuers, which `body` lists by ID. They are set at once, because two
+/// issuers may have swapped names. Also sets the default issuer, unless the present default was made in this
+/// cluster.
 fn names(ctx: &mut Context<'_>, mount: &Mount, _: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
     let plan = change(ctx, mount, "issuers", |issuers| {
         for issuer in &mut issuers.all {
@@ -56,11 +59,13 @@ fn names(ctx: &mut Context<'_>, mount: &Mount, _: &str, body: &Map<String, Value
                 issuer.name = name;
             }
         }
+
         let default = DefaultIssuer::parse(body)?.default;
         let is_own = !issuers.default.is_empty() && !body.contains_key(&issuers.default);
         if !is_own && issuers.all.iter().any(|issuer| issuer.id == default) {
             issuers.default = default;
         }
+
         issuers.all.iter().try_for_each(|issuer| issuers.check_name(&issuer.name, &issuer.id))?;
         Ok(Reply::no_content())
     });

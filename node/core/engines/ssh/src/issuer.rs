@@ -1,4 +1,5 @@
-//! The authorities of a mount: `config/ca`, `config/issuers`, `issuers` and `issuer/`. They are one record.
+//! The issuers (CAs) of a mount: `config/ca`, `config/issuers`, `issuers` and `issuer/`. All issuers are
+//! stored in one record.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -62,10 +63,11 @@ pub struct IssuerInfo {
 pub struct Issuer {
     pub id: String,
     pub name: String,
-    /// A line for `TrustedUserCAKeys`.
+    /// The public key, as a line for `TrustedUserCAKeys`.
     pub public_key: String,
     pub key: PrivateKey,
-    /// Its deletion is recorded, which earlier releases did not do. So its mere absence is an exact restore's doing.
+    /// Whether deleting this issuer leaves an entry in `Issuers::deleted`, which earlier releases did not
+    /// write. If such an issuer is absent without an entry, an exact restore has removed it.
     #[serde(default)]
     pub is_deletion_recorded: bool,
 }
@@ -88,15 +90,15 @@ impl Issuer {
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Issuers {
     pub all: Vec<Issuer>,
-    /// An id; empty: there is none.
+    /// The ID of the default issuer, or empty if there is none.
     pub default: String,
-    /// The ids of deleted issuers, for restores.
+    /// The IDs of deleted issuers, so that a restore does not bring them back.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub deleted: BTreeSet<String>,
 }
 
 impl Issuers {
-    /// By id, by name, or the default.
+    /// Finds an issuer by ID or name. An empty reference or `default` means the default issuer.
     pub fn find(&self, reference: &str) -> Result<&Issuer, Error> {
         let by_id = |id: &str| self.all.iter().find(|issuer| issuer.id == id);
         match reference {
@@ -109,12 +111,13 @@ impl Issuers {
         }
     }
 
-    /// Its issuer with the same key as one of an earlier or later state.
+    /// Returns the issuer that has the same key as `other`, which may come from an earlier or later state.
     pub fn twin_of(&self, other: &Issuer) -> Option<&Issuer> {
         self.all.iter().find(|issuer| issuer.public_key == other.public_key)
     }
 
-    /// Adds an issuer of an earlier or later state, and returns whether it was missing. It takes neither a name nor the default from another.
+    /// Adds an issuer from an earlier or later state, and returns whether it was missing. It gets its name
+    /// and its place as the default only if no other issuer has them.
     pub fn insert(&mut self, mut issuer: Issuer, is_default: bool) -> bool {
         let known = self.twin_of(&issuer).map(|twin| twin.id.clone());
         if is_default && self.find(DEFAULT).is_err() {
@@ -127,7 +130,7 @@ impl Issuers {
         known.is_none()
     }
 
-    /// Returns the issuer that has its key now.
+    /// Adds `new` unless an issuer already has its key. Returns the issuer that has the key afterwards.
     pub fn add(&mut self, new: Issuer) -> Result<Issuer, Error> {
         if let Some(known) = self.twin_of(&new) {
             return Ok(known.clone());
@@ -150,7 +153,7 @@ impl Issuers {
     }
 }
 
-/// The issuers, and a transaction that requires them.
+/// Returns the mount's issuers, and a transaction that requires them to be unchanged.
 pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<(Arc<Issuers>, Txn), Error> {
     let key = ISSUER_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     let mut txn = mount.guarded_txn(ctx);
@@ -161,7 +164,7 @@ pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<(Arc<Issuers>, Txn), Err
     Ok((issuers, txn))
 }
 
-/// Plans a change, which `edit` makes and answers.
+/// Plans a change of the issuers. `edit` makes the change and returns the response.
 pub fn change(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -177,7 +180,8 @@ pub fn change(
     Ok(Plan { txn, reply })
 }
 
-/// Generates or imports a key. That of `config/ca` becomes the default.
+/// Creates an issuer by generating or importing a key. An issuer created at `config/ca` always becomes the
+/// default.
 pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
     let given = CreateRequest::parse(request.body)?;
     let name = match request.param("issuer_name") {
@@ -186,6 +190,7 @@ pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     };
     let is_default = request.pattern == "config/ca" || given.set_default.get()?;
     load(ctx, mount)?.0.check_name(&name, "")?;
+
     let add = |ctx: &mut Context<'_>, key: PrivateKey| {
         let id = new_uuid(ctx);
         let new = Issuer::new(ctx, id, name, key)?;
@@ -197,6 +202,7 @@ pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
             Ok(Reply::of(&issuer.described()))
         })
     };
+
     match (given.generate_signing_key, given.private_key.is_empty(), given.public_key.is_empty()) {
         (None | Some(true), true, true) => key::with_new(ctx, request, &given.key, add),
         (None | Some(false), false, false) => {
@@ -265,7 +271,7 @@ pub fn set_default(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) 
     })
 }
 
-/// `config/ca` deletes all of them.
+/// Deletes the issuer that the path names. At `config/ca`, deletes all issuers.
 pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     change(ctx, mount, request.path, |issuers| {
         let id =
@@ -275,6 +281,7 @@ pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
         if issuers.default.is_empty() || issuers.find(DEFAULT).is_ok() {
             return Ok(Reply::no_content());
         }
+
         issuers.default.clear();
         let warning =
             "The default issuer is deleted: roles without another cannot sign until there is a new one.";

@@ -1,4 +1,5 @@
-//! Private keys, between the engine's form and OpenSSH's. `ssh-key` has the formats; `conclave-keys` signs and verifies.
+//! Converts keys between the engine's form and OpenSSH's, and signs with them. `ssh-key` provides the
+//! formats, and `conclave-keys` signs and verifies.
 
 use std::cell::RefCell;
 use std::sync::{Arc, OnceLock};
@@ -31,7 +32,7 @@ pub struct NewKey {
     pub key_bits: Deferred<i64>,
 }
 
-/// A public key as `authorized_keys` has it, or in base64 alone.
+/// Parses a public key, given as a line of `authorized_keys` or as its base64 part alone.
 pub fn parse_public(text: &str) -> Result<PublicKey, Error> {
     let text = Some(text.trim_start_matches('\u{feff}').trim())
         .filter(|text| text.len() <= PUBLIC_BYTES_MAX)
@@ -45,7 +46,8 @@ pub fn parse_public(text: &str) -> Result<PublicKey, Error> {
     })
 }
 
-/// With its length in front, as SSH writes all that varies in length.
+/// Encodes an SSH `string`: the bytes, preceded by their length. SSH encodes all data of variable length like
+/// this.
 pub fn string(bytes: &[u8]) -> Vec<u8> {
     [&(bytes.len() as u32).to_be_bytes(), bytes].concat()
 }
@@ -57,7 +59,7 @@ fn mpint(digits: &[u8]) -> Vec<u8> {
     )
 }
 
-/// The digits of the `mpint` that `bytes` begin with, and the rest.
+/// Parses the `mpint` at the start of `bytes`. Returns its magnitude and the remaining bytes.
 fn split_mpint(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = bytes.split_first_chunk()?;
     let (digits, rest) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
@@ -85,6 +87,7 @@ pub fn with_new(
             ));
         }
     };
+
     match Material::generate_apart(ctx, request.results, key_type)? {
         Ok(material) => {
             then(ctx, PrivateKey { key_type, material, prepared: Arc::default() }).map(PlanOutcome::Ready)
@@ -97,13 +100,14 @@ pub fn with_new(
 pub struct PrivateKey {
     key_type: KeyType,
     material: Material,
-    /// Lasts as long as the record that has the key is cached.
+    /// The key in the form that signs. It is prepared on first use, and lives as long as the key's record is
+    /// cached.
     #[serde(skip)]
     prepared: Arc<OnceLock<PreparedKey>>,
 }
 
 impl PrivateKey {
-    /// From OpenSSH's format, or from PEM.
+    /// Parses an unencrypted key in OpenSSH's format or in PEM.
     pub fn parse(ctx: &Context<'_>, text: &str) -> Result<Self, Error> {
         ctx.view.spend(KeyType::Rsa4096.steps())?;
         let refuse = || {
@@ -113,6 +117,9 @@ impl PrivateKey {
         };
         let key_of =
             |key_type: KeyType, material: Material| Self { key_type, material, prepared: Arc::default() };
+
+        // OpenSSH's Ed25519 and ECDSA keys convert directly. Its RSA keys, and all keys in PEM, go through
+        // DER.
         let der = match ssh_key::PrivateKey::from_openssh(text.trim_start_matches('\u{feff}').trim())
             .as_ref()
             .map(ssh_key::PrivateKey::key_data)
@@ -137,6 +144,7 @@ impl PrivateKey {
             }
             _ => pem::private_key(text).ok_or_else(refuse)?,
         };
+
         let mut types = KeyType::ALL.into_iter().filter(|key_type| key_type.signs());
         types
             .find_map(|key_type| Some(key_of(key_type, Material::imported(key_type, &der)?)))
@@ -153,11 +161,12 @@ impl PrivateKey {
         Ok(PublicKey::new(data.map_err(|_| stored::unknown())?, ""))
     }
 
-    /// In OpenSSH's format.
+    /// Encodes the private key in OpenSSH's format.
     pub fn export(&self) -> Result<Zeroizing<String>, Error> {
         fn sized<const BYTES: usize>(secret: &[u8]) -> Result<[u8; BYTES], Error> {
             secret.try_into().map_err(|_| stored::unknown())
         }
+
         let secret = self.material.secret();
         let pair = match *self.public()?.key_data() {
             KeyData::Ecdsa(EcdsaPublicKey::NistP256(public)) => {
@@ -178,12 +187,13 @@ impl PrivateKey {
             }),
             _ => return Err(stored::unknown()),
         };
+
         ssh_key::PrivateKey::new(pair, "")
             .and_then(|key| key.to_openssh(LineEnding::LF))
             .map_err(|_| stored::unknown())
     }
 
-    /// `rsa_hash` counts only for an RSA key.
+    /// Signs `content` as a certificate. `rsa_hash` matters only for an RSA key.
     pub fn certify(
         &self,
         ctx: &mut Context<'_>,
@@ -198,11 +208,13 @@ impl PrivateKey {
                 self.prepared.get_or_init(|| prepared)
             }
         };
+
         let public = self.public()?.key_data().clone();
         let family = self.key_type.family();
         let (algorithm, scheme) = self.algorithm(&public, rsa_hash);
         let sign = |message: &[u8]| {
             let bytes = prepared.sign(scheme, message, ctx.rng).ok()?;
+            // SSH encodes the two halves of an ECDSA signature, `r` and `s`, as one `mpint` each.
             let bytes = if family == Family::Ec {
                 bytes.chunks(bytes.len() / 2).flat_map(mpint).collect()
             } else {
@@ -210,6 +222,7 @@ impl PrivateKey {
             };
             Signature::new(algorithm.clone(), bytes).ok()
         };
+
         content
             .sign(&Signer { public, sign: RefCell::new(sign) })
             .map_err(|_| Error::Corrupt("an issuer's key does not sign".to_owned()))
@@ -226,6 +239,7 @@ impl PrivateKey {
             [HashAlg::Sha256, HashAlg::Sha512].map(|hash| self.algorithm(certificate.signature_key(), hash));
         let (_, scheme) =
             algorithms.into_iter().find(|(algorithm, _)| *algorithm == signature.algorithm())?;
+
         // The signature is the last field, and covers all others.
         let whole = certificate.to_bytes().ok()?;
         let signed = whole.strip_suffix(&string(&Vec::try_from(signature.clone()).ok()?)[..])?;
@@ -235,13 +249,14 @@ impl PrivateKey {
         } else {
             signature.as_bytes().to_vec()
         };
+
         PreparedKey::of_public(self.key_type, self.material.public())
             .ok()?
             .verify(scheme, signed, &bytes)
             .ok()?
     }
 
-    /// SSH's name for this key's signatures, and how they are made (RFC 5656 and 8332).
+    /// Returns SSH's name for this key's signatures, and the scheme that makes them (RFC 5656 and 8332).
     fn algorithm(&self, public: &KeyData, rsa_hash: HashAlg) -> (Algorithm, Scheme) {
         let is_rsa = self.key_type.family() == Family::Rsa;
         let hash = match self.key_type {
@@ -255,7 +270,7 @@ impl PrivateKey {
     }
 }
 
-/// What `ssh-key` asks of a key that signs.
+/// Adapts a signing closure to the traits that `ssh-key` requires of a signing key.
 struct Signer<F> {
     public: KeyData,
     sign: RefCell<F>,

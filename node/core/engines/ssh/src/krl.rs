@@ -25,7 +25,8 @@ const SERIAL_LIST: u8 = 0x20;
 #[derive(Serialize, Deserialize)]
 pub struct Entry {
     pub serial: u64,
-    /// The public key of its issuer. Hosts may trust it for longer than the mount has it.
+    /// The public key of the certificate's issuer. It is stored here because hosts may still trust the key
+    /// after the mount has deleted it.
     #[serde(with = "hex")]
     pub authority: Vec<u8>,
     /// Unix milliseconds.
@@ -40,7 +41,8 @@ pub struct Trust {
     krl: String,
 }
 
-/// Must be in each transaction that adds an entry. It requires nothing, so revocations do not conflict.
+/// Gives the KRL a new version, and announces the change. Each transaction that adds an entry must call this.
+/// It requires no record, so revocations do not conflict.
 pub fn note_change(ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str) -> Result<(), Error> {
     let key = KRL_RECORDS.key(ctx.barrier, mount_uuid, &[]);
     let now_ms = ctx.now_ms;
@@ -48,7 +50,7 @@ pub fn note_change(ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str) -> Re
     records::announce(ctx, txn, mount_uuid, "ssh/revoke", "revoke")
 }
 
-/// Its version is the time of its last change.
+/// Encodes the KRL. Its version is `changed_ms`, the time of its last change.
 fn encode(ctx: &Context<'_>, mount_uuid: &str, changed_ms: u64) -> Result<Vec<u8>, Error> {
     let mut serials = BTreeMap::<Vec<u8>, BTreeSet<u64>>::new();
     scan(ctx.view, &REVOCATION_RECORDS.key(ctx.barrier, mount_uuid, &[]), None, |key, record| {
@@ -59,7 +61,9 @@ fn encode(ctx: &Context<'_>, mount_uuid: &str, changed_ms: u64) -> Result<Vec<u8
         }
         Ok(ControlFlow::Continue(()))
     })?;
-    // No flags, nothing reserved, no comment.
+
+    // The header ends in zeros: no flags, an empty reserved string and an empty comment. One section per
+    // issuer follows.
     let mut krl = [MAGIC, &changed_ms.to_be_bytes(), &(changed_ms / 1_000).to_be_bytes(), &[0; 16]].concat();
     for (authority, serials) in serials {
         let list: Vec<u8> = serials.into_iter().flat_map(u64::to_be_bytes).collect();
@@ -69,11 +73,12 @@ fn encode(ctx: &Context<'_>, mount_uuid: &str, changed_ms: u64) -> Result<Vec<u8
     Ok(krl)
 }
 
-/// Anybody may ask for it, so it is put together once for each change.
+/// Returns the encoded KRL. Anybody may request it, so it is cached, and encoded only once for each change.
 fn current(ctx: &Context<'_>, mount_uuid: &str) -> Result<Vec<u8>, Error> {
     let key = KRL_RECORDS.key(ctx.barrier, mount_uuid, &[]);
     let cached = ctx.view.opened(&key, &mut || {
-        // By a cursor, as the entries are: on a view that is not consistent, they must not be older than this revision.
+        // Read the version through a cursor, as the entries are read. Otherwise, on a view that is not
+        // consistent, the entries could be older than the revision under which they are cached.
         let Some((_, record)) = ctx.view.cursor_below(&key).seek(&key)?.filter(|(found, _)| *found == key)
         else {
             return Ok(None);
@@ -82,13 +87,15 @@ fn current(ctx: &Context<'_>, mount_uuid: &str) -> Result<Vec<u8>, Error> {
             .map_err(|_| stored::unknown())?;
         Ok(Some((record.revision, Arc::new(encode(ctx, mount_uuid, changed_ms)?) as _)))
     })?;
+
     let Some((_, cached)) = cached else { return encode(ctx, mount_uuid, 0) };
     let krl: &Vec<u8> = cached.downcast_ref().ok_or_else(stored::unknown)?;
     ctx.view.spend(krl.len() / 1_024)?;
     Ok(krl.clone())
 }
 
-/// `krl` is the file. `trust` has it in base64, with the keys of all issuers: all that a host needs, for the agent's templates.
+/// Handles `krl`, which responds with the file, and `trust`, which responds with the file in base64 and the
+/// keys of all issuers. `trust` gives the agent's templates everything that a host needs.
 pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let krl = current(ctx, mount.uuid())?;
     if request.pattern == KRL {

@@ -61,7 +61,8 @@ const ZERO_ADDRESS_RECORDS: RecordType = RecordType::engine(
     "SSH roles for any address",
     Class::Configuration(&record_types::UNBOUND_ROLES, Merge::Backup),
 );
-/// Without its record a certificate would still be valid, and offboarding would miss it.
+/// A restore keeps the certificates of both states. A certificate that lost its record would still be valid,
+/// and offboarding would miss it.
 const CERTIFICATE_RECORDS: RecordType =
     RecordType::engine(&["certs"], "SSH certificates", Class::Credential(None, Merge::Union));
 const HOLDER_RECORDS: RecordType =
@@ -121,7 +122,7 @@ impl Leases for Ssh {
         otp::revoke(txn, lease)
     }
 
-    /// A backup has no passwords.
+    /// Does nothing, because a backup contains no one-time passwords.
     fn keep_for_revocation(
         &self,
         _: &mut Context<'_>,

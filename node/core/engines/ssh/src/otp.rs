@@ -1,4 +1,4 @@
-//! One-time passwords, which a helper on the host has verified here.
+//! One-time passwords. A helper on the SSH host sends each password here to have it verified.
 
 use std::net::IpAddr;
 
@@ -27,7 +27,7 @@ pub const PASSWORD: CredentialType = CredentialType {
     tracking: Tracking::Leased,
 };
 
-/// What a password is for.
+/// The login that a password allows.
 #[derive(Serialize, Deserialize)]
 struct Grant {
     username: String,
@@ -68,12 +68,12 @@ pub struct RoleNames {
     roles: Option<Vec<String>>,
 }
 
-/// The password is only in the record's key, as a keyed hash.
+/// Returns the key of a password's record. The password is stored only in this key, as a keyed hash.
 fn record_key(ctx: &Context<'_>, mount: &Mount, password: &str) -> Vec<u8> {
     ctx.barrier.key(Kind::EngineMoment, [mount.uuid(), OTP, password])
 }
 
-/// The roles that are for any address, which `txn` then requires.
+/// Returns the names of the roles that are valid for any address, and makes `txn` require that list.
 fn unbound_roles(ctx: &Context<'_>, txn: &mut Txn, mount: &Mount) -> Result<Vec<String>, Error> {
     let key = ZERO_ADDRESS_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     let (revision, names) = stored::load(ctx.view, ctx.barrier, &key, 0)?
@@ -123,7 +123,8 @@ pub fn delete_zero_address(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>
     put_unbound_roles(ctx, txn, mount, &[])
 }
 
-/// A later role of the same name must not inherit all addresses.
+/// Deletes a role of either type, and removes it from the roles for any address, so that a later role of the
+/// same name does not inherit that right.
 pub fn delete_role(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let name = request.param("role");
     let mut txn = mount.guarded_txn(ctx);
@@ -170,6 +171,7 @@ pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     let Role::Otp(role) = &*role else {
         return Err(Error::invalid("this role is for certificates: use sign or issue"));
     };
+
     let username =
         Some(given.username).filter(|name| !name.is_empty()).unwrap_or_else(|| role.default_user.clone());
     if username != role.default_user
@@ -183,6 +185,8 @@ pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     if !covers(role, ip) && !unbound_roles(ctx, &mut txn, mount)?.contains(&role_name) {
         return Err(Error::invalid("Error validating IP: IP does not belong to role"));
     }
+
+    // The lease holds the record's key, so that revoking the lease can delete the password.
     let password = Zeroizing::new(new_uuid(ctx));
     let key = record_key(ctx, mount, &password);
     let new = NewSecret {
@@ -194,6 +198,7 @@ pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
         data: hex::encode(&key).into(),
     };
     let lease = secret::grant(ctx, &mut txn, mount, &request.requester, new)?;
+
     let reply = Reply::of(&SshOtp {
         key: password,
         key_type: OTP.to_owned(),
@@ -206,12 +211,13 @@ pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     Ok(Plan { txn, reply: Reply { lease, ..reply } })
 }
 
-/// It needs no token. A wrong password writes nothing.
+/// Verifies a password and uses it up. The request needs no token, and a wrong password writes nothing.
 pub fn verify(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let password = VerifyRequest::parse(request.body)?.otp;
     if password.as_str() == "verify-echo-request" {
         return Ok(Reply::of(&Echo { message: "verify-echo-response".to_owned() }).into());
     }
+
     let key = record_key(ctx, mount, &password);
     let mut txn = mount.guarded_txn(ctx);
     let found = stored::load::<Grant>(ctx.view, ctx.barrier, &key, ctx.now_ms)?
@@ -219,6 +225,7 @@ pub fn verify(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
         .ok_or_else(|| Error::invalid("OTP not found"))?;
     txn.require(key.clone(), found.revision);
     txn.delete(key);
+
     let Grant { username, ip, role_name } = found.value;
     Ok(Plan { txn, reply: Reply::of(&VerifiedOtp { username, ip: ip.to_string(), role_name }) })
 }

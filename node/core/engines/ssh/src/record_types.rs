@@ -69,6 +69,7 @@ fn put_back_issuer(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBa
     let id = issuer.id.clone();
     let is_new = issuers.insert(issuer, was_default);
     let mut back = earlier.put(ctx, &issuers)?;
+
     if is_new {
         back.warnings.push(format!(
             "Hosts that follow this mount trust the issuer {id} again, and all that it has signed."
@@ -79,6 +80,7 @@ fn put_back_issuer(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBa
             "Another issuer stays the default. To change that, write default={id} to config/issuers."
         ));
     }
+
     back.also_writes.push("issuers/import".to_owned());
     records::announce(ctx, &mut back.txn, earlier.mount()?.uuid(), "ssh/issuers-write", earlier.path)?;
     Ok(back)
@@ -96,7 +98,8 @@ pub fn role_references(
     Ok(vec![(format!("{}roles/{}", mount.path(), source.name()), issuer)])
 }
 
-/// Deleting is the only way to withdraw an issuer, and hosts trust all that the mount has. So a deleted one stays so.
+/// Merges the issuers in a restore. A deleted issuer stays deleted, because hosts trust all issuers of the
+/// mount, and deleting is the only way to withdraw one.
 pub fn merge_issuers(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -108,6 +111,8 @@ pub fn merge_issuers(
     let mut issuers = difference.load_restored::<Issuers>(ctx)?.map(|found| found.value).unwrap_or_default();
     let mount = difference.mount.map_or("", Mount::path);
     let is_present_newer = difference.is_present_newer;
+
+    // Remove the backup's issuers that were deleted since.
     issuers.deleted.extend(present.deleted.iter().cloned());
     let is_deleted = |issuer: &Issuer| {
         present.twin_of(issuer).is_none()
@@ -121,6 +126,8 @@ pub fn merge_issuers(
     if issuers.find(DEFAULT).is_err() {
         issuers.default.clear();
     }
+
+    // Keep the issuers that the backup lacks.
     for issuer in &present.all {
         if issuers.insert(issuer.clone(), issuer.id == present.default) {
             difference.count(Outcome::Kept, AUTHORITIES, 1);
@@ -133,7 +140,8 @@ pub fn merge_issuers(
     difference.put(ctx, txn, &issuers)
 }
 
-/// A job that was finished must not run again, since it would revoke later certificates.
+/// Merges a job that revokes all certificates of an entity. A finished job must not come back, because it
+/// would revoke certificates that were issued later.
 pub fn merge_job(_: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
     if difference.present.is_some() || difference.has_ended() {
         difference.take_present(txn);
@@ -141,7 +149,7 @@ pub fn merge_job(_: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference
     Ok(())
 }
 
-/// Its version never goes back.
+/// Sets the KRL's version to the present time in a restore, so that the version never goes back.
 pub fn merge_krl(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
     let now_ms = ctx.now_ms;
     difference.put(ctx, txn, &now_ms)

@@ -1,4 +1,4 @@
-//! What all handlers share.
+//! Helpers that all handlers share.
 
 use conclave_kernel::event::Announcement;
 use conclave_kernel::{Context, Error};
@@ -6,12 +6,12 @@ use conclave_proto::log::Txn;
 
 pub const ENGINE: &str = "ssh";
 
-/// The items of a list with commas.
+/// Splits a comma-separated list into its trimmed, non-empty items.
 pub fn items(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
-/// Tells those who watch `trust` that it has changed.
+/// Adds an event that tells the watchers of the path `trust` that its content has changed.
 pub fn announce(
     ctx: &mut Context<'_>,
     txn: &mut Txn,

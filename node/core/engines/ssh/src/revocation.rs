@@ -1,4 +1,4 @@
-//! The certificates that are still valid, and their revocation: one by one, or all that a person has.
+//! The records of issued certificates, and their revocation: one by one, or all certificates of an entity.
 
 use std::ops::ControlFlow;
 
@@ -18,9 +18,9 @@ use crate::krl::{self, Entry, REVOKED};
 use crate::{CERTIFICATE_RECORDS, HOLDER_RECORDS, LEAVER_RECORDS, REVOCATION_RECORDS, issuer};
 
 pub const LEAVERS: &str = "leavers";
-/// Records are kept for so long after a certificate's end, for hosts whose clocks are behind.
+/// How long records are kept after their certificate expires, for hosts whose clocks are behind.
 const BUFFER_S: u64 = 86_400;
-/// Records that one transaction revokes.
+/// Maximum number of certificates that one background transaction revokes.
 const BATCH: usize = if cfg!(test) { 4 } else { 512 };
 const SIGNED_BYTES_MAX: usize = 64 * 1024;
 
@@ -55,6 +55,7 @@ pub struct CertificateDetails {
     revocation_time: u64,
 }
 
+/// The stored record of a certificate.
 #[derive(Serialize, Deserialize)]
 pub struct Issued {
     serial: u64,
@@ -65,11 +66,11 @@ pub struct Issued {
     key_id: String,
     principals: Vec<String>,
     role: String,
-    /// Empty: it ends with nobody.
+    /// The holder, whose offboarding revokes the certificate. Empty if there is none.
     entity_id: String,
     #[serde(default, skip_serializing_if = "Maker::is_unknown")]
     maker: Maker,
-    /// Unix seconds; 0: an earlier release has signed it.
+    /// The start of the validity in Unix seconds, or 0 if an earlier release signed the certificate.
     #[serde(default)]
     valid_after_s: u64,
 }
@@ -97,7 +98,8 @@ impl Issued {
 
     fn expiry_ms(&self, ctx: &Context<'_>) -> u64 {
         let left_s = self.valid_before_s.saturating_sub(ctx.confirmed_ms() / 1_000);
-        // A certificate from elsewhere may never end.
+        // A certificate from elsewhere may be valid forever. The sum then overflows, and the record never
+        // expires.
         left_s
             .checked_add(BUFFER_S)
             .and_then(|kept_s| kept_s.checked_mul(1_000)?.checked_add(ctx.now_ms))
@@ -119,7 +121,8 @@ impl Issued {
         }
     }
 
-    /// By its serial number in hex, as the API has it, or in decimal, as sshd logs it. They are random, so no text names two.
+    /// Finds a certificate by its serial number: in hex as in the API, or in decimal as sshd logs it. Serial
+    /// numbers are random, so in practice the two readings of one text never both match.
     fn find(ctx: &Context<'_>, mount_uuid: &str, serial: &str) -> Result<Option<Self>, Error> {
         let digits = serial.trim();
         for serial in
@@ -133,7 +136,8 @@ impl Issued {
         Ok(None)
     }
 
-    /// Other authorities count their serial numbers, so two may have the same.
+    /// Returns the key of the revocation's record. It includes the issuer, because other CAs number their
+    /// certificates sequentially, so two issuers may have used the same serial number.
     fn revocation_key(&self, ctx: &Context<'_>, mount_uuid: &str) -> Vec<u8> {
         REVOCATION_RECORDS.key(
             ctx.barrier,
@@ -148,7 +152,8 @@ impl Issued {
         Ok(found.map(|found| found.value.revoked_ms))
     }
 
-    /// Returns the time of its first revocation. The caller notes the change of the KRL.
+    /// Revokes the certificate, and returns when it was first revoked. The caller must call
+    /// `krl::note_change`.
     fn revoke(&self, ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str) -> Result<u64, Error> {
         let revoked_ms = self.revoked_ms(ctx, mount_uuid)?.unwrap_or(ctx.agreed_ms);
         let key = self.revocation_key(ctx, mount_uuid);
@@ -190,7 +195,8 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
     Ok(Reply::of(&data).into())
 }
 
-/// A certificate that one of the mount's keys has signed, perhaps before it was imported.
+/// Parses a certificate that a client has sent, and checks that one of the mount's keys has signed it. The
+/// certificate may date from before the key was imported, so it needs no record.
 fn presented(ctx: &Context<'_>, mount: &Mount, text: &str) -> Result<Issued, Error> {
     let refuse = || {
         Error::invalid(
@@ -201,6 +207,7 @@ fn presented(ctx: &Context<'_>, mount: &Mount, text: &str) -> Result<Issued, Err
         .filter(|text| text.len() <= SIGNED_BYTES_MAX)
         .and_then(|text| Certificate::from_openssh(text).ok());
     let certificate = certificate.filter(|certificate| certificate.serial() != 0).ok_or_else(refuse)?;
+
     ctx.view.spend(1_000)?;
     if !issuer::load(ctx, mount)?.0.all.iter().any(|issuer| issuer.key.has_signed(&certificate)) {
         return Err(refuse());
@@ -208,7 +215,8 @@ fn presented(ctx: &Context<'_>, mount: &Mount, text: &str) -> Result<Issued, Err
     Issued::of(&certificate, "", "", Maker::default())
 }
 
-/// All IDs under which a person may have certificates. An entity that was deleted is known by these alone.
+/// Returns all entity IDs under which a person may have certificates. A deleted entity is known only from the
+/// holder records of its certificates.
 fn holders(ctx: &Context<'_>, mount_uuid: &str, entity: &str) -> Result<Vec<String>, Error> {
     let mut ids = ids_of_entity(ctx, entity)?;
     let folder = HOLDER_RECORDS.key(ctx.barrier, mount_uuid, &[entity]);
@@ -238,6 +246,7 @@ pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
         }
         _ => return Err(Error::invalid("give one of serial_number, signed_key and entity_id")),
     };
+
     let revoked_ms = issued.revoke(ctx, &mut txn, mount.uuid())?;
     krl::note_change(ctx, &mut txn, mount.uuid())?;
     Ok(Plan {
@@ -246,7 +255,8 @@ pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     })
 }
 
-/// Has the leader revoke all user certificates of an entity, of which there may be too many for one transaction.
+/// Records a job for the leader to revoke all user certificates of an entity. There may be too many of them
+/// for one transaction.
 fn revoke_all_of(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -257,6 +267,7 @@ fn revoke_all_of(
     stored::put(ctx, txn, &key, LEAVERS, &entity_id, 0)
 }
 
+/// Plans the next batch of a job that `revoke_all_of` has recorded, if there is one.
 pub fn next_batch(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, Error> {
     let mut txn = mount.guarded_txn(ctx);
     let uuid = mount.uuid();
@@ -267,6 +278,8 @@ pub fn next_batch(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, E
     };
     let job = stored::load::<String>(ctx.view, ctx.barrier, &job_key, 0)?.ok_or_else(stored::unknown)?;
     txn.require(job_key.clone(), job.revision);
+
+    // Each batch deletes the holder records that it has handled, so the next batch starts with the rest.
     let view = ctx.view;
     let mut count = 0;
     let stopped = scan(view, &HOLDER_RECORDS.key(ctx.barrier, uuid, &[&job.value]), None, |key, record| {
@@ -280,6 +293,7 @@ pub fn next_batch(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, E
         }
         Ok(ControlFlow::Continue(()))
     })?;
+
     if stopped.is_none() {
         txn.delete(job_key);
     }

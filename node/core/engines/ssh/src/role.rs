@@ -14,7 +14,8 @@ use crate::ROLE_RECORDS;
 use crate::issuer::DEFAULT;
 use crate::records::items;
 
-/// The fields have the names and types that the API has: lists are texts with commas, and durations seconds.
+/// A stored role. Its fields have the same names and types as in the API: lists are comma-separated strings,
+/// and durations are seconds.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
@@ -33,7 +34,7 @@ pub struct RoleType {
 #[derive(Clone, Default, Serialize, Deserialize, Request, Response)]
 #[serde(default)]
 pub struct CaRole {
-    // `OtpRole` describes these two for both types.
+    // These two fields are hidden, because `OtpRole` describes them for both types of role.
     #[api(hidden)]
     pub default_user: String,
     #[api(hidden)]
@@ -124,6 +125,7 @@ pub struct RoleInfo {
     issuer_ref: Option<String>,
 }
 
+/// Parses the allowed sizes for each type of key: a number, an array, or a comma-separated string.
 fn key_lengths(body: &Object, name: &str) -> Result<BTreeMap<String, Vec<i64>>, Invalid> {
     let mut by_type = BTreeMap::new();
     for (key_type, lengths) in lenient::object(body, name)?.into_iter().flatten() {
@@ -140,7 +142,7 @@ fn key_lengths(body: &Object, name: &str) -> Result<BTreeMap<String, Vec<i64>>, 
     Ok(by_type)
 }
 
-/// Like every number of a role, it may have the spellings of a duration.
+/// Parses the port. Like every number of a role, it may be spelled like a duration.
 fn port(body: &Object, name: &str) -> Result<u16, Invalid> {
     let port = lenient::seconds(body, name)?.unwrap_or(0);
     port.try_into().map_err(|_| Invalid::new("a number in the request is too large"))
@@ -176,7 +178,7 @@ pub fn find(
     stored::load_shared(ctx.view, ctx.barrier, &ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[name]))
 }
 
-/// The role in the request's path, which `txn` then requires.
+/// Loads the role that the request's path names, and makes `txn` require it.
 pub fn of_request(
     ctx: &Context<'_>,
     txn: &mut Txn,
@@ -213,6 +215,7 @@ fn ca_role(request: &Request<'_>) -> Result<CaRole, Error> {
     {
         DEFAULT.clone_into(field);
     }
+
     Err(Error::invalid(match &role {
         CaRole { allow_user_certificates: false, allow_host_certificates: false, .. } => {
             "Either 'allow_user_certificates' or 'allow_host_certificates' must be set to 'true'"
@@ -253,6 +256,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         "otp" => Role::Otp(otp_role(request)?),
         _ => return Err(Error::invalid("missing key type: key_type must be ca or otp")),
     };
+
     let key = ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[name]);
     stored::put(ctx, &mut txn, &key, name, &role, 0)?;
     Ok(Plan { txn, reply: Reply::no_content() })

@@ -12,8 +12,8 @@ use zeroize::Zeroizing;
 use crate::key;
 
 const MS_PER_S: u64 = 1_000;
-/// Wrong codes of a key that are checked within a period: with unlimited attempts the right one could be
-/// guessed.
+/// Maximum number of wrong codes that are checked for a key within a period. With unlimited attempts, the
+/// right code could be guessed.
 const WRONG_MAX: u32 = 5;
 
 #[derive(Request)]
@@ -39,17 +39,17 @@ pub struct Validation {
     valid: bool,
 }
 
-/// The state of a key's codes, kept until they would be too old by any clock.
+/// The used and wrong codes of a key. The record is kept until the used code would be too old by any clock.
 #[derive(Default, Serialize, Deserialize)]
 struct CodeState {
-    /// The step of the last accepted code: neither it nor an earlier one is accepted again.
+    /// The time step of the last accepted code. No code of this step or an earlier one is accepted again.
     used_step: u64,
     wrong: u32,
-    /// When the count starts at zero again, in the cluster's time.
+    /// When the count of wrong codes is reset, in the cluster's time.
     wrong_until_ms: u64,
 }
 
-/// `GET code/NAME`.
+/// Generates the current code, for `GET code/NAME`.
 pub fn make(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
     let key = expect(ctx, mount, name)?.value;
     let period_s = key.scheme.period_s;
@@ -63,10 +63,10 @@ pub fn make(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error>
     Ok(Reply::of(&data).into())
 }
 
-/// `POST code/NAME`.
+/// Validates a code, for `POST code/NAME`.
 ///
 /// # Errors
-/// [`Error::Invalid`]: there is no such key, the code was taken before, or too many were wrong.
+/// [`Error::Invalid`]: there is no such key, the code was already used, or too many codes were wrong.
 pub fn check(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -84,11 +84,14 @@ pub fn check(
     if code.len() != scheme.digits as usize {
         return Err(Error::invalid("invalid number of digits for the code"));
     }
+
     let at = key::codes_record_key(ctx, mount, name);
-    // An expired record may still exist, so that a transaction must require its revision.
+    // An expired record may still be stored, although loading skips it. The transaction must require its
+    // revision.
     let revision = ctx.view.stamp(&at)?.map_or(0, |stamp| stamp.revision);
     let found = stored::load::<CodeState>(ctx.view, ctx.barrier, &at, ctx.now_ms)?;
     let mut state = found.map_or_else(CodeState::default, |found| found.value);
+
     if state.wrong_until_ms <= ctx.now_ms {
         state.wrong = 0;
     }
@@ -98,6 +101,7 @@ pub fn check(
             "too many wrong codes for this key ({WRONG_MAX}): try again in {seconds} seconds"
         )));
     }
+
     let period_ms = scheme.period_s * MS_PER_S;
     let valid = match scheme.judge(&key.value.secret()?, ctx.agreed_ms, state.used_step, &code) {
         Verdict::Used => return Err(Error::invalid("code already used; wait until the next time period")),
@@ -113,6 +117,9 @@ pub fn check(
             false
         }
     };
+
+    // Requiring the state's revision makes concurrent attempts conflict, so that a code is accepted only once
+    // and every wrong code is counted.
     let mut txn = mount.guarded_txn(ctx);
     txn.require(key::record_key(ctx, mount, name), key.revision);
     txn.require(at.clone(), revision);

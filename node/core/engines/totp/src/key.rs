@@ -16,15 +16,15 @@ use zeroize::Zeroizing;
 
 use crate::KEY_RECORDS;
 
-/// Version of the record's form: every field that came later has a default.
+/// The version of the record's format. Fields that were added later have defaults.
 const FORMAT: u32 = 1;
 const KEY_BYTES_DEFAULT: i64 = 20;
 const KEY_BYTES_MAX: i64 = 256;
-/// Length of a side.
+/// The default length of a side of the QR code.
 const BARCODE_PIXELS_DEFAULT: i64 = 200;
 const BARCODE_PIXELS_MAX: i64 = 2_048;
 const PERIOD_S_DEFAULT: i64 = 30;
-/// A code that is valid for longer would be a password.
+/// The longest period. A code that was valid for longer would in effect be a password.
 const PERIOD_S_MAX: i64 = 24 * 60 * 60;
 /// Longest name, issuer or account, in bytes.
 const TEXT_BYTES_MAX: usize = 256;
@@ -105,12 +105,12 @@ pub struct Key {
     issuer: String,
     account_name: String,
     pub scheme: Scheme,
-    /// In base64.
+    /// The shared secret, in base64.
     secret: Zeroizing<String>,
 }
 
 impl Key {
-    /// All but the secret.
+    /// Returns the key's settings for a response, without the secret.
     pub fn shown(&self) -> KeyResponse {
         KeyResponse {
             issuer: self.issuer.clone(),
@@ -130,7 +130,7 @@ impl Key {
     }
 }
 
-/// Where the used and wrong codes of a key are recorded.
+/// Returns the key of the record that tracks a TOTP key's used and wrong codes.
 pub fn codes_record_key(ctx: &Context<'_>, mount: &Mount, name: &str) -> Vec<u8> {
     ctx.barrier.key(Kind::EngineMoment, [mount.uuid(), name])
 }
@@ -171,7 +171,7 @@ pub fn delete(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan, 
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-/// Generates a secret (`generate`), or imports that of another service. An existing key is replaced.
+/// Generates a secret (`generate`), or imports the secret of another service. An existing key is replaced.
 pub fn write(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -184,6 +184,7 @@ pub fn write(
         let which = if given.is_empty() { "url" } else { "key" };
         return Err(Error::invalid(format!("a {which} should not be passed if generate is true")));
     }
+
     let parts = match url.as_str() {
         "" => otpauth::Parts::default(),
         url => otpauth::read(url).ok_or_else(|| {
@@ -205,6 +206,7 @@ pub fn write(
     let settings = KeySettings::parse(&said)?;
     let scheme = scheme(&settings)?;
     let KeySettings { issuer, account_name, .. } = settings;
+
     let (secret, reply) = if generates {
         for (name, value) in [("account_name", &account_name), ("issuer", &issuer)] {
             if value.is_empty() {
@@ -231,11 +233,13 @@ pub fn write(
             .ok_or_else(|| Error::invalid("invalid key value: it must be the secret in base32"))?;
         (secret, Reply::no_content())
     };
+
     let mut txn = mount.guarded_txn(ctx);
     let secret = Zeroizing::new(BASE64.encode(&*secret));
     let key = Key { format: FORMAT, issuer, account_name, scheme, secret };
     put(ctx, &mut txn, mount, name, &key)?;
-    // The codes of a previous key of this name.
+
+    // Forget the used and wrong codes of a previous key with this name.
     let of_codes = codes_record_key(ctx, mount, name);
     if ctx.view.stamp(&of_codes)?.is_some() {
         txn.delete(of_codes);
@@ -243,7 +247,8 @@ pub fn write(
     Ok(Plan { txn, reply })
 }
 
-/// The secret in the form for authenticator apps. It is shown only this once.
+/// Builds the response with a new secret for authenticator apps: the URL, and its QR code unless `pixels` is
+/// 0. The secret is shown only this once.
 fn shown(url: Zeroizing<String>, pixels: usize) -> Result<Reply, Error> {
     if pixels == 0 {
         return Ok(Reply::of(&GeneratedKey { url, barcode: None }));
@@ -262,6 +267,7 @@ fn scheme(given: &KeySettings) -> Result<Scheme, Error> {
         Some(8) => 8,
         _ => return Err(Error::invalid("the digits value can only be 6 or 8")),
     };
+
     let period_s = given.period;
     if period_s <= 0 {
         return Err(Error::invalid("the period value must be greater than zero"));
@@ -269,6 +275,7 @@ fn scheme(given: &KeySettings) -> Result<Scheme, Error> {
     if period_s > PERIOD_S_MAX {
         return Err(Error::invalid("the period value must be at most a day"));
     }
+
     let skew = match given.skew {
         None | Some(1) => 1,
         Some(0) => 0,
@@ -283,7 +290,7 @@ fn size(given: i64, name: &str, allowed: std::ops::RangeInclusive<i64>) -> Resul
     if allowed.contains(&given) { usize::try_from(given).map_err(|_| refuse()) } else { Err(refuse()) }
 }
 
-/// Names of accounts are often mail addresses: an `@` may stand where a `-` may.
+/// Validates the name of a key. Names are often email addresses, so `@` is allowed wherever `-` is.
 fn check_name(name: &str) -> Result<(), Error> {
     if name.len() <= TEXT_BYTES_MAX && fields::is_name(&name.replace('@', "-")) {
         return Ok(());

@@ -83,6 +83,6 @@ impl Engine for Totp {
     }
 }
 
-/// What the tests of this crate mount.
+/// The engines that the tests of this crate can mount.
 #[cfg(test)]
 const ENGINES: conclave_kernel::backend::Engines = conclave_kernel::backend::Engines(&[&Totp]);

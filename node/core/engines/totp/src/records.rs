@@ -1,4 +1,4 @@
-//! What the engine stores and hands out, and how its keys outlast restores.
+//! The engine's object and credential types, and how a restore merges its keys.
 
 use conclave_kernel::Operation::Write;
 use conclave_kernel::credential::{CredentialType, Tracking};
@@ -28,6 +28,8 @@ pub const KEY: ObjectType = ObjectType {
     put_back: object::put_unchanged,
 };
 
+/// Merges a key in a restore without losing a secret. If the two states have different secrets under one
+/// name, the newer secret keeps the name, and the older one is stored under another.
 pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
     let mount = difference.mount.ok_or_else(stored::unknown)?;
     let path = difference.path(ctx)?;
@@ -37,6 +39,7 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
             .warnings
             .push(format!("{}keys/{name} was deleted after the backup, and comes back", mount.path()));
     }
+
     let Some(present) = difference.load_last_known::<Key>(ctx)? else { return Ok(()) };
     let newer = match difference.load_restored::<Key>(ctx)?.map(|found| found.value) {
         None => present,
