@@ -15,18 +15,19 @@ use super::response::Payload;
 use crate::connections::{Evictable, Usage};
 use crate::failure::STATUS_REMOVED;
 
-/// Whether anything happens on a connection but pings. Counts, so that a request needs no clock.
+/// Tracks whether anything but pings happens on a connection. It uses counters, so that a request does not
+/// have to read the clock.
 #[derive(Default)]
 pub struct Activity {
     /// Requests that are being answered.
     running: AtomicUsize,
-    /// Requests begun and ended, and parts of answers taken.
+    /// Counts each begin and end of a request, and each part of an answer that the client has taken.
     steps: AtomicU64,
-    /// Bytes have arrived since the last request that are not a complete request yet.
+    /// Whether bytes have arrived since the last request that are not a complete request yet.
     is_begun: AtomicBool,
-    /// The client of an HTTP/2 connection is to go elsewhere.
+    /// Notified when the client of an HTTP/2 connection should go to another node.
     pub dismissed: Notify,
-    /// Each answer that still streams has a clone.
+    /// Each answer that is still streaming holds a clone, so the reference count shows whether there is one.
     streams: Arc<()>,
     is_websocket: AtomicBool,
     is_evicted: AtomicBool,
@@ -39,7 +40,8 @@ impl Evictable for Activity {
         if streams || self.running.load(Ordering::Relaxed) > 0 {
             return Usage::Busy;
         }
-        // One that has made no request yet may be in its handshake, and must not go before older ones.
+        // A connection without a request may still be in its handshake. It counts as one request, so that it
+        // is not evicted before older connections.
         Usage::Idle { requests: (self.steps.load(Ordering::Relaxed) / 2).max(1) }
     }
 
@@ -82,7 +84,7 @@ impl Activity {
         if self.is_evicted.load(Ordering::Acquire) { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    /// Bytes came from the client.
+    /// Notes that bytes have arrived from the client.
     pub fn receive(&self) {
         if self.running.load(Ordering::Relaxed) == 0 {
             self.is_begun.store(true, Ordering::Relaxed);
@@ -105,8 +107,8 @@ impl RunningRequest {
         Self(Arc::clone(activity))
     }
 
-    /// A removed node ends the connection with its answer. Behind a load balancer, the client's next attempt then reaches
-    /// another node.
+    /// Ends the connection after this response if it says that the node was removed. Behind a load balancer,
+    /// the client's next attempt then reaches another node.
     pub fn dismiss_if_removed(&self, response: &mut Response<Payload>, is_http1: bool) {
         if response.status() != STATUS_REMOVED {
             return;
@@ -118,7 +120,8 @@ impl RunningRequest {
         }
     }
 
-    /// Counts the parts of an answer that streams; a whole one is taken at once.
+    /// Counts each part of a streaming answer as activity. A whole answer is taken at once, and needs no
+    /// counting.
     pub fn watch(self, response: Response<Payload>) -> Response<Payload> {
         let activity = Arc::clone(&self.0);
         if response.status() == hyper::StatusCode::SWITCHING_PROTOCOLS {

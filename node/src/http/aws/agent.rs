@@ -34,8 +34,9 @@ pub async fn answer(exchange: &Exchange) -> Result<Vec<u8>, AwsError> {
     let no_body = Body::default();
     let mut request = Signed::new(exchange, &no_body, caller);
     request.own_mount = query.first("mount").map(with_slash);
+
     let target = aws::target(ACTION, &fields)?;
-    // Else the call could reach a route that is no secret's.
+    // Without this check, the call could reach a route that is not a secret's.
     if !request.own_mount.as_deref().is_none_or(is_plain_mount) {
         return Err(AwsError::new(Reason::Invalid, "mount must be the path of a KV version 2 mount."));
     }
@@ -43,6 +44,7 @@ pub async fn answer(exchange: &Exchange) -> Result<Vec<u8>, AwsError> {
         fields.insert("VersionId".to_owned(), id.into());
     }
     let value = zeroize::Zeroizing::new(request.perform(ACTION, &fields).await?);
+
     let mut body = JsonText::with_capacity(value.len() + 2 * request.path.len() + 32);
     body.push(b"{\"path\":");
     body.push_json(&request.path);
@@ -63,7 +65,7 @@ fn is_plain_mount(mount: &str) -> bool {
     path.is_ok_and(|path| !matches!(path.segments().next(), Some("sys" | "auth" | "identity" | "cubbyhole")))
 }
 
-/// The status and the body.
+/// Returns the status and the body for an error.
 pub fn render_error(error: &AwsError) -> (u16, Vec<u8>) {
     let (status, code) = error.status_and_code(Api::SecretsManager);
     let (own_status, errors) = match error.reason {

@@ -25,6 +25,7 @@ pub async fn values(request: &mut Signed<'_>, fields: &Map<String, Value>) -> Re
         }
         (None, None) => return invalid("Either 'SecretIdList' or 'Filters' must be provided."),
     };
+
     request.is_batch = true;
     let (mut values, mut errors) = (Vec::new(), Vec::new());
     for id in ids {
@@ -35,10 +36,12 @@ pub async fn values(request: &mut Signed<'_>, fields: &Map<String, Value>) -> Re
                 let (_, code) = error.status_and_code(Api::SecretsManager);
                 errors.push(json!({ "SecretId": id, "ErrorCode": code, "Message": error.message }));
             }
-            // It is about the caller or the cluster, and SDKs repeat only whole requests.
+            // Any other error is about the caller or the cluster. It fails the whole batch, because SDKs
+            // retry only whole requests.
             Err(error) => return Err(error),
         }
     }
+
     let next = if next_token.is_null() { String::new() } else { format!(",\"NextToken\":{next_token}") };
     let end = format!("],\"Errors\":{}{next}}}", Value::from(errors));
     Ok([b"{\"SecretValues\":[", values.join(&b',').as_slice(), end.as_bytes()].concat())
@@ -56,7 +59,7 @@ fn listed(ids: &Value) -> Result<Vec<Value>, AwsError> {
     }
 }
 
-/// The ARNs on one page of `ListSecrets`, and its `NextToken`.
+/// Returns the ARNs on one page of `ListSecrets`, and its `NextToken`.
 async fn filtered(
     request: &mut Signed<'_>,
     filters: &Value,
@@ -68,6 +71,7 @@ async fn filtered(
     let size = size.ok_or_else(|| {
         AwsError::coded("ValidationException", format!("'MaxResults' must be from 1 to {SECRETS_MAX}."))
     })?;
+
     let mut asked =
         Map::from_iter([("Filters".to_owned(), filters.clone()), ("MaxResults".to_owned(), size.into())]);
     asked.extend(next_token.map(|token| ("NextToken".to_owned(), token.clone())));

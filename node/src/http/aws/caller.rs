@@ -25,7 +25,7 @@ pub struct Caller {
     signature: [u8; 32],
     /// The region that the request was signed for.
     pub region: String,
-    /// As this node knew them before any read barrier.
+    /// The settings of the cloud APIs, as this node knew them before any read barrier.
     pub settings: Arc<CloudApis>,
 }
 
@@ -65,7 +65,8 @@ impl Headers for Sent<'_> {
 }
 
 impl Caller {
-    /// It must make no change, since it has no signature that could stop a replay.
+    /// Creates the agent's caller from a token. This caller must make no change, since it has no signature
+    /// that could stop a replay.
     pub async fn from_token(exchange: &Exchange, token: &str) -> Result<Self, Failure> {
         let signer = Signer::Agent(token.to_owned().into());
         Ok(Self { signer, signature: [0; 32], region: String::new(), settings: exchange.settings().await? })
@@ -80,6 +81,7 @@ impl Caller {
                 "The URL must have no query: send parameters in the body.",
             ));
         }
+
         let session_token = exchange.head.headers.get(SESSION_TOKEN).filter(|token| !token.is_empty());
         let (signer, settings, now_ms, agreed_ms) = exchange.read_state(|ctx| {
             let signer = match session_token {
@@ -91,6 +93,8 @@ impl Caller {
             Ok((signer, CloudApis::load(ctx.view, ctx.barrier)?.value, ctx.now_ms, ctx.agreed_ms))
         })?;
         let signed = authorization.string_to_sign(api.name(), &Sent(&exchange.head), body, agreed_ms)?;
+
+        // This node's state may not have a new access key yet.
         let signer = match signer {
             None if session_token.is_none() => {
                 Box::pin(exchange.access_key(authorization.key_id)).await?.map(Signer::Key)
@@ -98,6 +102,7 @@ impl Caller {
             found => found,
         };
         let signer = signer.ok_or_else(AwsError::unknown_key)?;
+
         let secret = match &signer {
             Signer::Session(session) => &session.secret,
             Signer::Agent(_) => return Err(AwsError::unknown_key()),
@@ -111,6 +116,7 @@ impl Caller {
             Some(unsealed) => unsealed.caches.signing_keys.local().verify(&authorization, secret, &signed)?,
             None => return Err(Failure::Sealed.into()),
         }
+
         if matches!(&signer, Signer::Session(session) if session.expires_at_ms <= now_ms) {
             return Err(AwsError::new(
                 Reason::Expired,
@@ -133,7 +139,8 @@ impl Caller {
         }
     }
 
-    /// A call with the rights of this caller. A signature makes at most one change, whichever nodes it is sent to.
+    /// Creates a call with the rights of this caller. A signature makes at most one change, whichever nodes
+    /// it is sent to.
     pub fn call(
         &self,
         exchange: &Exchange,
@@ -149,7 +156,8 @@ impl Caller {
         Ok(call)
     }
 
-    /// By the names that IAM policies have for the caller. `None`: its token has ended.
+    /// Returns the caller under the names that IAM policies use. Returns `None` if the caller's token has
+    /// ended, or for the agent.
     pub fn principal(&self, ctx: &Context<'_>) -> Result<Option<Principal>, Error> {
         let account = &self.settings.aws_account_id;
         let key = match &self.signer {
@@ -160,6 +168,7 @@ impl Caller {
         let Some(found) = token::find_token(ctx.view, ctx.barrier, &key.token, ctx.now_ms)? else {
             return Ok(None);
         };
+
         let owner = match found.entry.entity_id.as_str() {
             "" => None,
             id => ResolvedEntity::load(ctx.view, ctx.barrier, id)?,

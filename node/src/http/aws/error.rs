@@ -72,7 +72,7 @@ pub enum Api {
 }
 
 impl Api {
-    /// As signatures name it.
+    /// Returns the service's name as it appears in signatures.
     pub fn name(self) -> &'static str {
         match self {
             Self::SecretsManager => "secretsmanager",
@@ -84,10 +84,10 @@ impl Api {
 #[derive(Debug, Clone)]
 pub struct AwsError {
     pub reason: Reason,
-    /// A code of one service, which takes the place of the reason's.
+    /// A code that is specific to one service. It replaces the code of the reason.
     code: Option<String>,
     pub message: String,
-    /// The service has seen the request, and has left its audit records.
+    /// Whether the request pipeline has seen the request, and has written its audit records.
     pub is_recorded: bool,
     pub retry_after: Option<Duration>,
 }
@@ -102,7 +102,7 @@ impl AwsError {
         Self { code: Some(code.to_owned()), ..Self::new(Reason::Invalid, message) }
     }
 
-    /// It does not say whether the key exists.
+    /// Returns the error for an invalid key. It does not reveal whether the key exists.
     pub fn unknown_key() -> Self {
         Self::new(Reason::UnknownKey, "The security token included in the request is invalid.")
     }
@@ -124,7 +124,7 @@ impl AwsError {
         }
     }
 
-    /// For the audit records of a request that became no call.
+    /// Converts the error for the audit records of a request that did not become a call.
     pub fn to_failure(&self) -> Failure {
         match self.reason {
             Reason::NotSigned
@@ -148,7 +148,8 @@ impl From<Rejected> for AwsError {
     }
 }
 
-/// By status and messages, which are all that is left of a failure at the leader.
+/// Converts by status and messages, because nothing else is left of a failure that was forwarded from the
+/// leader.
 impl From<Failure> for AwsError {
     fn from(failure: Failure) -> Self {
         let messages = failure.messages();
@@ -156,6 +157,7 @@ impl From<Failure> for AwsError {
         {
             return Self::coded(&code, message);
         }
+
         let message = messages.join(": ");
         match failure.status() {
             403 if messages == Failure::TokenNotValid.messages() => Self::unknown_key(),

@@ -19,8 +19,9 @@ use super::wire_api::{Exchange, Responding};
 use crate::service::REPLAYED;
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
-/// Signatures have their time in seconds, so an SDK gives equal requests of one second the same one. It repeats a request that was
-/// refused as a replay; after this pause, with another signature.
+/// The pause before a replay is refused. Signatures have their time in seconds, so an SDK gives equal
+/// requests within one second the same signature. It retries the refused request, which after this pause gets
+/// another signature.
 const REPLAY_PAUSE: Duration = Duration::from_secs(1);
 
 pub fn is_requested<B>(request: &Request<B>) -> bool {
@@ -72,6 +73,7 @@ async fn refuse(exchange: &Exchange, api: Api, mut error: AwsError) -> Response<
     if error.message == REPLAYED {
         tokio::time::sleep(REPLAY_PAUSE).await;
     }
+
     let (status, code) = error.status_and_code(api);
     let (status, body) = match api {
         _ if agent::is_requested(&exchange.head.method, &exchange.head.uri) => agent::render_error(&error),

@@ -15,23 +15,25 @@ use crate::service::Answer;
 
 const TIMEOUT: Duration = Duration::from_secs(11);
 
-/// One attempt. `None`: the message was accepted.
+/// Makes one attempt to post a message. Returns `None` if the receiver has accepted it.
 pub async fn post(client: &ExternalClient, request: &ExternalRequest) -> Option<Rejection> {
     let result = client.run(request, Instant::now() + TIMEOUT).await;
     Rejection::of(&result.unwrap_or_else(|overloaded| Err(overloaded.to_string()).into()))
 }
 
-/// Sends a message past the queue, and answers with what the receiver has made of it.
+/// Sends a test message directly, without the queue, and answers with the receiver's verdict.
 pub async fn test(cluster: &Cluster, name: &str) -> Result<Answer, Failure> {
     let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
     let request = cluster.plan(&unsealed, |ctx| api::test_request(ctx, name))?;
     let rejection = post(&ExternalClient::default(), &request).await;
+
     if let Some(txn) =
         cluster.plan(&unsealed, |ctx| Queue(name).plan_outcome(ctx, None, rejection.clone()))?
         && let Err(error) = cluster.propose(txn).await
     {
         tracing::warn!(%error, "the result of a receiver's test was not recorded");
     }
+
     match rejection {
         None => Ok(Answer::of(Reply::no_content(), Shape::Envelope, None)),
         Some(Rejection { reason, .. }) => {

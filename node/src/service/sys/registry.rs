@@ -1,4 +1,5 @@
-//! Which Raft ids were given out, in the state: an id stands for one log, so none is ever given to a second.
+//! The registry of the Raft IDs that were given out, kept in the state. An ID stands for one log, so no ID is
+//! ever given to a second node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,22 +12,25 @@ use serde::{Deserialize, Serialize};
 use super::autopilot::Settings;
 use crate::failure::Failure;
 
-/// Most admissions whose join tokens still live.
+/// The maximum number of admissions whose join tokens have not expired.
 const ADMISSIONS_MAX: usize = 1000;
-/// Most join tokens that name the member they replace and still live.
+/// The maximum number of unexpired join tokens that replace a member.
 const REPLACEMENTS_MAX: usize = 100;
-/// Former ids by which a node that lost its data is known; of more, the oldest are forgotten and refused.
+/// The maximum number of former IDs by which a node that lost its data is known. Older IDs are forgotten and
+/// refused.
 const FORMER_IDS_MAX: usize = 16;
-/// Most names that are barred.
+/// The maximum number of barred names.
 const BARRED_MAX: usize = 1000;
 
-/// A wiped node that joins again is another node to Raft, so that no vote of its former life counts.
+/// Gives out node IDs, and keeps the cluster's settings for its nodes. A wiped node that joins again is a new
+/// node to Raft, so that none of its earlier votes counts.
 #[derive(Default, Serialize, Deserialize)]
 pub struct Registry {
     next_node_id: u64,
-    /// Until the token's end: the node may not be in the membership yet, and may ask again.
+    /// Each admission is kept until its token expires, because the node may not be in the membership yet, and
+    /// may ask again.
     admissions: Vec<Admission>,
-    /// Oldest first.
+    /// The new IDs of nodes that lost their data, oldest first.
     #[serde(default)]
     successions: Vec<Succession>,
     /// Join tokens that let in a node in the place of a member.
@@ -35,13 +39,15 @@ pub struct Registry {
     /// Names under which no node is admitted, whatever it proves.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     barred: BTreeSet<String>,
-    /// Release 0.3.0 ignores them, and drops them when it writes the register: then no member is removed by itself.
+    /// The autopilot's settings. Release 0.3.0 ignores them and drops them when it writes the registry, after
+    /// which no member is removed automatically.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub autopilot: Option<Settings>,
-    /// By name, what a member was, from its removal until the node that takes its place is added.
+    /// The suffrage of a removed member by its name, kept until the node that takes its place is added.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub vacancies: BTreeMap<String, Suffrage>,
-    /// Peers unseal nobody, and no key for the cluster port is on a disk. Since format 9.
+    /// Whether strict mode is on: peers unseal nobody, and no key for the cluster port is on a disk. Stored
+    /// since format 9.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_strict: bool,
 }
@@ -53,14 +59,14 @@ struct Admission {
     until_ms: u64,
 }
 
-/// A node that lost its data goes on under another id.
+/// Records that a node which lost its data continues under another ID.
 #[derive(Serialize, Deserialize)]
 struct Succession {
     from: u64,
-    /// Its present id: one for all its former ids.
+    /// The node's present ID. The successions of all its former IDs have the same value here.
     to: u64,
     name: String,
-    /// Names the loss for which `to` was given.
+    /// Identifies the loss of data for which `to` was given.
     attempt_id: String,
 }
 
@@ -86,7 +92,7 @@ impl Registry {
         Ok(())
     }
 
-    /// The register, and a transaction with the preconditions for replacing it.
+    /// Loads the registry, and returns it with a transaction that has the precondition for replacing it.
     pub fn load(ctx: &Context<'_>) -> Result<(Self, Txn), Error> {
         let key = ctx.barrier.key(Kind::NodeRegistry, []);
         let missing = || Error::Corrupt("the register of nodes".to_owned());
@@ -110,6 +116,7 @@ impl Registry {
                 "an operator has barred the name {name}: 'conclave operator raft unbar {name}' admits it again"
             )));
         }
+
         self.admissions.retain(|admission| admission.until_ms > now_ms);
         if self.admissions.iter().any(|admission| admission.name == name) {
             return Err(name_is_taken());
@@ -119,6 +126,7 @@ impl Registry {
                 "too many nodes were admitted at once: wait until join tokens expire",
             ));
         }
+
         let node_id = self.take_id();
         self.admissions.push(Admission { node_id, name: name.to_owned(), until_ms });
         Ok(node_id)
@@ -128,7 +136,7 @@ impl Registry {
         &self.barred
     }
 
-    /// Returns whether that changes anything.
+    /// Bars or unbars a name. Returns whether that changes anything.
     pub fn set_barred(&mut self, name: &str, is_barred: bool) -> Result<bool, Failure> {
         if is_barred && self.barred.len() >= BARRED_MAX {
             return Err(Failure::invalid(format!("at most {BARRED_MAX} names can be barred")));
@@ -144,7 +152,7 @@ impl Registry {
         self.admissions.len() + self.successions.len() < known
     }
 
-    /// As [`Registry::forget`], by the ids of nodes: their names may be those of others by now.
+    /// Like [`Registry::forget`], but by node IDs, because the names may belong to other nodes by now.
     pub fn forget_ids(&mut self, node_ids: &[u64]) -> bool {
         let known = self.admissions.len() + self.successions.len();
         self.admissions.retain(|admission| !node_ids.contains(&admission.node_id));
@@ -163,19 +171,19 @@ impl Registry {
         Ok(())
     }
 
-    /// The member whose place the holder of a join token may take.
+    /// Returns the name of the member that the holder of a join token may replace.
     pub fn replaced_by(&self, token_id: &str) -> Option<&str> {
         let found = self.replacements.iter().find(|replacement| replacement.token_id == token_id);
         found.map(|replacement| replacement.name.as_str())
     }
 
-    /// The present id of the node that once was `node_id`.
+    /// Returns the present ID of the node that once was `node_id`.
     pub fn present_id(&self, node_id: u64) -> u64 {
         let succession = self.successions.iter().find(|succession| succession.from == node_id);
         succession.map_or(node_id, |succession| succession.to)
     }
 
-    /// The name of the node that was given `present_id` after a loss.
+    /// Returns the name of the node that was given `present_id` after a loss of data.
     pub fn successor_name(&self, present_id: u64) -> Option<&str> {
         self.successions
             .iter()
@@ -183,14 +191,14 @@ impl Registry {
             .map(|found| found.name.as_str())
     }
 
-    /// Whether `present_id` was given for this very loss.
+    /// Returns whether `present_id` was given for the loss that `attempt_id` identifies.
     pub fn is_for(&self, present_id: u64, attempt_id: &str) -> bool {
         self.successions
             .iter()
             .any(|succession| succession.to == present_id && succession.attempt_id == attempt_id)
     }
 
-    /// All ids that the node `present_id` has had.
+    /// Returns the former IDs of the node `present_id`.
     pub fn former_ids(&self, present_id: u64) -> Vec<u64> {
         self.successions.iter().filter(|found| found.to == present_id).map(|found| found.from).collect()
     }
@@ -204,13 +212,15 @@ impl Registry {
         }
         let (name, attempt_id) = (name.to_owned(), attempt_id.to_owned());
         self.successions.push(Succession { from: present_id, to, name, attempt_id });
+
         let former = self.former_ids(to);
         let forgotten = &former[..former.len().saturating_sub(FORMER_IDS_MAX)];
         self.successions.retain(|succession| !forgotten.contains(&succession.from));
         to
     }
 
-    /// A superseded site may have given them out.
+    /// Makes sure that no ID below `first` is given out from now on. A superseded site may have given those
+    /// out.
     pub fn skip_ids_below(&mut self, first: u64) {
         self.next_node_id = self.next_node_id.max(first);
     }

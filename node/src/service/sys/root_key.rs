@@ -30,7 +30,8 @@ use crate::service::question::Question;
 
 /// An announced key is wrapped by the present one, so that a member's stolen certificate alone does not get it.
 const CONTEXT: &[u8] = b"conclave/next-root-key/1";
-/// The leader may wrap a seal again at this very time, since its key has just been replaced.
+/// The maximum number of attempts. An attempt can conflict with the leader, which wraps a seal again when the
+/// seal's own key has just been replaced.
 const TRIES_MAX: usize = 3;
 
 pub async fn rotate(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> Result<Answer, Failure> {
@@ -42,14 +43,17 @@ pub async fn rotate(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
         cluster_ca::check_replaceable(service, cluster).await?;
     }
     service.record_before_effect(call).await?;
+
     for _ in 0..TRIES_MAX {
         let Some(config) = replace(service, cluster, keep_batch_tokens).await? else { continue };
         tracing::warn!(request_id = %call.request_id, "replaced the root key");
+
         let mut missing = Vec::new();
         if replace_ca {
             cluster_ca::begin(cluster, overlap_s).await?;
             missing = cluster_ca::advance(service, cluster).await?;
         }
+
         let mut reply = confirm(service, cluster, &config, keep_batch_tokens).await?;
         reply.warnings.extend(missing.iter().map(|member| {
             format!("A member still trusts the old CA: start and unseal it, or remove it ({member})")
@@ -63,7 +67,8 @@ pub async fn rotate(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
     Err(Failure::invalid("the seals or keys kept changing, and this request changed nothing: try again"))
 }
 
-/// The new seal; `None`: the seal or the keyring has changed meanwhile.
+/// Makes one attempt to replace the root key. Returns the new seal configuration, or `None` if the seal or
+/// the keyring has changed meanwhile.
 async fn replace(
     service: &Arc<Service>,
     cluster: &Cluster,
@@ -76,25 +81,32 @@ async fn replace(
     if !config.is_root_key(present) {
         return Ok(None);
     }
+
     let slots =
         try_join_all(config.slots().into_iter().map(|slot| renewed_slot(cluster, &config, slot))).await?;
     let future = config.with_root_key(present, next, &slots, &mut rand::rng())?;
     let replacement = Replacement { present, next, config: &future, revision, keep_batch_tokens };
+
     let planned = cluster.plan(&unsealed, |ctx| replacement.plan(ctx));
     let announced = match planned {
         Ok(txn) => announce(service, cluster, &replacement).await.map(|()| txn),
         Err(error) => Err(error.into()),
     };
+
+    // If the seals have changed meanwhile, a failure above may be due to that, so try again instead of
+    // reporting it.
     if load(cluster)?.1 != revision {
         return Ok(None);
     }
+
     let txn = announced?;
     let outcome = cluster.propose_with_retries(txn).await?;
     Ok(matches!(outcome, Outcome::Applied { .. }).then_some(future))
 }
 
-/// With a new slot key, wrapped by the seal's current key. The seal must open `slot`: else an operator who edits the
-/// configuration could put in a key of their own, without the key shares.
+/// Returns `slot` with a new slot key, wrapped by the seal's current key. The seal must be able to open
+/// `slot`. Otherwise an operator who edits the configuration could put in a key of their own, without the key
+/// shares.
 async fn renewed_slot(cluster: &Cluster, config: &SealConfig, slot: Slot) -> Result<NewSlot, Failure> {
     let refuse = |why: &str| {
         Failure::invalid(format!(
@@ -103,7 +115,8 @@ async fn renewed_slot(cluster: &Cluster, config: &SealConfig, slot: Slot) -> Res
             slot.name
         ))
     };
-    // Its own block is preferred to another that happens to open it.
+
+    // Prefer the slot's own seal block to another block that happens to open it.
     let all = &cluster.seal.configured[..];
     let own = all.iter().find(|seal| seal.name() == slot.name && seal.kind() == slot.kind);
     let opened = auto_seal::open_slot(own.map_or(all, std::slice::from_ref), config, &slot).await;
@@ -111,6 +124,7 @@ async fn renewed_slot(cluster: &Cluster, config: &SealConfig, slot: Slot) -> Res
     if seal.is_disabled() {
         return Err(refuse("its block is disabled"));
     }
+
     let mut new = seal.new_slot(&config.cluster_id).await.map_err(|error| refusal(seal, &error))?;
     if !new.slot.is_direct() {
         new.slot.name = slot.name;
@@ -118,6 +132,8 @@ async fn renewed_slot(cluster: &Cluster, config: &SealConfig, slot: Slot) -> Res
     Ok(new)
 }
 
+/// Gives the next root key to the members. Fails if a member could not open it later, or if no majority of
+/// the voters has taken it.
 async fn announce(
     service: &Arc<Service>,
     cluster: &Cluster,
@@ -127,6 +143,7 @@ async fn announce(
     let wrapped =
         wrap_key(replacement.next.expose(), replacement.present.expose(), CONTEXT, &mut rand::rng());
     let question = Question::NextRootKey { config, wrapped };
+
     let voters = Vec::from_iter(cluster.members().into_iter().filter(|member| member.role != Role::Learner));
     let mut missing = Vec::new();
     for (member, answer) in service.ask_members(cluster, &question, ANSWER_TIMEOUT).await {
@@ -144,7 +161,8 @@ async fn announce(
             _ => {}
         }
     }
-    // These would be sealed afterwards (I14).
+
+    // The voters that have missed the key would be sealed afterwards, so they must be a minority (I14).
     if 2 * missing.len() >= voters.len() {
         return Err(Failure::invalid(format!(
             "a majority of the voters must take the new root key, so nothing was changed ({}): start or unseal them",
@@ -176,6 +194,7 @@ async fn confirm(
             )),
         }
     }
+
     let reply = Reply::of(&RootKeyRotation {
         root_key_term: term,
         nodes: Some(nodes),
@@ -194,11 +213,12 @@ pub async fn prepare_here(service: &Service, future: &str, wrapped: &[u8]) -> Re
     let unsealed = current_keys(service, &cluster).await?;
     let next = unwrap_root_key(unsealed.root_key.expose(), CONTEXT, wrapped);
     cluster.seal.announce(next.ok_or_else(|| Failure::invalid("the root key was replaced meanwhile"))?);
+
     let present = load(&cluster)?.0;
     let future = SealConfig::from_bytes(future.as_bytes())?;
     let (before, after) =
         join(prove(&cluster, &present, None, PATIENCE), prove(&cluster, &future, None, PATIENCE)).await;
-    // A seal that fails here already must not hold up the answer to a leak.
+    // A seal that already fails here must not block the replacement, which may be the response to a leak.
     let has_failed = |name: &str| before.iter().any(|(slot, proof)| slot.name == name && proof.is_err());
     let failures = after.iter().filter(|(slot, _)| !has_failed(&slot.name));
     let failures = failures

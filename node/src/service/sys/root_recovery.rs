@@ -1,10 +1,12 @@
 //! A root token for the operator who has this node's data and can open its seal: they could decrypt everything anyway.
 //!
-//! The node's private key stands for its data. A caller who proves it gets a new secret, wrapped by the cluster's seals. The
-//! request for the token has a MAC by both, and is good once. The answer is encrypted with both, so nothing relies on TLS.
-//! The root key would not do as proof: peers hand it to a member's key alone, and removed seals open it in old backups.
+//! The node's private key stands for its data. A caller who proves that key gets a new secret, wrapped by the
+//! cluster's seals. The request for the token has a MAC by both the key and the secret, and is valid once.
+//! The answer is encrypted with both, so nothing relies on TLS. The root key would not do as proof: peers
+//! hand it to anyone with a member's key, and removed seals open it in old backups.
 //!
-//! The same proof allows a promotion. Its challenge needs no leader, so its secret is another, which gives no token.
+//! The same proof allows a promotion. Its challenge needs no leader, so it has a different secret, which
+//! gives no token.
 
 use conclave_access::token::{accessor_of, plan_recovered_root_token};
 use conclave_core::seal::{SealConfig, Slot};
@@ -32,9 +34,10 @@ use crate::service::call::Call;
 pub const CHALLENGE_PATH: &str = "sys/recover-root/challenge";
 pub const TOKEN_PATH: &str = "sys/recover-root/token";
 pub const PROMOTION_PATH: &str = "sys/recover-root/promote";
-/// Keeps either side from unwrapping anything else.
+/// The context of the wrapped secret. It keeps either side from being used to unwrap anything else.
 pub const CONTEXT: &[u8] = b"conclave/recover-root/1";
-/// Enough to repair a login. The token is printed, and terminals keep what they have shown.
+/// The token's lifetime: enough to repair a login, but short, because the token is printed and terminals keep
+/// what they have shown.
 const LIFETIME_S: u64 = 3_600;
 
 /// The body of both requests. [`parse`] reads it, strictly.
@@ -71,7 +74,7 @@ impl ProofKey {
         Self(SharedKey(Secret::new(Sha256::new().chain_update(CONTEXT).chain_update(pem).finalize().into())))
     }
 
-    /// With the secret of a challenge.
+    /// Combines this key with the secret of a challenge.
     #[must_use]
     pub fn and_seal(&self, secret: &Secret<[u8; 32]>) -> Self {
         Self(SharedKey(Secret::new(*derive_key(self.0.0.expose(), "recover-root", secret.expose()))))
@@ -105,7 +108,8 @@ impl ProofKey {
     }
 }
 
-/// Strangers cause no call to a KMS here.
+/// Answers with a new secret, wrapped by the cluster's seals. The proof of the node's key is checked first,
+/// so that strangers cause no call to a KMS.
 pub async fn challenge(service: &Service, call: &Call) -> Result<Answer, Failure> {
     let node = service.node();
     let key = ProofKey::of_data(node.tls.identity().key());
@@ -114,11 +118,13 @@ pub async fn challenge(service: &Service, call: &Call) -> Result<Answer, Failure
     if !is_promotion {
         key.check(CHALLENGE_PATH, &proof)?;
     }
+
     let cluster = service.unsealed_cluster()?;
     if !is_promotion {
-        // A node that lags would still take a seal that was removed.
+        // Catch up first, because a node that lags would still accept a seal that was removed.
         service.read_index(&cluster).await?;
     }
+
     let config = cluster.seal_config().ok_or(Failure::NotInitialized)?;
     let nonce = node.formation.prover.nonce();
     let slots = config.slots();
@@ -137,7 +143,8 @@ pub async fn challenge(service: &Service, call: &Call) -> Result<Answer, Failure
     Ok(Answer::bare(200, &Challenge { nonce, offers }))
 }
 
-/// Only by a seal that opens the cluster now: anybody who can edit the configuration can name another.
+/// Wraps `secret` with the seal of `slot`, but only if that seal opens the cluster now. Anybody who can edit
+/// the configuration can name another seal.
 async fn offer(
     node: &Node,
     config: &SealConfig,
@@ -154,7 +161,7 @@ fn promotion_secret(node: &Node, nonce: &str) -> Secret<[u8; 32]> {
     Secret::new(*derive_key(node.formation.prover.secret_of(nonce).expose(), "promotion", b""))
 }
 
-/// What the proof of a promotion signs.
+/// Returns the text that the proof of a promotion signs.
 pub fn promotion_text(request: &Map<String, Value>) -> String {
     json!([PROMOTION_PATH, request.get("zone"), request.get("dry_run")]).to_string()
 }
@@ -170,7 +177,8 @@ pub(super) fn check_promotion(
     node.formation.prover.use_nonce(&proof.nonce).then_some(()).ok_or(Failure::Denied)
 }
 
-/// As for every act of a node, the audit log has the request before this runs.
+/// Checks the proof and answers with an encrypted root token. As for every action of a node, the request is
+/// in the audit log before this runs.
 pub async fn token(service: &Service, call: &Call) -> Result<Answer, Failure> {
     let node = service.node();
     let proof = parse::<Proof>(&call.body)?;
@@ -180,6 +188,7 @@ pub async fn token(service: &Service, call: &Call) -> Result<Answer, Failure> {
     if !prover.use_nonce(&proof.nonce) && !planted::is(Bug::RootRecoveryReplayed) {
         return Err(Failure::Denied);
     }
+
     let cluster = service.unsealed_cluster()?;
     cluster.refresh_keys()?;
     let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
@@ -195,6 +204,7 @@ pub async fn token(service: &Service, call: &Call) -> Result<Answer, Failure> {
     if let Outcome::Conflict { .. } = outcome? {
         return Err(Failure::invalid("a backup was restored meanwhile: try again"));
     }
+
     tracing::warn!(request_id = %call.request_id, "made a root token for the holder of this node's data and seal");
     let accessor = accessor_of(&unsealed.barrier, &unsealed.barrier.token_hash(token.expose().as_bytes()));
     Ok(Answer::bare(200, &key.encrypt(token.expose(), accessor)))

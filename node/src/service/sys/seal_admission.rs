@@ -33,24 +33,24 @@ use crate::service::call::Call;
 use crate::service::question::{Question, ask_peer};
 use crate::service::write::{AttemptError, read_barrier};
 
-/// The name of the node follows, so that the audit log has it in clear.
+/// The path for admissions. The node's name follows it, so that the audit log has the name in clear.
 pub const PATH: &str = "sys/cluster/admit/";
-/// How long the name is reserved in the register, in milliseconds: until the node is in the membership.
+/// How long the name is reserved in the registry until the node is in the membership, in milliseconds.
 const RESERVED_MS: u64 = patience::ADMISSION.as_secs() * 1_000;
-/// Earlier releases would drop the barred names from the register.
+/// The storage format that barring needs. Earlier releases would drop the barred names from the registry.
 const BARS_SINCE_FORMAT: u32 = 7;
 
 #[derive(Serialize, Deserialize)]
 pub struct Application {
     pub cluster_id: ClusterId,
     pub instance: String,
-    /// The address under which its own configuration lists it.
+    /// The address under which the applying node's own configuration lists it.
     pub own_url: Option<String>,
     /// A [`JoinRequest`] without a token.
     pub request: Value,
 }
 
-/// `POST sys/cluster/admit/NAME`.
+/// Handles `POST sys/cluster/admit/NAME`.
 pub async fn admit(service: &Arc<Service>, call: &Call) -> Result<Answer, Failure> {
     let node = service.node();
     let cluster = service.unsealed_cluster()?;
@@ -60,6 +60,7 @@ pub async fn admit(service: &Arc<Service>, call: &Call) -> Result<Answer, Failur
     if application.cluster_id != cluster.cluster_id || call.path.strip_prefix(PATH) != Some(&request.name) {
         return Err(Failure::invalid("the request is for another cluster or name"));
     }
+
     if let Some(seal) = verified.seal {
         if !cluster.seal.proofs.opens(seal.name()) {
             return Err(Failure::invalid(format!(
@@ -71,6 +72,7 @@ pub async fn admit(service: &Arc<Service>, call: &Call) -> Result<Answer, Failur
         check_address(node, seal, &application, &request).await?;
     }
     request.check_suffrage(&cluster).await?;
+
     let decided = match cluster.leader() {
         Some(leader) if leader == cluster.node_id => decide(node, application.request).await,
         Some(leader) => {
@@ -84,8 +86,8 @@ pub async fn admit(service: &Arc<Service>, call: &Call) -> Result<Answer, Failur
     verified.answer(&decided.map_err(Failure::invalid)?)
 }
 
-/// The seal alone does not give membership: the node must answer at an address that this one's configuration names, or at
-/// that of the member whose place it takes.
+/// Checks that the applying node answers at an address that this node's configuration names, or at the
+/// address of the member that it replaces. The seal alone does not give membership.
 async fn check_address(
     node: &Node,
     seal: &Seal,
@@ -93,16 +95,19 @@ async fn check_address(
     request: &JoinRequest,
 ) -> Result<(), Failure> {
     let formation = &node.config.formation;
-    // As in Vault, a seal block without any list admits any node that has the seal. A key file never has.
+    // As in Vault, a seal block without any list admits any node that has the seal. A key file alone never
+    // does.
     if formation.listed.is_empty() && formation.admitted.is_empty() && !seal.is_key_file() {
         return Ok(());
     }
+
     let claimed = application.own_url.iter().chain([&request.api_addr]);
     let admitted: Vec<_> = claimed.filter_map(|url| formation.admitted_at(url)).collect();
     let as_member = node
         .cluster()
         .and_then(|cluster| Target::at(&cluster.find_member(&request.name)?.node.api_addr).ok());
     let targets = formation.listed.iter().chain(&admitted).chain(&as_member);
+
     let mut peers: FuturesUnordered<_> = targets.map(|target| greet(node, target, None)).collect();
     while let Some(peer) = peers.next().await {
         if peer.state.is_ok_and(|state| state.instance == application.instance && state.name == request.name)
@@ -117,7 +122,8 @@ async fn check_address(
     )))
 }
 
-/// The leader's part. The value is a `Result<JoinResponse, String>`; an error means that it was not decided.
+/// Admits a node at the leader. The value is a `Result<JoinResponse, String>`, and an outer error means that
+/// nothing was decided.
 pub async fn decide(node: &Arc<Node>, request: Value) -> Result<Value, String> {
     let cluster = node.cluster().ok_or("the leader is starting")?;
     let node = Arc::clone(node);
@@ -138,12 +144,14 @@ async fn replace_and_add(
     let request = JoinRequest::parse(request.to_string().as_bytes())?;
     let name = request.name.as_str();
     let data_dir = &node.config.data_dir;
+
     let _no_other_change = cluster.admitting.lock().await;
     read_barrier(cluster, Instant::now() + node.config.request_wait).await?;
     let unsealed = cluster.seal.unsealed().filter(|_| cluster.leader() == Some(cluster.node_id));
     let unsealed = unsealed.ok_or(AttemptError::NotLeader)?;
     admission::check_release(data_dir, &request)?;
     admission::forget_excluded(cluster, &unsealed, data_dir).await?;
+
     let former = cluster.find_member(name).map(|member| member.node_id);
     if let Some(former) = former
         && cluster.status_of(former, Instant::now() + patience::ANSWER).await.is_some()
@@ -152,6 +160,7 @@ async fn replace_and_add(
             format!("a running member is named {name}: each node needs a name (node_id) of its own");
         return Err(Failure::invalid(message).into());
     }
+
     let plan = || {
         cluster.plan(&unsealed, |ctx| {
             let (mut registry, mut txn) = Registry::load(ctx)?;
@@ -167,7 +176,7 @@ async fn replace_and_add(
     Ok(response)
 }
 
-/// `sys/cluster/barred`, at the leader.
+/// Handles `sys/cluster/barred` at the leader.
 pub async fn bars(cluster: &Cluster, call: &Call, name: &str) -> Result<Answer, AttemptError> {
     let unsealed = cluster.seal.unsealed().ok_or(AttemptError::NotLeader)?;
     if !call.changes() {
@@ -177,10 +186,12 @@ pub async fn bars(cluster: &Cluster, call: &Call, name: &str) -> Result<Answer, 
             Shape::Envelope,
         ));
     }
+
     if !is_node_name(name) {
         return Err(Failure::invalid("a node's name is 1 to 64 letters, digits, '-', '_' or '.'").into());
     }
     cluster.require_format(BARS_SINCE_FORMAT).await?;
+
     let plan = || {
         cluster.plan(&unsealed, |ctx| {
             let (mut registry, mut txn) = Registry::load(ctx)?;

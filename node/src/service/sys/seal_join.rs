@@ -31,8 +31,9 @@ const ADMISSION_TIMEOUT: Duration = patience::ADMISSION.saturating_add(patience:
 const RETRY_TIME: Duration = Duration::from_secs(8);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Asks `member` to admit this node, which was `former` when that was decided, and becomes that member. Old data is set
-/// aside only once the node is admitted. `opened`: key shares, in place of the seal.
+/// Asks `member` to admit this node, and joins the cluster. `former` is the identity that this node had when
+/// the join was decided. Old data is set aside only once the node is admitted. `opened` has key shares that
+/// serve as proof in place of the seal.
 pub async fn apply(
     node: &Arc<Node>,
     member: &Target,
@@ -47,6 +48,7 @@ pub async fn apply(
     if let Some(vote) = Vote::load(&node.config.data_dir)?.filter(|vote| vote.cluster_id != cluster_id) {
         return Err(format!("it is of cluster {cluster_id}, and {}", bound_by(&vote)));
     }
+
     let challenge = fetch_challenge(node, member).await?;
     let credential = match opened {
         Some(opened) => Credential {
@@ -55,8 +57,9 @@ pub async fn apply(
         },
         None => Credential::by_seal(node, &challenge).await?,
     };
+
     let name = &node.config.node_name;
-    // Its present key may be on other copies of its disk.
+    // Make a new key, because the node's present key may be on other copies of its disk.
     let key = NodeKey::generate().map_err(|error| error.to_string())?;
     let request = JoinRequest::of(node, &key).map_err(|error| error.to_string())?;
     if !request.suffrage.is_voter() && !challenge.knows_suffrage {
@@ -65,12 +68,14 @@ pub async fn apply(
                 .to_owned(),
         );
     }
+
     let own_url = node.formation.findings.lock().own_url.clone();
     let instance = node.formation.prover.instance.clone();
     let application = Application { cluster_id, instance, own_url, request: json!(request) };
     let path = format!("{}{name}", seal_admission::PATH);
     let JoinResponse { node_id, certificate, ca, .. } =
         credential.call(node, member, &challenge, &path, &application, ADMISSION_TIMEOUT).await?;
+
     let identity = Identity::member(name, PeerIdentity { cluster_id, node_id }, key, certificate, ca);
     let joined = node.join_as(&mut bootstrap, identity.map_err(|error| error.to_string())?).await;
     let cluster = joined.map_err(|error| error.to_string())?;
@@ -78,7 +83,8 @@ pub async fn apply(
     Ok(cluster)
 }
 
-/// Why a node that has voted takes part in no other cluster, and the way out.
+/// Returns the message that explains why a node that has voted joins no other cluster, and how to change
+/// that.
 pub fn bound_by(Vote { cluster_id, founder }: &Vote) -> String {
     format!(
         "this node has agreed to be part of cluster {cluster_id}, which {founder} was founding. If that cluster is \
@@ -86,7 +92,8 @@ pub fn bound_by(Vote { cluster_id, founder }: &Vote) -> String {
     )
 }
 
-/// Has `sys/unseal` take key shares for joining at `member`. Those that were given for the same lock stay.
+/// Makes `sys/unseal` accept key shares for joining at `member`. Shares that were already given for the same
+/// lock are kept. Returns `false` if the challenge has no lock or no cluster ID.
 pub fn await_shares(
     node: &Node,
     member: &Target,
@@ -101,7 +108,8 @@ pub fn await_shares(
     true
 }
 
-/// `sys/storage/raft/join` as Vault's clients send it, to an empty node. False: it keeps trying in the background.
+/// Handles `sys/storage/raft/join` as Vault's clients send it to an empty node. Returns `false` if the node
+/// keeps trying in the background.
 pub async fn raft_join(node: &Arc<Node>, request: &RaftJoinRequest) -> Result<bool, Failure> {
     let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
     let pem = |text: &str| given(text).map(|pem| Pem::Text(pem.into()));
@@ -112,6 +120,7 @@ pub async fn raft_join(node: &Arc<Node>, request: &RaftJoinRequest) -> Result<bo
     member.tls.certificate = pem(&request.leader_client_cert);
     member.tls.key = pem(&request.leader_client_key);
     member.tls_client().map_err(Failure::invalid)?;
+
     // In a task of its own, so that a caller that disconnects does not leave the node between two states.
     let attempt = tokio::spawn(join_once(Arc::clone(node), member.clone()));
     let joined = match attempt.await.map_err(Failure::internal)? {
@@ -128,7 +137,7 @@ pub async fn raft_join(node: &Arc<Node>, request: &RaftJoinRequest) -> Result<bo
     Ok(joined)
 }
 
-/// `None`: key shares are needed next.
+/// Makes one attempt to join. Returns `None` if key shares are needed next.
 async fn join_once(node: Arc<Node>, member: Target) -> Result<Option<Arc<Cluster>>, String> {
     let challenge = fetch_challenge(&node, &member).await?;
     let cluster_id = challenge.cluster_id.ok_or("it is not initialized")?;
@@ -144,7 +153,8 @@ async fn join_once(node: Arc<Node>, member: Target) -> Result<Option<Arc<Cluster
     }
 }
 
-/// Takes a key share if a join waits for one, and joins with the last. `false`: none waits.
+/// Takes a key share if a join waits for shares, and joins once there are enough. Returns `false` if no join
+/// waits.
 pub async fn unseal(node: &Arc<Node>, share: &str, reset: bool) -> Result<bool, Failure> {
     let submitted = node.formation.with_pending(node.tls.peer().ok(), |pending| {
         if reset {
@@ -157,6 +167,7 @@ pub async fn unseal(node: &Arc<Node>, share: &str, reset: bool) -> Result<bool, 
         )
     });
     let Some(submitted) = submitted else { return Ok(false) };
+
     if let Some((opened, member, cluster_id, former)) = submitted? {
         let joining = tokio::spawn(join_and_unseal(Arc::clone(node), member, cluster_id, former, opened));
         joining.await.map_err(Failure::internal)??;
@@ -187,8 +198,9 @@ async fn join_and_unseal(
             member.url()
         ))
     })?;
+
     super::join::wait_for_leader(&node, &cluster).await?;
-    // The shares are not asked for twice where peers do not unseal each other.
+    // Unseal with the same shares, so that they are not asked for twice where peers do not unseal each other.
     let is_current = cluster.read_index.catch_up(Instant::now() + patience::STEP).await.is_ok();
     if let Some(config) = cluster.seal_config().filter(|_| is_current) {
         cluster.view(|view| cluster.seal.open(view, &config, Arc::new(opened.root_key)))?;
@@ -196,8 +208,8 @@ async fn join_and_unseal(
     Ok(())
 }
 
-/// The key shares of a join that waits for them: how many exist, are needed, and were given. As in Vault, such a node
-/// reports that it is initialized and sealed.
+/// Returns, for a join that waits for key shares, how many exist, are needed, and were given. As in Vault,
+/// such a node reports that it is initialized and sealed.
 pub fn awaited_shares(node: &Node) -> Option<(u8, u8, usize)> {
     node.formation.with_pending(node.tls.peer().ok(), |pending| pending.opening.counts())
 }

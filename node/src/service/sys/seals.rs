@@ -29,27 +29,28 @@ use crate::service::answer::Answer;
 use crate::service::call::Call;
 use crate::service::question::Question;
 
-/// How long a member waits for its KMS, which has ten seconds itself; and how long the members may take to answer.
+/// How long a member waits for its KMS, whose own time limit is ten seconds. `ANSWER_TIMEOUT` is how long the
+/// members may take to answer.
 pub(super) const PATIENCE: Duration = Duration::from_secs(11);
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(13);
-/// The doctor has other things to report in its time.
+/// The shorter wait for the doctor, which must also report other things within its time.
 const DOCTOR_PATIENCE: Duration = Duration::from_secs(3);
 
 /// A member's answer to [`Question::ProveSeals`].
 #[derive(Serialize, Deserialize)]
 struct Proven {
-    /// By the slot's name; `None`: it opens.
+    /// Why each slot does not open, by the slot's name. `None` means that it opens.
     failures: BTreeMap<String, Option<String>>,
     /// The types of the member's seals that could be added, by their names.
     unused: BTreeMap<String, String>,
-    /// By the slot's name: the disabled block that opens it.
+    /// The disabled seal block that opens a slot, by the slot's name.
     disabled: BTreeMap<String, String>,
-    /// Of tokens that end soon.
+    /// Warnings about KMS tokens that expire soon.
     #[serde(default)]
     warnings: Vec<String>,
 }
 
-/// By the member's name. `Err`: why it gave no answer.
+/// Each member's name with its answer, or with the reason why it gave none.
 type Answers = Vec<(String, Result<Proven, String>)>;
 
 #[derive(PartialEq, Eq)]
@@ -74,17 +75,20 @@ pub async fn change(
     let name = &name.ok_or_else(|| Failure::invalid("'name' must be the name of a seal"))?;
     cluster.require_format(SINCE_FORMAT).await?;
     service.record_before_effect(call).await?;
+
     let (future, warnings) = if change == Change::Add {
         let slot = new_slot(cluster, &config, name).await?;
         with_proven_slot(service, cluster, &config, &slot).await?
     } else {
         let future = seal::without_slot(&config, name)?;
-        // A quorum of key shares will show that they open the cluster.
+        // If there are key shares, a quorum of them will show that they open the cluster, so no other seal
+        // has to be proven.
         let has_shares = future.shares() > 0;
         let warnings =
             if has_shares { Vec::new() } else { require_way_in(service, cluster, &future, None).await? };
         (future, warnings)
     };
+
     let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
     let Plan { txn, reply } =
         cluster.plan(&unsealed, |ctx| plan_seal_change(ctx, name, &future, revision))?;
@@ -92,19 +96,21 @@ pub async fn change(
     Ok(Answer::of(Reply { warnings, ..reply }, Shape::Envelope, None))
 }
 
-/// Wraps `slot` again, if its key has a new version: a KMS may destroy the old one. For the leader.
+/// Wraps `slot` again if its seal's key has a new version, because a KMS may destroy the old version. Runs at
+/// the leader.
 pub async fn wrap_again(service: &Arc<Service>, cluster: &Cluster, slot: &Slot) -> Result<(), Failure> {
     let (config, revision) = load(cluster)?;
     let is_its_seal =
         |seal: &&Seal| seal.name() == slot.name && seal.kind() == slot.kind && !seal.is_disabled();
     let Some(seal) = cluster.seal.configured.iter().find(is_its_seal) else { return Ok(()) };
-    // One that was removed meanwhile must not come back.
+    // A slot that was removed meanwhile must not come back.
     if config.slot(&slot.name).as_ref() != Some(slot) {
         return Ok(());
     }
     let Some(newer) = seal.newer_slot(&config, slot).await.map_err(|error| refusal(seal, &error))? else {
         return Ok(());
     };
+
     cluster.require_format(SINCE_FORMAT).await?;
     let (future, _) = with_proven_slot(service, cluster, &config, &newer).await?;
     let version = newer.slot.key_version;
@@ -137,6 +143,7 @@ async fn new_slot(cluster: &Cluster, config: &SealConfig, name: &str) -> Result<
              of every node, restart them one by one, and try again. A seal without a name is named as its type",
         )
     })?;
+
     let new = seal.new_slot(&config.cluster_id).await.map_err(|error| refusal(seal, &error))?;
     match config.slot(name).filter(|slot| slot.kind == seal.kind()) {
         Some(slot) if seal.open(config, &slot).await.is_ok() => {
@@ -146,7 +153,8 @@ async fn new_slot(cluster: &Cluster, config: &SealConfig, name: &str) -> Result<
     }
 }
 
-/// `config` with `new`, once every member that answers has opened it; and warnings about the others.
+/// Returns `config` with the slot `new`, once every member that answers has opened that slot. Also returns
+/// warnings about the other members.
 async fn with_proven_slot(
     service: &Arc<Service>,
     cluster: &Cluster,
@@ -179,7 +187,7 @@ async fn require_way_in(
                     "{what} at {member}, and nothing was changed: {reasons}"
                 )));
             }
-            // At least one proof is needed.
+            // At least one proof is needed, so this node's own answer must not be missing.
             Err(reason) if member == service.node_name() => return Err(Failure::Overloaded(reason)),
             Err(reason) => warnings.push(format!("the seals were not tried at {member}: {reason}")),
         }
@@ -200,9 +208,10 @@ pub async fn prove_here(cluster: &Cluster, config: &str, only: Option<&str>) -> 
     let config = SealConfig::from_bytes(config.as_bytes()).map_err(|error| error.to_string())?;
     let proofs = prove(cluster, &config, only, PATIENCE).await;
     if cluster.seal_config().as_ref() == Some(&config) {
-        // So the metrics follow, and the leader looks for new key versions.
+        // Start a new round of proofs, so that the metrics follow and the leader looks for new key versions.
         cluster.seal.proofs.begin_round();
     }
+
     let unused =
         unused(cluster, &config, &proofs).map(|seal| (seal.name().to_owned(), seal.kind().to_owned()));
     let failure =
@@ -221,7 +230,8 @@ fn is_disabled(cluster: &Cluster, name: &str) -> bool {
     cluster.seal.configured.iter().any(|seal| seal.name() == name && seal.is_disabled())
 }
 
-/// People take disabled blocks out, and after a restore one may be the only way in.
+/// Returns the warning for a seal that works only through a disabled block. People remove disabled blocks,
+/// and after a restore such a block may be the only way in.
 fn needs_disabled_block(name: &str, opener: &str) -> String {
     format!("The seal {name} works only through the disabled block {opener}: without that it opens nothing")
 }
@@ -246,7 +256,7 @@ pub(super) async fn prove(
     join_all(slots.map(attempt)).await
 }
 
-/// The enabled seals of this node that the cluster does not have.
+/// Returns the enabled seals of this node that the cluster does not have.
 fn unused<'a>(
     cluster: &'a Cluster,
     config: &'a SealConfig,
@@ -272,6 +282,7 @@ async fn list(service: &Arc<Service>, cluster: &Cluster, config: &SealConfig) ->
             results.filter(|(_, failure)| failure.is_none()).map(|(member, _)| member.clone()).collect();
         TestedSeal { seal: slot.described(), key_name: slot.key_name.clone(), works_at, failures }
     };
+
     let mut reply = Reply::of(&SealList {
         seals: config.slots().iter().map(describe).collect(),
         not_added: proven().flat_map(|(_, proven)| proven.unused.clone()).collect(),
@@ -279,6 +290,7 @@ async fn list(service: &Arc<Service>, cluster: &Cluster, config: &SealConfig) ->
         key_threshold: config.threshold(),
         cold_start: proven().any(|(_, proven)| proven.failures.values().any(Option::is_none)),
     });
+
     let disabled: BTreeMap<_, _> = proven().flat_map(|(_, proven)| &proven.disabled).collect();
     reply.warnings.extend(disabled.into_iter().map(|(name, opener)| needs_disabled_block(name, opener)));
     for (member, proven) in proven() {
@@ -293,7 +305,7 @@ async fn list(service: &Arc<Service>, cluster: &Cluster, config: &SealConfig) ->
     reply
 }
 
-/// The doctor's findings about this node's seals, which it tries now.
+/// Tries this node's seals, and returns the doctor's findings about them.
 pub(super) async fn examine(cluster: &Cluster) -> Vec<Finding> {
     let Some(config) = cluster.seal_config() else { return Vec::new() };
     let proofs = prove(cluster, &config, None, DOCTOR_PATIENCE).await;
@@ -302,6 +314,7 @@ pub(super) async fn examine(cluster: &Cluster) -> Vec<Finding> {
         Some(name) => format!("After a cold start the seal {name} would unseal the node"),
         None => "After a cold start the node would not unseal by itself".to_owned(),
     };
+
     let mut findings = Vec::new();
     for (slot, proof) in &proofs {
         let name = &slot.name;
@@ -328,6 +341,7 @@ pub(super) async fn examine(cluster: &Cluster) -> Vec<Finding> {
             Ok(_) => continue,
         });
     }
+
     findings.extend(unused(cluster, &config, &proofs).map(|seal| {
         let problem = format!("The seal {} is configured, but does not open the cluster", seal.name());
         Finding::new("seal-unused", problem, "Add it, or take it out of the configuration")
@@ -335,6 +349,7 @@ pub(super) async fn examine(cluster: &Cluster) -> Vec<Finding> {
     }));
     let ending = cluster.seal.configured.iter().filter_map(Seal::token_warning);
     findings.extend(ending.map(|problem| Finding::new("seal-token", problem, TOKEN_REMEDY)));
+
     if config.shares() == 0 {
         let problem = "The cluster has no recovery keys: if its seals are lost, so are all secrets and backups. \
              If its last administrator is lost, only 'conclave operator recover-root' beside a node helps";

@@ -17,12 +17,13 @@ use crate::service::answer::Answer;
 use crate::service::call::Call;
 use crate::version::{self, API_VERSION};
 
-/// For clients that choose their requests by the server's version: the version of the API, and that of the build.
+/// Returns the version of the API followed by that of the build, for clients that choose their requests by
+/// the server's version.
 pub fn version() -> String {
     format!("{API_VERSION}+conclave.{}", version::current().replace('+', "."))
 }
 
-/// The status of an unsealed node that cannot serve; Vault's for a standby without an active node.
+/// The status code of an unsealed node that cannot serve. Vault uses it for a standby without an active node.
 const STATUS_NOT_SERVING: u16 = 474;
 
 /// All codes are checked, whichever applies, so that a mistyped one is noticed before it is needed.
@@ -54,7 +55,7 @@ pub struct HealthQuery {
     removedcode: Option<u16>,
 }
 
-/// The name alone turns it on.
+/// Reads a boolean query parameter. Its name without a value also turns it on.
 fn switch(query: &Object, name: &str) -> Result<bool, Invalid> {
     Ok(matches!(
         query.get(name).and_then(Value::as_str),
@@ -116,14 +117,15 @@ pub struct LeaderStatus {
     leader_cluster_address: Option<String>,
 }
 
-/// The node's health as a status code, for load balancers. Each code can be overridden in the query, and none but its own changes
-/// the answer of a node that cannot serve.
+/// Reports the node's health as a status code, for load balancers. Each code can be overridden in the query.
+/// The answer of a node that cannot serve is changed only by the override for that case.
 pub fn health(service: &Service, call: &Call) -> Result<Answer, Failure> {
     let query = HealthQuery::parse(&call.query.first_fields())?;
     let cluster = service.node().cluster().filter(|cluster| cluster.is_initialized());
     let sealed = cluster.as_ref().is_none_or(|cluster| cluster.seal.is_sealed());
     let leads = cluster.as_ref().is_some_and(|cluster| leads(cluster));
     let fenced = cluster.as_ref().is_some_and(|cluster| cluster.fence.is_fenced());
+
     let uninitialized = query.uninitcode.unwrap_or(501);
     let removed = query.removedcode.unwrap_or(STATUS_REMOVED);
     let sealed_code = query.sealedcode.unwrap_or(503);
@@ -131,6 +133,7 @@ pub fn health(service: &Service, call: &Call) -> Result<Answer, Failure> {
     let standby = query.standbycode.unwrap_or(429);
     let not_serving = query.haunhealthycode.unwrap_or(STATUS_NOT_SERVING);
     let stale = query.stalecode.unwrap_or(if query.standbyok { active } else { standby });
+
     let problems = health::problems(service.node());
     let allows_reads = |problem: &Problem| {
         matches!(problem, Problem::NoMajority { .. } | Problem::NoLeader { .. } | Problem::Waiting(_))
@@ -142,6 +145,7 @@ pub fn health(service: &Service, call: &Call) -> Result<Answer, Failure> {
     let rejoining = service.node().rejoining();
     let is_starting =
         service.node().is_starting() || super::seal_join::awaited_shares(service.node()).is_some();
+
     let status = match &cluster {
         None if rejoining.is_some() || is_starting => sealed_code,
         None => uninitialized,
@@ -152,6 +156,7 @@ pub fn health(service: &Service, call: &Call) -> Result<Answer, Failure> {
         Some(_) if leads || query.standbyok => active,
         Some(_) => standby,
     };
+
     let follower = cluster.as_ref().filter(|_| !leads && !sealed && !fenced);
     let body = NodeHealth {
         initialized: cluster.is_some() || rejoining.is_some() || is_starting,
@@ -178,9 +183,11 @@ pub fn seal_status(service: &Service) -> Answer {
     let config = cluster.as_ref().and_then(|cluster| cluster.seal_config());
     let attempt = cluster.as_ref().map(|cluster| cluster.seal.attempt()).unwrap_or_default();
     let sealed = cluster.as_ref().is_none_or(|cluster| cluster.seal.is_sealed());
-    // Clients that make a cluster ask for recovery keys then, and not for keys that unseal.
+    // Before initialization, report the configured seal, so that clients which initialize the cluster ask for
+    // recovery keys and not for unseal keys.
     let own = service.node().config.seals.iter().find(|seal| !seal.is_disabled());
     let unseals_itself = config.as_ref().map_or(own.is_some(), SealConfig::is_automatic);
+
     let mut body = SealStatus {
         kind: config.as_ref().map_or(own.map_or("shamir", Seal::kind), SealConfig::seal_type).to_owned(),
         initialized: config.is_some(),
@@ -200,6 +207,7 @@ pub fn seal_status(service: &Service) -> Answer {
         readiness: readiness(&health::problems(service.node())),
         cluster: cluster.as_ref().filter(|_| !sealed).map(|cluster| identity(service, cluster)),
     };
+
     if let Some((shares, threshold, progress)) = super::seal_join::awaited_shares(service.node()) {
         body = SealStatus { initialized: true, sealed: true, shares, threshold, progress, ..body };
     }
@@ -217,8 +225,9 @@ pub fn leader(service: &Service) -> Result<Answer, Failure> {
     if cluster.seal.is_sealed() {
         return Err(Failure::Sealed);
     }
+
     let raft = cluster.raft_metrics();
-    // The node that this one last took for the leader may be long dead.
+    // The node that this one last knew as leader may be long dead.
     let leader = cluster.leader().filter(|_| !cluster.is_cut_off());
     let node = leader.and_then(|id| cluster.node(id));
     let body = LeaderStatus {
@@ -235,7 +244,7 @@ pub fn leader(service: &Service) -> Result<Answer, Failure> {
     Ok(Answer::bare(200, &body.view()))
 }
 
-/// Whether this node leads, and not only believes it.
+/// Returns whether this node is the leader and is not cut off.
 pub fn leads(cluster: &Cluster) -> bool {
     cluster.leader() == Some(cluster.node_id) && !cluster.is_cut_off()
 }
@@ -244,7 +253,7 @@ fn readiness(problems: &[Problem]) -> Readiness {
     Readiness { serving: problems.is_empty(), reasons: problems.iter().map(Problem::described).collect() }
 }
 
-/// What needs an operator's attention, although the node serves.
+/// Returns the conditions that need an operator's attention, although the node serves.
 fn warnings(service: &Service) -> Vec<String> {
     let node = service.node();
     let mut all =
@@ -257,8 +266,8 @@ fn warnings(service: &Service) -> Vec<String> {
     all
 }
 
-/// Adds which automatic seals do not work. Anybody may read this, so the reasons are given only while the node waits: then
-/// nobody can show a token.
+/// Adds warnings about the automatic seals that do not work. Anybody may read the seal status, so the reasons
+/// are given only while the node waits for its keys, when nobody can use a token.
 fn add_seals(body: &mut SealStatus, cluster: &Cluster, config: &SealConfig) {
     let waits = cluster.waits_for_keys();
     for slot in config.slots() {
@@ -272,6 +281,7 @@ fn add_seals(body: &mut SealStatus, cluster: &Cluster, config: &SealConfig) {
             };
             body.static_key = Some(status.to_owned());
         }
+
         let warning = match proof {
             Some(Err(error)) if waits => format!("this node waits for the seal {name}: {error}"),
             None if waits && slot.kind != STATIC => {

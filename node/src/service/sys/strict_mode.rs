@@ -1,4 +1,5 @@
-//! `sys/cluster/strict`: whether a disk alone is worth nothing, at the price that each restart needs the seal or key shares.
+//! `sys/cluster/strict`: in strict mode a node's disk alone opens nothing, at the price that each restart
+//! needs the seal or key shares.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,17 +47,20 @@ pub async fn answer(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
         if is_strict {
             warnings.extend(check_restarts(service, cluster).await?);
         }
+
         store(cluster, is_strict).await?;
         let missing = unconfirmed_members(service, cluster).await;
         warnings.extend(missing.iter().map(|member| {
             format!("A member's key stays as it is until its seal or key shares have unsealed it ({member})")
         }));
     }
+
     let reply = Reply::of(&StrictMode { enabled: KeySettings::load(cluster)?.is_strict });
     Ok(Answer::of(Reply { warnings, ..reply }, Shape::Envelope, None))
 }
 
-/// Unsealing by peers hides a seal that does not work. Returns a warning if restarts will need people.
+/// Checks that the members can restart without being unsealed by peers, which hides a seal that does not
+/// work. Returns a warning if restarts will need key shares.
 async fn check_restarts(service: &Arc<Service>, cluster: &Cluster) -> Result<Option<String>, Failure> {
     let answers = service.ask_members(cluster, &Question::UnsealsItself, ANSWER_TIMEOUT).await;
     let manual = answers.into_iter().filter(|(_, answer)| !answer.as_ref().is_ok_and(|works| works == true));
@@ -64,6 +68,7 @@ async fn check_restarts(service: &Arc<Service>, cluster: &Cluster) -> Result<Opt
     if manual.is_empty() {
         return Ok(None);
     }
+
     if cluster.seal_config().is_none_or(|config| config.shares() == 0) {
         return Err(Failure::invalid(format!(
             "no seal is known to work at {manual}, and there are no recovery keys, so nothing was changed: see 'conclave operator \
@@ -85,17 +90,20 @@ pub async fn rekey(
     if !call.changes() {
         return service.read(cluster, route, call).await;
     }
+
     let answer = service.write(cluster, route, call, None).await?;
-    // The answer may have the new shares, which no failure here may lose.
+    // The answer may contain the new shares, so no failure from here on may lose it.
     if answer.status != 200 || !KeySettings::load(cluster).is_ok_and(|keys| keys.is_strict) {
         return Ok(answer);
     }
+
     let answers = service.ask_members(cluster, &Question::RootKeyTerm, REKEY_TIMEOUT).await;
     let missing = answers.into_iter().filter_map(|(member, answer)| answer.is_err().then_some(member));
     let missing = Vec::from_iter(missing).join(", ");
     if missing.is_empty() {
         return Ok(answer);
     }
+
     let index = answer.index;
     let mut reply = answer.into_reply()?;
     reply.warnings.push(format!(

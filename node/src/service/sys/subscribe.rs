@@ -27,7 +27,7 @@ const RIGHTS_CHECKED_EVERY: Duration = Duration::from_secs(1);
 /// client its position, which would else be too old to resume from after a long time without events.
 const CHECKS_PER_PROOF: u32 = 10;
 const PROOF_TIMEOUT: Duration = Duration::from_secs(5);
-/// Events that wait for the connection.
+/// The maximum number of events that wait for the connection.
 const SENDING: usize = 16;
 /// The header with which a browser resumes.
 const LAST_EVENT_ID: &str = "last-event-id";
@@ -50,7 +50,7 @@ pub struct Subscriber {
     pub path: String,
 }
 
-/// Answers with the events from now on, or behind the position that the client names.
+/// Answers with the events from now on, or after the position that the client names.
 ///
 /// # Errors
 /// [`Failure::Rule`]: a parameter is malformed or not supported.
@@ -69,6 +69,7 @@ pub fn subscribe(cluster: &Arc<Cluster>, call: &Call, pattern: &str) -> Result<A
         let message = format!("this node has {WATCHERS_MAX} subscriptions already: subscribe at another");
         return Err(Failure::Overloaded(message));
     }
+
     let request = SubscribeRequest::parse(&call.query.first_fields())?;
     let index = cluster.reader.applied_index();
     let resumed = call.headers.sent.get(LAST_EVENT_ID).and_then(|id| id.to_str().ok());
@@ -80,6 +81,7 @@ pub fn subscribe(cluster: &Arc<Cluster>, call: &Call, pattern: &str) -> Result<A
     };
     let (epoch, resumed_index) = split_index(position.index);
     let position = Position { index: resumed_index, ..position };
+
     let path = request.path.filter(|path| !path.is_empty());
     let path = path.map(|path| plan::watched_path(cluster, path.trim_start_matches('/'))).transpose()?;
     let filter = Filter { pattern: TypePattern::new(pattern), path };
@@ -88,6 +90,7 @@ pub fn subscribe(cluster: &Arc<Cluster>, call: &Call, pattern: &str) -> Result<A
         origin: call.origin(),
         path: call.path.clone(),
     };
+
     let (sender, events) = mpsc::channel(SENDING);
     let subscription =
         Subscription { cluster: Arc::clone(cluster), filter, subscriber, epoch, position, sender };
@@ -98,7 +101,9 @@ pub fn subscribe(cluster: &Arc<Cluster>, call: &Call, pattern: &str) -> Result<A
     Ok(answer)
 }
 
-/// `1234.5`, the id of an event, or `1234`, an index: behind all of that. `1234.5-6`, that of a referrer's event: before its change.
+/// Parses the position to resume after. An event's ID such as `1234.5`, or an index such as `1234`, resumes
+/// after all that it names. The ID of a referrer's event, such as `1234.5-6`, resumes before the change that
+/// caused it.
 fn position(text: &str) -> Option<Position> {
     if let Some((change, number)) = text.split_once('-') {
         return number.parse::<u32>().ok().and(position(change)).map(before);
@@ -119,14 +124,15 @@ struct Subscription {
     cluster: Arc<Cluster>,
     filter: Filter,
     subscriber: Subscriber,
-    /// That of `position`.
+    /// The epoch of `position`.
     epoch: u64,
-    /// The client has everything up to it.
+    /// The client has all events up to this position.
     position: Position,
     sender: mpsc::Sender<Streamed>,
 }
 
-/// The stream has ended: the client left or may not watch any longer, or this node cannot go on and another can.
+/// The stream has ended: the client has left or may no longer watch, or this node cannot continue and another
+/// can.
 struct Ended;
 
 impl Subscription {
@@ -136,6 +142,8 @@ impl Subscription {
 
     async fn follow(&mut self) -> Result<(), Ended> {
         self.check_epoch().await?;
+
+        // Catch up on past events, until the subscription can follow the live ones.
         let mut events = loop {
             match Watchers::join(&self.cluster, &self.filter, self.position, plan::notification) {
                 Ok(Step::TooOld) => return self.list_again("older events are not kept").await,
@@ -150,6 +158,7 @@ impl Subscription {
                 }
             }
         };
+
         let mut checks = 0;
         loop {
             let event = tokio::select! {
@@ -178,7 +187,8 @@ impl Subscription {
         }
     }
 
-    /// The client may have seen writes that a promotion has lost.
+    /// Ends the stream if the epoch has changed, because the client may have seen writes that the promotion
+    /// has lost.
     async fn check_epoch(&mut self) -> Result<(), Ended> {
         if self.epoch == self.cluster.epoch_number() {
             return Ok(());
@@ -190,7 +200,7 @@ impl Subscription {
     async fn prove(&mut self, events: &mpsc::Receiver<Message>) -> Result<(), Ended> {
         let proven = self.cluster.read_index.catch_up(Instant::now() + PROOF_TIMEOUT).await;
         proven.map_err(|_| Ended)?;
-        // Read before the queue is: all events up to there are in it.
+        // Read this position before checking the queue, so that all events up to it are already in the queue.
         let dispatched = self.cluster.watchers.dispatched();
         if events.is_empty() {
             self.position = dispatched.map_or(self.position, |dispatched| dispatched.max(self.position));
@@ -199,7 +209,7 @@ impl Subscription {
         Ok(())
     }
 
-    /// Rights are judged at the moment of sending: a token that was revoked sees nothing more.
+    /// Checks the subscriber's rights at the moment of sending, so that a revoked token sees nothing more.
     fn may_see(&self, event: Option<&Event>) -> Result<bool, Ended> {
         plan::may_see(&self.cluster, &self.subscriber, event).map_err(|_| Ended)
     }
@@ -209,10 +219,12 @@ impl Subscription {
         let Notification::Event { event, of_referrers } = &*notification else {
             return self.list_again("a backup was restored").await.and(Err(Ended));
         };
-        // Only the target's readers can have its values.
+        // The referrers are too many to list. Only a subscriber who may see the target can have its values
+        // through them, and must list again.
         if of_referrers.is_none() && self.may_see(Some(event))? {
             return self.list_again("a secret has changed that very many refer to").await.and(Err(Ended));
         }
+
         let of_referrers = of_referrers.as_deref().unwrap_or_default();
         let (wanted, mut has_sent): (Vec<_>, _) = (self.filter.among(of_referrers).collect(), false);
         for event in wanted {
@@ -223,6 +235,7 @@ impl Subscription {
                 has_sent = true;
             }
         }
+
         if self.filter.matches(event) && self.may_see(Some(event))? {
             self.send(at, event.text.clone()).await?;
         } else if has_sent {
@@ -240,7 +253,8 @@ impl Subscription {
             "datacontenttype": "application/json",
             "data": {"event": {"id": id, "metadata": metadata}, "event_type": LIST_AGAIN},
         });
-        // A client that resumes behind this one begins with what is now.
+
+        // A client that resumes after this event starts at the present.
         let now = Position::end_of(self.cluster.reader.applied_index());
         self.epoch = self.cluster.epoch_number();
         self.send(now, event.to_string().into()).await
@@ -252,7 +266,7 @@ impl Subscription {
     }
 }
 
-/// An event has the same id at every node.
+/// Returns the ID of the event at a position. An event has the same ID at every node.
 pub fn event_id(epoch: u64, at: Position) -> String {
     let at = Position { index: public_index(epoch, at.index), ..at };
     if at == Position::end_of(at.index) { at.index.to_string() } else { format!("{}.{}", at.index, at.write) }

@@ -20,6 +20,7 @@ pub fn list(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Erro
     let mut page = SortedPage::parse(request.fields)?;
     let prefix = FolderRequest::parse(request.fields)?.path.unwrap_or_default();
     let prefix = prefix.trim_start_matches('/');
+
     mounts::list(caller.acl(), table, ctx.now_ms, prefix, &mut page);
     secrets::list(ctx, caller, table, prefix, &mut page)?;
     for path in table.iter().map(Mount::path).chain(["sys"]) {
@@ -48,6 +49,7 @@ fn plan_purge(
     let table = request.mounts;
     let path = request.captured;
     let purged = meant_mounts(ctx, table, path, selection)?;
+
     if purged.is_empty() && means_objects(ctx, request, selection)? {
         let (undo, below) = request.undo(ctx, path)?;
         return undo.purge(ctx, below, selection).map(answer_objects);
@@ -55,6 +57,7 @@ fn plan_purge(
     if purged.is_empty() {
         return Selection::of(caller, Location::find(table, path)?, request.fields)?.plan_purge(ctx);
     }
+
     let txn = mounts::plan_purge(ctx, caller.acl(), table, &purged)?;
     let data = TrashBatch { mount: true, mounts: Some(purged.len() as u64), ..TrashBatch::default() };
     Ok(Plan { txn, reply: Reply::of(&data) })
@@ -104,6 +107,7 @@ fn plan_restore(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, 
     let restore = TrashRestoreRequest::parse(request.fields)?;
     let selection = &restore.selection;
     let to = restore.to.as_deref().filter(|to| !to.is_empty());
+
     let found = meant_mounts(ctx, table, path, selection)?;
     if found.is_empty() && means_objects(ctx, request, selection)? {
         let (undo, below) = request.undo(ctx, path)?;
@@ -123,23 +127,26 @@ fn plan_restore(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, 
             target,
         );
     }
+
     let newest = found.iter().rfind(|trashed| !trashed.is_incomplete).ok_or_else(|| {
         Error::invalid(format!(
             "the restore of {path} from a backup has not ended: wait for it, or start it again"
         ))
     })?;
     let to = mounts::check_target(caller.acl(), table, &newest.record, to)?;
+
     let behind = conclave_kv::catch_up_replicas(ctx, table, &newest.record, None)?;
     let data = TrashBatch { mount: true, to: Some(to.clone()), in_use: Some(0), ..TrashBatch::default() };
     if behind.written > 0 && !selection.batch.dry_run.get()? {
-        // If the time runs out, any `next` has the client ask again.
+        // If the time runs out, a `next` with any value makes the client ask again.
         let data = TrashBatch { mounts: Some(0), next: Some("00".to_owned()), ..data };
         return Ok(Plan { txn: behind.txn, reply: Reply { has_more_steps: true, ..Reply::of(&data) } });
     }
     Ok(Plan { txn: mounts::plan_restore(ctx, table, &newest.record, to)?, reply: Reply::of(&data) })
 }
 
-/// The mounts of the trash that a request means. If the path is mounted again, `recursive` means that mount's deleted secrets or objects.
+/// Returns the mounts in the trash that a request means. If the path is mounted again, `recursive` means that
+/// mount's deleted secrets or objects instead.
 fn meant_mounts<'t>(
     ctx: &Context<'_>,
     table: &'t MountTable,
@@ -152,7 +159,8 @@ fn meant_mounts<'t>(
     Ok(mounts::find(table, ctx.now_ms, path, selection.id.as_deref()))
 }
 
-/// A key-value mount has a few objects too. If a deleted secret has the path of one, its ID tells them apart.
+/// Returns whether a request means objects and not secrets. A key-value mount has a few objects too. If a
+/// deleted secret has the path of an object, the ID tells them apart.
 fn means_objects(
     ctx: &Context<'_>,
     request: &Permitted<'_>,

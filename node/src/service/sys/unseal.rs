@@ -18,9 +18,9 @@ use crate::service::Service;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
 
-/// Shortest share in bytes; a shorter text is a typing mistake, and the error says so.
+/// The length of the shortest share. A shorter text is a typing mistake, and the error says so.
 const SHARE_BYTES_MIN: usize = 16;
-/// How long a share that does not fit may wait until this node has caught up with its cluster.
+/// How long to wait for this node to catch up with its cluster, before a rejected share is tried again.
 const CATCH_UP: Duration = Duration::from_secs(5);
 
 pub async fn unseal(service: &Service, call: &Call) -> Result<Answer, Failure> {
@@ -38,6 +38,8 @@ pub async fn unseal(service: &Service, call: &Call) -> Result<Answer, Failure> {
              operator seals remove NAME' for the old one",
         ));
     }
+
+    // A node that is still joining may need the share for that.
     if super::seal_join::unseal(service.node(), share, reset).await? {
         return Ok(seal_status(service));
     }
@@ -48,6 +50,7 @@ pub async fn unseal(service: &Service, call: &Call) -> Result<Answer, Failure> {
              for. If its KMS is lost, start it without its seal blocks, and give the recovery keys again",
         ));
     }
+
     let cluster = service.cluster()?;
     let config = cluster.seal_config().ok_or(Failure::NotInitialized)?;
     if !cluster.seal.is_sealed() {
@@ -62,12 +65,14 @@ pub async fn unseal(service: &Service, call: &Call) -> Result<Answer, Failure> {
             "invalid key: key is shorter than minimum {SHARE_BYTES_MIN} bytes"
         )));
     }
+
     let mut attempt = submit(&cluster, share);
     // A node that was just started may not know yet that the key shares were replaced.
     if attempt.is_err() && cluster.read_index.catch_up(Instant::now() + CATCH_UP).await.is_ok() {
         attempt = submit(&cluster, share);
     }
     let attempt = attempt?;
+
     cluster.take_over().await?;
     if !cluster.seal.is_sealed() {
         tracing::info!("unsealed by key shares");
@@ -77,16 +82,18 @@ pub async fn unseal(service: &Service, call: &Call) -> Result<Answer, Failure> {
     Ok(seal_status(service))
 }
 
-/// `sys/check-share`: only compares hashes, so an attempt to unseal stays as it is.
+/// Handles `sys/check-share`. It only compares hashes, so an unseal attempt in progress is not affected.
 pub async fn check_share(service: &Service, call: &Call) -> Result<Answer, Failure> {
     let share = CheckShareRequest::parse(call.json()?)?.key;
     if share.is_empty() {
         return Err(Failure::invalid("'key' must be the key share to check"));
     }
+
     let cluster = service.cluster()?;
     // A node that lags would still accept the shares that a rekey has replaced.
     let is_current = service.try_read_index(&cluster).await?.is_some();
     let config = cluster.seal_config().ok_or(Failure::NotInitialized)?;
+
     let mut reply = Reply::of(&CheckedShare {
         number: config.check_share(&share)?,
         shares: config.shares(),
@@ -106,7 +113,8 @@ fn submit(cluster: &Cluster, share: &str) -> Result<AttemptStatus, Failure> {
     Ok(submitted.or_else(|error| submit_former(cluster, share).ok_or(error)?)?)
 }
 
-/// Takes a share of the cluster's own keys while those of a restored backup were not given yet; `None`: it is none of them.
+/// Submits a share of the cluster's former keys, while the keys of a restored backup have not been given yet.
+/// Returns `None` if the share is not one of those.
 fn submit_former(cluster: &Cluster, share: &str) -> Option<Result<AttemptStatus, Error>> {
     let marker = cluster.marker().ok().filter(RestoreMarker::is_handed_over)?;
     cluster.view_of(marker.slot.other(), |view| {

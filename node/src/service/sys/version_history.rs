@@ -14,7 +14,7 @@ use crate::failure::Failure;
 use crate::service::Answer;
 use crate::version;
 
-/// A line for each release: its version, and when it first started.
+/// The history file. It has a line for each release, with its version and the time of its first start.
 const FILE: &str = "versions";
 
 fn releases(data_dir: &Path) -> io::Result<Vec<(String, String)>> {
@@ -24,7 +24,7 @@ fn releases(data_dir: &Path) -> io::Result<Vec<(String, String)>> {
     Ok(whole.map(|(version, time)| (version.to_owned(), time.to_owned())).collect())
 }
 
-/// Adds the running release. The node starts without that, too.
+/// Adds the running release to the history. A failure does not keep the node from starting.
 pub fn note(data_dir: &Path) {
     let running = version::current();
     if releases(data_dir).is_ok_and(|known| known.iter().any(|(version, _)| version == running)) {

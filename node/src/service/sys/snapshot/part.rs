@@ -36,9 +36,9 @@ use crate::service::answer::Answer;
 use crate::service::call::Call;
 use crate::service::{Service, plan};
 
-/// Paths of objects, and warnings, that an answer has at most.
+/// The maximum number of object paths, and of warnings, in an answer.
 const NAMED_MAX: usize = 1_000;
-/// Attempts at a step that conflicts, or whose outcome is not known.
+/// The maximum number of attempts at a step that conflicts, or whose outcome is not known.
 const TRIES_MAX: usize = 20;
 
 pub async fn restore_part(
@@ -50,6 +50,7 @@ pub async fn restore_part(
     let PartRestoreQuery { to, dry_run: is_dry_run, exact: is_exact } =
         PartRestoreQuery::parse(&call.query.fields())?;
     let to = if to.is_empty() { path.to_owned() } else { to };
+
     let (file, contents) = upload::take(service, call).await?;
     service.read_index(cluster).await?;
     let unsealed = upload::newest_keys(cluster)?;
@@ -63,6 +64,8 @@ pub async fn restore_part(
     }
     cluster.require_format(SINCE_FORMAT).await?;
     room::check(&cluster.reader, data_dir, 1).map_err(|error| Failure::invalid(error.to_string()))?;
+
+    // Find the part in the backup's own mount table, and extract only its records.
     let scratch = || tempfile::tempfile_in(data_dir).map_err(Failure::internal);
     let mounts = run_blocking(|| mounts_of(&contents, &unsealed.barrier, scratch()?))?;
     let (realm, below) = Realm::of(RECORD_TYPES, &mounts, path);
@@ -81,6 +84,7 @@ pub async fn restore_part(
         wanted.push(plain_key(Kind::Group));
     }
     let records = run_blocking(|| records_of(file, &wanted, scratch()?))?;
+
     let mount = realm.mount.unwrap_or(mounts.token_mount());
     let part =
         Part { service, cluster, call, mounts: &mounts, mount, records, path, to: &to, is_dry_run, is_exact };
@@ -88,6 +92,7 @@ pub async fn restore_part(
         Some(_) => part.restore(below).await?,
         None => part.restore_objects(None, below).await?,
     };
+
     let restored = RestoredPart { path: path.to_owned(), dry_run: is_dry_run, ..restored };
     let reply = Reply::of(&restored);
     let RestoredPart { secrets, objects, is_mount, mut warnings, .. } = restored;
@@ -115,7 +120,7 @@ fn mounts_of(contents: &Contents, barrier: &Barrier, scratch: File) -> Result<Mo
     Ok(MountTable::load(&view, barrier)?)
 }
 
-/// The beginnings of the keys of a mount's records, in order.
+/// Returns the sorted key prefixes of those records of a mount that a restore brings back.
 fn prefixes(barrier: &Barrier, mount: &Mount) -> Vec<Vec<u8>> {
     let comes_back = |kind: &&Kind| {
         kind.lifecycle().owner == Owner::Mount && matches!(kind.lifecycle().backup, Backup::Restored(_))
@@ -139,7 +144,7 @@ fn records_of(file: File, prefixes: &[Vec<u8>], scratch: File) -> Result<Excerpt
 
 /// How a part comes back.
 enum Method {
-    /// Object by object, into the mount with this uuid.
+    /// Object by object, into the mount with this UUID.
     Objects(String),
     /// Secret by secret, into a mount that exists.
     Secrets,
@@ -153,14 +158,15 @@ struct Part<'a> {
     service: &'a Service,
     cluster: &'a Cluster,
     call: &'a Call,
-    /// Those of the backup, and the one that the part is in: for the cluster's own objects, that of tokens.
+    /// The backup's mount table. `mount` is the mount that the part is in, or the token mount for the
+    /// cluster's own objects.
     mounts: &'a MountTable,
     mount: &'a Mount,
     records: Excerpt,
     path: &'a str,
     to: &'a str,
     is_dry_run: bool,
-    /// Credentials and grants that have ended come back too.
+    /// Whether credentials and grants that have ended come back too.
     is_exact: bool,
 }
 
@@ -202,6 +208,7 @@ impl Part<'_> {
                 )));
             }
         }
+
         if self.mount.is_kv() && table.resolve(self.to.trim_start_matches('/')).is_some() {
             return Ok(Method::Secrets);
         }
@@ -211,6 +218,7 @@ impl Part<'_> {
                 "nothing is mounted at {to}: restore all of {shown}, or name a target with -to"
             )));
         }
+
         let path = trash::check_target(caller.identity.acl(), table, record, Some(self.to))?;
         let is_in_trash =
             table.trashed.iter().any(|trashed| trashed.record.uuid == record.uuid && !trashed.is_incomplete);
@@ -227,7 +235,7 @@ impl Part<'_> {
         }
     }
 
-    /// `uuid`: that of their mount, which may have moved since the backup.
+    /// Restores objects in batches. `uuid` identifies their mount, which may have moved since the backup.
     async fn restore_objects(&self, uuid: Option<&str>, below: &str) -> Result<RestoredPart, Failure> {
         if self.to != self.path {
             return Err(Failure::invalid(
@@ -235,6 +243,7 @@ impl Part<'_> {
             ));
         }
         self.cluster.require_format(format::HISTORY).await?;
+
         let mut restored = RestoredPart::default();
         let mut from = None::<String>;
         loop {
@@ -245,15 +254,18 @@ impl Part<'_> {
                 let rights = caller_of(ctx, caller, table, self.call.origin())?;
                 let undo = Undo { realm, caller: &rights, author: requester(caller, ""), place_of };
                 let mut batch = undo.restore_from(ctx, &self.records, below, from.as_deref())?;
+
                 let mut txn = std::mem::take(&mut batch.txn);
                 let passed = self.pass_gate(ctx, &mut txn, caller, table, &realm.full_path(below))?;
-                // The gate alone brings back a project's approvals.
+                // A project's approvals are brought back by the gate alone, so the batch has no path for
+                // them.
                 if batch.paths.is_empty() && !txn.is_empty() {
                     batch.paths.push(realm.full_path(below));
                     batch.skipped = 0;
                 }
                 batch.paths.retain(|path| !passed.withheld.contains(path));
                 batch.warnings.extend(passed.warnings);
+
                 let review = Review { acl: rights.acl(), mounts: table, methods: METHODS };
                 if !txn.is_empty()
                     && lock_out::takes_last_administrator(
@@ -268,9 +280,11 @@ impl Part<'_> {
                         "this would take away the last administrator: make another one first",
                     ));
                 }
+
                 Ok((if self.is_dry_run { Txn::default() } else { txn }, (realm.full_path(below), batch)))
             });
             let (to, batch) = step.await?;
+
             restored.objects += batch.paths.len();
             restored.unchanged += batch.skipped;
             for (named, more) in
@@ -279,6 +293,7 @@ impl Part<'_> {
                 named.extend(more);
                 named.truncate(NAMED_MAX);
             }
+
             from = batch.next;
             if from.is_none() {
                 return Ok(RestoredPart { to, ..restored });
@@ -300,7 +315,7 @@ impl Part<'_> {
         gate.pass(ctx, txn)
     }
 
-    /// Where the backup has the secrets. Their project or environment may have been renamed since.
+    /// Returns where the backup has the secrets. Their project or environment may have been renamed since.
     fn source(&self, ctx: &mut Context<'_>, table: &MountTable) -> Result<Location<'_>, Error> {
         let typed = Location::find(self.mounts, self.path)?;
         let Some((mount, path)) = table.resolve(self.path.trim_start_matches('/')) else { return Ok(typed) };
@@ -308,6 +323,7 @@ impl Part<'_> {
         if mount.uuid() != typed.mount.uuid() || typed.has_secrets(&backup)? {
             return Ok(typed);
         }
+
         for other in mount.other_paths(path) {
             let renamed = Location::find(self.mounts, &format!("{}{other}", typed.mount.path()))?;
             if renamed.has_secrets(&backup)? {
@@ -362,6 +378,7 @@ impl Part<'_> {
         if self.is_dry_run {
             return Ok(restored);
         }
+
         if let Some(path) = &new_mount {
             self.commit(|ctx, _, table| match table.find(path) {
                 Some(_) => Ok((Txn::default(), ())),
@@ -369,6 +386,7 @@ impl Part<'_> {
             })
             .await?;
         }
+
         let mut from = None;
         loop {
             let batch = self.commit(|ctx, caller, table| {
@@ -386,7 +404,8 @@ impl Part<'_> {
         }
     }
 
-    /// Plans a step and commits it. Each can be planned again after it was applied, so a change of leaders does not end the restore.
+    /// Plans a step and commits it. A step can safely be planned again after it was applied, so a change of
+    /// leaders does not end the restore.
     async fn commit<T>(
         &self,
         step: impl Fn(&mut Context<'_>, &Identified, &MountTable) -> Result<(Txn, T), Error>,

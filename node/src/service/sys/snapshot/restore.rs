@@ -87,10 +87,12 @@ pub async fn restore(
     mode.is_dry_run |= is_dry_run;
     let is_reported = report || mode.is_dry_run;
     let is_forced = variant == Variant::Forced || (is_dry_run && RestoreDryRunQuery::parse(&query)?.force);
+
     if is_dry_run {
         check_may_restore(cluster, call).await?;
     }
-    // Checked again after the upload, unless this very request has used the token up.
+
+    // The rights are checked again after the upload, unless this very request has used the token up.
     let was_allowed = is_still_authorized(cluster, call);
     let (file, contents) = upload::take(service, call).await?;
     promoted::settle(cluster).await?;
@@ -99,6 +101,7 @@ pub async fn restore(
     if was_allowed && !is_still_authorized(cluster, call) {
         return Err(Failure::TokenNotValid);
     }
+
     let unsealed = newest_keys(cluster)?;
     let is_own = is_own(&contents, &unsealed);
     if !is_own {
@@ -112,13 +115,16 @@ pub async fn restore(
         }
         check_reversible(cluster, &contents).await?;
     }
+
     let data_dir = &service.node().config.data_dir;
     room::check(&cluster.reader, data_dir, COPIES).map_err(|error| Failure::invalid(error.to_string()))?;
     check_members(cluster, data_dir).await?;
     cluster.adopt_newest_format().await;
+
     let mut job = Job::new(cluster, call, mode)?;
     cluster.plan(&unsealed, |ctx| job.place_backup(ctx, &contents, is_own))?;
     job.warnings.extend(upload::old_root_key_warning(&contents, &unsealed).filter(|_| is_own));
+
     let report = if mode.is_dry_run {
         let predict = || {
             if !is_own {
@@ -132,6 +138,7 @@ pub async fn restore(
     } else {
         job.spawn(Source::Backup { file, contents: Box::new(contents), is_own }).await?
     };
+
     // Vault's clients expect no body.
     Ok(if is_reported { Answer::data(&report, Shape::Envelope) } else { Answer::no_content() })
 }
@@ -139,11 +146,12 @@ pub async fn restore(
 pub async fn undo(cluster: &Arc<Cluster>, call: &Call) -> Result<Answer, Failure> {
     let mut options = call.query.fields();
     options.extend(call.json()?.clone());
-    // A misspelt dry run must not be a real one.
+    // Refuse unknown fields, so that a misspelt `dry_run` does not cause a real undo.
     if options.keys().any(|name| !Fields(&[RestoreOptions::FIELDS]).has(name)) {
         return Err(Failure::invalid("an undo takes only the fields dry_run and exact: nothing was changed"));
     }
     check_may_restore(cluster, call).await?;
+
     let mut job = Job::new(cluster, call, mode_of(&RestoreOptions::parse(&options)?))?;
     job.mode.is_undo = true;
     job.mode.older_until = job.marker.revision;
@@ -154,6 +162,7 @@ pub async fn undo(cluster: &Arc<Cluster>, call: &Call) -> Result<Answer, Failure
         )
     })?;
     job.mode.backup_ms = restored_ms(&kept);
+
     let report = if job.mode.is_dry_run {
         let predict = || cluster.view_of(job.marker.slot.other(), |view| job.predict(view));
         long_read::run(&cluster.queues, Resource::LongReads, caller_of(cluster, call), predict).await?
@@ -179,7 +188,7 @@ pub fn read_kept_state(ctx: &Context<'_>) -> Result<Reply, Error> {
     }))
 }
 
-/// The leader then deletes its records.
+/// Gives up the state that the last restore has replaced. The leader then deletes its records.
 pub fn drop_kept_state(ctx: &Context<'_>) -> Result<Plan, Error> {
     let kept = kept_state(ctx.view, ctx.now_ms)?;
     let mut txn = Txn::default();
@@ -202,7 +211,7 @@ fn mode_of(options: &RestoreOptions) -> Mode {
     Mode { is_exact: options.exact, is_dry_run: options.dry_run, ..Mode::default() }
 }
 
-/// For the routes that do or show what a restore does, at a path of their own.
+/// Requires the right to restore, for the routes that do or show what a restore does at a path of their own.
 async fn check_may_restore(cluster: &Cluster, call: &Call) -> Result<(), Failure> {
     plan::as_caller(cluster, call, |_, caller, _| {
         caller.identity.acl().require(&Right::new(Operation::Write, PATH))
@@ -211,7 +220,7 @@ async fn check_may_restore(cluster: &Cluster, call: &Call) -> Result<(), Failure
 }
 
 enum Source {
-    /// `is_own`: this cluster's keys open it.
+    /// An uploaded backup. `is_own` says whether this cluster's keys open it.
     Backup {
         file: File,
         contents: Box<Contents>,
@@ -227,10 +236,11 @@ struct Job {
     cluster: Arc<Cluster>,
     request_id: String,
     caller: Secret<String>,
-    /// The restore fails if another one switches first: `mode` was decided by this.
+    /// The restore marker that `mode` was decided from. The restore fails if another restore switches slots
+    /// first.
     marker: RestoreMarker,
     mode: Mode,
-    /// Of the present state.
+    /// The lineage of the present state.
     lineage: Lineage,
     warnings: Vec<&'static str>,
 }
@@ -254,12 +264,14 @@ impl Job {
         })
     }
 
-    /// The keys do not show that: a copy has those of its original.
+    /// Returns whether another cluster made the backup. The keys do not show that, because a copy of a
+    /// cluster has the keys of its original.
     fn is_foreign(&self, contents: &Contents) -> bool {
         contents.meta.cluster_id != self.cluster.cluster_id.to_string()
     }
 
-    /// Finds out whether the backup lies in the past of the present state.
+    /// Decides whether the backup lies in the past of the present state, and sets the mode of the merge and
+    /// the warnings accordingly.
     fn place_backup(&mut self, ctx: &Context<'_>, contents: &Contents, is_own: bool) -> Result<(), Error> {
         let meta = &contents.meta;
         self.mode.backup_ms = meta.time_ms;
@@ -269,7 +281,9 @@ impl Job {
                  its deleted versions may be readable: revoke and delete them again",
             );
         }
-        // Shows that the nodes were started from older copies of their disks, which leaves no other trace.
+
+        // A seal count that contradicts the backup's shows that the nodes were started from older copies of
+        // their disks, which leaves no other trace.
         let contradicts = |count: Record| {
             count.revision <= meta.index
                 && contents.seal_count.as_ref().is_some_and(|theirs| count.sealed != *theirs)
@@ -284,16 +298,19 @@ impl Job {
                     .max(self.cluster.reader.applied_index())
             || self.lineage.has_lost(meta.index, meta.time_ms)
             || ctx.view.get(&plain_key(Kind::SealCount))?.is_some_and(contradicts);
+
         // Times say nothing about the backups of a superseded site, which may have gone on after the promotion.
         let is_cut_off =
             !self.is_foreign(contents) && Cuts::load(ctx.view)?.exclude(meta.epoch.unwrap_or(0), meta.index);
         self.mode.is_known = self.marker.is_whole()
             && !is_cut_off
             && (!is_apart || self.lineage.has_restored(&meta.cluster_id, meta.time_ms));
+
         let is_refresh = !self.mode.is_known && self.lineage.restored_ms.contains_key(&meta.cluster_id);
         if is_refresh || self.lineage.exact_ms.is_some_and(|exact_ms| exact_ms < meta.time_ms) {
             self.mode.older_until = self.marker.revision;
         }
+
         if !is_own {
             self.warnings.push(OTHER_KEYS);
             self.lineage = Lineage { replaced_ms: ctx.now_ms, ..Lineage::default() };
@@ -301,6 +318,8 @@ impl Job {
             self.warnings.push(NOT_DESCENDED);
         }
         self.warnings.extend(kept_state(ctx.view, ctx.now_ms)?.map(|_| REPLACES_KEPT));
+
+        // Record this restore in the lineage.
         self.lineage.add_restored(meta.cluster_id.clone(), meta.time_ms);
         self.lineage.exact_ms = self.mode.is_exact.then_some(meta.time_ms);
         Ok(())
@@ -314,7 +333,7 @@ impl Job {
         Ok(self.cluster.plan_on(restored, now_ms, &unsealed.barrier, new)?.with_probes(plan::probes_of))
     }
 
-    /// The dry run. Blocks.
+    /// Runs the merge without committing it, for a dry run. Blocks the thread.
     fn predict(&self, restored: &dyn View) -> Result<RestoreReport, Failure> {
         let mut merger = self.merger(restored)?;
         while !merger.is_done() {
@@ -323,7 +342,8 @@ impl Job {
         self.finish(Some(merger.report))
     }
 
-    /// In a task of its own: a restore must not stop halfway because the client or a proxy disconnects.
+    /// Runs the job in a task of its own, so that a restore does not stop halfway if the client or a proxy
+    /// disconnects.
     async fn spawn(mut self, source: Source) -> Result<RestoreReport, Failure> {
         let restored = tokio::spawn(async move {
             let (request_id, Mode { is_exact, is_undo, .. }) = (self.request_id.clone(), self.mode);
@@ -331,7 +351,8 @@ impl Job {
             let restored = self.run(source).await;
             match &restored {
                 Ok(RestoreReport { merge, .. }) => {
-                    // Vault's clients get no report. These have names of types and counts only.
+                    // Log a summary, because Vault's clients get no report. It has only the names of types,
+                    // and counts.
                     let stay_ended = merge.stay_ended.to_json().to_string();
                     let kept = merge.kept.to_json().to_string();
                     let unverified = merge.unverified.to_json().to_string();
@@ -354,7 +375,8 @@ impl Job {
         let report = self.stage_and_switch(&mut staging, source).await;
         staging.end(report.is_ok()).await;
         let report = report?;
-        // Before the answer, because the restore may have replaced the keys that this node holds.
+
+        // Refresh before answering, because the restore may have replaced the keys that this node holds.
         cluster.refresh_keys()?;
         self.finish(report)
     }
@@ -371,6 +393,7 @@ impl Job {
             is_foreign = self.is_foreign(&contents);
             handed_over = (!is_own).then_some(contents);
         }
+
         let theirs = self.cluster.view_of(staging.target(), Lineage::load)?;
         if self.mode.is_undo {
             self.lineage.exact_ms = theirs.exact_ms.or(self.mode.is_exact.then_some(self.mode.backup_ms));
@@ -378,6 +401,7 @@ impl Job {
         for (cluster_id, time_ms) in theirs.restored_ms {
             self.lineage.add_restored(cluster_id, time_ms);
         }
+
         if let Some(contents) = handed_over {
             return staging.hand_over(&contents, &self.lineage, is_foreign).await.map(|()| None);
         }
@@ -386,7 +410,7 @@ impl Job {
         Ok(Some(merger.report))
     }
 
-    /// The answer. `merged`: `None` if the backup has other keys.
+    /// Builds the answer. `merged` is `None` if the backup has other keys.
     fn finish(&self, merged: Option<Report>) -> Result<RestoreReport, Failure> {
         let cluster = &self.cluster;
         let is_merged = merged.is_some();
@@ -395,6 +419,7 @@ impl Job {
             true => cluster.plan(&*newest_keys(cluster)?, |ctx| kept_until_ms(ctx))?,
             false => cluster.view_now(kept_state)?.map(|kept| kept.expires_at_ms),
         };
+
         let mut report = merged.unwrap_or_default();
         report.warnings.splice(..0, self.warnings.iter().map(ToString::to_string));
         Ok(RestoreReport {
@@ -407,13 +432,14 @@ impl Job {
     }
 }
 
-/// Whether the caller's token and policies still allow it. A token whose last use was this request is no
-/// longer valid.
+/// Returns whether the caller's token and policies still allow the request. A token whose last use was this
+/// request is no longer valid.
 fn is_still_authorized(cluster: &Cluster, call: &Call) -> bool {
     plan::authorize(cluster, call).is_ok_and(|(_, verdict)| verdict.is_ok())
 }
 
-/// Refuses a backup that cannot be restored into another cluster than the one that made it, or was not meant to be.
+/// Refuses another cluster's backup if it can be restored only where it was made, or if the restore is not
+/// forced.
 fn check_foreign(contents: &Contents, is_forced: bool) -> Result<(), Failure> {
     let made_by =
         format!("the backup was created by the cluster {}, or modified since", contents.cluster_id());
@@ -434,8 +460,8 @@ fn check_foreign(contents: &Contents, is_forced: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Refuses a restore that no operator could undo: with keys that do not open the backup, only key shares of this cluster take
-/// a restore back.
+/// Refuses a restore that no operator could undo. If no seal of this node opens the backup, only key shares
+/// of this cluster can take the restore back.
 async fn check_reversible(cluster: &Cluster, contents: &Contents) -> Result<(), Failure> {
     if cluster.seal_config().is_some_and(|config| config.shares() > 0) {
         return Ok(());
@@ -449,13 +475,14 @@ async fn check_reversible(cluster: &Cluster, contents: &Contents) -> Result<(), 
     })
 }
 
-/// Refuses while a member may run a release that would not find the restored records. Once the data is marked as this release's,
-/// none does.
+/// Refuses a restore while a member may run a release that would not find the restored records. Once the data
+/// directory has the needed format, no member does.
 async fn check_members(cluster: &Cluster, data_dir: &Path) -> Result<(), Failure> {
     let needed = conclave_kernel::format::HISTORY;
     if format::of(data_dir).is_ok_and(|format| format >= Some(needed)) {
         return Ok(());
     }
+
     for member in cluster.members() {
         let name = &member.node.name;
         match status_with_retries(cluster, member.node_id).await {
@@ -477,7 +504,7 @@ async fn check_members(cluster: &Cluster, data_dir: &Path) -> Result<(), Failure
     Ok(())
 }
 
-/// A node that has just joined may not answer at once.
+/// Asks a member for its status, with retries, because a node that has just joined may not answer at once.
 async fn status_with_retries(cluster: &Cluster, node_id: u64) -> Option<StatusResponse> {
     let until = Instant::now() + MEMBER_PATIENCE;
     loop {

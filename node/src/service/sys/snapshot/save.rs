@@ -12,7 +12,7 @@ use crate::failure::Failure;
 use crate::service::Service;
 use crate::service::answer::{Answer, Body};
 
-/// Pieces of the answer that may wait for a slow client.
+/// The maximum number of pieces of the answer that may wait for a slow client.
 const PIECES_WAITING_MAX: usize = 8;
 /// Bytes of one piece.
 const PIECE_BYTES: usize = 64 * 1024;
@@ -29,9 +29,11 @@ pub fn answer_with(draft: Result<Draft, DraftError>) -> Result<Answer, Failure> 
         DraftError::Restoring => Failure::Restoring,
         error => Failure::Internal(format!("the backup could not be created: {error}")),
     })?;
+
     let index = draft.meta().index;
     let (sender, pieces) = mpsc::channel(PIECES_WAITING_MAX);
     tokio::task::spawn_blocking(move || send(draft, sender));
+
     let mut answer = Answer::new(200, Bytes::new());
     answer.body = Body::Stream(pieces);
     answer.content_type = "application/gzip".into();
@@ -44,7 +46,8 @@ fn send(draft: Draft, sender: mpsc::Sender<Result<Bytes, io::Error>>) {
     let mut out = BufWriter::with_capacity(PIECE_BYTES, Pieces(sender));
     let written = draft.write_to(&mut out).and_then(|()| out.flush());
     if let Err(error) = written {
-        // The client sees a body that breaks off, not a shorter one that looks whole.
+        // Send the error on, so that the client sees a body that breaks off, and not a shorter one that looks
+        // complete.
         tracing::warn!(%error, "a backup was not sent completely");
         drop(out.get_ref().0.blocking_send(Err(error)));
     }

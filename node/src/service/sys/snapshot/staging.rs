@@ -32,11 +32,11 @@ use crate::backup::{self, Contents, FormatError, Record, part_of};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 
-/// Bytes of records in one transaction, about: other writes wait while one is applied.
+/// The approximate size of the records in one transaction. Other writes wait while one is applied.
 const PIECE_BYTES: usize = 256 * 1024;
-/// Records that one transaction deletes.
+/// The maximum number of records that one transaction deletes.
 const PIECE_DELETES: usize = 4000;
-/// Pieces that were read and wait to be brought in.
+/// The maximum number of pieces that were read from the file and wait to be written.
 const PIECES_WAITING_MAX: usize = 2;
 /// How long after its last piece a restore counts as given up.
 const GIVEN_UP_MS: u64 = 10 * 60 * 1000;
@@ -44,35 +44,38 @@ const GIVEN_UP_MS: u64 = 10 * 60 * 1000;
 const TRIES_MAX: usize = 20;
 /// How often the switch is planned anew when the keys or the nodes change at that moment, or the pause runs out.
 const SWITCHES_MAX: usize = 10;
-/// Entries that are made at most to drop records that expired while they were brought in: 256 records each.
+/// The maximum number of log entries that are made to drop records which expired during the restore. Each
+/// entry drops up to 256 records.
 const EXPIRED_PIECES_MAX: usize = 64;
 /// The note is renewed this often while there is nothing to write.
 const RENEWAL: Duration = Duration::from_secs(60);
-/// Writes are paused once a round of the merge has had so few keys, or after so many rounds.
+/// Writes are paused once a round of the merge has had at most this many keys, or after `ROUNDS_MAX` rounds.
 const FEW_KEYS: usize = 500;
 const ROUNDS_MAX: usize = 8;
 /// The deadline of the first pause. It doubles with each attempt, for slow clusters.
 const PAUSE_MS: u64 = 2_000;
 const PAUSE_MS_MAX: u64 = 32_000;
-/// How long a failed restore tries to take its note away.
+/// How long a failed restore tries to remove its note.
 const CLEANUP: Duration = Duration::from_secs(2);
 
-/// A restore under way. It leaves a note, which each piece renews and requires, so that of two at once the later wins.
+/// A restore in progress. It leaves a note in the state, which each piece requires and renews, so that of two
+/// concurrent restores the later one wins.
 pub(super) struct Staging<'a> {
     cluster: &'a Cluster,
     marker: RestoreMarker,
-    /// The id in the note.
+    /// This restore's ID, which the note contains.
     id: [u8; 16],
     /// The note's revision, and when it was written.
     noted: u64,
     noted_at: Instant,
-    /// Of the slot in use.
+    /// Collects the keys that change in the slot in use.
     changed: Arc<ChangedKeys>,
 }
 
 impl<'a> Staging<'a> {
-    /// Each piece requires `marker`: if the slots were switched meanwhile, it would delete the records being served. `kept`: the
-    /// revision of the kept state's record, if that is to be restored. Else it is given up.
+    /// Begins a restore by writing its note. Each piece requires `marker`, because after a switch of slots it
+    /// would delete the records being served. `kept` is the revision of the kept state's record, if that
+    /// state is to be restored. Otherwise the kept state is given up.
     pub(super) async fn begin(
         cluster: &'a Cluster,
         marker: RestoreMarker,
@@ -85,13 +88,14 @@ impl<'a> Staging<'a> {
         let noted = cluster.view(|view| view.stamp(&slot::note_key()))?.map_or(0, |note| note.revision);
         let mut staging =
             Self { cluster, marker, id: rand::random(), noted, noted_at: Instant::now(), changed };
+
         let mut txn = Txn::default();
         txn.delete(PAUSE_KEY);
         if let Some(revision) = kept {
             txn.require(kept_state_key(), revision);
         } else {
             txn.delete(kept_state_key());
-            // Without it, the sweep never takes a half-filled slot for a state.
+            // Without a mount table, the sweep never takes a half-filled slot for a state.
             txn.delete(plain_key(Kind::Mounts));
         }
         staging.write(staging.target().place(txn)).await?;
@@ -103,9 +107,11 @@ impl<'a> Staging<'a> {
         self.marker.slot.other()
     }
 
+    /// Overwrites the spare slot with the records of the backup.
     pub(super) async fn fill(&mut self, file: File, is_own: bool) -> Result<(), Failure> {
         let (sender, mut pieces) = mpsc::channel(PIECES_WAITING_MAX);
         let reading = tokio::task::spawn_blocking(move || send_pieces(file, is_own, &sender));
+
         let cluster = self.cluster;
         let slot = self.target();
         let mut from = Vec::new();
@@ -114,8 +120,9 @@ impl<'a> Staging<'a> {
                 cluster.view_of(slot, |view| slot::overwrite(slot, view, &mut from, wanted, PIECE_DELETES))
             })
         };
+
         while let Some(mut wanted) = pieces.recv().await {
-            // Brought in, they would be counted until they are dropped.
+            // Skip expired records. If they were written, they would be counted until they are dropped.
             let now_ms = self.now_ms();
             wanted.retain(|record| !has_expired(record.expires_at_ms, now_ms));
             while !wanted.is_empty() {
@@ -123,6 +130,8 @@ impl<'a> Staging<'a> {
             }
         }
         reading.await.map_err(Failure::internal)?.map_err(unreadable)?;
+
+        // Delete what the slot still has beyond the backup's last record.
         while let Some(rest) = Some(overwrite(&mut VecDeque::new())?).filter(|rest| !rest.is_empty()) {
             self.write(rest).await?;
         }
@@ -130,7 +139,8 @@ impl<'a> Staging<'a> {
         Ok(())
     }
 
-    /// Merges, and switches to the restored slot. The cluster keeps its keys. `is_foreign`: another cluster made the backup.
+    /// Merges, and switches to the restored slot. The cluster keeps its keys. `is_foreign` says whether
+    /// another cluster made the backup.
     pub(super) async fn merge_and_switch(
         &mut self,
         merger: &mut Merger,
@@ -138,12 +148,16 @@ impl<'a> Staging<'a> {
         is_foreign: bool,
     ) -> Result<(), Failure> {
         self.merge(merger).await?;
+
         for attempt in 0..SWITCHES_MAX {
+            // Follow the changes until few are left, so that the pause is short.
             for _ in 0..ROUNDS_MAX {
                 if self.merge_changes(merger).await? <= FEW_KEYS {
                     break;
                 }
             }
+
+            // Pause the writes, and merge the last changes.
             let mut pause = Txn::default();
             pause.put_until(
                 PAUSE_KEY,
@@ -153,6 +167,8 @@ impl<'a> Staging<'a> {
             self.write(pause).await?;
             let paused = self.noted;
             self.merge_changes(merger).await?;
+
+            // The switch applies only if the pause has lasted until then.
             let mut txn = self
                 .cluster
                 .plan(&*newest_keys(self.cluster)?, |ctx| self.plan_keeping_keys(ctx, is_foreign))?;
@@ -204,15 +220,17 @@ impl<'a> Staging<'a> {
         Ok(())
     }
 
-    /// Returns how many keys have changed since the last time.
+    /// Merges the keys that have changed since the last call, and returns their number.
     async fn merge_changes(&mut self, merger: &mut Merger) -> Result<usize, Failure> {
-        // An entry can be seen a moment before its keys are collected.
+        // A log entry is visible a moment before its keys are collected, so wait until the collection has
+        // reached the note.
         while self.cluster.reader.changes().end().index < self.noted {
             if self.noted_at.elapsed() > RENEWAL {
                 return Err(kept_changing());
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
+
         let key_at = |stored_key: Vec<u8>| Some(self.marker.slot.key_at(&stored_key)?.into_owned());
         let keys: Option<Vec<_>> =
             run_blocking(|| Some(self.changed.take()?.into_iter().filter_map(key_at).collect()));
@@ -224,7 +242,7 @@ impl<'a> Staging<'a> {
         Ok(count)
     }
 
-    /// Takes the note and any pause away; if that fails, they end by themselves.
+    /// Removes the note and any pause. If that fails, they expire by themselves.
     pub(super) async fn end(self, has_switched: bool) {
         let key = slot::note_key();
         let mut txn = Txn::default();
@@ -235,6 +253,7 @@ impl<'a> Staging<'a> {
             let _ends_by_itself = tokio::time::timeout(CLEANUP, self.cluster.propose_stored(txn)).await;
             return;
         }
+
         self.drop_expired().await;
         if let Err(error) = self.cluster.propose_stored(txn).await {
             tracing::debug!(%error, "the note of a restore stays for some minutes");
@@ -246,8 +265,8 @@ impl<'a> Staging<'a> {
         self.cluster.optimistic_now(|_, now_ms| now_ms)
     }
 
-    /// Records that expired during the restore are behind the leader's cursor for expiry. Applying any entry
-    /// drops some of them.
+    /// Drops the records that expired during the restore, which are behind the leader's cursor for expiry.
+    /// Applying any log entry drops some of them.
     async fn drop_expired(&self) {
         for _ in 0..EXPIRED_PIECES_MAX {
             let now_ms = self.now_ms();
@@ -266,13 +285,15 @@ impl<'a> Staging<'a> {
         } else if let Some(held) =
             Hold::load(ctx.view, ctx.barrier)?.filter(|held| held.scope == hold::Scope::Cluster)
         {
-            // All that is restored now must be older than the hold.
+            // Renew the hold, because everything that is restored now must be older than the hold.
             Hold { since_ms: ctx.now_ms, ..held }.put(ctx, &mut txn)?;
         }
+
         match kept_until_ms(ctx)? {
             Some(until_ms) => txn.put_until(kept_state_key(), ctx.now_ms.to_be_bytes().to_vec(), until_ms),
             None => txn.delete(kept_state_key()),
         }
+
         for kind in Kind::ALL.iter().filter(|kind| part_of(&[kind.byte()]) == Some(Backup::Keys)) {
             let key = plain_key(*kind);
             let [old, new] = [self.marker.slot, self.target()].map(|slot| slot.stored_key(&key).into_owned());
@@ -288,7 +309,8 @@ impl<'a> Staging<'a> {
         Ok(txn)
     }
 
-    /// The backup's keys come with it, and are left the records that the cluster needs to go on.
+    /// Plans the switch to a backup that brings its own keys. The records that the cluster needs to continue
+    /// are handed over to those keys.
     fn plan_handover(
         &self,
         ctx: &mut Context<'_>,
@@ -299,6 +321,7 @@ impl<'a> Staging<'a> {
             seal::load_config(ctx.view)?.ok_or_else(|| Error::Corrupt("the seal is missing".to_owned()))?;
         let recipient =
             contents.recipient.as_ref().ok_or_else(|| Error::invalid("the backup names no key"))?;
+
         let mut left = Txn::default();
         let handover =
             Handover::plan(ctx, &config, recipient, contents.signed.clone(), !is_foreign, &mut left)?;
@@ -315,7 +338,8 @@ impl<'a> Staging<'a> {
         txn
     }
 
-    /// Commits a piece before the switch, when its outcome does not matter.
+    /// Commits a piece before the switch. Such a piece changes nothing that is served, so an unknown outcome
+    /// is reported as "nothing was changed".
     async fn write(&mut self, txn: Txn) -> Result<(), Failure> {
         if txn.is_empty() && self.noted_at.elapsed() < RENEWAL {
             return Ok(());
@@ -333,6 +357,7 @@ impl<'a> Staging<'a> {
         txn.require(plain_key(Kind::RestoreMarker), self.marker.revision);
         let given_up_ms = self.now_ms() + GIVEN_UP_MS;
         txn.put_until(key, self.id.to_vec(), given_up_ms);
+
         let mut may_be_made = false;
         for _ in 0..TRIES_MAX {
             match self.cluster.propose_stored(txn.clone()).await {
@@ -352,6 +377,7 @@ impl<'a> Staging<'a> {
                 Err(_) => break,
             }
         }
+
         if may_be_made {
             return Err(Failure::Unknown);
         }
@@ -362,27 +388,27 @@ impl<'a> Staging<'a> {
         ))
     }
 
-    /// The revision of the note, if it is still this restore's.
+    /// Returns the revision of the note, if the note still belongs to this restore.
     fn own_note(&self) -> Result<Option<u64>, Failure> {
         let note = self.cluster.view(|view| view.get(&slot::note_key()))?;
         Ok(note.filter(|note| note.sealed[..] == self.id).map(|note| note.revision))
     }
 }
 
-/// Until when a restore at this moment keeps the state that it replaces.
+/// Returns until when a restore at this moment would keep the state that it replaces.
 pub(super) fn kept_until_ms(ctx: &Context<'_>) -> Result<Option<u64>, Error> {
     let retention_s = MountTable::load(ctx.view, ctx.barrier)?.trash_retention_s;
     Ok((retention_s > 0).then(|| ctx.now_ms + retention_s * 1_000))
 }
 
-/// The next batch of a merge into `restored`. Blocks.
+/// Plans the next batch of a merge into `restored`. Blocks the thread.
 pub(super) fn next_batch(
     cluster: &Cluster,
     restored: &dyn View,
     merger: &mut Merger,
 ) -> Result<Txn, Failure> {
     cluster.view_now(|present, now_ms| {
-        // After the view was taken, so that they open all of it.
+        // Get the keys after the view was taken, so that they open all of its records.
         let unsealed = newest_keys(cluster)?;
         Ok(cluster.plan_on(restored, now_ms, &unsealed.barrier, |ctx| merger.next_batch(ctx, present))?)
     })
@@ -424,6 +450,7 @@ fn send_pieces(file: File, is_own: bool, sender: &mpsc::Sender<VecDeque<Record>>
             bytes += record.key.len() + record.sealed.len();
             piece.push_back(record);
         }
+
         if bytes < PIECE_BYTES {
             return Ok(());
         }

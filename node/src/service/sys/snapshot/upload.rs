@@ -17,13 +17,13 @@ use crate::service::Service;
 use crate::service::call::Call;
 use crate::service::unread::Unread;
 
-/// Largest file that is taken.
+/// The size of the largest file that is accepted.
 const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024 * 1024;
-/// Longest pause of an upload, and bytes that are written at a time.
+/// The longest pause of an upload. `WRITE_BYTES` is how much is written to the disk at a time.
 const UPLOAD_PAUSE_MAX: Duration = Duration::from_secs(60);
 const WRITE_BYTES: usize = 256 * 1024;
 
-/// The request's body as a verified file, to be read from its beginning.
+/// Receives the request's body as a file and verifies it. The file is returned rewound to its beginning.
 pub(super) async fn take(service: &Service, call: &Call) -> Result<(File, Contents), Failure> {
     let upload =
         call.take_unread().ok_or_else(|| Failure::invalid("the request has no body: send a backup file"))?;
@@ -36,11 +36,12 @@ pub(super) async fn take(service: &Service, call: &Call) -> Result<(File, Conten
     read.await.map_err(Failure::internal)?.map_err(|error| Failure::invalid(error.to_string()))
 }
 
-/// Takes the upload to a file that has no name, so that nothing of it stays behind.
+/// Writes the upload to a file that has no name, so that nothing of it stays behind.
 async fn receive(service: &Service, mut upload: Unread) -> Result<File, Failure> {
     let disk = |error: std::io::Error| Failure::Internal(format!("the backup could not be stored: {error}"));
     let file = tempfile::tempfile_in(&service.node().config.data_dir).map_err(disk)?;
     let mut file = tokio::io::BufWriter::with_capacity(WRITE_BYTES, tokio::fs::File::from_std(file));
+
     let mut received = 0_u64;
     let too_slow = |_| Failure::TooSlow { waited: UPLOAD_PAUSE_MAX };
     while let Some(frame) = timeout(UPLOAD_PAUSE_MAX, upload.frame()).await.map_err(too_slow)? {
@@ -52,19 +53,20 @@ async fn receive(service: &Service, mut upload: Unread) -> Result<File, Failure>
         }
         file.write_all(&piece).await.map_err(disk)?;
     }
+
     file.flush().await.map_err(disk)?;
     file.rewind().await.map_err(disk)?;
     Ok(file.into_inner().into_std().await)
 }
 
-/// This node's keys, with a term that another one may just have added.
+/// Returns this node's keys, including a term that another node may just have added.
 pub(super) fn newest_keys(cluster: &Cluster) -> Result<Arc<Unsealed>, Failure> {
     cluster.refresh_keys()?;
     cluster.seal.unsealed().ok_or(Failure::Sealed)
 }
 
-/// Whether this cluster's keys made the backup and open all of it: after a backup of another cluster was restored here, that
-/// one may have gone on and made keys that this one has never had.
+/// Returns whether this cluster's keys made the backup and open all of it. After another cluster's backup was
+/// restored here, that cluster may have continued and made keys that this one has never had.
 pub(super) fn is_own(contents: &Contents, unsealed: &Unsealed) -> bool {
     unsealed.backup_barrier(contents.keyring.as_deref()).is_some_and(|barrier| contents.is_by(&barrier))
 }

@@ -21,14 +21,16 @@ use crate::registry::{ENGINES, METHODS, RECORD_TYPES};
 use crate::service::access::requester;
 use crate::service::plan;
 
-/// Bytes of records in one transaction, about; and entries of the index of due work.
+/// The approximate size of the records in one transaction. `PIECE_ENTRIES` is its number of entries from the
+/// index of due work.
 const PIECE_BYTES: usize = 256 * 1024;
 const PIECE_ENTRIES: usize = 512;
-/// How long the deletion of the mount's old records is waited for, in pauses.
+/// The wait for the deletion of the mount's old records lasts at most `PAUSES_MAX` of these pauses.
 const PAUSE: Duration = Duration::from_millis(200);
 const PAUSES_MAX: usize = 300;
 
-/// Plans one batch for the incomplete mount, from a key on. Returns the key of the next.
+/// Plans one batch for the incomplete mount, starting at a key. Returns the key at which the next batch
+/// starts.
 type BatchFn<'f> = &'f (
         dyn Fn(
     &mut Context<'_>,
@@ -56,6 +58,7 @@ impl Part<'_> {
         let (plain, versioned, versions) = counts.await?;
         let mut stay_ended =
             plan::as_caller(self.cluster, self.call, |ctx, _, _| self.count_ended(ctx)).await?;
+
         let mut of_gate = Vec::new();
         if !self.is_dry_run {
             let begun_ms = self.begin_mount().await?;
@@ -66,6 +69,8 @@ impl Part<'_> {
             } else if !self.is_exact {
                 self.revoke_again(begun_ms, &mut stay_ended).await?;
             }
+
+            // Only this last write makes the mount visible.
             of_gate = self
                 .commit(|ctx, caller, table| {
                     if table.iter().any(|live| live.uuid() == self.mount.uuid()) {
@@ -80,6 +85,7 @@ impl Part<'_> {
                 })
                 .await?;
         }
+
         Ok(RestoredPart {
             to: path,
             secrets: plain + versioned,
@@ -153,6 +159,7 @@ impl Part<'_> {
             })
             .await?;
         }
+
         let kinds = match METHODS.of(self.mount) {
             Some(method) => method.credential_types(),
             None => ENGINES.of(self.mount)?.credential_types(),
@@ -206,7 +213,8 @@ impl Part<'_> {
                 if !matches!(self.method(caller, table, true, false)?, Method::SameMount(_)) {
                     return Err(superseded());
                 }
-                // An earlier attempt, perhaps from another backup: its records must not mix with these.
+                // The entry is from an earlier attempt, perhaps with another backup, whose records must not
+                // mix with these.
                 if let Some(earlier) = table.trashed.iter().find(|trashed| trashed.record.uuid == record.uuid)
                 {
                     return Ok((trash::plan_drop(ctx, table, &[earlier])?, None));
@@ -231,7 +239,7 @@ impl Part<'_> {
         )))
     }
 
-    /// A transaction that is applied only while the entry in the trash is that of this restore.
+    /// Returns a transaction that applies only while the mount's entry in the trash belongs to this restore.
     fn guard(&self, ctx: &Context<'_>, table: &MountTable, begun_ms: u64) -> Result<Txn, Error> {
         let entry = table.trashed.iter().find(|trashed| trashed.record.uuid == self.mount.uuid());
         entry.filter(|entry| entry.is_incomplete && entry.deleted_ms == begun_ms).ok_or_else(superseded)?;
@@ -268,7 +276,8 @@ impl Part<'_> {
         Ok(())
     }
 
-    /// The mount's scheduled work, such as rotations, goes on once it is mounted.
+    /// Parks the mount's scheduled work from the backup, such as rotations, so that it continues once the
+    /// mount is mounted.
     async fn park_due_work(&self, begun_ms: u64) -> Result<(), Failure> {
         let mut after: Option<Vec<u8>> = None;
         loop {
