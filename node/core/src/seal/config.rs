@@ -1,8 +1,8 @@
 //! The seal configuration: how the root key is wrapped. A sealed node reads it to know which keys it needs.
 //!
-//! It lies in the replicated state in plain, so it holds no secret: wrapped keys, and hashes and commitments
-//! that reveal nothing about their inputs. Stored as JSON, so that it can be read in an emergency, with a
-//! version.
+//! The configuration is stored unencrypted in the replicated state, so it holds no secret: only wrapped keys,
+//! and hashes and commitments that reveal nothing about their inputs. Its format is versioned JSON, so that
+//! it can be read in an emergency.
 
 pub mod share_lock;
 
@@ -38,14 +38,15 @@ pub struct StaticKey {
 
 impl StaticKey {
     /// # Errors
-    /// [`Error::Invalid`]: the name is empty, longer than [`KEY_ID_BYTES_MAX`] or not printable
-    /// ASCII, or the key has not 32 bytes or is all zero.
+    /// [`Error::Invalid`]: the name is empty, longer than [`KEY_ID_BYTES_MAX`] or not printable ASCII, or the
+    /// key is not 32 bytes long or is all zero.
     pub fn new(id: &str, key: &[u8]) -> Result<Self, Error> {
         if id.is_empty() || id.len() > KEY_ID_BYTES_MAX || !id.bytes().all(|byte| byte.is_ascii_graphic()) {
             let message =
                 format!("the static key's id must be 1 to {KEY_ID_BYTES_MAX} printable ASCII characters");
             return Err(Error::Invalid(message));
         }
+
         let key = Secret::new(
             <[u8; KEY_BYTES]>::try_from(key)
                 .map_err(|_| Error::invalid("the static key must have 32 bytes"))?,
@@ -85,11 +86,11 @@ pub struct SealConfig {
     pub created_ms: u64,
     /// Whether unsealed members send the root key to a member that has restarted sealed.
     pub peer_unseal: bool,
-    /// Fixes the root key, so that what was recovered is verified before use.
+    /// A commitment to the root key, against which a recovered key is verified before it is used.
     root_key_commitment: [u8; 32],
     shares: Option<ShareSlot>,
     static_key: Option<StaticSlot>,
-    /// Those that are not direct.
+    /// The slots of all automatic seals except the direct one, which is `static_key`.
     slots: Vec<Slot>,
 }
 
@@ -102,12 +103,13 @@ pub(super) struct ShareSlot {
     pub(super) threshold: u8,
     /// Unix milliseconds of the cluster's time.
     created_ms: u64,
-    /// Of share `n` at `n - 1`, hexadecimal: a share of another cluster is recognised at once.
+    /// The hash of each share in hexadecimal, with share `n` at index `n - 1`. With these, a share of another
+    /// cluster is recognised at once.
     share_hashes: Vec<String>,
     #[serde(with = "hex")]
     wrapped_root_key: Vec<u8>,
-    /// The shares' public key, to wrap a new root key to. The root key wraps it, so that nobody puts in their own. Empty for
-    /// shares of earlier releases.
+    /// The shares' public key, to which a new root key is wrapped. It is itself wrapped by the root key, so
+    /// that nobody can substitute their own. Empty for shares of earlier releases.
     #[serde(default, with = "hex", skip_serializing_if = "Vec::is_empty")]
     wrapped_public_key: Vec<u8>,
 }
@@ -120,7 +122,8 @@ struct StaticSlot {
     wrapped_root_key: Vec<u8>,
 }
 
-/// The stored form. Fields may be added with a default; another meaning takes another version.
+/// The stored form of `SealConfig`. Fields may be added with a default, but a change of meaning needs a new
+/// version.
 #[derive(Serialize, Deserialize)]
 struct Stored {
     version: u32,
@@ -146,13 +149,13 @@ fn is_on(value: &bool) -> bool {
 }
 
 impl SealConfig {
-    /// The number of a key share, if it is one of the current ones. Nothing is unsealed by that.
+    /// Checks that `text` is one of the current key shares, and returns its number. This unseals nothing.
     pub fn check_share(&self, text: &str) -> Result<u8, Error> {
         let slot = self.share_slot().ok_or_else(|| Error::invalid("this cluster has no key shares"))?;
         Ok(slot.recognise(text)?.number())
     }
 
-    /// A seal that nothing opens yet: give it at least one slot before it is stored.
+    /// Creates a seal that nothing opens yet. The caller must add at least one slot before storing it.
     pub(super) fn new(cluster_id: ClusterId, root_key: &RootKey, now_ms: u64) -> Self {
         Self {
             cluster_id,
@@ -165,7 +168,7 @@ impl SealConfig {
         }
     }
 
-    /// As Vault's API spells it: the type of the first automatic seal, or `shamir`.
+    /// Returns the seal's type as Vault's API names it: the type of the first automatic seal, or `shamir`.
     pub fn seal_type(&self) -> &str {
         match (&self.static_key, self.slots.first()) {
             (Some(_), _) => STATIC,
@@ -174,7 +177,7 @@ impl SealConfig {
         }
     }
 
-    /// Whether it has an automatic seal. Its key shares are then called recovery keys.
+    /// Whether the cluster has an automatic seal. Its key shares are then called recovery keys.
     pub fn is_automatic(&self) -> bool {
         self.static_key.is_some() || !self.slots.is_empty()
     }
@@ -190,17 +193,18 @@ impl SealConfig {
         self.slots().into_iter().find(|slot| slot.name == name)
     }
 
-    /// The root key, verified against the commitment. `None`: `key` is not the slot's.
+    /// Unwraps the root key in `slot`, and verifies it against the commitment. Returns `None` if `key` is not
+    /// the slot's key.
     pub fn open_slot(&self, slot: &Slot, key: &Secret<[u8; KEY_BYTES]>) -> Option<RootKey> {
         self.unwrap(key.expose(), &slot_context(&self.cluster_id, slot), &slot.wrapped_root_key)
     }
 
-    /// Key shares that exist; 0: none.
+    /// Returns the number of key shares, or 0 if there are none.
     pub fn shares(&self) -> u8 {
         self.shares.as_ref().map_or(0, |slot| slot.shares)
     }
 
-    /// Key shares that are needed; 0: there are none.
+    /// Returns the number of key shares that are needed to unseal, or 0 if there are none.
     pub fn threshold(&self) -> u8 {
         self.shares.as_ref().map_or(0, |slot| slot.threshold)
     }
@@ -242,7 +246,7 @@ impl SealConfig {
             .ok_or_else(|| Error::invalid("the static key is wrong: this cluster is sealed by another one"))
     }
 
-    /// Opens the seal with the key from the shares. `None`: the key is wrong.
+    /// Opens the seal with the key that was combined from the shares. Returns `None` if that key is wrong.
     pub(super) fn unseal_with_share_key(&self, key: &Secret<[u8; KEY_BYTES]>) -> Option<RootKey> {
         let slot = self.shares.as_ref()?;
         self.unwrap(key.expose(), &share_context(&self.cluster_id, slot), &slot.wrapped_root_key)
@@ -273,6 +277,7 @@ impl SealConfig {
             wrapped_root_key: Vec::new(),
             wrapped_public_key: Vec::new(),
         };
+
         let context = share_context(&self.cluster_id, &slot);
         slot.wrapped_root_key = wrap_key(root_key.expose(), share_key.expose(), &context, rng);
         let public_key = public_key(share_key.expose()).to_bytes();
@@ -281,14 +286,15 @@ impl SealConfig {
         Ok(dealt)
     }
 
-    /// Keeps the present shares from ever getting a new root key.
+    /// Drops the shares' public key, so that no new root key can ever be wrapped to the present shares.
     pub(super) fn forget_public_key(&mut self) {
         if let Some(slot) = &mut self.shares {
             slot.wrapped_public_key.clear();
         }
     }
 
-    /// The seal of the root key `next`, which replaces `present`: with the same key shares, and `slots` as its automatic seals.
+    /// Returns the configuration for the root key `next`, which replaces `present`. It has the same key
+    /// shares, and `slots` as its automatic seals.
     ///
     /// # Errors
     /// [`Error::Invalid`]: the key shares have no public key, or a seal would be lost.
@@ -301,6 +307,8 @@ impl SealConfig {
     ) -> Result<Self, Error> {
         let mut config =
             Self { peer_unseal: self.peer_unseal, ..Self::new(self.cluster_id, next, self.created_ms) };
+
+        // No node has the shares' key, so the new root key is wrapped to its public key.
         if let Some(slot) = &self.shares {
             let context = share_context(&self.cluster_id, slot);
             let public_key = unwrap_key(present.expose(), &context, &slot.wrapped_public_key).ok_or_else(|| {
@@ -318,6 +326,7 @@ impl SealConfig {
                 ..slot.clone()
             });
         }
+
         for slot in slots {
             config.set_slot(next, slot, rng)?;
         }
@@ -329,12 +338,13 @@ impl SealConfig {
         Ok(config)
     }
 
-    /// Takes over the shares of a configuration that was prepared earlier. The automatic seals may have changed since.
+    /// Returns this configuration with the shares of one that was prepared earlier. Nothing else is taken
+    /// from `prepared`, because the automatic seals may have changed since.
     pub(super) fn with_shares_of(&self, prepared: &Self) -> Self {
         Self { shares: prepared.shares.clone(), ..self.clone() }
     }
 
-    /// Adds a slot, or replaces the one of its name.
+    /// Wraps the root key into a new slot, and adds that slot or replaces the one with the same name.
     pub(super) fn set_slot(
         &mut self,
         root_key: &RootKey,
@@ -350,12 +360,15 @@ impl SealConfig {
         if self.slot(&slot.name).is_none() && self.slots().len() >= SLOTS_MAX {
             return Err(Error::Invalid(format!("a cluster has {SLOTS_MAX} seals at most: remove one first")));
         }
+
+        // The direct slot has a field of its own, which all releases know.
         if slot.is_direct() {
             self.clear_slot(STATIC);
             self.static_key =
                 Some(StaticSlot { key_id: slot.key_version, wrapped_root_key: slot.wrapped_root_key });
             return Ok(());
         }
+
         slot.check()?;
         match self.slots.iter_mut().find(|known| known.name == slot.name) {
             Some(known) => *known = slot,
@@ -372,7 +385,7 @@ impl SealConfig {
         self.slots.retain(|slot| slot.name != name);
     }
 
-    /// The record's content.
+    /// Serializes the configuration for its record.
     pub fn to_bytes(&self) -> Vec<u8> {
         let stored = Stored {
             version: VERSION,
@@ -387,7 +400,8 @@ impl SealConfig {
         serde_json::to_vec(&stored).expect("numbers and text always become JSON")
     }
 
-    /// Stores it in place of the record at `revision` (0: there is none); conflicts if another came first.
+    /// Returns a transaction that stores the configuration. It conflicts unless the record is still at
+    /// `revision`, where 0 means that there is none.
     pub fn txn(&self, revision: u64) -> Txn {
         let key = plain_key(Kind::SealConfig);
         let mut txn = Txn::default();
@@ -397,12 +411,13 @@ impl SealConfig {
     }
 
     /// # Errors
-    /// [`Error::Corrupt`]: not what [`SealConfig::to_bytes`] made, or of a later version.
+    /// [`Error::Corrupt`]: the bytes were not made by [`SealConfig::to_bytes`], or are of a later version.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
         let stored: Stored = serde_json::from_slice(bytes).map_err(|_| corrupt("it cannot be read"))?;
         if stored.version != VERSION {
             return Err(corrupt("it is of another version of this program"));
         }
+
         if let Some(slot) = &stored.shares {
             shamir::check_split(slot.shares, slot.threshold)
                 .map_err(|_| corrupt("its threshold is impossible"))?;
@@ -418,6 +433,7 @@ impl SealConfig {
         if stored.shares.is_none() && stored.static_key.is_none() && stored.slots.is_empty() {
             return Err(corrupt("nothing opens it"));
         }
+
         let mut config = Self {
             cluster_id: stored.cluster_id,
             created_ms: stored.created_ms,
@@ -441,8 +457,8 @@ impl ShareSlot {
     /// Parses a share from base64 or hexadecimal text.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: it is not a current share of this cluster. The message says which share
-    /// it is, and why.
+    /// [`Error::Invalid`]: the text is not a current share of this cluster. The message says which share it
+    /// is, and why it is refused.
     pub(super) fn recognise(&self, text: &str) -> Result<Share, Error> {
         let share = Share::parse(text)?;
         if share.set_id() != &self.set_id {

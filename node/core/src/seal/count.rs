@@ -1,16 +1,16 @@
 //! Counts the encryptions under the active key term, cluster-wide, and never too low.
 //!
-//! A count written at every seal would double the writes, so a leader reserves ahead: it commits
-//! "up to here", then seals within that. What a dead leader had reserved counts as used. Too high
-//! only means an earlier rotation; too low would mean more random nonces under one key than are
-//! safe.
+//! Writing the count at every encryption would double the writes. So a leader reserves ahead: it commits an
+//! upper bound, and then encrypts within that bound. What a dead leader had reserved counts as used. A count
+//! that is too high only causes an earlier rotation, but one that is too low would allow more random nonces
+//! under one key than are safe.
 
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::{Barrier, Context, Error, View};
 use conclave_proto::log::Txn;
 use rand::CryptoRng;
 
-/// Seals to reserve at once: a hundredth of what a term may do before its rotation.
+/// Encryptions that are reserved at once: about a hundredth of what a term may do before its rotation.
 pub const SEALS_RESERVED_AT_ONCE: u64 = 1 << 24;
 
 /// `[version: 1][term: 4, big endian][seals: 8, big endian]`, sealed like any record.
@@ -20,15 +20,15 @@ const VERSION: u8 = 1;
 /// A range of encryptions that one leader has reserved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reservation {
-    /// Counted before it: where the barrier starts ([`Barrier::counting_from`]).
+    /// The count before this reservation, at which the barrier starts ([`Barrier::counting_from`]).
     pub from: u64,
-    /// Reserve again before the barrier's count gets here.
+    /// The end of the range. The leader must reserve again before the barrier's count reaches it.
     pub until: u64,
 }
 
-/// Reserves [`SEALS_RESERVED_AT_ONCE`] more seals under the active term. Use them only once the
-/// transaction is applied; it conflicts if another leader has reserved meanwhile. A term that is
-/// new starts from zero.
+/// Reserves [`SEALS_RESERVED_AT_ONCE`] more encryptions under the active term. They may be used only once the
+/// transaction is applied, which conflicts if another leader has reserved meanwhile. A new term starts from
+/// zero.
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`]: the count cannot be read. [`Error::Invalid`]: the term is worn out.
@@ -42,11 +42,13 @@ pub fn plan_reservation(ctx: &mut Context<'_>) -> Result<(Reservation, Txn), Err
     Ok((Reservation { from, until }, txn))
 }
 
-/// Seals that the active term has done at most, with the revision of their record (0: there is none).
+/// Returns an upper bound of the active term's encryptions, and the revision of its record (0 if there is
+/// none).
 fn load(view: &dyn View, barrier: &Barrier) -> Result<(u64, u64), Error> {
     let key = plain_key(Kind::SealCount);
     let Some(record) = view.get(&key)? else { return Ok((0, 0)) };
     let opened = barrier.open(&key, &record.sealed)?;
+
     let unreadable =
         || Error::Corrupt("the count of seals is not of a kind that this program knows".to_owned());
     let content = <[u8; RECORD_BYTES]>::try_from(opened.payload.as_slice()).map_err(|_| unreadable())?;
@@ -55,6 +57,8 @@ fn load(view: &dyn View, barrier: &Barrier) -> Result<(u64, u64), Error> {
         return Err(unreadable());
     }
     let seals = seals.first_chunk().map(|seals| u64::from_be_bytes(*seals)).ok_or_else(unreadable)?;
+
+    // The count of another term does not apply: a new term starts from zero.
     let counted = if u32::from_be_bytes(*term) == barrier.keyring().active_term() { seals } else { 0 };
     Ok((counted, record.revision))
 }

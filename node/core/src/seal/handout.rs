@@ -15,10 +15,11 @@ pub struct Handout {
 }
 
 impl Handout {
-    /// `holders`: none, or one for each share. As in Vault, a holder who decrypts gets the share in hex.
+    /// Encodes the shares. `holders` is either empty, or has the PGP key for each share. As in Vault, a
+    /// holder who decrypts their message gets the share in hex.
     ///
     /// # Errors
-    /// [`Error::Corrupt`]: a key is damaged, or their number is wrong.
+    /// [`Error::Corrupt`]: a PGP key is damaged, or there are not as many keys as shares.
     pub fn new(shares: &[Share], holders: &[Recipient], rng: &mut dyn CryptoRng) -> Result<Self, Error> {
         if holders.is_empty() {
             return Ok(Self {
@@ -26,6 +27,7 @@ impl Handout {
                 base64: shares.iter().map(|share| share.to_base64().expose().clone()).collect(),
             });
         }
+
         if holders.len() != shares.len() {
             return Err(Error::Corrupt("there are not as many PGP keys as key shares".to_owned()));
         }

@@ -14,11 +14,11 @@ use super::slot::NewSlot;
 
 /// How a new cluster is to be sealed.
 pub struct Parameters {
-    /// Key shares to make; 0 only with an automatic seal.
+    /// The number of key shares to make. May be 0 only with an automatic seal.
     pub shares: u8,
-    /// Key shares that unseal; 0 only with an automatic seal.
+    /// The number of key shares that are needed to unseal. May be 0 only with an automatic seal.
     pub threshold: u8,
-    /// With these the nodes unseal themselves; shares, if any, are the way in without them.
+    /// The automatic seals, by which the nodes unseal themselves. Key shares, if any, are then the fallback.
     pub slots: Vec<NewSlot>,
 }
 
@@ -32,7 +32,8 @@ pub struct Initialized {
 }
 
 impl Initialized {
-    /// Stores the seal and the keyring; conflicts if the cluster was initialised before.
+    /// Returns the transaction that stores the seal and the keyring. It conflicts if the cluster was
+    /// initialised before.
     pub fn txn(&self) -> Txn {
         let mut txn = self.config.txn(0);
         let key = plain_key(Kind::Keyring);
@@ -54,6 +55,7 @@ pub fn initialize(
 ) -> Result<Initialized, Error> {
     let root_key = RootKey::generate(rng);
     let keyring = Keyring::generate(rng, now_ms);
+
     let mut config = SealConfig::new(cluster_id, &root_key, now_ms);
     let shares = match (parameters.shares, parameters.threshold) {
         (0, 0) if !parameters.slots.is_empty() => Vec::new(),
@@ -62,11 +64,13 @@ pub fn initialize(
     for slot in &parameters.slots {
         config.set_slot(&root_key, slot, rng)?;
     }
+
     let wrapped_keyring = keyring.wrap(&root_key, &cluster_id, rng);
     Ok(Initialized { config, wrapped_keyring, root_key, keyring, shares })
 }
 
-/// New shares for the same root key (`rekey`): the old ones open nothing any more once the result is stored.
+/// Makes new shares for the same root key (`rekey`). Once the returned configuration is stored, the old
+/// shares open nothing.
 ///
 /// # Errors
 /// [`Error::Invalid`]: the shares and the threshold do not fit, or `root_key` is not this cluster's.
@@ -84,7 +88,8 @@ pub fn replace_shares(
     Ok((config, shares))
 }
 
-/// With one more automatic seal for the same root key, or with this one in the place of that of its name.
+/// Returns the configuration with one more automatic seal for the same root key. A seal with the same name is
+/// replaced.
 ///
 /// # Errors
 /// [`Error::Invalid`]: `root_key` is not this cluster's, or there are too many seals.
@@ -99,16 +104,17 @@ pub fn with_slot(
     Ok(config)
 }
 
-/// Without the automatic seal `name`.
+/// Returns the configuration without the automatic seal `name`.
 ///
 /// # Errors
-/// [`Error::Invalid`]: there is none of that name, or nothing else opens the cluster.
+/// [`Error::Invalid`]: there is no seal of that name, or nothing else opens the cluster.
 pub fn without_slot(config: &SealConfig, name: &str) -> Result<SealConfig, Error> {
     if config.slot(name).is_none() {
         return Err(Error::invalid(
             "this cluster has no seal of that name: 'conclave operator seals list' shows its seals",
         ));
     }
+
     let mut config = config.clone();
     config.clear_slot(name);
     if config.shares() == 0 && !config.is_automatic() {
@@ -120,7 +126,8 @@ pub fn without_slot(config: &SealConfig, name: &str) -> Result<SealConfig, Error
     Ok(config)
 }
 
-/// Wrapping a wrong root key would lock the cluster permanently.
+/// Returns a copy of `config` if `root_key` is this cluster's. Wrapping a wrong root key would lock the
+/// cluster permanently.
 fn checked(config: &SealConfig, root_key: &RootKey) -> Result<SealConfig, Error> {
     if config.is_root_key(root_key) {
         Ok(config.clone())

@@ -7,10 +7,10 @@
 //! KMS ─────────────┘
 //! ```
 //!
-//! A cluster has one root key and slots that wrap it: one for shares, and one for each automatic
-//! seal. Beside automatic seals, the shares are the last resort. All wraps are records of the
-//! replicated state, so a node that was away unseals with what is current. Nothing here keeps a key
-//! longer than its caller does.
+//! A cluster has one root key and slots that wrap it: one for shares, and one for each automatic seal. In a
+//! cluster with automatic seals, the shares are the last resort. All wrapped keys are records of the
+//! replicated state, so a node that was away unseals with the current ones. Nothing here keeps a key longer
+//! than its caller does.
 
 pub mod ceremony;
 pub mod config;

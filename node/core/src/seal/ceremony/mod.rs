@@ -1,12 +1,13 @@
 //! Operations that need a quorum of key shares: a new root token, new key shares, and a change of
 //! the automatic seals.
 //!
-//! A ceremony is a record of the replicated state, so it goes on under another leader and at any
-//! node. Nothing of a share is kept in it: each share is checked by itself against the hash that
-//! the seal's configuration has of it, and only its number is noted. An unsealed node has the root
-//! key, so the shares need not be put together; what they prove is who asks. Every step is one
-//! transaction that requires the ceremony and the seal as they stood: of two last shares that come
-//! at once, one ends the ceremony and the other finds none.
+//! A ceremony is a record of the replicated state, so it continues under another leader and at any node. The
+//! record contains no share: each share is checked on its own against its hash in the seal configuration, and
+//! only its number is stored. An unsealed node already has the root key, so the shares need not be combined:
+//! they only authorize the operation.
+//!
+//! Every step is one transaction that requires the ceremony and the seal to be unchanged. So if two final
+//! shares arrive at once, one ends the ceremony and the other finds no ceremony.
 //!
 //! Only the caller who began a ceremony, or one with `sudo` at its path, may cancel it.
 
@@ -38,27 +39,28 @@ use super::keys::load_config;
 const CEREMONY_MS: u64 = 24 * 3_600_000;
 /// The storage format since which releases know PGP keys and short one-time passwords.
 const PGP_SINCE_FORMAT: u32 = 7;
-/// Bytes of the name of one ceremony.
+/// Length of the nonce that identifies a ceremony.
 const NONCE_BYTES: usize = 16;
 
-/// A path of a ceremony.
+/// An endpoint of a ceremony.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Step {
     /// Read, begin or cancel the generation of a root token.
     RootAttempt,
-    /// Submit a share for it.
+    /// Submit a share for the generation of a root token.
     RootUpdate,
     /// Read, begin or cancel the replacement of the key shares.
     RekeyInit(Target),
-    /// Submit one of the old shares for it.
+    /// Submit one of the old shares for the replacement.
     RekeyUpdate(Target),
     /// Read, restart or continue the verification of the new shares.
     RekeyVerify(Target),
     /// Read or delete the encrypted copy of the new shares. A cluster has one set of shares, whatever they are called.
     RekeyBackup,
-    /// Read, begin or cancel a change of the automatic seals. One that begins here is about the key file.
+    /// Read, begin or cancel a change of the automatic seals. A change that begins at this endpoint concerns
+    /// the key file.
     SealChangeInit,
-    /// Submit a share for it.
+    /// Submit a share for the change of the seals.
     SealChangeUpdate,
 }
 
@@ -74,18 +76,18 @@ pub enum Target {
 /// The API that determines the form of the answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Form {
-    /// Fields alone.
+    /// The fields alone, without an envelope.
     Vault,
-    /// In an envelope, with other names for the same.
+    /// The fields in an envelope. OpenBao also has other names for the same things.
     OpenBao,
 }
 
-/// The caller.
+/// How the caller of a ceremony is authenticated.
 pub enum Caller {
-    /// The holder of a token that may ask it.
+    /// A caller whose token allows the request.
     Token { hash: String, may_sudo: bool },
-    /// A caller without a token, who shows a key share (`key`) instead: an operator who has lost
-    /// every token must get one again.
+    /// A caller without a token, who presents a key share (`key`) instead. This lets an operator who has lost
+    /// every token get a new one.
     Keeper,
 }
 
@@ -95,7 +97,7 @@ pub struct Ceremony<'a> {
     pub form: Form,
     pub operation: Operation,
     pub caller: Caller,
-    /// Needed to wrap it again.
+    /// The root key, which a ceremony may have to wrap again.
     pub root_key: &'a RootKey,
     /// The static key in the settings of the node that is asked.
     pub static_key: Option<&'a StaticKey>,
@@ -103,29 +105,33 @@ pub struct Ceremony<'a> {
     pub is_wrapped: bool,
 }
 
-/// Plans one step.
+/// Plans one step of a ceremony.
 ///
 /// # Errors
-/// [`Error::Invalid`]: the step does not fit, or the share is wrong, and then which and why;
-/// nothing is lost by it. [`Error::Denied`]: the caller has not proven who they are, or may not
-/// cancel this ceremony.
+/// [`Error::Invalid`]: the step does not fit the ceremony's state, or the share is wrong. The message says
+/// which share and why, and no progress is lost. [`Error::Denied`]: the caller has not proven who they are,
+/// or may not cancel this ceremony.
 pub fn handle(
     ctx: &mut Context<'_>,
     ceremony: &Ceremony<'_>,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
     let seal = Seal::load(ctx)?;
+
+    // A caller without a token must present a valid key share.
     if matches!(ceremony.caller, Caller::Keeper) {
         let share = KeyShareCredential::parse(body)?.key.get()?;
         if share.is_empty() {
             return Err(Error::Denied);
         }
+
         let takes_new_shares = matches!(ceremony.step, Step::RekeyVerify(_));
-        // A new share is looked at where it is taken.
+        // A new share is not in the seal configuration yet, so the verification step checks it.
         if !(takes_new_shares && ceremony.operation == Operation::Write) {
             quorum::recognise(&seal.config, &share)?;
         }
     }
+
     match ceremony.step {
         Step::RootAttempt | Step::RootUpdate => root_generation::handle(ctx, ceremony, &seal, body),
         Step::SealChangeInit | Step::SealChangeUpdate => seal_change::handle(ctx, ceremony, &seal, body),
@@ -144,8 +150,9 @@ pub fn handle(
     }
 }
 
-/// The storage format since which releases can finish the ceremony that this request begins; `None`: all can. An earlier one
-/// that got the last share would hand out new shares in clear, or a token that nobody can decode.
+/// Returns the first storage format whose releases can finish the ceremony that this request begins, or
+/// `None` if all releases can. If an earlier release got the last share, it would hand out new shares in
+/// clear, or a token that nobody can decode.
 pub fn since_format(step: Step, body: &Map<String, Value>) -> Option<u32> {
     let is_new = match step {
         Step::RekeyInit(_) => pgp::is_given(body, "pgp_keys"),
@@ -159,7 +166,7 @@ pub fn since_format(step: Step, body: &Map<String, Value>) -> Option<u32> {
     is_new.then_some(PGP_SINCE_FORMAT)
 }
 
-/// The seal as it stands.
+/// The current seal configuration, with the revision of its record.
 struct Seal {
     config: SealConfig,
     revision: u64,
@@ -173,25 +180,25 @@ impl Seal {
     }
 }
 
-/// A ceremony that is under way, as its record keeps it.
+/// The stored state of a ceremony that is in progress.
 trait Running: Serialize + DeserializeOwned {
     const KIND: Kind;
 
-    /// The shares that were shown so far.
+    /// Returns the shares that were submitted so far.
     fn shown(&self) -> &SubmittedShares;
 
-    /// The hash of the token that began it.
+    /// Returns the hash of the token that began the ceremony.
     fn begun_by(&self) -> Option<&str>;
 }
 
-/// The ceremony that is under way, if there is one.
+/// Loads the ceremony that is in progress, if there is one.
 fn load<T: Running>(ctx: &Context<'_>, seal: &Seal) -> Result<Option<Stored<T>>, Error> {
     let found = stored::load::<T>(ctx.view, ctx.barrier, &plain_key(T::KIND), ctx.now_ms)?;
-    // Shares that were replaced since prove nothing.
+    // If the shares were replaced since the ceremony began, the submitted ones prove nothing.
     Ok(found.filter(|found| found.value.shown().is_of(&seal.config)))
 }
 
-/// Requires in `txn` that no such ceremony is under way.
+/// Makes `txn` require that no ceremony of type `T` is in progress. Fails with `refusal` if one is.
 fn require_none<T: Running>(
     ctx: &Context<'_>,
     seal: &Seal,
@@ -201,13 +208,15 @@ fn require_none<T: Running>(
     if load::<T>(ctx, seal)?.is_some() {
         return Err(Error::invalid(refusal));
     }
+
     let key = plain_key(T::KIND);
     let revision = ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision);
     txn.require(key, revision);
     Ok(())
 }
 
-/// Requires in `txn` that no ceremony will change the seal: it may have wrapped the present root key for that.
+/// Makes `txn` require that no ceremony is about to change the seal, because such a ceremony may have wrapped
+/// the present root key already.
 pub(super) fn require_no_change(ctx: &Context<'_>, txn: &mut Txn) -> Result<(), Error> {
     let seal = Seal::load(ctx)?;
     let refusal = "the key shares are being replaced: finish or cancel the rekey first";
@@ -216,7 +225,7 @@ pub(super) fn require_no_change(ctx: &Context<'_>, txn: &mut Txn) -> Result<(), 
     require_none::<seal_change::Change>(ctx, &seal, txn, refusal)
 }
 
-/// Writes a ceremony as it stands now.
+/// Plans to store `now` as the ceremony's state, which expires at `ends_ms`.
 fn plan_keep<T: Running>(ctx: &mut Context<'_>, seal: &Seal, now: &T, ends_ms: u64) -> Result<Txn, Error> {
     let key = plain_key(T::KIND);
     let mut txn = txn_guarded_by(ctx, seal, &key)?;
@@ -236,7 +245,7 @@ fn cancel<T: Running>(
     Ok(Plan { txn: plan_end::<T>(ctx, seal)?, reply: Reply::no_content() })
 }
 
-/// Takes the ceremony's record away.
+/// Plans to delete the ceremony's record.
 fn plan_end<T: Running>(ctx: &Context<'_>, seal: &Seal) -> Result<Txn, Error> {
     let key = plain_key(T::KIND);
     let mut txn = txn_guarded_by(ctx, seal, &key)?;
@@ -244,7 +253,7 @@ fn plan_end<T: Running>(ctx: &Context<'_>, seal: &Seal) -> Result<Txn, Error> {
     Ok(txn)
 }
 
-/// With what OpenBao warns of: fields that it does not know.
+/// Adds OpenBao's warning about unknown fields to a reply in OpenBao's form.
 fn warned(reply: Reply, form: Form, body: &Map<String, Value>, known: Groups) -> Reply {
     let warnings = match form {
         Form::OpenBao => fields::body_warnings(body, known),
@@ -253,7 +262,7 @@ fn warned(reply: Reply, form: Form, body: &Map<String, Value>, known: Groups) ->
     Reply { warnings, ..reply }
 }
 
-/// A transaction that fails if the seal, or the ceremony at `key`, is not what it was.
+/// Starts a transaction that conflicts if the seal, or the ceremony at `key`, has changed.
 fn txn_guarded_by(ctx: &Context<'_>, seal: &Seal, key: &[u8]) -> Result<Txn, Error> {
     let mut txn = Txn::default();
     txn.require(plain_key(Kind::SealConfig), seal.revision);
@@ -261,7 +270,7 @@ fn txn_guarded_by(ctx: &Context<'_>, seal: &Seal, key: &[u8]) -> Result<Txn, Err
     Ok(txn)
 }
 
-/// Whether the caller may end what `begun_by` began.
+/// Checks that the caller may cancel a ceremony. `begun_by` is the hash of the token that began it, if any.
 fn check_cancel(caller: &Caller, begun_by: Option<&str>) -> Result<(), Error> {
     match caller {
         Caller::Token { may_sudo: true, .. } => Ok(()),

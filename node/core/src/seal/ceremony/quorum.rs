@@ -17,7 +17,7 @@ pub(super) struct SubmittedShares {
 }
 
 impl SubmittedShares {
-    /// No share submitted yet, of those that open `config`.
+    /// Returns an empty set for the current shares of `config`.
     pub(super) fn none_of(config: &SealConfig) -> Result<Self, Error> {
         let slot = config.share_slot().ok_or_else(no_shares)?;
         Ok(Self { set_id: slot.set_id, numbers: Vec::new() })
@@ -32,11 +32,11 @@ impl SubmittedShares {
         config.share_slot().map(|slot| slot.set_id).unwrap_or_default() == self.set_id
     }
 
-    /// Takes one share of those that open `config`; `repeated` is the error message for one that
-    /// was submitted before. Returns whether there are enough.
+    /// Records one of the current shares of `config`, and returns whether the threshold is reached.
+    /// `repeated` is the error message for a share that was submitted before.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: which share is wrong and why.
+    /// [`Error::Invalid`]: the share is wrong. The message says which share and why.
     pub(super) fn take(&mut self, config: &SealConfig, text: &str, repeated: &str) -> Result<bool, Error> {
         let share = recognise(config, text)?;
         if self.numbers.contains(&share.number()) {
@@ -50,7 +50,7 @@ impl SubmittedShares {
 /// Parses a share, which must be one of those that open `config`.
 ///
 /// # Errors
-/// [`Error::Invalid`]: which share is wrong and why.
+/// [`Error::Invalid`]: the share is wrong. The message says which share and why.
 pub(super) fn recognise(config: &SealConfig, text: &str) -> Result<Share, Error> {
     config.share_slot().ok_or_else(no_shares)?.recognise(text)
 }

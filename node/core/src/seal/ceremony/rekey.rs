@@ -27,21 +27,21 @@ use super::{
     new_nonce, plan_end, plan_keep, warned,
 };
 
-/// Shares that are being replaced.
+/// A rekey that is in progress.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Rekey {
     nonce: String,
     shares: u8,
     threshold: u8,
     verify: bool,
-    /// The hash of the token that began it.
+    /// The hash of the token that began the rekey.
     begun_by: Option<String>,
     shown: SubmittedShares,
     made: Option<PendingShares>,
-    /// Whom each new share is encrypted to; empty: they leave in clear.
+    /// The PGP key to which each new share is encrypted. If empty, the shares are returned in clear.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     holders: Vec<Recipient>,
-    /// The encrypted shares are kept, too.
+    /// Whether the cluster keeps a copy of the encrypted shares.
     #[serde(default)]
     backup: bool,
 }
@@ -87,7 +87,7 @@ impl Running for Rekey {
     }
 }
 
-/// The backup of new shares that wait for their verification.
+/// Returns the backup of new shares that are not verified yet.
 pub(super) fn unverified_backup(ctx: &Context<'_>, seal: &Seal) -> Result<Option<Backup>, Error> {
     Ok(load::<Rekey>(ctx, seal)?.and_then(|rekey| rekey.value.made?.backup))
 }
@@ -128,6 +128,7 @@ fn begin(
         return Err(Error::invalid("stored_shares is not supported: key shares are never stored in clear"));
     }
     let (shares, threshold) = check_split(request.secret_shares, request.secret_threshold)?;
+
     if pgp::is_given(body, "pgp_keys") {
         ctx.view.spend(pgp::STEPS)?;
     } else if request.backup {
@@ -136,9 +137,12 @@ fn begin(
         ));
     }
     let holders = Recipient::for_shares(body, "pgp_keys", shares, ctx.now_ms)?;
+
     if is_running {
         return Err(ErrorMessages(ceremony.form).already());
     }
+
+    // A cluster without shares has no quorum to wait for, so it gets its first shares at once.
     let is_first = seal.config.shares() == 0;
     let rekey = Rekey {
         nonce: new_nonce(ctx.rng),
@@ -156,6 +160,7 @@ fn begin(
         let Plan { txn, reply } = make_shares(ctx, ceremony, seal, rekey, ctx.now_ms + CEREMONY_MS)?;
         return Ok(Plan { txn, reply: warned(reply, ceremony.form, body, &[RekeyRequest::FIELDS]) });
     }
+
     let txn = plan_keep(ctx, seal, &rekey, ctx.now_ms + CEREMONY_MS)?;
     Ok(Plan {
         txn,
@@ -168,6 +173,7 @@ fn begin(
     })
 }
 
+/// Checks that the caller may make the first recovery keys of a cluster.
 fn check_first(ceremony: &Ceremony<'_>) -> Result<(), Error> {
     match (&ceremony.caller, ceremony.form) {
         (Caller::Token { may_sudo: true, .. }, Form::OpenBao) => Ok(()),
@@ -194,6 +200,7 @@ fn check_split(shares: i64, threshold: i64) -> Result<(u8, u8), Error> {
     }
 }
 
+/// Takes one of the old shares. The share that completes the quorum makes the new ones.
 fn update(
     ctx: &mut Context<'_>,
     ceremony: &Ceremony<'_>,
@@ -206,21 +213,26 @@ fn update(
     if share.is_empty() {
         return Err(words.no_key());
     }
+
     let current = current.ok_or_else(|| words.none_running())?;
     let mut rekey = current.value;
     if let Some(made) = &rekey.made {
         return Err(words.already_made(&made.nonce));
     }
     words.check_nonce(&nonce, &rekey.nonce)?;
+
     if !rekey.shown.take(&seal.config, &share, words.repeated())? {
         let txn = plan_keep(ctx, seal, &rekey, current.expires_at_ms)?;
         let reply = status(Some(&rekey), ceremony.form, seal);
         return Ok(Plan { txn, reply: warned(reply, ceremony.form, body, &[KeyShareRequest::FIELDS]) });
     }
+
     let Plan { txn, reply } = make_shares(ctx, ceremony, seal, rekey, current.expires_at_ms)?;
     Ok(Plan { txn, reply: warned(reply, ceremony.form, body, &[KeyShareRequest::FIELDS]) })
 }
 
+/// Makes the new shares and returns them in the reply. They become valid at once, unless they must be
+/// verified.
 fn make_shares(
     ctx: &mut Context<'_>,
     ceremony: &Ceremony<'_>,
@@ -232,11 +244,14 @@ fn make_shares(
     let (mut config, shares) =
         replace_shares(&seal.config, ceremony.root_key, rekey.shares, rekey.threshold, ctx.now_ms, ctx.rng)?;
     if rekey.holders.is_empty() && (ceremony.is_wrapped || ctx.view.format() < format::HISTORY) {
-        // The stored answer has the new shares under the present root key, which would then lead to every later one.
+        // A wrapped response is stored with the new shares in it, encrypted under the present root key. That
+        // key would then lead to every later root key, if those were wrapped to these shares.
         config.forget_public_key();
     }
+
     let handout = Handout::new(&shares, &rekey.holders, ctx.rng)?;
     let backup = rekey.backup.then(|| Backup::new(&rekey.nonce, &rekey.holders, &handout));
+
     let txn = if rekey.verify {
         let shown = SubmittedShares::none_of(&config)?;
         let config = String::from_utf8(config.to_bytes()).expect("JSON is text");
@@ -248,6 +263,7 @@ fn make_shares(
     Ok(Plan { txn, reply: handed_out(&rekey, handout, ceremony.form) })
 }
 
+/// Takes one of the new shares. The share that completes their quorum makes them valid.
 fn verify(
     ctx: &mut Context<'_>,
     ceremony: &Ceremony<'_>,
@@ -263,6 +279,7 @@ fn verify(
     if matches!(ceremony.caller, Caller::Keeper) {
         check_keeper(seal, current.as_ref().map(|found| &found.value), &share)?;
     }
+
     let current = current.ok_or_else(|| words.none_running())?;
     let mut rekey = current.value;
     let made = rekey.made.as_mut().ok_or_else(|| words.none_to_verify())?;
@@ -272,6 +289,7 @@ fn verify(
             made.nonce
         )));
     }
+
     let config = SealConfig::from_bytes(made.config.as_bytes())?;
     let repeated = "given key has already been provided during this verify operation";
     let (txn, reply) = if made.shown.take(&config, &share, repeated)? {
@@ -284,7 +302,8 @@ fn verify(
     Ok(Plan { txn, reply: warned(reply, ceremony.form, body, &[RekeyVerificationRequest::FIELDS]) })
 }
 
-/// From here on the new shares open the seal, and the old ones do not.
+/// Ends the rekey and stores the shares of `prepared`. From then on the new shares open the seal, and the old
+/// ones do not.
 fn plan_seal(
     ctx: &mut Context<'_>,
     seal: &Seal,
@@ -299,7 +318,8 @@ fn plan_seal(
     Ok(txn)
 }
 
-/// A caller without a token learns nothing about the ceremony, unless they have a share of either set.
+/// Checks that `share` is one of the old or new shares. Without one, a caller who has no token must learn
+/// nothing about the ceremony.
 fn check_keeper(seal: &Seal, rekey: Option<&Rekey>, share: &str) -> Result<(), Error> {
     if recognise(&seal.config, share).is_ok() {
         return Ok(());
@@ -320,6 +340,7 @@ fn restart_verify(
     let current = current.ok_or_else(|| words.no_configuration())?;
     let mut rekey = current.value;
     check_cancel(&ceremony.caller, rekey.begun_by.as_deref())?;
+
     let Some(made) = rekey.made.as_mut() else { return Ok(verify_status(&rekey).into()) };
     made.shown = SubmittedShares::none_of(&SealConfig::from_bytes(made.config.as_bytes())?)?;
     made.nonce = new_nonce(ctx.rng);
@@ -338,6 +359,7 @@ fn status(rekey: Option<&Rekey>, form: Form, seal: &Seal) -> Reply {
             ..RekeyStatus::default()
         });
     };
+
     let attempt = RekeyAttempt {
         nonce: rekey.nonce.clone(),
         // The submitted shares are used up once the new ones exist.
@@ -356,7 +378,7 @@ fn status(rekey: Option<&Rekey>, form: Form, seal: &Seal) -> Reply {
     })
 }
 
-/// The answer with the new shares, which are returned only once.
+/// Builds the response with the new shares, which are returned only once.
 fn handed_out(rekey: &Rekey, handout: Handout, form: Form) -> Reply {
     Reply::of(&NewKeyShares {
         nonce: rekey.nonce.clone(),

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::{Caller, Ceremony};
 use crate::seal::handout::Handout;
 
-/// As it is stored. The shares are listed by their holders' fingerprints.
+/// The stored backup. The shares are listed by their holders' fingerprints.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Backup {
     nonce: String,
@@ -38,14 +38,17 @@ impl Backup {
         }
     }
 
-    /// Replaces the stored one.
+    /// Replaces the stored backup with this one.
     pub(super) fn put(&self, ctx: &mut Context<'_>, txn: &mut Txn) -> Result<(), Error> {
         stored::put(ctx, txn, &plain_key(Kind::RekeyBackup), "", self, 0)
     }
 }
 
-/// `unverified`: that of new shares which are not valid yet. It is shown, but replaces the stored one only when they are:
-/// a rekey that is cancelled must not cost the backup of the valid shares.
+/// Reads or deletes the backup.
+///
+/// `unverified` is the backup of new shares that are not valid yet. A read shows it, but it replaces the
+/// stored backup only once these shares are valid: a cancelled rekey must not cost the backup of the valid
+/// shares.
 pub(super) fn handle(
     ctx: &Context<'_>,
     ceremony: &Ceremony<'_>,

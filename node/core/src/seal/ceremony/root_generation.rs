@@ -1,9 +1,9 @@
 //! A new root token, for the holders of a quorum of key shares: `sys/generate-root`, and
 //! `sys/generate-root-token` as OpenBao names it.
 //!
-//! The token leaves XORed with a one-time password that only the caller who began the ceremony
-//! knows, or encrypted to their PGP key. So neither the holder of the last share nor anybody on the
-//! network path gets the token.
+//! The token is returned XORed with a one-time password that only the caller who began the ceremony knows, or
+//! encrypted to their PGP key. So neither the holder of the last share nor anybody on the network path gets
+//! the token.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
@@ -23,8 +23,9 @@ use super::{
     warned,
 };
 
-/// The lengths of OpenBao's and of Vault's one-time passwords, which programs have built in. Clients decode a token only if it is
-/// as long as the password, so these get a shorter token: 142 random bits at least, and no checksum.
+/// The lengths of OpenBao's and Vault's one-time passwords, which client programs have built in. Clients
+/// decode a token only if it is as long as the password. So a password of these lengths gets a shorter token,
+/// with at least 142 random bits and no checksum.
 const SHORT_PASSWORDS: [usize; 2] = [26, 28];
 const TOKEN_PREFIX: &str = "s.";
 const REPEATED: &str = "given key has already been provided during this generation operation";
@@ -37,7 +38,7 @@ struct Generation {
     otp: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     recipient: Option<Recipient>,
-    /// The hash of the token that began it.
+    /// The hash of the token that began the generation.
     begun_by: Option<String>,
     shown: SubmittedShares,
 }
@@ -89,6 +90,7 @@ fn begin(
     if given.as_ref().is_some_and(|otp| otp.len() != token::TOKEN_CHARACTERS) && !is_short {
         return Err(Error::invalid("OTP string has incorrect length"));
     }
+
     if pgp::is_given(body, "pgp_key") {
         if given.is_some() {
             return Err(Error::invalid("give either otp or pgp_key, not both"));
@@ -96,15 +98,19 @@ fn begin(
         ctx.view.spend(pgp::STEPS)?;
     }
     let recipient = Recipient::in_field(body, "pgp_key", ctx.now_ms)?;
+
     if is_running {
         return Err(Error::invalid("root generation already in progress"));
     }
     let shown = SubmittedShares::none_of(&seal.config)?;
+
+    // A caller who gave neither a password nor a PGP key gets a generated password.
     let made = (given.is_none() && recipient.is_none()).then(|| token::one_time_password(ctx.rng));
     let otp = given.or_else(|| made.clone()).unwrap_or_default();
     let generation =
         Generation { nonce: new_nonce(ctx.rng), otp, recipient, begun_by: begun_by(&ceremony.caller), shown };
     let txn = plan_keep(ctx, seal, &generation, ctx.now_ms + CEREMONY_MS)?;
+
     let progress =
         GenerationStatus { generation: Some(generation), otp: made, ..GenerationStatus::default() };
     Ok(Plan {
@@ -122,6 +128,7 @@ pub(super) fn has_short_password(request: &RootGenerationRequest) -> bool {
     request.otp.as_ref().is_some_and(|otp| SHORT_PASSWORDS.contains(&otp.len()))
 }
 
+/// Takes one share. The share that completes the quorum creates the root token.
 fn update(
     ctx: &mut Context<'_>,
     ceremony: &Ceremony<'_>,
@@ -138,6 +145,7 @@ fn update(
         }
         _ => {}
     }
+
     let current = current.ok_or_else(|| Error::invalid("no root generation in progress"))?;
     let mut generation = current.value;
     if nonce != generation.nonce {
@@ -146,17 +154,21 @@ fn update(
             generation.nonce
         )));
     }
+
     let mut progress = GenerationStatus { is_update: true, ..GenerationStatus::default() };
     let txn = if generation.shown.take(&seal.config, &share, REPEATED)? {
+        // The token must be as long as the one-time password.
         let length = generation.otp.len();
         let short = SHORT_PASSWORDS.contains(&length).then(|| {
             let random = Zeroizing::new(base62::random(length - TOKEN_PREFIX.len(), ctx.rng));
             Zeroizing::new([TOKEN_PREFIX, random.as_str()].concat())
         });
         let (root_token, made) = token::plan_root_token(ctx, short.as_ref().map(|text| text.as_str()))?;
+
         let mut txn = plan_end::<Generation>(ctx, seal)?;
         txn.preconditions.extend(made.preconditions);
         txn.writes.extend(made.writes);
+
         progress.encoded_token = Some(match &generation.recipient {
             Some(recipient) => STANDARD.encode(recipient.encrypt(root_token.expose().as_bytes(), ctx.rng)?),
             None => encode(&root_token, &generation.otp),
@@ -165,6 +177,7 @@ fn update(
     } else {
         plan_keep(ctx, seal, &generation, current.expires_at_ms)?
     };
+
     progress.generation = Some(generation);
     Ok(Plan {
         txn,
@@ -172,7 +185,8 @@ fn update(
     })
 }
 
-/// As `bao operator generate-root -decode` reads it.
+/// XORs the token with the one-time password, and encodes the result as `bao operator generate-root -decode`
+/// expects it.
 fn encode(token: &Secret<String>, otp: &str) -> String {
     let mixed: Zeroizing<Vec<u8>> =
         Zeroizing::new(token.expose().bytes().zip(otp.bytes()).map(|(token, otp)| token ^ otp).collect());
@@ -180,12 +194,12 @@ fn encode(token: &Secret<String>, otp: &str) -> String {
     STANDARD_NO_PAD.encode(&*mixed)
 }
 
-/// The answer about a generation.
+/// The contents of a response about the generation of a root token.
 #[derive(Default)]
 struct GenerationStatus {
     generation: Option<Generation>,
     is_update: bool,
-    /// The generated one-time password: returned once, to the caller who began.
+    /// The generated one-time password. It is returned once, to the caller who began the ceremony.
     otp: Option<String>,
     encoded_token: Option<String>,
 }
@@ -200,11 +214,13 @@ impl GenerationStatus {
         let recipient = self.generation.as_ref().and_then(|generation| generation.recipient.as_ref());
         let fingerprint = recipient.map_or("", |recipient| recipient.fingerprint.as_str());
         let started = nonce.is_some();
+
         // Vault sends every member, and OpenBao only those that apply.
         let is_vault = form == Form::Vault;
         let has_attempt = is_vault || started;
         let has_token = is_vault || self.is_update;
         let has_password = is_vault || !self.is_update;
+
         Reply::of(&RootGenerationStatus {
             started,
             progress,

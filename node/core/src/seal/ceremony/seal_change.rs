@@ -1,11 +1,10 @@
 //! Adds an automatic seal, or removes one, while the cluster serves requests: `sys/seals`, and `sys/static-seal`
 //! for the key file.
 //!
-//! The key is that of the node at which it begins, by that node's settings; it never travels. What
-//! is kept is the seal as it will be: the root key wrapped by that key, which is no secret. Only
-//! the last of enough key shares puts it in force. So operators who add a key of their own had the
-//! shares already, and operators who take a seal away have shown that the shares still open
-//! the cluster.
+//! The seal's key comes from the settings of the node at which the change begins, and is never sent. The
+//! ceremony stores the future seal configuration: the root key wrapped by that key, which is no secret. The
+//! change takes effect only with a quorum of key shares. So operators who add a key of their own had the
+//! shares already, and operators who remove a seal have shown that the shares still open the cluster.
 
 use conclave_api::cluster::ceremony::KeyShareRequest;
 use conclave_api::cluster::seals::{SealChangeQuorum, SealChangeStatus, StaticSealRequest};
@@ -30,12 +29,12 @@ const REPEATED: &str = "given key has already been provided for this change of t
 pub(super) struct Change {
     nonce: String,
     action: Action,
-    /// The hash of the token that began it.
+    /// The hash of the token that began the change.
     begun_by: Option<String>,
     shown: SubmittedShares,
     /// The future seal configuration, in its stored form. Holds no secret.
     config: String,
-    /// The seal that it is about; `None`: the key file.
+    /// The name of the seal that is added or removed, or `None` for the key file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     name: Option<String>,
 }
@@ -92,8 +91,10 @@ pub(super) fn handle(
     }
 }
 
-/// Changes the seal `name` to what `future` has of it. `future` was made from the record at `revision`, and the
-/// caller has `sudo`. Where the cluster has key shares, this only begins the ceremony.
+/// Plans to add, replace or remove the seal `name`, so that it is as in `future`. If the cluster has key
+/// shares, this only begins the ceremony.
+///
+/// `future` must have been made from the seal configuration at `revision`, and the caller must have `sudo`.
 ///
 /// # Errors
 /// [`Error::Invalid`]: another change is in progress, or the seal has changed since `revision`.
@@ -109,10 +110,13 @@ pub fn plan_seal_change(
             "the seals were changed meanwhile, and this change was not made: try again",
         ));
     }
+
     let action = if future.slot(name).is_some() { Action::Add } else { Action::Remove };
     if seal.config.shares() > 0 {
         return begin(ctx, &seal, action, Some(name.to_owned()), future, None);
     }
+
+    // Without key shares there is no quorum to wait for.
     let done = SealChangeStatus {
         complete: true,
         action: Some(action.name().to_owned()),
@@ -163,6 +167,7 @@ fn begin(
     if load::<Change>(ctx, seal)?.is_some() {
         return Err(Error::invalid("a change of the seals is already in progress: finish or cancel it"));
     }
+
     let change = Change {
         nonce: new_nonce(ctx.rng),
         action,
@@ -175,6 +180,7 @@ fn begin(
     Ok(Plan { txn, reply: status(Some(&change), &seal.config) })
 }
 
+/// Takes one share. The share that completes the quorum applies the change.
 fn update(
     ctx: &mut Context<'_>,
     seal: &Seal,
@@ -185,6 +191,7 @@ fn update(
     if share.is_empty() {
         return Err(Error::invalid("'key' must be specified in request body as JSON"));
     }
+
     let current = current.ok_or_else(|| Error::invalid("no change of the seals is in progress"))?;
     let mut change = current.value;
     if nonce != change.nonce {
@@ -193,22 +200,27 @@ fn update(
             change.nonce
         )));
     }
+
     if !change.shown.take(&seal.config, &share, REPEATED)? {
         let txn = plan_keep(ctx, seal, &change, current.expires_at_ms)?;
         return Ok(Plan { txn, reply: status(Some(&change), &seal.config) });
     }
+
     let mut txn = plan_end::<Change>(ctx, seal)?;
     // An earlier release would verify new shares by storing their seal configuration whole, without this change.
     let refusal =
         "the key shares are being replaced: finish or cancel the rekey, and submit this share again";
     require_none::<rekey::Rekey>(ctx, seal, &mut txn, refusal)?;
-    // Only this slot: another may have been wrapped again since the change began.
+
+    // Take only this slot from the prepared configuration: another slot may have been wrapped again since the
+    // change began.
     let mut config = seal.config.clone();
     match SealConfig::from_bytes(change.config.as_bytes())?.slot(change.name()) {
         Some(slot) => config.put_slot(slot)?,
         None => config.clear_slot(change.name()),
     }
     txn.put(plain_key(Kind::SealConfig), config.to_bytes());
+
     let done = SealChangeStatus {
         complete: true,
         action: change.name.is_some().then(|| change.action.name().to_owned()),
@@ -234,7 +246,7 @@ fn status(change: Option<&Change>, config: &SealConfig) -> Reply {
     })
 }
 
-/// The answer with the unseal methods of a cluster.
+/// Returns a status that has only the ways in which `config` can be unsealed.
 fn opened_by(config: &SealConfig) -> SealChangeStatus {
     SealChangeStatus {
         static_key: config.static_key_id().is_some(),

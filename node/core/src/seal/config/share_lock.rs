@@ -1,8 +1,9 @@
 //! Lets a node that has no data yet prove that it was given a quorum of the current key shares.
 //!
-//! A member hands out the root key as the shares wrap it, and never the hashes of the shares. The key of the proof comes
-//! from the root key and the hashes of the shares that were given. A member's disk has only the hashes, and shares from
-//! before a rekey give only the root key.
+//! A member hands out the root key wrapped by the shares, but never the hashes of the shares. The proof's key
+//! is derived from both the root key and the hashes of the submitted shares. So a member's disk is not
+//! enough, since it has only the hashes. Nor are shares from before a rekey, since they give only the root
+//! key.
 
 use conclave_kernel::Error;
 use conclave_kernel::crypto::{ClusterId, KEY_BYTES, RootKey, derive_key};
@@ -13,12 +14,13 @@ use serde::{Deserialize, Serialize};
 use super::super::shamir::{self, Share};
 use super::{SealConfig, ShareSlot, share_context, unwrap_root_key};
 
-/// What key shares open. Holds no secret, and may come from a stranger.
+/// The wrapped root key that a quorum of key shares opens. Holds no secret, and may come from an untrusted
+/// peer.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShareLock {
     #[serde(with = "hex")]
     cluster_id: ClusterId,
-    /// Without the hashes.
+    /// The share slot, without the hashes of the shares.
     slot: ShareSlot,
 }
 
@@ -29,7 +31,8 @@ impl SealConfig {
         Some(ShareLock { cluster_id: self.cluster_id, slot })
     }
 
-    /// The key of a node that was given the shares `numbers`. `None`: they are no quorum, in ascending order.
+    /// Returns the proof key that a node derives from the shares with these `numbers`. Returns `None` unless
+    /// the numbers are exactly a quorum, in ascending order.
     pub fn proof_key(&self, root_key: &RootKey, numbers: &[u8]) -> Option<Secret<[u8; KEY_BYTES]>> {
         let slot = self.shares.as_ref()?;
         if numbers.len() != usize::from(slot.threshold) || !numbers.is_sorted_by(|one, next| one < next) {
@@ -50,6 +53,7 @@ pub struct Opening {
     shares: Vec<Share>,
 }
 
+/// What a quorum of shares yields. `numbers` are those of the shares, in ascending order.
 pub struct Opened {
     pub cluster_id: ClusterId,
     pub root_key: RootKey,
@@ -59,7 +63,7 @@ pub struct Opened {
 
 impl Opening {
     pub fn new(lock: ShareLock) -> Self {
-        // With room for all: a vector that grows leaves copies of its shares behind.
+        // Allocate all at once: a vector that grows leaves copies of its shares in freed memory.
         Self { shares: Vec::with_capacity(usize::from(lock.slot.threshold)), lock }
     }
 
@@ -67,7 +71,7 @@ impl Opening {
         &self.lock
     }
 
-    /// The shares that exist, that are needed, and that were given.
+    /// Returns the number of shares, the threshold, and the number of shares submitted so far.
     pub fn counts(&self) -> (u8, u8, usize) {
         (self.lock.slot.shares, self.lock.slot.threshold, self.shares.len())
     }
@@ -76,7 +80,8 @@ impl Opening {
         self.shares.clear();
     }
 
-    /// Takes one share. With the last one that is needed, all are forgotten.
+    /// Takes one share, and opens the lock once there is a quorum. All shares are then forgotten, even if
+    /// they turn out to be wrong.
     pub fn submit(&mut self, text: &str, rng: &mut dyn CryptoRng) -> Result<Option<Opened>, Error> {
         let ShareLock { cluster_id, slot } = &self.lock;
         let share = Share::parse(text)?;
@@ -86,12 +91,14 @@ impl Opening {
                 share.number()
             )));
         }
+
         if self.shares.iter().all(|given| given.number() != share.number()) {
             self.shares.push(share);
         }
         if self.shares.len() < usize::from(slot.threshold) {
             return Ok(None);
         }
+
         let mut shares = std::mem::replace(&mut self.shares, Vec::with_capacity(usize::from(slot.threshold)));
         shares.sort_unstable_by_key(Share::number);
         let key = shamir::combine(&shares, slot.threshold, rng)?;
@@ -100,6 +107,7 @@ impl Opening {
                 .ok_or_else(|| {
                     Error::invalid("the key shares do not open the cluster that this node joins: begin again")
                 })?;
+
         let hashes: String = shares.iter().map(|share| hex::encode(share.hash())).collect();
         let (numbers, proof_key) =
             (shares.iter().map(Share::number).collect(), proof_key(&root_key, &hashes));
