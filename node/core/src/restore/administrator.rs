@@ -1,7 +1,9 @@
-//! Leaves an administrator: those of the backup may have been revoked or have left, and today's may be newer than it.
+//! Makes sure that a restore leaves an administrator. The backup's administrators may have been revoked or
+//! offboarded, and the present ones may be newer than the backup.
 //!
-//! Two are kept: the caller, if they are one, and one who lasts, if the restored state has none. Each step keeps more of the records
-//! that give them their rights at present, so no more is kept than it takes.
+//! Two administrators are kept: the caller, if they are one, and a *lasting* one (who can log in, or whose
+//! token need not expire), if the restored state has none. Each step keeps more of the present records that
+//! give them their rights, so that no more is kept than necessary.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -23,7 +25,8 @@ use super::{Merger, Present, Task, is_of, is_same, on_view};
 
 type Keys = BTreeSet<Vec<u8>>;
 
-/// Their records are sealed with the id of the entity or group that they lead to.
+/// The indexes of entities and groups. Their records are sealed with the id of the entity or group that they
+/// point to.
 const IDENTITY_INDEXES: [Kind; 6] = [
     Kind::EntityName,
     Kind::EntityAlias,
@@ -35,23 +38,26 @@ const IDENTITY_INDEXES: [Kind; 6] = [
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// The caller's token, with its ancestors.
+    /// Keeps the caller's token, with its ancestors.
     Token,
-    /// What the caller needs and the backup lacks.
+    /// Keeps the records that the caller needs and the backup lacks.
     Caller,
-    /// The same for an administrator who lasts.
+    /// Keeps the records that a lasting administrator needs and the backup lacks.
     Lasting,
-    /// Also the records that the backup has in another form.
+    /// Also keeps needed records of which the backup has another version.
     Overwrite,
+    /// Gives up: refuses the restore, or only warns if the caller stays an administrator or the restore is
+    /// exact.
     Refuse,
 }
 
 pub struct Administrators {
     pub methods: LoginMethods,
     caller: Option<Secret<String>>,
-    /// Where one was found in the restored state: a search may have to read all tokens.
+    /// The keys of the records in which a lasting administrator is looked for first, because a full search
+    /// may have to read all tokens.
     hint: Keys,
-    /// The present state has none who lasts either.
+    /// Whether finding a lasting administrator has failed for good, so that the search is not repeated.
     is_hopeless: bool,
 }
 
@@ -60,7 +66,7 @@ impl Administrators {
         Self { methods, caller, hint: Keys::new(), is_hopeless: false }
     }
 
-    /// The caller's token, if it is an administrator's.
+    /// Returns the caller's token, if it is an administrator's.
     fn caller(&self, ctx: &Context<'_>) -> Result<Option<token::StoredToken>, Error> {
         let Some(text) = &self.caller else { return Ok(None) };
         let Some(found) = token::find_token(ctx.view, ctx.barrier, text.expose(), ctx.now_ms)? else {
@@ -71,6 +77,8 @@ impl Administrators {
         Ok(acl.is_some_and(|acl| lock_out::administers(&acl, policies)).then_some(found))
     }
 
+    /// Finds a lasting administrator among the given records, or among all, and returns the keys of their
+    /// records.
     fn lasting(&self, ctx: &mut Context<'_>, among: Option<&Keys>) -> Result<Option<Keys>, Error> {
         let mounts = MountTable::load(ctx.view, ctx.barrier)?;
         lock_out::administrator(
@@ -91,6 +99,7 @@ impl Administrators {
 }
 
 impl Merger {
+    /// Runs one step, and queues the next unless the restored state has the administrators that it needs.
     pub(super) fn keep_administrator(
         &mut self,
         ctx: &mut Context<'_>,
@@ -102,16 +111,21 @@ impl Merger {
                 .warn("Too much differs to say beforehand what is kept to leave an administrator".to_owned());
             return Ok(());
         }
+
+        // Record which present records make the caller an administrator.
         let (restored, administrators) = (self.pending.over(ctx.view), &mut self.administrators);
         let recording = Recording { view: present.view, keys: RefCell::default() };
         let caller = administrators.caller(&on_view(ctx, &recording))?;
         let mut needed = recording.keys.take();
         administrators.hint.extend(needed.iter().filter(|key| is_of(key, &[Kind::Token])).cloned());
+
+        // These records are needed only if the caller would lose that status in the restored state.
         let caller_remains = administrators.caller(&on_view(ctx, &restored))?.is_some();
         let caller = caller.filter(|_| !caller_remains);
         if caller.is_none() {
             needed.clear();
         }
+
         let next = match (step, &caller) {
             (Step::Token, Some(_)) => {
                 needed.retain(|key| is_of(key, &[Kind::Token, Kind::TokenShared]));
@@ -147,6 +161,8 @@ impl Merger {
                     false => administrators.lasting(&mut on_view(ctx, present.view), None)?,
                 };
                 administrators.is_hopeless = found.is_none();
+
+                // Repeat the successful search on the recording view, to learn which records it reads.
                 if let Some(found) = found {
                     administrators.lasting(&mut on_view(ctx, &recording), Some(&found))?;
                     needed.extend(recording.keys.take());
@@ -157,11 +173,12 @@ impl Merger {
                 if step == Step::Overwrite { Step::Refuse } else { Step::Overwrite }
             }
         };
+
         self.queue_first([Task::MountTable, Task::Administrator(next)].into_iter());
         self.keep_rights(ctx, present, needed, step == Step::Overwrite)
     }
 
-    /// Pins those of `needed` that give rights, with their indexes.
+    /// Pins those records of `needed` that give rights, together with their indexes.
     fn keep_rights(
         &mut self,
         ctx: &Context<'_>,
@@ -179,6 +196,8 @@ impl Merger {
             {
                 continue;
             }
+
+            // Collect the record's indexes, and describe it for the report.
             let name = ctx.barrier.open(&key, &record.sealed)?.path;
             let what = match (range.row.kind, range.mount) {
                 (kind, Some(mount)) => self.keep_login(ctx, present, mount, kind, &mut indexes),
@@ -220,6 +239,9 @@ impl Merger {
             };
             self.report.for_administrator.insert(what);
         }
+
+        // Which entity or group an index record points to is known only once the record is opened, so all are
+        // scanned.
         let restored = self.pending.over(ctx.view);
         for kind in IDENTITY_INDEXES.into_iter().filter(|_| !ids.is_empty()) {
             for view in [present.view, &restored] {
@@ -231,10 +253,11 @@ impl Merger {
                 })?;
             }
         }
+
         indexes.iter().try_for_each(|key| self.pin_if_needed(ctx, present, key, overwrites).map(drop))
     }
 
-    /// Keeps what a user or role needs to log in, and names it.
+    /// Keeps what a user or role needs in order to log in, and returns a description of that for the report.
     fn keep_login(
         &mut self,
         ctx: &Context<'_>,
@@ -248,12 +271,15 @@ impl Merger {
             self.keep_mount(ctx, mount);
             return format!("all of {}", mount.path());
         }
-        // A mount's settings lie at its uuid.
+
+        // A mount's settings are stored under keys whose only segment is its uuid.
         let prefixes = self.types.rows(Some(mount)).map(|row| row.prefix(ctx.barrier, Some(mount)));
         indexes.extend(prefixes.filter(|key| key.len() == key_len_of(1)));
         format!("their user or role at {}", mount.path())
     }
 
+    /// Pins a record that the restored state lacks, or with `overwrites` also one that differs. Returns
+    /// whether the record needed that.
     fn pin_if_needed(
         &mut self,
         ctx: &Context<'_>,

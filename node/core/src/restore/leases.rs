@@ -1,5 +1,6 @@
-//! Leases of secrets, and due work. A restore does not turn other systems back: a user who was made there since the backup must
-//! still be dropped, and one who was dropped stays so. That holds for an exact restore too.
+//! Merges leases of secrets, and due work. A restore does not roll other systems back: a user that was
+//! created there since the backup must still be dropped, and a dropped user stays dropped. That holds for an
+//! exact restore too.
 
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::due::{self, Item};
@@ -15,25 +16,28 @@ use crate::lease::expiry;
 
 const NAME: &str = "leases of secrets";
 
-/// These depend on what becomes of mounts and their connections.
+/// Whether a key is that of a lease or of due work. These are merged last, because they depend on what
+/// becomes of mounts and their connections.
 pub fn is_merged_last(key: &[u8]) -> bool {
     is_of(key, &[Kind::Lease, Kind::Due])
 }
 
 impl Merger {
-    /// Returns whether the record is one of these.
+    /// Merges the record if it is the lease of a secret or due work, and returns whether it is.
     pub(super) fn merge_lease_or_due(
         &mut self,
         ctx: &mut Context<'_>,
         present: &Present<'_>,
         pair: &Pair<'_>,
     ) -> Result<bool, Error> {
-        // Neither expires in storage, so the leases of most tokens need not be decrypted.
+        // Neither kind expires in storage, so the leases of most tokens are ruled out without decrypting
+        // them.
         let record = pair.present.as_ref().or(pair.restored.as_ref());
         let Some(record) = record.filter(|record| record.expires_at_ms == 0 && is_merged_last(pair.key))
         else {
             return Ok(false);
         };
+
         if Kind::Due.matches(pair.key) {
             let takes_present = match due::item(ctx.barrier, pair.key, record)? {
                 Item::Lease(_) => false,
@@ -50,10 +54,13 @@ impl Merger {
             }
             return Ok(true);
         }
+
+        // A lease whose ID has a token's hash belongs to that token, and is merged by the rule of its row.
         let id = ctx.barrier.open(pair.key, &record.sealed)?.path;
         if hash_in(&id).is_some() {
             return Ok(false);
         }
+
         let (mut txn, restored) = (Txn::default(), self.pending.over(ctx.view));
         let outcome = self.merge_lease(&mut on_view(ctx, &restored), &mut txn, present, &id, pair.is_late)?;
         if let Some(outcome) = outcome {
@@ -63,6 +70,7 @@ impl Merger {
         Ok(true)
     }
 
+    /// Ends a lease that is newer than the backup, or that has ended since the backup.
     fn merge_lease(
         &self,
         ctx: &mut Context<'_>,
@@ -78,17 +86,22 @@ impl Merger {
             let Some(now) = now.filter(|now| !hold.is_some_and(|hold| hold.keeps(now))) else {
                 return Ok(None);
             };
+
+            // The lease is newer than the backup. It is carried over as ending, so that its secret is
+            // revoked.
             if let Some(engine) = self.types.engines.leases_of(&now.lease.engine) {
                 engine.keep_for_revocation(ctx, txn, present.view, &now.lease)?;
             }
             secret::insert_ending(ctx, txn, now)?;
             return Ok(Some(Outcome::Removed));
         };
+
         let can_tell = (self.mode.is_known || is_late) && !hold::is_cluster_held(present.view, ctx.barrier)?;
         if !can_tell || restored.lease.state != State::Active {
             return Ok(None);
         }
-        // The record of a lease that has ended outlasts its secret for a moment.
+
+        // An ended lease keeps its record for a moment, so the record alone does not prove that it is valid.
         if let Some(now) = now
             && expiry::remains_valid_until(&on_view(ctx, present.view), &now.lease)?.is_some()
         {

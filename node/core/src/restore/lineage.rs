@@ -1,4 +1,5 @@
-//! Whether a state descends from a backup. Only then does a record that it lacks count as ended.
+//! Tracks whether a state descends from a backup. Only then does a record that the state lacks count as
+//! ended.
 //!
 //! The record has ids and times only, and is not sealed: it is also written when the keys of a restored backup are not known yet.
 
@@ -15,14 +16,14 @@ use serde::{Deserialize, Serialize};
 pub struct Lineage {
     /// By cluster id: the time of the newest backup that went into this state.
     pub restored_ms: BTreeMap<String, u64>,
-    /// The cluster's own state was replaced without a merge at this time.
+    /// The time at which the cluster's own state was replaced without a merge.
     pub replaced_ms: u64,
     /// The time of the backup, if the last restore was exact.
     pub exact_ms: Option<u64>,
     pub recoveries: BTreeSet<Recovery>,
 }
 
-/// The cluster went on from one node's log, which may have lacked the last entries.
+/// A recovery: the cluster continued from one node's log, which may have lacked the last entries.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Recovery {
     pub last_index: u64,
@@ -47,12 +48,13 @@ impl Lineage {
         *newest_ms = time_ms.max(*newest_ms);
     }
 
-    /// Whether this backup was restored, or a later one of its cluster.
+    /// Whether the backup of this cluster and time was restored, or a later backup of the same cluster.
     pub fn has_restored(&self, cluster_id: &str, time_ms: u64) -> bool {
         self.restored_ms.get(cluster_id).is_some_and(|newest_ms| time_ms <= *newest_ms)
     }
 
-    /// Whether the cluster has lost the moment of one of its own backups.
+    /// Whether one of the cluster's own backups is no longer part of its history, because the state was
+    /// replaced or recovered from a shorter log since.
     pub fn has_lost(&self, index: u64, time_ms: u64) -> bool {
         let is_cut_off = |recovery: &Recovery| recovery.last_index < index && time_ms <= recovery.at_ms;
         time_ms < self.replaced_ms || self.recoveries.iter().any(is_cut_off)

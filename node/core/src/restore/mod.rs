@@ -5,8 +5,8 @@
 //! then, until the switch:                     the keys that have changed meanwhile -> mount table -> gate -> administrator
 //! ```
 //!
-//! Both states are read side by side in key order, and only records whose bytes differ are looked at. Each batch has views of its
-//! own, so the cluster serves meanwhile.
+//! Both states are read side by side in key order, and only records whose bytes differ are examined. Each
+//! batch has its own views, so the cluster keeps serving meanwhile.
 
 mod administrator;
 mod leases;
@@ -46,26 +46,27 @@ use crate::undo::on_view;
 /// A batch ends after this many records, or bytes to write.
 const BATCH_RECORDS_MAX: usize = if cfg!(test) { 7 } else { 50_000 };
 const BATCH_BYTES_MAX: usize = 256 * 1024;
-/// The writes that a dry run keeps in memory.
+/// Maximum size of the writes that a dry run keeps in memory.
 const DRY_RUN_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Mode {
-    /// Only what mirrors other systems is merged.
+    /// Whether the restore is exact: only records that mirror other systems are merged.
     pub is_exact: bool,
     pub is_dry_run: bool,
-    /// The present state descends from the backup, so it can say what has ended since.
+    /// Whether the present state descends from the backup, so that it can tell what has ended since.
     pub is_known: bool,
     /// When the backup was made, in Unix milliseconds.
     pub backup_ms: u64,
-    /// The backup is the state that the last restore replaced.
+    /// Whether the backup is the state that the last restore replaced.
     pub is_undo: bool,
-    /// The last restore was exact.
+    /// Whether the last restore was exact.
     pub follows_exact: bool,
     /// Present records up to this revision came with the last restore, and are older than the backup's.
     pub older_until: u64,
-    /// An earlier release has switched at this revision without a merge; 0: the restored state is not served yet. Only what
-    /// that release would carry over is merged then, and only into records that have not changed since.
+    /// The revision at which an earlier release switched to the restored state without a merge, or 0 if that
+    /// state is not served yet. After such a switch, only what that release would carry over is merged, and
+    /// only into records that have not changed since.
     pub served_since: u64,
 }
 
@@ -87,19 +88,21 @@ impl Default for Mode {
 enum Task {
     /// Queues the scans of all rows.
     Everything,
+    /// Merges the records below `prefix`, starting at the key `from`.
     Scan {
         prefix: Vec<u8>,
         from: Vec<u8>,
     },
-    /// Queues these keys in the order of their rows.
+    /// Queues these keys, which have changed during the restore, in the order of their rows.
     Changed(Vec<Vec<u8>>),
     Record {
         key: Vec<u8>,
         is_late: bool,
     },
-    /// The revocations below this prefix that have outlived their purged mount, from a key on.
+    /// Merges the revocations below this prefix that have outlived their purged mount, starting at the given
+    /// key.
     Purged(Vec<u8>, Option<Vec<u8>>),
-    /// The credentials of a purged mount whose holders have left since.
+    /// Ends the credentials of a purged mount whose holders were offboarded since.
     Leavers(Box<Mount>),
     MountTable,
     Withdrawals,
@@ -113,12 +116,12 @@ impl Task {
     }
 }
 
-/// A record in both states.
+/// One key, with its record in each of the two states.
 struct Pair<'a> {
     key: &'a [u8],
     restored: Option<Record>,
     present: Option<Record>,
-    /// It has changed during the restore.
+    /// Whether the present record has changed during the restore.
     is_late: bool,
 }
 
@@ -126,13 +129,14 @@ struct Pair<'a> {
 struct Present<'a> {
     view: &'a dyn View,
     table: &'a MountTable,
-    /// Of the mounts of both states.
+    /// The key ranges of the cluster and of the mounts of both states.
     index: RecordIndex<'a>,
     fates: BTreeMap<String, Fate>,
-    /// The keys of mount roots, which are stored as tokens but are none.
+    /// The keys of mount roots, which are stored like tokens but are not tokens.
     roots: BTreeSet<Vec<u8>>,
 }
 
+/// A merge in progress: a queue of tasks that `next_batch` works off.
 pub struct Merger {
     types: RecordTypes,
     mode: Mode,
@@ -141,17 +145,19 @@ pub struct Merger {
     administrators: Administrators,
     /// Records that stay as they are at present, whatever their rule says.
     pinned: BTreeSet<Vec<u8>>,
-    /// The secrets whose resource policies may admit more, each with the key of its record.
+    /// The secrets whose restored resource policies may allow more than the present ones, each with the key
+    /// of its record.
     loosened: BTreeMap<String, Vec<u8>>,
     probes_of: Option<ProbesFn>,
     pending: Pending,
-    /// A dry run has had to forget writes.
+    /// Whether a dry run has dropped its pending writes because they grew too large.
     is_approximate: bool,
     pub report: Report,
 }
 
 impl Merger {
-    /// In all calls, `ctx.view` is the restored state. `caller` is the token of the request.
+    /// Starts a merge. Here and in all other methods, `ctx.view` is the restored state. `caller` is the token
+    /// of the restore's request.
     pub fn new(
         ctx: &Context<'_>,
         types: RecordTypes,
@@ -172,6 +178,7 @@ impl Merger {
             is_approximate: false,
             report: Report::default(),
         };
+
         merger.follow(None);
         merger.tasks.extend((mode.served_since == 0).then_some(Task::Warnings));
         Ok(merger)
@@ -183,7 +190,8 @@ impl Merger {
         Self { probes_of: Some(probes_of), ..self }
     }
 
-    /// Queues the present records that have changed since they were merged; `None`: any may have.
+    /// Queues the present records that have changed since they were merged, or all records if `changed` is
+    /// `None`.
     pub fn follow(&mut self, changed: Option<Vec<Vec<u8>>>) {
         self.tasks.push_back(changed.map_or(Task::Everything, Task::Changed));
         if self.mode.served_since == 0 {
@@ -195,7 +203,8 @@ impl Merger {
         self.tasks.is_empty()
     }
 
-    /// The next writes to the restored state, which must be applied before the next call. A dry run has none.
+    /// Works off the next tasks, and returns their writes to the restored state. These must be applied before
+    /// the next call. A dry run returns no writes. `view` is the present state.
     ///
     /// # Errors
     /// A record cannot be read, or no administrator would be left. The merge cannot go on then.
@@ -206,6 +215,7 @@ impl Merger {
         let roots = logins.map(|mount| mounts::root_key(ctx.barrier, mount)).collect();
         let present =
             Present { view, table: &table, index: self.types.index(ctx.barrier, &mounts), fates, roots };
+
         let mut records_left = BATCH_RECORDS_MAX;
         while self.has_room(records_left)
             && let Some(task) = self.tasks.pop_front()
@@ -238,16 +248,20 @@ impl Merger {
                 Task::Warnings => self.add_warnings(ctx, &present)?,
             }
         }
+
         if !self.mode.is_dry_run {
             return Ok(std::mem::take(&mut self.pending).into_txn());
         }
+
+        // A dry run keeps its writes in memory, so that later batches see them, but only up to a limit.
         if self.pending.bytes >= DRY_RUN_BYTES_MAX {
             (self.pending, self.is_approximate) = (Pending::default(), true);
         }
         Ok(Txn::default())
     }
 
-    /// Who may restore a backup may know all that it has, so `root` is the ACL of a root token.
+    /// Builds the gate for this restore. `root` is the ACL of a root token, because a caller who may restore
+    /// a backup may know everything in it.
     fn gate<'a>(&self, present: &Present<'a>, root: &'a Acl) -> Gate<'a> {
         let author = Requester { display_name: "restore", ..Requester::default() };
         Gate {
@@ -264,6 +278,7 @@ impl Merger {
         }
     }
 
+    /// Corrects the restored state by the gate's rules, so that withdrawals and safeguards still hold.
     fn keep_withdrawals(&mut self, ctx: &mut Context<'_>, present: &Present<'_>) -> Result<(), Error> {
         let mut txn = Txn::default();
         let restored = self.pending.over(ctx.view);
@@ -274,6 +289,7 @@ impl Merger {
         Ok(())
     }
 
+    /// Adds the record types' own warnings to the report, and who gains access by the restore.
     fn add_warnings(&mut self, ctx: &mut Context<'_>, present: &Present<'_>) -> Result<(), Error> {
         let restored = self.pending.over(ctx.view);
         let mut warnings = Vec::new();
@@ -282,6 +298,7 @@ impl Merger {
         {
             warnings.extend(of_row(&mut on_view(ctx, &restored), present.view)?);
         }
+
         let root = Acl::root();
         let gate = self.gate(present, &root);
         let report = gate.report(ctx, present.view, &restored).and_then(|mut report| {
@@ -301,6 +318,7 @@ impl Merger {
             }
             report => report?,
         });
+
         warnings.into_iter().for_each(|warning| self.report.warn(warning));
         // Gains can be many, as after a rename. What needs a repair comes last, where a terminal still shows it.
         self.report.warnings.sort_by_key(|warning| !warning.starts_with("Access is gained by"));
@@ -312,12 +330,15 @@ impl Merger {
             && self.pending.bytes < if self.mode.is_dry_run { DRY_RUN_BYTES_MAX } else { BATCH_BYTES_MAX }
     }
 
+    /// Puts tasks at the front of the queue, in their order.
     fn queue_first(&mut self, tasks: impl DoubleEndedIterator<Item = Task>) {
         tasks.rev().for_each(|task| self.tasks.push_front(task));
     }
 
     fn queue_everything(&mut self, present: &Present<'_>) {
         self.queue_purged(present);
+
+        // Rows that simply take the backup's records need no scan, unless their mount is kept.
         let mut prefixes = vec![plain_key(Kind::RolledBack), plain_key(Kind::Due)];
         for range in &present.index.ranges {
             if !matches!(range.row.merge(), Merge::Backup) || self.fate(present, range.mount) == Fate::Kept {
@@ -325,6 +346,7 @@ impl Merger {
             }
         }
         prefixes.sort_by_key(|prefix| leases::is_merged_last(prefix));
+
         let pinned = self.pinned.clone().into_iter().map(|key| Task::Record { key, is_late: false });
         self.queue_first(prefixes.into_iter().map(Task::scan).chain(pinned));
     }
@@ -346,12 +368,15 @@ impl Merger {
         }
     }
 
+    /// Keeps one record as it is at present.
     fn pin(&mut self, key: Vec<u8>) {
         if self.pinned.insert(key.clone()) {
             self.tasks.push_front(Task::Record { key, is_late: false });
         }
     }
 
+    /// Merges the differing records below `prefix`, starting at `from`. If the batch fills up, the rest of
+    /// the scan is queued again.
     fn scan(
         &mut self,
         ctx: &mut Context<'_>,
@@ -363,6 +388,8 @@ impl Merger {
         let mut cursors = [ctx.view, present.view].map(|view| Lookahead::new(view.cursor()));
         while self.has_room(*records_left) {
             *records_left -= 1;
+
+            // Take the smaller of the two states' next keys.
             let [one, other] = &mut cursors;
             let found = [one.peek(&from)?, other.peek(&from)?];
             let first = found.into_iter().flatten().map(|(key, _)| key).min();
@@ -371,6 +398,7 @@ impl Merger {
             let [stored, now] =
                 found.map(|found| found.filter(|(at, _)| at == key).map(|(_, record)| record));
             let restored = self.pending.get(key).unwrap_or(stored);
+
             if prefix == [Kind::RolledBack.byte()] {
                 self.carry_rolled_back(ctx, present, &key[1..])?;
             } else if !is_same(restored, now)
@@ -380,12 +408,14 @@ impl Merger {
                 self.merge_record(ctx, present, pair)?;
             }
         }
+
         self.tasks.push_front(Task::Scan { prefix, from });
         Ok(())
     }
 }
 
-/// Each write has a new nonce, so equal bytes mean that a record was not written since.
+/// Whether two records are identical. Each write has a new nonce, so equal bytes mean that the record was not
+/// written since.
 fn is_same(one: Option<&Record>, other: Option<&Record>) -> bool {
     one.map(|one| (one.expires_at_ms, &one.sealed)) == other.map(|other| (other.expires_at_ms, &other.sealed))
 }

@@ -19,20 +19,20 @@ use crate::mount::purged;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
-    /// Both states know it.
+    /// Both states know the mount.
     Shared,
-    /// Only the backup knows it, so the absence of its records says nothing.
+    /// Only the backup knows the mount, so the absence of its records at present proves nothing.
     Purged,
-    /// Only the present state has it, and it goes.
+    /// Only the present state has the mount, and the restore removes it.
     Newer,
-    /// It stays as it is at present.
+    /// The mount stays as it is at present.
     Kept,
 }
 
 pub struct Mounts {
-    /// The backup's.
+    /// The backup's mount table.
     table: MountTable,
-    /// By uuid.
+    /// The uuids of the mounts that stay as they are at present.
     pub kept: BTreeSet<String>,
 }
 
@@ -41,7 +41,7 @@ impl Mounts {
         Self { table, kept: BTreeSet::new() }
     }
 
-    /// The mounts of both states, and their fates by uuid.
+    /// Returns the mounts of both states, and their fates by uuid.
     pub fn survey(
         &self,
         barrier: &Barrier,
@@ -49,6 +49,9 @@ impl Mounts {
         present_table: &MountTable,
     ) -> Result<(Vec<Mount>, BTreeMap<String, Fate>), Error> {
         let (mut mounts, mut fates) = (Vec::new(), BTreeMap::new());
+
+        // A mount of the backup counts as purged, unless an earlier restore removed it or the present table
+        // has it.
         for mount in with_trashed(&self.table) {
             let is_rolled_back = present.stamp(&rolled_back_key(&note_key(barrier, mount.uuid())))?.is_some();
             fates.insert(mount.uuid().to_owned(), if is_rolled_back { Fate::Shared } else { Fate::Purged });
@@ -72,6 +75,8 @@ impl Merger {
         ctx: &mut Context<'_>,
         present: &Present<'_>,
     ) -> Result<(), Error> {
+        // A newer mount with protected paths is kept. Its records are merged first, and then this task runs
+        // again.
         let is_protected = |mount: &&Mount| {
             !mount.record.protected.is_empty() && self.fate(present, Some(mount)) == Fate::Newer
         };
@@ -80,20 +85,25 @@ impl Merger {
             self.keep_mount(ctx, mount);
             return Ok(());
         }
+
         if self.mode.is_known && !self.mode.is_exact {
             self.update_trash(ctx, present)?;
         }
         self.renew_mount_roots(ctx, present)?;
+
         let mut table = self.mounts.table.clone();
         if !self.mode.is_exact {
             keep_safeguards(&mut table, present.table, &mut self.report);
         }
+
+        // Add the newer mounts that are kept, and note the others as rolled back.
         let (mut kept, mut removed) = (Vec::new(), Vec::new());
         for mount in with_trashed(present.table) {
             let uuid = mount.uuid();
             if present.fates.get(uuid) != Some(&Fate::Newer) {
                 continue;
             }
+
             let is_kept = self.mounts.kept.contains(uuid);
             let note = Record { revision: 1, expires_at_ms: 0, sealed: WITHHELD.into() };
             self.note_rolled_back(ctx, &note_key(ctx.barrier, uuid), (!is_kept).then_some(note))?;
@@ -102,7 +112,9 @@ impl Merger {
                 removed.extend(trashed.is_none().then(|| mount.path().to_owned()));
                 continue;
             }
-            // The backup may have caught an earlier life of it while that was being deleted or imported.
+
+            // The backup may have been made while an earlier copy of this mount was being deleted or
+            // imported.
             table.dropped.retain(|dropped| dropped != uuid);
             table.trashed.retain(|trashed| trashed.record.uuid != uuid);
             match trashed {
@@ -113,10 +125,14 @@ impl Merger {
                 self.pin(root_key(ctx.barrier, &mount));
             }
         }
-        // These were purged during the restore, after their records had been copied.
+
+        // Kept mounts that were purged during the restore, after their records had been copied, must be
+        // deleted here too.
         table
             .dropped
             .extend(self.mounts.kept.iter().filter(|uuid| !present.fates.contains_key(*uuid)).cloned());
+
+        // No mount of the final table counts as rolled back.
         for mount in with_trashed(&table) {
             self.note_rolled_back(ctx, &note_key(ctx.barrier, mount.uuid()), None)?;
             if self.mode.is_known && self.fate(present, Some(&mount)) == Fate::Purged {
@@ -127,20 +143,24 @@ impl Merger {
                 ));
             }
         }
+
         (self.report.kept_mounts, self.report.removed_mounts) = (kept, removed);
         self.pending.add(table.into_txn(ctx)?);
         Ok(())
     }
 
+    /// Queues the tasks that keep purged mounts of the backup from reviving credentials.
     pub(super) fn queue_purged(&mut self, present: &Present<'_>) {
         if self.mode.is_exact {
             return;
         }
+
         for mount in with_trashed(&self.mounts.table) {
             if self.mode.is_known && self.fate(present, Some(&mount)) == Fate::Purged {
                 self.tasks.push_front(Task::Leavers(Box::new(mount)));
             }
         }
+
         for range in
             present.index.ranges.iter().filter(|range| matches!(range.row.class, Class::Revocation(_)))
         {
@@ -168,11 +188,13 @@ impl Merger {
         Ok(())
     }
 
+    /// Ends one batch of a purged mount's credentials whose holders were offboarded since.
     pub(super) fn end_leavers(&mut self, ctx: &mut Context<'_>, mount: Box<Mount>) -> Result<(), Error> {
         let types = match self.administrators.methods.of(&mount) {
             Some(method) => method.credential_types(),
             None => self.types.engines.of(&mount).map_or(&[][..], |engine| engine.credential_types()),
         };
+
         let mut has_more = false;
         for kind in types {
             let (mut txn, restored) = (Txn::default(), self.pending.over(ctx.view));
@@ -181,13 +203,15 @@ impl Merger {
             self.report.add(Outcome::StaysEnded, "credentials of offboarded people", count as u64);
             has_more |= count >= ENDED_MAX;
         }
+
         if has_more && !self.is_approximate {
             self.tasks.push_front(Task::Leavers(mount));
         }
         Ok(())
     }
 
-    /// A mount in the backup's trash may have been purged since. Or it was taken out, and its keys must not expire with the trash.
+    /// Updates the backup's trash. A mount in it may have been purged since. Or it may have been taken out of
+    /// the trash, and then its keys must not expire with the trash.
     fn update_trash(&mut self, ctx: &mut Context<'_>, present: &Present<'_>) -> Result<(), Error> {
         let mut table = self.mounts.table.clone();
         for trashed in std::mem::take(&mut table.trashed) {
@@ -212,12 +236,14 @@ impl Merger {
         Ok(())
     }
 
-    /// A login mount that was disabled or moved since has lost its root. With the old one, its batch tokens would be valid again.
+    /// Gives a mount root to each login mount of the backup that has lost its own, by being disabled or moved
+    /// since. With the old root, the mount's batch tokens would be valid again.
     fn renew_mount_roots(&mut self, ctx: &mut Context<'_>, present: &Present<'_>) -> Result<(), Error> {
         for mount in self.mounts.table.mounts.values_mut().filter(|mount| mount.is_auth()) {
             if self.pending.over(ctx.view).get(&root_key(ctx.barrier, mount))?.is_some() {
                 continue;
             }
+
             let now = live(present.table, mount.uuid()).filter(|now| now.path() == mount.path());
             mount.record.token_root_id =
                 now.map_or_else(|| new_uuid(ctx), |now| now.token_root_id().to_owned());
@@ -229,6 +255,7 @@ impl Merger {
         Ok(())
     }
 
+    /// Inserts a mount into `table`, below `kept-N/` if its own path is taken. Returns the path that it gets.
     fn mount_at_free_path(&mut self, table: &mut MountTable, mut mount: Mount) -> String {
         let own = mount.path().to_owned();
         let (top, rest) =
@@ -238,6 +265,7 @@ impl Merger {
             number += 1;
             mount.record.path = format!("{top}kept-{number}/{rest}");
         }
+
         let path = mount.path().to_owned();
         if path != own {
             self.report
@@ -254,7 +282,8 @@ pub fn is_purge_known(barrier: &Barrier, present: &Present<'_>, mount: &Mount) -
     Ok(is_under_way || present.view.stamp(&barrier.key(Kind::PurgedRecord, [mount.uuid()]))?.is_some())
 }
 
-/// Nobody would notice that a restore has turned the trash, a protection or approvals off, until it is needed.
+/// Carries the present safeguards over into the restored table: the trash's retention, protected paths and
+/// approvals. Nobody would notice that a restore has turned one off, until it is needed.
 fn keep_safeguards(table: &mut MountTable, present: &MountTable, report: &mut Report) {
     let mut unite = |top: &str, own: &mut Vec<String>, other: &[String]| {
         for path in other.iter().filter(|path| !path.is_empty() && !own.contains(path)) {
@@ -266,6 +295,7 @@ fn keep_safeguards(table: &mut MountTable, present: &MountTable, report: &mut Re
         own.sort_unstable();
         own.dedup();
     };
+
     table.trash_retention_s = table.trash_retention_s.max(present.trash_retention_s);
     unite("", &mut table.protected, &present.protected);
     for mount in table.mounts.values_mut() {
@@ -273,6 +303,7 @@ fn keep_safeguards(table: &mut MountTable, present: &MountTable, report: &mut Re
             unite(now.path(), &mut mount.record.protected, &now.record.protected);
         }
     }
+
     for mount in table.mounts.values_mut() {
         let Some(now) = live(present, mount.uuid()) else { continue };
         for folder in &now.record.approval_folders {
@@ -300,7 +331,7 @@ pub fn root_key(barrier: &Barrier, mount: &Mount) -> Vec<u8> {
     token_key(barrier, &mount_root::hash(barrier, mount.token_root_id()))
 }
 
-/// Stands for a mount among the rolled-back records.
+/// Returns the key that stands for a mount among the rolled-back records.
 fn note_key(barrier: &Barrier, uuid: &str) -> Vec<u8> {
     barrier.key(Kind::Mounts, [uuid])
 }

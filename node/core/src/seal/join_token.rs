@@ -4,14 +4,14 @@
 //! cj1.<SHA-256 of the cluster's CA certificate, base64url>.<16 random bytes, base64url>
 //! ```
 //!
-//! The first part lets the node know the cluster before it says anything; the second lets the
-//! cluster know the node. That part stays with the node: it proves that it has it, for one request
-//! ([`JoinProof`]). A server that answers in the cluster's name, such as a node that was removed and
-//! still has its certificate, learns nothing that it could join with itself.
+//! The first part lets the node authenticate the cluster before it sends anything. The second part lets the
+//! cluster authenticate the node, and never leaves the node: the node only proves that it has it, for one
+//! request ([`JoinProof`]). So a server that answers in the cluster's name, such as a removed node that still
+//! has its certificate, learns nothing with which it could join.
 //!
-//! The cluster stores the key that such a proof is checked with, under a keyed hash, until the
-//! token's time is up. A token that was used lets in the same node again and no other, so that a
-//! node that lost the answer can repeat its question.
+//! The cluster stores the key that checks such proofs, under a keyed hash, until the token expires. A used
+//! token admits the same node again and no other, so that a node that lost the response can repeat its
+//! request.
 //!
 //! ```text
 //! record: SHA-256 of the CA | key of proofs | once used: SHA-256 of who showed it | its node id, u64
@@ -57,6 +57,7 @@ impl JoinToken {
         if text.len() != TEXT_BYTES {
             return Err(malformed());
         }
+
         let (prefix, rest) = text.split_once('.').ok_or_else(malformed)?;
         let (ca_sha256, credential) = rest.split_once('.').ok_or_else(malformed)?;
         if prefix != PREFIX {
@@ -79,8 +80,8 @@ impl JoinToken {
         Secret::new(text)
     }
 
-    /// Whether the certificate (DER) is that of the cluster's CA: the node checks it before it
-    /// sends the token.
+    /// Whether a certificate (DER) is the cluster's CA certificate. The node checks this before it sends its
+    /// proof of the token.
     pub fn pins(&self, ca_certificate_der: &[u8]) -> bool {
         let actual: [u8; 32] = Sha256::digest(ca_certificate_der).into();
         actual.ct_eq(&self.ca_sha256).into()
@@ -91,13 +92,13 @@ impl JoinToken {
         &self.ca_sha256
     }
 
-    /// The proof that a node has this token, for the request with this hash.
+    /// Returns the proof that a node has this token, valid only for the request with this hash.
     pub fn show(&self, request_sha256: &[u8; 32]) -> JoinProof {
         let proof = hmac(&*self.derived(b"proof"), request_sha256);
         JoinProof { ca_sha256: self.ca_sha256, id: *self.derived(b"id"), proof }
     }
 
-    /// The id by which the cluster finds it.
+    /// Returns the id by which the cluster finds the token's record.
     pub fn id(&self) -> String {
         hex::encode(*self.derived(b"id"))
     }
@@ -107,7 +108,7 @@ impl JoinToken {
     }
 }
 
-/// The proof of its join token that a node shows.
+/// The proof by which a node shows that it has a join token.
 #[derive(Debug, Clone)]
 pub struct JoinProof {
     ca_sha256: [u8; 32],
@@ -117,7 +118,7 @@ pub struct JoinProof {
 
 impl JoinProof {
     /// # Errors
-    /// [`Error::Invalid`]: it is malformed.
+    /// [`Error::Invalid`]: the text is malformed.
     pub fn parse(text: &str) -> Result<Self, Error> {
         let malformed = || Error::invalid("this is not a valid proof of a join token");
         let mut parts = text.strip_prefix(SHOWN_PREFIX).ok_or_else(malformed)?.splitn(3, '.').map(|part| {
@@ -133,13 +134,13 @@ impl JoinProof {
         format!("{SHOWN_PREFIX}{}", parts.join("."))
     }
 
-    /// As [`JoinToken::id`].
+    /// Returns the token's id, as [`JoinToken::id`] does.
     pub fn id(&self) -> String {
         hex::encode(self.id)
     }
 }
 
-/// Where the record of the token with this id lies, and what it is sealed with for a path.
+/// Returns the key of a token's record, and the hash that the record is sealed with in place of a path.
 fn place(barrier: &Barrier, id: &[u8; 32]) -> (Vec<u8>, String) {
     // The prefix keeps these hashes apart from those of API tokens.
     let hash = barrier.token_hash(&[b"join-token/", id.as_slice()].concat());
@@ -170,6 +171,7 @@ pub fn plan_create(
     if ttl_ms == 0 || ttl_ms > JOIN_TOKEN_TTL_MS_MAX {
         return Err(Error::invalid("a join token's lifetime must be more than zero and at most 24 hours"));
     }
+
     let mut credential = Zeroizing::new([0; CREDENTIAL_BYTES]);
     ctx.rng.fill_bytes(credential.as_mut_slice());
     let ca_sha256: [u8; 32] = Sha256::digest(ca_certificate_der).into();
@@ -189,9 +191,9 @@ pub type Holder = [u8; 32];
 
 /// Whether a join token was already used.
 pub enum Redemption {
-    /// It was not used before.
+    /// The token was not used before.
     First(Unused),
-    /// This node has joined with it, and shows it again.
+    /// The same node has joined with the token before, and presents it again.
     Again { node_id: u64 },
 }
 
@@ -206,7 +208,8 @@ pub struct Unused {
     expires_at_ms: u64,
 }
 
-/// Looks a join token up for the node `holder`, which shows it with the request that has this hash.
+/// Looks up a join token and verifies its proof, which the node `holder` has sent with the request that has
+/// this hash.
 ///
 /// # Errors
 /// [`Error::Denied`]: the token is not known, is shown with another request than it was meant for,
@@ -223,6 +226,7 @@ pub fn redeem(
     if record.expires_at_ms <= ctx.view.clock_jump().time_for_record(record.revision, ctx.now_ms) {
         return Err(Error::Denied);
     }
+
     let opened = ctx.barrier.open(&key, &record.sealed)?;
     let malformed = || Error::Corrupt("the record of a join token".to_owned());
     let (checked_with, use_of_it) = opened.payload.split_first_chunk::<64>().ok_or_else(malformed)?;
@@ -231,6 +235,8 @@ pub fn redeem(
     if !bool::from(ca_sha256.ct_eq(&shown.ca_sha256) & proof.ct_eq(&shown.proof)) {
         return Err(Error::Denied);
     }
+
+    // The record of an unused token ends here. That of a used token also names the node that used it.
     if use_of_it.is_empty() {
         let (revision, expires_at_ms) = (record.revision, record.expires_at_ms);
         let checked_with = Zeroizing::new(checked_with.to_vec());
@@ -244,16 +250,16 @@ pub fn redeem(
 }
 
 impl Unused {
-    /// The cluster's time at which the token ends, used or not.
+    /// Returns the cluster's time at which the token expires, used or not.
     pub fn expires_at_ms(&self) -> u64 {
         self.expires_at_ms
     }
 
-    /// Makes `txn`, which gives the node what the token allows, use it up for `node_id`: of two
-    /// transactions for the same token only the first applies.
+    /// Adds to `txn`, which admits the node, the write that marks the token as used by `node_id`. Of two
+    /// transactions for the same token, only the first applies.
     ///
     /// # Errors
-    /// As sealing a record.
+    /// The record cannot be sealed.
     pub fn use_up(&self, ctx: &mut Context<'_>, node_id: u64, txn: &mut Txn) -> Result<(), Error> {
         let record = [&self.checked_with[..], &self.holder, &node_id.to_be_bytes()].concat();
         let record = Zeroizing::new(record);

@@ -1,4 +1,4 @@
-//! From the replicated state to a working barrier, and to a new key term.
+//! Opens the barrier from the replicated state, and adds key terms to the keyring.
 
 use bytes::Bytes;
 use conclave_kernel::crypto::{Keyring, Kind, RootKey, plain_key};
@@ -8,7 +8,8 @@ use rand::CryptoRng;
 
 use super::config::SealConfig;
 
-/// The seal, with the revision of its record; `None`: the cluster is not initialised. Works while sealed.
+/// Loads the seal configuration and the revision of its record, or `None` if the cluster is not initialised.
+/// Works while sealed.
 pub fn load_config(view: &dyn View) -> Result<Option<(SealConfig, u64)>, Error> {
     let Some(record) = view.get(&plain_key(Kind::SealConfig))? else { return Ok(None) };
     Ok(Some((SealConfig::from_bytes(&record.sealed)?, record.revision)))
@@ -44,6 +45,7 @@ pub fn plan_rotation(
 ) -> Result<Txn, Error> {
     let (wrapped, revision) = load_keyring(view)?;
     let keyring = Keyring::unwrap(root_key, &config.cluster_id, &wrapped)?.rotate(rng, now_ms)?;
+
     let key = plain_key(Kind::Keyring);
     let mut txn = Txn::default();
     txn.require(key.clone(), revision);

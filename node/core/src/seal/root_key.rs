@@ -12,7 +12,8 @@ use super::keys::load_keyring;
 pub struct Replacement<'a> {
     pub present: &'a RootKey,
     pub next: &'a RootKey,
-    /// From [`SealConfig::with_root_key`], and the revision of the seal that it was made from.
+    /// The new configuration from [`SealConfig::with_root_key`]. `revision` is that of the configuration that
+    /// it was made from.
     pub config: &'a SealConfig,
     pub revision: u64,
     pub keep_batch_tokens: bool,
@@ -24,6 +25,7 @@ impl Replacement<'_> {
     pub fn plan(&self, ctx: &mut Context<'_>) -> Result<Txn, Error> {
         let mut txn = self.config.txn(self.revision);
         require_no_change(ctx, &mut txn)?;
+
         let (wrapped, revision) = load_keyring(ctx.view)?;
         let keyring = Keyring::unwrap(self.present, &self.config.cluster_id, &wrapped)?;
         let keyring = keyring.retire(self.present, self.keep_batch_tokens, ctx.rng, ctx.now_ms)?;

@@ -8,9 +8,9 @@
 //! split and has a checksum, so that a mistyped one is detected on its own, and the others stay
 //! valid.
 //!
-//! The field arithmetic (GF(256) modulo 0x11d) is the `blahaj` crate's, with tables, so that the processor's
-//! caches tell what it works on (CVE-2023-25000). It never receives an unmasked key or share: see `masked`. A
-//! key "split" 1 of 1 is its only share's `y`.
+//! The field arithmetic (GF(256) modulo 0x11d) comes from the `blahaj` crate. It uses lookup tables, so the
+//! processor's caches leak its operands (CVE-2023-25000). Therefore it never receives an unmasked key or
+//! share: see `masked`. If a key is "split" 1 of 1, the only share's `y` is the key itself.
 
 use std::fmt;
 
@@ -25,18 +25,18 @@ use sharks::Sharks;
 use subtle::ConstantTimeEq;
 use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
 
-/// Most shares of one key: `x` is one byte and never zero.
+/// Maximum number of shares of one key: `x` is one byte and never zero.
 pub const SHARES_MAX: u8 = 255;
 /// Bytes of one share.
 pub const SHARE_BYTES: usize = 1 + SET_ID_BYTES + 1 + KEY_BYTES + CHECKSUM_BYTES;
-/// Bytes that name one split.
+/// Length of the ID of one split.
 pub const SET_ID_BYTES: usize = 8;
 const CHECKSUM_BYTES: usize = 4;
 const VERSION: u8 = 1;
 const CHECKSUM_DOMAIN: &[u8] = b"conclave/share-checksum/1";
 const HASH_DOMAIN: &[u8] = b"conclave/share-hash/1";
 
-/// Names one split of one key.
+/// Identifies one split of one key.
 pub type SetId = [u8; SET_ID_BYTES];
 
 /// One share of a split key. Secret.
@@ -71,10 +71,12 @@ impl Share {
         let bytes: &[u8; SHARE_BYTES] = bytes.try_into().map_err(|_| {
             Error::invalid(format!("the key share has {} bytes instead of {SHARE_BYTES}", bytes.len()))
         })?;
+
         let (body, sum) = bytes.split_at(SHARE_BYTES - CHECKSUM_BYTES);
         if !bool::from(checksum(body).ct_eq(sum)) {
             return Err(Error::invalid("the key share is damaged or mistyped: its checksum does not match"));
         }
+
         let (version, body) = (body[0], &body[1..]);
         if version != VERSION {
             return Err(Error::invalid(format!(
@@ -104,17 +106,17 @@ impl Share {
         bytes
     }
 
-    /// The text for the holder of the share.
+    /// Encodes the share as base64, for its holder.
     pub fn to_base64(&self) -> Secret<String> {
         Secret::new(BASE64.encode(self.to_bytes()))
     }
 
-    /// The same in hexadecimal, as Vault's `keys` field has it.
+    /// Encodes the share as hexadecimal, as in Vault's `keys` field.
     pub fn to_hex(&self) -> Secret<String> {
         Secret::new(hex::encode(self.to_bytes()))
     }
 
-    /// Its number, from 1 on.
+    /// Returns the share's number. Numbers start at 1.
     pub fn number(&self) -> u8 {
         self.x
     }
@@ -136,13 +138,13 @@ impl fmt::Debug for Share {
     }
 }
 
-/// Detects typing errors. It is inside the share, so it reveals nothing.
+/// Computes the checksum that detects typing errors. It is part of the share, so it reveals nothing.
 fn checksum(body: &[u8]) -> [u8; CHECKSUM_BYTES] {
     let hash: [u8; 32] = Sha256::new().chain_update(CHECKSUM_DOMAIN).chain_update(body).finalize().into();
     *hash.first_chunk().expect("a hash is longer than a checksum")
 }
 
-/// Whether a key may be split like this: 1 of 1, or 2 <= threshold <= shares.
+/// Checks that a key may be split like this: 1 of 1, or 2 <= threshold <= shares.
 ///
 /// # Errors
 /// [`Error::Invalid`] says which rule is broken.
@@ -157,7 +159,7 @@ pub fn check_split(shares: u8, threshold: u8) -> Result<(), Error> {
     Err(Error::invalid(message))
 }
 
-/// Splits a key into `shares`, any `threshold` of which give it back; numbered from 1 on.
+/// Splits a key into `shares` shares, any `threshold` of which restore it. They are numbered from 1.
 ///
 /// # Errors
 /// [`Error::Invalid`]: as [`check_split`].
@@ -168,14 +170,16 @@ pub fn split(
     rng: &mut dyn CryptoRng,
 ) -> Result<Vec<Share>, Error> {
     check_split(shares, threshold)?;
+
     let mut set_id = [0; SET_ID_BYTES];
     rng.fill_bytes(&mut set_id);
     if threshold == 1 {
         return Ok(vec![Share { set_id, x: 1, y: *key }]);
     }
+
     let all_y = masked(key, rng, |key, mut rng| {
         let points = Sharks(threshold).dealer_rng(key, &mut rng).take(usize::from(shares));
-        // Made with room for all: a vector that grows leaves copies of its shares behind.
+        // Allocate all at once: a vector that grows leaves copies of its shares in freed memory.
         let mut all_y = Vec::with_capacity(usize::from(shares) * KEY_BYTES);
         points.for_each(|point| all_y.extend_from_slice(&Zeroizing::new(Vec::from(&point))[1..]));
         all_y
@@ -189,7 +193,8 @@ pub fn split(
 /// The result is right only if every share is: the caller verifies the key before use.
 ///
 /// # Errors
-/// [`Error::Invalid`]: another number of shares, two with one number, or shares of different splits.
+/// [`Error::Invalid`]: the number of shares is not `threshold`, two shares have the same number, or they are
+/// of different splits.
 pub fn combine(
     shares: &[Share],
     threshold: u8,
@@ -209,9 +214,11 @@ pub fn combine(
             return Err(Error::invalid(format!("key share {} was submitted twice", share.x)));
         }
     }
+
     if threshold == 1 {
         return Ok(Secret::new(shares[0].y));
     }
+
     let mut all_y = Zeroizing::new(Vec::with_capacity(shares.len() * KEY_BYTES));
     shares.iter().for_each(|share| all_y.extend_from_slice(&share.y));
     let key = masked(&all_y, rng, |all_y, _| {
@@ -231,11 +238,10 @@ fn point(x: u8, y: &[u8]) -> sharks::Share {
 
 /// Applies `linear` to `secret`, which it never sees unmasked.
 ///
-/// To split a key and to put it together are linear: what they make of a sum (XOR, in GF(256)) is
-/// the sum of what they make of its parts. So `secret` is taken apart into two by chance, each of
-/// which alone is as good as any other bytes, and they are gone through one after the other. This
-/// is first-order masking (S. Chari and others, "Towards Sound Approaches to Counteract
-/// Power-Analysis Attacks", 1999).
+/// Splitting and combining a key are linear: the result for a sum (XOR, in GF(256)) is the sum of the results
+/// for its parts. So `secret` is split at random into two parts, each of which alone is uniformly random, and
+/// `linear` is applied to one after the other. This is first-order masking (S. Chari and others, "Towards
+/// Sound Approaches to Counteract Power-Analysis Attacks", 1999).
 fn masked(
     secret: &[u8],
     rng: &mut dyn CryptoRng,
@@ -249,7 +255,7 @@ fn masked(
     result
 }
 
-/// In GF(256), byte by byte.
+/// Adds `other` to `to` in GF(256), byte by byte.
 fn add(to: &mut [u8], other: &[u8]) {
     to.iter_mut().zip(other).for_each(|(byte, other)| *byte ^= other);
 }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 /// The storage format since which releases know slots that are not direct.
 pub const SINCE_FORMAT: u32 = 7;
-/// Automatic seals of one cluster.
+/// Maximum number of automatic seals of one cluster.
 pub const SLOTS_MAX: usize = 8;
 /// The type of static keys, and the name of the direct slot.
 pub const STATIC: &str = "static";
@@ -20,13 +20,14 @@ const NAME_BYTES_MAX: usize = 64;
 const KEY_TEXT_BYTES_MAX: usize = 1024;
 const CIPHERTEXT_BYTES_MAX: usize = 8 * 1024;
 
-/// Holds no secret.
+/// The stored slot of one automatic seal. Holds no secret.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Slot {
     pub name: String,
-    /// As in the configuration: `transit`, `awskms` and so on.
+    /// The seal's type, as in the configuration: `transit`, `awskms` and so on.
     pub kind: String,
-    /// For operators who look for the key. The node's configuration alone chooses which key is asked.
+    /// The name of the wrapping key, only for operators who look for it. The node's configuration alone
+    /// chooses which key is used.
     pub key_name: String,
     pub key_version: String,
     /// The wrapped slot key; empty in the direct slot.
@@ -69,7 +70,7 @@ impl Slot {
     /// Checks a slot that is not direct. Its parts come from a KMS or a stranger's backup, and are shown in logs and terminals.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: it cannot be stored.
+    /// [`Error::Invalid`]: the slot cannot be stored.
     pub fn check(&self) -> Result<(), Error> {
         let is_text = |text: &str| text.len() <= KEY_TEXT_BYTES_MAX && !text.contains(char::is_control);
         let is_valid = is_name(&self.name)

@@ -13,7 +13,7 @@ use rand::CryptoRng;
 use super::config::SealConfig;
 use super::shamir::{self, Share};
 
-/// Bytes of the name of one attempt.
+/// Length of the nonce that identifies an attempt.
 const NONCE_BYTES: usize = 16;
 
 /// Where an attempt stands after a share was taken.
@@ -30,24 +30,25 @@ pub enum Progress {
 pub struct UnsealProgress {
     config: SealConfig,
     shares: Vec<Share>,
-    /// Names the attempt; empty while no share was given.
+    /// Identifies the attempt. Empty until a share is submitted.
     nonce: String,
 }
 
 impl UnsealProgress {
-    /// Make a new one when the configuration changed: shares of an older split are then refused by name.
+    /// Starts an attempt. Start a new one when the configuration has changed, so that shares of an older
+    /// split are refused with an error that names them.
     pub fn new(config: SealConfig) -> Self {
-        // With room for all: a vector that grows leaves copies of its shares behind.
+        // Allocate all at once: a vector that grows leaves copies of its shares in freed memory.
         let shares = Vec::with_capacity(usize::from(config.threshold()));
         Self { config, shares, nonce: String::new() }
     }
 
-    /// Distinct good shares so far.
+    /// Returns the number of distinct valid shares that were submitted so far.
     pub fn progress(&self) -> u8 {
         u8::try_from(self.shares.len()).expect("fewer than the threshold, which is one byte")
     }
 
-    /// Names the attempt; empty while no share was given.
+    /// Returns the nonce that identifies the attempt. It is empty until a share is submitted.
     pub fn nonce(&self) -> &str {
         &self.nonce
     }
@@ -62,7 +63,8 @@ impl UnsealProgress {
         self.nonce.clear();
     }
 
-    /// Takes one share, as base64 or hexadecimal text. One that was given before does not count again.
+    /// Takes one share, as base64 or hexadecimal text. A share that was submitted before does not count
+    /// again.
     ///
     /// # Errors
     /// [`Error::Invalid`]: which share is wrong and why; the shares given before stay.
@@ -74,6 +76,7 @@ impl UnsealProgress {
             .ok_or_else(|| Error::invalid("this cluster has no key shares: it unseals automatically"))?;
         let share = slot.recognise(text)?;
         let threshold = slot.threshold;
+
         if self.shares.is_empty() {
             let mut nonce = [0; NONCE_BYTES];
             rng.fill_bytes(&mut nonce);
@@ -82,6 +85,7 @@ impl UnsealProgress {
         if self.shares.iter().all(|given| given.number() != share.number()) {
             self.shares.push(share);
         }
+
         if self.shares.len() < usize::from(threshold) {
             return Ok(Progress::Waiting { threshold, progress: self.progress(), nonce: self.nonce.clone() });
         }

@@ -25,6 +25,7 @@ type Key = [u8; KEY_BYTES];
 pub fn wrap_key(key: &Key, by: &Key, context: &[u8], rng: &mut dyn CryptoRng) -> Vec<u8> {
     let mut nonce = [0; NONCE_BYTES];
     rng.fill_bytes(&mut nonce);
+
     let mut wrapped = Vec::with_capacity(WRAPPED_BYTES);
     wrapped.push(WRAP_FORMAT);
     wrapped.extend_from_slice(&nonce);
@@ -46,7 +47,7 @@ pub(super) fn wrap_to(
     Ok([vec![PUBLIC_FORMAT], to.seal(context, key, rng)?].concat())
 }
 
-/// Opens both forms.
+/// Unwraps a key in either form. Returns `None` if it does not open with `by` and `context`.
 pub(super) fn unwrap_key(by: &Key, context: &[u8], wrapped: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
     match wrapped.split_first()? {
         (&WRAP_FORMAT, rest) => {
