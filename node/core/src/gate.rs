@@ -19,19 +19,21 @@ use conclave_proto::log::Txn;
 
 use crate::undo::{Realm, may_name_by, on_view};
 
-/// Objects of login methods that a report names.
+/// Maximum number of objects of login methods that a report names.
 const LOGINS_MAX: usize = 50;
-/// Secrets whose resource policies are compared for everybody.
+/// Maximum number of secrets whose resource policies are compared for everybody.
 const SECRETS_MAX: usize = 20;
-/// Fields that admit no other logins, with or without `token_` before them. Policies are compared by the rights that they give.
+/// Fields that only shape a login's token and admit no other logins, with or without the prefix `token_`.
+/// Policies are compared separately, by the rights that they give.
 const TOKEN_TERMS: [&str; 6] = ["policies", "ttl", "max_ttl", "explicit_max_ttl", "period", "num_uses"];
 
-/// The requests by which a secret can be read or changed. Only the server knows all routes.
+/// Returns the requests by which a secret can be read or changed. The server supplies this function, because
+/// only it knows all routes.
 pub type ProbesFn = fn(&Context<'_>, &str, &MountTable, &Caller) -> Result<Vec<Probe>, Error>;
 
 pub struct Gate<'a> {
     pub types: RecordTypes,
-    /// With the rights of the caller, and the present mounts.
+    /// The caller's rights and the present mounts.
     pub review: Review<'a>,
     pub replay: Replay<'a>,
 }
@@ -45,8 +47,9 @@ pub struct Passed {
 }
 
 impl Gate<'_> {
-    /// For a transaction on the present state.
+    /// Passes a transaction on the present state through the gate: corrects it, and reports who gains access.
     pub fn pass(&self, ctx: &mut Context<'_>, txn: &mut Txn) -> Result<Passed, Error> {
+        // Only a transaction that can change access needs the gate.
         let logins = self.review.mounts.iter().filter(|mount| mount.is_auth());
         let mut kinds =
             vec![Kind::Policy, Kind::Mounts, Kind::Entity, Kind::Group, Kind::TokenRole, Kind::Project];
@@ -57,11 +60,13 @@ impl Gate<'_> {
         if !writes_any(txn, &kinds) && !restores_project {
             return Ok(Passed::default());
         }
+
         let mut passed = Passed::default();
         for Kept { message, withheld } in self.keep(ctx, txn)? {
             passed.warnings.push(message);
             passed.withheld.extend(withheld);
         }
+
         // An import sends thousands of requests, so only one that replaces a policy is compared for everybody.
         let mut reaches_others =
             !self.replay.is_import && writes_any(txn, &[Kind::Policy, Kind::Mounts, Kind::Group]);
@@ -70,13 +75,15 @@ impl Gate<'_> {
         }
         let written: Option<Keys> =
             (!reaches_others).then(|| txn.writes.iter().map(|write| write.key.to_vec()).collect());
+
         let before = Preview::new(ctx.view, &[], written.as_ref());
         let after = Preview::new(ctx.view, &txn.writes, written.as_ref());
         passed.warnings.extend(self.report(ctx, &before, &after)?);
         Ok(passed)
     }
 
-    /// Corrects the state that `ctx` has after `txn`.
+    /// Runs the rows' gate rules, which add writes to `txn` so that withdrawals and safeguards still hold
+    /// after it.
     pub fn keep(&self, ctx: &mut Context<'_>, txn: &mut Txn) -> Result<Vec<Kept>, Error> {
         let mut kept = Vec::new();
         for rule in self.types.rows(None).filter_map(|row| row.gate_rule) {
@@ -85,6 +92,7 @@ impl Gate<'_> {
         Ok(kept)
     }
 
+    /// Returns warnings about who gains access when the state goes from `before` to `after`.
     pub fn report(
         &self,
         ctx: &mut Context<'_>,
@@ -99,6 +107,8 @@ impl Gate<'_> {
             // New users, roles and groups are the purpose of an import.
             !self.replay.is_import,
         )?;
+
+        // A changed user, role or setting may also admit logins that are refused now.
         let mut logins = Vec::new();
         for mount in table.iter().filter(|mount| mount.is_auth()) {
             let realm = Realm { types: self.types, table: &table, mount: Some(mount) };
@@ -112,6 +122,7 @@ impl Gate<'_> {
                 }
             }
         }
+
         let more = logins.len().saturating_sub(LOGINS_MAX);
         report.extend(logins.into_iter().take(LOGINS_MAX));
         report.extend(
@@ -120,7 +131,8 @@ impl Gate<'_> {
         Ok(report)
     }
 
-    /// Who gains by the resource policies that `ctx` has in the place of the present ones. `secrets` has the keys of their records.
+    /// Reports who gains access by the resource policies that `ctx` has in place of the present ones.
+    /// `secrets` maps the paths of the secrets to the keys of their records.
     pub(crate) fn report_secrets(
         &self,
         ctx: &mut Context<'_>,
@@ -136,6 +148,7 @@ impl Gate<'_> {
             let before = probes_of(&on_view(ctx, &unchanged), path, &table, &root)?;
             changes.push(SecretChange { path, before, after: probes_of(ctx, path, &table, &root)? });
         }
+
         let mut report = gains_at_secrets(ctx, Review { mounts: &table, ..self.review }, &changes)?;
         let more = secrets.len() - changes.len();
         report.extend((more > 0).then(|| {

@@ -1,7 +1,8 @@
 //! Merges one record by the rule of its row.
 //!
-//! That the present state lacks a record means that it has ended, unless a restore has removed it for being newer than the backup.
-//! So each restore notes such *rolled-back* records, and an undo or a newer backup can bring them back.
+//! If the present state lacks a record, that record has ended, unless a restore removed it for being newer
+//! than its backup. So each restore notes such *rolled-back* records, and an undo or a newer backup can bring
+//! them back.
 
 use conclave_faults::{Bug, planted};
 use conclave_kernel::backend::{Class, RecordRange, RecordType};
@@ -28,12 +29,16 @@ impl Merger {
         present: &Present<'_>,
         mut pair: Pair<'_>,
     ) -> Result<(), Error> {
+        // Expired records count as absent.
         for side in [&mut pair.restored, &mut pair.present] {
             side.take_if(|record| has_expired(record.expires_at_ms, ctx.now_ms));
         }
         let Some(range) = present.index.find(pair.key) else {
             return self.carry_rolled_back(ctx, present, pair.key);
         };
+
+        // If the restored state is served already, only some rows are merged, and no record that was written
+        // since.
         let is_served = self.mode.served_since != 0;
         let is_rewritten = is_served
             && pair.restored.as_ref().is_some_and(|record| record.revision >= self.mode.served_since);
@@ -46,6 +51,8 @@ impl Merger {
         if is_served && !(is_carried && fate == Fate::Shared) {
             return Ok(());
         }
+
+        // A newer mount is also kept for a key in its trash.
         if let (Some(mount), Some(record)) = (range.mount, &pair.present)
             && (fate == Fate::Newer && row.kind == Kind::TrashedObject && !self.mode.is_exact)
             && is_trashed_key(&ctx.barrier.open(pair.key, &record.sealed)?.payload)
@@ -53,6 +60,8 @@ impl Merger {
             self.keep_mount(ctx, mount);
             return Ok(());
         }
+
+        // Kept mounts and pinned records take the present record, whatever their rule says.
         let is_mirrored = fate == Fate::Kept || self.pinned.contains(pair.key);
         if is_mirrored {
             self.pending.set(pair.key, pair.present.clone());
@@ -60,6 +69,7 @@ impl Merger {
         if matches!(row.merge(), Merge::Backup) {
             return Ok(());
         }
+
         let rolled_back = match &pair.present {
             Some(_) => None,
             None => present.view.get(&rolled_back_key(pair.key))?,
@@ -71,6 +81,7 @@ impl Merger {
         {
             self.apply_rule(ctx, present, range, &pair, rolled_back.as_ref(), is_reported)?;
         }
+
         let is_restored = self.pending.get(pair.key).unwrap_or(pair.restored.as_ref()).is_some();
         let is_counted = is_reported && matches!(row.class, Class::Credential(_, Merge::Intersection));
         if is_reported && is_mirrored && is_restored && pair.restored.is_none() {
@@ -82,10 +93,13 @@ impl Merger {
             self.report.add(Outcome::Unverified, row.name, 1);
             self.report.warn(ROLLED_BACK_RETURN.to_owned());
         }
-        // A record that the restored state had has no note.
+
+        // A record that the restored state had needs no note, unless the merge has removed it although the
+        // present state has it or a note of it.
         if pair.restored.is_some() && (is_restored || (pair.present.is_none() && rolled_back.is_none())) {
             return Ok(());
         }
+
         let is_newer = pair.present.is_some() && !is_restored;
         let note = pair
             .present
@@ -98,6 +112,8 @@ impl Merger {
         Ok(())
     }
 
+    /// Runs the row's merge rule for one record, and reports what it counts. In an exact restore, the writes
+    /// of most rules are discarded.
     fn apply_rule(
         &mut self,
         ctx: &mut Context<'_>,
@@ -110,6 +126,8 @@ impl Merger {
         let (row, fate) = (range.row, self.fate(present, range.mount));
         let is_applied = !self.mode.is_exact || (row.is_always_merged && fate != Fate::Newer);
         let with_content = rolled_back.filter(|record| record.sealed != WITHHELD && pair.restored.is_some());
+
+        // Decide whether the present record, or its absence, is known to be newer than the restored record.
         let is_present_newer = match (range.mount, &pair.restored, &pair.present) {
             (Some(mount), Some(restored), None) if fate == Fate::Purged => {
                 let can_tell = self.mode.is_known
@@ -123,7 +141,9 @@ impl Merger {
             _ if rolled_back.is_some() => with_content.is_some() && self.mode.is_known,
             _ => self.is_present_newer(ctx, present, row, pair)?,
         };
-        // It may have been rotated, or bound to a repository, before it was deleted.
+
+        // A deleted object may have been rotated, or bound to a repository, before it was deleted. So its
+        // rule gets the version in the trash.
         let needs_last_form = matches!(row.class, Class::KeyMaterial(..))
             || (row.is_always_merged && row.object().is_some())
             || row.kind == Kind::JwtRole;
@@ -132,6 +152,7 @@ impl Merger {
             let realm = Realm { types: self.types, table: present.table, mount: range.mount };
             trashed = undo::last_deleted(&on_view(ctx, present.view), realm, pair.key, self.mode.backup_ms)?;
         }
+
         let mut difference = Difference {
             key: pair.key,
             mount: range.mount,
@@ -147,6 +168,7 @@ impl Merger {
         if is_same(difference.restored, difference.present) {
             return Ok(());
         }
+
         let mut txn = Txn::default();
         if let Merge::With(rule) = row.merge() {
             let restored = self.pending.over(ctx.view);
@@ -161,6 +183,9 @@ impl Merger {
             // The resource policy goes back whether the rule is applied or not.
             difference.warnings.drain(..).for_each(|warning| self.report.warn(warning));
         }
+
+        // A newer mount is kept whole if the rule keeps one of its keys. Of the rule's writes, only those to
+        // other mounts count.
         let has_keys = matches!(row.class, Class::KeyMaterial(..)) && txn.values() > 0;
         let newer_with_keys = range.mount.filter(|_| fate == Fate::Newer && has_keys);
         if fate == Fate::Newer {
@@ -169,8 +194,10 @@ impl Merger {
                 mount_at(&write.key).is_some_and(|mount| mount.uuid() != difference.mount_uuid())
             });
         }
-        // A record that changes is merged again, and must not be counted again for what stays as it is.
-        // Unapplied, the rule of data would also count what that of its revocations counts.
+
+        // A record that changes is merged again, and must not be counted again for what stays as it is. If
+        // the rules are not applied, the rule for data would also count what the rule for its revocations
+        // counts.
         let is_repeated = match is_applied {
             true => txn.is_empty() && (pair.is_late || (self.mode.is_undo && !is_present_newer)),
             false => pair.is_late || matches!(row.class, Class::Data(_)),
@@ -178,6 +205,7 @@ impl Merger {
         if (is_reported || (newer_with_keys.is_some() && !is_applied)) && !is_repeated {
             self.report.add_rule(&mut difference, is_applied);
         }
+
         match newer_with_keys {
             Some(mount) if is_applied => self.keep_mount(ctx, mount),
             _ if is_applied => self.pending.add(txn),
@@ -198,6 +226,7 @@ impl Merger {
             // Other systems go on without a held cluster, whatever it writes about them.
             return Ok(!row.is_always_merged || !hold::is_cluster_held(present.view, ctx.barrier)?);
         }
+
         let is_older = pair.present.as_ref().is_some_and(|record| record.revision <= mode.older_until);
         Ok(mode.is_known && (!is_older || (row.is_always_merged && !mode.is_undo)))
     }
@@ -215,6 +244,7 @@ impl Merger {
         {
             note = None;
         }
+
         // A revocation that went with its mount comes back with it.
         if let Some(range) =
             present.index.find(key).filter(|range| matches!(range.row.class, Class::Revocation(_)))
@@ -226,7 +256,8 @@ impl Merger {
         self.note_rolled_back(ctx, key, note).map(drop)
     }
 
-    /// Returns whether there was a note before.
+    /// Stores the note that the record `key` was rolled back, or deletes it if `note` is `None`. Returns
+    /// whether there was a note before.
     pub(super) fn note_rolled_back(
         &mut self,
         ctx: &Context<'_>,
@@ -236,6 +267,7 @@ impl Merger {
         if self.mode.is_dry_run || self.mode.served_since != 0 {
             return Ok(false);
         }
+
         let key = rolled_back_key(key);
         let before = self.pending.over(ctx.view).get(&key)?;
         if !is_same(before.as_ref(), note.as_ref()) {
@@ -245,7 +277,7 @@ impl Merger {
     }
 }
 
-/// Whether a record of the trash is the entry of a key.
+/// Whether a record of the trash is the entry of an object that has keys.
 fn is_trashed_key(payload: &[u8]) -> bool {
     #[derive(serde::Deserialize)]
     struct Entry {
@@ -254,11 +286,12 @@ fn is_trashed_key(payload: &[u8]) -> bool {
     serde_json::from_slice::<Entry>(payload).is_ok_and(|entry| entry.has_keys)
 }
 
-/// [`Merge::Union`] and [`Merge::Intersection`].
+/// Applies [`Merge::Union`] or [`Merge::Intersection`], which need not decrypt the records. Returns the
+/// outcome to count, if any.
 fn merge_sealed(row: &RecordType, txn: &mut Txn, difference: &Difference<'_>) -> Option<Outcome> {
     let is_union = matches!(row.merge(), Merge::Union);
     let (takes_present, outcome) = match (difference.restored, difference.present) {
-        // Other records may need it for as long as either state says.
+        // Other records may need this one for as long as either state says, so the later expiry wins.
         (Some(one), Some(other)) if is_union && !difference.is_present_newer => (
             one.expires_at_ms != 0 && (other.expires_at_ms == 0 || other.expires_at_ms > one.expires_at_ms),
             None,
@@ -275,14 +308,16 @@ fn merge_sealed(row: &RecordType, txn: &mut Txn, difference: &Difference<'_>) ->
     outcome
 }
 
-/// The note keeps what a later merge needs, such as the uses that a token has left, but no secret and no key.
+/// Returns the note for a present record that the restore removes, if it needs one. The note keeps what a
+/// later merge needs, such as the uses that a token has left, but no secret and no key.
 fn note_of(mode: Mode, row: &RecordType, fate: Fate, record: Record) -> Option<Record> {
-    // It came with an older backup, and a newer state lacks it. But what an undo removes may have come with a newer backup.
+    // A record that came with an older backup has ended if the newer state that is restored lacks it. But a
+    // record that an undo removes may have come with a newer backup.
     let has_ended = record.revision <= mode.older_until && (!mode.is_undo || mode.follows_exact);
     match row.class {
         Class::Credential(..) | Class::Derived(Merge::Intersection) if has_ended => None,
         Class::Credential(..) | Class::Derived(Merge::Intersection) if mode.is_known => Some(record),
-        // Else an exact restore has taken it back, on purpose.
+        // Unless a revocation goes with its newer mount, an exact restore has removed it on purpose.
         Class::Revocation(_) => (fate == Fate::Newer).then_some(record),
         // Deleted data comes back in any case.
         Class::Data(_) => None,

@@ -1,4 +1,4 @@
-//! What a merge has counted.
+//! The counts and warnings of a merge.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,12 +10,12 @@ const WARNINGS_MAX: usize = 200;
 #[derive(Default)]
 pub struct Report {
     counts: BTreeMap<(Outcome, &'static str), u64>,
-    /// What had ended, and an exact restore brings back.
+    /// Counts of what had ended, and is brought back by an exact restore.
     revived: BTreeMap<&'static str, u64>,
     /// The paths of mounts that are newer than the backup.
     pub kept_mounts: Vec<String>,
     pub removed_mounts: Vec<String>,
-    /// What is kept so that an administrator remains.
+    /// Descriptions of what is kept so that an administrator remains.
     pub for_administrator: BTreeSet<String>,
     pub warnings: Vec<String>,
 }
@@ -44,7 +44,8 @@ impl Report {
         self.counts.entry((outcome, name)).and_modify(|count| *count = count.saturating_sub(1));
     }
 
-    /// An exact restore asks the rules too, but does not apply them: so it does the opposite of what they count.
+    /// Adds what a merge rule has counted. An exact restore runs the rules too, but does not apply them, so
+    /// its effect is the opposite of what they count.
     pub(super) fn add_rule(&mut self, difference: &mut Difference<'_>, is_applied: bool) {
         for (outcome, name, count) in difference.counts.drain(..).filter(|(.., count)| *count > 0) {
             match outcome {

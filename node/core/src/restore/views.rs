@@ -1,4 +1,4 @@
-//! The views of a merge. None uses a cache of decoded records: what is not committed has no revision.
+//! The views of a merge. None uses a cache of decoded records, because uncommitted writes have no revision.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -12,7 +12,7 @@ use conclave_proto::log::Txn;
 
 /// Stands for the content of a rolled-back record that must not linger: a secret or a key.
 pub const WITHHELD: &[u8] = &[0];
-/// The memory of a write beside its key and value, about.
+/// Approximate memory that a write takes in addition to its key and value.
 const WRITE_BYTES: usize = 64;
 
 /// Writes to the restored state that are not committed yet.
@@ -23,7 +23,7 @@ pub struct Pending {
 }
 
 impl Pending {
-    /// `None`: it was not written.
+    /// Returns the pending write to `key`: `None` if there is none, and `Some(None)` for a deletion.
     pub fn get(&self, key: &[u8]) -> Option<Option<&Record>> {
         self.writes.get(key).map(Option::as_ref)
     }
@@ -33,7 +33,8 @@ impl Pending {
         self.writes.insert(key.to_vec(), record);
     }
 
-    /// Leaves out the kinds that both states share, such as events: they would take effect before the switch.
+    /// Adds the writes of `txn`. Kinds that both states share, such as events, are left out, because they
+    /// would take effect before the switch.
     pub fn add(&mut self, txn: Txn) {
         let is_restored = |key: &[u8]| {
             let kind = Kind::ALL.iter().find(|kind| kind.matches(key));
@@ -85,7 +86,7 @@ impl View for WithRolledBack<'_> {
     }
 }
 
-/// Notes which records are asked for by their keys.
+/// A view that records the keys which are read with `get`.
 pub struct Recording<'a> {
     pub view: &'a dyn View,
     pub keys: RefCell<BTreeSet<Vec<u8>>>,

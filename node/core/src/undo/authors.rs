@@ -14,7 +14,7 @@ impl Realm<'_> {
         Ok(self.read(ctx, key)?.into_iter().map(|found| found.object).collect())
     }
 
-    /// Who has written the newest version of an object, if that was after `after_ms`.
+    /// Returns the author of an object's newest version, if that was written after `after_ms`.
     pub(crate) fn last_author(
         self,
         ctx: &Context<'_>,
@@ -25,7 +25,7 @@ impl Realm<'_> {
         Ok(newest.filter(|newest| newest.at_ms > after_ms && !newest.by.is_empty()).map(|newest| newest.by))
     }
 
-    /// The paths of the objects that went to the trash after `after_ms`, each with who deleted it.
+    /// Returns the paths of the objects that went to the trash after `after_ms`, each with who deleted it.
     pub(crate) fn deletions(
         self,
         ctx: &Context<'_>,

@@ -12,8 +12,9 @@ use super::track::VersionCause;
 use super::{Undo, entry, may_name};
 
 impl Undo<'_> {
-    /// One batch. An object that is named exactly goes back to the backup, as by a rollback. Of a folder or a mount, only those
-    /// come back that are missing.
+    /// Restores one batch of objects from a backup, starting at the path `from`. An object that `typed` names
+    /// exactly goes back to its version in the backup, as by a rollback. Of a folder or a mount, only the
+    /// missing objects come back.
     pub fn restore_from(
         &self,
         ctx: &mut Context<'_>,
@@ -29,6 +30,7 @@ impl Undo<'_> {
                 self.realm.full_path(typed)
             )));
         }
+
         let mut batch = Batch::default();
         for (count, (own_path, home)) in selected.iter().enumerate() {
             if count == BATCH_OBJECTS || batch.is_full() {
@@ -36,6 +38,7 @@ impl Undo<'_> {
             } else if batch.paths.contains(&self.realm.full_path(own_path)) {
                 continue;
             }
+
             let Some(found) = self.realm.read_one(&on_view(ctx, backup), home, own_path)? else { continue };
             if !self.exists(ctx, &batch, home, own_path)? {
                 for required in &found.object.requires {
@@ -65,7 +68,8 @@ impl Undo<'_> {
         Ok(batch)
     }
 
-    /// The first objects from `from` on, one more than a batch has.
+    /// Selects the backup's objects from the path `from` on. It returns one more than fits into a batch,
+    /// which tells where the next batch starts.
     fn select_in(
         &self,
         backup: &Context<'_>,
@@ -86,7 +90,8 @@ impl Undo<'_> {
         Ok(selected)
     }
 
-    /// A fixed path that can be deleted and is no object itself, such as `root` of a PKI mount: people name what they have deleted.
+    /// Whether `path` selects all keys of the mount. That is so for a fixed path that can be deleted but is
+    /// no object itself, such as `root` of a PKI mount, because people name the path that they have deleted.
     fn stands_for_all_keys(&self, path: &str) -> bool {
         let mount = self.realm.mount.filter(|mount| !mount.is_auth() && !self.realm.is_object_path(path));
         let engine = mount.and_then(|mount| self.realm.types.engines.of(mount).ok());
@@ -116,6 +121,7 @@ impl Undo<'_> {
         Ok(())
     }
 
+    /// Brings back an object that no longer exists.
     fn recreate(&self, ctx: &mut Context<'_>, batch: &mut Batch, found: &Found) -> Result<(), Error> {
         let path = &found.object.path;
         // The trash knows what the backup cannot: later versions of a key, a rotated password, a revocation.
@@ -136,6 +142,7 @@ impl Undo<'_> {
                 return Ok(());
             }
         }
+
         batch.add(self.put_found_back(ctx, batch, found, path)?);
         if found.has_secrets() {
             batch.warnings.push(format!(

@@ -1,4 +1,5 @@
-//! An object in the trash: a small record that describes it, one with all of it, and its history. They expire together.
+//! An object in the trash: a small record that describes it, a record with the whole object, and its history.
+//! They expire together.
 
 use std::ops::ControlFlow;
 
@@ -24,11 +25,12 @@ pub(super) struct Entry {
     pub requires: Vec<String>,
     pub home: Home,
     pub has_keys: bool,
-    /// Keys, or a password.
+    /// Whether the object has keys or a password.
     pub has_secrets: bool,
-    /// The object stayed, and lost keys.
+    /// Whether the object still exists, and only its keys or password were replaced.
     pub was_overwritten: bool,
-    /// The path of the request, and an ID that all which it deleted have in common.
+    /// The path of the request that deleted the object. All objects that it deleted have the same
+    /// `deletion_id`.
     pub request_path: String,
     pub deletion_id: String,
     pub deletion: Authorship,
@@ -39,7 +41,8 @@ impl Entry {
         std::iter::once(&self.path).chain(&self.aliases).map(String::as_str)
     }
 
-    /// The path whose rights count for a request to `named`. A key's alias, such as `default`, passes from one key to the next.
+    /// Returns the path whose rights count for a request to `named`. For a key that is always its own path,
+    /// because an alias such as `default` passes from one key to the next.
     pub fn judged_path<'p>(&'p self, named: &'p str) -> &'p str {
         if !self.has_keys && self.paths().any(|own| own == named) { named } else { &self.path }
     }
@@ -92,7 +95,8 @@ pub(super) fn each(
     Ok(())
 }
 
-/// Revisions alone would not do: a restore writes all records anew.
+/// Whether `one` was deleted after `other`. Revisions alone cannot tell, because a restore writes all records
+/// anew.
 pub(super) fn is_newer(one: &Stored<Entry>, other: &Stored<Entry>) -> bool {
     (one.value.deletion.at_ms, one.revision) > (other.value.deletion.at_ms, other.revision)
 }
@@ -111,7 +115,7 @@ pub(super) fn newest(
     Ok(newest)
 }
 
-/// The object of the record `key` as it was deleted last, if that was at `since_ms` or later.
+/// Returns the object that was last deleted from the record `key`, if that was at `since_ms` or later.
 pub fn last_deleted(
     ctx: &Context<'_>,
     realm: Realm<'_>,

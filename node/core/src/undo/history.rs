@@ -22,10 +22,10 @@ use super::track::VersionCause;
 
 const AREA: &str = "history";
 const PARTS: [&str; 2] = ["shown", "stored"];
-/// Of one object. Two versions of any size fit.
+/// Limits of one object's history. Two versions of any size fit.
 const VERSIONS_MAX: usize = 20;
 const BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Names of changed fields that the list has for one version.
+/// Maximum number of changed fields that the list names for one version.
 const CHANGED_MAX: usize = 32;
 
 #[derive(Default, Serialize, Deserialize)]
@@ -37,14 +37,15 @@ struct Index {
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Version {
     pub number: u64,
-    /// Writes that changed nothing have counted up to this number. They push no version out.
+    /// The last number that stands for this version. Writes that change nothing only raise this number, so
+    /// they push no version out of the history.
     pub last_number: u64,
     pub authorship: Authorship,
     pub changed: Vec<String>,
     bytes: usize,
 }
 
-/// The default is unknown.
+/// Who made a version, when and how. The default means that this is unknown.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Authorship {
     pub cause: VersionCause,
@@ -53,7 +54,7 @@ pub struct Authorship {
     pub entity_id: String,
 }
 
-/// In the order of [`PARTS`].
+/// The payloads of one version, in the order of [`PARTS`].
 type Content = [Zeroizing<Vec<u8>>; 2];
 
 pub(super) struct History<'a> {
@@ -132,22 +133,26 @@ impl<'a> History<'a> {
         self.versions.iter().find(|version| (version.number..=version.last_number).contains(&number))
     }
 
-    /// Adds an object as it is found, unless it is the newest version. It may be older than its history, or have been changed
-    /// by something other than a request for it.
+    /// Adds the object's current form as a version of unknown authorship, unless it is the newest version
+    /// already. The object may be older than its history, or may have been changed by something other than a
+    /// request for it.
     pub fn catch_up(&mut self, ctx: &Context<'_>, object: &Object) -> Result<(), Error> {
         self.add(ctx, object, Authorship::default())
     }
 
     pub fn add(&mut self, ctx: &Context<'_>, object: &Object, authorship: Authorship) -> Result<(), Error> {
+        // The history of a built-in object starts with its built-in form.
         if let Some(built_in) = object.built_in.as_deref().filter(|_| self.versions.is_empty()) {
             self.push(built_in, Version::default());
         }
+
         let before = self.versions.last().map(|newest| self.shown(ctx, newest)).transpose()?;
         let is_same = before.as_ref() == Some(&object.shown) && authorship.cause != VersionCause::Restore;
         if let Some(newest) = self.versions.last_mut().filter(|_| is_same) {
             newest.last_number = newest.last_number.max(object.version);
             return Ok(());
         }
+
         let number = if object.version > 0 { object.version } else { self.newest_number() + 1 };
         // An object's own count can go back, and a number must not have two meanings.
         self.versions.retain(|version| version.last_number < number);
@@ -158,6 +163,8 @@ impl<'a> History<'a> {
         Ok(())
     }
 
+    /// Appends a version, without the object's password, and drops the oldest versions that exceed the
+    /// limits.
     fn push(&mut self, object: &Object, version: Version) {
         let stored = match &object.secrets {
             Secrets::Password { settings } => settings,
@@ -167,6 +174,7 @@ impl<'a> History<'a> {
         let bytes = shown.len() + stored.len();
         self.unsaved.insert(version.number, [shown, stored.clone()]);
         self.versions.push(Version { bytes, ..version });
+
         while self.versions.len() > VERSIONS_MAX || self.bytes() > BYTES_MAX {
             self.versions.remove(0);
         }
@@ -183,7 +191,7 @@ impl<'a> History<'a> {
         self.versions.iter().map(content).collect()
     }
 
-    /// Replaces its versions by those of `other`.
+    /// Replaces this history's versions by those of `other`.
     pub fn copy_from(&mut self, ctx: &Context<'_>, other: &Self) -> Result<(), Error> {
         (self.unsaved, self.versions) = (other.contents(ctx)?, other.versions.clone());
         Ok(())
@@ -196,9 +204,11 @@ impl<'a> History<'a> {
         home: &Home,
         expires_at_ms: u64,
     ) -> Result<(), Error> {
+        // A new expiry must be written to the records of all versions.
         if expires_at_ms != self.expires_at_ms {
             self.unsaved = self.contents(ctx)?;
         }
+
         let is_kept = |number: &u64| self.versions.iter().any(|version| version.number == *number);
         for number in self.saved.iter().filter(|number| !is_kept(number)) {
             self.keys(ctx, *number).into_iter().for_each(|key| txn.delete(key));
@@ -208,6 +218,7 @@ impl<'a> History<'a> {
                 put_payload(ctx, txn, key, payload, expires_at_ms)?;
             }
         }
+
         let key = self.guarded_index(ctx, txn);
         let index = Index { home: Some(home.clone()), versions: self.versions };
         stored::put(ctx, txn, &key, &self.name, &index, expires_at_ms)
@@ -236,7 +247,7 @@ pub fn load_payload(ctx: &Context<'_>, key: &[u8]) -> Result<Zeroizing<Vec<u8>>,
     Ok(ctx.barrier.open(key, &ctx.view.get(key)?.ok_or_else(missing)?.sealed)?.payload)
 }
 
-/// Without a path, so that whatever has fitted into one record fits again.
+/// Seals a payload without a path, so that anything that fitted into its original record fits again.
 pub fn put_payload(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -249,7 +260,7 @@ pub fn put_payload(
     Ok(())
 }
 
-/// The fields of nested maps are named with dots.
+/// Lists the fields that differ between two JSON objects. The fields of nested maps are named with dots.
 pub fn changes(from: &Value, to: &Value) -> Vec<FieldChange> {
     let names: BTreeSet<&String> =
         [from, to].into_iter().filter_map(Value::as_object).flat_map(Map::keys).collect();

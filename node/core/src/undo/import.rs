@@ -1,4 +1,5 @@
-//! The way by which an engine's item comes from another server: as an earlier form does, with the rights of a write, and tracked.
+//! Imports an engine's item from another server. Like an earlier form of an object, the item needs the rights
+//! of a write, and is tracked.
 
 use conclave_access::review::preview::Preview;
 use conclave_kernel::backend::endpoint::capture;
@@ -20,7 +21,7 @@ struct EngineItem<'a> {
 }
 
 impl Undo<'_> {
-    /// One item of `sys/import/engines/MOUNT`.
+    /// Imports one item of `sys/import/engines/MOUNT`.
     pub fn import(&self, ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result<Outcome, Error> {
         let mount = self.realm.mount.filter(|mount| !mount.is_auth());
         let mount = mount.ok_or_else(|| Error::invalid("no secrets engine is mounted at this path"))?;
@@ -29,21 +30,27 @@ impl Undo<'_> {
         let found = engine.imports().iter().find_map(|row| Some((row, capture(row.pattern, path)?)));
         let (row, name) = found.ok_or_else(|| Error::invalid("this engine imports nothing at this path"))?;
         let body = fields.ok_or_else(|| Error::invalid("missing fields"))?;
+
+        // The mark is a keyed hash of the item's state here. It tells whether the item has changed since it
+        // was imported.
         let mark = |ctx: &Context<'_>| {
             let state = row.state.map(|state| state(ctx, mount, name)).transpose()?.flatten();
             let text = state.map(|state| Zeroizing::new(state.to_string()));
             Ok::<_, Error>(text.map(|text| ctx.barrier.token_hash(text.as_bytes())))
         };
+
         for written in row.writes.iter().map(|pattern| pattern.replace("{name}", name)) {
             let mut right =
                 self.right(ctx, Operation::Write, &written, engine.creates(ctx, mount, &written)?);
             right.needs_sudo |= engine.sudo_reason(&written, body).is_some();
             self.caller.acl().require(&right)?;
         }
+
         let before = mark(ctx)?;
         if item.is_known && !item.mark.is_empty() && before.is_none() {
             return Ok(Outcome::Ended);
         }
+
         let mut planned = (row.plan)(ctx, mount, name, body)?;
         let preview = Preview::new(ctx.view, &planned.writes, None);
         let after = mark(&on_view(ctx, &preview))?;
@@ -52,6 +59,7 @@ impl Undo<'_> {
             Some(changed) if changed != item.mark && !item.overwrites => return Ok(Outcome::Differs),
             _ => {}
         }
+
         let query = &Query::default();
         let cause = VersionCause::Write;
         Tracker { realm: self.realm, path, query, author: self.author, cause }.track(ctx, &mut planned)?;

@@ -35,12 +35,14 @@ pub struct Undo<'a> {
     pub realm: Realm<'a>,
     pub caller: &'a Caller,
     pub author: Requester<'a>,
-    /// Only the server knows its own routes.
+    /// Returns how policies treat a path. The server supplies this function, because only it knows its own
+    /// routes.
     pub place_of: fn(&Context<'_>, Operation, &str, &MountTable, &Caller) -> PathProperties,
 }
 
 impl Undo<'_> {
-    /// `path` is below the mount. `is_new`: a write creates the object.
+    /// Returns the right that an operation on `path` needs. `path` is below the mount. `is_new` says that a
+    /// write creates the object.
     fn right(&self, ctx: &Context<'_>, operation: Operation, path: &str, is_new: bool) -> Right {
         let path = self.realm.full_path(path);
         let place = (self.place_of)(ctx, operation, &path, self.realm.table, self.caller);
@@ -58,7 +60,7 @@ impl Undo<'_> {
         self.caller.acl().require(&self.right(ctx, operation, path, false))
     }
 
-    /// A path below the mount, with its names spelled as they are stored.
+    /// Returns a path below the mount with its names spelled as they are stored.
     pub fn canonical(&self, ctx: &Context<'_>, path: &str) -> String {
         let stored = self.right(ctx, Operation::Read, path, false).canonical_path;
         let below = stored.as_deref().and_then(|stored| stored.strip_prefix(self.realm.mount_path()));
@@ -66,7 +68,7 @@ impl Undo<'_> {
     }
 }
 
-/// Whether an answer may name the object at a whole path.
+/// Whether a response to the caller may name the object at this full path.
 pub fn may_name(caller: &Caller, path: &str) -> bool {
     may_name_by(caller.acl(), path)
 }

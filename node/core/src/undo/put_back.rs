@@ -13,9 +13,10 @@ use super::history::changes;
 use super::realm::{Home, on_view};
 use super::track::{Tracker, VersionCause};
 
-/// Objects that one batch looks at. All issuers and keys of a mount fit.
+/// Maximum number of objects that one batch looks at. All issuers and keys of a mount fit.
 pub(super) const BATCH_OBJECTS: usize = 512;
-/// It ends earlier with so many writes, since each object is planned on all before it; or with so many bytes.
+/// A batch ends earlier once it has this many writes, because each object is planned on all writes before it.
+/// It also ends at `BATCH_BYTES`.
 const BATCH_WRITES: usize = 512;
 const BATCH_BYTES: usize = 4 * 1024 * 1024;
 
@@ -23,12 +24,12 @@ const BATCH_BYTES: usize = 4 * 1024 * 1024;
 #[derive(Clone, Default)]
 pub struct Batch {
     pub txn: Txn,
-    /// Whole paths.
+    /// The full paths of the objects.
     pub paths: Vec<String>,
-    /// Objects that exist, and stay as they are.
+    /// The number of objects that exist, and stay as they are.
     pub skipped: u64,
     pub warnings: Vec<String>,
-    /// Where the next batch goes on.
+    /// Where the next batch starts, if there is one.
     pub next: Option<String>,
 }
 
@@ -54,7 +55,7 @@ pub(super) struct Candidate<'a> {
     pub home: &'a Home,
     pub stored: &'a [u8],
     pub cause: VersionCause,
-    /// It leaves the trash.
+    /// The entry that leaves the trash, if the object comes from there.
     pub entry: Option<&'a Stored<Entry>>,
 }
 
@@ -65,7 +66,7 @@ pub(super) struct Step {
     path: String,
     pub changes: Vec<FieldChange>,
     pub gains_keys: bool,
-    /// The present object has keys that would be gone.
+    /// Whether the present object has keys that the step would remove.
     pub loses_keys: bool,
 }
 
@@ -82,6 +83,8 @@ impl Undo<'_> {
         Ok(self.realm.read_one(&on_view(ctx, &preview), home, path)?.is_some())
     }
 
+    /// Plans to write an earlier form of an object, on the state that `batch` leaves. The caller needs the
+    /// rights of that write.
     pub(super) fn put_back(
         &self,
         ctx: &mut Context<'_>,
@@ -92,6 +95,7 @@ impl Undo<'_> {
         let preview = Preview::new(ctx.view, &batch.txn.writes, None);
         let ctx = &mut on_view(ctx, &preview);
         let present = realm.read_one(ctx, home, path)?;
+
         // The rights at an alias count only while it leads to the object, or did when that was deleted.
         let written = if present.as_ref().map_or(entry.is_some(), |present| present.is_at(named)) {
             named
@@ -112,6 +116,8 @@ impl Undo<'_> {
         };
         let PutBack { mut txn, mut warnings, also_writes } = (object_type.put_back)(ctx, &earlier)?;
         also_writes.iter().try_for_each(|other| self.require(ctx, Operation::Write, other))?;
+
+        // Read the object back, to learn what the write changes.
         let afterwards = Preview::new(ctx.view, &txn.writes, None);
         let after = realm.read_one(&on_view(ctx, &afterwards), home, path)?.ok_or_else(|| {
             Error::invalid(format!("{} cannot come back: the same exists under another name", right.path))
@@ -125,6 +131,7 @@ impl Undo<'_> {
         let undo_hint = tracker.track_with(ctx, &mut txn, entry.map(|entry| &entry.value))?;
         warnings.extend(undo_hint);
         entry.map_or(Ok(()), |entry| entry::remove(ctx, &mut txn, realm, entry))?;
+
         let present = present.as_ref();
         Ok(Step {
             txn,
@@ -139,7 +146,7 @@ impl Undo<'_> {
         })
     }
 
-    /// Whether a write with these fields would.
+    /// Whether a write of these fields to `path` would need `sudo`.
     fn needs_sudo(&self, path: &str, shown: &Value) -> bool {
         let mount = self.realm.mount.filter(|mount| !mount.is_auth());
         let engine = mount.and_then(|mount| self.realm.types.engines.of(mount).ok());

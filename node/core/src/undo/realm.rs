@@ -19,7 +19,7 @@ const CLUSTER: &str = "sys";
 pub struct Realm<'a> {
     pub types: RecordTypes,
     pub table: &'a MountTable,
-    /// `None`: the cluster itself.
+    /// The mount, or `None` for the cluster itself.
     pub mount: Option<&'a Mount>,
 }
 
@@ -46,7 +46,7 @@ impl Found {
         !matches!(self.object.secrets, Secrets::None)
     }
 
-    /// Whether it has a key that `other` lacks.
+    /// Whether this object has a key that `other` lacks.
     pub fn has_keys_beyond(&self, other: &Self) -> bool {
         match (&self.object.secrets, &other.object.secrets) {
             (Secrets::Keys(own), Secrets::Keys(others)) => {
@@ -68,7 +68,7 @@ impl Found {
 }
 
 impl<'a> Realm<'a> {
-    /// The realm of a whole path, and the path within it.
+    /// Returns the realm that a full path belongs to, and the path within that realm.
     pub fn of<'p>(types: RecordTypes, table: &'a MountTable, path: &'p str) -> (Self, &'p str) {
         let (mount, below) = table.resolve(path).unzip();
         (Self { types, table, mount }, below.unwrap_or(path).trim_end_matches('/'))
@@ -106,7 +106,8 @@ impl<'a> Realm<'a> {
         self.types.rows(self.mount).filter(|row| row.object().is_some())
     }
 
-    /// The type of the objects in a record. For most kinds of records it computes no hash.
+    /// Returns the type of the objects in the record at `key`, if it holds objects. For most kinds of
+    /// records, this computes no hash.
     pub(super) fn type_of(&self, barrier: &Barrier, key: &[u8]) -> Option<&'static ObjectType> {
         let has =
             |row: &&RecordType| row.kind.matches(key) && key.starts_with(&row.prefix(barrier, self.mount));
@@ -120,7 +121,7 @@ impl<'a> Realm<'a> {
         patterns.any(|pattern| endpoint::capture(pattern, path).is_some())
     }
 
-    /// What the keys begin with of the records whose objects may be at or below a path.
+    /// Returns the key prefixes of the records whose objects may be at or below `path`.
     pub fn prefixes(&self, barrier: &Barrier, path: &str) -> Vec<Vec<u8>> {
         let fits = |pattern: &&str| {
             path.is_empty() || is_at_or_below(pattern, path) || endpoint::capture(pattern, path).is_some()
@@ -131,7 +132,7 @@ impl<'a> Realm<'a> {
         rows.map(|row| row.prefix(barrier, self.mount)).collect()
     }
 
-    /// The objects in the record at `key`.
+    /// Reads the objects in the record at `key`.
     pub(super) fn read(&self, ctx: &Context<'_>, key: &[u8]) -> Result<Vec<Found>, Error> {
         ctx.view.get(key)?.map_or_else(|| Ok(Vec::new()), |record| self.open(ctx, key, &record))
     }
@@ -150,6 +151,7 @@ impl<'a> Realm<'a> {
         let object_type =
             self.type_of(ctx.barrier, key).filter(|_| !stored::has_expired(expires_at_ms, ctx.now_ms));
         let Some(object_type) = object_type else { return Ok(Vec::new()) };
+
         let opened = ctx.barrier.open(key, &record.sealed)?;
         let mount_uuid = self.mount.map_or("", Mount::uuid);
         let source =
@@ -178,7 +180,8 @@ impl<'a> Realm<'a> {
         Ok(())
     }
 
-    /// The whole path of each object that both states have in different forms, with the fields that differ.
+    /// Returns the full path of each object that both states have in a record that differs, with the fields
+    /// that differ.
     pub(crate) fn changed_fields(
         &self,
         ctx: &mut Context<'_>,
@@ -191,6 +194,7 @@ impl<'a> Realm<'a> {
                 if before.get(key)?.is_none_or(|old| old.sealed == record.sealed) {
                     return Ok(ControlFlow::Continue(()));
                 }
+
                 for Found { object, home, .. } in self.open(&on_view(ctx, after), key, record)? {
                     let Some(old) = self.read_one(&on_view(ctx, before), &home, &object.path)? else {
                         continue;
@@ -211,7 +215,7 @@ impl<'a> Realm<'a> {
         Ok(changed)
     }
 
-    /// The object with this path or alias.
+    /// Finds the object with this path or alias.
     pub(super) fn find(&self, ctx: &Context<'_>, path: &str) -> Result<Option<Found>, Error> {
         let mut wanted = None;
         self.each(ctx, path, &mut |found| {
@@ -221,7 +225,8 @@ impl<'a> Realm<'a> {
         Ok(wanted)
     }
 
-    /// The lasting path of the object at `path`, or `path` itself if there are objects below it.
+    /// Returns the permanent path of the object at `path`, which may be an alias, or `path` itself if there
+    /// are objects below it.
     pub fn resolve(&self, ctx: &Context<'_>, path: &str) -> Result<Option<String>, Error> {
         let mut resolved = None;
         self.each(ctx, path, &mut |found| {
@@ -233,7 +238,7 @@ impl<'a> Realm<'a> {
     }
 }
 
-/// The same context with another view.
+/// Returns the same context with another view.
 pub fn on_view<'v>(ctx: &'v mut Context<'_>, view: &'v dyn View) -> Context<'v> {
     Context { view, barrier: ctx.barrier, now_ms: ctx.now_ms, agreed_ms: ctx.agreed_ms, rng: &mut *ctx.rng }
 }

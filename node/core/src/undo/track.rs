@@ -1,5 +1,5 @@
-//! The one step of the write pipeline that keeps the promises for objects. It compares those in the records that a transaction
-//! writes, before and after.
+//! The step of the write pipeline that gives objects their protection, history and trash. It compares the
+//! objects in the records that a transaction writes, before and after it.
 
 use std::collections::BTreeSet;
 
@@ -32,7 +32,7 @@ pub enum VersionCause {
 }
 
 impl VersionCause {
-    /// In responses.
+    /// Returns the cause's name in responses.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Unknown => "unknown",
@@ -44,12 +44,12 @@ impl VersionCause {
     }
 }
 
-/// One request.
+/// Tracks the objects that one request changes.
 pub struct Tracker<'a> {
     pub realm: Realm<'a>,
-    /// Within the realm.
+    /// The request's path within the realm.
     pub path: &'a str,
-    /// It may ask to skip the trash.
+    /// The request's query, which may ask to skip the trash.
     pub query: &'a Query,
     pub author: Requester<'a>,
     pub cause: VersionCause,
@@ -58,19 +58,21 @@ pub struct Tracker<'a> {
 /// What a transaction does to objects.
 #[derive(Default)]
 struct Differences {
-    /// Before, unless it is new; and after.
+    /// Each written object before the transaction, unless it is new, and after it.
     written: Vec<(Option<Found>, Found)>,
-    /// As it was, and whether it stays with fewer keys or another password.
+    /// Each object that is lost, as it was. The flag is set if the object stays, but with fewer keys or
+    /// another password.
     lost: Vec<(Found, bool)>,
 }
 
 impl Tracker<'_> {
-    /// Adds versions and entries of the trash to a transaction. Returns where that which it deletes is still kept.
+    /// Adds versions and entries of the trash to a transaction. Returns a message for the client that says
+    /// where the deleted objects are still kept.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: it would delete what is protected.
+    /// [`Error::Invalid`]: the transaction would delete something that is protected.
     pub fn track(&self, ctx: &mut Context<'_>, txn: &mut Txn) -> Result<Option<String>, Error> {
-        // Rollbacks and restores have been here already, with their own cause.
+        // Rollbacks and restores were tracked already, with their own cause.
         let own_kinds = [Kind::ObjectVersion.byte(), Kind::TrashedObject.byte()];
         if txn.writes.iter().any(|write| write.key.first().is_some_and(|kind| own_kinds.contains(kind))) {
             return Ok(None);
@@ -78,7 +80,8 @@ impl Tracker<'_> {
         self.track_with(ctx, txn, None)
     }
 
-    /// `revived`: the entry of the trash that the transaction brings back. Its history comes back too.
+    /// Does the work of `track`. `revived` is the entry of the trash that the transaction brings back, whose
+    /// history comes back too.
     pub(super) fn track_with(
         &self,
         ctx: &mut Context<'_>,
@@ -90,9 +93,11 @@ impl Tracker<'_> {
             txn.require(MountTable::record_key(ctx.barrier), self.realm.table.revision());
             self.check_protection(&written, &lost)?;
         }
+
         if ctx.view.format() < format::HISTORY {
             return Ok(None);
         }
+
         for (before, after) in written {
             let mut history = History::of_object(ctx, self.realm, &after.object.path)?;
             match (before, revived.filter(|entry| entry.path == after.object.path)) {
@@ -105,9 +110,11 @@ impl Tracker<'_> {
             history.add(ctx, &after.object, self.authorship(ctx, self.cause))?;
             history.save(ctx, txn, &after.home, after.expires_at_ms)?;
         }
+
         if lost.is_empty() { Ok(None) } else { self.dispose(ctx, txn, &lost) }
     }
 
+    /// Finds the objects that `txn` writes or loses, and makes it require that their records are unchanged.
     fn compare(&self, ctx: &mut Context<'_>, txn: &mut Txn) -> Result<Differences, Error> {
         let keys = txn
             .writes
@@ -119,16 +126,20 @@ impl Tracker<'_> {
         if keys.is_empty() {
             return Ok(differences);
         }
+
         for key in &keys {
             require_unchanged(ctx, txn, key)?;
         }
+
         let preview = Preview::new(ctx.view, &txn.writes, None);
         for key in &keys {
             let mut earlier = self.realm.read(ctx, key)?;
             for after in self.realm.read(&on_view(ctx, &preview), key)? {
                 let at = earlier.iter().position(|before| before.object.path == after.object.path);
                 let before = at.map(|at| earlier.swap_remove(at));
+
                 let rotated = before.as_ref().and_then(|before| before.object.rotated_password);
+                // A write to the object's own path has replaced a rotated password, which goes to the trash.
                 // Rotations have paths of their own.
                 if self.cause == VersionCause::Write
                     && after.is_at(self.path)
@@ -138,6 +149,8 @@ impl Tracker<'_> {
                     let before = self.realm.read_one(ctx, &after.home, &after.object.path)?;
                     differences.lost.extend(before.map(|before| (before, true)));
                 }
+
+                // Keys have no history: a key that is lost goes to the trash.
                 match before {
                     Some(before) if before.has_keys_beyond(&after) => differences.lost.push((before, true)),
                     Some(Found { object, .. })
@@ -147,6 +160,8 @@ impl Tracker<'_> {
                     before => differences.written.push((before.filter(|before| !before.has_keys()), after)),
                 }
             }
+
+            // What is left of the earlier objects was deleted.
             differences.lost.extend(earlier.into_iter().map(|before| (before, false)));
         }
         Ok(differences)
@@ -164,10 +179,12 @@ impl Tracker<'_> {
             }
             self.realm.check_deletable(found)?;
         }
+
+        // An earlier expiry counts as a deletion.
         for (before, after) in written.iter().filter_map(|(before, after)| Some((before.as_ref()?, after))) {
             let ends_sooner = after.expires_at_ms != 0
                 && (before.expires_at_ms == 0 || after.expires_at_ms < before.expires_at_ms);
-            // Nor may a new name take it out of a protected folder.
+            // Nor may a new name take an object out of a protected folder.
             if ends_sooner || self.realm.check_deletable(after).is_ok() {
                 self.realm.check_deletable(before)?;
             }
@@ -175,6 +192,7 @@ impl Tracker<'_> {
         Ok(())
     }
 
+    /// Moves lost objects to the trash, unless that is off or skipped. Returns a message for the client.
     fn dispose(
         &self,
         ctx: &mut Context<'_>,
@@ -214,6 +232,7 @@ impl Tracker<'_> {
                 history.delete(ctx, txn);
             }
         }
+
         let path = match lost {
             [(only, _)] if !only.is_at(self.path) => &only.object.path,
             _ => self.path,
@@ -239,7 +258,8 @@ impl Tracker<'_> {
     }
 }
 
-/// Handlers may write a record without reading it, but what the history and the trash keep must be what it replaces.
+/// Makes `txn` require that the record at `key` is unchanged. Handlers may write a record without reading it,
+/// but the history and the trash must keep exactly what is replaced.
 fn require_unchanged(ctx: &Context<'_>, txn: &mut Txn, key: &[u8]) -> Result<(), Error> {
     if !txn.preconditions.iter().any(|required| required.key == key) {
         let live = ctx.view.stamp(key)?.filter(|stamp| !stored::has_expired(stamp.expires_at_ms, ctx.now_ms));

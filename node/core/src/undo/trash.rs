@@ -14,7 +14,8 @@ use super::track::VersionCause;
 use super::{Undo, may_name};
 
 impl Undo<'_> {
-    /// Visits those whose whole paths begin with `prefix`, each with its key for a page.
+    /// Visits the entries whose full paths begin with `prefix` and that the caller may see, each with its
+    /// sort key for paging.
     pub fn each_trashed(
         &self,
         ctx: &Context<'_>,
@@ -64,8 +65,8 @@ impl Undo<'_> {
         entry.paths().any(|path| may_name(self.caller, &self.realm.full_path(path)))
     }
 
-    /// Restores what the newest deletion at a path has taken. In a folder it takes the newest entry of each path, and counts
-    /// those whose path is in use.
+    /// Restores the objects that the newest deletion at a path has removed. For a folder, it restores the
+    /// newest entry of each path, and counts the entries whose path is in use as skipped.
     pub fn restore(
         &self,
         ctx: &mut Context<'_>,
@@ -77,15 +78,19 @@ impl Undo<'_> {
         let (selected, next) = self.select(ctx, path, &request.selection, true)?;
         let named = self.canonical(ctx, path);
         let mut batch = Batch { next, ..Batch::default() };
+
         for entry in &selected {
             let Entry { id, noun, path, home, has_keys, .. } = &entry.value;
             let shown = self.realm.full_path(path);
-            // What one transaction has deleted comes back in one.
+
+            // Only a recursive restore is split into batches: what one transaction has deleted comes back in
+            // one.
             if is_recursive && batch.is_full() {
                 return Ok(Batch { next: Some(path.clone()), ..batch });
             } else if batch.paths.contains(&shown) {
                 continue;
             }
+
             let is_in_use = self.exists(ctx, &batch, home, path)?;
             if is_in_use && is_recursive {
                 batch.skipped += 1;
@@ -96,6 +101,7 @@ impl Undo<'_> {
                     quoted(&shown)
                 )));
             }
+
             let step = self.revive(ctx, &mut batch, entry, &named)?;
             if step.loses_keys && !may_replace {
                 let fate = if self.realm.table.trash_retention_s > 0 {
@@ -112,7 +118,7 @@ impl Undo<'_> {
         Ok(batch)
     }
 
-    /// Adds to `batch` what an entry requires, and plans the entry itself.
+    /// Adds the deleted objects that an entry requires to `batch`, and returns the plan for the entry itself.
     pub(super) fn revive(
         &self,
         ctx: &mut Context<'_>,
@@ -149,6 +155,7 @@ impl Undo<'_> {
         let named = self.canonical(ctx, path);
         let mut batch = Batch { next, ..Batch::default() };
         batch.txn.require(MountTable::record_key(ctx.barrier), self.realm.table.revision());
+
         for entry in &selected {
             self.require(ctx, Operation::Delete, entry.value.judged_path(&named))?;
             if let Some(mount) = self.realm.mount.filter(|_| entry.value.has_secrets) {
@@ -161,7 +168,8 @@ impl Undo<'_> {
         Ok(batch)
     }
 
-    /// The entries of one batch in the order of their paths, and where the next begins.
+    /// Selects the entries of one batch in the order of their paths. Also returns where the next batch
+    /// starts.
     fn select(
         &self,
         ctx: &Context<'_>,
@@ -179,6 +187,7 @@ impl Undo<'_> {
                 && selection.id.as_ref().is_none_or(|id| entry.id == *id)
                 && self.may_name(entry)
         };
+
         let newest =
             if only_newest && !is_recursive { entry::newest(ctx, self.realm, &is_meant)? } else { None };
         let mut selected = BTreeMap::new();
@@ -196,6 +205,7 @@ impl Undo<'_> {
                 }
             }
         })?;
+
         if selected.is_empty() && from.is_none() {
             let hint = match self.realm.mount {
                 Some(_) if !is_recursive => ". For a folder, use -recursive",
@@ -209,6 +219,7 @@ impl Undo<'_> {
                 "the trash has nothing at {shown}: see 'conclave trash list'{hint}"
             )));
         }
+
         let next = if selected.len() > BATCH_OBJECTS {
             selected.pop_last().map(|(position, _)| position)
         } else {
