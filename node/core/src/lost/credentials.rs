@@ -1,5 +1,5 @@
-//! The credentials that the old site has ended or issued. One can end without a change of its own record, as a token does with its
-//! parent, so each state is asked which are valid.
+//! Finds the credentials that the old site has ended or issued. A credential can end without a change of its
+//! own record, as a token does with its parent. So each state is asked which credentials are valid.
 
 use conclave_access::token;
 use conclave_access::token::credentials::TOKEN;
@@ -27,20 +27,21 @@ impl Comparison<'_, '_, '_> {
         visit: Visit<'_>,
     ) -> Result<(), Error> {
         let class = |key: &[u8]| mounts.index.find(key).map(|range| range.row.class);
-        // These are listed as objects.
+        // Credentials that are also objects, such as users, are listed with the objects.
         let is_user = |key: &[u8]| matches!(class(key), Some(Class::Credential(Some(_), _)));
         let is_settings = |key: &[u8]| {
             let is_index = Kind::LeaseOwner.matches(key);
             !is_index && class(key).is_some_and(|class| !matches!(class, Class::Credential(..)))
         };
 
-        // Eight bytes for each.
+        // Collect the credentials that are valid at the old site, in eight bytes each.
         let mut valid = Vec::new();
         self.each_valid(self.old, mounts.old, rng, &|_, _| Ok(true), &mut |kind, mount, one| {
             valid.push(digest(&[kind.name, mount.uuid(), &one.id]))
         })?;
         valid.sort_unstable();
 
+        // A credential has ended at the old site if that site had it, and it is valid only here.
         let was_there = |key: &[u8], record: &Record| {
             Ok(!is_user(key) && (self.cut.was_deleted(key, record) || self.old.view.stamp(key)?.is_some()))
         };
@@ -57,6 +58,8 @@ impl Comparison<'_, '_, '_> {
             }
         })?;
 
+        // A credential was issued at the old site if its record was written after the cut, and is missing
+        // here.
         let is_new = |key: &[u8], record: &Record| {
             Ok(is_settings(key)
                 || (record.revision > self.cut.index
@@ -64,14 +67,15 @@ impl Comparison<'_, '_, '_> {
                     && self.present.view.stamp(key)?.is_none()))
         };
         self.each_valid(self.old, mounts.old, rng, &is_new, &mut |kind, _, one| {
-            // The user of a lease stays in its system, since nobody revokes it.
+            // Even an expired lease is listed: its user stays in the other system, since nobody revokes it.
             if kind.name == LEASE.name || one.expires_ms == 0 || one.expires_ms > self.present.now_ms {
                 visit(issued(kind, one));
             }
         })
     }
 
-    /// Of a credential that has ended at the old site. If that site ran on, much has only expired there, and was renewed here.
+    /// Whether a credential that has ended at the old site was revoked there. If that site ran on, many
+    /// credentials have only expired there, and were renewed here.
     fn was_revoked(self, found: &Found) -> Result<bool, Error> {
         let Found { kind, credential, .. } = found;
         let Context { view, barrier, now_ms, .. } = *self.present;
@@ -79,28 +83,33 @@ impl Comparison<'_, '_, '_> {
         if stored::has_expired(credential.expires_ms, self.old.now_ms) {
             return Ok(false);
         }
+
         if kind.name == LEASE.name {
             let is_unchanged = secret::find(view, barrier, &credential.id)?
                 .is_some_and(|lease| lease.revision <= self.cut.index);
             return Ok(is_unchanged && old_token(&credential.handle)?.is_some());
         }
+
         let accessor =
             if credential.token_accessor.is_empty() { &credential.id } else { &credential.token_accessor };
         let Some(token) = token::find_by_accessor(view, barrier, accessor, now_ms)? else {
             return self.is_revoked_or_deleted(found);
         };
-        // A child ends with its parent, if that was revoked.
+
+        // A child ends with its parent, so it needs no revocation of its own if the parent was revoked.
         if let Some(parent) = &token.entry.parent
             && self.old.view.stamp(&token::token_key(barrier, parent))?.is_none()
         {
             return Ok(false);
         }
+
         let key = token::token_key(barrier, &token.hash);
         Ok(self.old.view.stamp(&key)?.is_none()
             && view.get(&key)?.is_some_and(|record| self.cut.was_deleted(&key, &record)))
     }
 
-    /// The old site may also have left it out as one of its own issuers, or never have had it.
+    /// Whether the old site has revoked or deleted a credential that is not a token. It may also have left
+    /// the credential out as one of its own issuers, or never have had it.
     fn is_revoked_or_deleted(self, Found { kind, mount, credential }: &Found) -> Result<bool, Error> {
         let Tracking::Stored { find, .. } = kind.tracking else { return Ok(false) };
         let mut is_revoked = None;
@@ -157,7 +166,8 @@ fn issued(kind: &CredentialType, credential: Credential) -> Loss {
     }
 }
 
-/// Scans find only some records. All can be read by their keys, so what is found is judged as in the whole state.
+/// A view whose scans find only some records. All records can still be read by their keys, so those that are
+/// found are judged as in the whole state.
 struct Filtered<'a> {
     view: &'a dyn View,
     is_found: IsFound<'a>,

@@ -1,7 +1,8 @@
 //! Lists what a superseded site has changed beyond the *cut*, the last entry that the promoted site had of it.
 //!
-//! Nobody has the state at the cut any more. But a record's revision says whether it was written since, and the old site's log says
-//! which records it deleted. A change that was fetched or repeated makes no difference any more, and leaves the list.
+//! Neither site has the state at the cut any more. But a record's revision says whether it was written since,
+//! and the old site's log says which records it deleted. Once a change was fetched or repeated here, the
+//! states no longer differ in it, and it leaves the list.
 
 mod credentials;
 mod people;
@@ -28,16 +29,17 @@ pub use self::replay::Replay;
 pub struct Cut {
     /// Both sites have the same entries up to this one.
     pub index: u64,
-    /// Unix milliseconds of the cluster's time, as all times here.
+    /// The time of the cut. Like all times here, it is in Unix milliseconds of the cluster's time.
     pub time_ms: u64,
-    /// The keys that the old site's log deletes after it, each with the index of its entry.
+    /// The keys that the old site's log deletes after the cut, each with the index of its entry.
     pub deleted: HashMap<Vec<u8>, u64>,
-    /// The time of each of those entries that the log still has.
+    /// The times of the entries after the cut that the old site's log still has, by index.
     pub times_ms: BTreeMap<u64, u64>,
 }
 
 impl Cut {
-    /// Of a present record that the old state lacks: whether that site had it. If not, it is new here.
+    /// Whether the old site has deleted a present record that its state lacks. If not, the record is new
+    /// here.
     fn was_deleted(&self, key: &[u8], present: &Record) -> bool {
         present.revision <= self.index || self.deleted.contains_key(key)
     }
@@ -49,7 +51,7 @@ impl Cut {
     }
 }
 
-/// The most urgent first.
+/// The kinds of lost changes, the most urgent first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Category {
     Revocation,
@@ -89,21 +91,21 @@ impl Guard {
     }
 }
 
-/// One change. It has no value, and nothing that grants access.
+/// One lost change. It contains no value, and nothing that grants access.
 pub struct Loss {
     pub category: Category,
-    /// For operators: "policy", "token".
+    /// What has changed, in the operators' words: "policy", "token".
     pub noun: &'static str,
-    /// As commands take it; for a credential, its ID.
+    /// The path as commands take it, or the ID of a credential.
     pub path: String,
     pub guard: Guard,
     pub change: String,
     pub time_ms: Option<u64>,
     pub by: Option<String>,
-    /// The promoted site has written the same record since.
+    /// Whether the promoted site has written the same record since the cut.
     pub is_changed_here: bool,
     pub advice: String,
-    /// Of a revocation that the cluster can repeat by itself.
+    /// How to repeat the change, if it is a revocation that the cluster can repeat by itself.
     pub replay: Option<Replay>,
 }
 
@@ -153,7 +155,7 @@ impl Loss {
 /// Two states of one cluster. Their barriers make the same keys of paths, but may have different terms.
 #[derive(Clone, Copy)]
 pub struct Comparison<'a, 'o, 'p> {
-    /// At the time of its last entry.
+    /// The old site's state, at the time of its last entry.
     pub old: &'a Context<'o>,
     pub present: &'a Context<'p>,
     pub cut: &'a Cut,
@@ -167,19 +169,21 @@ type Visit<'v> = &'v mut dyn FnMut(Loss);
 struct Mounts<'a> {
     old: &'a MountTable,
     present: &'a MountTable,
-    /// Of the old site's mounts.
+    /// The key ranges of the cluster and of the old site's mounts.
     index: RecordIndex<'a>,
 }
 
 impl Comparison<'_, '_, '_> {
-    /// Reads both states from end to end.
+    /// Visits every lost change. This reads both states from end to end.
     pub fn each(self, rng: &mut dyn rand::CryptoRng, visit: &mut dyn FnMut(Loss)) -> Result<(), Error> {
         let old = MountTable::load(self.old.view, self.old.barrier)?;
         let present = MountTable::load(self.present.view, self.present.barrier)?;
         let mounts =
             Mounts { old: &old, present: &present, index: self.types.index(self.old.barrier, old.iter()) };
+
         self.each_mount(&mounts, visit);
         self.each_setting(visit)?;
+
         // A credential that is listed as ended needs no second row for the record of its revocation.
         let mut ended = HashSet::new();
         self.each_credential(&mounts, rng, &mut |loss| {
@@ -193,17 +197,21 @@ impl Comparison<'_, '_, '_> {
         })
     }
 
-    /// The table is one record. If both sites have written it, it may not say which of them made a difference.
+    /// Visits the lost changes of mounts. The mount table is one record, so if both sites have written it, it
+    /// may not tell which site caused a difference.
     fn each_mount(self, &Mounts { old, present, .. }: &Mounts<'_>, visit: Visit<'_>) {
         if old.revision() <= self.cut.index {
             return;
         }
+
         let is_changed_here = present.revision() > self.cut.index;
         let loss = |path: &str, change: &str, advice: &str| Loss {
             is_changed_here,
             guard: Guard::of(if path.starts_with("auth/") { "sys/auth" } else { "sys/mounts" }),
             ..Loss::new(Category::Mount, "mount", path.to_owned(), change, advice)
         };
+
+        // Find the mounts that the old site has enabled, moved or tuned.
         for mount in old.iter() {
             match same_mount(present, mount) {
                 None => match present
@@ -224,6 +232,8 @@ impl Comparison<'_, '_, '_> {
                 Some(_) => {}
             }
         }
+
+        // Find the mounts that it has disabled.
         for mount in present.iter().filter(|mount| same_mount(old, mount).is_none()) {
             let trashed = old.trashed.iter().find(|trashed| trashed.record.uuid == mount.uuid());
             let (time_ms, by) =
@@ -235,12 +245,13 @@ impl Comparison<'_, '_, '_> {
             };
             visit(Loss { time_ms, by, ..loss(mount.path(), change, REPEAT) });
         }
+
         if (&old.protected, old.trash_retention_s) != (&present.protected, present.trash_retention_s) {
             visit(loss("sys/", "other protected objects, or another retention of the trash", REPEAT));
         }
     }
 
-    /// The advice for a mount that only the old site has, and for all in it.
+    /// Returns the advice for a mount that only the old site has, and for everything in it.
     fn fetch_mount(self, mount: &Mount) -> String {
         match mount.record.created_ms >= self.cut.time_ms {
             true => fetch(mount.path()),
@@ -251,7 +262,7 @@ impl Comparison<'_, '_, '_> {
 
 const REPEAT: &str = "repeat it here";
 
-/// Stands for a credential in memory.
+/// Returns a short hash that stands for a credential in memory.
 fn digest(parts: &[&str]) -> [u8; 8] {
     *blake3::hash(parts.join("\0").as_bytes()).as_bytes().first_chunk().expect("a hash is longer")
 }

@@ -8,7 +8,8 @@ use conclave_kernel::shell::quoted;
 use super::{Category, Comparison, Guard, Loss, REPEAT, Replay};
 
 impl Comparison<'_, '_, '_> {
-    /// `id` is that of an entity or of a credential.
+    /// Returns the loss for a revocation that the present state lacks or has in a weaker form. `id` is that
+    /// of an entity or of a credential.
     pub(super) fn of_revocation(self, id: &str) -> Result<Option<Loss>, Error> {
         let [old, present] = [(self.old.view, self.old.barrier), (self.present.view, self.present.barrier)]
             .map(|(view, barrier)| {
@@ -19,6 +20,7 @@ impl Comparison<'_, '_, '_> {
         if with_made <= present? || id.contains('/') {
             return Ok(None);
         }
+
         let Some(person) = former::load(self.old.view, self.old.barrier, id)? else {
             let advice = format!(
                 "try 'conclave leaked -revoke {id}'; for a batch token, give that command the token itself"
@@ -33,6 +35,7 @@ impl Comparison<'_, '_, '_> {
             let replay = (with_made == Some(true)).then(|| Replay::EndLeaked(id.to_owned()));
             return Ok(Some(Loss { guard: Guard::Credentials, replay, ..loss }));
         };
+
         let flag = if with_made == Some(true) { " -revoke-created" } else { "" };
         let advice = format!("conclave identity offboard{flag} {}", quoted(id));
         let replay =
@@ -43,7 +46,8 @@ impl Comparison<'_, '_, '_> {
         }))
     }
 
-    /// Logins make and change entities, so only what decides about access counts.
+    /// Returns the loss for an entity that differs. Logins create and change entities all the time, so only
+    /// fields that decide about access count.
     pub(super) fn of_entity(self, id: &str) -> Result<Option<Loss>, Error> {
         let [old, present] = [identity::entity(self.old, id)?, identity::entity(self.present, id)?]
             .map(|found| found.map(|found| found.value));
@@ -54,6 +58,7 @@ impl Comparison<'_, '_, '_> {
         let changed = |entity, change: &str| {
             Some(Loss::new(Category::Object, "entity", path_of(entity), change, REPEAT))
         };
+
         Ok(match (&old, &present) {
             (None, _) if former::is_offboarded(self.old.view, self.old.barrier, id)? => None,
             (None, Some(here)) => {
@@ -70,7 +75,7 @@ impl Comparison<'_, '_, '_> {
                 ended(here, "reset", &format!("conclave auth reset {}", quoted(id)))
             }
             (Some(old), Some(here)) if access(old) != access(here) => changed(here, "changed"),
-            // An offboarding leaves such a one, under another ID at each site.
+            // An offboarding leaves such a disabled entity behind, under another ID at each site.
             (Some(old), None) if old.disabled => self.open_login(old)?.and_then(|name| {
                 ended(
                     old,
@@ -83,7 +88,7 @@ impl Comparison<'_, '_, '_> {
         })
     }
 
-    /// The name of one of its aliases that no disabled entity has here.
+    /// Returns the name of one of the entity's aliases that no disabled entity has here.
     fn open_login(self, entity: &Entity) -> Result<Option<String>, Error> {
         for alias in &entity.aliases {
             let owner = identity::entity_by_alias(self.present, &alias.mount_accessor, &alias.name)?;
@@ -104,7 +109,7 @@ fn access(entity: &Entity) -> impl PartialEq {
     (entity.disabled, &entity.name, &entity.policies, &entity.group_ids, &entity.metadata, logins)
 }
 
-/// The next login makes its like.
+/// Whether an entity has nothing but what a login gives it, so that the next login creates an equivalent one.
 fn is_from_login(entity: &Entity) -> bool {
     entity.name.starts_with("entity_")
         && entity.policies.is_empty()

@@ -21,7 +21,7 @@ use super::{
 };
 use crate::undo::Realm;
 
-/// What is no object, so that `restore -only` does not bring it back.
+/// Settings that are not objects, so that `restore -only` does not bring them back.
 const SETTINGS: &[(Kind, &str, &str)] = &[
     (Kind::SealConfig, "key shares or seals", "sys/seal-status"),
     (Kind::NodeRegistry, "members, barred names or autopilot", "sys/cluster/members"),
@@ -34,7 +34,7 @@ const SETTINGS: &[(Kind, &str, &str)] = &[
     (Kind::LeaseQuotas, "lease quotas", "sys/quotas/lease-count/"),
     (Kind::Cors, "CORS settings", "sys/config/cors"),
 ];
-/// Other records show their changes.
+/// Kinds that are not listed, because other records show their changes.
 const IMPLIED: &[Kind] =
     &[Kind::KvData, Kind::TrashedSecret, Kind::ObjectVersion, Kind::Mounts, Kind::CertificateStatus];
 /// The fields of records that log somebody in, and that their objects neither show nor bring back.
@@ -51,7 +51,7 @@ struct Pair<'a> {
     present: Option<&'a Record>,
 }
 
-/// The payloads of a [`Pair`], and what they were sealed with.
+/// The payloads of a [`Pair`], and the path that they were sealed with.
 struct Opened {
     path: String,
     old: Option<Zeroizing<Vec<u8>>>,
@@ -73,7 +73,7 @@ impl Comparison<'_, '_, '_> {
         for range in &mounts.index.ranges {
             let (row, realm) =
                 (range.row, Realm { types: self.types, table: mounts.old, mount: range.mount });
-            // The table of credentials has the others.
+            // `each_credential` lists all credentials but these kinds.
             let is_credential = matches!(row.class, Class::Credential(None, _))
                 && ![Kind::Token, Kind::Entity, Kind::TotpSecret].contains(&row.kind);
             if matches!(row.class, Class::Derived(_))
@@ -83,12 +83,14 @@ impl Comparison<'_, '_, '_> {
             {
                 continue;
             }
+
             let deletions = row.object().map(|_| realm.deletions(self.old, self.cut.time_ms)).transpose()?;
             let here = range.mount.and_then(|mount| same_mount(mounts.present, mount));
             self.each_pair(&range.prefix, |pair| {
                 if mounts.index.find(pair.key).is_none_or(|own| own.prefix != range.prefix) {
                     return Ok(());
                 }
+
                 let losses = match &deletions {
                     Some(deletions) => self.of_objects(realm, here, deletions, pair)?,
                     None => Vec::from_iter(self.of_record(range, here, pair)?),
@@ -112,7 +114,7 @@ impl Comparison<'_, '_, '_> {
     pub(super) fn each_setting(self, visit: Visit<'_>) -> Result<(), Error> {
         for &(kind, noun, path) in SETTINGS {
             self.each_pair(&plain_key(kind), |pair| {
-                // Not all of them are sealed.
+                // Not all of these records are sealed, so opening one may fail.
                 let is_repeated = self.open(pair).is_ok_and(|opened| opened.old == opened.present);
                 if !is_repeated {
                     visit(self.dated(
@@ -123,10 +125,11 @@ impl Comparison<'_, '_, '_> {
                 Ok(())
             })?;
         }
+
         self.each_pair(&plain_key(Kind::TimedAccess), |pair| {
             let id = self.open(pair)?.path;
             let (category, change, advice) = match pair.old {
-                // Below it are the notes of what was read.
+                // The records below a timed access are the notes of what was read.
                 _ if pair.key != timed::key(self.old.barrier, &id) => return Ok(()),
                 None => (Category::Revocation, "ended", format!("conclave access cancel {}", quoted(&id))),
                 Some(_) => (Category::Credential, "approved", REPEAT.to_owned()),
@@ -162,6 +165,7 @@ impl Comparison<'_, '_, '_> {
         }
     }
 
+    /// Visits the records below `prefix` that the old site has written or deleted since the cut.
     fn each_pair(
         self,
         prefix: &[u8],
@@ -180,6 +184,7 @@ impl Comparison<'_, '_, '_> {
             from = right_after(key);
             let [old, present] =
                 found.map(|found| found.filter(|(at, _)| at == key).map(|(_, record)| record));
+
             let is_lost = match (old, present) {
                 (Some(old), None) => old.revision > self.cut.index && is_live(old),
                 // A restore at the old site may have brought back an earlier revision.
@@ -197,7 +202,8 @@ impl Comparison<'_, '_, '_> {
         }
     }
 
-    /// `here`: the record's mount in the present state.
+    /// Returns the loss for a record that holds no objects. `here` is the record's mount in the present
+    /// state.
     fn of_record(
         self,
         range: &RecordRange<'_>,
@@ -215,6 +221,7 @@ impl Comparison<'_, '_, '_> {
                 if matches!(row.class, Class::Data(_)) { Guard::of(&path) } else { Guard::Credentials };
             Loss { guard, ..Loss::new(category, row.name, path, pair.change(), REPEAT) }
         };
+
         Ok(match (row.kind, mount) {
             _ if old == present => None,
             (kind @ (Kind::KvV1 | Kind::KvMeta), Some(mount)) => {
@@ -224,7 +231,7 @@ impl Comparison<'_, '_, '_> {
             }
             (Kind::Entity, _) => self.of_entity(sealed_path)?,
             (Kind::Revocation, _) => self.of_revocation(sealed_path)?,
-            // The table of credentials leaves these out.
+            // `each_credential` leaves root tokens out.
             (Kind::Token, _) if old.is_none() => token::credentials::root_token(self.present, sealed_path)?
                 .map(|root| Loss {
                     replay: Some(Replay::EndRootToken(root.handle.clone())),
@@ -234,7 +241,7 @@ impl Comparison<'_, '_, '_> {
             (Kind::TotpSecret, _) if present.is_some() => Some(plain(Category::Revocation)),
             _ if matches!(row.class, Class::Revocation(_)) => {
                 let is_repeated = self.is_changed_here(pair) && row.kind != Kind::CertCrl;
-                // A secret's own row has its destroyed versions.
+                // Destroyed versions are listed with their secret.
                 (old.is_some() && !is_repeated && !mount.is_some_and(Mount::is_kv))
                     .then(|| plain(Category::Revocation))
             }
@@ -242,9 +249,10 @@ impl Comparison<'_, '_, '_> {
         })
     }
 
-    /// `mounts`: its mount as the old site has it, and as this one does.
+    /// Returns the loss for a KV secret. `mounts` has its mount at the old site, and then at this one.
     fn of_secret(self, mounts: [&Mount; 2], pair: &Pair<'_>, secret: DivergedSecret) -> Loss {
         let [path, here] = mounts.map(|mount| [mount.path(), &secret.path].concat());
+
         // No command of the list deletes a value that was written here.
         let repeated = secret.deletions.iter().filter(|_| pair.old.is_some() || !self.is_changed_here(pair));
         let mut commands: Vec<_> =
@@ -260,6 +268,7 @@ impl Comparison<'_, '_, '_> {
             ));
         }
         let advice = if commands.is_empty() { REPEAT.to_owned() } else { commands.join(" && ") };
+
         let folder = if mounts[0].is_versioned() { "metadata/" } else { "" };
         Loss {
             guard: Guard::of(&[mounts[0].path(), folder, &secret.path].concat()),
@@ -289,6 +298,8 @@ impl Comparison<'_, '_, '_> {
                 .unwrap_or_default();
             Loss::new(category, object.noun, realm.full_path(&object.path), [change, &alias].concat(), advice)
         };
+
+        // List the objects that the old site has written.
         for object in &old {
             let here = present.iter().find(|here| here.path == object.path);
             if let Some((change, advice)) = difference(object, here, is_changed_here) {
@@ -306,6 +317,8 @@ impl Comparison<'_, '_, '_> {
                     .push(Loss { category: Category::Revocation, ..loss(object, &change, "set a new one") });
             }
         }
+
+        // List the objects that it has deleted.
         for here in present.iter().filter(|here| old.iter().all(|object| object.path != here.path)) {
             let by = deletions.get(&here.path).cloned();
             let path = quoted(&[mount_here.map_or("", Mount::path), &here.path].concat());
@@ -320,6 +333,7 @@ impl Comparison<'_, '_, '_> {
                 // One record may hold many objects.
                 true => loss(here, "deleted, unless it is new here", REPEAT),
             };
+
             let category = login_secret.map_or(deleted.category, |_| Category::Revocation);
             let replay = mount_here.filter(|_| login_secret.is_some() && !is_changed_here).map(|mount| {
                 Replay::DeleteLogin { mount_uuid: mount.uuid().to_owned(), path: here.path.clone() }
@@ -339,12 +353,14 @@ impl Comparison<'_, '_, '_> {
     }
 }
 
-/// The keys of identity tokens count their pairs as a password.
+/// Whether an object is a key. The keys of identity tokens are recognised by their noun, because they count
+/// their key pairs as a password.
 fn is_key(object: &Object) -> bool {
     matches!(object.secrets, Secrets::Keys(_)) || object.noun == "key"
 }
 
-/// The change, with advice if a restore of the object does not bring it.
+/// Describes how an object differs between the sites, with advice if restoring the object does not bring the
+/// change.
 fn difference(
     old: &Object,
     here: Option<&Object>,

@@ -19,9 +19,9 @@ use crate::undo::{Realm, Tracker, VersionCause};
 
 pub enum Replay {
     End(Box<Found>),
-    /// By its hash.
+    /// Ends the root token with this hash.
     EndRootToken(String),
-    /// All that was made with the credential of this ID, also at this site.
+    /// Ends everything that was made with the credential of this ID, also at this site.
     EndLeaked(String),
     EndTimedAccess(String),
     Offboard {
@@ -29,7 +29,7 @@ pub enum Replay {
         revokes_created: bool,
     },
     DisableEntity(String),
-    /// A user or an AppRole.
+    /// Deletes a user or an AppRole.
     DeleteLogin {
         mount_uuid: String,
         path: String,
@@ -37,10 +37,10 @@ pub enum Replay {
 }
 
 impl Replay {
-    /// The next step. If more are needed, the next comparison lists it again.
+    /// Plans the next step of the revocation. If more steps are needed, the next comparison lists it again.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: it needs an operator, such as for a user that is protected.
+    /// [`Error::Invalid`]: the revocation needs an operator, such as for a user that is protected.
     pub fn plan(
         &self,
         ctx: &mut Context<'_>,
@@ -52,7 +52,8 @@ impl Replay {
         let review = Review { acl: &Acl::root(), mounts, methods };
         let all = Credentials { engines: types.engines, methods, mounts, grants };
         let txn = self.plan_step(ctx, types, review, all)?;
-        // Their successor may be among the lost writes.
+
+        // The last administrator's successor may be among the lost writes.
         if lock_out::leaves_no_administrator(ctx, review, &txn)? {
             return Err(Error::invalid("it would take away the last administrator"));
         }
@@ -112,6 +113,7 @@ impl Replay {
                     return Err(Error::Unsupported);
                 };
                 txn = plan.txn;
+
                 let realm = Realm { types, table: all.mounts, mount: Some(mount) };
                 let author = Requester { display_name: "the old site", ..Requester::default() };
                 Tracker { realm, path, query: &query, author, cause: VersionCause::Write }

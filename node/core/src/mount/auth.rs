@@ -14,9 +14,9 @@ use serde_json::{Map, Value};
 use super::change::{drop_mount, expect_operation, mount_path, new_record, plan_insert};
 use super::settings;
 
-/// Longest time that a user may be locked out or counted against, in seconds: a year.
+/// Maximum duration of a lockout, and of the time for which wrong passwords are counted: a year, in seconds.
 const LOCKOUT_S_MAX: i64 = 366 * 24 * 3_600;
-/// Wrong passwords that a mount can allow at most.
+/// Maximum number of wrong passwords that a mount can allow.
 const LOCKOUT_THRESHOLD_MAX: i64 = 1_000;
 
 /// `POST sys/auth/PATH`.
@@ -45,6 +45,7 @@ pub(super) fn plan_method(
     let path = mount_path(&format!("{AUTH_PREFIX}{path}"))?;
     let request = MountRequest::parse(body)?;
     let mut mount = new_record(context, &path, accessor, &request);
+
     let method = match request.r#type.as_str() {
         "" => return Err(Error::invalid("backend type must be specified as a string")),
         TOKEN_TYPE => return Err(Error::invalid("token credential backend cannot be instantiated")),
@@ -57,17 +58,20 @@ pub(super) fn plan_method(
         ))
     })?;
     mount.engine_type = method.name().to_owned();
-    // Even as `null`, which counts as absent when it is parsed.
+
+    // Look at the body itself, because parsing treats `null` as absent, and even that is refused.
     if body.get("config").is_some_and(|config| config.get("user_lockout_config").is_some()) {
         return Err(Error::invalid(
             "user_lockout_config cannot be set here: tune the mount after it is enabled",
         ));
     }
     settings::apply_to_new(table, &mut mount, &request.config)?;
+
     let conflict = if path.starts_with(TOKEN_PATH) { Some(&table.token) } else { table.conflict(&path) };
     if let Some(conflict) = conflict {
         return Err(Error::invalid(format!("path is already in use at {}", conflict.own_path())));
     }
+
     let (mut txn, uuid) = plan_insert(context, table, mount, &format!("auth_{}", method.name()))?;
     mount_root::put(context, &mut txn, &uuid)?;
     Ok(Plan { txn, reply: Reply::no_content() })
@@ -76,7 +80,7 @@ pub(super) fn plan_method(
 /// `DELETE sys/auth/PATH`: revokes all tokens of its logins at once. It is no error if there is no mount.
 ///
 /// # Errors
-/// [`Error::Invalid`]: it is `token/`, or too much of disabled mounts is not deleted yet.
+/// [`Error::Invalid`]: the path is `token/`, or the data of too many disabled mounts is not deleted yet.
 pub fn disable_auth(
     context: &mut Context<'_>,
     permit: &Permit,
@@ -91,10 +95,10 @@ pub fn disable_auth(
     drop_mount(context, permit, table, &path, deletion)
 }
 
-/// Where an auth mount cannot be moved from or to, whatever is mounted.
+/// Checks that an auth mount may move from `from` to `to`. The caller checks for conflicts with other mounts.
 ///
 /// # Errors
-/// [`Error::Invalid`]: it cannot.
+/// [`Error::Invalid`]: one of the paths is not allowed.
 pub(super) fn check_move(table: &MountTable, from: &str, to: &str) -> Result<(), Error> {
     Err(Error::invalid(if !is_below(to) {
         format!("cannot remount auth mount to non-auth mount \"{to}\"")
@@ -117,7 +121,7 @@ pub(super) fn end_tokens(context: &mut Context<'_>, txn: &mut Txn, mount: &mut M
     mount_root::put(context, txn, mount.token_root_id())
 }
 
-/// The setting `token_type`.
+/// Checks the setting `token_type`, and returns its stored form, which is empty for the default.
 pub(super) fn token_type(kind: &str) -> Result<String, Error> {
     match kind {
         "" | TOKEN_TYPE_DEFAULT => Ok(String::new()),
@@ -126,7 +130,7 @@ pub(super) fn token_type(kind: &str) -> Result<String, Error> {
     }
 }
 
-/// The settings with those that `given` names changed.
+/// Returns the lockout settings with the changes that `given` asks for.
 pub(super) fn lockout(mut config: LockoutConfig, given: &UserLockoutRequest) -> Result<LockoutConfig, Error> {
     if let Some(threshold) = given.lockout_threshold.get()? {
         config.threshold = bounded(threshold, LOCKOUT_THRESHOLD_MAX, "lockout_threshold")?;

@@ -24,7 +24,7 @@ use crate::quota;
 
 /// Paths that belong to the server itself.
 const RESERVED: [&str; 4] = ["auth/", "cubbyhole/", "identity/", "sys/"];
-/// Settings that a refusal names first.
+/// The settings that the refusal to tune a built-in mount names, in order of preference.
 const TUNABLE: [&str; 4] = ["default_lease_ttl", "max_lease_ttl", "description", "options"];
 pub const UPGRADE_WARNING: &str =
     "Upgrading mount from version 1 to version 2: all secrets stay available meanwhile.";
@@ -101,17 +101,19 @@ fn plan_engine(
         _ => engines.of_type(engine_type)?.configure(engine_type, &mut mount.options)?.to_owned(),
     };
     settings::apply_to_new(table, &mut mount, &request.config)?;
+
     if is_reserved(&path) {
         return Err(Error::invalid(format!("cannot mount \"{path}\"")));
     }
     if let Some(conflict) = table.conflict(&path) {
         return Err(Error::invalid(format!("path is already in use at {}", conflict.path())));
     }
+
     let kind = mount.engine_type.clone();
     Ok(Plan { txn: plan_insert(context, table, mount, &kind)?.0, reply: Reply::no_content() })
 }
 
-/// A mount with the settings that need no check. It has no type yet.
+/// Builds a mount's record with the settings that need no check. It has no type yet.
 pub(super) fn new_record(
     context: &Context<'_>,
     path: &str,
@@ -131,7 +133,8 @@ pub(super) fn new_record(
     }
 }
 
-/// Puts a new mount into the table, under a uuid, which is returned, and with a new accessor if it has none.
+/// Plans to put a new mount into the table, and returns its new uuid. The mount gets a new accessor if it has
+/// none.
 pub(super) fn plan_insert(
     context: &mut Context<'_>,
     table: &MountTable,
@@ -144,6 +147,7 @@ pub(super) fn plan_insert(
         context.rng.fill_bytes(&mut accessor);
         mount.accessor = format!("{kind}_{}", hex::encode(accessor));
     }
+
     let uuid = mount.uuid.clone();
     let mut table = table.clone();
     let mount = table.mount_of(mount);
@@ -155,7 +159,7 @@ pub(super) fn plan_insert(
 /// [`super::housekeeping`] when it leaves the trash. It is no error if there is no mount.
 ///
 /// # Errors
-/// [`Error::Invalid`]: the path is reserved, or too much of disabled mounts is not deleted yet.
+/// [`Error::Invalid`]: the path is reserved, or the data of too many disabled mounts is not deleted yet.
 pub fn disable(
     context: &mut Context<'_>,
     permit: &Permit,
@@ -183,6 +187,7 @@ pub(super) fn drop_mount(
     let Some(mount) = table.mounts.remove(path) else { return Ok(Reply::no_content().into()) };
     mount.check_disposable()?;
     mount.check_no_approval(None, "the mount is disabled")?;
+
     let warnings = trash::dispose(context, &mut table, &mount, deletion)?;
     let mut txn = table.into_txn(context)?;
     super::purged::forget(context, &mut txn, mount.uuid())?;
@@ -216,11 +221,13 @@ pub fn tune(
             None => Error::invalid(format!("cannot tune {path}")),
         });
     }
+
     let mut table = table.clone();
     let found = if path == TOKEN_PATH { Some(&mut table.token) } else { table.mounts.get_mut(&path) };
     let Some(mount) = found else {
         return Err(Error::invalid(format!("tune of path \"{path}\" failed: no mount entry found")));
     };
+
     let before = mount.record.clone();
     let request = TuneRequest::parse(body)?;
     settings::apply_to_tuned(&mut mount.record, &request)?;
@@ -234,6 +241,7 @@ pub fn tune(
             mount.record.options.insert(name, value);
         }
     }
+
     if mount.record == before {
         return Ok(Reply::no_content().into());
     }
@@ -263,10 +271,9 @@ fn tune_version(mount: &mut Mount, version: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// `POST sys/remount` with `from` and `to`. It is done when the plan is applied; the answer still
-/// carries a `migration_id`, because clients ask [`super::remount_status`] for it. All tokens of an
-/// auth mount's logins end, as in Vault: they, and their leases, name a path where nothing is any
-/// more.
+/// `POST sys/remount` with `from` and `to`. The move is complete when the plan is applied. The response still
+/// carries a `migration_id`, because clients pass it to [`super::remount_status`]. As in Vault, all tokens of
+/// an auth mount's logins are revoked, because they and their leases name a path that no longer exists.
 ///
 /// # Errors
 /// [`Error::Invalid`]: no such mount, or the new path is reserved, in use, or too long for a quota
@@ -282,6 +289,7 @@ pub fn remount(
     if from.is_empty() || to.is_empty() {
         return Err(Error::invalid("both 'from' and 'to' path must be specified as a string"));
     }
+
     let from = mount_path(&from)?;
     let to = mount_path(&to)?;
     if is_below(&from) {
@@ -291,6 +299,7 @@ pub fn remount(
     } else if is_reserved(&to) {
         return Err(Error::invalid(format!("cannot remount to destination {to}")));
     }
+
     let mut table = table.clone();
     let Some(mut mount) = table.mounts.get(&from).cloned() else {
         return Err(Error::invalid(format!("no matching mount at \"{from}\"")));
@@ -298,8 +307,10 @@ pub fn remount(
     if let Some(conflict) = table.conflict(&to) {
         return Err(Error::invalid(format!("path already in use at \"{}\"", conflict.path())));
     }
-    // Else another mount could take its path, with other values.
+    // A mount with approvals must not move, or another mount could take its path, with other values.
     mount.check_no_approval(None, "the mount is moved")?;
+
+    // Tokens and leases end with the move, and quotas follow it.
     let mut more = Txn::default();
     let warning = if mount.is_auth() {
         auth::end_tokens(context, &mut more, &mut mount)?;
@@ -313,6 +324,7 @@ pub fn remount(
         warnings.push(LEASES_MOVE_WARNING.to_owned());
     }
     quota::plan_move(context, &mut more, &from, &to)?;
+
     table.mounts.remove(&from);
     mount.record.path.clone_from(&to);
     table.mounts.insert(to.clone(), mount);
@@ -331,7 +343,7 @@ pub(super) fn expect_operation(permit: &Permit, operation: Operation) -> Result<
     if permit.operation() == operation { Ok(()) } else { Err(Error::Denied) }
 }
 
-/// A path to mount at, with its last slash.
+/// Checks a path to mount at, and returns it with its final slash.
 pub(super) fn mount_path(path: &str) -> Result<String, Error> {
     let path = path.strip_suffix('/').unwrap_or(path);
     SecretPath::parse(path).map_err(|error| Error::invalid(error.to_string()))?;

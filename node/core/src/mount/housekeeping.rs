@@ -16,12 +16,12 @@ use conclave_kernel::scan::delete_below;
 use conclave_kernel::{Context, Error, MountTable};
 use conclave_proto::log::Txn;
 
-/// Most records that one batch deletes. Seeking the first record skips over all earlier deletions, so batches
-/// are kept few and large.
+/// Maximum number of records that one batch deletes. Seeking the first record skips over all earlier
+/// deletions, so batches are kept few and large.
 pub const BATCH_DELETES_MAX: usize = 2_048;
 
-/// The next batch of work as a transaction; `None`: all is done. A conflict is not an error: ask again at a
-/// newer view.
+/// Returns the next batch of work as a transaction, or `None` if all is done. A conflict is not an error: ask
+/// again with a newer view.
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`]: the stored state is damaged or cannot be read.
@@ -33,12 +33,14 @@ pub fn next_batch(
     if let Some(txn) = super::trash::plan_expiry(context, table)? {
         return Ok(Some(txn));
     }
+
     for uuid in &table.dropped {
         // The mount's dynamic secrets are revoked first, because revocation needs its records.
         if !secret::has_any(context.view, context.barrier, uuid, None)? {
             return purge_batch(context, table, uuid).map(Some);
         }
     }
+
     for mount in table.iter().filter(|mount| !mount.is_auth()) {
         if let Some(piece) = engines.of(mount)?.next_batch(context, table, mount)? {
             return Ok(Some(piece));
@@ -56,6 +58,7 @@ fn purge_batch(context: &mut Context<'_>, table: &MountTable, uuid: &str) -> Res
     if !txn.is_empty() {
         return Ok(txn);
     }
+
     let mut table = table.clone();
     table.dropped.retain(|dropped| dropped != uuid);
     table.into_txn(context)

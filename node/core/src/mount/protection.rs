@@ -5,10 +5,12 @@ use conclave_api::kv::ProtectedPaths;
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, format};
 use conclave_proto::path::SecretPath;
 
-/// Protected paths of one mount, or of the cluster itself, at most: they are in the mount table.
+/// Maximum number of protected paths of one mount, or of the cluster itself. They are stored in the mount
+/// table.
 const PATHS_MAX: usize = 256;
 
-/// The protected paths that `may_name` accepts; it gets their mount, if they have one, and the path below it.
+/// Lists the protected paths that `may_name` accepts. `may_name` gets a path's mount, if it has one, and the
+/// path below that mount.
 pub fn list(acl: &Acl, table: &MountTable, may_name: impl Fn(Option<&Mount>, &str) -> bool) -> Reply {
     let mut paths = Vec::new();
     for mount in table.iter().filter(|mount| super::trash::may_see(acl, mount)) {
@@ -20,7 +22,8 @@ pub fn list(acl: &Acl, table: &MountTable, may_name: impl Fn(Option<&Mount>, &st
     Reply::of(&ProtectedPaths { paths })
 }
 
-/// `exists` says whether there is a secret or an object at or below a path: a mistyped one would protect nothing.
+/// Protects a path, or removes its protection. `exists` says whether there is a secret or an object at or
+/// below the path, because a mistyped path would protect nothing.
 pub fn plan_set(
     ctx: &mut Context<'_>,
     table: &MountTable,
@@ -32,6 +35,7 @@ pub fn plan_set(
     let below = below.unwrap_or(path);
     let is_kv = mount.is_some_and(Mount::is_kv);
     SecretPath::parse_prefix(below).map_err(|error| Error::invalid(error.to_string()))?;
+
     let mut protected = mount.map_or(&table.protected, |mount| &mount.record.protected).clone();
     match (protected.binary_search_by(|known| known.as_str().cmp(below)), is_protected) {
         (Err(_), _) if mount.is_none() && !exists(ctx)? => {
@@ -61,6 +65,7 @@ pub fn plan_set(
         }
         (Err(at), true) => protected.insert(at, below.to_owned()),
     }
+
     let mut changed = table.clone();
     match mount {
         Some(mount) => changed.change(mount.uuid(), |mount| mount.record.protected = protected)?,

@@ -21,7 +21,7 @@ use super::track::VersionCause;
 
 /// The object that a request is about.
 struct Subject<'a> {
-    /// Whole, as it was asked for.
+    /// The full path, as the request has it.
     path: String,
     history: History<'a>,
     state: State,
@@ -61,7 +61,8 @@ let word = quoted(&self.path);
 }
 
 impl<'a> Undo<'a> {
-    /// The caller must be allowed to read `path`.
+    /// Finds the object at `path` and its history, in the trash if it was deleted. This checks no rights: the
+    /// caller must be allowed to read `path`.
     fn subject(&self, ctx: &Context<'_>, path: &str) -> Result<Subject<'a>, Error> {
         let realm = self.realm;
         let canonical = self.canonical(ctx, path);
@@ -77,6 +78,7 @@ impl<'a> Undo<'a> {
                  sys/policies/acl/NAME"
             )));
         }
+
         let found = match History::of_object(ctx, realm, &canonical)?.home {
             Some(home) => realm.read_one(ctx, &home, &canonical)?,
             None => realm.find(ctx, &canonical)?,
@@ -109,14 +111,15 @@ impl<'a> Undo<'a> {
         self.subject(ctx, path)
     }
 
-    /// One version with its fields in `data`, for a request to the object's own path, which policies have allowed.
+    /// Returns one version with its fields in `data`. This serves a request to the object's own path, which
+    /// policies have allowed already.
     pub fn read_version(&self, ctx: &Context<'_>, path: &str, number: u64) -> Result<Value, Error> {
         let subject = self.subject(ctx, path)?;
         let version = subject.live().ok().and(subject.history.find(number)).ok_or(Error::NotFound)?;
         Ok(with_data(ctx, &subject, version)?.to_json())
     }
 
-    /// All versions, or the one that the request names.
+    /// Lists all versions of an object, or returns the one that the request names.
     pub fn versions(
         &self,
         ctx: &Context<'_>,
@@ -127,6 +130,7 @@ impl<'a> Undo<'a> {
         if let Some(number) = HistoryRequest::parse(request)?.version {
             return Ok(Reply::of(&with_data(ctx, &subject, subject.version(number)?)?));
         }
+
         let (current, deleted) = match &subject.state {
             State::Live(_) => (Some(subject.history.newest_number()), None),
             State::Trashed(entry) => (None, Some(describe_authorship(&entry.value.deletion))),
@@ -143,6 +147,7 @@ impl<'a> Undo<'a> {
     pub fn diff(&self, ctx: &Context<'_>, path: &str, request: &Map<String, Value>) -> Result<Reply, Error> {
         let subject = self.readable(ctx, path)?;
         let request = HistoryDiffRequest::parse(request)?;
+
         let history = &subject.history;
         let to = subject.version(request.to.unwrap_or(history.newest_number()))?;
         let from = match request.from {
@@ -154,6 +159,7 @@ impl<'a> Undo<'a> {
                 ))
             })?,
         };
+
         Ok(Reply::of(&HistoryDiff {
             path: subject.path.clone(),
             from: from.number,
@@ -162,8 +168,8 @@ impl<'a> Undo<'a> {
         }))
     }
 
-    /// Writes an earlier version again, as the newest.
-    /// A dry run has its transaction too, for the gate. The caller drops it.
+    /// Writes an earlier version again, as the newest. A dry run also returns the transaction, because the
+    /// gate needs it. The caller must then drop it.
     pub fn rollback(
         &self,
         ctx: &mut Context<'_>,
@@ -175,6 +181,7 @@ impl<'a> Undo<'a> {
         let request = HistoryRollbackRequest::parse(request)?;
         let wanted = request.version.ok_or_else(|| Error::invalid("version must be supplied"))?;
         let found = subject.live()?;
+
         let current = subject.history.newest_number();
         match request.cas {
             Some(cas) if cas != current => {
@@ -187,6 +194,7 @@ impl<'a> Undo<'a> {
             }
             _ => {}
         }
+
         let candidate = Candidate {
             path: &found.object.path,
             named: &self.canonical(ctx, path),
@@ -197,6 +205,7 @@ impl<'a> Undo<'a> {
         };
         let mut batch = Batch::default();
         let mut step = self.put_back(ctx, &batch, &candidate)?;
+
         let is_change = !step.changes.is_empty();
         let reply = Reply::of(&HistoryRollback {
             path: subject.path.clone(),
@@ -211,11 +220,12 @@ impl<'a> Undo<'a> {
         Ok(Plan { txn, reply: Reply { warnings: batch.warnings, ..reply } })
     }
 
-    /// Deletes all versions but the present one, as after a secret was pasted into a setting.
+    /// Deletes all versions but the present one, for example after a secret was pasted into a setting.
     pub fn purge_versions(&self, ctx: &mut Context<'_>, path: &str) -> Result<Plan, Error> {
         self.require(ctx, Operation::Delete, path)?;
         let mut subject = self.subject(ctx, path)?;
         self.realm.check_deletable(subject.live()?)?;
+
         let (home, expires_at_ms) = subject.live().map(|found| (found.home.clone(), found.expires_at_ms))?;
         let newest = subject.history.versions.pop().ok_or_else(stored::unknown)?;
         let purged = std::mem::replace(&mut subject.history.versions, vec![newest]).len();
@@ -224,6 +234,7 @@ impl<'a> Undo<'a> {
             txn.require(MountTable::record_key(ctx.barrier), self.realm.table.revision());
             subject.history.save(ctx, &mut txn, &home, expires_at_ms)?;
         }
+
         let reply = Reply::of(&HistoryPurge { path: subject.path, purged: purged as u64 });
         Ok(Plan { txn, reply: Reply { warnings: Vec::from_iter(kept_state_warning(ctx)?), ..reply } })
     }
