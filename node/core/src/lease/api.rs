@@ -34,9 +34,9 @@ pub enum LeaseRequest {
     RevokePrefix,
     RevokeForce,
     Count,
-    /// Those that cannot be revoked.
+    /// Lists the leases that cannot be revoked.
     Irrevocable,
-    /// Those, and rotations that keep failing.
+    /// Lists the revocations, rotations and passwords that keep failing.
     Failing,
     Tidy,
 }
@@ -122,7 +122,8 @@ pub fn handle(
             let waits = waits(body)?;
             revoke_prefix(ctx, captured, waits, false)
         }
-        // As in Vault, its leases end within the request. `sync` only decides whether the node then waits for their secrets.
+        // As in Vault, a forced revocation ends the leases within the request. `sync` only decides whether
+        // the node then waits for their secrets.
         R::RevokeForce => revoke_prefix(ctx, captured, true, true),
         R::Count => count(ctx, table, query),
         R::Irrevocable => irrevocable(ctx, table, query),
@@ -140,7 +141,8 @@ pub fn waits(body: &Map<String, Value>) -> Result<bool, Error> {
     Ok(LeaseRevokeRequest::parse(body)?.sync)
 }
 
-/// Makes the lease of a secret last longer: for `increment`, or as long as at first, and never beyond its limit.
+/// Renews the lease of a secret for `increment_s`, or else for its original TTL, but never beyond its maximum
+/// TTL.
 fn renew(
     ctx: &mut Context<'_>,
     engines: Engines,
@@ -157,6 +159,7 @@ fn renew(
     if !lease.renewable {
         return Err(Error::invalid("lease is not renewable"));
     }
+
     // The other cluster may have granted more time since the backup, which this renewal would take away in the database.
     // After an import or a promotion, though, clients move here before the hold ends.
     if Hold::load(ctx.view, ctx.barrier)?.is_some_and(|hold| hold.is_copy() && hold.keeps(&found)) {
@@ -165,6 +168,7 @@ fn renew(
              ask for a new secret, or run 'conclave operator activate' if the other cluster is gone",
         ));
     }
+
     let max_ttl_s = lease.max_ttl_s.min(mount.effective_max_lease_s());
     let mut latest_ms = lease.issued_ms.saturating_add(max_ttl_s * MS_PER_S);
     if lease.is_imported {
@@ -178,6 +182,9 @@ fn renew(
     if expires_ms <= ctx.now_ms {
         return Err(Error::invalid("past the max TTL, cannot renew"));
     }
+
+    // If the other system must learn the new expiry, that happens first. This function then runs again with
+    // the result in `changed`.
     if changed.is_none()
         && let Some(engine) = engines.leases_of(&lease.engine)
         && let Some(change) = engine.renewal(ctx, lease, expires_ms)?
@@ -187,6 +194,7 @@ fn renew(
     if let Some(ChangeResult { result: Err(message), .. }) = changed {
         return Err(Error::Upstream(format!("failed to renew the secret: {message}")));
     }
+
     let mut txn = mount.guarded_txn(ctx);
     expiry::prolong(ctx, &mut txn, &mut found, expires_ms)?;
     let mut reply = Reply { lease: found.terms(ctx.now_ms), ..Reply::empty(200) };
@@ -218,6 +226,7 @@ fn revoke_secret(
         secret::end(ctx, &mut txn, found)?;
         return Ok(Plan { txn, reply: Reply::empty(202) }.into());
     }
+
     let result = match changed {
         Some(changed) => changed.result.clone(),
         None if found.lease.is_creation_pending() => {
@@ -233,6 +242,7 @@ fn revoke_secret(
             Err(error) => Err(error.to_string()),
         },
     };
+
     secret::finish_ending(ctx, &mut txn, found, &result)?;
     Ok(match result {
         Ok(()) => Plan { txn, reply: Reply::no_content() }.into(),
@@ -293,7 +303,8 @@ fn list(ctx: &Context<'_>, prefix: &str, query: &Query) -> Result<Plan, Error> {
     Ok(Reply { warnings, ..keys_reply(&names) }.into())
 }
 
-/// Why this lease cannot be renewed here: tokens are renewed through `auth/token/renew`.
+/// Returns the error for an attempt to renew a lease that is not a secret's. Tokens are renewed through
+/// `auth/token/renew`.
 fn renewal_refusal(ctx: &Context<'_>, id: &str) -> Result<Error, Error> {
     Ok(Error::invalid(match find(ctx, id)? {
         None => "lease not found",
@@ -332,7 +343,8 @@ fn revoke_prefix(ctx: &mut Context<'_>, prefix: &str, waits: bool, force: bool) 
     }
 }
 
-/// `type=irrevocable` as OpenBao has it; `type=all` counts all, by the accessors of their mounts.
+/// Counts leases by the accessors of their mounts: the irrevocable ones for `type=irrevocable`, as in
+/// OpenBao, and all for `type=all`.
 fn count(ctx: &Context<'_>, table: &MountTable, query: &Query) -> Result<Plan, Error> {
     let query = CountQuery::parse(&query.first_fields())?;
     let (counts, lease_count) = match query.r#type.to_ascii_lowercase().as_str() {
@@ -374,6 +386,7 @@ fn irrevocable(ctx: &Context<'_>, table: &MountTable, query: &Query) -> Result<P
     let limit = query.limit.filter(|limit| !limit.is_empty() && !limit.eq_ignore_ascii_case("none"));
     let limit = limit.map_or(Some(usize::MAX), |limit| limit.parse().ok().filter(|limit| *limit > 0));
     let limit = limit.ok_or_else(|| Error::invalid("limit must be 'none' or a positive integer"))?;
+
     let leases = revoke::irrevocable(ctx.view, ctx.barrier)?;
     let lease_count = leases.len();
     let describe = |revoke::Irrevocable { id, error }| IrrevocableLease {
@@ -385,12 +398,13 @@ fn irrevocable(ctx: &Context<'_>, table: &MountTable, query: &Query) -> Result<P
     Ok(Reply::of(&IrrevocableLeases { lease_count, leases }).into())
 }
 
-/// The id in the body or in the path.
+/// Returns the lease ID from the path or the body. If both have one, they must agree.
 fn named(captured: &str, body: &Map<String, Value>) -> Result<String, Error> {
     if captured.is_empty() {
         let id = LeaseIdRequest::parse(body)?.lease_id;
         return if id.is_empty() { Err(Error::invalid("lease_id must be specified")) } else { Ok(id) };
     }
+
     let id = LeaseInPathRequest::parse(body)?.lease_id;
     if !id.is_empty() && id != captured {
         return Err(Error::invalid(
@@ -400,7 +414,7 @@ fn named(captured: &str, body: &Map<String, Value>) -> Result<String, Error> {
     Ok(captured.to_owned())
 }
 
-/// The token of the lease with this ID, if both are valid.
+/// Finds the token of the lease with this ID, if both are valid.
 fn find(ctx: &Context<'_>, id: &str) -> Result<Option<StoredToken>, Error> {
     let Some(hash) = &token::lease::hash_of(ctx.view, ctx.barrier, id)? else { return Ok(None) };
     let found = token::find(ctx.view, ctx.barrier, hash, ctx.now_ms)?;

@@ -13,13 +13,14 @@ use super::expiry;
 
 /// Revocations that can share transactions.
 pub struct Page {
-    /// Each with the id of its lease.
+    /// Each revocation with the id of its lease.
     pub revocations: Vec<(String, ExternalChange)>,
-    /// Where the next page begins; `None`: this is the last.
+    /// Where the next page begins, or `None` if this is the last.
     pub next: Option<Vec<u8>>,
 }
 
-/// A page of the leases of the owner that `entry` names, or else of those that are due behind `entry`.
+/// Returns the revocations for one page of leases: those of the owner that `entry` names, or else those that
+/// are due after `entry`.
 pub fn page(
     ctx: &mut Context<'_>,
     engines: Engines,
@@ -27,9 +28,10 @@ pub fn page(
     from: Option<&[u8]>,
 ) -> Result<Page, Error> {
     if hold::is_cluster_held(ctx.view, ctx.barrier)? {
-        // Each lease is judged when it has its turn.
+        // In a held cluster, each lease is judged on its own when its turn comes.
         return Ok(Page { revocations: Vec::new(), next: None });
     }
+
     let (ids, next) = match &entry.item {
         Item::Owner(owner) => secret::some_of(ctx, owner, from)?,
         _ => {
@@ -39,11 +41,13 @@ pub fn page(
             (entries.into_iter().filter_map(id).collect(), next)
         }
     };
+
     let mut revocations = Vec::new();
-    // So few are gone in a moment anyway.
+    // Leases that fit on one page are gone in a moment anyway.
     if from.is_none() && next.is_none() {
         return Ok(Page { revocations, next });
     }
+
     let hold = hold::Hold::load(ctx.view, ctx.barrier)?;
     for id in ids {
         if let Some(found) = secret::find(ctx.view, ctx.barrier, &id)?
@@ -59,7 +63,8 @@ pub fn page(
     Ok(Page { revocations, next })
 }
 
-/// Until a lease is due that is not active, its secret may still be in the making.
+/// Whether a lease's secret may be revoked now. A lease that is not active must be due first, because its
+/// secret may still be in the making.
 fn has_ended(ctx: &Context<'_>, lease: &SecretLease) -> Result<bool, Error> {
     match lease.state {
         State::Active => Ok(expiry::remains_valid_until(ctx, lease)?.is_none()),

@@ -1,4 +1,5 @@
-//! The leases of secrets as credentials: this one type stands for all that engines declare as leased.
+//! The leases of secrets as credentials. This one type stands for all credential types that engines declare
+//! as leased.
 
 use conclave_kernel::credential::{Credential, CredentialType, Tracking, Visit};
 use conclave_kernel::lease::secret::{self, State, StoredLease};
@@ -20,7 +21,8 @@ pub const LEASE: CredentialType = CredentialType {
     },
 };
 
-/// Those of a mount in the trash have ended.
+/// Visits the leases that have not ended and that `is_meant` accepts. Mounts in the trash are skipped,
+/// because their leases have ended.
 fn each(ctx: &Context<'_>, is_meant: &dyn Fn(&StoredLease) -> bool, visit: Visit<'_>) -> Result<(), Error> {
     for mount in MountTable::load(ctx.view, ctx.barrier)?.iter() {
         secret::each_of(ctx.view, ctx.barrier, mount.uuid(), |found| {
@@ -50,7 +52,7 @@ fn each(ctx: &Context<'_>, is_meant: &dyn Fn(&StoredLease) -> bool, visit: Visit
     Ok(())
 }
 
-/// By its ID, or by the name or the password of its user.
+/// Finds a lease by its ID, or by the name or the password of its user.
 fn find(ctx: &Context<'_>, _: &Mount, text: &str, visit: Visit<'_>) -> Result<(), Error> {
     let mac = ctx.barrier.token_hash(text.trim().as_bytes());
     let is_meant = |StoredLease { id, lease, .. }: &StoredLease| {

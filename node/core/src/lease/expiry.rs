@@ -8,7 +8,8 @@ use conclave_kernel::lease::secret::{SecretLease, State, StoredLease, change_due
 use conclave_kernel::{Context, Error, stored};
 use conclave_proto::log::Txn;
 
-/// The time until which a due lease stays valid, since its token may have been renewed. `None`: it ends now.
+/// Returns the time until which a lease stays valid, or `None` if it ends now. Even a due lease may stay
+/// valid, because its token may have been renewed.
 pub fn remains_valid_until(ctx: &Context<'_>, lease: &SecretLease) -> Result<Option<u64>, Error> {
     if lease.state != State::Active || lease.expires_ms <= ctx.now_ms {
         return Ok(None);
@@ -16,7 +17,10 @@ pub fn remains_valid_until(ctx: &Context<'_>, lease: &SecretLease) -> Result<Opt
     if lease.owner.is_empty() {
         return Ok(Some(lease.expires_ms));
     }
+
     let owner = token::find(ctx.view, ctx.barrier, &lease.owner, ctx.now_ms)?;
+    // An imported lease lives as long as its token does on the other server, unless that token was revoked
+    // here.
     if owner.is_none()
         && lease.absent_owner_ends_ms > ctx.now_ms
         && !token::imported::is_revoked(ctx.view, ctx.barrier, &lease.owner)?
@@ -43,6 +47,7 @@ pub fn fall_due(
         txn.delete(entry.key.clone());
         return Ok(Step::Commit(txn));
     };
+
     let result = match result {
         Some(result) => result,
         None => {
@@ -62,7 +67,7 @@ pub fn fall_due(
     Ok(Step::Commit(txn))
 }
 
-/// What must be done elsewhere to revoke the secret; `None`: nothing.
+/// Returns the change in another system that revokes the secret, or `None` if none is needed.
 pub fn revocation(
     ctx: &mut Context<'_>,
     engines: Engines,
@@ -72,7 +77,7 @@ pub fn revocation(
     engine.revocation(ctx, lease)
 }
 
-/// Adds to `txn` what revokes a secret that no other system has.
+/// Adds to `txn` the writes that revoke a secret which no other system has.
 pub fn revoke_within(
     ctx: &mut Context<'_>,
     engines: Engines,

@@ -9,7 +9,7 @@ use conclave_schema::Request;
 
 use crate::lease::revoke;
 
-/// Names of each kind, unless the request limits them.
+/// Maximum number of names of each kind, and the default if the request sets no limit.
 const SHOWN_MAX: usize = 1_000;
 
 #[derive(Request)]
@@ -19,7 +19,7 @@ pub struct FailingQuery {
     limit: Option<i64>,
 }
 
-/// The oldest of each kind, and how many there are. It opens only the records that it names.
+/// Lists the oldest failures of each kind, and counts all. Only the records that are listed are opened.
 ///
 /// # Errors
 /// [`Error::Invalid`]: the limit is invalid. [`Error::Corrupt`], [`Error::View`].
@@ -29,6 +29,7 @@ pub fn read(ctx: &Context<'_>, engines: Engines, table: &MountTable, query: &Que
         return Err(Error::invalid("limit must be a positive integer"));
     }
     let limit = limit.unwrap_or(SHOWN_MAX).min(SHOWN_MAX);
+
     let mut failing = Vec::new();
     let mut tell = |work: Work, path: String, since_ms: Option<u64>| {
         failing.push(FailingWork { work: work.name().to_owned(), path, since: since_ms.map(time_text) });
@@ -40,16 +41,18 @@ pub fn read(ctx: &Context<'_>, engines: Engines, table: &MountTable, query: &Que
     let revocations =
         overview(ctx.view, ctx.barrier, Work::Revocation, ctx.now_ms)?.count + unreadable.len() as u64;
     unreadable.into_iter().take(limit).for_each(|id| tell(Work::Revocation, id, None));
+
     for (work, path, since_ms) in rotations(ctx, engines, table, limit)? {
         tell(work, path, Some(since_ms));
     }
+
     let count = |work| overview(ctx.view, ctx.barrier, work, ctx.now_ms).map(|seen| seen.count);
     let rotations = count(Work::Rotation)?;
     let passwords = count(Work::Password)?;
     Ok(Reply::of(&FailingResponse { failing, revocations, rotations, passwords }).into())
 }
 
-/// The paths of the oldest rotations and passwords, and since when they fail.
+/// Returns the oldest failing rotations and passwords, each with its path and the time since which it fails.
 pub fn rotations(
     ctx: &Context<'_>,
     engines: Engines,

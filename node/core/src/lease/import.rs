@@ -18,14 +18,14 @@ use super::expiry;
 
 const MS_PER_S: u64 = 1_000;
 
-/// An item's fields.
+/// The fields of an imported item: a lease as the other server has it.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Foreign {
     lease_id: String,
-    /// The token that ends it; empty: none does.
+    /// The token whose end also ends the lease. Empty if there is none.
     token: Zeroizing<String>,
-    /// When that expires there. It counts if the token is not here.
+    /// When that token expires on the other server. This counts only if the token is not here.
     token_expires_ms: u64,
     issued_ms: u64,
     renewed_ms: u64,
@@ -46,10 +46,12 @@ pub struct LeaseImport<'a> {
 }
 
 impl LeaseImport<'_> {
-    /// A lease that has expired is taken too, since its secret must still be revoked.
+    /// Plans the import of one lease. A lease that has expired is imported too, since its secret must still
+    /// be revoked.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: the lease stays out. [`Error::Refused`]: the caller may not manage the mount's secrets.
+    /// [`Error::Invalid`]: the lease cannot be imported. [`Error::Refused`]: the caller may not manage the
+    /// mount's secrets.
     pub fn plan(self, ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result<Outcome, Error> {
         let mut given = Foreign::deserialize(item.fields).map_err(|_| foreign::malformed())?;
         let Foreign { issued_ms, renewed_ms, expires_ms, token_expires_ms, .. } = &mut given;
@@ -57,6 +59,9 @@ impl LeaseImport<'_> {
         foreign::check_times(&[given.expires_ms, given.ttl_ms, given.max_ttl_ms])?;
         let (path, _) = foreign::split_id(&given.lease_id)?;
         self.check_rights(path)?;
+
+        // An active lease from an earlier import is updated, but a lease that has ended here never comes
+        // back.
         let here = secret::find(ctx.view, ctx.barrier, &given.lease_id)?;
         let is_new = here.is_none();
         let mut found = match here {
@@ -73,10 +78,13 @@ impl LeaseImport<'_> {
                 lease: self.adopt(ctx, txn, &given, path)?,
             },
         };
+
+        // The more recent renewal wins, whichever server made it.
         let lease = &mut found.lease;
         if given.renewed_ms >= lease.renewed_ms {
             (lease.renewed_ms, lease.expires_ms) = (given.renewed_ms.min(ctx.now_ms), given.expires_ms);
         }
+
         lease.absent_owner_ends_ms = given.token_expires_ms;
         if let Some(owner) = token::find(ctx.view, ctx.barrier, &lease.owner, ctx.now_ms)? {
             lease.absent_owner_ends_ms = 0;
@@ -84,6 +92,7 @@ impl LeaseImport<'_> {
             lease.maker = owner.entry.requester(&owner.hash, 0).maker();
             txn.preconditions.extend(owner.preconditions);
         }
+
         let due_ms = expiry::remains_valid_until(ctx, lease)?.unwrap_or(ctx.now_ms);
         if is_new {
             lease.due_ms = due_ms;
@@ -108,7 +117,9 @@ impl LeaseImport<'_> {
         Ok(Plan { txn, reply: Reply::no_content() })
     }
 
-    /// A lease can name any user of the other system, and its end drops that user. So can the statements of a role.
+    /// Checks that the caller may request the secret and write its role. A lease can name any user of the
+    /// other system, and its end drops that user. A caller who may write the role's statements can do that
+    /// anyway.
     fn check_rights(self, path: &str) -> Result<(), Error> {
         let acl = self.caller.identity.acl();
         if !acl.holds(&Right::new(Write, path)) {
@@ -119,7 +130,7 @@ impl LeaseImport<'_> {
         acl.require(&Right::new(Write, format!("{}roles/{role}", mount.path())))
     }
 
-    /// The lease without its times of renewal and expiry.
+    /// Builds the lease of this cluster for a foreign one, still without its times of renewal and expiry.
     fn adopt(
         self,
         ctx: &mut Context<'_>,
@@ -135,6 +146,7 @@ impl LeaseImport<'_> {
         let foreign = ForeignLease { path, internal: &given.internal_data, data: &given.data };
         let adopted = engine.leases().ok_or_else(missing)?.adopt(ctx, txn, mount, &foreign)?;
         txn.append(mount.guarded_txn(ctx));
+
         let first = |choices: [u64; 3]| choices.into_iter().find(|seconds| *seconds > 0).unwrap_or_default();
         let mut lease = SecretLease {
             engine: engine.name().to_owned(),
@@ -147,7 +159,7 @@ impl LeaseImport<'_> {
             },
             holder: String::new(),
             maker: self.caller.maker(),
-            // Revocations spare what is dated after them.
+            // The time must not be in the future, because revocations spare what is dated after them.
             issued_ms: given.issued_ms.min(ctx.now_ms),
             renewed_ms: 0,
             expires_ms: 0,

@@ -1,8 +1,8 @@
 //! Revokes leases by prefix, in batches, since there may be a million.
 //!
-//! The request revokes the first batch in the same transaction that writes a job for the rest; from then on
-//! it is certain that all will go, even if nodes fail. The leader processes the jobs. A request that is to
-//! wait goes on itself until none is left, or its time is up.
+//! The request revokes the first batch in the same transaction that writes a job for the rest. From then on
+//! it is certain that all leases will be revoked, even if nodes fail. The leader processes the jobs. A
+//! request whose client waits continues the work itself, until no lease is left or its time is up.
 //!
 //! A lease can fail to be revoked only if its record or that of its token cannot be read here, as
 //! after a return to an earlier program. It does not block the others, is listed by
@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 
 /// The most leases that one batch scans.
 const BATCH: usize = 256;
-/// Leases that a client's wait looks at, each time.
+/// Maximum number of leases that one check of the progress looks at while a client waits.
 const LOOKS_MAX: usize = 4_096;
 /// How far another node's clock may be ahead when it stamps a login, in milliseconds.
 const CLOCKS_APART_MS: u64 = 2_000;
@@ -38,11 +38,11 @@ const NAMED_MAX: usize = 256;
 #[derive(Serialize, Deserialize)]
 struct Job {
     prefix: String,
-    /// Leases of tokens that were created later stay, in Unix milliseconds of the cluster's time.
+    /// Leases of tokens that were created after this time stay. In Unix milliseconds of the cluster's time.
     until_ms: u64,
     /// The key to continue from, in hex.
     from: String,
-    /// Records that cannot be read are deleted.
+    /// Whether records that cannot be read are deleted.
     #[serde(default)]
     force: bool,
     /// Leases that could not be revoked in the current round.
@@ -51,7 +51,7 @@ struct Job {
     /// Leases that could not be revoked in the previous round.
     #[serde(default)]
     irrevocable: Vec<String>,
-    /// Rounds that left some leases.
+    /// The number of finished rounds that left some leases.
     #[serde(default)]
     rounds: u32,
     /// The next attempt is not made before this time, in Unix milliseconds of the cluster's time.
@@ -60,8 +60,8 @@ struct Job {
 }
 
 impl Job {
-    /// Records the leases that a batch has left, and where to continue: after the last batch from the
-    /// beginning, after a pause. Returns whether there is more to do.
+    /// Records the leases that a batch has left, and where to continue. After the last batch, the job starts
+    /// from the beginning again, after a pause. Returns whether there is more to do.
     fn has_more_steps(&mut self, barrier: &Barrier, now_ms: u64, swept: Swept) -> bool {
         self.left.extend(swept.left);
         self.left.truncate(NAMED_MAX);
@@ -69,6 +69,7 @@ impl Job {
             self.from = hex::encode(next);
             return true;
         }
+
         self.from = hex::encode(record::key(barrier, &self.prefix));
         self.irrevocable = std::mem::take(&mut self.left);
         let pause_ms = PAUSE_MS.saturating_mul(1 << self.rounds.min(20)).min(PAUSE_MS_MAX);
@@ -78,9 +79,10 @@ impl Job {
     }
 }
 
-/// Revokes all current leases below a path. `waits`: the answer is sent after they are revoked. A
-/// transaction cannot prove that none is left, so the view must be linearizable. `force`:
-/// unreadable records are deleted, and a secret's revocation is not retried.
+/// Revokes all current leases below a path. With `waits`, the response is sent after they are revoked. With
+/// `force`, unreadable records are deleted, and a secret's revocation is not retried.
+///
+/// A transaction cannot prove that no lease is left, so the view must be linearizable.
 ///
 /// # Errors
 /// [`Error::View`]. [`Error::Invalid`]: the keyring must be rotated first.
@@ -88,9 +90,11 @@ pub fn plan_below(ctx: &mut Context<'_>, prefix: &str, waits: bool, force: bool)
     let path: Vec<&str> = record::segments(prefix).collect();
     let path = path.join("/");
     let from = record::key(ctx.barrier, &path);
+
     let mut txn = Txn::default();
     // Includes leases that a node with a clock ahead of this one has stamped.
     let swept = sweep(ctx, &mut txn, &path, from, u64::MAX, force)?;
+
     let job_key = ctx.barrier.key(Kind::LeaseRevoking, [path.as_str()]);
     let earlier = stored::load::<Job>(ctx.view, ctx.barrier, &job_key, 0)?;
     let is_last = swept.next.is_none();
@@ -107,6 +111,7 @@ pub fn plan_below(ctx: &mut Context<'_>, prefix: &str, waits: bool, force: bool)
         rounds: 0,
         again_ms: 0,
     };
+
     if !job.has_more_steps(ctx.barrier, ctx.now_ms, swept) {
         if let Some(earlier) = earlier {
             txn.require(job_key.clone(), earlier.revision);
@@ -118,9 +123,10 @@ pub fn plan_below(ctx: &mut Context<'_>, prefix: &str, waits: bool, force: bool)
         }
         return Ok(Plan { txn, reply });
     }
+
     txn.require(job_key.clone(), earlier.map_or(0, |earlier| earlier.revision));
     stored::put(ctx, &mut txn, &job_key, &job.prefix, &job, 0)?;
-    // Secrets are left to the leader, with all that comes behind them.
+    // Once secrets must be revoked, the rest is left to the leader, with all leases that follow them.
     let mut reply = Reply { has_more_steps: waits && !is_last && !are_ending, ..Reply::empty(202) };
     if is_last {
         reply.warnings.push(LEFT.to_owned());
@@ -141,7 +147,7 @@ pub fn is_progress_warning(warning: &str) -> bool {
     [MORE, ENDING, LEFT].contains(&warning)
 }
 
-/// The next batch of work, if there is any.
+/// Plans the next batch of a revocation by prefix, if there is one to do.
 pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
     job_queue::next_batch(ctx, Kind::LeaseRevoking, |ctx, txn, job_key, mut job: Job| {
         if job.again_ms > ctx.now_ms {
@@ -160,7 +166,7 @@ pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
 
 /// A lease whose last revocation attempt failed.
 pub struct Irrevocable {
-    /// If even the ID cannot be read, it is the path above it, with a slash.
+    /// The lease's ID. If even that cannot be read, the revoked path with a final slash.
     pub id: String,
     pub error: String,
 }
@@ -178,7 +184,8 @@ pub fn irrevocable(view: &dyn View, barrier: &Barrier) -> Result<Vec<Irrevocable
     Ok(leases)
 }
 
-/// Leases that a revocation by prefix could not read. Others that cannot be revoked are listed as failing.
+/// Returns the leases that a revocation by prefix could not read. Other leases that cannot be revoked are
+/// listed as failing.
 pub fn unreadable(view: &dyn View, barrier: &Barrier) -> Result<Vec<String>, Error> {
     let mut ids = Vec::new();
     stored::each::<Job>(view, barrier, Kind::LeaseRevoking, 0, |job| {
@@ -198,7 +205,7 @@ pub enum Progress {
     Unreadable,
 }
 
-/// Looks at a revocation that was begun with [`plan_below`].
+/// Returns the progress of a revocation that was begun with [`plan_below`].
 pub fn progress(view: &dyn View, barrier: &Barrier, now_ms: u64, prefix: &str) -> Result<Progress, Error> {
     let path: Vec<&str> = record::segments(prefix).collect();
     let path = path.join("/");
@@ -209,13 +216,16 @@ pub fn progress(view: &dyn View, barrier: &Barrier, now_ms: u64, prefix: &str) -
         Some(job) if job.rounds == 0 => Progress::GoingOn,
         Some(_) => Progress::Unreadable,
     };
-    // While a job ends them, all that are there may be of tokens.
+
+    // Look for secrets that are still being revoked. While a job runs, all leases that are left may belong to
+    // tokens, so fewer are looked at.
     let mut looks_left = if matches!(seen, Progress::GoingOn) { BATCH } else { LOOKS_MAX };
     let stopped = scan(view, &record::key(barrier, &path), None, |key, record| {
         if looks_left == 0 {
             return Ok(ControlFlow::Break(()));
         }
         looks_left -= 1;
+
         let id = barrier.open(key, &record.sealed).map(|opened| opened.path);
         let found = id.and_then(|id| secret::find(view, barrier, &id)).ok().flatten();
         if let Some(found) = found.filter(|found| found.lease.state == secret::State::Ending) {
@@ -228,7 +238,8 @@ pub fn progress(view: &dyn View, barrier: &Barrier, now_ms: u64, prefix: &str) -
         }
         Ok(ControlFlow::Continue(()))
     })?;
-    // Others may be ending behind those that were looked at.
+
+    // If the scan stopped early, leases after those that were looked at may still be ending.
     Ok(if stopped.is_some() && matches!(seen, Progress::Done) { Progress::GoingOn } else { seen })
 }
 
@@ -238,11 +249,12 @@ struct Swept {
     next: Option<Vec<u8>>,
     /// Leases that could not be revoked.
     left: Vec<String>,
-    /// Some are of secrets that are being revoked elsewhere.
+    /// Whether some leases belong to secrets that must still be revoked in other systems.
     are_ending: bool,
 }
 
-/// Revokes some leases below `path`, from the key `from` on, of tokens that were created until `until_ms`.
+/// Revokes one batch of the leases below `path`, starting at the key `from`. Leases that were issued after
+/// `until_ms` stay.
 fn sweep(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -255,6 +267,8 @@ fn sweep(
     let prefix = record::key(barrier, path);
     let mut cursor = view.cursor_below(&prefix);
     let mut found = cursor.seek(&from)?;
+
+    // Sort the leases into those of tokens, those of secrets, and the unreadable ones.
     let mut tokens: Vec<(String, TokenEntry)> = Vec::new();
     let mut left = Vec::new();
     let mut secrets = Vec::new();
@@ -270,6 +284,7 @@ fn sweep(
                 found = cursor.seek(&next)?;
                 continue;
             }
+
             let hash = match id.as_deref().map(|id| token::lease::hash_of(view, barrier, id)) {
                 Ok(Err(Error::Corrupt(_))) | Err(_) => None,
                 Ok(hash) => hash?,
@@ -295,11 +310,13 @@ fn sweep(
         }
         found = cursor.seek(&next)?;
     }
+
     if planted::is(Bug::TokensLeftBehind) {
         tokens.iter().for_each(|(hash, entry)| token::lease::delete(barrier, txn, hash, entry));
     } else if !tokens.is_empty() {
         end_all(ctx, txn, tokens.iter().map(|(hash, entry)| (hash.as_str(), entry)))?;
     }
+
     // A held copy must not reach the users of the cluster that it was copied from.
     let hold = if force { Hold::load(view, barrier)? } else { None };
     let mut are_ending = false;
@@ -315,11 +332,13 @@ fn sweep(
                 secret.lease.is_forced = true;
                 secret::end(ctx, txn, secret)?;
             }
-            // One that has failed is tried again now, and not after a pause.
+            // A revocation that is under way is left alone. One that has failed is tried again now, without
+            // its pause.
             secret::State::Ending if secret.lease.failure.is_none() || secret.lease.due_ms <= now_ms => {}
             _ => secret::end(ctx, txn, secret)?,
         }
     }
+
     let next = found.filter(|(key, _)| key.starts_with(&prefix)).map(|(key, _)| key);
     Ok(Swept { next, left, are_ending })
 }

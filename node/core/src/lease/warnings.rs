@@ -16,7 +16,8 @@ use super::expiry;
 const HELD: &str = "The hold does not stop this revocation: credentials that the original cluster issued are revoked \
     in the real system. If applications still use them, they must get new ones now";
 
-/// For a transaction that revokes leases. `is_forced`: it forgets held leases, and leaves their secrets alone.
+/// Returns the warnings for a transaction that revokes leases. `is_forced` says that the revocation forgets
+/// held leases, and leaves their secrets alone.
 pub fn of_leases(
     ctx: &mut Context<'_>,
     engines: Engines,
@@ -40,7 +41,8 @@ pub fn of_leases(
     Ok(warnings.into_iter().collect())
 }
 
-/// For a transaction that revokes a token. The hold of a whole cluster keeps the token's leases, and that of mounts does not.
+/// Returns the warning for a transaction that revokes a token. The hold of a whole cluster keeps the token's
+/// leases, but the hold of single mounts does not.
 pub fn of_token(ctx: &mut Context<'_>, engines: Engines, txn: &Txn) -> Result<Option<String>, Error> {
     let hold = Hold::load(ctx.view, ctx.barrier)?;
     let Some(hold) = hold.filter(|hold| hold.scope != Scope::Cluster) else { return Ok(None) };
@@ -65,7 +67,8 @@ fn outliving_warning(engines: Engines, lease: &SecretLease) -> Option<String> {
     Some(format!("Only the lease is revoked, not its credential ({advice})"))
 }
 
-/// Unlike [`Hold::keeps`], it is also true of a lease that an earlier step of the request has begun to end.
+/// Whether revoking a lease removes a credential that the original cluster issued. Unlike [`Hold::keeps`],
+/// this is also true of a lease that an earlier step of the request has begun to end.
 fn harms_original(ctx: &mut Context<'_>, engines: Engines, hold: &Hold, lease: &SecretLease) -> bool {
     let is_restored = hold.scope == Scope::Cluster && lease.issued_ms <= hold.since_ms;
     let is_imported = lease.is_imported && hold.covers(&lease.mount_uuid);

@@ -1,5 +1,5 @@
-//! What outlives a purged mount, so that restoring it from a backup revives nothing: its revocations, and for each credential
-//! that was still valid, a hash of the ciphertext. Nothing of it grants access.
+//! Keeps enough of a purged mount that restoring it from a backup revives nothing: its revocations, and a
+//! hash of the ciphertext of each credential that was still valid. None of this grants access.
 //!
 //! ```text
 //! PurgedRecord [uuid]               a random ID of the purge: hashes from an earlier purge of the same mount do not count
@@ -28,9 +28,10 @@ use serde::de::IgnoredAny;
 
 use crate::undo::on_view;
 
-/// After that, no credential of the mount comes back. A revocation is kept until it expires.
+/// How long the hashes are kept. After that, no credential of the mount comes back. A revocation is kept
+/// until it expires.
 const KEPT_MS: u64 = 90 * DAY_MS;
-/// Of one transaction, about.
+/// Approximate limits of one transaction.
 const BATCH_WRITES: usize = 512;
 const BATCH_BYTES: usize = 1024 * 1024;
 
@@ -58,7 +59,8 @@ pub fn ends_with_its_record(row: &RecordType) -> bool {
     )
 }
 
-/// For a mount that is disabled or purged. It may have been purged and restored before.
+/// Forgets the ID of an earlier purge, when a mount is disabled or purged. The mount may have been purged and
+/// restored before.
 pub(super) fn forget(ctx: &Context<'_>, txn: &mut Txn, uuid: &str) -> Result<(), Error> {
     let key = purge_key(ctx, uuid);
     if ctx.view.stamp(&key)?.is_some() {
@@ -67,7 +69,8 @@ pub(super) fn forget(ctx: &Context<'_>, txn: &mut Txn, uuid: &str) -> Result<(),
     Ok(())
 }
 
-/// Replaces some records of a purged mount by what outlives them. It must be done before [`super::housekeeping`] deletes the rest.
+/// Replaces some records of a purged mount by their hashes or revocations. This must be finished before
+/// [`super::housekeeping`] deletes the rest.
 pub fn next_batch(
     ctx: &mut Context<'_>,
     engines: Engines,
@@ -77,7 +80,8 @@ pub fn next_batch(
     if ctx.view.format() < format::HISTORY {
         return Ok(None);
     }
-    // The same mount as that whose records are deleted next.
+
+    // Take the same mount whose records housekeeping deletes next.
     for uuid in &table.dropped {
         if !secret::has_any(ctx.view, ctx.barrier, uuid, None)? {
             let mut txn = batch_for(ctx, engines, methods, uuid)?;
@@ -95,13 +99,16 @@ fn batch_for(
     uuid: &str,
 ) -> Result<Txn, Error> {
     let mut txn = Txn::default();
+    // The first batch only stores the ID of the purge.
     let Some(id) = purge_id(ctx, uuid)? else {
         let (key, id, until_ms) = (purge_key(ctx, uuid), new_uuid(ctx), ctx.now_ms + KEPT_MS);
         txn.require(key.clone(), 0);
         stored::put(ctx, &mut txn, &key, uuid, &id, until_ms)?;
         return Ok(txn);
     };
-    // The mount's type is forgotten by now. Destroyed secrets are meant to come back from a backup.
+
+    // The mount's type is forgotten by now, so the rows of all types are tried. KV is left out, because
+    // destroyed secrets are meant to come back from a backup.
     let engines =
         engines.iter().filter(|engine| !engine.types().iter().any(|name| name.starts_with(KV_TYPE)));
     let of_methods = methods.iter().flat_map(|method| method.record_types());
@@ -145,8 +152,9 @@ pub fn was_valid(ctx: &Context<'_>, mount: &Mount, key: &[u8], record: &Record) 
     Ok(purge_id(ctx, mount.uuid())?.zip(kept).is_some_and(|(id, kept)| kept.value == hash(&id, record)))
 }
 
-/// Merges some restored records of a row by its rule: revocations with those that were kept, and keys with what the cluster knows
-/// of them, such as that an issuer is revoked. Returns the key to go on from.
+/// Merges one batch of a row's restored records by the row's rule. Revocations are merged with those that
+/// were kept, and keys with what the cluster knows of them, such as that an issuer is revoked. Returns the
+/// key to continue from.
 pub fn merge_batch(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -160,6 +168,7 @@ pub fn merge_batch(
         Class::KeyMaterial(..) => (prefix, false),
         _ => return Ok(None),
     };
+
     scan(view, &scanned, from, |found, record| {
         let (key, mut at_purge) = (&found[usize::from(is_kept)..], Txn::default());
         if is_full(txn) {
@@ -167,6 +176,9 @@ pub fn merge_batch(
         } else if stored::has_expired(record.expires_at_ms, ctx.now_ms) {
             return Ok(ControlFlow::Continue(()));
         }
+
+        // Give the rule a present state that has the kept revocation at its original key, or that lacks the
+        // key material.
         if is_kept {
             at_purge.put_until(key.to_vec(), reseal(ctx, found, record, key)?, record.expires_at_ms);
         } else {
@@ -188,6 +200,7 @@ pub fn merge_batch(
             warnings: Vec::new(),
             loosened_secret: None,
         };
+
         match row.merge() {
             Merge::With(rule) => rule(&mut on_view(ctx, &restored_view), &mut merged, &mut difference)?,
             _ => difference.take_present(&mut merged),
@@ -201,7 +214,8 @@ fn is_full(txn: &Txn) -> bool {
     txn.writes.len() >= BATCH_WRITES || txn.size_bytes() >= BATCH_BYTES
 }
 
-/// Ends some restored credentials whose holder or maker was offboarded while the mount was gone. Returns how many.
+/// Ends one batch of restored credentials whose holder or maker was offboarded while the mount was gone.
+/// Returns how many it ends.
 pub fn end_revoked(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -209,6 +223,8 @@ pub fn end_revoked(
     kind: &CredentialType,
 ) -> Result<usize, Error> {
     let Tracking::Stored { each, end, .. } = kind.tracking else { return Ok(0) };
+
+    // Collect the names by which offboarded people logged in at this mount.
     let mut names = BTreeSet::new();
     let prefix = plain_key(Kind::Revocation);
     stored::each_below(ctx.view, ctx.barrier, &prefix, ctx.now_ms, |id, _: IgnoredAny| {
@@ -221,6 +237,7 @@ pub fn end_revoked(
         );
         Ok(())
     })?;
+
     let mut revoked = Vec::new();
     each(ctx, mount, &Selection { everything: true, ..Selection::default() }, &mut |one| {
         // A user is tied to their entity by name alone, and that entity is deleted.
@@ -239,6 +256,7 @@ pub fn end_revoked(
         }
         Ok(())
     })?;
+
     if !revoked.is_empty() {
         end(ctx, txn, mount, &revoked)?;
     }

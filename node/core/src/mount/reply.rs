@@ -39,7 +39,8 @@ pub fn list_engines(table: &MountTable, visible: impl Fn(&Mount) -> bool) -> Mou
         .collect()
 }
 
-/// The auth mounts that the caller may see, by their own paths; also the `auth` part of `sys/internal/ui/mounts`.
+/// Lists the auth mounts that the caller may see, by their paths below `auth/`. This is also the `auth` part
+/// of `sys/internal/ui/mounts`.
 pub fn list_auth(table: &MountTable, visible: impl Fn(&Mount) -> bool) -> Mounts {
     table
         .iter()
@@ -84,15 +85,15 @@ pub fn read_tune(table: &MountTable, path: &str) -> Result<Reply, Error> {
     }))
 }
 
-/// `GET sys/internal/ui/mounts/PATH`, where the path may go on below the mount. `None`: no mount
-/// leads there; the server answers as if the caller were not allowed, so that nothing can be learnt
-/// from it.
+/// `GET sys/internal/ui/mounts/PATH`, where the path may continue below the mount. Returns `None` if no
+/// visible mount serves the path. The server then answers as if the caller were not allowed, so that they
+/// learn nothing.
 pub fn ui_mount(table: &MountTable, path: &str, visible: impl Fn(&Mount) -> bool) -> Option<Reply> {
     let mount = table.resolve_shown(path).filter(|mount| visible(mount))?;
     Some(Reply::of(&ServingMount { mount: describe(mount), path: mount.own_path().to_owned() }))
 }
 
-/// `GET sys/remount/status/ID`: the last moves are remembered.
+/// `GET sys/remount/status/ID`. Only the most recent moves are remembered.
 ///
 /// # Errors
 /// [`Error::NotFound`]: no such move is known.

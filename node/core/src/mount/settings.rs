@@ -18,6 +18,7 @@ pub(super) fn apply_to_new(
     if mount.max_lease_s > 0 && mount.default_lease_s > mount.max_lease_s {
         return Err(Error::invalid("given default lease TTL greater than given max lease TTL"));
     }
+
     let max_s = table.defaults.effective_max_lease_s();
     if mount.max_lease_s == 0 && mount.default_lease_s > max_s {
         return Err(Error::invalid(format!(
@@ -44,6 +45,7 @@ pub(super) fn apply_to_tuned(mount: &mut MountRecord, request: &TuneRequest) -> 
             )));
         }
     }
+
     let is_token = mount.path == TOKEN_PATH;
     if config.token_type.is_some() && !is_below(&mount.path) {
         return Err(Error::invalid("'token_type' can only be modified on auth mounts"));
@@ -53,6 +55,7 @@ pub(super) fn apply_to_tuned(mount: &mut MountRecord, request: &TuneRequest) -> 
             "'token_type' cannot be set for auth/token/: set it when a token or a token role is created",
         ));
     }
+
     if let Some(lockout) = config.user_lockout_config.get()? {
         if !is_below(&mount.path) {
             return Err(Error::invalid("user_lockout_config can only be set on auth mounts"));
@@ -62,13 +65,14 @@ pub(super) fn apply_to_tuned(mount: &mut MountRecord, request: &TuneRequest) -> 
         }
         mount.lockout = Some(auth::lockout(mount.lockout.unwrap_or_default(), &lockout)?);
     }
+
     if let Some(description) = &request.description {
         mount.description.clone_from(description);
     }
     apply_plain(mount, config)
 }
 
-/// The settings that are the same in both.
+/// Applies the settings that enabling and tuning treat alike.
 fn apply_plain(mount: &mut MountRecord, config: &MountConfigRequest) -> Result<(), Error> {
     if let Some(force_no_cache) = config.force_no_cache {
         mount.force_no_cache = force_no_cache;

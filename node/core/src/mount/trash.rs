@@ -18,13 +18,14 @@ use serde_json::{Map, Value};
 
 use super::change::{is_reserved, mount_path, plan_insert};
 
-/// Mounts in the trash at most: they are in the mount table.
+/// Maximum number of mounts in the trash. They are stored in the mount table.
 const TRASHED_MAX: usize = 256;
 const RETENTION_S_MAX: u64 = 366 * 86_400;
-/// How long the records of a mount stay whose restore from a backup was interrupted.
+/// How long a mount's records are kept after its restore from a backup was interrupted.
 const INCOMPLETE_MS: u64 = DAY_MS;
 
-/// Puts a mount that was taken out of the table into the trash, or has its records deleted. Returns what the client should know.
+/// Puts a mount that was taken out of the table into the trash, or has its records deleted. Returns warnings
+/// for the client.
 pub(super) fn dispose(
     ctx: &Context<'_>,
     table: &mut MountTable,
@@ -36,12 +37,14 @@ pub(super) fn dispose(
         return drop_records(table, mount.uuid().to_owned())
             .and_then(|()| Ok(Vec::from_iter(kept_state_warning(ctx)?)));
     };
+
     let mut warnings = vec![undo_hint(mount.path(), purge_ms)];
     if table.trashed.len() >= TRASHED_MAX {
         let oldest = table.trashed.remove(0);
         drop_records(table, oldest.record.uuid)?;
         warnings.push(format!("The trash holds at most {TRASHED_MAX} mounts: the oldest was purged"));
     }
+
     let record = mount.record.clone();
     let deleted_by = deletion.by.clone();
     table.trashed.push(TrashedMount {
@@ -89,7 +92,7 @@ pub fn read_config(table: &MountTable) -> Reply {
     Reply::of(&TrashConfig { retention: table.trash_retention_s })
 }
 
-/// What is in the trash already keeps its time.
+/// Sets the retention of the trash. Entries that are in the trash already keep their purge time.
 pub fn plan_config(
     ctx: &mut Context<'_>,
     table: &MountTable,
@@ -100,6 +103,7 @@ pub fn plan_config(
     let retention_s = retention_s.filter(|seconds| *seconds <= RETENTION_S_MAX);
     let trash_retention_s =
         retention_s.ok_or_else(|| Error::invalid("retention must be a duration from 0 to 366d"))?;
+
     if trash_retention_s == table.trash_retention_s {
         return Ok(Reply::no_content().into());
     }
@@ -109,13 +113,13 @@ pub fn plan_config(
     })
 }
 
-/// As the lists of mounts decide it.
+/// Whether the caller may see a mount, by the same rule as in the lists of mounts.
 pub(super) fn may_see(acl: &Acl, mount: &Mount) -> bool {
     let list = if mount.is_auth() { "sys/auth" } else { "sys/mounts" };
     acl.reaches_below(mount.path()) || acl.holds(&Right::new(Operation::Read, list))
 }
 
-/// Adds the mounts whose paths begin with `prefix`.
+/// Adds to `page` the trashed mounts that the caller may see and whose paths begin with `prefix`.
 pub fn list(acl: &Acl, table: &MountTable, now_ms: u64, prefix: &str, page: &mut SortedPage<TrashEntry>) {
     for trashed in table.trashed.iter().filter(|trashed| trashed.purge_ms > now_ms) {
         let record = &trashed.record;
@@ -134,7 +138,7 @@ pub fn list(acl: &Acl, table: &MountTable, now_ms: u64, prefix: &str, page: &mut
     }
 }
 
-/// The mounts that were at a path, the newest last; or the one with this `id`.
+/// Returns the trashed mounts that were at a path, the newest last. With an `id`, returns only that mount.
 pub fn find<'t>(table: &'t MountTable, now_ms: u64, path: &str, id: Option<&str>) -> Vec<&'t TrashedMount> {
     let path = with_slash(path);
     let is_meant = |trashed: &&TrashedMount| {
@@ -166,7 +170,8 @@ pub fn plan_purge(
     plan_drop(ctx, table, purged)
 }
 
-/// Checks that the caller may bring a mount back at `to`, and that it is free. Returns it with its slash.
+/// Checks that the caller may bring a mount back at `to`, or else at its old path, and that this path is
+/// free. Returns the path with its final slash.
 pub fn check_target(
     acl: &Acl,
     table: &MountTable,
@@ -179,6 +184,7 @@ pub fn check_target(
         // Other policies apply there, as after a move.
         acl.require(&Right::new(Operation::Write, "sys/remount").with_sudo(true))?;
     }
+
     let is_allowed = match is_below(&record.path) {
         true => is_below(&path) && path != AUTH_PREFIX && !path.starts_with(TOKEN_PATH),
         false => !is_reserved(&path),
@@ -205,6 +211,7 @@ pub fn plan_restore(
     if let Some(other) = table.iter().find(|other| other.accessor() == record.accessor) {
         return Err(Error::invalid(format!("{} has the same accessor: disable it first", other.path())));
     }
+
     let mut mount = table.mount_of(MountRecord { path, ..record.clone() });
     let mut txn = Txn::default();
     if mount.is_auth() {
@@ -213,6 +220,7 @@ pub fn plan_restore(
         mount_root::put(ctx, &mut txn, mount.token_root_id())?;
     }
     due::unpark(ctx, &mut txn, mount.uuid())?;
+
     let mut table = table.clone();
     table.trashed.retain(|trashed| trashed.record.uuid != mount.uuid());
     table.mounts.insert(mount.path().to_owned(), mount);
@@ -220,7 +228,8 @@ pub fn plan_restore(
     Ok(txn)
 }
 
-/// Puts a mount of a backup into the trash, while its records are written. If that never ends, they are deleted with it.
+/// Puts a mount of a backup into the trash while its records are written. If the restore never finishes, the
+/// records are purged with the mount.
 pub fn plan_incomplete(
     ctx: &mut Context<'_>,
     table: &MountTable,
@@ -238,7 +247,7 @@ pub fn plan_incomplete(
     table.into_txn(ctx)
 }
 
-/// The record of an empty mount at `path` with the settings of another.
+/// Returns the record of an empty mount at `path` with the settings of another.
 pub fn empty_like(record: &MountRecord, path: String, now_ms: u64) -> MountRecord {
     let (uuid, accessor, protected, approval_folders) = Default::default();
     MountRecord {
