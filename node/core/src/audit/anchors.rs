@@ -8,15 +8,15 @@ use serde::{Deserialize, Serialize};
 
 use super::chain::Head;
 
-/// Heads kept of an audit log since it was last opened. The newest proves all lines before it; the
-/// older ones show since when a log has been replaced.
+/// Maximum number of heads that are kept of an audit log since it was last opened. The newest proves all
+/// lines before it, and the older ones show since when a log has been replaced.
 const HEADS_OPEN_MAX: usize = 16;
-/// Earlier openings of an audit log of which the last head is kept. When a log is reopened, its
-/// chain continues from what its files say, so the lines in between could have been rewritten:
-/// heads noted after that must not push out those noted before.
+/// Maximum number of earlier openings of an audit log whose last head is kept. When a log is reopened, its
+/// chain continues from what its files say, so its lines could have been rewritten while it was closed. Heads
+/// that are noted after that must not push out those noted before.
 const HEADS_CLOSED_MAX: usize = 64;
-/// Heads kept in total, so that the record stays small: those of audit logs that are long gone are
-/// dropped first.
+/// Maximum number of heads in total, so that the record stays small. The oldest are dropped first, such as
+/// those of audit logs that are long gone.
 const HEADS_MAX: usize = 1_024;
 /// The path that the record is sealed with.
 const PATH: &str = "audit-anchors";
@@ -24,7 +24,7 @@ const PATH: &str = "audit-anchors";
 /// The newest line of an audit log.
 pub struct LogHead {
     pub head: Head,
-    /// Drawn anew each time that the audit log is opened.
+    /// Identifies one opening of the audit log. It is drawn anew each time that the log is opened.
     pub opening: u64,
 }
 
@@ -35,12 +35,12 @@ pub struct Anchor {
     pub head: Head,
     /// Unix milliseconds of the cluster's time.
     pub noted_ms: u64,
-    /// As in [`LogHead`].
+    /// The opening of the audit log, as in [`LogHead`].
     #[serde(default)]
     pub opening: u64,
 }
 
-/// All noted heads, the oldest first, and the revision of their record.
+/// Loads all noted heads, the oldest first, and the revision of their record.
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`]: the record cannot be read.
@@ -53,7 +53,7 @@ pub fn anchors(ctx: &Context<'_>) -> Result<(Vec<Anchor>, u64), Error> {
     Ok((anchors, record.revision))
 }
 
-/// Notes the heads of audit logs; `None`: none has moved since the last time.
+/// Plans to note the heads of audit logs. Returns `None` if no head has moved since the last time.
 pub fn plan_anchors(ctx: &mut Context<'_>, logs: &[LogHead]) -> Result<Option<Txn>, Error> {
     let (mut kept, revision) = anchors(ctx)?;
     let mut moved = false;
@@ -62,6 +62,7 @@ pub fn plan_anchors(ctx: &mut Context<'_>, logs: &[LogHead]) -> Result<Option<Tx
         if kept.iter().rev().find(is_same).is_some_and(|anchor| anchor.head == *head) {
             continue;
         }
+
         moved = true;
         kept.push(Anchor { head: head.clone(), noted_ms: ctx.now_ms, opening: *opening });
         let (of_log, others) = kept.into_iter().partition(|anchor| is_same(&anchor));
@@ -72,6 +73,7 @@ pub fn plan_anchors(ctx: &mut Context<'_>, logs: &[LogHead]) -> Result<Option<Tx
     if !moved {
         return Ok(None);
     }
+
     kept.drain(..kept.len().saturating_sub(HEADS_MAX));
     let key = plain_key(Kind::AuditAnchors);
     let payload = serde_json::to_vec(&kept).expect("text and numbers always become JSON");
@@ -81,22 +83,26 @@ pub fn plan_anchors(ctx: &mut Context<'_>, logs: &[LogHead]) -> Result<Option<Tx
     Ok(Some(txn))
 }
 
-/// The heads to keep of one audit log, given oldest first. `opening` is its present opening.
+/// Selects the heads to keep of one audit log, which are given oldest first. `opening` is the log's present
+/// opening.
 fn thinned(heads: Vec<Anchor>, opening: u64) -> Vec<Anchor> {
     let (mut open, mut closed): (Vec<_>, Vec<_>) =
         heads.into_iter().partition(|anchor| anchor.opening == opening);
     open.drain(..open.len().saturating_sub(HEADS_OPEN_MAX));
-    // The last of each.
+
+    // Keep only the last head of each earlier opening.
     closed.reverse();
     closed.dedup_by_key(|anchor| anchor.opening);
     closed.reverse();
+
     while closed.len() > HEADS_CLOSED_MAX {
-        // Drops the head whose neighbours are nearest in time: restarting the node often pushes out
-        // no old one.
+        // Drop the head whose neighbours are nearest in time, so that restarting the node often pushes out no
+        // old head.
         let gap_ms = |at: &usize| closed[at + 1].noted_ms.saturating_sub(closed[at - 1].noted_ms);
         let Some(crowded) = (1..closed.len() - 1).min_by_key(gap_ms) else { break };
         closed.remove(crowded);
     }
+
     closed.extend(open);
     closed
 }

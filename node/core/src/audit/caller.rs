@@ -1,5 +1,5 @@
-//! The caller, as both records of a request describe it. All of that but the verdict of the
-//! policies follows from the caller's token, so it is written once for each token and kept.
+//! Describes the caller in both records of a request. Everything but the verdict of the policies follows from
+//! the caller's token, so it is serialized once for each token and cached.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use sha2::{Digest as _, Sha256};
 use super::hash::{Salt, Texts};
 use super::write::{member, member_if_any, object, raw, text};
 
-/// Callers that are kept at most.
+/// Maximum number of cached callers.
 const CALLERS_MAX: usize = 1024;
 const MS_PER_S: u64 = 1000;
 
@@ -24,19 +24,22 @@ pub struct Caller<'a> {
     pub entry: &'a Arc<TokenEntry>,
     /// The token's entity, if it is known.
     pub resolved: Option<&'a Arc<ResolvedEntity>>,
-    /// The policies that allowed the request; `None`: it was not allowed.
+    /// The policies that allowed the request, or `None` if it was not allowed.
     pub granted_by: Option<&'a [Arc<str>]>,
 }
 
-/// The members that describe a caller in each of their records, each behind a comma.
+/// The serialized JSON members that describe a caller in each of their records. Each begins with a comma.
 pub(super) struct CallerFields {
-    /// The entry that is described. Kept here, so that no other entry can get its address.
+    /// The token entry that is described. The cache is keyed by its address, so it is kept alive here to stop
+    /// another entry from getting that address.
     entry: Arc<TokenEntry>,
     resolved: Option<Arc<ResolvedEntity>>,
-    /// Of the request.
+    /// The `client_id` member of the record's `request` object. `tokens` has that object's members for the
+    /// token and its accessor.
     pub(super) client_id: Vec<u8>,
     pub(super) tokens: Vec<u8>,
-    /// The caller's members before the verdict of the policies, and those behind it.
+    /// The members of `auth` that precede the verdict of the policies. `after_verdict` has those that follow
+    /// it.
     before_verdict: Vec<u8>,
     after_verdict: Vec<u8>,
 }
@@ -51,14 +54,15 @@ impl Default for Callers {
 }
 
 impl Callers {
-    /// The description of `caller`, whose token is `token`, with hashes by `salt`, which this cache
-    /// belongs to.
+    /// Returns the description of `caller`, whose token is `token`. `salt` must be the salt that owns this
+    /// cache.
     pub(super) fn caller_fields(&self, salt: &Salt, token: &str, caller: &Caller<'_>) -> Arc<CallerFields> {
-        // Others have a new entry at each request.
+        // Only service tokens without a use limit are cached: others have a new entry at each request.
         let is_kept = caller.entry.kind == TokenKind::Service && caller.entry.uses_left == 0;
         if !is_kept {
             return Arc::new(CallerFields::of(salt, token, caller));
         }
+
         let place = Arc::as_ptr(caller.entry).addr();
         let known = self.0.get(&place).filter(|fields| {
             Arc::ptr_eq(&fields.entry, caller.entry)
@@ -77,6 +81,7 @@ impl CallerFields {
         let entry = caller.entry;
         let (mut client_id, mut tokens) = (Vec::new(), Vec::new());
         member("client_id", &caller.client_id(), &mut client_id);
+
         let (mut before, mut after) = (Vec::new(), Vec::new());
         let mut hash = |text: &str, names: [&str; 2]| {
             let mut hash = Vec::new();
@@ -85,10 +90,11 @@ impl CallerFields {
             raw(names[1], &hash, &mut before);
         };
         hash(token, ["client_token", "client_token"]);
-        // Batch tokens have none.
+        // Batch tokens have no accessor.
         if !entry.accessor.is_empty() {
             hash(&entry.accessor, ["client_token_accessor", "accessor"]);
         }
+
         member("display_name", &entry.display_name, &mut before);
         let brought = caller.resolved.map_or(&[][..], |resolved| &resolved.policies);
         let all: BTreeSet<&String> = entry.policies.iter().chain(brought).collect();
@@ -110,6 +116,7 @@ impl CallerFields {
             member("token_ttl", &(entry.ttl_ms / MS_PER_S), &mut after);
         }
         member("token_issue_time", &time_text(entry.created_ms / MS_PER_S * MS_PER_S), &mut after);
+
         Self {
             entry: Arc::clone(entry),
             resolved: caller.resolved.cloned(),
@@ -131,29 +138,31 @@ impl CallerFields {
 }
 
 impl Caller<'_> {
-    /// The caller's entity; empty: none is known.
+    /// Returns the ID of the caller's entity, or an empty string if none is known.
     fn entity_id(&self) -> &str {
         self.resolved.map_or(self.entry.entity_id.as_str(), |resolved| resolved.entity.id.as_str())
     }
 
-    /// The id by which clients are counted. Callers without an entity are one client if they have
-    /// the same policies: by Vault's formula, so that a client has the same id everywhere.
+    /// Returns the id by which clients are counted. Callers without an entity count as one client if they
+    /// have the same policies. The formula is Vault's, so that a client has the same id everywhere.
     fn client_id(&self) -> String {
         let entity_id = self.entity_id();
         if !entity_id.is_empty() {
             return entity_id.to_owned();
         }
-        // The names in order, and that of the namespace.
+
+        // Hash the names of the policies in order, followed by the name of the namespace.
         let named = format!("{}\0root", self.entry.policies.join("\x7f"));
         BASE64.encode(Sha256::digest(named))
     }
 }
 
-/// Appends the verdict of the policies, and those that granted the request.
+/// Appends the verdict of the policies, with the policies that granted the request.
 fn write_verdict(granted_by: Option<&[Arc<str>]>, out: &mut Vec<u8>) {
     let Some(policies) = granted_by else {
         return out.extend_from_slice(b",\"policy_results\":{\"allowed\":false}");
     };
+
     out.extend_from_slice(b",\"policy_results\":{\"allowed\":true");
     for (index, policy) in policies.iter().enumerate() {
         let before = if index == 0 { ",\"granting_policies\":[" } else { "," };

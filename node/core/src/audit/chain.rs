@@ -5,10 +5,10 @@
 //! {"time":...,"chain":{"node":"n1","device":"file","number":8,"previous":"<hash>","hash":"<hash>"}}
 //! ```
 //!
-//! The lines of one request are written together and share a hash, which the last of them states
-//! with the previous one: BLAKE2b-256(previous || BLAKE2b-256(all from the first of them up to the
-//! comma before `"previous"`)). So a hash proves everything before it, and the head alone, kept
-//! where the writer of the lines cannot reach it, proves the whole audit log.
+//! The lines of one request are written together and share a hash. The last of them states that hash and the
+//! previous one. The hash is BLAKE2b-256(previous || BLAKE2b-256(lines)), where the lines run from the start
+//! of the first up to the comma before `"previous"`. So a hash proves everything before it, and the head
+//! alone proves the whole audit log, if it is kept where the writer of the lines cannot reach it.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,12 +19,12 @@ use serde::{Deserialize, Serialize};
 
 pub const HASH_BYTES: usize = 32;
 
-/// Longest name of a node or a device that is read, in bytes. Theirs are shorter.
+/// Maximum length of a node's or device's name when a line is parsed, in bytes. Real names are shorter.
 const NAME_BYTES_MAX: usize = 256;
 /// Expected size of the link at the end of a line, in bytes.
 const LINK_BYTES_EXPECTED: usize = 384;
-/// Requests whose lines are hashed at once: enough to do that side by side, and few enough that the
-/// processor's cache still has what was just written.
+/// The number of requests whose lines are hashed at once: enough to hash them in parallel, and few enough
+/// that the processor's cache still has what was just written.
 const HASHED_AT_ONCE: usize = 16;
 
 /// The newest hash of an audit log, and the number of the line that states it.
@@ -32,7 +32,7 @@ const HASHED_AT_ONCE: usize = 16;
 pub struct Head {
     pub node: String,
     pub device: String,
-    /// 0: no line yet.
+    /// The number of the line, or 0 if there is no line yet.
     pub number: u64,
     #[serde(with = "hex::serde")]
     pub hash: [u8; HASH_BYTES],
@@ -92,14 +92,18 @@ impl Chain {
         }
     }
 
-    /// Hashes what is covered in `out` for each request, and completes their lines.
+    /// Hashes each request's `covered` range of `out`, and writes the hashes into the room at the end of its
+    /// lines.
     fn tie(&mut self, covered: &[Range<usize>], out: &mut [u8]) {
         let parameters = parameters();
         let of_lines = |range: &Range<usize>| HashManyJob::new(&parameters, &out[range.clone()]);
-        // Side by side: that takes two thirds of the time, and only then the order counts.
+
+        // Hashing the requests in parallel takes two thirds of the time. Their order matters only afterwards,
+        // when the hashes are chained.
         let mut jobs: Vec<_> = covered.iter().map(of_lines).collect();
         hash_many(&mut jobs);
         let hashes: Vec<_> = jobs.iter().map(HashManyJob::to_hash).collect();
+
         for (covered, of_lines) in covered.iter().zip(&hashes) {
             let own = tied(&self.previous, of_lines);
             out[covered.end..][..ENDING_BYTES].copy_from_slice(&ending(&self.previous, &own));
@@ -107,8 +111,8 @@ impl Chain {
         }
     }
 
-    /// Appends the lines of one request, with room for the hashes at their end. Returns what is
-    /// covered by these.
+    /// Appends the lines of one request, with room for the hashes at their end. Returns the range of `out`
+    /// that the hashes cover.
     fn write<'r>(&mut self, records: impl IntoIterator<Item = &'r [u8]>, out: &mut Vec<u8>) -> Range<usize> {
         let begin = out.len();
         for record in records {
@@ -127,6 +131,7 @@ impl Chain {
             }
             out.extend_from_slice(itoa::Buffer::new().format(self.number).as_bytes());
         }
+
         let end = out.len();
         debug_assert!(end > begin, "there is a record");
         out.resize(end + ENDING_BYTES, 0);
@@ -141,7 +146,7 @@ const BEFORE_OWN: &[u8] = b"\",\"hash\":\"";
 const BEHIND: &[u8] = b"\"}}";
 const ENDING_BYTES: usize = BEFORE_PREVIOUS.len() + BEFORE_OWN.len() + BEHIND.len() + 4 * HASH_BYTES;
 
-/// Ends the last of the lines that were written together.
+/// Builds the ending of the last line of a group that was written together, which has the hashes.
 fn ending(previous: &[u8; HASH_BYTES], own: &[u8; HASH_BYTES]) -> [u8; ENDING_BYTES] {
     let mut ending = [0; ENDING_BYTES];
     let mut rest = &mut ending[..];
@@ -162,7 +167,7 @@ fn parameters() -> Params {
     parameters
 }
 
-/// The hash of lines behind those with the hash `previous`.
+/// Chains the hash of a group of lines to the hash `previous` of the lines before it.
 fn tied(previous: &[u8; HASH_BYTES], of_lines: &Hash) -> [u8; HASH_BYTES] {
     let own = parameters().to_state().update(previous).update(of_lines.as_bytes()).finalize();
     own.as_bytes().try_into().expect("it has the length that was asked for")
@@ -181,7 +186,7 @@ impl Hasher {
         self
     }
 
-    /// Their hash, behind lines with the hash `previous`.
+    /// Returns the chained hash of the lines, which follow lines with the hash `previous`.
     pub(super) fn finish(self, previous: &[u8; HASH_BYTES]) -> [u8; HASH_BYTES] {
         tied(previous, &self.0.finalize())
     }
@@ -201,7 +206,8 @@ pub(super) struct Hashes {
     pub(super) own: [u8; HASH_BYTES],
     /// Bytes at the start of the line that are hashed.
     pub(super) covered: usize,
-    /// The rest has the exact form that we write: no hash covers it, and JSON has other spellings.
+    /// Whether the rest of the line has the exact form that we write. No hash covers it, and JSON allows
+    /// other spellings.
     pub(super) ends_as_written: bool,
 }
 
@@ -219,19 +225,21 @@ struct Stated {
 #[derive(Deserialize)]
 struct StatedHash(#[serde(with = "hex::serde")] [u8; HASH_BYTES]);
 
-/// Begins the link; it cannot stand later in a line, since the link is the last member and has no
-/// object in it.
+/// The text that begins the link. Its last occurrence in a line is the link, because the link is the last
+/// member and contains no object.
 const LINK: &[u8] = b",\"chain\":{";
 
-/// Reads a line without its newline; `None`: it has no link.
+/// Parses the link of a line, given without its newline. Returns `None` if the line has no valid link.
 pub(super) fn read(line: &[u8]) -> Option<Link> {
     let begin = line.windows(LINK.len()).rposition(|window| window == LINK)?;
     let object = line.strip_suffix(b"}")?.get(begin + LINK.len() - 1..)?;
     let Stated { node, device, number, previous, hash } = serde_json::from_slice(object).ok()?;
+
     // No audit log gets that far, and the next line could not be numbered.
     if node.len().max(device.len()) > NAME_BYTES_MAX || number == u64::MAX {
         return None;
     }
+
     let hashes = match (previous, hash) {
         (Some(StatedHash(previous)), Some(StatedHash(own))) => Some(Hashes {
             previous,
@@ -246,13 +254,14 @@ pub(super) fn read(line: &[u8]) -> Option<Link> {
 }
 
 impl Head {
-    /// The head of an audit log that ends with these lines, if they are whole and were written
+    /// Returns the head of an audit log that ends with these lines, if they are intact and were written
     /// together.
     pub fn of_lines(lines: &[u8]) -> Option<Self> {
         let lines = lines.strip_suffix(b"\n").unwrap_or(lines);
         let last = &lines[line_begin(lines)..];
         let Link { node, device, number, hashes } = read(last)?;
         let hashes = hashes?;
+
         let covered = lines.len() - last.len() + hashes.covered;
         let computed = Hasher::new().with(&lines[..covered]).finish(&hashes.previous);
         (hashes.own == computed && hashes.ends_as_written).then_some(Self {
@@ -271,7 +280,8 @@ pub fn newest(text: &[u8]) -> (usize, usize) {
     (end, without_open_lines(text, before(text, end).unwrap_or(0)))
 }
 
-/// Where the lines before `end` begin whose hash would follow after `end`; `end` if there are none.
+/// Steps back from `end` over the lines that state no hash, and returns where they begin. Returns `end` if
+/// there are none.
 fn without_open_lines(text: &[u8], mut end: usize) -> usize {
     let is_open = |line: &[u8]| read(line).is_some_and(|link| link.hashes.is_none());
     while let Some(begin) = before(text, end).filter(|begin| is_open(&text[*begin..end - 1])) {

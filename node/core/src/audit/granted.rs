@@ -46,12 +46,12 @@ pub(super) enum TokenPosition {
 }
 
 impl<'a> Granted<'a> {
-    /// `None`: the JSON does not have the form of an answer's.
+    /// Parses the `auth` member of a response. Returns `None` if it has another form.
     pub fn read(auth: &'a [u8]) -> Option<Self> {
         serde_json::from_slice(auth).ok()
     }
 
-    /// As an object with the members that are set, in OpenBao's order.
+    /// Appends the token as an object with the members that are set, in OpenBao's order.
     pub fn write(&self, salt: &Salt, place: TokenPosition, out: &mut Vec<u8>) {
         object(out, |out| {
             raw_hash("client_token", salt, &self.client_token, out);
@@ -102,7 +102,7 @@ pub(super) struct Wrapped<'a> {
 }
 
 impl<'a> Wrapped<'a> {
-    /// `None`: the JSON does not have the form of an answer's.
+    /// Parses the `wrap_info` member of a response. Returns `None` if it has another form.
     pub fn read(wrap_info: &'a [u8]) -> Option<Self> {
         serde_json::from_slice(wrap_info).ok()
     }

@@ -16,7 +16,7 @@ use super::caller::{Caller, CallerFields, Callers};
 use super::json::{Scanner, Token};
 use super::words::Words;
 
-/// Begins every hash, as in Vault's records; with its quote.
+/// The start of every hash, as in Vault's records, with the opening quote.
 const PREFIX: &[u8] = b"\"hmac-sha256:";
 /// A hash as it stands in the audit log: a JSON string, with two digits for each of 32 bytes.
 pub(super) type Stated = [u8; PREFIX.len() + 2 * 32 + 1];
@@ -34,10 +34,10 @@ pub struct Salt {
 /// The kind of text that is hashed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Texts {
-    /// Nothing may depend on their content, not even timing.
+    /// Secrets. Nothing may depend on their content, not even timing.
     Secrets,
-    /// Valid tokens, their accessors, and their properties, most of which stand in clear beside
-    /// them: repeated often, and impossible to guess.
+    /// Valid tokens, their accessors, and their properties, most of which are also recorded in clear. These
+    /// are repeated often and impossible to guess, so their hashes may be cached.
     OfTokens,
 }
 
@@ -67,7 +67,7 @@ impl Salt {
         self.callers.caller_fields(self, token, caller)
     }
 
-    /// The hash that stands for `text`.
+    /// Returns the hash that stands for `text` in the audit log, without quotes.
     pub fn hash(&self, text: &str) -> String {
         let stated = self.state(text);
         String::from_utf8_lossy(&stated[1..stated.len() - 1]).into_owned()
@@ -78,10 +78,10 @@ impl Salt {
         out.extend_from_slice(&self.state(text));
     }
 
-    /// The same, from the cache if the kind of text may be cached.
+    /// Appends `text`'s hash like `write_hash`, but from the cache if this kind of text may be cached.
     pub(super) fn write_text(&self, texts: Texts, text: &str, out: &mut Vec<u8>) {
         match texts {
-            // The hash of the empty text is at hand.
+            // The hash of the empty text is precomputed, and needs no cache.
             Texts::OfTokens if !text.is_empty() => {
                 out.extend_from_slice(&self.words.state(text, |text| self.state(text)));
             }
@@ -104,11 +104,11 @@ impl Salt {
         if text.is_empty() { self.of_nothing } else { stated(&self.key, text) }
     }
 
-    /// Appends `json` with a hash for every string that is a value, but for the members of the
-    /// outermost object that `plain` names; at most `max_bytes` of it.
+    /// Appends `json` with every string value replaced by its hash, except in the members of the outermost
+    /// object that `plain` names. At most `max_bytes` are appended.
     ///
     /// # Errors
-    /// `NotRewritten`; `out` is as it was.
+    /// `NotRewritten`: the JSON is malformed or too long. `out` is left as it was.
     pub(super) fn rewrite(
         &self,
         texts: Texts,
@@ -135,7 +135,8 @@ impl Salt {
     ) -> Result<(), NotRewritten> {
         let mut scanner = Scanner::new(json)?;
         let mut is_plain = false;
-        // Parts that stay as they are are copied at once, up to the next hash or space.
+
+        // Parts that stay as they are are copied in one piece, up to the next hash or whitespace.
         let mut kept_from = 0;
         let mut end = 0;
         while let Some(token) = scanner.next()? {
@@ -145,6 +146,7 @@ impl Salt {
                 kept_from = begin;
             }
             end = scanner.end();
+
             match token {
                 Token::Name if !plain.is_empty() && scanner.depth() == 1 => {
                     let name = scanner.decoded()?;
@@ -161,6 +163,7 @@ impl Salt {
                 Token::Mark(_) | Token::Name | Token::Plain => {}
             }
         }
+
         copy(&json[kept_from..end], limit, out)
     }
 }
@@ -189,10 +192,12 @@ fn is_time(text: &str) -> bool {
     const DATE_AND_TIME: &[u8] = b"0000-00-00T00:00:00";
     const OFFSET: &[u8] = b"+00:00";
     const FRACTION_DIGITS_MAX: usize = 9;
+
     let Some((begin, rest)) = text.as_bytes().split_at_checked(DATE_AND_TIME.len()) else { return false };
     if !has_form(begin, DATE_AND_TIME) {
         return false;
     }
+
     let zone = match rest.strip_prefix(b".") {
         None => rest,
         Some(fraction) => {
@@ -203,18 +208,20 @@ fn is_time(text: &str) -> bool {
             &fraction[digits..]
         }
     };
+
     exists(begin) && (zone == b"Z" || has_form(zone, OFFSET) && text.parse::<jiff::Timestamp>().is_ok())
 }
 
-/// Whether there is such a date and time, whose digits are at their places. No server's clock has a
-/// sixty-first second.
+/// Whether a date and time exists. The caller has checked that `text` has digits in the right places. Leap
+/// seconds are refused, because no server's clock shows one.
 fn exists(text: &[u8]) -> bool {
     let two = |at: usize| ((text[at] - b'0') * 10 + (text[at + 1] - b'0')).cast_signed();
     let year = i16::from(two(0)) * 100 + i16::from(two(2));
     jiff::civil::DateTime::new(year, two(5), two(8), two(11), two(14), two(17), 0).is_ok()
 }
 
-/// Whether `text` has a digit wherever `form` has one, a sign where that has `+`, and else the same.
+/// Whether `text` matches `form`, in which `0` stands for any digit, `+` for either sign, and every other
+/// byte for itself.
 fn has_form(text: &[u8], form: &[u8]) -> bool {
     let fits = |(byte, form): (&u8, &u8)| match form {
         b'0' => byte.is_ascii_digit(),

@@ -17,7 +17,7 @@ use super::hash::Salt;
 use super::table::{devices, write};
 use super::write::member;
 
-/// Headers that can be named at most: each is looked for in every request.
+/// Maximum number of audited headers. Each is looked for in every request.
 const HEADERS_MAX: usize = 64;
 /// Longest name, in bytes.
 const NAME_BYTES_MAX: usize = 128;
@@ -70,7 +70,7 @@ pub fn audited_headers(view: &dyn View, barrier: &Barrier) -> Result<AuditedHead
 /// Plans a request about the audit settings of the header `named`.
 ///
 /// # Errors
-/// [`Error::Invalid`]: it is not known, or must not be recorded like this.
+/// [`Error::Invalid`]: the header is not audited, or must not be recorded like this.
 pub fn handle_headers(
     ctx: &mut Context<'_>,
     request: HeaderRequest,
@@ -84,7 +84,7 @@ pub fn handle_headers(
         HeaderRequest::Read => {
             let settings =
                 headers.get(&name).ok_or_else(|| Error::invalid("Could not find header in config"))?;
-            // Spelled as in the request.
+            // The response spells the name as the request does.
             return Ok(Reply::of(&AuditedHeaders::from([(named.to_owned(), *settings)])).into());
         }
         HeaderRequest::Write => {
@@ -100,6 +100,8 @@ pub fn handle_headers(
         HeaderRequest::Delete if headers.remove(&name).is_none() => return Ok(Reply::no_content().into()),
         HeaderRequest::Delete => {}
     }
+
+    // Writing the devices again makes the nodes reload the headers.
     let table = devices(ctx.view, ctx.barrier)?;
     let mut txn: Txn = write(ctx, &table)?;
     stored::put(ctx, &mut txn, &key(), PATH, &headers, 0)?;
@@ -120,7 +122,8 @@ fn check(name: &str, settings: HeaderSettings) -> Result<(), Error> {
     Ok(())
 }
 
-/// Appends these headers as a member of a request. `salt`: that of the device, unless the node is sealed.
+/// Appends the `headers` member of a request. `salt` is the device's salt. It is `None` while the node is
+/// sealed, and headers that would be hashed are then left out.
 pub(super) fn write_headers(salt: Option<&Salt>, headers: &[AuditedHeader<'_>], out: &mut Vec<u8>) {
     let mut shown = Map::new();
     for header in headers {

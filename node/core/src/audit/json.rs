@@ -1,10 +1,10 @@
-//! JSON as it is written: token by token and member by member, without a tree of values.
+//! Scans JSON text token by token and member by member, without building a tree of values.
 
 use std::borrow::Cow;
 
 use super::hash::NotRewritten;
 
-/// The members `names` of the object `json`, as they are written there. Stops when all are found.
+/// Returns the raw values of the members `names` of the object `json`. Stops when all are found.
 pub fn members<'j, const COUNT: usize>(json: &'j [u8], names: [&str; COUNT]) -> [Option<&'j [u8]>; COUNT] {
     let mut found = [None; COUNT];
     for (name, value) in each_member(json) {
@@ -18,8 +18,8 @@ pub fn members<'j, const COUNT: usize>(json: &'j [u8], names: [&str; COUNT]) -> 
     found
 }
 
-/// The members of the object `json`, up to the first syntax error: names without their quotes, and
-/// values as they are written.
+/// Iterates over the members of the object `json`, up to the first syntax error. Names come without their
+/// quotes, and values as they are written.
 pub(super) fn each_member(json: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     let mut scanner = Scanner::new(json).ok();
     std::iter::from_fn(move || {
@@ -36,7 +36,7 @@ pub(super) fn each_member(json: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     })
 }
 
-/// The kind of a token; the scanner knows its place. So it fits into a register, which saves a
+/// The kind of a token. The scanner keeps the token's position, so this fits into a register, which saves a
 /// sixth of the time to make records.
 #[derive(Clone, Copy)]
 pub(super) enum Token {
@@ -58,10 +58,11 @@ pub(super) struct Scanner<'j> {
     at: usize,
     /// Whether the newest string has escapes.
     has_escapes: bool,
-    /// How many brackets are open, and whether each is an object's: the innermost one's bit is the lowest.
+    /// The number of open brackets. `objects` has one bit for each, which is set for an object. The innermost
+    /// bracket has the lowest bit.
     depth: u32,
     objects: u128,
-    /// The next string is a name.
+    /// Whether the next string is a member's name.
     expects_name: bool,
 }
 
@@ -76,7 +77,7 @@ impl<'j> Scanner<'j> {
         self.begin
     }
 
-    /// Where it ends.
+    /// Where the newest token ends.
     pub(super) fn end(&self) -> usize {
         self.at
     }
@@ -87,7 +88,7 @@ impl<'j> Scanner<'j> {
         text.get(1..text.len() - 1).ok_or(NotRewritten)
     }
 
-    /// The decoded text.
+    /// Returns the newest token, a string, with its escapes decoded.
     pub(super) fn decoded(&self) -> Result<Cow<'j, str>, NotRewritten> {
         if !self.has_escapes {
             return self.inside().map(Cow::Borrowed);
@@ -112,6 +113,7 @@ impl<'j> Scanner<'j> {
         while self.byte().is_some_and(|byte| byte.is_ascii_whitespace()) {
             self.at += 1;
         }
+
         self.begin = self.at;
         let Some(byte) = self.byte() else {
             return if self.depth == 0 { Ok(None) } else { Err(NotRewritten) };
@@ -172,7 +174,8 @@ impl<'j> Scanner<'j> {
         Ok(())
     }
 
-    /// A member's value, whatever it is: everything up to the comma or the brace behind it.
+    /// Skips a member's value of any type, and returns its text: everything up to the comma or brace that
+    /// follows it.
     fn value(&mut self) -> Result<&'j str, NotRewritten> {
         let (begin, mut depth) = (self.at, 0_usize);
         loop {
@@ -218,8 +221,8 @@ fn plain_bytes(text: &[u8]) -> usize {
     words.len() * 8 + rest.iter().take_while(is_plain).count()
 }
 
-/// Sets the highest bit of the first byte that is a quote, a backslash or a control character, and
-/// maybe of some behind it.
+/// Sets the highest bit of the first byte that is a quote, a backslash or a control character, and maybe of
+/// some later bytes.
 fn special_bytes(word: u64) -> u64 {
     const ONES: u64 = u64::from_ne_bytes([1; 8]);
     // Subtracting a greater value from a byte borrows and sets its highest bit. The borrow may also set that

@@ -1,11 +1,13 @@
-//! Memory that records are made in.
+//! Reusable buffers in which audit records are built.
 
 use std::cell::RefCell;
 use std::ops::{Deref, DerefMut};
 
-/// Longest buffer that a thread keeps, in bytes. A write that waits for its effect may hold one as long.
+/// Maximum capacity of a buffer that a thread keeps, in bytes. A write that waits for its effect may hold a
+/// buffer of this size.
 const KEPT_BYTES_MAX: usize = 8 * 1024;
-/// Buffers that a thread keeps: as many as are in use at once while it makes the records of a request.
+/// The number of buffers that a thread keeps: as many as are in use at once while it makes the records of a
+/// request.
 const KEPT_MAX: usize = 2;
 
 thread_local! {
@@ -29,6 +31,7 @@ impl Drop for Memory {
         if bytes.capacity() > KEPT_BYTES_MAX {
             return;
         }
+
         bytes.clear();
         // A thread that ends keeps nothing.
         let _ended = KEPT.try_with(|kept| {

@@ -1,4 +1,5 @@
-//! Paths are recorded in clear, but old clients and slips of the hand put tokens into them.
+//! Hides tokens in paths. Paths are recorded in clear, but old clients and typing mistakes put tokens into
+//! them.
 
 use std::borrow::Cow;
 
@@ -6,14 +7,15 @@ use conclave_access::identity::TOKEN_MOUNT_PATH;
 
 use super::hash::Salt;
 
-/// Early releases of Vault took a token behind these. An imported token can have any form.
+/// Routes after which early releases of Vault took a token. Whatever follows them is hidden, because an
+/// imported token can have any form.
 const TOKEN_ROUTES: [&str; 7] =
     ["lookup/", "lookup-self/", "renew/", "renew-self/", "revoke/", "revoke-self/", "revoke-orphan/"];
-/// Ours, OpenBao's and Vault's, before the dot.
+/// The prefixes before the dot of our, OpenBao's and Vault's tokens.
 const TOKEN_PREFIXES: [&str; 6] = ["s", "b", "r", "hvs", "hvb", "hvr"];
 const RANDOM_CHARACTERS_MIN: usize = 24;
 
-/// Replaces each token by its keyed hash, or without a salt by a word.
+/// Replaces each token in a path by its keyed hash, or by `omitted` if there is no salt.
 pub fn without_tokens<'p>(path: &'p str, salt: Option<&Salt>) -> Cow<'p, str> {
     let hidden = |token: &str| salt.map_or_else(|| "omitted".to_owned(), |salt| salt.hash(token));
     let below = path.strip_prefix(TOKEN_MOUNT_PATH);
@@ -21,6 +23,8 @@ pub fn without_tokens<'p>(path: &'p str, salt: Option<&Salt>) -> Cow<'p, str> {
     if let Some(token) = token.filter(|token| !token.is_empty()) {
         return [&path[..path.len() - token.len()], &hidden(token)].concat().into();
     }
+
+    // Elsewhere, tokens are recognised by their form.
     if !path.contains('.') || !path.split('/').any(is_token) {
         return path.into();
     }

@@ -69,7 +69,7 @@ pub struct AuditedRequest<'a> {
     pub caller: Option<Caller<'a>>,
     /// The display name of the cluster's own work, which has no caller.
     pub task: Option<&'static str>,
-    /// The request needs no token: its credentials, if any, are in its body.
+    /// Whether the request needs no token. Its credentials, if any, are then in its body.
     pub proves_identity_in_body: bool,
     pub mount: Option<MountPoint<'a>>,
     /// The body as JSON, known to be well formed; never that of an unauthenticated client.
@@ -85,7 +85,7 @@ pub struct AuditedRequest<'a> {
 #[derive(Default)]
 pub struct AuditedResponse<'a> {
     pub status: u16,
-    /// The point in the log that the answer was made from, or at which its effect stands.
+    /// The log index of the state that the answer was made from, or at which the request took effect.
     pub index: Option<u64>,
     /// The version of a secret that a cloud's API has read or written. Vault's API has it in the data.
     pub secret_version: Option<u64>,
@@ -102,14 +102,14 @@ pub struct AuditedResponse<'a> {
     pub warnings: &'a [String],
     /// The error message that the caller got.
     pub refusal: Option<&'a str>,
-    /// It was a login: the record has the holder of the new token as the caller.
+    /// Whether the request was a login. The record then has the holder of the new token as the caller.
     pub is_login: bool,
 }
 
 /// The records of one request for one device: what both have in common, made once.
 pub struct Record {
-    /// The members for the caller, from `request_at` on those for the request, and from `mount_at`
-    /// on those for the mount.
+    /// The serialized members for the caller, followed by those for the request (from `request_at`) and those
+    /// for the mount (from `mount_at`).
     shared: Memory,
     request_at: usize,
     mount_at: usize,
@@ -131,6 +131,8 @@ pub fn operation_name(operation: Operation) -> &'static str {
 }
 
 impl AuditedRequest<'_> {
+    /// Serializes the parts that both records of the request share.
+    ///
     /// `salt` is the device's salt. It is `None` while the node is sealed, and values that would be hashed
     /// are then omitted.
     pub fn write(&self, salt: Option<&Salt>) -> Record {
@@ -140,6 +142,7 @@ impl AuditedRequest<'_> {
             }
             _ => None,
         };
+
         let mut out = Memory::default();
         out.extend_from_slice(AUTH);
         match (&caller, self.task) {
@@ -152,20 +155,25 @@ impl AuditedRequest<'_> {
                 out.extend_from_slice(if self.proves_identity_in_body { ANYBODY } else { NOBODY })
             }
         }
+
         let request_at = out.len();
         out.extend_from_slice(b",\"request\":");
         let fields = caller.as_ref().map(|(fields, _)| &**fields);
         let mount_names = object(&mut out, |out| self.write_request(salt, fields, out));
+
+        // The response names the mount too.
         let mount_at = out.len();
         if let Some(at) = &self.mount {
             out.extend_from_within(mount_names);
             at.write_kind("mount_running_plugin_version", &mut out);
         }
+
         let answers = if self.path.starts_with(TOKEN_MOUNT_PATH) { Texts::OfTokens } else { Texts::Secrets };
         Record { shared: out, request_at, mount_at, answers }
     }
 
-    /// Returns where the members are that name the mount.
+    /// Appends the members of the `request` object. Returns the range of `out` that has the members which
+    /// name the mount.
     fn write_request(
         &self,
         salt: Option<&Salt>,
@@ -177,17 +185,20 @@ impl AuditedRequest<'_> {
             out.extend_from_slice(&caller.client_id);
         }
         word("operation", self.operation, out);
+
         let mut mount_names = out.len()..out.len();
         if let Some(mount) = &self.mount {
             mount.write_names(out);
             mount_names.end = out.len();
             mount.write_kind("mount_running_version", out);
         }
+
         match (caller, salt) {
             (Some(caller), _) => out.extend_from_slice(&caller.tokens),
             (None, Some(salt)) => raw_hash("client_token", salt, self.token.unwrap_or_default(), out),
             (None, None) => {}
         }
+
         raw("namespace", b"{\"id\":\"root\"}", out);
         member("path", &without_tokens(self.path, salt), out);
         if let Some(operation) = self.cloud {
@@ -196,6 +207,7 @@ impl AuditedRequest<'_> {
         if let Some(salt) = salt {
             self.write_data(salt, out);
         }
+
         if let Some(client) = self.client {
             // An IPv4 address that is mapped into IPv6 is recorded as IPv4.
             member("remote_address", &client.ip().to_canonical(), out);
@@ -208,7 +220,7 @@ impl AuditedRequest<'_> {
         mount_names
     }
 
-    /// The body, or the query of a request that has none.
+    /// Appends the `data` member: the body, or the query of a request that has no body.
     fn write_data(&self, salt: &Salt, out: &mut Vec<u8>) {
         const NOTHING: [&[u8]; 3] = [b"", b"null", b"{}"];
         if let Some(body) = self.body.map(<[u8]>::trim_ascii).filter(|body| !NOTHING.contains(body)) {
@@ -216,11 +228,13 @@ impl AuditedRequest<'_> {
             data(salt, Texts::Secrets, body, plain, out);
             return;
         }
+
         let mut shown =
             self.query.iter().filter(|(name, _)| !matches!(name.as_str(), "list" | "scan")).peekable();
         if shown.peek().is_none() {
             return;
         }
+
         out.extend_from_slice(b",\"data\":{");
         for (index, (name, value)) in shown.enumerate() {
             if index > 0 {
@@ -235,7 +249,8 @@ impl AuditedRequest<'_> {
 }
 
 impl Record {
-    /// Appends the record before the request's effect. `error`: it is already known to be refused.
+    /// Appends the record before the request's effect. `error` is set if the request is already known to be
+    /// refused.
     pub fn request(&self, time_ns: i128, error: Option<&str>, out: &mut Vec<u8>) {
         self.begin(time_ns, "request", None, out);
         if let Some(error) = error {
@@ -263,6 +278,7 @@ impl Record {
             holder
         });
         self.begin(time_ns, "response", holder.as_deref(), out);
+
         out.extend_from_slice(b",\"response\":");
         object(out, |out| {
             if let Some((salt, granted)) = granted.as_ref().filter(|_| answered.wrap_info.is_none()) {
@@ -274,6 +290,7 @@ impl Record {
                 answered.write_contents(salt, self.answers, plain_keys, out);
             }
         });
+
         member("status", &answered.status, out);
         if let Some(index) = answered.index {
             member("index", &index, out);
@@ -290,7 +307,8 @@ impl Record {
         out.push(b'}');
     }
 
-    /// `holder`: the member that describes the caller, if the request does not.
+    /// Appends the start of a record. `holder`, if given, replaces the member that describes the request's
+    /// caller.
     fn begin(&self, time_ns: i128, kind: &'static str, holder: Option<&[u8]>, out: &mut Vec<u8>) {
         out.extend_from_slice(b"{\"time\":");
         time(time_ns, out);
@@ -324,7 +342,8 @@ impl AuditedResponse<'_> {
     }
 }
 
-/// The error in clear for a status: never the error message itself, which may repeat what was sent.
+/// Returns the error text that is recorded in clear for a status. The error message itself is never recorded
+/// in clear, because it may repeat what was sent.
 pub fn error_of(status: u16) -> &'static str {
     match status {
         400 => "invalid request",

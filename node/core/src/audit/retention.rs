@@ -16,7 +16,7 @@ pub fn write_retention(first_kept: u64, time_ns: i128, out: &mut Vec<u8>) {
     out.push(b'}');
 }
 
-/// What [`write_retention`] was given, if `line` is such a record.
+/// Returns the `first_kept` that [`write_retention`] was given, if `line` is such a record.
 pub(super) fn first_kept(line: &[u8]) -> Option<u64> {
     // The type is the second member: the rest of other lines is not parsed.
     let [kind] = members(line, ["type"]);

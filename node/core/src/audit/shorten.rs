@@ -10,7 +10,7 @@ use super::write::{OMITTED, member, object, raw};
 const VALUE_BYTES_MAX: usize = 512;
 const OMITTED_FROM_LIST: &[u8] = b"[\"omitted\"]";
 
-/// The record with its long texts cut, and `omitted` in the place of long lists and objects.
+/// Returns the record with its long texts cut, and `omitted` in place of long lists and objects.
 pub fn shortened(record: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     object(&mut out, |out| {
@@ -19,7 +19,9 @@ pub fn shortened(record: &[u8]) -> Vec<u8> {
                 short(name, value, out);
                 continue;
             }
-            // Such as `request` and `auth`, which have many members of their own.
+
+            // An object such as `request` or `auth` has many members of its own, which are shortened one by
+            // one.
             let mut part = Vec::new();
             object(&mut part, |part| each_member(value).for_each(|(name, value)| short(name, value, part)));
             raw(&text(name), &part, out);
@@ -35,7 +37,7 @@ fn short(name: &[u8], json: &[u8], out: &mut Vec<u8>) {
         Some(b'{') => raw(&name, OMITTED, out),
         Some(b'[') => raw(&name, OMITTED_FROM_LIST, out),
         _ => {
-            // Signs that JSON writes longer than they are do not count.
+            // Measure the decoded text, so that the length of JSON's escapes does not count.
             let whole = serde_json::from_slice::<String>(json).unwrap_or_default();
             let begin = &whole[..whole.floor_char_boundary(VALUE_BYTES_MAX)];
             let more = if begin.len() < whole.len() { "..." } else { "" };
@@ -44,7 +46,7 @@ fn short(name: &[u8], json: &[u8], out: &mut Vec<u8>) {
     }
 }
 
-/// The names are already escaped.
+/// Converts a member's name to text. The name is already escaped.
 fn text(name: &[u8]) -> Cow<'_, str> {
     String::from_utf8_lossy(name)
 }

@@ -13,19 +13,20 @@ use serde_json::{Map, Value};
 
 use super::headers::{AuditedHeaders, audited_headers};
 
-/// Devices that can be enabled at most: each is a thread at every node.
+/// Maximum number of enabled devices. Each has a thread at every node.
 const DEVICES_MAX: usize = 16;
-/// Options of one device at most, and the longest of their names, values and of a description, in bytes.
+/// Maximum number of options of one device. `TEXT_BYTES_MAX` limits their names and values, and the
+/// description.
 const OPTIONS_MAX: usize = 32;
 const TEXT_BYTES_MAX: usize = 16 * 1024;
 /// The path that the record is sealed with.
 const PATH: &str = "audit-devices";
 const IN_USE: &str = "path already in use at";
 
-/// A device, as it was asked for.
+/// An enabled device, with the settings of the request that enabled it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Enabled {
-    /// Distinguishes it from earlier devices of the same name.
+    /// Distinguishes the device from earlier ones of the same name.
     pub accessor: String,
     pub name: String,
     pub r#type: String,
@@ -33,10 +34,10 @@ pub struct Enabled {
     pub options: BTreeMap<String, String>,
 }
 
-/// All of them.
+/// All enabled devices.
 #[derive(Default)]
 pub struct DeviceTable {
-    /// 0: there has never been any.
+    /// The revision of the devices' record, or 0 if there has never been a device.
     pub revision: u64,
     pub devices: Vec<Enabled>,
     /// Request headers for the records of all devices.
@@ -47,7 +48,7 @@ impl Enabled {
     /// Reads a request to enable the device `name`.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: fields of other kinds, or one that is not supported.
+    /// [`Error::Invalid`]: a field has the wrong type, or is not supported.
     pub fn from_request(
         name: &str,
         body: &Map<String, Value>,
@@ -61,10 +62,11 @@ impl Enabled {
         if r#type.is_empty() {
             return Err(Error::invalid("the type of the audit device is missing"));
         }
+
         let mut options = BTreeMap::new();
         for (option, value) in given.into_iter().flatten() {
             let text = match value {
-                // Such as headers: kept as text, as others send it.
+                // Options such as headers are kept as JSON text, which is how other clients send them.
                 value @ (Value::Bool(_) | Value::Object(_)) => value.to_string(),
                 value => lenient::text_of(value)
                     .ok_or_else(|| Error::invalid(format!("the option {option:?} must be text")))?,
@@ -75,12 +77,13 @@ impl Enabled {
         if options.len() > OPTIONS_MAX || texts.into_iter().any(|text| text.len() > TEXT_BYTES_MAX) {
             return Err(Error::invalid("the audit device has too many options, or too long ones"));
         }
+
         let accessor = format!("audit_{type}_{:08x}", rng.next_u32());
         Ok(Self { accessor, name: name.to_owned(), r#type, description, options })
     }
 }
 
-/// Where the record is.
+/// Returns the key of the devices' record.
 pub fn devices_key() -> Vec<u8> {
     plain_key(Kind::AuditDevices)
 }
@@ -100,7 +103,7 @@ pub fn devices(view: &dyn View, barrier: &Barrier) -> Result<DeviceTable, Error>
 /// Enables `device`.
 ///
 /// # Errors
-/// [`Error::Invalid`]: there is one of its name, or there are too many. Else as [`devices`].
+/// [`Error::Invalid`]: a device of this name exists, or there are too many. Otherwise as [`devices`].
 pub fn plan_enable(ctx: &mut Context<'_>, device: &Enabled) -> Result<Txn, Error> {
     let mut table = devices(ctx.view, ctx.barrier)?;
     if table.devices.iter().any(|other| other.name == device.name) {
@@ -113,7 +116,7 @@ pub fn plan_enable(ctx: &mut Context<'_>, device: &Enabled) -> Result<Txn, Error
     write(ctx, &table)
 }
 
-/// Disables the device of this name; `None`: there is none.
+/// Disables the device of this name. Returns `None` if there is none.
 pub fn plan_disable(ctx: &mut Context<'_>, name: &str) -> Result<Option<Txn>, Error> {
     let mut table = devices(ctx.view, ctx.barrier)?;
     let before = table.devices.len();
@@ -121,7 +124,7 @@ pub fn plan_disable(ctx: &mut Context<'_>, name: &str) -> Result<Option<Txn>, Er
     (table.devices.len() < before).then(|| write(ctx, &table)).transpose()
 }
 
-/// Why there cannot be another device of this name.
+/// Returns the error for a device whose name is in use.
 pub fn in_use(name: &str) -> Error {
     Error::invalid(format!("{IN_USE} {name}/"))
 }

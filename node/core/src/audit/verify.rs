@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::chain::{self, HASH_BYTES, Hasher, Hashes, Head, Link};
 use super::retention;
 
-/// Findings reported at most; further ones are only counted.
+/// Maximum number of findings that are reported. Further ones are only counted.
 const FINDINGS_MAX: usize = 100;
 
 /// A line's place: the position of its file, and of the line in it, both from 1.
@@ -39,7 +39,7 @@ pub struct Verdict {
     /// Number of the first line.
     pub first: Option<u64>,
     pub head: Option<Head>,
-    /// Noted heads that were compared with a line.
+    /// The number of noted heads that were compared with a line.
     pub anchors_met: usize,
     pub findings: Vec<Finding>,
     /// The number of further findings.
@@ -62,7 +62,7 @@ pub struct Verifier {
     last: Option<LastHashedLine>,
     together: UnhashedLines,
     end: LinePosition,
-    /// The node has deleted the lines before this number itself, by its own records.
+    /// The number of the oldest line that retention has kept, according to the log's own records.
     first_kept: u64,
     /// The position of the finding that lines are missing before the first one.
     missing_begin: Option<usize>,
@@ -77,8 +77,8 @@ struct Log {
     noted: BTreeMap<u64, [u8; HASH_BYTES]>,
 }
 
-/// The newest line with a hash that was in its place. If it was changed, the next line may follow either
-/// of two: the line as it states itself, or as it was found.
+/// The newest line with a hash that was in its place. If that line was changed, two versions are kept, and
+/// the next line may follow either: the number and hash that it states, and those that were computed for it.
 struct LastHashedLine {
     numbers: [u64; 2],
     hashes: [[u8; HASH_BYTES]; 2],
@@ -89,7 +89,7 @@ struct UnhashedLines {
     hasher: Hasher,
     lines: u64,
     first: Option<LinePosition>,
-    /// Lines among them that are no audit records; each was reported.
+    /// The number of lines among them that are not audit records. Each was reported.
     unreadable: u64,
 }
 
@@ -122,10 +122,11 @@ impl Verifier {
         }
     }
 
-    /// The next line, without its newline. `ended`: there was one.
+    /// Checks the next line, given without its newline. `ended` says whether it had a newline.
     pub fn line(&mut self, place: LinePosition, line: &[u8], ended: bool) {
         self.end = place;
         self.verdict.lines += 1;
+
         if !ended {
             self.find(place, "this line is cut off: it has no newline");
         }
@@ -137,6 +138,8 @@ impl Verifier {
             return;
         };
         self.first_kept = self.first_kept.max(retention::first_kept(line).unwrap_or(0));
+
+        // A line without hashes is covered by those of a later line.
         let mut together = std::mem::replace(&mut self.together, UnhashedLines::new());
         let first = *together.first.get_or_insert(place);
         together.lines += 1;
@@ -145,10 +148,11 @@ impl Verifier {
             self.together = together;
             return;
         };
+
         let computed = together.hasher.with(&line[..hashes.covered]).finish(&hashes.previous);
         let (lines, unreadable) = (together.lines, together.unreadable);
         if hashes.own != computed || !hashes.ends_as_written {
-            // They are taken for the next lines, whatever numbers they state.
+            // The changed lines are taken for the next ones in the chain, whatever numbers they state.
             let number = self.expected().saturating_add(lines + unreadable - 1);
             if unreadable == 0 {
                 self.find(first, changed_message(lines, link.number == number));
@@ -175,6 +179,7 @@ impl Verifier {
         if (node.as_str(), device.as_str()) == (link.node.as_str(), link.device.as_str()) {
             return true;
         }
+
         let message = format!(
             "this line belongs to another audit log, that of the device {} of node {}: it was inserted",
             link.device, link.node
@@ -206,6 +211,7 @@ impl Verifier {
             self.find(place, message);
             return false;
         }
+
         let missing = number.saturating_sub(expected).saturating_sub(unreadable);
         if missing > 0 && !follows {
             if self.last.is_none() {
@@ -245,15 +251,18 @@ impl Verifier {
     }
 
     pub fn end(mut self) -> Verdict {
+        // Missing lines at the beginning are no finding if retention has deleted them.
         let begins_as_kept = self.verdict.first.is_some_and(|first| first <= self.first_kept);
         if let Some(position) =
             self.missing_begin.filter(|at| begins_as_kept && *at < self.verdict.findings.len())
         {
             self.verdict.findings.remove(position);
         }
+
         if let Some(first) = self.together.first {
             self.find(first, "the audit log ends before the hash that covers this line: its end is missing");
         }
+
         let newest = self.last.as_ref().map_or(0, |last| last.numbers[0].max(last.numbers[1]));
         let noted = match &self.log {
             Some(log) => log.noted.keys().next_back().copied(),
@@ -266,6 +275,7 @@ impl Verifier {
             );
             self.find(self.end, message);
         }
+
         if let (Some(Log { node, device, .. }), Some(last)) = (self.log, self.last) {
             let ([number, _], [hash, _]) = (last.numbers, last.hashes);
             self.verdict.head = Some(Head { node, device, number, hash });
@@ -291,7 +301,8 @@ fn noted_of(anchors: &[Head], node: &str, device: &str) -> BTreeMap<u64, [u8; HA
     noted
 }
 
-/// For `lines` that were written together. `as_many`: by their numbers, none was deleted or inserted.
+/// Describes a group of `lines` that does not match its hash. `as_many` says that by their numbers, none was
+/// deleted or inserted.
 fn changed_message(lines: u64, as_many: bool) -> String {
     let which = match lines {
         1 => "this line was changed: it does not match the hash that it states".to_owned(),

@@ -9,12 +9,12 @@ use zeroize::Zeroizing;
 
 use super::hash::Stated;
 
-/// Words that are kept at most.
+/// Maximum number of cached words.
 const WORDS_MAX: usize = 4096;
 /// Only a keyed hash of each word is kept (SipHash, the quickest for short texts), long enough that
 /// no two words ever share one.
 type Name = u128;
-/// Of SipHash.
+/// Length of SipHash's key.
 const KEY_BYTES: usize = 16;
 
 pub(super) struct Words {
@@ -23,7 +23,7 @@ pub(super) struct Words {
 }
 
 impl Words {
-    /// `salt`: the key of the hashes that are kept.
+    /// Creates an empty cache. `salt` is the key of the hashes that it will hold.
     pub(super) fn new(salt: &[u8]) -> Self {
         let derived = Zeroizing::new(blake3::derive_key("conclave 2026-12-20 words of an audit log", salt));
         let key = Zeroizing::new(*derived.first_chunk().expect("it is longer"));

@@ -9,7 +9,8 @@ use super::hash::Salt;
 /// Replaces data that is omitted.
 pub(super) const OMITTED: &[u8] = b"{\"omitted\":true}";
 
-/// Appends an object whose members `write` appends, each behind a comma.
+/// Appends an object whose members `write` appends. Each member must begin with a comma, and the first comma
+/// becomes the opening brace.
 pub(super) fn object<T>(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>) -> T) -> T {
     let begin = out.len();
     let result = write(out);
@@ -36,7 +37,7 @@ pub(super) fn raw(name: &str, json: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(json);
 }
 
-/// Appends a member that stands for `secret`, if there is one.
+/// Appends a member with the keyed hash of `secret`, unless that is empty.
 pub(super) fn raw_hash(name: &str, salt: &Salt, secret: &str, out: &mut Vec<u8>) {
     if !secret.is_empty() {
         key(name, out);
