@@ -6,8 +6,9 @@
 //! ImportJournal  [removals, source, id]  an import has removed that item and its entry
 //! ```
 //!
-//! IDs, fingerprints and notes are made by the client with a key of the source, and mean nothing here. The number of a run is a fencing
-//! token: a new run stops the one before it, so no lock must expire after a client was killed.
+//! IDs, fingerprints and notes are made by the client with a key of the source, and mean nothing here. The
+//! number of a run is a fencing token: a new run stops the one before it. So there is no lock that would have
+//! to expire after a client was killed.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -27,20 +28,21 @@ use serde_json::{Map, Value};
 
 use crate::restore::views::Pending;
 
-/// No source has these names.
+/// Key segments that cannot be the name of a source.
 const SOURCES: &str = "*";
 const REMOVED: &str = "*removed";
-/// Items in one request or answer.
+/// Maximum number of items in one request or response.
 const ITEMS_MAX: usize = 1_024;
 const NAME_BYTES_MAX: usize = 128;
 const NOTE_BYTES_MAX: usize = 64 * 1024;
-/// Records that one request deletes.
+/// Maximum number of records that one request deletes.
 const DELETES_MAX: usize = 8_192;
 /// The revision of what an earlier item of the same batch has written.
 const UNCOMMITTED: u64 = u64::MAX;
 
-/// A restore brings entries back, while some items stay deleted, such as users. These records outlast it, so that such a deletion
-/// is not taken for an operator's.
+/// The records of what imports have removed. A restore brings journal entries back, while some items stay
+/// deleted, such as users. These records outlast the restore, so that such a deletion is not taken for an
+/// operator's.
 pub const REMOVALS: RecordType = RecordType {
     area: &[REMOVED],
     ..RecordType::new(Kind::ImportJournal, "removals by imports", Class::Derived(Merge::With(merge_removal)))
@@ -207,7 +209,8 @@ impl<'a> Journal<'a> {
         Ok(ctx.view.stamp(&self.removal_key(ctx, id))?.is_some())
     }
 
-    /// A transaction that requires the request's `run` to be the newest, and that number. It is 0 before the first.
+    /// Checks that the request's `run` is the newest, and returns a transaction that requires this, with the
+    /// run's number. That is 0 before the first run.
     fn fence(self, ctx: &Context<'_>, given_run: Option<i64>) -> Result<(Txn, i64), Error> {
         let (revision, run) = self.head(ctx)?.map_or((0, 0), |head| (head.revision, head.value.run));
         if given_run != Some(run) {
@@ -268,7 +271,7 @@ impl<'a> Journal<'a> {
         Ok(Plan { txn, reply: Reply::no_content() })
     }
 
-    /// The entries of `ids` that a batch would go by, or a page of all of a `group`.
+    /// Returns the entries of `ids` that a batch would go by, or a page of all entries of a `group`.
     pub fn lookup(self, ctx: &Context<'_>, body: &Fields) -> Result<Plan, Error> {
         let mut found = Vec::new();
         let mut next = None;
@@ -282,6 +285,7 @@ impl<'a> Journal<'a> {
                 note: value.note,
             }))
         };
+
         if let Some(ids) = IdsRequest::parse(body)?.ids {
             if ids.len() > ITEMS_MAX {
                 return Err(Error::invalid(format!("a request has at most {ITEMS_MAX} ids")));
@@ -300,6 +304,7 @@ impl<'a> Journal<'a> {
                 Ok(ControlFlow::Continue(()))
             })?;
         }
+
         Ok(Reply::of(&JournalPage { items: found, next: next.map(hex::encode) }).into())
     }
 }
@@ -319,8 +324,8 @@ fn items<'a>(body: &'a Fields, name: &str) -> Result<Vec<&'a Fields>, Invalid> {
         .ok_or_else(|| Invalid::new(format!("{name} must be a list of up to {ITEMS_MAX} objects")))
 }
 
-/// Gives the new and the changed items of a request to `handler`. They are in one transaction with their entries of the journal, so
-/// whatever happens to the client, the journal knows exactly what is here.
+/// Gives the new and the changed items of a request to `handler`. The items and their journal entries are
+/// written in one transaction, so the journal knows exactly what is here, whatever happens to the client.
 pub fn batch(ctx: &mut Context<'_>, body: &Fields, handler: &mut Handler<'_>) -> Result<Plan, Error> {
     let request = BatchRequest::parse(body)?;
     let batch = Batch {
@@ -332,6 +337,8 @@ pub fn batch(ctx: &mut Context<'_>, body: &Fields, handler: &mut Handler<'_>) ->
         Some(journal) if !request.dry_run => journal.fence_begun(ctx, request.run.get()?)?,
         _ => Txn::default(),
     };
+
+    // Each item is planned on the writes of the items before it.
     let mut written = Pending::default();
     let mut required = BTreeSet::new();
     let mut results = Vec::new();
@@ -339,6 +346,7 @@ pub fn batch(ctx: &mut Context<'_>, body: &Fields, handler: &mut Handler<'_>) ->
         let Context { view, barrier, now_ms, agreed_ms, .. } = *ctx;
         let view = written.over(view);
         let mut ctx = Context { view: &view, barrier, now_ms, agreed_ms, rng: &mut *ctx.rng };
+
         let (status, own) = match batch.item(&mut ctx, item, handler) {
             Ok(done) => done,
             Err(error @ (Error::Corrupt(_) | Error::View(_))) => return Err(error),
@@ -348,6 +356,8 @@ pub fn batch(ctx: &mut Context<'_>, body: &Fields, handler: &mut Handler<'_>) ->
             }
         };
         results.push(ItemResult { status: status.to_owned(), error: None });
+
+        // A record that an earlier item has written has no committed revision that could be required.
         txn.preconditions.extend(own.preconditions.into_iter().filter(|condition| {
             written.get(&condition.key).is_none()
                 && required.insert((condition.key.clone(), condition.revision))
@@ -361,6 +371,7 @@ pub fn batch(ctx: &mut Context<'_>, body: &Fields, handler: &mut Handler<'_>) ->
             );
         }
     }
+
     let reply = Reply::of(&BatchResponse { results });
     if request.dry_run {
         return Ok(reply.into());
@@ -376,6 +387,7 @@ struct Batch<'a> {
 }
 
 impl Batch<'_> {
+    /// Plans one item, and returns its status for the response with its transaction.
     fn item(
         &self,
         ctx: &mut Context<'_>,
@@ -390,6 +402,8 @@ impl Batch<'_> {
             .map(|key| stored::load::<Entry>(ctx.view, ctx.barrier, key, 0))
             .transpose()?
             .flatten();
+
+        // An item that an import has removed counts as new, even if a restore has brought its entry back.
         let removal_key = match self.journal {
             Some(journal) if journal.was_removed(ctx, &id)? => Some(journal.removal_key(ctx, &id)),
             _ => None,
@@ -400,6 +414,7 @@ impl Batch<'_> {
         if is_unchanged && !self.overwrites {
             return Ok(("unchanged", txn));
         }
+
         let item = Item {
             fields: data.get()?.ok_or_else(|| Error::invalid("missing data"))?,
             is_known: known.is_some() && !self.revives,
@@ -411,6 +426,7 @@ impl Batch<'_> {
             Outcome::Ended => return Ok(("ended", txn)),
             Outcome::Differs => return Ok(("differs", Txn::default())),
         };
+
         let status = if txn.is_empty() { "same" } else { "written" };
         if let Some(key) = key.filter(|_| !is_unchanged || mark != item.mark) {
             stored::put(ctx, &mut txn, &key, &id, &Entry { fingerprint, note, mark }, 0)?;

@@ -21,7 +21,8 @@ const DAY_S: u64 = 86_400;
 const WINDOW_S_MIN: u64 = 60;
 const WINDOW_S_MAX: u64 = DAY_S;
 const THRESHOLD_MAX: u64 = 1_000_000_000;
-/// Different secrets are remembered one by one.
+/// The threshold of `many-secrets` has a smaller maximum, because the different secrets are remembered one by
+/// one.
 const SECRETS_THRESHOLD_MAX: u64 = 1_000;
 
 /// The requests about alerts.
@@ -106,7 +107,8 @@ pub struct WebhookResponse {
     console_url: Option<String>,
 }
 
-/// Plans a request about the rule or silence `named`. `api_path`: the path at which a secret is read, for the path that people type.
+/// Plans a request about the rule or silence `named`. `api_path` turns a path as people type it into the path
+/// at which the secret is read.
 pub fn handle(
     ctx: &mut Context<'_>,
     request: AlertRequest,
@@ -208,9 +210,10 @@ fn no_rule(named: &str) -> Error {
 /// The fields that a rule has, with the ranges of their values.
 fn ranges(rule: Rule) -> Vec<(&'static str, u64, u64)> {
     if matches!(rule, Rule::Emergency | Rule::NodeKey) {
-        // Each one is an alert of its own.
+        // Each such event is an alert of its own, so there is nothing to tune.
         return Vec::new();
     }
+
     let mut ranges = vec![("repeat_interval", 60, DAYS_MAX * DAY_S)];
     match rule.measure() {
         Measure::Each => {}
@@ -235,7 +238,7 @@ fn shown_rule(rule: Rule, tuning: &Tuning) -> RuleResponse {
     RuleResponse { summary: rule.summary().to_owned(), enabled: tuning.enabled, numbers }
 }
 
-/// The rule as `body` has it; what it leaves out stays.
+/// Returns the rule's settings with the changes in `body`. Fields that it leaves out keep their values.
 fn tuned(rule: Rule, mut tuning: Tuning, body: &Map<String, Value>) -> Result<Tuning, Error> {
     let ranges = ranges(rule);
     let known = |name: &&String| *name == "enabled" || ranges.iter().any(|(own, ..)| own == name);
@@ -245,6 +248,7 @@ fn tuned(rule: Rule, mut tuning: Tuning, body: &Map<String, Value>) -> Result<Tu
         let rule = rule.name();
         return Err(Error::invalid(format!("{rule} has no field {unknown:?}: it has {names}")));
     }
+
     let RuleRequest { enabled, numbers } = RuleRequest::parse(body)?;
     tuning.enabled = enabled.unwrap_or(tuning.enabled);
     for (name, min, max) in ranges {
@@ -290,6 +294,7 @@ fn silence(
         let known = KNOWN.join(", ");
         return Err(Error::invalid(format!("a silence has no field {unknown:?}: it has {known}")));
     }
+
     let AlertSilence { ttl: ttl_s, rule, accessor, entity_id, path, comment, .. } =
         AlertSilence::parse(body)?;
     let rule = match rule.as_str() {
@@ -298,6 +303,7 @@ fn silence(
     };
     let path = path.trim_start_matches('/');
     let path = if path.is_empty() { String::new() } else { api_path(path) };
+
     if rule.is_none() && [&entity_id, &accessor, &path].into_iter().all(String::is_empty) {
         return Err(Error::invalid(
             "a silence needs at least one of rule, entity_id, accessor and path: else it would silence everything",
@@ -308,6 +314,7 @@ fn silence(
             "a silence needs a ttl of at most {DAYS_MAX} days, such as \"2h\""
         )));
     }
+
     let ends_ms = now_ms + ttl_s * 1_000;
     Ok(Silence { rule, entity_id, accessor, path, comment, ends_ms })
 }

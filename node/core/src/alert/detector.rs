@@ -18,16 +18,19 @@ use super::settings::Settings;
 use super::usual::{BATCH_MAX, Familiarity, ResourceKind, Usual};
 use super::{ALERTS_MAX, Alert, Client, EXAMPLES_MAX, key_of, load};
 
-/// Clients whose recent requests are counted, and tokens that are remembered: those that were used last.
+/// Maximum number of clients whose recent requests are counted. `TOKENS_MAX` is the same for remembered
+/// tokens. The most recently used ones are kept.
 const CLIENTS_MAX: usize = 20_000;
-/// New alerts in one transaction, which has a copy of each for each receiver. The others follow in the next.
+/// Maximum number of new alerts in one transaction, which has a copy of each for each receiver. The others
+/// follow in the next.
 const MESSAGES_MAX: usize = 16;
 const TOKENS_MAX: usize = 50_000;
-/// Different secrets that are remembered of a client, unless a threshold asks for more.
+/// Maximum number of different secrets that are remembered of a client, unless a threshold needs more.
 const SECRETS_MAX: usize = 200;
-/// Parts of a window: what is older leaves it a part at a time.
+/// The number of parts of a window. Old requests leave the window one part at a time.
 const PARTS: u64 = 20;
-/// New alerts in a minute. What comes after them is counted in one alert a rule, about no client.
+/// Maximum number of new alerts in a minute. Further ones are counted in one alert per rule, about no
+/// particular client.
 const NEW_PER_MINUTE_MAX: usize = 20;
 const MINUTE_MS: u64 = 60_000;
 /// How often new baseline entries and alert counts are written to the state.
@@ -40,7 +43,7 @@ const FORGET_PAUSE_MS: u64 = DAY_MS;
 struct Window(VecDeque<(u64, u64)>);
 
 impl Window {
-    /// Adds some, and returns how many there are within the window.
+    /// Adds `count` requests, and returns how many there are within the window.
     fn add(&mut self, now_ms: u64, count: u64, window_ms: u64) -> u64 {
         match self.0.back_mut() {
             Some((at_ms, counted)) if now_ms.saturating_sub(*at_ms) < window_ms / PARTS => *counted += count,
@@ -66,7 +69,8 @@ struct Recent {
 struct Secrets(VecDeque<(u64, u64)>);
 
 impl Secrets {
-    /// Adds some, and returns how many there are within the window, and how many of these were added.
+    /// Adds the secrets at `paths`. Returns how many different ones there are within the window, and how many
+    /// of them are new.
     fn add<'p>(&mut self, now_ms: u64, paths: impl Iterator<Item = &'p str>, tuning: &Tuning) -> (u64, u64) {
         self.0.retain(|(_, seen_ms)| seen_ms + tuning.window_s * 1_000 > now_ms);
         let mut added = 0;
@@ -80,6 +84,7 @@ impl Secrets {
             }
             self.0.push_back((hash, now_ms));
         }
+
         let count = self.0.len() as u64;
         let kept = SECRETS_MAX.max(tuning.threshold as usize * 2);
         self.0.drain(..self.0.len().saturating_sub(kept));
@@ -90,14 +95,14 @@ impl Secrets {
 /// A token that was valid when it was last used.
 struct Token {
     seen_ms: u64,
-    /// 0: never.
+    /// When the token expires, or 0 if it never does.
     expires_at_ms: u64,
     client: Client,
 }
 
 struct TrackedAlert {
     alert: Alert,
-    /// 0: it is not in the state yet.
+    /// When the alert was last written to the state, or 0 if it is not there yet.
     written_ms: u64,
     has_changed: bool,
 }
@@ -115,9 +120,9 @@ pub struct Detector {
     tokens: HashMap<String, Token>,
     /// The oldest first.
     alerts: VecDeque<TrackedAlert>,
-    /// Of the records in the places of alerts; 0: there is none.
+    /// The revision of the record in each of the `ALERTS_MAX` places for alerts, or 0 if the place is empty.
     revisions: Vec<u64>,
-    /// Raised since they were last asked for.
+    /// The IDs of the alerts that were raised since the last call of `take_raised`.
     raised: Vec<u64>,
     /// When the last alerts were raised.
     raised_ms: VecDeque<u64>,
@@ -126,11 +131,12 @@ pub struct Detector {
     forgot_ms: u64,
 }
 
-/// What a rule is about this time.
+/// What a client has done that matches a rule, in one report.
 #[derive(Default)]
 struct Finding<'a> {
+    /// The count with which a new alert starts.
     rule_count: u64,
-    /// What is new of that, for an alert that was raised before.
+    /// The part of the count that is new, which is added to an alert that was raised before.
     more: u64,
     acts: &'a [Act],
     networks: &'a [String],
@@ -149,7 +155,7 @@ impl<'a> Finding<'a> {
 }
 
 impl Detector {
-    /// Goes on from what the state has.
+    /// Creates a detector with the alerts and baselines that the state has.
     pub fn load(view: &dyn View, barrier: &Barrier, now_ms: u64) -> Result<Self, Error> {
         let mut revisions = vec![0; ALERTS_MAX as usize];
         let mut alerts = VecDeque::new();
@@ -177,7 +183,7 @@ impl Detector {
             let id = self.next_id();
             self.push(Alert { id, ..kept.alert });
         }
-        // They were already reported.
+        // These alerts were reported already.
         self.raised.clear();
         (self.clients, self.tokens) = (before.clients, before.tokens);
     }
@@ -191,7 +197,7 @@ impl Detector {
     ) -> Result<(), Error> {
         let client = Client::of(activity);
         if activity.held_back > 0 {
-            // A login has a name too.
+            // A client that only tries to log in has no valid token, but has a name too.
             let client = Client { display_name: activity.display_name.clone(), ..client };
             let held_back = Finding::of(activity, activity.held_back, activity.held_back);
             self.raise(
@@ -203,11 +209,14 @@ impl Detector {
             );
             return Ok(());
         }
+
         let refused = Finding { acts: &activity.refused, ..Finding::of(activity, 0, activity.refusals) };
         self.count(ctx, settings, &client, Rule::Refusals, &refused);
         if !activity.token_is_valid {
             return self.judge_token(ctx, settings, activity);
         }
+
+        // Remember the token, to recognise it if it is used after its revocation.
         if !activity.accessor.is_empty() {
             trim(&mut self.tokens, TOKENS_MAX, |token| token.seen_ms);
             let token = Token {
@@ -217,6 +226,7 @@ impl Detector {
             };
             self.tokens.insert(activity.accessor.clone(), token);
         }
+
         if activity.is_root {
             let used = Finding::of(activity, activity.requests, activity.requests);
             self.raise(ctx, settings, Rule::RootToken, &client, &used);
@@ -224,14 +234,15 @@ impl Detector {
         self.raise(ctx, settings, Rule::AuditChanged, &client, &Finding::acts(&activity.audit_changes));
         self.count_secrets(ctx, settings, &client, activity);
         self.count(ctx, settings, &client, Rule::ManyReads, &Finding::of(activity, 0, activity.reads));
-        // They are reported once their node reaches the others again.
+        // Stale reads are reported once their node reaches the others again.
         let stale = Finding { acts: &activity.secrets, ..Finding::of(activity, 0, activity.stale_reads) };
         self.count(ctx, settings, &client, Rule::StaleReads, &stale);
         self.find_news(ctx, settings, &client, activity);
         Ok(())
     }
 
-    /// Raises the [queued](super::queue) alerts. Returns the transaction that takes one out of the queue, once the state has it.
+    /// Raises the [queued](super::queue) alerts. Returns the transaction that takes an alert out of the
+    /// queue, once the state has that alert or if it is silenced.
     pub fn take_queued(&mut self, ctx: &mut Context<'_>, settings: &Settings) -> Result<Option<Txn>, Error> {
         job_queue::next_batch(ctx, Kind::QueuedAlert, |_, txn, key, queued: Alert| {
             txn.delete(key.to_vec());
@@ -239,6 +250,7 @@ impl Detector {
             if settings.is_silent(queued.rule, &queued.client, path, queued.first_ms) {
                 return Ok(true);
             }
+
             let is_it =
                 |kept: &&TrackedAlert| kept.alert.rule == queued.rule && kept.alert.paths == queued.paths;
             if let Some(kept) = self.alerts.iter().find(is_it) {
@@ -258,7 +270,8 @@ impl Detector {
         recent
     }
 
-    /// Counts requests for a rule about their number: `of` has those since the last report.
+    /// Counts requests for a rule about their rate, and raises its alert at the threshold. `of` has the
+    /// requests since the last report.
     fn count(
         &mut self,
         ctx: &Context<'_>,
@@ -306,6 +319,7 @@ impl Detector {
         if client.key().is_empty() || client.entity_id.is_empty() && is_brief {
             return;
         }
+
         let mut is_new = |rule, sort, name: &str| {
             let met = self.usual.meet(ctx.barrier, client.key(), sort, name, ctx.now_ms);
             matches!(met, Familiarity::New { known_for_s } if known_for_s > learning_s(rule))
@@ -316,13 +330,14 @@ impl Detector {
         let networks = activity.networks.iter();
         let networks = networks.filter(|network| is_new(Rule::NewNetwork, ResourceKind::Network, network));
         let networks: Vec<_> = networks.cloned().collect();
+
         self.raise(ctx, settings, Rule::FirstRead, client, &Finding::acts(&secrets));
         let count = networks.len() as u64;
         let finding = Finding { networks: &networks, ..Finding::of(activity, count, count) };
         self.raise(ctx, settings, Rule::NewNetwork, client, &finding);
     }
 
-    /// A token that is not valid may have been revoked.
+    /// Raises an alert if an invalid token is one that was valid before, and has been revoked since.
     fn judge_token(
         &mut self,
         ctx: &Context<'_>,
@@ -330,12 +345,14 @@ impl Detector {
         activity: &Activity,
     ) -> Result<(), Error> {
         let Some(token) = self.tokens.get(&activity.accessor) else { return Ok(()) };
-        // One that is still there was used from where it is not allowed, or its entity is disabled.
+        // A token that still exists was refused for another reason: it was used from where it is not allowed,
+        // or its entity is disabled.
         if stored::has_expired(token.expires_at_ms, ctx.now_ms)
             || token::find_by_accessor(ctx.view, ctx.barrier, &activity.accessor, ctx.now_ms)?.is_some()
         {
             return Ok(());
         }
+
         let client = token.client.clone();
         let finding = Finding {
             acts: &activity.refused,
@@ -346,6 +363,7 @@ impl Detector {
         Ok(())
     }
 
+    /// Counts a finding in the client's open alert for this rule, or in a new one, unless it is silenced.
     fn raise(
         &mut self,
         ctx: &Context<'_>,
@@ -363,13 +381,15 @@ impl Detector {
         if finding.rule_count == 0 || is_silent {
             return;
         }
-        // What was silenced of a rate was never counted.
+
+        // For a rate, silenced requests were never counted, so there is nothing to subtract.
         let counted = |count: u64| if is_rate { count } else { count.saturating_sub(silenced) };
         let repeat_ms = settings.tuning(rule).repeat_s * 1_000;
         let (id, count) = match self.open(rule, client, now_ms, repeat_ms) {
             Some(id) => (id, counted(finding.more)),
             None => self.begin(rule, client, now_ms, repeat_ms, counted(finding.rule_count)),
         };
+
         let Some(kept) = self.alerts.iter_mut().find(|kept| kept.alert.id == id) else { return };
         let alert = &mut kept.alert;
         alert.count += count;
@@ -390,7 +410,7 @@ impl Detector {
         kept.has_changed = true;
     }
 
-    /// The alert that counts this, if there is one.
+    /// Returns the ID of the client's alert for this rule, if its repeat interval is not over.
     fn open(&self, rule: Rule, client: &Client, now_ms: u64, repeat_ms: u64) -> Option<u64> {
         let is_it = |alert: &&Alert| {
             alert.rule == rule && alert.client.key() == client.key() && now_ms < alert.first_ms + repeat_ms
@@ -398,11 +418,13 @@ impl Detector {
         self.alerts.iter().rev().map(|kept| &kept.alert).find(is_it).map(|alert| alert.id)
     }
 
-    /// Raises an alert, unless there are too many: then it is one about many clients.
+    /// Raises a new alert, and returns its ID with `count`. If too many were raised in the last minute, the
+    /// alert is one about many clients.
     fn begin(&mut self, rule: Rule, client: &Client, now_ms: u64, repeat_ms: u64, count: u64) -> (u64, u64) {
         while self.raised_ms.front().is_some_and(|raised_ms| raised_ms + MINUTE_MS <= now_ms) {
             self.raised_ms.pop_front();
         }
+
         let mut client = client.clone();
         if self.raised_ms.len() >= NEW_PER_MINUTE_MAX {
             client = Client { display_name: "(many clients)".to_owned(), ..Client::default() };
@@ -410,6 +432,7 @@ impl Detector {
                 return (id, count);
             }
         }
+
         let id = self.next_id();
         self.raised_ms.push_back(now_ms);
         self.push(Alert {
@@ -438,15 +461,15 @@ impl Detector {
         }
     }
 
-    /// The alerts that were raised since the last time.
+    /// Returns the alerts that were raised since the last call.
     pub fn take_raised(&mut self) -> Vec<Alert> {
         let raised = std::mem::take(&mut self.raised);
         let alerts = self.alerts.iter().map(|kept| &kept.alert);
         alerts.filter(|alert| raised.contains(&alert.id)).cloned().collect()
     }
 
-    /// What is to be written to the state now: new alerts at once, the rest from time to time. [`Detector::committed`] says that it is
-    /// there.
+    /// Plans what must be written to the state now: new alerts at once, and the rest from time to time. Call
+    /// [`Detector::committed`] once the transaction is committed.
     ///
     /// # Errors
     /// [`Error::Corrupt`], [`Error::View`]; the keyring must be rotated first.
@@ -456,6 +479,7 @@ impl Detector {
             self.forgot_ms = now_ms;
             self.usual.forget(now_ms);
         }
+
         let pause_ms = match self.usual.unwritten() {
             0 => COUNTS_PAUSE_MS,
             1..BATCH_MAX => USUAL_PAUSE_MS,
@@ -465,6 +489,7 @@ impl Detector {
         if !is_time && self.alerts.iter().all(|kept| kept.written_ms > 0) {
             return Ok(None);
         }
+
         let mut txn = Txn::default();
         let mut written = Written::default();
         let (settings, mut messages) = (Settings::load(ctx.view, ctx.barrier)?, Vec::new());
@@ -485,13 +510,14 @@ impl Detector {
         if !messages.is_empty() {
             outbox::plan(ctx, &mut txn, &settings, Topic::Alerts, &messages)?;
         }
+
         written.usual = self.usual.plan(ctx, &mut txn)?;
         self.written = written;
         self.written_ms = now_ms;
         Ok(Some(txn).filter(|txn| !txn.is_empty()))
     }
 
-    /// The last plan is in the state, at this revision.
+    /// Notes that the last plan was committed at this revision.
     pub fn committed(&mut self, revision: u64) {
         let Written { alerts, usual } = std::mem::take(&mut self.written);
         self.usual.written(usual);
@@ -514,7 +540,7 @@ fn add_example(examples: &mut Vec<String>, example: &str) {
     }
 }
 
-/// Makes room for one more: drops the older half by `seen_ms`.
+/// Makes room for one more entry: if the map is full, drops the older half by `seen_ms`.
 fn trim<V>(map: &mut HashMap<String, V>, max: usize, seen_ms: impl Fn(&V) -> u64) {
     if map.len() < max {
         return;

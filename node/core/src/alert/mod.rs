@@ -6,8 +6,9 @@
 //! every node:  a new alert -> an event for watchers                     (event.rs)
 //! ```
 //!
-//! One node judges what clients did at all of them: so a client that uses several has one threshold, and is new to the cluster only
-//! once. A client's baseline (`usual`) is in the replicated state; recent numbers of requests are in the leader's memory only.
+//! One node judges what clients did at all nodes. So a client that uses several nodes has one threshold, and
+//! is new to the cluster only once. A client's baseline (`usual`) is in the replicated state, while recent
+//! numbers of requests are only in the leader's memory.
 
 pub mod api;
 mod detector;
@@ -33,13 +34,13 @@ pub use self::settings::{Settings, Silence, Webhook, WebhookRequest};
 
 /// The storage format since which releases know the records of alerts.
 pub const SINCE_FORMAT: u32 = 6;
-/// Alerts that are kept: a new one takes the place of the oldest.
+/// Maximum number of alerts that are kept. A new one replaces the oldest.
 pub const ALERTS_MAX: u64 = 256;
-/// Where events and policies have them.
+/// The path of alerts in events and policies.
 pub const PATH: &str = "sys/alerts";
-/// The type of their events.
+/// The type of the events that alerts make.
 pub const EVENT_TYPE: &str = "conclave/alert";
-/// Examples in one alert.
+/// Maximum number of example paths, and of example networks, in one alert.
 const EXAMPLES_MAX: usize = 10;
 
 /// Who an alert is about: an entity; else a token; else all clients without a valid token in a network.
@@ -68,14 +69,16 @@ impl Client {
         Self { entity_id: activity.entity_id.clone(), display_name, ..Self::default() }
     }
 
-    /// What it is known by. Batch tokens have neither entity nor accessor if a root token made them.
+    /// Returns the name that identifies the client. The display name is the last resort, because batch tokens
+    /// have neither entity nor accessor if a root token made them.
     pub fn key(&self) -> &str {
         let names = [&self.entity_id, &self.accessor, &self.network, &self.display_name];
         names.into_iter().find(|name| !name.is_empty()).map_or("", String::as_str)
     }
 }
 
-/// One alert: what a client did that one rule is about, until the rule's repeat interval is over.
+/// One alert. It counts what one client has done that matches one rule, until the rule's repeat interval is
+/// over.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alert {
     pub id: u64,
@@ -83,14 +86,14 @@ pub struct Alert {
     pub rule: Rule,
     #[serde(flatten)]
     pub client: Client,
-    /// How many requests, secrets or addresses, by the rule.
+    /// The number of requests, secrets or addresses, depending on the rule.
     pub count: u64,
-    /// Examples.
+    /// Examples of the paths that were requested.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub paths: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub networks: Vec<String>,
-    /// One of the requests, to find it in the audit log; empty: none is known.
+    /// The ID of one of the requests, to find it in the audit log. Empty if none is known.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub request_id: String,
     /// Unix milliseconds of the cluster's time.
@@ -99,8 +102,8 @@ pub struct Alert {
 }
 
 impl Alert {
-    /// All fields but the accessor, which can revoke a token: for destinations with more readers than the
-    /// alerts API.
+    /// Returns all fields but the accessor, which can revoke a token. This is for destinations with more
+    /// readers than the alerts API.
     pub fn described(&self) -> Map<String, Value> {
         match self.details().to_json() {
             Value::Object(members) => members,
@@ -138,6 +141,7 @@ impl Alert {
             text.extend(value.map(|value| format!(" {label}: {}.", quoted(value))));
         }
         text += " Details: `conclave audit alerts`";
+
         Message::new(
             format!("alert-{}-{}", self.id, self.first_ms),
             EVENT_TYPE,

@@ -8,7 +8,7 @@ use conclave_proto::log::Txn;
 
 use super::{Alert, Client, Rule};
 
-/// `path`: names this event, and no other.
+/// Queues an alert in `txn`. `path` must name this event and no other, because it identifies the alert.
 pub fn plan(
     ctx: &mut Context<'_>,
     txn: &mut Txn,

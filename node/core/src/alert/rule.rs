@@ -14,7 +14,7 @@ pub enum Rule {
     FirstRead,
     ManySecrets,
     ManyReads,
-    /// As the first one, for the network that it calls from.
+    /// Like `FirstRead`, but for a network that the client has never called from.
     NewNetwork,
     Refusals,
     RootToken,
@@ -31,12 +31,12 @@ pub enum Rule {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tuning {
     pub enabled: bool,
-    /// It is raised at this number within the window.
+    /// The count within the window at which the alert is raised.
     pub threshold: u64,
     pub window_s: u64,
     /// How long a client is only watched, from its first request on.
     pub learning_s: u64,
-    /// How long the same about the same client is counted and not raised again.
+    /// How long further matches by the same client are counted in the same alert, before a new one is raised.
     pub repeat_s: u64,
 }
 
@@ -45,9 +45,9 @@ pub struct Tuning {
 pub enum Measure {
     /// Any request of a kind.
     Each,
-    /// A number of them in a window.
+    /// A number of requests within a window.
     Rate { threshold: u64, window_s: u64 },
-    /// What was never seen, after a time.
+    /// Something that was never seen before, once the learning time is over.
     News,
 }
 
@@ -67,7 +67,7 @@ impl Rule {
         Self::StaleReads,
     ];
 
-    /// As in paths of the API and in labels of metrics.
+    /// Returns the rule's name in paths of the API and in labels of metrics.
     pub fn name(self) -> &'static str {
         match self {
             Self::FirstRead => "first-read",
@@ -106,7 +106,8 @@ impl Rule {
         }
     }
 
-    /// Release 0.3.0 cannot read a record that has such a rule where it expects one. So it is stored in fields of its own.
+    /// Whether the rule is newer than release 0.3.0. That release cannot read a record that has such a rule
+    /// where it expects one, so these rules are stored in fields of their own.
     pub(super) fn is_later(self) -> bool {
         matches!(self, Self::HeavyCaller | Self::Emergency | Self::NodeKey)
     }
@@ -118,7 +119,7 @@ impl Rule {
     pub fn measure(self) -> Measure {
         match self {
             Self::ManySecrets => Measure::Rate { threshold: 20, window_s: 5 * MINUTE_S },
-            // Ten a second, for as long as that.
+            // Ten reads a second, for the whole window.
             Self::ManyReads => Measure::Rate { threshold: 3_000, window_s: 5 * MINUTE_S },
             Self::Refusals => Measure::Rate { threshold: 10, window_s: MINUTE_S },
             Self::StaleReads => Measure::Rate { threshold: 100, window_s: 5 * MINUTE_S },
@@ -132,7 +133,7 @@ impl Rule {
         }
     }
 
-    /// Unless an operator has tuned it.
+    /// Returns the rule's default settings, which apply unless an operator has tuned it.
     pub fn tuning(self) -> Tuning {
         let (threshold, window_s) = match self.measure() {
             Measure::Rate { threshold, window_s } => (threshold, window_s),
@@ -143,7 +144,8 @@ impl Rule {
     }
 }
 
-/// The rule of an alert. Releases that do not know it show the alert as one of [`Rule::Refusals`].
+/// The stored form of an alert's rule. Releases that do not know the rule show the alert as one of
+/// [`Rule::Refusals`].
 pub(super) mod stored {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

@@ -41,7 +41,8 @@ pub fn read(ctx: &Context<'_>, name: &str) -> Result<Reply, Error> {
     Ok(Reply::of(&describe(ctx, name, &receiver)?))
 }
 
-/// A chat's URL is all that a client needs to post there, so only its host is shown.
+/// Describes a receiver. Only the host of its URL is shown, because a chat's URL is all that a client needs
+/// to post there.
 fn describe(ctx: &Context<'_>, name: &str, receiver: &Receiver) -> Result<ReceiverStatus, Error> {
     let (failing_since, failure) = Queue(name)
         .failure(ctx)?
@@ -59,12 +60,12 @@ fn describe(ctx: &Context<'_>, name: &str, receiver: &Receiver) -> Result<Receiv
     })
 }
 
-/// The API names a format or a topic as it is stored.
+/// Returns the API's name of a format or a topic, which is also its stored name.
 fn variant_name(variant: &impl Serialize) -> String {
     json!(variant).as_str().unwrap_or_default().to_owned()
 }
 
-/// Fields that the body omits keep their values.
+/// Creates or changes a named receiver. Fields that the body omits keep their values.
 pub fn write(ctx: &mut Context<'_>, name: &str, body: &Map<String, Value>) -> Result<Plan, Error> {
     if [ALERTS_WEBHOOK, REQUESTS_WEBHOOK].contains(&name) {
         return Err(Error::invalid(format!(
@@ -77,17 +78,20 @@ pub fn write(ctx: &mut Context<'_>, name: &str, body: &Map<String, Value>) -> Re
             "a receiver's name has up to {NAME_BYTES_MAX} letters, digits and _, with - or . between them"
         )));
     }
+
     let mut settings = Settings::load(ctx.view, ctx.barrier)?;
     let before = settings.named_receivers.remove(name);
     if settings.named_receivers.len() >= RECEIVERS_MAX {
         return Err(Error::invalid(format!("a cluster has at most {RECEIVERS_MAX} receivers: remove one")));
     }
+
     let (webhook, reply) = Webhook::configured(
         ctx,
         before.as_ref().map(|before| before.webhook.clone()),
         body,
         &["format", "topics"],
     )?;
+
     let request = ReceiverRequest::parse(body)?;
     let format = match request.format {
         Some(format) => Format::deserialize(json!(format))
@@ -104,8 +108,9 @@ pub fn write(ctx: &mut Context<'_>, name: &str, body: &Map<String, Value>) -> Re
             .ok_or_else(|| Error::invalid("topics must be some of alerts, requests and findings"))?,
         None => before.map_or(vec![Topic::Alerts, Topic::Requests, Topic::Findings], |before| before.topics),
     };
+
     settings.named_receivers.insert(name.to_owned(), Receiver { webhook, format, topics });
-    // No chat checks signatures.
+    // No chat checks signatures, so a generated key is returned only for the format `json`.
     Ok(Plan {
         txn: settings.plan_save(ctx)?,
         reply: if format == Format::Json { reply } else { Reply::no_content() },

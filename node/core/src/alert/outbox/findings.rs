@@ -16,22 +16,24 @@ use crate::alert::Settings;
 
 /// A finding that lasts is sent again after this time.
 const REMINDER_MS: u64 = 7 * DAY_MS;
-/// Findings of one code that a message's text names, and that its data has.
+/// Maximum number of findings of one code that a message's text names. `ATTACHED_MAX` is the same for its
+/// data.
 const NAMED_MAX: usize = 5;
 const ATTACHED_MAX: usize = 25;
-/// Findings of one examination that are followed.
+/// Maximum number of findings of one examination that are tracked.
 const FINDINGS_MAX: usize = 2_000;
-/// The codes of what an operator may have chosen, or what passes by itself. All others are serious, so a new one is sent.
+/// The codes of findings that an operator may have chosen, or that pass by themselves. All others are
+/// serious, so findings with a new code are sent.
 const NOT_SERIOUS: &str = "audit audit-collector audit-rotation github-services heavy-caller incomplete leader-zone long-link open-files \
     project-drift recovery-keys root-token seal-disabled seal-unused storage-format trash two-sites unguarded-reference versions voters \
     withdrawn-data zone-loss zone-missing zone-spelling";
 
-/// Which examination has made some findings. One that it no longer makes has ended.
+/// The examination that has made some findings. A finding that it no longer makes has ended.
 #[derive(Clone, Copy)]
 pub enum Scope {
     /// The nodes, and the work that they do.
     Health,
-    /// What takes a scan of secrets, tokens or roles.
+    /// The findings that need a scan of secrets, tokens or roles.
     Contents,
 }
 
@@ -47,7 +49,8 @@ impl Scope {
     }
 }
 
-/// Stays the same while a finding lasts. Its problem does not: that has counts and times.
+/// Returns an ID that stays the same while a finding lasts. The finding's problem is left out, because it has
+/// counts and times.
 pub fn identity(finding: &Finding) -> String {
     let parts = json!([finding.code, finding.nodes, finding.objects, finding.commands]);
     hex::encode(&Sha256::digest(parts.to_string())[..12])
@@ -62,7 +65,8 @@ pub fn message(ctx: &mut Context<'_>, code: &str, findings: &[&Finding]) -> Mess
     }));
     lines.extend((findings.len() > NAMED_MAX).then(|| format!("and {} more", findings.len() - NAMED_MAX)));
     lines.push("For the remedy: `conclave doctor`".to_owned());
-    // Commands may have the accessors of tokens.
+
+    // The commands are left out, because they may contain the accessors of tokens.
     let attached = findings
         .iter()
         .take(ATTACHED_MAX)
@@ -77,7 +81,8 @@ pub fn message(ctx: &mut Context<'_>, code: &str, findings: &[&Finding]) -> Mess
     )
 }
 
-/// `findings`: all of their scope. One that is not `confirmed` is neither sent nor taken to have ended.
+/// Queues messages about serious findings that are new to a receiver, or due for a reminder. `findings` must
+/// be all findings of the scope. One that is not confirmed is neither sent nor taken to have ended.
 pub fn plan(
     ctx: &mut Context<'_>,
     scope: Scope,
@@ -88,11 +93,13 @@ pub fn plan(
     let serious = Vec::from_iter(
         serious.take(FINDINGS_MAX).map(|finding| (identity(finding), without_accessors(finding))),
     );
+
     let mut txn = Txn::default();
     for (name, _) in Settings::load(ctx.view, ctx.barrier)?.receivers_of(Topic::Findings) {
         let key = scope.key(ctx, name);
         let found = stored::load::<BTreeMap<String, u64>>(ctx.view, ctx.barrier, &key, 0)?;
         let (revision, before) = found.map(|found| (found.revision, found.value)).unwrap_or_default();
+
         let (mut sent, mut new) = (BTreeMap::new(), BTreeMap::<&str, Vec<&Finding>>::new());
         for (identity, finding) in &serious {
             if let Some(sent_ms) = before.get(identity).filter(|sent_ms| ctx.now_ms < **sent_ms + REMINDER_MS)
@@ -103,6 +110,7 @@ pub fn plan(
                 new.entry(&finding.code).or_default().push(finding);
             }
         }
+
         for (code, findings) in new {
             let message = message(ctx, code, &findings);
             Queue(name).push(ctx, &mut txn, &message)?;
@@ -115,7 +123,8 @@ pub fn plan(
     Ok(Some(txn).filter(|txn| !txn.is_empty()))
 }
 
-/// An accessor can revoke its token, and a chat has more readers than `doctor`.
+/// Removes accessors from a finding's problem. An accessor can revoke its token, and a chat has more readers
+/// than `doctor`.
 fn without_accessors(finding: &Finding) -> Finding {
     let accessors = finding.commands.iter().filter_map(|command| command.split_once(" -accessor "));
     let problem = accessors

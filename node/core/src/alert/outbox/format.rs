@@ -5,9 +5,9 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-/// Of one code span, in characters.
+/// Maximum length of one code span, in characters.
 const QUOTED_MAX: usize = 300;
-/// Of a whole text, in bytes. Discord takes the fewest characters: 2,000.
+/// Maximum length of a whole text, in bytes. Discord has the lowest limit: 2,000 characters.
 const TEXT_BYTES_MAX: usize = 1_990;
 const LINK_TITLE: &str = "Open in the console";
 const HOSTS: [(&str, Format); 7] = [
@@ -48,6 +48,7 @@ impl Format {
         };
         let linked =
             |text: &str| shortened(text, TEXT_BYTES_MAX.saturating_sub(link_suffix.len())) + &link_suffix;
+
         match self {
             Self::Json => {
                 // A chat behind `sys/requests/webhook` shows only the text.
@@ -75,7 +76,8 @@ impl Format {
     }
 }
 
-/// Adaptive Cards have no code spans, but a `TextRun` is never read as Markdown.
+/// Converts a line to a block of an Adaptive Card. These have no code spans, but a `TextRun` is never read as
+/// Markdown.
 fn rich_text(line: &str) -> Value {
     let parts = line
         .split('`')
@@ -85,7 +87,7 @@ fn rich_text(line: &str) -> Value {
     json!({ "type": "RichTextBlock", "inlines": Value::from_iter(runs) })
 }
 
-/// A code span that is cut is closed again.
+/// Cuts a text to `bytes_max`, and marks the cut. A code span that is cut is closed again.
 fn shortened(text: &str, bytes_max: usize) -> String {
     let kept = &text[..text.floor_char_boundary(bytes_max)];
     if kept.len() == text.len() {
@@ -94,7 +96,8 @@ fn shortened(text: &str, bytes_max: usize) -> String {
     format!("{kept}…{}", "`".repeat(kept.matches('`').count() % 2))
 }
 
-/// A code span that the text cannot leave, without URLs, and without the angle brackets of links and mentions.
+/// Puts a text into a code span that it cannot break out of. URLs, and the angle brackets of links and
+/// mentions, are defused.
 pub fn quoted(text: &str) -> String {
     let plain = |sign: char| match sign {
         '`' => '\'',

@@ -6,8 +6,9 @@
 //!        [receiver, "sent", scope]      the findings that it knows of
 //! ```
 //!
-//! A message is queued for each receiver by the transaction that it tells of, and the leader deletes it once it was accepted. So it
-//! arrives at least once, also after a failover, and a receiver that fails holds up no other.
+//! A message is queued for each receiver by the transaction that it reports, and the leader deletes it once
+//! the receiver has accepted it. So it arrives at least once, also after a failover, and a receiver that
+//! fails holds up no other.
 
 pub mod api;
 pub mod findings;
@@ -36,7 +37,8 @@ pub const ALERTS_WEBHOOK: &str = "alerts-webhook";
 pub const REQUESTS_WEBHOOK: &str = "requests-webhook";
 /// How long a message waits for its receiver, and a failure is remembered: longer than a weekend.
 const RETENTION_MS: u64 = 3 * DAY_MS;
-/// Strangers can raise alerts, so no more of these are queued for a receiver with so many messages.
+/// No more alerts are queued for a receiver that has this many messages waiting, because strangers can raise
+/// alerts.
 const WAITING_MAX: usize = 1_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,14 +58,15 @@ pub struct Receiver {
 
 #[derive(Clone)]
 pub struct Message {
-    /// A repeat has the same.
+    /// Identifies the message. A repeated delivery has the same ID.
     id: String,
-    /// As the format `json` sends it.
+    /// The message as the format `json` sends it.
     body: Value,
 }
 
 impl Message {
-    /// `text`: for a chat. All in it that users have chosen must be [`quoted`].
+    /// Creates a message. `text` is what a chat shows, and everything in it that users have chosen must be
+    /// [`quoted`].
     pub fn new(id: String, event_type: &str, at_ms: u64, text: &str, data: &Value) -> Self {
         Self {
             id,
@@ -83,7 +86,7 @@ impl Message {
         self
     }
 
-    /// The signed request that sends it.
+    /// Builds the signed request that sends the message to `receiver`.
     pub fn request(&self, ctx: &Context<'_>, receiver: &Receiver) -> Result<ExternalRequest, Error> {
         let body = receiver.format.render(&self.body).to_string().into_bytes();
         receiver.webhook.receiver().request(&self.id, ctx.agreed_ms / 1_000, body.into())
@@ -94,18 +97,19 @@ impl Message {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rejection {
     pub reason: String,
-    /// This one message is at fault. It is dropped, so that it does not hold up the others.
+    /// Whether this one message is at fault. It is then dropped, so that it does not hold up the others.
     pub is_final: bool,
 }
 
 impl Rejection {
-    /// `None`: it was accepted.
+    /// Returns why a delivery has failed, or `None` if the message was accepted.
     pub fn of(result: &ExternalResult) -> Option<Self> {
         let status = match result {
             Ok(response) if response.is_success() => return None,
             Ok(response) => response.status,
             Err(reason) => return Some(Self { reason: reason.clone(), is_final: false }),
         };
+
         let is_final = matches!(status, 400 | 413 | 422);
         let advice = match status {
             _ if is_final => ": check its format",
@@ -152,7 +156,8 @@ pub fn plan(
 
 impl Queue<'_> {
     fn prefix(self, ctx: &Context<'_>) -> Vec<u8> {
-        // Where release 0.4 has this queue: during an upgrade, leaders of both releases send from it.
+        // Release 0.4 has this queue under another prefix. It stays there, because leaders of both releases
+        // send from it during an upgrade.
         if self.0 == REQUESTS_WEBHOOK {
             plain_key(Kind::RequestNotice)
         } else {
@@ -195,7 +200,8 @@ impl Queue<'_> {
         Ok(found.map(|(id, found)| Waiting { key, message: Message { id, body: found.value } }))
     }
 
-    /// Records an attempt to send the message at `key`; `None`: a test message. Only a test clears the failure of a dropped message.
+    /// Records an attempt to send the message at `key`, or a test message if `key` is `None`. Only a
+    /// successful test clears the failure of a dropped message.
     pub fn plan_outcome(
         self,
         ctx: &mut Context<'_>,
@@ -204,9 +210,12 @@ impl Queue<'_> {
     ) -> Result<Option<Txn>, Error> {
         let (mut txn, before, failure_key, is_test) =
             (Txn::default(), self.failure(ctx)?, self.failure_key(ctx), key.is_none());
+
+        // A message leaves the queue when it is accepted, or refused for good.
         if let Some(key) = key.filter(|_| rejection.as_ref().is_none_or(|rejection| rejection.is_final)) {
             txn.delete(key);
         }
+
         match (rejection, before) {
             (None, Some(before)) if is_test || !before.rejection.is_final => {
                 txn.delete(failure_key);
@@ -226,10 +235,12 @@ impl Queue<'_> {
             }
             _ => {}
         }
+
         Ok(Some(txn).filter(|txn| !txn.is_empty()))
     }
 
-    /// For a receiver that is deleted: a later one of its name begins afresh.
+    /// Deletes the messages and other records of a receiver that is deleted, so that a later one of the same
+    /// name begins afresh.
     pub(super) fn clear(self, ctx: &Context<'_>, txn: &mut Txn) -> Result<(), Error> {
         let others = findings::Scope::ALL
             .map(|scope| scope.key(ctx, self.0))
@@ -242,7 +253,7 @@ impl Queue<'_> {
     }
 }
 
-/// The receivers that fail.
+/// Returns a finding for each receiver that fails or is too slow.
 pub fn failing(ctx: &Context<'_>) -> Result<Vec<Finding>, Error> {
     let mut findings = Vec::new();
     for (name, _) in Settings::load(ctx.view, ctx.barrier)?.receivers() {
@@ -260,6 +271,7 @@ pub fn failing(ctx: &Context<'_>) -> Result<Vec<Finding>, Error> {
             }
             None => continue,
         };
+
         let finding =
             Finding::new("receiver", problem, "Repair or remove it. A test that succeeds ends this finding");
         findings.push(finding.with_command(format!("conclave receiver test {name}")));
