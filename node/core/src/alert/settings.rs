@@ -22,7 +22,7 @@ const CONSOLE_URL_BYTES_MAX: usize = 300;
 /// All settings, in one record: every node looks at it every second.
 #[derive(Default, Serialize, Deserialize)]
 pub struct Settings {
-    /// Those that are not as by default.
+    /// The rules whose settings are not the defaults.
     #[serde(default)]
     pub(super) rules: BTreeMap<Rule, Tuning>,
     #[serde(default)]
@@ -34,7 +34,8 @@ pub struct Settings {
     pub request_webhook: Option<Webhook>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) named_receivers: BTreeMap<String, Receiver>,
-    /// Only in the record: what is set for rules that are [later](Rule::is_later).
+    /// The settings of rules that are [later](Rule::is_later). Only the stored record uses this field and the
+    /// next: `load` merges them into `rules` and `silences`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     later_rules: BTreeMap<Rule, Tuning>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -59,7 +60,8 @@ pub struct WebhookRequest {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Webhook {
     pub url: String,
-    /// The authorities that may have signed its certificate, as PEM; empty: those of the node's system.
+    /// The CAs that may have signed the receiver's certificate, as PEM. If empty, those of the node's system
+    /// are trusted.
     pub authorities: String,
     pub secret_key: Zeroizing<String>,
     /// The scheme, host and port of links to the console.
@@ -68,7 +70,8 @@ pub struct Webhook {
 }
 
 impl Webhook {
-    /// Fields that the body omits keep their values. A generated key is in the reply, and never shown again.
+    /// Returns the webhook as `body` configures it, and the reply. Fields that the body omits keep their
+    /// values. A generated key is in the reply, and is never shown again.
     pub(super) fn configured(
         ctx: &mut Context<'_>,
         before: Option<Self>,
@@ -82,6 +85,7 @@ impl Webhook {
                 known.join(", ")
             )));
         }
+
         let request = WebhookRequest::parse(body)?;
         let url = match request.url {
             Some(url) => webhook::checked_url(url.trim().to_owned())?,
@@ -90,10 +94,12 @@ impl Webhook {
         if url.is_empty() {
             return Err(Error::invalid("url is missing: the address of the webhook"));
         }
+
         let authorities = request.ca_cert.map(webhook::checked_authorities).transpose()?;
         let authorities = authorities
             .or_else(|| before.as_ref().map(|before| before.authorities.clone()))
             .unwrap_or_default();
+
         let console_url = match request.console_url.as_deref().map(str::trim) {
             None => before.as_ref().and_then(|before| before.console_url.clone()),
             Some("") => None,
@@ -104,6 +110,7 @@ impl Webhook {
             }
             Some(address) => Some(console_origin(address)?),
         };
+
         let (secret_key, made) = match (request.secret_key, before) {
             (Some(key), _) if !key.is_empty() => {
                 webhook::key_bytes(&key)?;
@@ -129,7 +136,8 @@ impl Webhook {
     }
 }
 
-/// The console is always at `/ui/`, so the address of any of its pages will do.
+/// Reduces an address to its origin. The console is always at `/ui/`, so the address of any of its pages will
+/// do.
 fn console_origin(address: &str) -> Result<String, Error> {
     url::Url::parse(address)
         .ok()
@@ -139,13 +147,13 @@ fn console_origin(address: &str) -> Result<String, Error> {
         .ok_or_else(|| Error::invalid("console_url must be a URL such as https://conclave.example:8200"))
 }
 
-/// Raises no alert for requests that it covers, until it ends. Empty members cover everything.
+/// Suppresses alerts for the requests that it covers, until it ends. An empty field covers everything.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Silence {
     pub rule: Option<Rule>,
     pub entity_id: String,
     pub accessor: String,
-    /// This path and those below it.
+    /// The path that is covered, with all paths below it.
     pub path: String,
     pub comment: String,
     /// Unix milliseconds of the cluster's time.
@@ -168,7 +176,7 @@ fn record_key() -> Vec<u8> {
 
 impl Settings {
     /// # Errors
-    /// [`Error::Corrupt`], [`Error::View`]: they cannot be read.
+    /// [`Error::Corrupt`], [`Error::View`]: the settings cannot be read.
     pub fn load(view: &dyn View, barrier: &Barrier) -> Result<Self, Error> {
         let found = stored::load::<Self>(view, barrier, &record_key(), 0)?;
         let mut settings =
@@ -178,7 +186,7 @@ impl Settings {
         Ok(settings)
     }
 
-    /// Whether the state has no newer ones.
+    /// Whether these settings are still those of the state.
     pub fn is_current(&self, view: &dyn View) -> Result<bool, Error> {
         Ok(view.stamp(&record_key())?.map_or(0, |stamp| stamp.revision) == self.revision)
     }
@@ -191,6 +199,8 @@ impl Settings {
                 "an earlier release does not know the rule node-key: upgrade all nodes first",
             ));
         }
+
+        // Rules that release 0.3.0 does not know go into fields of their own.
         let (later_rules, rules) = self.rules.clone().into_iter().partition(|(rule, _)| rule.is_later());
         let (later_silences, silences) = self
             .silences
@@ -207,13 +217,14 @@ impl Settings {
             later_silences,
             revision: 0,
         };
+
         let mut txn = Txn::default();
         txn.require(record_key(), self.revision);
         stored::put(ctx, &mut txn, &record_key(), "alerts", &record, 0)?;
         Ok(txn)
     }
 
-    /// The named ones, and the two webhooks.
+    /// Returns all receivers: the named ones, and the two webhooks.
     pub fn receivers(&self) -> impl Iterator<Item = (&str, Receiver)> {
         let webhooks = [
             (ALERTS_WEBHOOK, &self.webhook, Topic::Alerts),

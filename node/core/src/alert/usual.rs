@@ -1,8 +1,8 @@
 //! The baseline of each client: the secrets that it reads and the networks that it calls from. Kept in the replicated state, so
 //! that neither a restart nor another leader makes all activity look new.
 //!
-//! The state has keyed hashes and no names, in batches of what is new since the last one. A batch expires; what is still in use by then
-//! was written again before.
+//! The state has keyed hashes and no names. Each batch has the entries that are new since the last one. A
+//! batch expires, but entries that are still in use are written again before that.
 
 use std::collections::HashMap;
 use std::ops::ControlFlow;
@@ -42,7 +42,7 @@ pub enum ResourceKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Familiarity {
     Usual,
-    /// How long the client itself has been known.
+    /// The resource is new to a client that has been known for `known_for_s`.
     New {
         known_for_s: u64,
     },
@@ -52,13 +52,13 @@ pub enum Familiarity {
 
 #[derive(Default)]
 struct ClientHistory {
-    /// Unix seconds.
+    /// When the client was first seen, in Unix seconds.
     since_s: u32,
-    /// When that was last written; 0: never.
+    /// When the client's own entry was last written, or 0 if it never was.
     written_s: u32,
-    /// By their hashes: when they were last written.
+    /// When each of the client's resources was last written, by its hash.
     things: HashMap<u64, u32>,
-    /// How many of them are of each [`ResourceKind`].
+    /// The number of resources of each [`ResourceKind`].
     counts: [usize; 2],
 }
 
@@ -66,7 +66,7 @@ struct ClientHistory {
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Entry {
     client: u64,
-    /// [`CLIENT`]: the client itself.
+    /// The hash of the resource, or [`CLIENT`] for the client itself.
     thing: u64,
     since_s: u32,
 }
@@ -81,7 +81,8 @@ pub struct Usual {
     small_batches: usize,
 }
 
-/// The last bit encodes the kind, so a batch need not store it.
+/// Returns the keyed hash of a client, or of one of its resources. The last bit encodes the resource's kind,
+/// so a batch need not store it.
 fn hash_of(barrier: &Barrier, client: &str, thing: Option<(ResourceKind, &str)>) -> u64 {
     let text = match thing {
         None => client.to_owned(),
@@ -89,7 +90,7 @@ fn hash_of(barrier: &Barrier, client: &str, thing: Option<(ResourceKind, &str)>)
     };
     let key = barrier.key(Kind::AlertUsual, [text.as_str()]);
     let hash = key[1..].first_chunk().map_or(1, |bytes| u64::from_be_bytes(*bytes));
-    // Never the value that stands for the client itself.
+    // The second bit is set, so that a hash never equals `CLIENT`.
     (hash & !1) | thing.map_or(0, |(sort, _)| sort as u64) | 2
 }
 
@@ -122,7 +123,7 @@ impl Usual {
         *before = written_s.max(*before);
     }
 
-    /// Notes that a client uses something, and says whether it did so before.
+    /// Notes that a client uses a resource, and returns whether it did so before.
     pub fn meet(
         &mut self,
         barrier: &Barrier,
@@ -136,6 +137,7 @@ impl Usual {
         if !self.clients.contains_key(&client) && self.clients.len() >= CLIENTS_MAX {
             return Familiarity::Unknown;
         }
+
         let is_old = |written_s: u32| u64::from(now_s.saturating_sub(written_s)) > FRESH_S;
         let known = self
             .clients
@@ -146,6 +148,7 @@ impl Usual {
             known.written_s = now_s;
             self.unwritten.push(Entry { client, thing: CLIENT, since_s });
         }
+
         let found = known.things.get_mut(&thing);
         let is_known = found.is_some();
         match found {
@@ -160,6 +163,7 @@ impl Usual {
                 self.things += 1;
             }
         }
+
         self.unwritten.push(Entry { client, thing, since_s: 0 });
         if is_known {
             Familiarity::Usual
@@ -179,7 +183,9 @@ impl Usual {
         if count == 0 {
             return Ok(0);
         }
+
         let mut entries = self.unwritten[..count].to_vec();
+        // Once there are many small batches, they are merged into the new one.
         if self.small_batches >= SMALL_BATCHES_MAX {
             each_batch(ctx.view, ctx.barrier, ctx.now_ms, |key, batch, _| {
                 if batch.len() < SMALL {
@@ -188,6 +194,7 @@ impl Usual {
                 }
             })?;
         }
+
         for batch in entries.chunks(BATCH_MAX) {
             let mut name = [0; 16];
             ctx.rng.fill_bytes(&mut name);
@@ -204,7 +211,7 @@ impl Usual {
         Ok(count)
     }
 
-    /// The first `count` entries are in the state.
+    /// Notes that the first `count` unwritten entries are committed.
     pub fn written(&mut self, count: usize) {
         if count > 0 {
             self.unwritten.drain(..count);

@@ -30,7 +30,8 @@ pub enum BackupRequest {
     Start,
 }
 
-/// Plans what was asked of the schedule `named`. `configured`: that of this node's configuration.
+/// Plans a request about the schedule `named`. `configured` is the schedule in this node's configuration, if
+/// any.
 pub fn handle(
     ctx: &mut Context<'_>,
     request: BackupRequest,
@@ -61,8 +62,10 @@ pub fn handle(
     }
 }
 
-/// Answers with the status before the backup. One that is being made has an older state than the caller wants, and its end
-/// sets when the next is due: the caller has to ask again.
+/// Makes the next backup due at once, and answers with the status before that backup.
+///
+/// If a backup is being made, the caller has to ask again: it has an older state than the caller wants, and
+/// its end sets when the next one is due.
 fn start(ctx: &mut Context<'_>, named: &str) -> Result<Plan, Error> {
     if hold::is_copy(ctx)? {
         return Err(Error::invalid(
@@ -70,6 +73,7 @@ fn start(ctx: &mut Context<'_>, named: &str) -> Result<Plan, Error> {
              'conclave operator snapshot save FILE' works meanwhile",
         ));
     }
+
     let (status, revision) = status::load(ctx.view, ctx.barrier, named)?;
     let mut status = status.unwrap_or_else(|| Status::new(ctx.now_ms));
     let mut txn = Txn::default();
@@ -108,6 +112,7 @@ fn write(
     if before.is_none() && schedules.by_name.len() >= SCHEDULES_MAX {
         return Err(Error::invalid(format!("a cluster has at most {SCHEDULES_MAX} backup schedules")));
     }
+
     let schedule = Schedule::parse(body, before)?;
     let known: Vec<&str> = Fields(FIELDS).names().chain(["name"]).collect();
     let warnings = unknown_warning(body.keys().map(String::as_str), &known);
@@ -116,10 +121,12 @@ fn write(
     if before.is_none() && !body.contains_key("retain") {
         reply.warnings.push(ONE_RETAINED.to_owned());
     }
+
     let mut txn = Txn::default();
     if before != Some(&schedule) {
         schedules.by_name.insert(named.to_owned(), schedule);
         schedules.plan_save(ctx, &mut txn)?;
+
         // The first backup shows at once whether the settings are right. A backup that is still being made
         // with the old settings is no longer recorded.
         let (status, revision) = status::load(ctx.view, ctx.barrier, named)?;
@@ -130,8 +137,8 @@ fn write(
     Ok(Plan { txn, reply })
 }
 
-/// The schedule's backup files stay. The schedule of a section `[backup]` that was removed from the
-/// configuration is deleted in the same way.
+/// Deletes a schedule and its status, but not its backup files. The schedule of a section `[backup]` that was
+/// removed from the configuration is deleted in the same way.
 fn delete(ctx: &mut Context<'_>, mut schedules: Schedules, named: &str) -> Result<Plan, Error> {
     let mut txn = Txn::default();
     if schedules.by_name.remove(named).is_some() {

@@ -12,7 +12,7 @@ const SUFFIX: &str = ".snap";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Series {
     prefix: String,
-    /// After the time.
+    /// The part of the name that follows the time.
     suffix: String,
 }
 
@@ -33,7 +33,8 @@ impl Series {
         format!("{}{}{}", self.prefix, at.unwrap_or_default().strftime(TIME_FORMAT), self.suffix)
     }
 
-    /// When the backup in the file `name` began, in Unix seconds; `None`: the file is not of this schedule.
+    /// Returns when the backup in the file `name` began, in Unix seconds, or `None` if the file is not of
+    /// this schedule.
     pub fn time_of(&self, name: &str) -> Option<i64> {
         let time = name.strip_prefix(&self.prefix)?.strip_suffix(&self.suffix)?;
         let parsed =

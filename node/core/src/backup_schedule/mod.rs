@@ -8,9 +8,9 @@
 //! status:   which node makes the next backup, and when; the results of the last ones
 //! ```
 //!
-//! Schedules and statuses are records of the replicated state. A node claims a backup by a
-//! transaction that requires the status as it was, so that exactly one makes it, however many
-//! believe that they lead.
+//! Schedules and statuses are records of the replicated state. A node claims a backup by a transaction that
+//! requires the status to be unchanged. So exactly one node makes the backup, however many believe that they
+//! lead.
 
 pub mod api;
 pub mod file;
@@ -30,7 +30,7 @@ pub use self::status::{Good, Run, Status};
 
 /// The schedule that the `[backup]` section of the nodes' configuration sets.
 pub const CONFIGURED: &str = "config-file";
-/// Schedules of a cluster at most: each is a record that the nodes look at all the time.
+/// Maximum number of schedules of a cluster. Each has a record that the nodes look at all the time.
 const SCHEDULES_MAX: usize = 16;
 
 /// All schedules that were written through the API, by name.
@@ -42,7 +42,7 @@ pub struct Schedules {
 
 impl Schedules {
     /// # Errors
-    /// [`Error::Corrupt`], [`Error::View`]: they cannot be read.
+    /// [`Error::Corrupt`], [`Error::View`]: the schedules cannot be read.
     pub fn load(view: &dyn View, barrier: &Barrier) -> Result<Self, Error> {
         let stored = stored::load(view, barrier, &plain_key(Kind::BackupSchedules), 0)?;
         Ok(stored.map_or_else(Self::default, |found| Self { revision: found.revision, by_name: found.value }))

@@ -84,10 +84,10 @@ impl fmt::Debug for Keys {
 }
 
 impl Schedule {
-    /// Reads the settings in `body`; what it leaves out stays as it was `before`.
+    /// Parses the settings in `body`. Fields that it leaves out keep their values from `before`.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: it says what is missing or wrong.
+    /// [`Error::Invalid`]: a setting is missing or wrong. The message says which.
     pub fn parse(body: &Map<String, Value>, before: Option<&Self>) -> Result<Self, Error> {
         let request = ScheduleRequest::parse(body)?;
         let interval_s = match request.interval {
@@ -100,6 +100,7 @@ impl Schedule {
             Some(_) => return Err(Error::invalid(format!("'retain' must be from 1 to {RETAIN_MAX}"))),
             None => before.map_or(RETAIN_DEFAULT, |before| before.retain),
         };
+
         let file_prefix = request
             .file_prefix
             .filter(|given| !given.is_empty())
@@ -108,9 +109,11 @@ impl Schedule {
         if file_prefix.len() > FILE_PREFIX_BYTES_MAX || !is_plain(&file_prefix) {
             return Err(Error::invalid("'file_prefix' has at most 128 letters, digits, '-', '_' and '.'"));
         }
+
         if request.autoload_enabled {
             return Err(Error::invalid("'autoload_enabled' is not supported: leave it out"));
         }
+
         let place = place(request.storage_type.as_deref(), body, before.map(|before| &before.place))?;
         let path_prefix = request.path_prefix.or_else(|| before.map(|before| before.path_prefix.clone()));
         let path_prefix = match (&place, path_prefix.unwrap_or_default()) {
@@ -142,7 +145,7 @@ fn missing(name: &str, example: &str) -> Error {
     Error::invalid(format!("'{name}' is missing: set it, such as {name}={example}"))
 }
 
-/// Characters that every file system and every object store accepts without escapes.
+/// Whether `text` has only characters that every file system and every object store accepts without escapes.
 pub(super) fn is_plain(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'))
 }
@@ -164,10 +167,12 @@ fn place(
         }
         (Some(_), _) => return Err(Error::invalid("'storage_type' must be local or aws-s3")),
     };
+
     if is_s3 {
         let before = if let Some(Destination::S3(before)) = before { Some(before) } else { None };
         return s3(S3Request::parse(body)?, before).map(Destination::S3);
     }
+
     let max_bytes = match LocalRequest::parse(body)?.local_max_space {
         Some(given) => u64::try_from(given)
             .map_err(|_| Error::invalid("'local_max_space' is a number of bytes; 0 stands for no limit"))?,
@@ -187,10 +192,12 @@ fn s3(request: S3Request, before: Option<&S3>) -> Result<S3, Error> {
         given.as_ref().or(before.map(of)).cloned().unwrap_or_default()
     };
     let flag = |given: Option<bool>, of: fn(&S3) -> bool| given.unwrap_or_else(|| before.is_some_and(of));
+
     let bucket = setting(&request.aws_s3_bucket, |s3| &s3.bucket);
     if bucket.is_empty() || !is_plain(&bucket) {
         return Err(Error::invalid("'aws_s3_bucket' is missing or not a bucket's name"));
     }
+
     let endpoint = setting(&request.aws_s3_endpoint, |s3| &s3.endpoint);
     let mut region = setting(&request.aws_s3_region, |s3| &s3.region);
     if region.is_empty() {
@@ -202,10 +209,12 @@ fn s3(request: S3Request, before: Option<&S3>) -> Result<S3, Error> {
     if !is_plain(&region) {
         return Err(Error::invalid("'aws_s3_region' is not a region's name"));
     }
+
     let authorities = setting(&request.aws_s3_ca_certificate, |s3| &s3.authorities);
     if !holds_authorities(&authorities) {
         return Err(Error::invalid("'aws_s3_ca_certificate' cannot be read as PEM certificates"));
     }
+
     let s3 = S3 {
         bucket,
         region,
@@ -224,9 +233,11 @@ fn encryption(request: &S3Request, before: Option<&Encryption>) -> Result<Encryp
     let was = |expected: fn(&Encryption) -> bool| before.is_some_and(expected);
     let aes = request.aws_s3_server_side_encryption;
     let kms = request.aws_s3_enable_kms;
+    // Turning one kind of encryption on turns the other off, unless the request sets both.
     let aes = aes.unwrap_or_else(|| was(|before| *before == Encryption::Aes256) && kms != Some(true));
     let kms = kms.unwrap_or_else(|| was(|before| matches!(before, Encryption::Kms(_))) && !aes);
     let before = if let Some(Encryption::Kms(key)) = before { key.as_str() } else { "" };
+
     match (aes, kms) {
         (true, true) => {
             Err(Error::invalid("set only one of 'aws_s3_server_side_encryption' and 'aws_s3_enable_kms'"))
@@ -239,7 +250,8 @@ fn encryption(request: &S3Request, before: Option<&Encryption>) -> Result<Encryp
     }
 }
 
-/// New keys replace all of the old ones; two empty texts leave them to the environment.
+/// Returns the access keys after a request. New keys replace all parts of the old ones. An empty ID and
+/// secret mean that the node takes them from its environment.
 fn keys(request: S3Request, before: Option<&Keys>) -> Result<Option<Keys>, Error> {
     let id = request.aws_access_key_id;
     let secret = request.aws_secret_access_key;
@@ -247,6 +259,7 @@ fn keys(request: S3Request, before: Option<&Keys>) -> Result<Option<Keys>, Error
     if (id.is_none() && secret.is_none()) && session_token.is_empty() {
         return Ok(before.cloned());
     }
+
     match (id.unwrap_or_default(), secret.unwrap_or_default()) {
         (id, secret) if id.is_empty() && secret.is_empty() && session_token.is_empty() => Ok(None),
         (id, secret) if id.is_empty() || secret.is_empty() => {
@@ -267,8 +280,8 @@ fn check_folder(folder: String) -> Result<String, Error> {
     Ok(folder)
 }
 
-/// The prefix without slashes around it. HTTP clients normalise empty segments and dots, and then the
-/// signature would not match.
+/// Checks a key prefix, and returns it without slashes around it. Empty segments and dots are refused,
+/// because HTTP clients normalise them, and then the signature would not match.
 fn check_prefix(prefix: &str) -> Result<String, Error> {
     let prefix = prefix.trim_matches('/');
     if !prefix.is_empty() && prefix.split('/').any(|segment| matches!(segment, "" | "." | "..")) {
@@ -307,6 +320,7 @@ impl S3 {
         if !endpoint.contains("://") {
             endpoint = format!("{}://{endpoint}", if self.disable_tls { "http" } else { "https" });
         }
+
         let mut url = Url::parse(&endpoint).map_err(|_| invalid())?;
         let is_root = url.path() == "/" && url.query().is_none() && url.fragment().is_none();
         let has_user = !url.username().is_empty() || url.password().is_some();
@@ -321,13 +335,16 @@ impl S3 {
         if url.scheme() == "https" && self.disable_tls {
             return Err(Error::invalid("'aws_s3_endpoint' uses https, but 'aws_s3_disable_tls' is set"));
         }
+
         let host = match url.host().ok_or_else(invalid)? {
             Host::Domain(name) => Some(name.to_owned()),
             Host::Ipv4(address) if address.is_link_local() => return Err(is_metadata()),
             Host::Ipv6(address) if is_link_local(address) => return Err(is_metadata()),
             Host::Ipv4(_) | Host::Ipv6(_) => None,
         };
-        // An address and `localhost` have no subdomains, and TLS's wildcards stand for one label.
+
+        // The bucket goes into the path where it cannot be a subdomain: an IP address and `localhost` have no
+        // subdomains, and a wildcard in a TLS certificate stands for one label only.
         let subdomain = host.filter(|name| {
             !self.force_path_style
                 && name != "localhost"
@@ -341,14 +358,14 @@ impl S3 {
     }
 }
 
-/// Also where AWS has the same service by IPv6 (`fd00:ec2::254`).
+/// Whether an address is link-local, or in the range of AWS's metadata service for IPv6 (`fd00:ec2::254`).
 fn is_link_local(address: Ipv6Addr) -> bool {
     address.is_unicast_link_local()
         || address.segments()[..2] == [0xfd00, 0x0ec2]
         || address.to_ipv4_mapped().is_some_and(|address| address.is_link_local())
 }
 
-/// Clouds serve the credentials of instances there.
+/// Returns the error for an endpoint at an address where clouds serve the credentials of instances.
 fn is_metadata() -> Error {
     Error::invalid(
         "'aws_s3_endpoint' must not be a link-local address: clouds serve the credentials of instances there",

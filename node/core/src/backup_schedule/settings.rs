@@ -118,7 +118,7 @@ fn deferred_line(body: &Object, name: &str) -> Result<Deferred<Option<String>>, 
     Ok(Deferred::Parsed(line(body, name)))
 }
 
-/// Without the newline and the byte order mark that a value from a file may have.
+/// Removes the whitespace and the byte order mark that a value from a file may have.
 pub fn trimmed(text: &str) -> String {
     text.trim_start_matches('\u{feff}').trim().to_owned()
 }

@@ -1,9 +1,9 @@
 //! The status of one schedule: which node makes the next backup, and when; the results of the last
 //! ones.
 //!
-//! A node that begins a backup claims it for a minute, and renews its claim while it works. Every
-//! change requires the record as it was, so of any number of nodes that want to begin exactly one
-//! does, and one that was cut off meanwhile can no longer change the status.
+//! A node that begins a backup claims it for a minute, and renews its claim while it works. Every change
+//! requires the record to be unchanged. So exactly one of the nodes that want to begin does so, and a node
+//! that was cut off meanwhile can no longer change the status.
 
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::{Barrier, Context, Error, View, stored};
@@ -17,8 +17,8 @@ pub const CLAIM_MS: u64 = 60_000;
 /// Pause after a failure, in milliseconds. It doubles with each one in a row, up to the longest.
 const RETRY_MS: u64 = 30_000;
 const RETRY_MS_MAX: u64 = 3_600_000;
-/// How long a node waits for another that takes precedence, in milliseconds, and at most as this part of
-/// the interval.
+/// How long a node waits for each place that is ahead of it in the order of precedence, in milliseconds. The
+/// wait is at most the interval divided by `PRECEDENCE_PART`.
 const PRECEDENCE_MS: u64 = 5_000;
 const PRECEDENCE_PART: u64 = 8;
 /// Longest error that is kept, in bytes.
@@ -39,7 +39,7 @@ pub struct Status {
     pub failure: Option<Failure>,
     /// Failures since the schedule was made.
     pub failures: u64,
-    /// Why older files were not deleted after the last successful backup; empty: they were.
+    /// Why older files were not deleted after the last successful backup. Empty if they were.
     pub rotation_error: String,
 }
 
@@ -83,8 +83,8 @@ pub struct Candidate<'a> {
     pub node_id: u64,
     pub name: &'a str,
     pub leads: bool,
-    /// It checks the schedule for the first time since it was started: the cause of its last failure may
-    /// have been fixed.
+    /// Whether the node checks the schedule for the first time since it was started. The cause of its last
+    /// failure may then have been fixed.
     pub starts: bool,
 }
 
@@ -104,15 +104,17 @@ impl Status {
     /// folder's files stay together; then the leader, then the others, and last the node where it failed.
     pub fn begins_ms(&self, candidate: Candidate<'_>, interval_s: u64) -> u64 {
         if let Some(run) = &self.run {
-            // A node that asks has given up the backup that it claimed.
+            // A node that asks again has given up the backup that it claimed.
             return if run.node_id == candidate.node_id { 0 } else { run.until_ms };
         }
+
         // File names have a resolution of one second.
         let earliest_ms = self.last.as_ref().map_or(0, |last| last.began_ms.saturating_add(1_000));
         let failed_here = self.failure.as_ref().is_some_and(|failure| failure.node_id == candidate.node_id);
         if failed_here && candidate.starts {
             return earliest_ms;
         }
+
         let place = if failed_here {
             3
         } else if self.last.as_ref().is_some_and(|last| last.node_id == candidate.node_id) {
@@ -126,8 +128,8 @@ impl Status {
         self.next_ms.saturating_add(place * precedence_ms).max(earliest_ms)
     }
 
-    /// The age of the state in the last good backup, in milliseconds; without one, that of the
-    /// schedule.
+    /// Returns the age of the state in the last good backup, or the age of the schedule if there is none, in
+    /// milliseconds.
     pub fn age_ms(&self, now_ms: u64) -> u64 {
         now_ms.saturating_sub(self.last.as_ref().map_or(self.since_ms, |last| last.began_ms))
     }
@@ -143,6 +145,7 @@ impl Status {
             node_id: run.node_id,
             node: run.node.clone(),
         });
+
         let pause_ms = (RETRY_MS << in_a_row.saturating_sub(1).min(16)).min(RETRY_MS_MAX);
         self.next_ms = now_ms.saturating_add(pause_ms.min(interval_s.saturating_mul(1_000) / 2));
     }
@@ -170,7 +173,8 @@ fn key(barrier: &Barrier, name: &str) -> Vec<u8> {
     barrier.key(Kind::BackupStatus, [name])
 }
 
-/// The status of a schedule and the revision of its record; `None`: no node has seen the schedule yet.
+/// Loads the status of a schedule and the revision of its record. The status is `None` if no node has seen
+/// the schedule yet.
 pub fn load(view: &dyn View, barrier: &Barrier, name: &str) -> Result<(Option<Status>, u64), Error> {
     let found = stored::load(view, barrier, &key(barrier, name), 0)?;
     Ok(found.map_or((None, 0), |found| (Some(found.value), found.revision)))
@@ -202,9 +206,9 @@ pub(super) fn delete(ctx: &Context<'_>, txn: &mut Txn, name: &str, revision: u64
     txn.delete(key);
 }
 
-/// Claims the next backup for `candidate` if it is due. `url`: where it will be, by the time at
-/// which it begins. Without a run it only records when the schedule was created, from which the
-/// other nodes count.
+/// Claims the next backup for `candidate` if it is due. `url` returns where a backup that begins at a given
+/// time will be. A transaction without a run only records when the schedule was created, from which the other
+/// nodes count.
 pub fn plan_claim(
     ctx: &mut Context<'_>,
     name: &str,
@@ -218,11 +222,13 @@ pub fn plan_claim(
     if mark.as_ref().is_some_and(|mark| mark.sealed.is_empty()) {
         return Ok(None);
     }
+
     let (found, revision) = load(ctx.view, ctx.barrier, name)?;
     let is_new = found.is_none();
     let mut status = found.unwrap_or_else(|| Status::new(ctx.now_ms));
     let mut txn = Txn::default();
     txn.require(restoring, mark.map_or(0, |mark| mark.revision));
+
     if status.begins_ms(candidate, schedule.interval_s) > ctx.now_ms {
         if !is_new {
             return Ok(None);
@@ -230,10 +236,13 @@ pub fn plan_claim(
         put(ctx, &mut txn, name, &status, revision)?;
         return Ok(Some((txn, None)));
     }
+
+    // A run that is still recorded was abandoned, and counts as a failure.
     if let Some(lost) = status.run.take() {
         let error = format!("node {} stopped or lost its cluster before the backup was finished", lost.node);
         status.fail(&lost, &error, ctx.now_ms, schedule.interval_s);
     }
+
     let run = Run {
         id: ctx.rng.next_u64(),
         node_id: candidate.node_id,
@@ -247,7 +256,7 @@ pub fn plan_claim(
     Ok(Some((txn, Some(run))))
 }
 
-/// Renews the claim. `None`: the run is no longer this node's, so it must stop.
+/// Renews the claim. Returns `None` if the run is no longer this node's, and must stop.
 pub fn plan_renewal(ctx: &mut Context<'_>, name: &str, run_id: u64) -> Result<Option<Txn>, Error> {
     let (Some(mut status), revision) = load(ctx.view, ctx.barrier, name)? else { return Ok(None) };
     let Some(run) = status.run.as_mut().filter(|run| run.id == run_id) else { return Ok(None) };
@@ -257,7 +266,7 @@ pub fn plan_renewal(ctx: &mut Context<'_>, name: &str, run_id: u64) -> Result<Op
     Ok(Some(txn))
 }
 
-/// Records the outcome of the run. `None`: the run is no longer this node's.
+/// Records the outcome of the run. Returns `None` if the run is no longer this node's.
 pub fn plan_end(
     ctx: &mut Context<'_>,
     name: &str,

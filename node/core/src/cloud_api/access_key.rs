@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
-/// AWS begins the ids of long-term keys so, and scanners for leaked keys look for it.
+/// The prefix of AWS's long-term key IDs. Scanners for leaked keys look for it.
 const ID_PREFIX: &str = "AKIA";
 const ID_RANDOM_CHARACTERS: usize = 16;
 const ID_ALPHABET: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
@@ -42,7 +42,7 @@ pub struct AccessKey {
     pub id: String,
     pub credential: Credential,
     pub token: Zeroizing<String>,
-    /// The token was created for the key, and is revoked with it.
+    /// Whether the token was created for the key, and is revoked with it.
     pub(super) owns_token: bool,
     pub(super) description: String,
     #[serde(default, skip_serializing_if = "Maker::is_unknown")]
@@ -54,12 +54,13 @@ pub struct AccessKey {
 pub enum Credential {
     /// AWS's secret access key.
     Secret(Zeroizing<String>),
-    /// In PEM. It verifies the JWTs of a Google service account.
+    /// A public key in PEM, which verifies the JWTs of a Google service account.
     PublicKey(String),
 }
 
 impl AccessKey {
-    /// Cached by its revision. A key that has expired may still be found: its token is refused then.
+    /// Loads a key, through a cache by revision. A key that has expired may still be found, but its token is
+    /// refused.
     pub fn load(view: &dyn View, barrier: &Barrier, id: &str) -> Result<Option<Arc<Self>>, Error> {
         Ok(stored::load_shared(view, barrier, &record_key(barrier, id))?.map(|found| found.value))
     }
@@ -68,20 +69,21 @@ impl AccessKey {
         token::find_token(ctx.view, ctx.barrier, &self.token, ctx.now_ms)
     }
 
-    /// All but the secret.
+    /// Describes the key, without its secret.
     fn describe(&self, ctx: &Context<'_>) -> Result<AccessKeyInfo, Error> {
         let described = AccessKeyInfo {
             access_key_id: self.id.clone(),
             r#type: if matches!(self.credential, Credential::Secret(_)) { "aws" } else { "gcp" }.to_owned(),
             description: self.description.clone(),
             created_by: (!self.maker.is_unknown()).then(|| self.maker.name.clone()),
-            // Its token was revoked by its accessor, or with its owner.
+            // The status if the key's token is gone: it was revoked by its accessor, or with its owner.
             status: "revoked".to_owned(),
             token: None,
         };
         let Some(StoredToken { entry, expires_at_ms, .. }) = self.stored_token(ctx)? else {
             return Ok(described);
         };
+
         let owner = match entry.entity_id.as_str() {
             "" => None,
             id => ResolvedEntity::load(ctx.view, ctx.barrier, id)?.map(|resolved| resolved.entity),
@@ -112,7 +114,8 @@ pub(super) fn new_id(prefix: &str, rng: &mut dyn CryptoRng) -> String {
     prefix.chars().chain(random.map(|byte| char::from(ID_ALPHABET[usize::from(byte % 32)]))).collect()
 }
 
-/// The route needs `sudo`, with which a caller may also create tokens with any policies but `root`.
+/// Creates an access key. The route needs `sudo`, with which a caller may also create tokens with any
+/// policies but `root`.
 pub(super) fn create(
     ctx: &mut Context<'_>,
     caller: &Identified,
@@ -128,6 +131,7 @@ pub(super) fn create(
             Err(why) => return Err(Error::invalid(format!("public_key is not a public key in PEM: {why}"))),
         },
     };
+
     let id = new_id(ID_PREFIX, ctx.rng);
     let mut txn = Txn::default();
     let owns_token = !request.use_own_token;
@@ -143,6 +147,7 @@ pub(super) fn create(
     } else {
         (callers_token.to_owned(), TokenEntry::clone(&caller.entry), caller.expires_at_ms)
     };
+
     let key = AccessKey {
         id,
         credential,
@@ -188,7 +193,7 @@ fn check_root(entry: &TokenEntry, caller: &Identified) -> Result<(), Error> {
     Ok(())
 }
 
-/// The token for the entity, the token role and the policies that the request names.
+/// Builds the entry of a key's token, for the entity, the token role and the policies that the request names.
 fn token_entry(
     ctx: &Context<'_>,
     txn: &mut Txn,
@@ -208,6 +213,7 @@ fn token_entry(
     if ttl_s > TTL_S_MAX {
         return Err(Error::invalid(format!("ttl must not be longer than {TTL_S_MAX} s")));
     }
+
     let mut policies: BTreeSet<String> =
         asked.iter().map(|policy| name::normalised(policy.trim())).collect::<Result<_, _>>()?;
     let mut entry = TokenEntry::new(String::new(), Vec::new(), PATH, ctx.now_ms);
@@ -220,6 +226,7 @@ fn token_entry(
         Some(role_name) => policies = apply_role(ctx, txn, role_name, &mut entry)?,
         None => drop(policies.insert(name::DEFAULT.to_owned())),
     }
+
     if let Some(policy) = policies.iter().find(|policy| !name::is_assignable(policy)) {
         return Err(Error::invalid(format!("cannot assign policy {policy:?}")));
     }
@@ -227,6 +234,7 @@ fn token_entry(
         Some(root) => vec![root],
         None => policies.into_iter().collect(),
     };
+
     let owner = owner.map(|owner| find_owner(ctx, mounts, owner)).transpose()?;
     token::check_rules(ctx, &entry.policies, owner.as_ref().map_or(&[], |owner| &owner.policies))?;
     if let Some(owner) = owner {
@@ -251,9 +259,11 @@ fn apply_role(
     if role.allowed_policies.is_empty() {
         return Err(Error::invalid("the role has no allowed_policies, which would be those of the key"));
     }
+
     let default = (!role.no_default_policy).then(|| name::DEFAULT.to_owned());
     let policies = role.allowed_policies.iter().cloned().chain(default);
     let policies = policies.filter(|policy| !role.disallows(policy)).collect();
+
     if role.explicit_max_ttl_ms > 0 && !(1..role.explicit_max_ttl_ms).contains(&entry.ttl_ms) {
         entry.ttl_ms = role.explicit_max_ttl_ms;
     }
@@ -267,6 +277,7 @@ fn find_owner(ctx: &Context<'_>, mounts: &MountTable, name: &str) -> Result<Reso
         let resolved = ResolvedEntity::load(ctx.view, ctx.barrier, &id)?;
         found.extend(resolved.map(|resolved| (resolved.entity.id.clone(), resolved)));
     }
+
     if found.len() > 1 {
         let ids: Vec<_> = found.into_keys().collect();
         let ids = ids.join(", ");
@@ -305,11 +316,13 @@ pub(super) fn read(ctx: &Context<'_>, id: &str) -> Result<Plan, Error> {
     Ok(Reply::of(&find(ctx, id)?.describe(ctx)?).into())
 }
 
-/// An unknown id is an error: after a typing error, the operator must not believe that a leaked key is dead.
+/// Revokes a key. An unknown id is an error, so that an operator who has mistyped it does not believe that a
+/// leaked key is dead.
 pub(super) fn revoke(ctx: &mut Context<'_>, id: &str) -> Result<Plan, Error> {
     let mut txn = Txn::default();
     let key = match find(ctx, id) {
         Err(Error::NotFound) => {
+            // A restore may have removed the key as too new, and undoing that must not bring it back.
             restore::end_rolled_back(ctx.view, &mut txn, &record_key(ctx.barrier, id))?;
             return if txn.is_empty() {
                 Err(Error::NotFound)
@@ -319,6 +332,7 @@ pub(super) fn revoke(ctx: &mut Context<'_>, id: &str) -> Result<Plan, Error> {
         }
         found => found?,
     };
+
     if let Some(token) = key.stored_token(ctx)?.filter(|_| key.owns_token) {
         txn.append(token::plan_revoke(ctx, &token)?);
     }

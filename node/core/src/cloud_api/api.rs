@@ -19,10 +19,10 @@ pub enum CloudApiRequest {
     RevokeKey,
 }
 
-/// The caller, and their token: never log it.
+/// The caller and their token, which must never be logged.
 pub type Caller<'a> = (&'a Identified, &'a str);
 
-/// `id`: that of the access key in the path.
+/// Plans a request about the settings or the access keys. `id` is the ID of the access key in the path.
 pub fn handle(
     ctx: &mut Context<'_>,
     request: CloudApiRequest,

@@ -63,6 +63,7 @@ fn each(
             }
             _ => key.description.clone(),
         };
+
         let of_token = match stored {
             Some(token) => credentials::describe(&token.hash, &token.entry, token.expires_at_ms),
             None => Credential { is_revoked: true, ..Credential::default() },
@@ -89,7 +90,7 @@ fn find(ctx: &Context<'_>, _: &Mount, text: &str, visit: Visit<'_>) -> Result<()
     each(ctx, &is_meant, visit)
 }
 
-/// A key with a token of its own stays in the list, as revoked.
+/// Ends access keys. A key with a token of its own stays in the list, as revoked.
 fn end(ctx: &mut Context<'_>, txn: &mut Txn, _: &Mount, keys: &[Credential]) -> Result<(), Error> {
     for Credential { id, .. } in keys {
         let Some(key) = AccessKey::load(ctx.view, ctx.barrier, id)? else { continue };
@@ -113,7 +114,8 @@ fn key_references(
     Ok(targets.map(|target| (format!("{ACCESS_KEY_PATH}/{}", key.id), target)).collect())
 }
 
-/// Only mounts that somebody has chosen: nobody misses the default of an API that is not in use.
+/// Returns the mounts that the settings name, unless they are the defaults: nobody misses the default mount
+/// of an API that is not in use.
 fn mount_references(
     _: &Context<'_>,
     _: &MountTable,

@@ -13,7 +13,7 @@ use zeroize::Zeroizing;
 
 use super::access_key::{SECRET_CHARACTERS, new_id};
 
-/// AWS begins the ids of temporary keys so.
+/// The prefix of AWS's temporary key IDs.
 const ID_PREFIX: &str = "ASIA";
 /// AWS's own limits.
 const DURATIONS_S: RangeInclusive<u64> = 900..=43_200;
@@ -46,18 +46,18 @@ impl Session {
         }
     }
 
-    /// The session token. It is of no use without the secret key, which it does not show.
+    /// Returns the session token. It is of no use without the secret key, which it does not reveal.
     pub fn seal(&self, barrier: &Barrier, rng: &mut dyn CryptoRng) -> String {
         let payload = Zeroizing::new(serde_json::to_vec(self).expect("text and numbers always become JSON"));
         BASE64.encode(barrier.seal_carried(Carried::AwsSession, &payload, rng))
     }
 
-    /// `None`: this cluster has not issued that session token for that key.
+    /// Opens a session token. Returns `None` unless this cluster has issued it for the key `id`.
     pub fn open(barrier: &Barrier, id: &str, session_token: &[u8]) -> Option<Self> {
         Self::open_any(barrier, session_token).filter(|session| session.id == id)
     }
 
-    /// For a session token that has leaked without its key.
+    /// Opens a session token whatever its key, for one that has leaked without it.
     pub fn open_any(barrier: &Barrier, session_token: &[u8]) -> Option<Self> {
         let payload = barrier.open_carried(Carried::AwsSession, &BASE64.decode(session_token).ok()?)?;
         serde_json::from_slice(&payload).ok()
@@ -75,7 +75,7 @@ pub struct WebIdentity<'a> {
 }
 
 impl<'a> WebIdentity<'a> {
-    /// The role's ARN is `arn:aws:iam::ACCOUNT:role/ROLE`, or `…:role/MOUNT/ROLE`.
+    /// Parses the request's form. The role's ARN is `arn:aws:iam::ACCOUNT:role/ROLE`, or `…:role/MOUNT/ROLE`.
     pub fn parse(form: &'a Query, settings: &CloudApis) -> Result<Self, Error> {
         // Ignoring a session policy would give the session more rights than were asked for.
         let is_known = |name: &str| {
@@ -85,6 +85,7 @@ impl<'a> WebIdentity<'a> {
             let known = PARAMETERS.join(", ");
             return Err(Error::invalid(format!("Only these parameters are supported, each once: {known}.")));
         }
+
         let prefix = format!("arn:aws:iam::{}:role/", settings.aws_account_id);
         let named = form.first("RoleArn").and_then(|arn| arn.strip_prefix(&prefix));
         let named = named.filter(|named| named.len() <= ROLE_PATH_BYTES_MAX && named.split('/').all(is_name));
@@ -94,14 +95,17 @@ impl<'a> WebIdentity<'a> {
             Some(both) => both,
             None => (settings.aws_web_identity_mount.trim_end_matches('/'), named),
         };
+
         let session_name =
             form.first("RoleSessionName").filter(|name| (2..=64).contains(&name.len()) && is_name(name));
         let session_name = session_name.ok_or_else(|| {
             Error::invalid("RoleSessionName must have 2 to 64 letters, digits and characters of _+=,.@-")
         })?;
-        // Clients send the file's last line feed along.
+
+        // Clients read the token from a file, and send its last line feed along.
         let jwt = form.first("WebIdentityToken").map(str::trim).filter(|jwt| !jwt.is_empty());
         let jwt = jwt.ok_or_else(|| Error::invalid("WebIdentityToken is missing."))?;
+
         let duration_s =
             form.first("DurationSeconds").map_or(Some(DURATION_S_DEFAULT), |text| text.parse().ok());
         let duration_s = duration_s.filter(|seconds| DURATIONS_S.contains(seconds)).ok_or_else(|| {
@@ -115,7 +119,7 @@ impl<'a> WebIdentity<'a> {
     }
 }
 
-/// By IAM's rule for names, without those that would change a path.
+/// Whether a name follows IAM's rule. `.` and `..` are refused too, because they would change a path.
 fn is_name(name: &str) -> bool {
     !matches!(name, "" | "." | "..")
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_+=,.@-".contains(&byte))
