@@ -23,7 +23,7 @@ const STANDARD_HEADERS: [&str; 10] = [
     "Authorization",
     "X-Vault-Token",
 ];
-/// Origins, and further headers, at most; and the bytes of each.
+/// Maximum number of origins, and of further headers. `ENTRY_BYTES_MAX` limits the length of each.
 const ENTRIES_MAX: usize = 100;
 const ENTRY_BYTES_MAX: usize = 256;
 /// The path that the record is sealed with.
@@ -60,7 +60,7 @@ pub struct CorsResponse {
 }
 
 impl Cors {
-    /// `None`: CORS is not enabled.
+    /// Loads the settings. Returns `None` if CORS is not enabled.
     pub fn load(view: &dyn View, barrier: &Barrier) -> Result<Option<Self>, Error> {
         Ok(stored::load_cached(view, barrier, &plain_key(Kind::Cors), 0)?.map(|found| found.value))
     }
@@ -88,9 +88,10 @@ impl Cors {
                 ));
             }
         }
+
         let mut allowed_headers = STANDARD_HEADERS.map(str::to_owned).to_vec();
         for header in further_headers {
-            // Terraform writes back what it has read.
+            // Skip duplicates, because Terraform writes back what it has read, with the standard headers.
             if !allowed_headers.iter().any(|known| known.eq_ignore_ascii_case(&header)) {
                 allowed_headers.push(header);
             }
@@ -99,7 +100,7 @@ impl Cors {
     }
 }
 
-/// A list of texts that can stand in a header.
+/// Parses a list of texts that are valid in a header.
 fn entries(body: &Map<String, Value>, name: &str) -> Result<Vec<String>, Invalid> {
     let entries = lenient::texts(body, name)?.unwrap_or_default();
     let fits = |entry: &String| {

@@ -22,18 +22,18 @@ use crate::cloud_api::record_types::{ACCESS_KEY, STS_SESSION};
 use crate::invitation::INVITATION;
 use crate::lease::credential::LEASE;
 
-/// Credentials that a [`Tally`] names.
+/// Maximum number of credentials that a [`Tally`] names.
 const NAMED_MAX: usize = 4_096;
 /// Tokens come after all that can log in, so that they are ended when no new ones can come.
 const OWN: &[CredentialType] =
     &[INVITATION, ACCESS_KEY, STS_SESSION, WRAPPING_TOKEN, BATCH_TOKEN, TOKEN, LEASE];
 
-/// Their paths are whole.
+/// Returns the credential types of the cluster itself. Their paths are full paths, and not below a mount.
 pub fn own_types() -> impl Iterator<Item = &'static CredentialType> {
     oidc::CREDENTIAL_TYPES.iter().chain(OWN)
 }
 
-/// All that a server knows, each once.
+/// Returns all credential types that a server knows, each once.
 pub fn types(engines: Engines, methods: LoginMethods) -> Vec<&'static CredentialType> {
     let of_engines = engines.iter().flat_map(|engine| engine.credential_types());
     let of_methods = methods.iter().flat_map(|method| method.credential_types());
@@ -44,13 +44,13 @@ pub fn types(engines: Engines, methods: LoginMethods) -> Vec<&'static Credential
 #[derive(Clone)]
 pub struct Found {
     pub kind: &'static CredentialType,
-    /// `auth/token/` for the cluster's own types.
+    /// The credential's mount, which is `auth/token/` for the cluster's own types.
     pub mount: Mount,
     pub credential: Credential,
 }
 
 impl Found {
-    /// What the makers of other credentials call it.
+    /// Returns the IDs by which the `maker` of another credential may refer to this one.
     pub fn ids(&self) -> Vec<String> {
         [&self.credential.id, &self.credential.token_accessor]
             .into_iter()
@@ -80,15 +80,15 @@ impl Found {
     }
 }
 
-/// What stands before the paths of a type: nothing for the cluster's own.
+/// Returns the prefix of the paths of a mount's credential types, which is empty for the cluster's own.
 fn prefix(mount: &Mount) -> &str {
     if mount.path() == TOKEN_PATH { "" } else { mount.path() }
 }
 
-/// Counts all, and keeps the first.
+/// Counts credentials, and keeps the first `NAMED_MAX` of them.
 #[derive(Default)]
 pub struct Tally {
-    /// By the name of their type.
+    /// The number of credentials, by the name of their type.
     pub counts: BTreeMap<&'static str, u64>,
     pub first: Vec<Found>,
 }
@@ -105,7 +105,7 @@ impl Tally {
         self.counts.values().sum()
     }
 
-    /// Whether one call of [`end`] with `first` leaves none.
+    /// Whether one call of [`end`] with `first` ends all credentials that were counted.
     pub fn is_whole(&self) -> bool {
         batches(&self.first).iter().map(|batch| batch.len() as u64).sum::<u64>() == self.total()
     }
@@ -119,7 +119,7 @@ impl Tally {
     }
 }
 
-/// For a response.
+/// Copies counts into the form that responses have.
 pub fn owned_counts(by_type: &BTreeMap<&str, u64>) -> CredentialCounts {
     by_type.iter().map(|(&name, &count)| (name.to_owned(), count)).collect()
 }
@@ -127,19 +127,22 @@ pub fn owned_counts(by_type: &BTreeMap<&str, u64>) -> CredentialCounts {
 #[derive(Default)]
 pub struct Survey {
     pub held: Tally,
-    /// Without those that are held.
+    /// The credentials that were made by the selection's makers, without those in `held`.
     pub made: Tally,
-    /// How many of each type have neither holder nor maker, as those of earlier releases.
+    /// The number of credentials of each type that have neither holder nor maker, such as those of earlier
+    /// releases.
     pub unknown: BTreeMap<&'static str, u64>,
 }
 
-/// Mounts in the trash count too: what they have issued may still work, and they may come back.
+/// Access to all credentials of a cluster. Mounts in the trash count too: what they have issued may still
+/// work, and they may come back.
 #[derive(Clone, Copy)]
 pub struct Credentials<'a> {
     pub engines: Engines,
     pub methods: LoginMethods,
     pub mounts: &'a MountTable,
-    /// Access that was given to others. It has no secret, and is found and ended as credentials are.
+    /// The types of access that was given to others. A grant has no secret, but is found and ended as
+    /// credentials are.
     pub grants: &'static [CredentialType],
 }
 
@@ -174,7 +177,7 @@ impl Credentials<'_> {
         own_types().chain(self.grants).try_for_each(|kind| visit(kind, self.mounts.token_mount()))
     }
 
-    /// Those that a text stands for: an ID, or the secret itself.
+    /// Finds the credentials that a text stands for. It may be an ID, or the secret itself.
     pub fn find(self, ctx: &Context<'_>, text: &str) -> Result<Vec<Found>, Error> {
         let mut found = Tally::default();
         self.each_type(&mut |kind, mount| match kind.tracking {
@@ -187,7 +190,7 @@ impl Credentials<'_> {
         Ok(found.first)
     }
 
-    /// Visits at least those that the selection wants.
+    /// Visits the credentials that the selection wants, and maybe others.
     pub(crate) fn each(
         self,
         ctx: &Context<'_>,
@@ -201,13 +204,16 @@ impl Credentials<'_> {
     }
 
     pub fn survey(self, ctx: &Context<'_>, selection: &Selection) -> Result<Survey, Error> {
-        // A certificate login knows only the serial number. These are the certificates so far, and whether each is held.
+        // A certificate login knows only the certificate's serial number. So this map has the certificates
+        // that were found so far, and whether each is held.
         let mut certificates = BTreeMap::<String, bool>::new();
         let mut survey = Survey::default();
+
         self.each_type(&mut |kind, mount| {
             let Tracking::Stored { each, .. } = kind.tracking else { return Ok(()) };
             let mut wanted = selection.clone();
             wanted.makers.extend(certificates.keys().cloned());
+
             each(ctx, mount, &wanted, &mut |one| {
                 let is_held = selection.holders.contains(&one.holder)
                     || one.maker.accessor().is_some_and(|id| certificates.get(id) == Some(&true));
@@ -240,13 +246,14 @@ impl Credentials<'_> {
         })
     }
 
-    /// The types of which a request may have handed one out. It reads no record.
+    /// Returns the types of credentials that a request may have handed out. This reads no record.
     pub fn issued_at(self, operation: Operation, path: &str) -> Vec<&'static CredentialType> {
         let is_issued = |kind: &CredentialType, path: &str| {
             kind.issued_at
                 .iter()
                 .any(|&(known, pattern)| known == operation && capture(pattern, path).is_some())
         };
+
         let trashed = self.mounts.trashed.iter().filter(|trashed| path.starts_with(&trashed.record.path));
         let trashed: Vec<_> = trashed.map(|trashed| self.mounts.mount_of(trashed.record.clone())).collect();
         let mut kinds: Vec<_> = own_types().filter(|kind| is_issued(kind, path)).collect();
@@ -258,12 +265,13 @@ impl Credentials<'_> {
     }
 }
 
-/// By mount and type, and no more of each than it ends at a time.
+/// Groups the credentials that still work by mount and type, with no more in a group than its type ends at a
+/// time.
 fn batches(found: &[Found]) -> Vec<Vec<&Found>> {
     let mut batches: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for one in found.iter().filter(|one| !one.credential.is_revoked) {
         let batch = batches.entry((one.mount.uuid(), one.kind.name)).or_default();
-        // Each further step reads all tokens again, and ending one costs little.
+        // Tokens have no such limit: each further step reads all tokens again, and ending one costs little.
         if batch.len() < ENDED_MAX || one.kind.name == TOKEN.name {
             batch.push(one);
         }
@@ -271,7 +279,7 @@ fn batches(found: &[Found]) -> Vec<Vec<&Found>> {
     batches.into_values().collect()
 }
 
-/// Ends as many as one transaction can: see [`Tally::is_whole`].
+/// Ends as many of the credentials as one transaction can: see [`Tally::is_whole`].
 pub fn end(ctx: &mut Context<'_>, txn: &mut Txn, found: &[Found]) -> Result<(), Error> {
     for batch in batches(found) {
         let Found { kind, mount, .. } = batch[0];
@@ -286,19 +294,22 @@ pub fn end(ctx: &mut Context<'_>, txn: &mut Txn, found: &[Found]) -> Result<(), 
     Ok(())
 }
 
-/// The token of a certificate login names only the serial number. So once the certificate has ended, no search leads to a batch
-/// token, or to one that is issued at this moment.
+/// Writes revocations for the tokens of logins with these certificates. Such a token names only the serial
+/// number. So once the certificate has ended, no search leads to a batch token, or to a token that is issued
+/// at this moment.
 fn revoke_logins_with(ctx: &mut Context<'_>, txn: &mut Txn, certificates: &[&Found]) -> Result<(), Error> {
     let table = MountTable::load(ctx.view, ctx.barrier)?;
     let logins = table.iter().filter(|mount| Method::of(mount) == Some(Method::Cert));
     let Some(longest_s) = logins.map(Mount::effective_max_lease_s).max() else { return Ok(()) };
-    // Twice that, for a token that is issued after this was planned.
+
+    // The revocation lasts twice the longest lifetime, to cover a token that is issued after this was
+    // planned.
     let until_ms = ctx.now_ms.saturating_add(longest_s.saturating_mul(2_000));
     certificates.iter().try_for_each(|one| revocation::put(ctx, txn, &one.credential.id, true, until_ms))
 }
 
-/// Ends the batch tokens and unstored certificates that descend from the credential with this ID. Nothing says how long those last, so
-/// the record stays.
+/// Ends the batch tokens and unstored certificates that descend from the credential with this ID. Nothing
+/// says how long those last, so the revocation never expires.
 pub fn revoke_unstored(ctx: &mut Context<'_>, txn: &mut Txn, id: &str) -> Result<(), Error> {
     revocation::put(ctx, txn, id, true, 0)
 }

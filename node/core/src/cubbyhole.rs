@@ -14,7 +14,8 @@ use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use conclave_schema::list::Keys;
 
-/// For the API's description: the cubbyhole is no engine, since its handlers need the caller's token.
+/// The cubbyhole's path in the API's description. It is declared here because the cubbyhole is no engine: its
+/// handlers need the caller's token.
 pub const PATTERN: &str = "cubbyhole/{path}";
 pub const OPERATIONS: &[Operation] = &[Operation::Read, Operation::Write, Operation::Delete, Operation::List];
 pub const SUMMARY: &str = "Read, write, delete or list the private secrets of the caller's token.";
@@ -48,6 +49,7 @@ pub fn handle(
     if owner.entry.kind == TokenKind::Batch {
         return Err(Error::invalid("cubbyhole operations are only supported by 'service' type tokens"));
     }
+
     match request.operation {
         Operation::Read => read(ctx, owner, request),
         Operation::Write => write(ctx, owner, request),
@@ -79,6 +81,7 @@ fn write(ctx: &mut Context<'_>, owner: &Identified, request: &Request<'_>) -> Re
     if request.body.is_empty() {
         return Err(Error::invalid("missing data fields"));
     }
+
     change(ctx, owner, |kept| {
         kept.entries.insert(request.path.to_owned(), request.body.clone());
     })
@@ -103,6 +106,7 @@ fn change(
     // An expired record that still exists belongs to a token that has expired, too.
     let (mut kept, revision) = found.map(|found| (found.value, found.revision)).unwrap_or_default();
     edit(&mut kept);
+
     let mut txn = Txn::default();
     if kept.entries.is_empty() {
         let key = cubbyhole::key(ctx.barrier, &hash);
@@ -114,12 +118,13 @@ fn change(
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-/// The names directly below a path; folders end in a slash.
+/// Lists the names directly below a path. Folders end in a slash.
 fn list(ctx: &Context<'_>, owner: &Identified, request: &Request<'_>) -> Result<Plan, Error> {
     let prefix = match request.path.trim_end_matches('/') {
         "" => String::new(),
         path => format!("{path}/"),
     };
+
     let found = cubbyhole::load(ctx, &owner.hash())?.ok_or(Error::NotFound)?;
     let below = found.value.entries.keys().filter_map(|path| path.strip_prefix(&prefix));
     let names: BTreeSet<&str> = below.filter_map(|rest| rest.split_inclusive('/').next()).collect();

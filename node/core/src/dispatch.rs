@@ -21,6 +21,7 @@ pub fn permitted(
     if matches!(request.operation, Operation::Write | Operation::Patch) && request.path.ends_with('/') {
         return Err(Error::invalid("cannot write to a path ending in '/'"));
     }
+
     engine.handle(ctx, mount, request)
 }
 

@@ -1,4 +1,5 @@
-//! `sys/doctor`: finds what in the replicated state would hurt on a bad day. The server adds what only its nodes know.
+//! `sys/doctor`: finds problems in the replicated state before they hurt. The server adds what only its nodes
+//! know.
 
 mod references;
 
@@ -21,12 +22,13 @@ use crate::backup_schedule::{CONFIGURED, Schedule, Schedules, status};
 
 /// How long before its end a certificate is a finding.
 const CERTIFICATE_WARNING_MS: u64 = 14 * DAY_MS;
-/// The same for a token, if it was made to last at least four times as long: its holder does not seem to renew it.
+/// How long before its end a token is a finding. That applies only to a token that was made to last at least
+/// four times as long, whose holder does not seem to renew it.
 const TOKEN_WARNING_MS: u64 = 7 * DAY_MS;
-/// The last backup may be so many intervals old, and so much more while the next one is made.
+/// The last backup may be this many intervals old, plus `BACKUP_GRACE_MS` while the next one is made.
 const BACKUP_INTERVALS_MAX: u64 = 2;
 const BACKUP_GRACE_MS: u64 = 600_000;
-/// Examples in one finding.
+/// Maximum number of examples in one finding.
 const NAMED_MAX: usize = 5;
 const ROTATIONS_MAX: usize = 100;
 
@@ -46,6 +48,7 @@ impl Examiner<'_> {
         if mounts.resolve(path).is_some_and(|(mount, rest)| mount.is_kv() && rest.starts_with("metadata/")) {
             return (self.may_name_secret)(ctx, self.caller, mounts, path);
         }
+
         let folder = path.trim_end_matches(|sign| sign != '/');
         // An object with both a name and an ID is listed elsewhere too.
         let other = folder.replace("/id/", "/name/").replace("/issuer/", "/issuers/");
@@ -58,7 +61,8 @@ impl Examiner<'_> {
         self.review.acl.could(&Right::new(operation, path).with_sudo(place.root_protected))
     }
 
-    /// Those about objects that the caller may not list are counted under their codes: a scheduled job must still fail.
+    /// Collects the findings of the engines. Findings about objects that the caller may not list are only
+    /// counted, under their codes, so that a scheduled job still fails.
     fn of_engines(&self, ctx: &Context<'_>) -> Result<Vec<Finding>, Error> {
         let (mut shown, mut hidden) = (Vec::new(), BTreeMap::<String, usize>::new());
         for mount in self.review.mounts.iter().filter(|mount| !mount.is_auth()) {
@@ -70,6 +74,7 @@ impl Examiner<'_> {
                     vec![Finding::new("incomplete", problem, "Upgrade this node, or ask another one")]
                 }
             };
+
             for finding in findings {
                 let is_shown = match finding.objects.as_slice() {
                     [] => self.may_name(ctx, mount.path()),
@@ -78,6 +83,7 @@ impl Examiner<'_> {
                 if is_shown { shown.push(finding) } else { *hidden.entry(finding.code).or_default() += 1 }
             }
         }
+
         shown.extend(hidden.iter().map(|(code, count)| {
             let problem = format!("Findings about objects that this token may not list: {count}");
             Finding::new(code, problem, "Ask again with a token that may")
@@ -86,29 +92,33 @@ impl Examiner<'_> {
     }
 }
 
-/// As clients get it.
+/// Converts a finding to the form that clients get.
 pub fn described(finding: Finding) -> DoctorFinding {
     let Finding { code, problem, nodes, remedy, commands, objects: _ } = finding;
     DoctorFinding { code, problem, nodes, remedy, commands }
 }
 
-/// The cluster's own work. It takes no scan. `configured`: the backup schedule of the node's configuration.
+/// Examines the cluster's own work, which needs no scan. `configured` is the backup schedule of the node's
+/// configuration.
 pub fn examine_work(
     ctx: &Context<'_>,
     mounts: &MountTable,
     configured: Option<&Schedule>,
 ) -> Result<Vec<Finding>, Error> {
     let mut findings = backups(ctx, configured)?;
+
     if Hold::load(ctx.view, ctx.barrier)?.is_some() {
         let problem = "The cluster is held: rotations, revocations or backups wait";
         let finding = Finding::new("hold", problem, "If no other cluster does this work, activate this one");
         findings.push(finding.with_command("conclave operator activate"));
     }
+
     if mounts.trash_retention_s == 0 {
         let problem = "There is no trash: one command deletes a mount or a secret for good";
         let finding = Finding::new("trash", problem, "Keep what is deleted for some days");
         findings.push(finding.with_command("conclave write sys/trash/config retention=168h"));
     }
+
     let mut failures = 0;
     for work in [Work::Revocation, Work::Rotation, Work::Password] {
         failures += failing::overview(ctx.view, ctx.barrier, work, ctx.now_ms)?.count;
@@ -119,11 +129,13 @@ pub fn examine_work(
         let finding = Finding::new("failing", problem, "List them, and repair the connections that they use");
         findings.push(finding.with_command("conclave lease failing"));
     }
+
     findings.extend(crate::alert::outbox::failing(ctx)?);
     Ok(findings)
 }
 
-/// Each rotation or password that keeps failing, by name. [`examine_work`] only counts them, since its caller may not list them.
+/// Returns a finding for each rotation or password that keeps failing, with its path. [`examine_work`] only
+/// counts them, since its caller may not be allowed to list them.
 pub fn failing_rotations(
     ctx: &Context<'_>,
     engines: Engines,
@@ -139,18 +151,21 @@ pub fn failing_rotations(
         .collect())
 }
 
-/// Secrets, tokens and roles.
+/// Examines secrets, tokens and roles.
 pub fn examine_contents(ctx: &Context<'_>, examiner: &Examiner<'_>) -> Result<Vec<Finding>, Error> {
     let review = examiner.review;
     let mut findings = examiner.of_engines(ctx)?;
     findings.extend(examiner.missing_targets(ctx)?);
+
     let mut access = AccessFindings::default();
     let hidden = review.each_principal(ctx, &PrincipalKind::ALL, &mut |principal| {
         access.examine(&principal, ctx.now_ms);
         Ok(())
     })?;
     findings.extend(access.into_findings());
-    // A finding and not a warning: a scheduled job looks at the exit code only.
+
+    // What could not be examined is a finding and not a warning, because a scheduled job looks only at the
+    // exit code.
     let remedy = "Let this token list users, roles, groups, entities and token accessors";
     findings.extend(hidden.map(|hidden| Finding::new("incomplete", hidden, remedy)));
     Ok(findings)
@@ -166,6 +181,7 @@ fn backups(ctx: &Context<'_>, configured: Option<&Schedule>) -> Result<Vec<Findi
                        storage_type=local path_prefix=FOLDER";
         return Ok(vec![Finding::new("backup", "No backups are scheduled", remedy).with_command(command)]);
     }
+
     let mut findings = Vec::new();
     for (name, schedule) in all {
         let status = status::load(ctx.view, ctx.barrier, name)?.0.unwrap_or_default();
@@ -203,6 +219,7 @@ impl AccessFindings {
             if token.entry.is_root() {
                 self.root_tokens.add(name.clone(), format!("conclave token revoke -accessor {name}"));
             }
+
             let is_ending = token.expires_at_ms > 0 && token.expires_at_ms < now_ms + TOKEN_WARNING_MS;
             // A client that has logged in can log in again.
             if is_ending && token.entry.login.is_none() && token.entry.ttl_ms >= 4 * TOKEN_WARNING_MS {
@@ -213,6 +230,7 @@ impl AccessFindings {
             }
             return;
         }
+
         let who = || {
             format!("{} {name}{}{mount}", principal.kind.name(), if mount.is_empty() { "" } else { " at " })
         };
@@ -255,7 +273,7 @@ struct Examples {
     named: Vec<String>,
     commands: Vec<String>,
     count: usize,
-    /// Further cases, which the caller may not list.
+    /// The number of further cases, which the caller may not list.
     hidden: usize,
 }
 

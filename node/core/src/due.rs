@@ -14,8 +14,8 @@ use conclave_proto::log::Txn;
 use crate::hold;
 use crate::lease::expiry;
 
-/// The next step for an entry. `results` has the result of the effect that the last step asked for. `revoked` names the leases whose
-/// secrets are known to be gone ([`crate::lease::bulk`]).
+/// Decides the next step for an entry. `results` has the result of the effect that the last step asked for.
+/// `revoked` names the leases whose secrets are known to be gone ([`crate::lease::bulk`]).
 pub fn decide(
     ctx: &mut Context<'_>,
     engines: Engines,
@@ -24,21 +24,26 @@ pub fn decide(
     revoked: &BTreeSet<String>,
 ) -> Result<Step, Error> {
     let schedule = |engine: &str| engines.schedule_of(engine).ok_or_else(stored::unknown);
+
     // The entry itself is gone by now: the request's intent has moved it to a later time.
     if let (Some((request, outcome)), Item::Record { engine, mount_uuid, name }) =
         (results.responses.last(), &entry.item)
     {
         return schedule(engine)?.on_response(ctx, mount_uuid, name, request, outcome);
     }
+
     let Some(stamp) = ctx.view.stamp(&entry.key)? else { return Ok(Step::Settled) };
     let changed = results.change.as_deref();
-    // A restore may have taken effect since the entry was picked. The result of a change is recorded in any case.
+    // A restore may have put the cluster on hold since the entry was picked. The result of a change is
+    // recorded in any case.
     if changed.is_none()
         && let Some(hold) = Hold::load(ctx.view, ctx.barrier)?
         && hold::applies_to(&hold, ctx, engines, &Entry { revision: stamp.revision, ..entry.clone() })?
     {
         return Ok(Step::Settled);
     }
+
+    // The work of a mount in the trash is parked until the mount comes back.
     if let (Item::Record { mount_uuid, .. }, None) = (&entry.item, changed) {
         let table = MountTable::load(ctx.view, ctx.barrier)?;
         if table.is_trashed(mount_uuid) {
@@ -48,6 +53,7 @@ pub fn decide(
             return Ok(Step::Commit(txn));
         }
     }
+
     match &entry.item {
         Item::Lease(id) => {
             let result = if revoked.contains(id) {

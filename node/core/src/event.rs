@@ -18,17 +18,17 @@ pub const KINDS: &[u8] = &[Kind::KvV1 as u8, Kind::KvMeta as u8, Kind::Alert as 
 /// An event, which is the same on all nodes.
 pub struct Event {
     pub event_type: String,
-    /// The path at which the secret is read: who may see the event is decided by that.
+    /// The path at which the secret is read. It decides who may see the event.
     pub data_path: String,
-    /// Its mount has secrets with policies of their own.
+    /// Whether the secret's mount has secrets with policies of their own.
     pub has_resource_policies: bool,
     /// The payload of the secret's metadata record, for policies that ask about a secret that is gone by now.
     pub metadata: Option<Zeroizing<Vec<u8>>>,
-    /// JSON in one line.
+    /// The event as JSON in one line.
     pub text: Bytes,
 }
 
-/// A record as the state has it: its key, and what it was and is now, sealed.
+/// A changed record: its key, and its sealed values before and after the change.
 pub struct SealedChange<'s> {
     pub key: &'s [u8],
     pub before: Option<&'s [u8]>,
@@ -38,7 +38,8 @@ pub struct SealedChange<'s> {
 }
 
 impl Event {
-    /// The event that a change makes; `None`: none, or its mount is gone. `id` is the same at every node, and `cluster` its name.
+    /// Returns the event that a change makes, or `None` if it makes none or its mount is gone. `cluster` is
+    /// the cluster's name, and `id` is the event's ID, which is the same at every node.
     pub fn of(
         barrier: &Barrier,
         engines: Engines,
@@ -49,16 +50,19 @@ impl Event {
         if change.key.first() == Some(&(Kind::Alert as u8)) {
             return Self::of_alert(barrier, change, cluster, id);
         }
+
         let open = |sealed: Option<&[u8]>| sealed.map(|sealed| barrier.open(change.key, sealed)).transpose();
         let (before, after) = (open(change.before)?, open(change.after)?);
         let Some(any) = after.as_ref().or(before.as_ref()) else { return Ok(None) };
         let Some((uuid, path)) = any.path.split_once('/') else { return Ok(None) };
         let Some(mount) = table.iter().find(|mount| mount.uuid() == uuid) else { return Ok(None) };
+
         if change.key.first() == Some(&(Kind::EngineMoment as u8)) {
             let Some(after) = after.as_ref().filter(|_| path == ANNOUNCEMENTS) else { return Ok(None) };
             let event = serde_json::from_slice(&after.payload).map_err(|_| stored::unknown())?;
             return Ok(Some(Self::new(mount, event, None, change.time_ms, (cluster, id))));
         }
+
         let kind = if change.key.first() == Some(&(Kind::KvV1 as u8)) { Kind::KvV1 } else { Kind::KvMeta };
         fn payload(opened: &Option<Opened>) -> Option<&[u8]> {
             opened.as_ref().map(|opened| opened.payload.as_slice())
@@ -72,7 +76,8 @@ impl Event {
         }))
     }
 
-    /// A new alert; `None`: only the count of an already reported alert has changed.
+    /// Returns the event for a new alert, or `None` if only the count of an already reported alert has
+    /// changed.
     fn of_alert(
         barrier: &Barrier,
         change: &SealedChange<'_>,
@@ -87,6 +92,7 @@ impl Event {
         if before.is_some_and(|before| before.id == alert.id) {
             return Ok(None);
         }
+
         // All values are texts, as in other events.
         let text = |value: Value| match value {
             Value::String(text) => text,
@@ -100,13 +106,15 @@ impl Event {
         {
             metadata.insert(name.to_owned(), value.into());
         }
+
         let data = json!({ "event": { "id": id, "metadata": metadata }, "event_type": alert::EVENT_TYPE });
         let text = envelope(cluster, id, change.time_ms, data);
         let (event_type, data_path) = (alert::EVENT_TYPE.to_owned(), alert::PATH.to_owned());
         Ok(Some(Self { event_type, data_path, has_resource_policies: false, metadata: None, text }))
     }
 
-    /// The same for the watchers of a former path. Both paths are below the mount. `number` gives it an ID of its own.
+    /// Returns the same event for the watchers of a secret's former path. Both paths are below the mount.
+    /// `number` gives the copy an ID of its own.
     pub fn at_former_path(&self, present: &str, former: &str, number: usize) -> Option<Self> {
         let renamed = |path: &str| Some([path.strip_suffix(present)?, former].concat());
         let mut json: Value = serde_json::from_slice(&self.text).ok()?;
@@ -118,6 +126,7 @@ impl Event {
             let id = json.pointer_mut(pointer)?;
             *id = format!("{}-former-{number}", id.as_str()?).into();
         }
+
         Some(Self {
             event_type: self.event_type.clone(),
             data_path: renamed(&self.data_path)?,
@@ -127,7 +136,7 @@ impl Event {
         })
     }
 
-    /// `cause` is for an event about a secret that no request has changed.
+    /// Builds an event. `cause` is set for an event about a secret that no request has changed.
     pub fn new(
         mount: &Mount,
         told: Announcement,
@@ -138,6 +147,7 @@ impl Event {
         let Announcement { event_type, path, data_path, versions, name } = told;
         let data_path = format!("{}{data_path}", mount.path());
         let operation = event_type.split_once('/').map_or(event_type.as_str(), |(_, operation)| operation);
+
         // All values are texts, as in Vault.
         let mut metadata = Map::new();
         metadata.insert("path".to_owned(), format!("{}{path}", mount.path()).into());
@@ -150,6 +160,7 @@ impl Event {
             metadata.insert("current_version".to_owned(), current.to_string().into());
             metadata.insert("oldest_version".to_owned(), oldest.to_string().into());
         }
+
         let data = json!({
             "event": {"id": id, "metadata": metadata},
             "event_type": event_type,

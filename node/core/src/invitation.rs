@@ -12,7 +12,7 @@ use conclave_kernel::{Barrier, Context, Error, Mount, Operation, Stored, stored}
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
-/// Scanners know codes by it.
+/// The prefix of codes, by which scanners recognise them.
 pub const CODE_PREFIX: &str = "cvi.";
 const ID_CHARS: usize = 32;
 /// How long the record outlasts the link, to tell a late visitor what has become of it.
@@ -40,14 +40,14 @@ pub const INVITATION: CredentialType = CredentialType {
 pub struct Invitation {
     /// A keyed hash of the code, which is not stored.
     pub id: String,
-    /// Of the user and the entity to be made.
+    /// The name of the user and the entity that will be created.
     pub name: String,
-    /// Of the login mount.
+    /// The uuid of the login mount.
     pub mount_uuid: String,
-    /// Their IDs by their names. An administrator is invited to none.
+    /// The IDs of the projects, by their names. An administrator is invited to none.
     pub projects: BTreeMap<String, String>,
     pub role: String,
-    /// The entities to whom the person will owe their account; empty: an administrator has invited them.
+    /// The entities to whom the person will owe their account. Empty if an administrator has invited them.
     pub sponsors: BTreeSet<String>,
     pub maker: Maker,
     /// The maker's token and its keyed hash, from which their present rights are worked out.
@@ -57,7 +57,8 @@ pub struct Invitation {
     pub created_ms: u64,
     pub expires_ms: u64,
     pub accepted_ms: Option<u64>,
-    /// The link makes no account, but gives one that exists a new password and second factor.
+    /// Set for a reset link, which creates no account but gives an existing one a new password and second
+    /// factor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reset: Option<Reset>,
 }
@@ -65,7 +66,8 @@ pub struct Invitation {
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Reset {
     pub entity_id: String,
-    /// That of the entity. A later reset raises it, and no restore lowers it, so only the newest link works.
+    /// The entity's `not_before_ms` when the link was made. A later reset raises it, and no restore lowers
+    /// it, so only the newest link works.
     pub not_before_ms: u64,
 }
 
@@ -91,7 +93,7 @@ impl Invitation {
         stored::put(ctx, txn, &key, &self.id, self, self.expires_ms + KEPT_MS)
     }
 
-    /// The transaction conflicts if it is accepted meanwhile.
+    /// Deletes an invitation. The transaction conflicts if the invitation is accepted meanwhile.
     pub fn delete(ctx: &Context<'_>, txn: &mut Txn, id: &str) -> Result<(), Error> {
         let key = Self::key(ctx.barrier, id);
         txn.require(key.clone(), ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision));
@@ -104,7 +106,8 @@ impl Invitation {
         self.accepted_ms.is_none() && now_ms < self.expires_ms
     }
 
-    /// Its maker is its holder too: they know the link, so it ends with their offboarding.
+    /// Describes the invitation as a credential. Its maker counts as its holder too: they know the link, so
+    /// it ends with their offboarding.
     fn describe(&self, ctx: &Context<'_>) -> Credential {
         Credential {
             id: self.id.clone(),

@@ -19,7 +19,7 @@ pub(super) fn read(ctx: &Context<'_>) -> Result<Plan, Error> {
     Ok(Reply::of(&*CloudApis::load(ctx.view, ctx.barrier)?.value).into())
 }
 
-/// Fields that the request leaves out keep their values.
+/// Changes the settings. Fields that the request leaves out keep their values.
 pub(super) fn write(
     ctx: &mut Context<'_>,
     mounts: &MountTable,
@@ -31,7 +31,8 @@ pub(super) fn write(
     let mut txn = Txn::default();
     txn.require(key.clone(), current.revision);
     stored::put(ctx, &mut txn, &key, PATH, &settings, 0)?;
-    // Not an error: the mount may be enabled next.
+
+    // A missing mount is only a warning, because it may be enabled next.
     let named: BTreeSet<_> =
         settings.aws_regions.values().chain([&settings.aws_mount, &settings.azure_mount]).collect();
     let unusable =
@@ -57,6 +58,7 @@ fn checked(mut settings: CloudApis) -> Result<CloudApis, Error> {
             "a region has up to {REGION_BYTES_MAX} lower-case letters, digits and hyphens, such as eu-west-1"
         )));
     }
+
     let CloudApis {
         aws_mount, aws_regions, aws_web_identity_mount, azure_mount, azure_approle_mount, ..
     } = &mut settings;
@@ -69,6 +71,7 @@ fn checked(mut settings: CloudApis) -> Result<CloudApis, Error> {
             return Err(Error::invalid(format!("{path} cannot be a KV mount")));
         }
     }
+
     let distinct: BTreeSet<_> = settings.aws_regions.values().chain([&settings.aws_mount]).collect();
     if distinct.len() <= settings.aws_regions.len() || settings.aws_regions.contains_key(&settings.aws_region)
     {

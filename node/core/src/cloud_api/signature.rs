@@ -28,9 +28,9 @@ type HmacSha256 = Hmac<Sha256>;
 /// Why a signature is refused. No message repeats anything that is secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Rejected {
-    /// It is malformed, or leaves something out.
+    /// The signature is malformed, or leaves something out.
     Incomplete(String),
-    /// It is for another time, service or request, or by another key.
+    /// The signature is for another time, service or request, or by another key.
     Invalid(String),
 }
 
@@ -66,6 +66,7 @@ impl<'a> Authorization<'a> {
                 _ => Err(Rejected::Incomplete(format!("Authorization header requires '{name}' parameter."))),
             }
         };
+
         let (key_id, scope) = parameter("Credential")?.split_once('/').unwrap_or_default();
         let mut parts = scope.split('/');
         let (Some(day), Some(region), Some(service), Some(SCOPE_END), None, 0..=SCOPE_BYTES_MAX) =
@@ -75,6 +76,7 @@ impl<'a> Authorization<'a> {
                 "Credential must have exactly 5 slash-delimited elements, e.g. keyid/date/region/service/aws4_request.",
             ));
         };
+
         let signed_headers = parameter("SignedHeaders")?;
         let names = || signed_headers.split(';');
         // Repeated names would let a small request be hashed as a large one.
@@ -86,12 +88,14 @@ impl<'a> Authorization<'a> {
                 "SignedHeaders must name up to {SIGNED_HEADERS_MAX} headers, sorted and in lower case."
             )));
         }
+
         let signature = const_hex::decode_to_array(parameter("Signature")?)
             .map_err(|_| incomplete("Signature must have 64 hexadecimal digits."))?;
         Ok(Self { key_id, region, service, day, scope, signed_headers, signature })
     }
 
-    /// Checks all that needs no key, and returns what the client must have signed. `now_ms`: Unix milliseconds.
+    /// Checks everything that needs no key, and returns the string that the client must have signed. `now_ms`
+    /// is in Unix milliseconds.
     pub fn string_to_sign(
         &self,
         service: &str,
@@ -112,6 +116,7 @@ impl<'a> Authorization<'a> {
                 )));
             }
         }
+
         let time = headers.values(DATE).next().and_then(|time| str::from_utf8(time).ok()).unwrap_or_default();
         self.check_time(time, now_ms)?;
         let mut hex = const_hex::Buffer::<32>::new();
@@ -121,6 +126,8 @@ impl<'a> Authorization<'a> {
                 "The header '{BODY_HASH}' is not the SHA-256 of the body."
             )));
         }
+
+        // Build the canonical request, whose hash is part of the string to sign.
         let mut canonical = Vec::with_capacity(512);
         canonical.extend_from_slice(b"POST\n/\n\n");
         for name in self.signed_headers.split(';') {
@@ -139,6 +146,7 @@ impl<'a> Authorization<'a> {
         for part in ["\n", self.signed_headers, "\n", body_hash] {
             canonical.extend_from_slice(part.as_bytes());
         }
+
         let mut text = String::with_capacity(192);
         let request_hash = hex.format(&Sha256::digest(&canonical).into());
         let _infallible = write!(text, "{ALGORITHM}\n{time}\n{}\n{request_hash}", self.scope);
@@ -157,10 +165,12 @@ impl<'a> Authorization<'a> {
                     .to_owned(),
             ));
         }
+
         if signed_ms.abs_diff(now_ms) <= SKEW_MS_MAX {
             return Ok(());
         }
-        // SDKs look for the first words, and then correct their clocks.
+
+        // SDKs look for the first words of these messages, and then correct their clocks.
         let now = time_text(now_ms);
         Err(Rejected::Invalid(if signed_ms < now_ms {
             let earliest = time_text(now_ms - SKEW_MS_MAX);
@@ -172,7 +182,8 @@ impl<'a> Authorization<'a> {
     }
 }
 
-/// Without blanks around it, and with one space for each run of them.
+/// Appends a header's value without whitespace around it, and with one space for each run of whitespace
+/// inside.
 fn append_collapsed(out: &mut Vec<u8>, value: &[u8]) {
     for (number, word) in value.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty()).enumerate() {
         if number > 0 {
@@ -182,7 +193,7 @@ fn append_collapsed(out: &mut Vec<u8>, value: &[u8]) {
     }
 }
 
-/// `20260131T120000Z` in Unix milliseconds.
+/// Parses a time such as `20260131T120000Z` into Unix milliseconds.
 fn parse_time_ms(text: &str) -> Option<u64> {
     let (day, time) = text.strip_suffix('Z')?.split_once('T')?;
     if (day.len(), time.len()) != (8, 6) || !day.bytes().chain(time.bytes()).all(|byte| byte.is_ascii_digit())
@@ -201,7 +212,8 @@ fn time_text(unix_ms: u64) -> String {
     time.unwrap_or(Timestamp::MAX).strftime("%Y%m%dT%H%M%SZ").to_string()
 }
 
-/// The keys that secret keys sign with for a day, a region and a service. Deriving one costs twice as much as the rest of a check.
+/// A cache of the signing keys that are derived from a secret key for a day, a region and a service. Deriving
+/// one costs twice as much as the rest of a check.
 pub struct SigningKeys(Cache<[u8; 32], Arc<HmacSha256>>);
 
 impl Default for SigningKeys {
@@ -211,7 +223,7 @@ impl Default for SigningKeys {
 }
 
 impl SigningKeys {
-    /// Compares in constant time.
+    /// Verifies a request's signature in constant time.
     pub fn verify(
         &self,
         authorization: &Authorization<'_>,
@@ -226,6 +238,7 @@ impl SigningKeys {
         let cached = self.0.get(name.as_bytes());
         let is_new = cached.is_none();
         let key = cached.unwrap_or_else(|| Arc::new(derive(secret, authorization.scope)));
+
         HmacSha256::clone(&key).chain_update(string_to_sign).verify_slice(&authorization.signature).map_err(|_| {
             Rejected::Invalid(
                 "The request signature we calculated does not match the signature you provided. Check your AWS Secret \
@@ -233,7 +246,8 @@ impl SigningKeys {
                     .to_owned(),
             )
         })?;
-        // Only now: strangers must not fill the cache.
+
+        // The key is cached only after a valid signature, so that strangers cannot fill the cache.
         if is_new {
             self.0.insert(name.into(), key);
         }

@@ -20,13 +20,15 @@ use super::{Examiner, Examples, Finding, NAMED_MAX, quoted};
 use crate::undo::{Realm, Undo};
 
 impl Examiner<'_> {
-    /// One finding for each kind of target. Nothing in the trash is examined: it is not meant to work.
+    /// Returns one finding for each kind of missing target. Nothing in the trash is examined, because it is
+    /// not meant to work.
     pub(super) fn missing_targets(&self, ctx: &Context<'_>) -> Result<Vec<Finding>, Error> {
         let mounts = self.review.mounts;
         let policies = store::names(ctx.view, ctx.barrier, ctx.now_ms)?.into_iter().collect();
         let (index, mut by_noun) =
             (self.types.index(ctx.barrier, mounts.iter()), BTreeMap::<_, Examples>::new());
         let mut held_back = Examples::default();
+
         for (position, range) in index.ranges.iter().enumerate() {
             let Some(references) = range.row.references else { continue };
             scan(ctx.view, &range.prefix, None, |key, record| {
@@ -35,6 +37,7 @@ impl Examiner<'_> {
                 if stored::has_expired(expires_at_ms, ctx.now_ms) || index.position(key) != Some(position) {
                     return Ok(ControlFlow::Continue(()));
                 }
+
                 let opened = ctx.barrier.open(key, &record.sealed)?;
                 let source =
                     Source { mount_uuid, sealed_path: &opened.path, payload: &opened.payload, expires_at_ms };
@@ -52,6 +55,7 @@ impl Examiner<'_> {
                 Ok(ControlFlow::Continue(()))
             })?;
         }
+
         let finding = |(noun, examples): (&str, Examples)| {
             let code = format!("missing-{}", noun.to_lowercase().replace(' ', "-"));
             examples.into_finding(&code, &format!("The {noun} that is named does not exist"), remedy(noun))
@@ -102,11 +106,13 @@ impl Examiner<'_> {
         Ok(())
     }
 
-    /// What to call a target, and the command that brings it back.
+    /// Returns the name under which a target is reported, and the command that brings it back, if there is
+    /// one.
     fn way_back(&self, ctx: &Context<'_>, target: &Reference) -> Result<(String, Option<String>), Error> {
         let from_trash = |path: &str| format!("conclave trash restore {}", quoted(path));
         let from_backup =
             |path: &str| format!("conclave operator snapshot restore -only={} FILE", quoted(path));
+
         let (name, path) = match target {
             Reference::Mount(id) => {
                 let trashed =
@@ -133,6 +139,7 @@ impl Examiner<'_> {
             Reference::Group(id) => (id, format!("identity/group/id/{id}")),
             Reference::Object { path, .. } => (path, path.clone()),
         };
+
         let command = match (self.in_trash(ctx, &path)?, target) {
             (Some(path), _) => from_trash(&path),
             (None, Reference::Policy(name)) => format!("conclave policy write {} FILE", quoted(name)),
@@ -141,13 +148,15 @@ impl Examiner<'_> {
         Ok((name.clone(), Some(command)))
     }
 
-    /// The path under which the trash has an object, as far as the caller may know. The newest stands in for a lost default.
+    /// Returns the path under which the trash has an object, as far as the caller may know. For a lost
+    /// default issuer, that is the issuer that was deleted last.
     pub fn in_trash(&self, ctx: &Context<'_>, path: &str) -> Result<Option<String>, Error> {
         let (realm, _) = Realm::of(self.types, self.review.mounts, path);
         let undo = Undo { realm, caller: self.caller, author: Requester::default(), place_of: self.place_of };
         let folder = path.strip_suffix("issuer/default").map(|mount| format!("{mount}issuer/"));
         let mut page = SortedPage::parse(&Map::new())?;
         undo.each_trashed(ctx, folder.as_deref().unwrap_or(path), &mut |key, entry| page.add(key, || entry))?;
+
         let is_other_path = |object: &TrashedObject| {
             object.request_path == path || object.aliases.iter().any(|alias| alias == path)
         };

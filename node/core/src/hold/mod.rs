@@ -12,18 +12,18 @@ use conclave_kernel::hold::{Hold, Scope};
 use conclave_kernel::lease::secret;
 use conclave_kernel::{Context, Error};
 
-/// Entries of the index that one call looks at.
+/// Maximum number of entries of the index that one call looks at.
 const LOOKS_MAX: usize = 10_000;
 
 /// The work that is due by now.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Backlog {
-    /// What waits for the end of the hold.
+    /// The number of revocations that wait for the end of the hold. `rotations` is the same for rotations.
     pub revocations: u64,
     pub rotations: u64,
-    /// There may be more than these.
+    /// Whether more work may be due than was counted.
     pub is_partial: bool,
-    /// How long the oldest work has been due that does not wait, in milliseconds.
+    /// How long the oldest work that is not held has been due, in milliseconds.
     pub late_ms: u64,
 }
 
@@ -36,6 +36,7 @@ pub fn applies_to(hold: &Hold, ctx: &Context<'_>, engines: Engines, entry: &Entr
             if hold.is_promotion && engine.is_check_due(ctx, mount_uuid, name)? {
                 return Ok(false);
             }
+
             // A request that the backup has caught halfway was made to the other cluster.
             let is_restored = hold.scope == Scope::Cluster && entry.revision < hold.revision;
             Ok(is_restored || !engine.is_requested(ctx, mount_uuid, name)?)
@@ -43,7 +44,8 @@ pub fn applies_to(hold: &Hold, ctx: &Context<'_>, engines: Engines, entry: &Entr
         (Item::Lease(id), _) => {
             Ok(secret::find(ctx.view, ctx.barrier, id)?.is_some_and(|found| hold.keeps(&found)))
         }
-        // It only makes entries of owners.
+        // A token's entry revokes no secret itself. It only leads to entries for owners of leases, which are
+        // judged below.
         (Item::Token(_), _) => Ok(false),
         // Clients use imported tokens here, and expect that revoking one ends its leases.
         (Item::Owner(owner), Scope::Mounts(held)) if !held.contains(owner) => Ok(false),
@@ -59,8 +61,8 @@ pub fn applies_to(hold: &Hold, ctx: &Context<'_>, engines: Engines, entry: &Entr
     }
 }
 
-/// Calls `visit` with the due entries behind `after`, and with whether each must wait. Returns whether it has stopped
-/// before their end.
+/// Calls `visit` with each due entry after the key `after`, and with whether it must wait. Returns whether
+/// the scan stopped before the last entry.
 pub fn scan(
     hold: &Hold,
     ctx: &Context<'_>,
