@@ -23,21 +23,24 @@ use crate::credentials::{self, Credentials, Found, Tally};
 use crate::undo::on_view;
 
 const ACCESSOR_CHARS: usize = 24;
-/// Records that restores have removed, and that are examined. The answer says to ask again after an undo.
+/// Maximum number of records that restores have removed and that are examined. The response says to ask again
+/// after an undo.
 const ROLLED_BACK_MAX: usize = 100_000;
 
 /// All that a leaked credential and its descendants are known by.
 #[derive(Default)]
 pub struct Leak {
-    /// What was pasted, in all its readings.
+    /// Every text in the pasted input that may be the credential.
     texts: BTreeSet<String>,
-    /// The text names different credentials, of which some may only be mentioned.
+    /// Whether the input names different credentials, of which some may only be mentioned.
     pub is_several: bool,
-    /// Its public IDs.
+    /// The public IDs of the leaked credential.
     pub ids: BTreeSet<String>,
-    /// Those of descendants that were found earlier, since a long chain of makers loses its middle.
+    /// The IDs of descendants that were found earlier. They are needed because a long chain of makers loses
+    /// its middle.
     pub made_ids: BTreeSet<String>,
-    /// As the audit devices in `devices` write them.
+    /// The hashes of the credential, as the audit devices in `devices` write them. `made_hashes` has those of
+    /// its descendants.
     pub hashes: BTreeSet<String>,
     pub made_hashes: BTreeSet<String>,
     pub devices: BTreeSet<String>,
@@ -48,11 +51,11 @@ pub struct Leak {
 pub struct Extent {
     /// The credential itself, if it has a record. A text may have several.
     pub own: Vec<Found>,
-    /// Its descendants that still work.
+    /// The credential's descendants that still work.
     pub created: Tally,
-    /// Other credentials, of which no record says who made them.
+    /// The number of other credentials whose records do not say who made them.
     pub without_maker: u64,
-    /// Its IDs in the records of its descendants.
+    /// The IDs by which the records of its descendants name the leaked credential.
     maker_ids: BTreeSet<String>,
 }
 
@@ -60,6 +63,7 @@ impl Leak {
     pub fn new(ctx: &Context<'_>, all: Credentials<'_>, pasted: &str) -> Result<Self, Error> {
         let (mut texts, mut leak) = (pasted::candidates(pasted)?, Self::default());
         texts.extend(session_tokens(ctx, &texts));
+
         let mut certain = BTreeSet::new();
         for text in texts {
             // Records name people too, whom only offboarding may end.
@@ -69,35 +73,40 @@ impl Leak {
             if is_person {
                 continue;
             }
+
             let mut ids: BTreeSet<_> = all.find(ctx, &text)?.iter().flat_map(Found::ids).collect();
             let is_certain =
                 !ids.is_empty() || (pasted::is_token(&text) && text.len() == token::TOKEN_CHARACTERS);
-            // These need no record, so they also work for a token that has ended.
+            // A token's public ID and an accessor need no record, so they also work for a token that has
+            // ended.
             if pasted::is_token(&text) {
                 ids.insert(token::public_id(ctx.view, ctx.barrier, &text)?);
             } else if text.len() == ACCESSOR_CHARS && text.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
                 ids.insert(text.clone());
             }
+
             if is_certain {
                 leak.is_several |= !certain.is_empty() && ids.is_disjoint(&certain);
                 certain.extend(ids.iter().cloned());
             }
+
             leak.ids.extend(ids);
             leak.texts.insert(text);
         }
         Ok(leak)
     }
 
-    /// What to look for in the audit logs. It includes secrets.
+    /// Returns the texts to look for in the audit logs. They include secrets.
     pub fn names(&self) -> BTreeSet<String> {
         &self.texts | &self.ids
     }
 
-    /// Reads every credential.
+    /// Finds the leaked credential and its descendants. This reads every credential.
     pub fn extent(&self, ctx: &Context<'_>, all: Credentials<'_>) -> Result<Extent, Error> {
         let (mut extent, salts) = (Extent::default(), self.salts(ctx));
         let mut roots = Vec::new();
-        // A hash of the logs was given. The root tokens of `init` and of key shares are not among those visited below.
+        // If a hash from the audit logs was pasted, it may be that of a root token. The root tokens of `init`
+        // and of key shares are not among the credentials that are visited below.
         if self.texts.iter().any(|text| self.hashes.contains(text)) {
             token::live::each(ctx, None, |live| {
                 let accessor = live.entry.is_root().then(|| token::accessor_of(ctx.barrier, &live.hash));
@@ -107,9 +116,11 @@ impl Leak {
                 Ok(ControlFlow::Continue(()))
             })?;
         }
+
         for text in self.texts.iter().chain(&roots) {
             all.find(ctx, text)?.into_iter().for_each(|found| extent.add_own(found));
         }
+
         let selection = Selection { everything: true, ..Selection::default() };
         all.each(ctx, &selection, &mut |kind, mount, credential| {
             let relation = |id: &String| self.relation(&salts, id);
@@ -119,6 +130,7 @@ impl Leak {
                 descends |= related.is_some();
                 extent.maker_ids.extend((related == Some(Relation::Own)).then(|| id.clone()));
             }
+
             let itself = relation(&credential.id).max(relation(&credential.token_accessor));
             if itself == Some(Relation::Own) {
                 extent.add_own(Found { kind, mount: mount.clone(), credential });
@@ -132,13 +144,13 @@ impl Leak {
         Ok(extent)
     }
 
-    /// Takes in the IDs that a view has shown, for when their records are gone.
+    /// Remembers the IDs in an extent, so that they are still known when their records are gone.
     pub fn learn(&mut self, extent: &Extent) {
         self.ids.extend(extent.own.iter().flat_map(Found::ids).chain(extent.maker_ids.iter().cloned()));
         self.made_ids.extend(extent.created.first.iter().flat_map(Found::ids));
     }
 
-    /// Whether the token that makes things as `maker` is the credential, or descends from it.
+    /// Whether the token that `maker` describes is the leaked credential, or descends from it.
     pub fn includes(&self, ctx: &Context<'_>, maker: &Maker) -> bool {
         let salts = self.salts(ctx);
         maker.chain.iter().any(|id| self.relation(&salts, id).is_some())
@@ -153,26 +165,30 @@ impl Leak {
     ) -> Result<Txn, Error> {
         let mut txn = Txn::default();
         credentials::end(ctx, &mut txn, &[extent.own.as_slice(), extent.created.first.as_slice()].concat())?;
+
         for id in self.ids.union(&extent.maker_ids) {
             credentials::revoke_unstored(ctx, &mut txn, id)?;
-            // A restore may have removed it as too new, and undoing that would bring it back.
+            // A restore may have removed the credential as too new, and undoing that would bring it back.
             for kind in [Kind::Token, Kind::AccessKey] {
                 restore::end_rolled_back(ctx.view, &mut txn, &ctx.barrier.key(kind, [id.as_str()]))?;
             }
         }
-        // A record that no longer fits the others must not hold up the end of those that work now.
+
+        // Errors are ignored: a rolled-back record that no longer fits the others must not hold up the end of
+        // the credentials that work now.
         for key in self.rolled_back_keys(ctx, all).unwrap_or_default() {
             restore::end_rolled_back(ctx.view, &mut txn, &key)?;
         }
         Ok(txn)
     }
 
-    /// The records that ending the leak would delete, if those that restores have removed as too new were back.
+    /// Returns the keys of the records that ending the leak would delete, if the records that restores have
+    /// removed as too new were back.
     fn rolled_back_keys(&self, ctx: &mut Context<'_>, all: Credentials<'_>) -> Result<Vec<Vec<u8>>, Error> {
         let (mut back, prefix) = (Txn::default(), restore::rolled_back_key(&[]));
         for kind in [Kind::AccessKey, Kind::SecretId, Kind::SecretIdAccessor, Kind::Token] {
             scan(ctx.view, &restore::rolled_back_key(&[kind.byte()]), None, |key, record| {
-                // The content of some is withheld.
+                // Skip the notes whose content is withheld.
                 if ctx.barrier.open(&key[prefix.len()..], &record.sealed).is_ok() {
                     back.put_until(key[prefix.len()..].to_vec(), record.sealed.clone(), record.expires_at_ms);
                 }
@@ -183,6 +199,7 @@ impl Leak {
                 })
             })?;
         }
+
         let mut ended = Txn::default();
         if !back.writes.is_empty() {
             let preview = Preview::new(ctx.view, &back.writes, None);
@@ -215,7 +232,7 @@ impl Leak {
     }
 }
 
-/// The tokens that STS's session tokens stand for.
+/// Returns the tokens that the STS session tokens among `texts` stand for.
 fn session_tokens(ctx: &Context<'_>, texts: &BTreeSet<String>) -> Vec<String> {
     let open = |text: &String| {
         let padded = format!("{text}{}", "=".repeat(text.len().next_multiple_of(4) - text.len()));
@@ -235,7 +252,7 @@ impl Extent {
         self.own.is_empty() && self.created.total() == 0
     }
 
-    /// Those of `own` that still work.
+    /// Returns the credentials in `own` that still work.
     pub fn active(&self) -> impl Iterator<Item = &Found> {
         self.own.iter().filter(|found| !found.credential.is_revoked)
     }
@@ -245,7 +262,7 @@ impl Extent {
         self.active().count() as u64 + self.created.total()
     }
 
-    /// Adds what was found after all of this one had ended.
+    /// Adds what a later search has found, after everything in this extent had ended.
     pub fn append(&mut self, later: Self) {
         later.own.into_iter().for_each(|found| self.add_own(found));
         for (kind, count) in later.created.counts {

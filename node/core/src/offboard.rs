@@ -22,12 +22,12 @@ pub fn selection(person: &Person<'_>) -> Selection {
     Selection { holders: ids.clone(), makers: ids, everything: false }
 }
 
-/// What offboarding would end, and what it would leave.
+/// Returns what offboarding would end, and what it would leave.
 pub fn dry_run(ctx: &Context<'_>, all: Credentials<'_>, person: &Person<'_>) -> Result<Belongings, Error> {
     Ok(with_survey(person.summary(), &all.survey(ctx, &selection(person))?))
 }
 
-/// The next step, and with the last one its report.
+/// Plans the next step of an offboarding. The last step also returns the report.
 pub fn plan(
     ctx: &mut Context<'_>,
     all: Credentials<'_>,
@@ -37,23 +37,27 @@ pub fn plan(
     if let Some(txn) = person.plan_lock_out(ctx)? {
         return Ok((txn, None));
     }
+
     let mut txn = Txn::default();
     let selection = selection(person);
     let survey = all.survey(ctx, &selection)?;
     if revokes_created && survey.made.total() > 0 {
-        // Never the last step: nothing locks their holders out, so they may make more until this one is committed.
+        // This is never the last step: nothing locks out the holders of these credentials, so they may make
+        // more until it is committed.
         credentials::end(ctx, &mut txn, &survey.made.first)?;
         return Ok((txn, None));
     }
+
     credentials::end(ctx, &mut txn, &survey.held.first)?;
     if !survey.held.is_whole() {
         return Ok((txn, None));
     }
+
     let Some(summary) = person.plan_removal(ctx, &mut txn, mfa::forget_entity)? else {
         return Ok((txn, None));
     };
     for id in &selection.holders {
-        // For good, since a backup of any age may be restored.
+        // The revocation never expires, since a backup of any age may be restored.
         revocation::put(ctx, &mut txn, id, revokes_created, 0)?;
     }
     Ok((txn, Some(with_survey(summary, &survey))))
@@ -72,9 +76,9 @@ fn with_survey(person: PersonSummary, survey: &Survey) -> Belongings {
 pub struct Ended<'a> {
     txn: &'a Txn,
     selection: Selection,
-    /// An entity with aliases is deleted.
+    /// Whether an entity with aliases is deleted, whose logins then still work.
     leaves_logins: bool,
-    /// Lists and ends what they leave alive.
+    /// The command that lists and ends the credentials that stay valid.
     pub command: String,
 }
 
@@ -84,6 +88,7 @@ impl<'a> Ended<'a> {
         let mut names = BTreeSet::new();
         let preview = Preview::new(ctx.view, &txn.writes, None);
         let mut leaves_logins = false;
+
         for write in &txn.writes {
             let [is_entity, is_token] = [Kind::Entity, Kind::Token].map(|kind| kind.matches(&write.key));
             let record = if is_entity || is_token { ctx.view.get(&write.key)? } else { None };
@@ -104,13 +109,15 @@ impl<'a> Ended<'a> {
                 }
             }
         }
+
         let Some(first) = names.first() else { return Ok(None) };
         let name = if names.len() == 1 { first } else { "ID" };
         let verb = if selection.holders.is_empty() { "leaked" } else { "identity offboard" };
         Ok(Some(Self { txn, selection, leaves_logins, command: format!("conclave {verb} {name}") }))
     }
 
-    /// Counts what they hold or have made, and what still works afterwards.
+    /// Warns of the credentials that the ended entities or tokens hold or have made, and that still work
+    /// after the transaction.
     pub fn survivors_warning(
         &self,
         ctx: &mut Context<'_>,
@@ -119,19 +126,21 @@ impl<'a> Ended<'a> {
         let before = ctx.view;
         let preview = Preview::new(ctx.view, &self.txn.writes, None);
         let ctx = &Context { view: &preview, rng: &mut *ctx.rng, ..*ctx };
+
         let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
         all.each(ctx, &self.selection, &mut |kind, mount, one| {
             let is_held = self.selection.holders.contains(&one.holder);
             if !is_held && !self.selection.is_maker(&one.maker) {
                 return Ok(());
             }
+
             let ends = if kind.name == LEASE.name {
                 let has_owner = |view| {
                     token::find(view, ctx.barrier, &one.handle, ctx.now_ms).map(|found| found.is_some())
                 };
                 has_owner(before)? && !has_owner(ctx.view)?
             } else {
-                // Requests and logins look the entity up.
+                // These stop working with their holder, because requests and logins look the entity up.
                 is_held
                     && ([TOKEN.name, ACCESS_KEY.name, INVITATION.name].contains(&kind.name)
                         || all.methods.of(mount).is_some())
@@ -141,6 +150,7 @@ impl<'a> Ended<'a> {
             }
             Ok(())
         })?;
+
         let counts: Vec<_> = counts.iter().map(|(name, count)| format!("{name}: {count}")).collect();
         let what = if self.selection.holders.is_empty() {
             "were made with this token"

@@ -60,7 +60,8 @@ const VERSIONS: RecordType = RecordType::new(Kind::ObjectVersion, "versions of o
 const TRASHED: RecordType =
     RecordType::new(Kind::TrashedObject, "objects in the trash", Derived(Merge::With(merge_trashed)));
 
-/// The trash stays as it is: a purge holds, and a key that is only there is not lost.
+/// Merges a record of the trash, which stays as it is at present: a purge holds, and a key that is only in
+/// the trash is not lost.
 fn merge_trashed(_: &mut Context<'_>, txn: &mut Txn, record: &mut Difference<'_>) -> Result<(), Error> {
     if record.is_present_newer || record.restored.is_none() {
         record.take_present(txn);

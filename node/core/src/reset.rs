@@ -12,11 +12,11 @@ use crate::credentials::{Credentials, Tally, own_types};
 #[derive(Default)]
 pub struct Extent {
     pub ending: Tally,
-    /// By the name of their type.
+    /// The number of credentials that stay valid, by the name of their type.
     pub staying: BTreeMap<&'static str, u64>,
 }
 
-/// Reads every credential.
+/// Finds which of an entity's credentials a reset ends, and which stay. This reads every credential.
 pub fn extent(ctx: &Context<'_>, all: Credentials<'_>, entity: &Entity) -> Result<Extent, Error> {
     let ids: BTreeSet<_> = entity.ids().cloned().collect();
     let selection = Selection { holders: ids.clone(), makers: ids, everything: false };

@@ -9,14 +9,15 @@ use serde_json::{Map, Value};
 
 /// The fields that name policies.
 const POLICY_FIELDS: [&str; 4] = ["policies", "token_policies", "allowed_policies", "disallowed_policies"];
-/// Policies of one field that are looked up.
+/// Maximum number of policies of one field that are looked up.
 const POLICIES_MAX: usize = 256;
-/// Missing policies of one request that are compared with those that exist.
+/// Maximum number of missing policies of one request for which a similar name is searched.
 const COMPARED_MAX: usize = 16;
 
 /// Warns of the policies that `body` names and that do not exist. They may be written later, so that is no error.
 ///
-/// `may_list`: the caller may know the names of all policies, and so gets the one that was probably meant.
+/// `may_list` says that the caller may know the names of all policies, and so is told which one was probably
+/// meant.
 pub fn of_policies(
     ctx: &Context<'_>,
     reply: &mut Reply,
@@ -37,12 +38,14 @@ pub fn of_policies(
             }
         }
     }
+
     let names = match may_list && !missing.is_empty() {
         true => store::names(ctx.view, ctx.barrier, ctx.now_ms)?,
         false => Vec::new(),
     };
-    // No role can give the root policy, and no slip should suggest it.
+    // The root policy is never suggested for a typing mistake, because no role can give it.
     let names: Vec<&str> = names.iter().map(String::as_str).filter(|known| *known != name::ROOT).collect();
+
     for (number, policy) in missing.iter().enumerate() {
         let meant = (number < COMPARED_MAX).then(|| nearest(policy, &names)).flatten();
         let hint = meant.map(|meant| format!(": did you mean {meant:?}?")).unwrap_or_default();

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use conclave_kernel::Error;
 
 const TEXT_BYTES_MAX: usize = 64 * 1024;
-/// Each may cost a search of all leases and keys.
+/// Maximum number of candidates. Each may cost a search of all leases and keys.
 const CANDIDATES_MAX: usize = 32;
 /// Shorter words beside a credential are names and labels.
 const WORD_CHARS_MIN: usize = 16;
 const ACCESS_KEY_CHARS: usize = 20;
 
-/// The texts that may be meant, in the spellings that the cluster uses.
+/// Returns the texts that may be meant as the credential, in the spellings that the cluster uses.
 pub fn candidates(pasted: &str) -> Result<BTreeSet<String>, Error> {
     let too_much = || Error::invalid("this is too much text: give only the lines with the credential");
     let is_wrapping = |sign: char| sign.is_whitespace() || "\"'`\u{feff}\u{200b}".contains(sign);
@@ -21,10 +21,12 @@ pub fn candidates(pasted: &str) -> Result<BTreeSet<String>, Error> {
     } else if text.len() > TEXT_BYTES_MAX {
         return Err(too_much());
     }
+
     let mut found = BTreeSet::from([text.to_owned()]);
-    // A mail program or a terminal may have broken a long one.
+    // A mail program or a terminal may have broken a long token into lines.
     found.extend(Some(text.split_whitespace().collect::<String>()).filter(|joined| is_token(joined)));
-    // The lines of a key or certificate in PEM are no words.
+
+    // The lines of a key or certificate in PEM do not count as words.
     let outside_pem =
         text.split("-----BEGIN").map(|part| part.split_once("-----END").map_or(part, |(_, after)| after));
     let outside_pem = outside_pem.collect::<Vec<_>>().join(" ").replace("\\n", " ");
@@ -40,6 +42,7 @@ pub fn candidates(pasted: &str) -> Result<BTreeSet<String>, Error> {
         let is_label = |word: &str| word.contains('_') && !word.contains(|sign: char| sign.is_ascii_digit());
         found.extend(spellings.into_iter().filter(|word| word.len() >= WORD_CHARS_MIN && !is_label(word)));
     }
+
     if found.len() > CANDIDATES_MAX { Err(too_much()) } else { Ok(found) }
 }
 
@@ -47,7 +50,8 @@ pub(super) fn is_token(text: &str) -> bool {
     text.len() >= WORD_CHARS_MIN && matches!(text.split_once('.'), Some(("s" | "b" | "hvs", _)))
 }
 
-/// A serial number as PKI spells it, from pairs of digits with any separator or none.
+/// Parses a serial number from pairs of hexadecimal digits, with colons, dashes or no separator. Returns it
+/// as PKI spells it.
 fn serial(word: &str) -> Option<String> {
     let word = word.strip_prefix("0x").unwrap_or(word);
     let is_paired = !word.contains([':', '-']) || word.split([':', '-']).all(|pair| pair.len() == 2);

@@ -147,7 +147,7 @@ fn described(rule: &Rule) -> RateLimit {
     }
 }
 
-/// Whole numbers without a point, as Go writes them.
+/// Returns a rate for a response. Whole numbers have no decimal point, as Go writes them.
 fn number(rate: f64) -> Either<u64, f64> {
     const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
     if rate.fract() == 0.0 && rate < EXACT_MAX { Either::Left(rate as u64) } else { Either::Right(rate) }
@@ -177,7 +177,7 @@ fn exempt_paths(body: &Map<String, Value>, name: &str) -> Result<Vec<String>, In
     paths.iter().map(|path| bounded(path)).collect()
 }
 
-/// The rule in `body`; missing fields keep their values from `before`.
+/// Parses the rule in `body`. Missing fields keep their values from `before`.
 fn parse(
     name: &str,
     before: Option<&Rule>,
@@ -190,9 +190,11 @@ fn parse(
     if !matches!(scope.r#type.as_str(), "" | "rate-limit") {
         return Err(Error::invalid("'type' is invalid: it must be rate-limit at this path"));
     }
+
     let path = rule_path(scope, before.map(|rule| rule.path.as_str()), mounted)?;
     let role = check_role(scope, before.map(|rule| rule.role.as_str()), &path, mounted)?;
     check_inheritable(scope, &path)?;
+
     let rate = request.rate.or(before.map(|rule| rule.rate)).unwrap_or_default();
     if !(rate.is_finite() && rate > 0.0) {
         return Err(Error::invalid("'rate' is invalid"));
@@ -215,7 +217,7 @@ pub(super) fn check_name(name: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// The rule's path: that in the request, or the present one.
+/// Returns the rule's path: the one in the request, or else the present one.
 pub(super) fn rule_path(
     scope: &ScopeRequest,
     before: Option<&str>,
@@ -227,7 +229,7 @@ pub(super) fn rule_path(
     }
 }
 
-/// There is one namespace.
+/// Checks the field `inheritable`. There is only one namespace, so its value follows from the path.
 pub(super) fn check_inheritable(scope: &ScopeRequest, path: &str) -> Result<(), Error> {
     match scope.inheritable {
         Some(inheritable) if inheritable != path.is_empty() => Err(Error::invalid(
@@ -237,7 +239,8 @@ pub(super) fn check_inheritable(scope: &ScopeRequest, path: &str) -> Result<(), 
     }
 }
 
-/// The rule's role: that in the request, or the present one. It limits logins, so `path` must be an auth mount.
+/// Returns the rule's role: the one in the request, or else the present one. A role limits logins, so `path`
+/// must then be an auth mount.
 pub(super) fn check_role(
     scope: &ScopeRequest,
     before: Option<&str>,
@@ -248,6 +251,7 @@ pub(super) fn check_role(
     if role.is_empty() {
         return Ok(role);
     }
+
     if !path.is_empty() && !path.ends_with('/') {
         return Err(Error::invalid(
             "Quotas cannot contain both a path suffix and a role. If a role is provided, path must be a \
@@ -265,6 +269,7 @@ pub(super) fn check_role(
             "Mount path {path:?} does not support use with role-based quotas"
         )));
     }
+
     if role.len() > NAME_BYTES_MAX {
         return Err(Error::invalid(format!("a role's name has at most {NAME_BYTES_MAX} bytes")));
     }
@@ -272,12 +277,13 @@ pub(super) fn check_role(
     subject(&role).map_err(|_| Error::invalid("this is not a valid name of a role"))
 }
 
-/// A rule's path: of a mount, or of something below one.
+/// Checks that a rule's path is empty, a mount, or below a mount. The path of a mount gets its final slash.
 fn placed(path: &str, is_mounted: &dyn Fn(&str) -> bool) -> Result<String, Error> {
     let whole = format!("{}/", path.trim_end_matches('/'));
     if path.is_empty() || is_mounted(&whole) && !path.ends_with('/') && !path.contains('*') {
         return Ok(if path.is_empty() { String::new() } else { whole });
     }
+
     let mut ends = path.match_indices('/').map(|(at, _)| &path[..=at]);
     if !ends.any(is_mounted) {
         return Err(Error::invalid(format!("invalid mount path {path:?}")));

@@ -92,7 +92,7 @@ fn described(rule: &LeaseRule, counter: u64) -> LeaseCountQuota {
     }
 }
 
-/// The rule in `body`; missing fields keep their values from `before`.
+/// Parses the rule in `body`. Missing fields keep their values from `before`.
 fn parse(
     name: &str,
     before: Option<&LeaseRule>,
@@ -105,6 +105,7 @@ fn parse(
     if !matches!(scope.r#type.as_str(), "" | "lease-count") {
         return Err(Error::invalid("'type' is invalid: it must be lease-count at this path"));
     }
+
     let path = rule_path(scope, before.map(|rule| rule.path.as_str()), mounted)?;
     if path.contains('*') {
         return Err(Error::invalid(
@@ -116,8 +117,10 @@ fn parse(
             "the path of a lease-count quota has at most {LEVELS_MAX} segments"
         )));
     }
+
     let role = check_role(scope, before.map(|rule| rule.role.as_str()), &path, mounted)?;
     check_inheritable(scope, &path)?;
+
     let max_leases = match request.max_leases {
         Some(given) => u64::try_from(given).unwrap_or_default(),
         None => before.map_or(0, |rule| rule.max_leases),

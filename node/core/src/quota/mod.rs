@@ -19,9 +19,9 @@ use serde::{Deserialize, Serialize};
 
 pub use self::moved::plan_move;
 
-/// Rules of a cluster at most: each request is checked against them.
+/// Maximum number of rules of a cluster. Each request is checked against them.
 const RULES_MAX: usize = 1_000;
-/// Exempt paths at most.
+/// Maximum number of exempt paths.
 const EXEMPT_PATHS_MAX: usize = 1_000;
 /// Requests below this path are never limited: an operator who has set a limit too low must be able to
 /// undo it. OpenBao limits these requests too, so that an operator can lock out everyone, themselves
@@ -42,17 +42,17 @@ const EXEMPT_PATHS: [&str; 7] = [
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Rule {
     pub name: String,
-    /// Empty: all paths. With a slash at its end: everything below. With a `*` at its end: all
-    /// paths with this prefix. Else this path only.
+    /// The paths that the rule covers. An empty path covers all, one that ends in a slash covers everything
+    /// below it, and one that ends in `*` covers all paths with that prefix. Any other covers only itself.
     pub path: String,
-    /// Only logins with this role at the mount; empty: all requests.
+    /// Limits the rule to logins with this role at the mount. If empty, the rule covers all requests.
     #[serde(default)]
     pub role: String,
-    /// Requests in an interval; above 0.
+    /// The number of requests that are allowed in an interval. Always above 0.
     pub rate: f64,
     pub interval_s: u64,
-    /// How long a client that exceeds the limit is blocked, in seconds; 0: until the limit allows
-    /// the next request.
+    /// How long a client that exceeds the limit is blocked, in seconds. With 0, it is refused only until the
+    /// limit allows the next request.
     pub block_interval_s: u64,
 }
 
@@ -87,7 +87,8 @@ impl Rule {
     }
 }
 
-/// Names of users and roles are not case-sensitive: another spelling is the same caller.
+/// Whether `path` has this prefix. Below `auth/`, case is ignored: names of users and roles are not
+/// case-sensitive, so another spelling is the same caller.
 fn begins_with(path: &str, beginning: &str) -> bool {
     let head = path.as_bytes().get(..beginning.len());
     head.is_some_and(|head| match path.starts_with("auth/") {
@@ -101,9 +102,9 @@ fn begins_with(path: &str, beginning: &str) -> bool {
 pub struct Quotas {
     rules: Vec<Rule>,
     exempt_paths: Vec<String>,
-    /// Responses have headers with the remaining requests.
+    /// Whether responses have headers with the remaining requests.
     pub with_headers: bool,
-    /// Refused requests are recorded in the audit log too.
+    /// Whether refused requests are recorded in the audit log too.
     pub with_audit: bool,
 }
 
@@ -115,7 +116,7 @@ impl Default for Quotas {
 }
 
 impl Quotas {
-    /// All rules, with the revision of their record; 0: there never was a rule.
+    /// Loads all rules, with the revision of their record, which is 0 if there never was a rule.
     pub fn load(view: &dyn View, barrier: &Barrier) -> Result<(Self, u64), Error> {
         let stored = stored::load(view, barrier, &record_key(), 0)?;
         Ok(stored.map_or_else(Default::default, |stored| (stored.value, stored.revision)))
@@ -128,6 +129,7 @@ impl Quotas {
         if self.rules.is_empty() || path.starts_with(NEVER_REFUSED) || self.is_exempt(path) {
             return None;
         }
+
         let role = OnceCell::new();
         let is_by = |rule: &Rule| {
             rule.role.is_empty() || role.get_or_init(&role_of).as_deref() == Some(rule.role.as_str())
@@ -140,7 +142,7 @@ impl Quotas {
         self.rules.iter().any(|rule| !rule.role.is_empty() && rule.fits(path))
     }
 
-    /// In the order of their precedence.
+    /// Returns the rules in the order of their precedence.
     pub fn rules(&self) -> &[Rule] {
         &self.rules
     }
@@ -167,6 +169,7 @@ impl Quotas {
         if self.rules.len() >= RULES_MAX {
             return Err(Error::invalid(format!("a cluster has at most {RULES_MAX} quota rules")));
         }
+
         self.rules.push(rule);
         self.rules.sort_by_key(Rule::precedence);
         Ok(())

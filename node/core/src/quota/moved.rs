@@ -21,6 +21,7 @@ pub fn plan_move(ctx: &mut Context<'_>, txn: &mut Txn, from: &str, to: &str) -> 
         // A rule that is created in the meantime would be for a path that no longer exists.
         txn.require(record_key(), revision);
     }
+
     let (mut quotas, revision) = LeaseQuotas::load(ctx.view, ctx.barrier)?;
     if rename(quotas.rules.iter_mut().map(|rule| &mut rule.path), from, to) {
         if let Some(rule) = quotas.rules.iter().find(|rule| record::segments(&rule.path).count() > LEVELS_MAX)
@@ -39,7 +40,7 @@ pub fn plan_move(ctx: &mut Context<'_>, txn: &mut Txn, from: &str, to: &str) -> 
     Ok(())
 }
 
-/// Whether there was any to rename.
+/// Replaces the prefix `from` by `to` in all paths that have it. Returns whether there was any.
 fn rename<'a>(paths: impl Iterator<Item = &'a mut String>, from: &str, to: &str) -> bool {
     let mut renamed = false;
     for path in paths {
