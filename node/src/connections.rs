@@ -1,6 +1,8 @@
-//! The clients' connections to all listeners of a node. They get only a part of its file descriptors: storage stops without them.
+//! The clients' connections to all listeners of a node. They may use only a part of the node's file
+//! descriptors, because storage stops if it gets none.
 //!
-//! At the limit, a new connection replaces one of the address that has most, so a client that leaks connections harms only itself.
+//! At the limit, a new connection replaces one from the address with the most connections, so a client that
+//! leaks connections harms only itself.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -14,22 +16,23 @@ use tokio::time::Instant;
 
 use crate::limit::network_of;
 
-/// Bounds their memory.
+/// The most connections, however many files may be open. This bounds their memory.
 const CONNECTIONS_MAX: u64 = 16_384;
-/// For storage, peers, audit devices and other systems; three eighths of a lower limit.
+/// The descriptors that are reserved for storage, peers, audit devices and other systems. Under a low limit
+/// of open files, three eighths of that limit are reserved instead.
 const RESERVED_FILES_MAX: u64 = 4_096;
 /// With a lower limit of open files, the node warns.
 pub const OPEN_FILES_ADVISED: u64 = 4_096;
-/// Connections that were replaced, and are not closed yet.
+/// The most connections that were replaced but are not closed yet.
 const CLOSING_MAX: usize = 32;
 const REPORTED_FOR: Duration = Duration::from_secs(15 * 60);
 
-/// The process's limit.
+/// Returns the process's limit of open files.
 pub fn open_files_max() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
-/// How much a client would miss a connection; the least first.
+/// How much a client would miss a connection. The connection that would be missed least sorts first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Usage {
     Idle { requests: u64 },
@@ -49,7 +52,7 @@ pub struct Connections {
 
 #[derive(Default)]
 struct Table {
-    /// By their numbers, so the oldest first.
+    /// Each source's connections by their numbers, so the oldest comes first.
     by_source: HashMap<IpAddr, BTreeMap<u64, Arc<dyn Evictable>>>,
     count: usize,
     next_number: u64,
@@ -93,7 +96,8 @@ impl Connections {
         Arc::clone(&self.descriptors).acquire_owned().await.expect("the semaphore is never closed")
     }
 
-    /// `None`: there is no room, and its source has most connections and uses them.
+    /// Registers a new connection, and at the limit evicts another one. Returns `None` if there is no room,
+    /// because the client's own source has the most connections and all of them are busy.
     pub fn admit(
         self: &Arc<Self>,
         client: IpAddr,
@@ -105,6 +109,7 @@ impl Connections {
         if table.count >= self.limit {
             table.evict_for(source)?;
         }
+
         table.count += 1;
         table.next_number += 1;
         let number = table.next_number;
@@ -118,13 +123,17 @@ impl Table {
         self.crowded.filter(|(at, ..)| at.elapsed() < REPORTED_FOR).map(|(_, source, count)| (source, count))
     }
 
+    /// Closes one connection of the source that has the most. Returns `None` rather than close a busy
+    /// connection of `newcomer`'s own source.
     fn evict_for(&mut self, newcomer: IpAddr) -> Option<()> {
         let (&source, open) = self.by_source.iter().max_by_key(|(_, open)| open.len())?;
         if self.crowded_by().is_none() {
             tracing::warn!(%source, connections = open.len(), "the limit of connections is reached: closing those of the address that has most");
         }
         self.crowded = Some((Instant::now(), source, open.len()));
-        // Behind a load balancer, other clients have the same address. Their connections are reused, or too young to tell.
+
+        // Prefer the least used connection of the older half. Behind a load balancer, other clients have the
+        // same address, and their connections are either reused or too young to judge.
         let mut usages = open.iter().map(|(number, connection)| (connection.usage(), *number));
         let least_of_older = usages.by_ref().take(open.len().div_ceil(2)).min()?;
         let idle = std::iter::once(least_of_older).chain(usages).find(|(usage, _)| *usage != Usage::Busy);
@@ -132,6 +141,7 @@ impl Table {
         if usage == Usage::Busy && source == newcomer {
             return None;
         }
+
         self.remove(source, number)?.evict();
         Some(())
     }

@@ -36,7 +36,8 @@ pub struct MemberAddress {
     pub cluster_addr: String,
 }
 
-/// Never ends. `own_addr` gives the address of this node's cluster port.
+/// Searches for the other members whenever this node's address differs from the one in the membership. Never
+/// returns. `own_addr` gives the address of this node's cluster port.
 pub async fn run(
     config: &Config,
     tls: &LiveTls,
@@ -63,7 +64,7 @@ pub async fn run(
     }
 }
 
-/// Whether the membership has another address of this node than it has now.
+/// Whether the membership lists this node at an address other than `own_addr`.
 fn address_has_changed(own_addr: &str, cluster: &Cluster) -> bool {
     let known = cluster.raft().roster().node(cluster.node_id);
     known.is_some_and(|known| known.cluster_addr != own_addr)
@@ -74,6 +75,7 @@ async fn round(config: &Config, tls: &LiveTls, cluster: &Cluster, own_addr: &str
     let this_node = cluster.node_id;
     let roster = cluster.raft().roster();
     roster.note_own_address(this_node, own_addr, cluster.book.starts());
+
     let known = roster.known_addresses();
     let others = known.addresses.iter().map(|address| address.node_id).filter(|other| *other != this_node);
     let exchanges = others.map(|other| {
@@ -85,7 +87,7 @@ async fn round(config: &Config, tls: &LiveTls, cluster: &Cluster, own_addr: &str
                     roster.hear_addresses(theirs, Some(other), this_node);
                     true
                 }
-                // It was reached at this address, and may run a release without this call.
+                // The member was reached at this address. It may run a release that lacks this call.
                 Err(PeerError::Refused(_)) => true,
                 Err(_) => false,
             }
@@ -94,6 +96,8 @@ async fn round(config: &Config, tls: &LiveTls, cluster: &Cluster, own_addr: &str
     if join_all(exchanges).await.into_iter().all(|answered| answered) {
         return Ok(());
     }
+
+    // Some members have moved too. Look for any one of them at the configured API addresses.
     let listed = config.formation.listed.iter().map(Target::url);
     let urls = config.join.iter().map(|join| join.addr.as_str()).chain(listed);
     let found = join_all(urls.map(|url| find(config, tls, cluster, url))).await;
@@ -117,8 +121,9 @@ async fn find(config: &Config, tls: &LiveTls, cluster: &Cluster, url: &str) -> R
             "{url}: the node there is not a member that this node knows: set another address"
         ));
     }
+
     let address = KnownAddress { node_id: found.node_id, cluster_addr: found.cluster_addr, starts: 0 };
-    // Nothing is proven by this answer: the node that it names proves itself when it is dialled.
+    // This answer needs no proof, because the node that it names is authenticated when it is dialled.
     roster.hear_addresses(KnownAddresses { addresses: vec![address] }, None, this_node);
     Ok(())
 }

@@ -12,7 +12,7 @@ pub const MIB: u64 = 1024 * 1024;
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(30 * 60);
 const SAMPLES_MAX: usize = 49;
 
-/// In bytes.
+/// The free space and the size of a disk, in bytes.
 #[derive(Debug, Clone, Copy)]
 pub struct Space {
     pub free: u64,
@@ -20,21 +20,22 @@ pub struct Space {
 }
 
 impl Space {
-    /// Blocks on the disk. `None`: the file system reports no size.
+    /// Measures the file system at `path`. Returns `None` if that reports no size. Blocks on the disk.
     pub fn of(path: &Path) -> std::io::Result<Option<Self>> {
         let disk = rustix::fs::statvfs(path)?;
-        // Without the blocks that are reserved: even root cannot use all of them.
+        // Leave out the reserved blocks, because even root cannot use all of them.
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
         let size = disk.f_blocks.saturating_mul(disk.f_frsize);
         Ok((size > 0).then_some(Self { free, size }))
     }
 
-    /// What a flush of log and state writes, or less on a tiny disk. The reserves are multiples of it.
+    /// Returns how many bytes a flush of log and state writes, or less on a tiny disk. The reserves are
+    /// multiples of this.
     pub fn flush_bytes(self) -> u64 {
         (self.size / 16).min(16 * MIB)
     }
 
-    /// Only the reserve is left.
+    /// Whether only the reserve is left.
     pub fn is_full(self) -> bool {
         self.free < 2 * self.flush_bytes()
     }
@@ -44,7 +45,7 @@ impl Space {
     }
 }
 
-/// The last measurement. Requests never measure, because a disk may hang.
+/// The last measurement of a disk, and its trend. Requests never measure, because a disk may hang.
 #[derive(Default)]
 pub struct Disk {
     space: Mutex<Option<Space>>,
@@ -52,14 +53,14 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Blocks on the disk.
+    /// Measures the disk at `path` and remembers the result. Blocks on the disk.
     pub fn measure(&self, path: &Path) -> std::io::Result<Option<Space>> {
         let space = Space::of(path)?;
         *self.space.lock() = space;
         Ok(space)
     }
 
-    /// Free for this node, and in all; `None`: it has not been looked at.
+    /// Returns the bytes that are free for this node and the disk's size, or `None` without a measurement.
     pub fn bytes(&self) -> Option<(u64, u64)> {
         self.space().map(|space| (space.free, space.size))
     }
@@ -77,7 +78,9 @@ impl Disk {
         }
     }
 
-    /// By the slower half of the samples, so that a single import is no trend. `None`: there is none.
+    /// Estimates when the headroom will be used up, or returns `None` if it is not shrinking steadily. The
+    /// older and the newer half of the samples each give a rate, and the slower rate counts, so that a single
+    /// import is no trend.
     pub fn time_until_full(&self) -> Option<Duration> {
         let samples = self.samples.lock();
         let [newest, middle, oldest] = [samples.front()?, samples.get(samples.len() / 2)?, samples.back()?];

@@ -1,7 +1,7 @@
 //! Vault's JSON around replies and failures.
 //!
-//! It belongs to Vault's wire API. It lies below the service because the leader answers forwarded requests in this form, which
-//! nodes of all releases understand.
+//! The envelope belongs to Vault's wire API. This module nevertheless lies below the service, because the
+//! leader answers forwarded requests in this form, which nodes of all releases understand.
 
 use bytes::Bytes;
 use conclave_kernel::Reply;
@@ -18,7 +18,7 @@ use crate::failure::Failure;
 pub enum Shape {
     /// Under `data`.
     Envelope,
-    /// There and also at the top, for old clients.
+    /// Under `data` and also at the top level, for old clients.
     Doubled,
     /// The data alone.
     Bare,
@@ -44,7 +44,7 @@ pub fn render_failure(failure: &Failure) -> Bytes {
     to_json(&Errors { errors: failure.messages() })
 }
 
-/// The messages of a rendered failure; `None`: it is none.
+/// Returns the messages of a rendered failure, or `None` if the response is not one.
 pub fn errors(status: u16, body: &[u8]) -> Option<Vec<String>> {
     let body = Some(body).filter(|_| status >= 400)?;
     serde_json::from_slice(body).ok().map(|Errors { errors }| errors)
@@ -55,10 +55,12 @@ pub fn parse(status: u16, body: &[u8]) -> Result<Reply, Failure> {
     if let Some(messages) = errors(status, body) {
         return Err(Failure::Forwarded { status, messages });
     }
+
     let body = body.trim_ascii();
     if !body.starts_with(b"{") {
         return Ok(Reply::empty(status));
     }
+
     let names = [
         "request_id",
         "data",
@@ -75,9 +77,12 @@ pub fn parse(status: u16, body: &[u8]) -> Result<Reply, Failure> {
     let text = |part: Option<&[u8]>| {
         part.filter(|part| part.trim_ascii() != b"null").map(|part| Zeroizing::new(part.to_vec()))
     };
+
+    // Without a request id the body has no envelope, so all of it is the data.
     if id.is_none() {
         return Ok(Reply { data: text(Some(body)), ..Reply::empty(status) });
     }
+
     let warnings: Vec<String> = member(warnings);
     Ok(Reply {
         data: text(data),
@@ -95,23 +100,25 @@ pub fn parse(status: u16, body: &[u8]) -> Result<Reply, Failure> {
     })
 }
 
-/// The default stands for `null`.
+/// Parses one field of the envelope. A field that is missing, `null` or malformed yields the default.
 fn member<T: Default + serde::de::DeserializeOwned>(json: Option<&[u8]>) -> T {
     json.and_then(|json| serde_json::from_slice(json).ok()).unwrap_or_default()
 }
 
-/// Splices the reply's JSON text in without parsing it.
+/// Renders a reply in Vault's envelope. The reply's JSON text is spliced in without being parsed.
 fn enveloped(request_id: &str, reply: &Reply) -> Bytes {
     // A wrapped response has no request ID here, as in Vault: its content is returned by a later request.
     let request_id = if reply.wrap_info.is_some() { "" } else { request_id };
     let data = reply.data.as_deref().map_or(&b"null"[..], Vec::as_slice);
     let warnings = &reply.warnings;
+
     let mut body = Vec::with_capacity(data.len() + 256);
     body.extend_from_slice(b"{\"request_id\":\"");
     body.extend_from_slice(request_id.as_bytes());
+
     let lease = &reply.lease;
     body.extend_from_slice(b"\",\"lease_id\":");
-    // Without a lease, as nearly all answers, it is written as it stands.
+    // Nearly all responses have no lease, so the empty id is written without the serializer.
     match lease.id.as_str() {
         "" => body.extend_from_slice(b"\"\""),
         id => body.extend_from_slice(&serde_json::to_vec(id).expect("texts always become JSON")),
@@ -121,10 +128,12 @@ fn enveloped(request_id: &str, reply: &Reply) -> Bytes {
     body.extend_from_slice(renewable);
     body.extend_from_slice(b",\"lease_duration\":");
     body.extend_from_slice(lease.duration_s.to_string().as_bytes());
+
     body.extend_from_slice(b",\"data\":");
     body.extend_from_slice(data);
     body.extend_from_slice(b",\"wrap_info\":");
     body.extend_from_slice(reply.wrap_info.as_deref().map_or(&b"null"[..], Vec::as_slice));
+
     body.extend_from_slice(b",\"warnings\":");
     if warnings.is_empty() {
         body.extend_from_slice(b"null");
@@ -132,11 +141,13 @@ fn enveloped(request_id: &str, reply: &Reply) -> Bytes {
         let list = serde_json::to_vec(warnings).expect("texts always become JSON");
         body.extend_from_slice(&list);
     }
+
     body.extend_from_slice(b",\"auth\":");
     body.extend_from_slice(reply.auth.as_deref().map_or(&b"null"[..], Vec::as_slice));
     if let Some(ttl_ms) = reply.access_ttl_ms {
         body.extend_from_slice(format!(",\"{FIELD_ACCESS_TTL}\":{ttl_ms}").as_bytes());
     }
+
     body.extend_from_slice(b"}\n");
     body.into()
 }

@@ -16,10 +16,11 @@ use super::sockaddr::Network;
 use super::{ApiTls, fault};
 use crate::certificates::{ClientCertificates, Handshake};
 
-/// Keys that change nothing here, and open nothing by that. A `*` stands for any ending.
+/// Vault's keys that have no effect here, and that can be ignored without opening any access. A `*` matches
+/// any ending.
 const UNUSED: &str = "http_* max_request_duration max_json_* max_request_json_* disable_request_limiter \
     tls_prefer_server_cipher_suites disable_replication_status_endpoints profiling inflight_requests_logging";
-/// Keys that restrict access in ways that are not built.
+/// Keys that restrict access in ways that Conclave does not implement.
 const REFUSED: &str = "proxy_protocol_* tls_acme_* tls_key_exchange_* tls_require* x_forwarded_for_* redact_* \
     disable_unauthed_* require_request_header chroot_namespace";
 const NOT_SUPPORTED: &str =
@@ -34,22 +35,24 @@ pub struct ListenerSettings {
     pub handshake: Handshake,
     pub proxies: Proxies,
     pub body_bytes_max: usize,
-    /// Headers for the answers with these statuses. Of those with one name, the first counts.
+    /// Headers to add to responses, each with the statuses that it applies to. If several that apply have the
+    /// same name, the first wins.
     pub response_headers: Vec<(RangeInclusive<u16>, HeaderName, HeaderValue)>,
-    /// The metrics need no token here.
+    /// Whether this listener serves the metrics without a token.
     pub unauthenticated_metrics_access: bool,
     /// The address for the other nodes, if the block names one.
     pub(super) cluster_address: Option<SocketAddr>,
-    /// It comes from a block, so the port for the other nodes is by default the next one.
+    /// Whether the listener comes from a `listener` block. If so, the cluster port defaults to the next port.
     pub(super) is_block: bool,
     pub(super) is_dev: bool,
 }
 
-/// Whose X-Forwarded-For header is trusted: see `http/client.rs`.
+/// The proxies whose X-Forwarded-For header is trusted: see `http/client.rs`.
 #[derive(Debug, Clone, Default)]
 pub struct Proxies {
     pub trusted: Vec<IpNet>,
-    /// The client's address stands before so many others. `None`: it is the last that is not a proxy's.
+    /// How many addresses follow the client's in the header. If `None`, the client's address is the last one
+    /// that is not a trusted proxy's.
     pub hop_skips: Option<usize>,
     pub reject_not_authorized: bool,
     pub reject_not_present: bool,
@@ -72,7 +75,8 @@ impl ListenerSettings {
     }
 }
 
-/// All listeners, and first the one that `api_addr` leads to. `api_listen` and the `tls_*` settings change that one.
+/// Returns all listeners, beginning with the one that `api_addr` leads to. `api_listen` and the `tls_*`
+/// settings override the values of that first listener.
 pub(super) fn complete(
     mut listeners: Vec<ListenerSettings>,
     settings: &Settings,
@@ -89,6 +93,7 @@ pub(super) fn complete(
     if listeners.is_empty() {
         listeners.push(ListenerSettings::new(SocketAddr::from(([0, 0, 0, 0], 8200)), ApiTls::Cluster));
     }
+
     let main = &mut listeners[0];
     main.address = settings.api_listen.unwrap_or(main.address);
     match (settings.tls_disable, settings.tls_cert_file.clone(), settings.tls_key_file.clone()) {
@@ -104,17 +109,20 @@ pub(super) fn complete(
         (_, None, None) => {}
         _ => return Err(fault("tls_cert_file and tls_key_file belong together: set both or neither")),
     }
+
     for listener in listeners.iter_mut().filter(|listener| listener.proxies.trusted.is_empty()) {
         listener.proxies.trusted = settings.trusted_proxies.clone().unwrap_or_default();
     }
     Ok(listeners)
 }
 
-/// Where to listen for the other nodes, unless `cluster_listen` says it. There is one such port for all listeners.
+/// Returns the address to listen on for other nodes if `cluster_listen` is not set. All listeners share one
+/// cluster port.
 pub(super) fn cluster_address(listeners: &[ListenerSettings]) -> SocketAddr {
     let next_port = |listener: &ListenerSettings| {
         let port = listener.address.port();
-        // Vault opens no such port for `storage "file"`, so a second listener often has the next one.
+        // Skip ports that another listener has. Vault opens no cluster port for `storage "file"`, so a second
+        // listener often has the next port.
         let is_free = |port: &u16| {
             let own = listener.address.ip();
             let is_any = |ip: IpAddr| ip.is_unspecified();
@@ -124,6 +132,8 @@ pub(super) fn cluster_address(listeners: &[ListenerSettings]) -> SocketAddr {
         let next = (port..=u16::MAX).find(is_free).filter(|_| port != 0);
         SocketAddr::new(listener.address.ip(), next.unwrap_or(0))
     };
+
+    // Prefer an address that is not loopback, and then one that a block names explicitly.
     let blocks = listeners.iter().filter(|listener| listener.is_block);
     let addresses = blocks.map(|listener| {
         let address = listener.cluster_address.unwrap_or_else(|| next_port(listener));
@@ -142,12 +152,14 @@ pub(super) fn read(
     if block.label() != Some("tcp") {
         return Err(block.error("", "only \"tcp\" is supported: listen on 127.0.0.1 for local clients"));
     }
+
     let mut address = |key: &str| {
         let address = filled(&mut block, key)?.map(|text| network.listen_address(&text));
         address.transpose().map_err(|reason| block.error(key, reason))
     };
     let (address, cluster_address) = (address("address")?, address("cluster_address")?);
     let address = address.unwrap_or(SocketAddr::from(([127, 0, 0, 1], 8200)));
+
     let (tls, handshake) = tls(&mut block, warnings)?;
     let mut listener = ListenerSettings {
         handshake,
@@ -158,12 +170,14 @@ pub(super) fn read(
         is_block: true,
         ..ListenerSettings::new(address, tls)
     };
+
     for mut telemetry in block.blocks("telemetry")? {
         listener.unauthenticated_metrics_access =
             telemetry.flag("unauthenticated_metrics_access")? == Some(true);
         telemetry.refuse("disallow_metrics metrics_only metrics_path", NOT_SUPPORTED)?;
         telemetry.finish(warnings);
     }
+
     if filled(&mut block, "role")?.is_some_and(|role| role != "default") {
         return Err(block.error("role", NOT_SUPPORTED));
     }
@@ -180,6 +194,7 @@ fn tls(block: &mut Block, warnings: &mut Vec<String>) -> Result<(ApiTls, Handsha
     let certificate = path("tls_cert_file")?;
     let key = path("tls_key_file")?;
     let ca_file = path("tls_client_ca_file")?;
+
     let tls = match (certificate, key) {
         _ if is_disabled => ApiTls::Disabled,
         (Some(certificate), Some(key)) => ApiTls::Files { certificate, key },
@@ -190,6 +205,7 @@ fn tls(block: &mut Block, warnings: &mut Vec<String>) -> Result<(ApiTls, Handsha
             );
         }
     };
+
     let refuses = block.flag("tls_disable_client_certs")? == Some(true);
     let clients = match block.flag(REQUIRE)? == Some(true) {
         true if is_disabled || refuses => {
@@ -205,6 +221,7 @@ fn tls(block: &mut Block, warnings: &mut Vec<String>) -> Result<(ApiTls, Handsha
             ClientCertificates::Optional
         }
     };
+
     let mut version = |key: &str| match filled(block, key)?.as_deref() {
         None => Ok(None),
         Some("tls10" | "tls11") => Ok(Some(11)),
@@ -220,19 +237,22 @@ fn tls(block: &mut Block, warnings: &mut Vec<String>) -> Result<(ApiTls, Handsha
     if !handshake.tls12 && !handshake.tls13 {
         return Err(block.error("tls_max_version", "it leaves neither TLS 1.2 nor TLS 1.3: raise it"));
     }
+
     let suites =
         "it has no effect: all suites that are offered have forward secrecy and authenticated encryption";
     block.warn_of("tls_cipher_suites", suites, warnings);
     Ok((tls, handshake))
 }
 
-/// Vault's manual says that both rejections are on by default, but its server leaves them off.
+/// Reads the `x_forwarded_for_*` keys. Both rejections are off by default, as in Vault's server, although
+/// Vault's manual says that they are on.
 fn proxies(block: &mut Block) -> Result<Proxies, ConfigError> {
     const ADDRESSES: &str = "x_forwarded_for_authorized_addrs";
     let network = |text: &String| text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from)).ok();
     let trusted: Option<Vec<_>> = block.texts(ADDRESSES)?.unwrap_or_default().iter().map(network).collect();
     let trusted = trusted
         .ok_or_else(|| block.error(ADDRESSES, "it must be addresses or networks such as 10.0.0.0/8"))?;
+
     let hop_skips = block.number("x_forwarded_for_hop_skips")?.unwrap_or(0);
     let proxies = Proxies {
         hop_skips: (!trusted.is_empty()).then(|| usize::try_from(hop_skips).unwrap_or(usize::MAX)),
@@ -240,6 +260,7 @@ fn proxies(block: &mut Block) -> Result<Proxies, ConfigError> {
         reject_not_authorized: block.flag("x_forwarded_for_reject_not_authorized")? == Some(true),
         reject_not_present: block.flag("x_forwarded_for_reject_not_present")? == Some(true),
     };
+
     if proxies.trusted.is_empty() && (proxies.reject_not_authorized || proxies.reject_not_present) {
         return Err(
             block.error(ADDRESSES, "it is not set: name the proxies, or remove x_forwarded_for_reject_*")
@@ -261,7 +282,8 @@ fn body_bytes_max(block: &mut Block, warnings: &mut Vec<String>) -> Result<usize
     }
 }
 
-/// The headers for one status, then those for a class such as `4xx`, then those for `default`.
+/// Reads `custom_response_headers`. The most specific come first: those for one status, then those for a
+/// class such as `4xx`, then those for `default`.
 fn response_headers(
     listener: &mut Block,
 ) -> Result<Vec<(RangeInclusive<u16>, HeaderName, HeaderValue)>, ConfigError> {
@@ -278,6 +300,7 @@ fn response_headers(
                     );
                 }
             };
+
             for mut block in by_status.blocks(&status)? {
                 for key in block.keys() {
                     let (name, value) = header(&key, block.json(&key)?).ok_or_else(|| {
@@ -291,6 +314,7 @@ fn response_headers(
             }
         }
     }
+
     headers.sort_by_key(|(statuses, ..)| statuses.len());
     Ok(headers)
 }

@@ -19,7 +19,7 @@ const KEY_ID_BYTES_MAX: usize = 128;
 type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
 type NewKms = fn(&str, BTreeMap<String, Secret<String>>) -> Result<Kms, SettingError>;
 
-/// In the order of their priorities; empty: key shares unseal.
+/// Returns the node's automatic seals, ordered by priority. If there are none, key shares unseal the node.
 pub fn read(
     blocks: Vec<Block>,
     key_file: Option<PathBuf>,
@@ -32,8 +32,9 @@ fn of_process(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|text| !text.is_empty())
 }
 
-/// The seals of one type in the configuration of a Vault or OpenBao, to open its storage. The rest of that configuration is
-/// not judged. The result blocks, so it is for a blocking thread of a runtime.
+/// Returns a function that opens the storage of a Vault or OpenBao, with the seals of type `kind` in that
+/// server's configuration. The rest of the configuration is not validated. The returned function blocks, so
+/// call it on a runtime's blocking thread.
 pub fn of_vault(paths: &[PathBuf], kind: &str) -> Result<Unwrap, String> {
     let is_known = |kind: &str| kind == STATIC || KINDS.contains(&kind);
     let fits = |other: &str| is_known(other) && (other == kind || kind == "multiseal");
@@ -43,13 +44,16 @@ pub fn of_vault(paths: &[PathBuf], kind: &str) -> Result<Unwrap, String> {
              (`vault operator unseal -migrate`), and import that"
         ));
     }
+
     let read = || -> Result<Vec<Seal>, ConfigError> {
         let (mut blocks, mut seals) = (Vec::new(), Vec::new());
         for (name, text) in super::files::read(paths)? {
             blocks.extend(Block::from_hcl(&name, &text)?.blocks("seal")?);
         }
         blocks.retain(|block| fits(&block.label().unwrap_or_default().to_ascii_lowercase()));
-        // One at a time, since Vault lets a disabled seal have the name of its successor. Without any, variables may have it.
+
+        // Read the blocks one at a time, because Vault lets a disabled seal have the name of its successor.
+        // Read once even without a block, because variables may describe the seal.
         for _ in 0..blocks.len().max(1) {
             let block = Vec::from_iter(blocks.pop());
             seals.extend(read_with(block, None, &of_process, Kms::for_command, &mut Vec::new())?);
@@ -64,6 +68,7 @@ pub fn of_vault(paths: &[PathBuf], kind: &str) -> Result<Unwrap, String> {
              Recovery keys cannot open it"
         ));
     }
+
     Ok(Box::new(move |blob| {
         let mut reasons = Vec::new();
         for seal in &seals {
@@ -95,6 +100,8 @@ fn read_with(
         }
         settings.block.into_iter().for_each(|block| block.finish(warnings));
     }
+
+    // `VAULT_SEAL_TYPE` adds a seal if none is enabled. Otherwise it must name the type of an enabled seal.
     let mut settings = Settings { block: None, variables, new_kms };
     if let Some(kind) = settings.variable("SEAL_TYPE").map(|kind| kind.to_ascii_lowercase()) {
         let enabled: Vec<_> = seals.iter().map(|(_, seal)| seal).filter(|seal| !seal.is_disabled()).collect();
@@ -108,13 +115,15 @@ fn read_with(
             );
         }
     }
+
     seals.sort_by_key(|(priority, seal)| (seal.is_disabled(), *priority));
     Ok(seals.into_iter().map(|(_, seal)| seal).collect())
 }
 
 /// The settings of one seal.
 struct Settings<'a> {
-    /// `None`: `VAULT_SEAL_TYPE` asks for it, and variables are all that it has.
+    /// The seal's block. `None` if `VAULT_SEAL_TYPE` asks for the seal, whose settings then all come from
+    /// variables.
     block: Option<Block>,
     variables: Variables<'a>,
     new_kms: NewKms,
@@ -148,11 +157,12 @@ impl Settings<'_> {
         if seals.len() == SLOTS_MAX {
             return Err(self.error("", format!("a node has {SLOTS_MAX} seals at most")));
         }
+
         seals.push((priority, seal));
         Ok(())
     }
 
-    /// `None`: key shares, which need no settings.
+    /// Creates a seal of type `kind`. Returns `None` for key shares, which need no settings.
     fn seal(
         &mut self,
         kind: &str,
@@ -178,6 +188,7 @@ impl Settings<'_> {
                 settings.extend(block.text(&key)?.map(|text| (key, Secret::new(text))));
             }
         }
+
         let kms = (self.new_kms)(kind, settings).map_err(|error| self.error(&error.key, &error.message))?;
         warnings.extend_from_slice(kms.warnings());
         Ok(kms)
@@ -194,6 +205,7 @@ impl Settings<'_> {
             let message = format!("it must be {KEY_ID_BYTES_MAX} printable characters at most");
             return Err(self.error("current_key_id", message));
         }
+
         let previous = self.static_key("previous_key")?;
         if self.static_setting("previous_key_id")?.is_some() && previous.is_none() {
             return Err(self.error("previous_key_id", "it needs previous_key: set both or neither"));
@@ -201,7 +213,7 @@ impl Settings<'_> {
         Ok(Seal::static_key(name, id, current, previous))
     }
 
-    /// A variable wins over the block, as in OpenBao.
+    /// Returns a setting of a static seal. A variable takes precedence over the block, as in OpenBao.
     fn static_setting(&mut self, key: &str) -> Result<Option<Secret<String>>, ConfigError> {
         let written = self.block.as_mut().map(|block| block.text(key)).transpose()?.flatten();
         let variable = self.variable(&format!("STATIC_SEAL_{}", key.to_ascii_uppercase()));
@@ -213,6 +225,7 @@ impl Settings<'_> {
         if let Some(path) = text.expose().strip_prefix("file://") {
             return Ok(Some(KeySource::File(path.into())));
         }
+
         if let Some(name) = text.expose().strip_prefix("env://") {
             let found = (self.variables)(name).ok_or_else(|| self.error(key, "its variable is not set"))?;
             text = Secret::new(found);

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use conclave_runtime::sockaddr::{Interface, SUPPORTED, evaluate, example_interfaces, interfaces};
 
-/// What addresses are looked up in.
+/// The machine's network, in which templates and host names are looked up.
 #[derive(Clone, Copy)]
 pub struct Network {
     interfaces: fn() -> Vec<Interface>,
@@ -22,27 +22,28 @@ impl Default for Network {
 
 impl Network {
     pub const REAL: Self = Self {
-        // A template that yields no address is refused.
+        // If the interfaces cannot be listed, a template yields no address and is refused.
         interfaces: || interfaces().unwrap_or_default(),
-        // As in Go, a name stands for its first address of IPv4, if it has one.
+        // As in Go, a name resolves to its first IPv4 address, if it has one.
         resolve: |name| name.to_socket_addrs().ok()?.min_by_key(SocketAddr::is_ipv6),
         has_ipv6: || Path::new("/proc/net/if_inet6").exists(),
     };
 
-    /// A machine that asks nobody.
+    /// A made-up network, for checking a configuration without any real lookup.
     pub const EXAMPLE: Self = Self {
         interfaces: example_interfaces,
         resolve: |name| Some((Ipv4Addr::LOCALHOST, name.strip_prefix("localhost:")?.parse().ok()?).into()),
         has_ipv6: || true,
     };
 
-    /// An address to listen on. No error quotes the text.
+    /// Parses an address to listen on. No error message quotes `text`.
     pub fn listen_address(self, text: &str) -> Result<SocketAddr, &'static str> {
         let text = self.expand(text.trim())?;
         let text = if text.starts_with(':') { format!("[::]{text}") } else { text };
         let address = text.parse().ok().or_else(|| (self.resolve)(&text));
         let mut address: SocketAddr =
             address.ok_or("it must be an address or a known host name, with a port")?;
+
         // Go takes `[::]` for all addresses, also on a machine without IPv6.
         if address.ip().is_unspecified() && !(self.has_ipv6)() {
             address.set_ip(Ipv4Addr::UNSPECIFIED.into());
@@ -50,7 +51,7 @@ impl Network {
         Ok(address)
     }
 
-    /// The text with an address in the place of each template.
+    /// Replaces each template in `text` by the address that it yields.
     pub fn expand(self, mut text: &str) -> Result<String, &'static str> {
         let mut expanded = String::new();
         while let Some((before, rest)) = text.split_once("{{") {

@@ -8,7 +8,7 @@ const WITH_VALUE: &str = "log-file log-rotate-bytes log-rotate-duration log-rota
 const SWITCHES: &str = "exit-on-core-shutdown combine-logs disable-gated-logs dev-plugin-init dev-ha dev-transactional \
     disable-redirects non-interactive output-curl-string output-policy policy-override tls-skip-verify";
 
-/// The names of those that were given.
+/// The names of the unused flags that were given.
 pub(super) struct UnusedFlags(pub Vec<&'static str>);
 
 impl clap::FromArgMatches for UnusedFlags {

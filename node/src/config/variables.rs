@@ -8,16 +8,16 @@ use super::declared::Declared;
 use super::listener::ListenerSettings;
 use super::settings::{DevArgs, Settings};
 
-/// In order of precedence.
+/// The prefixes of variable names, in order of precedence.
 const PREFIXES: [&str; 3] = ["CONCLAVE_", "VAULT_", "BAO_"];
 const DEV_ADDRESS: &str = "127.0.0.1:8200";
 
-/// A source of variables. An empty one counts as unset.
+/// A source of environment variables. An empty variable counts as unset.
 #[derive(Clone, Copy)]
 pub struct Variables<'a>(pub &'a dyn Fn(&str) -> Option<String>);
 
 impl Variables<'_> {
-    /// The name and value of the strongest variable with this ending.
+    /// Returns the name and value of the variable that ends in `suffix` and has the highest precedence.
     fn named(self, suffix: &str) -> Option<(String, String)> {
         PREFIXES.iter().find_map(|prefix| {
             let name = format!("{prefix}{suffix}");
@@ -35,7 +35,7 @@ impl Variables<'_> {
         flag_of(&value).map(Some).ok_or_else(|| ConfigError(format!("{name} must be true or false")))
     }
 
-    /// They win over Vault's files.
+    /// Applies the variables to `declared`. They take precedence over Vault's files.
     pub fn apply(self, declared: &mut Declared) -> Result<(), ConfigError> {
         let log_format = self.named("LOG_FORMAT").map(|(name, format)| {
             let format = clap::ValueEnum::from_str(format.trim(), true);
@@ -51,6 +51,7 @@ impl Variables<'_> {
             ..Settings::default()
         };
         declared.vaults = settings.or(std::mem::take(&mut declared.vaults));
+
         declared.ui = self.flag("UI")?.or(declared.ui);
         if let Some(pod) = &mut declared.service_registration {
             pod.namespace = self.text("K8S_NAMESPACE").or(pod.namespace.take());
@@ -58,6 +59,7 @@ impl Variables<'_> {
         }
         // Any value turns it on, as in Vault.
         declared.non_voter |= self.text("RAFT_RETRY_JOIN_AS_NON_VOTER").is_some();
+
         let defaults = &mut declared.mount_defaults;
         for lockout in defaults.ldap_lockout.iter_mut().chain([&mut defaults.lockout]) {
             lockout.disabled = self.flag("DISABLE_USER_LOCKOUT")?.unwrap_or(lockout.disabled);
@@ -65,7 +67,8 @@ impl Variables<'_> {
         Ok(())
     }
 
-    /// One node that stays alone, with one more listener.
+    /// Changes the configuration for development mode: a single in-memory node that joins no other, with an
+    /// additional listener.
     pub fn apply_dev(
         self,
         args: &DevArgs,
@@ -91,6 +94,7 @@ impl Variables<'_> {
                 "development mode keeps nothing: storage, seal, retry_join and initialize have no effect";
             declared.warnings.push(warning.to_owned());
         }
+
         declared.non_voter = false;
         (declared.is_in_memory, declared.other_storage) = (true, None);
         *settings = Settings {
@@ -106,7 +110,7 @@ impl Variables<'_> {
             join_addr: None,
             join_token: None,
             seal_key_file: None,
-            // Its backups would push out those of a real cluster.
+            // A development node's backups would rotate out those of a real cluster.
             backup: Default::default(),
             dev_root_token: given(&args.dev_root_token_id, "DEV_ROOT_TOKEN_ID"),
             ..std::mem::take(settings)
