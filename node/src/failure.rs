@@ -30,7 +30,7 @@ pub enum Failure {
     /// disabled. The response does not say which, so that a client that found a token does not learn where it
     /// could be used.
     TokenNotValid,
-    /// The token does not work without a leader, and no other can be had.
+    /// The token does not work without a leader, and no other token can be obtained until there is one.
     NoTokenForOutage,
     /// The token's policies do not allow it. The message must not depend on whether anything exists at the
     /// path.
@@ -50,7 +50,7 @@ pub enum Failure {
     },
     Unsupported,
     TooLarge(String),
-    /// Its body did not come in time.
+    /// The request's body did not arrive in time.
     TooSlow {
         waited: Duration,
     },
@@ -89,7 +89,7 @@ pub enum Failure {
     Unknown,
     /// A change of the cluster has begun, and is not complete.
     Pending(String),
-    /// A rate limit refuses it.
+    /// A rate limit refuses the request.
     RateLimited {
         path: String,
         retry_after: Duration,
@@ -100,11 +100,11 @@ pub enum Failure {
     },
     /// No audit device took the request's record, so nothing was done.
     Unrecorded,
-    /// No audit device took the answer's record, so it is withheld.
+    /// No audit device took the response's record, so the response is withheld.
     AnswerUnrecorded,
-    /// The write was refused for lack of disk space; the text says which writes are.
+    /// The write was refused for lack of disk space. The text says which writes are being refused.
     NoSpace(&'static str),
-    /// Too much at once.
+    /// The node cannot take the request now, mostly because too much is waiting.
     Overloaded(String),
     /// The leader has refused a forwarded request.
     Forwarded {
@@ -166,7 +166,7 @@ impl Failure {
         }
     }
 
-    /// Which bound of the node refuses it, as metrics count it.
+    /// Returns which of the node's limits caused this failure, as a label for metrics.
     pub fn bound(&self) -> Option<&'static str> {
         match self {
             Self::TooLarge(_) | Self::Rule(Error::TooLarge(_)) => Some("size"),
@@ -194,8 +194,9 @@ impl Failure {
         )
     }
 
-    /// The messages in `errors`. Nothing at a path is an empty list, as Vault answers it. Clients look for the words
-    /// "permission denied", so any help stands beside them.
+    /// Returns the messages for the response's `errors` list. The list is empty if nothing exists at the
+    /// path, as in Vault. Clients look for the words "permission denied", so any advice is a separate
+    /// message.
     pub fn messages(&self) -> Vec<String> {
         let message = match self {
             Self::Rule(Error::NotFound) => return Vec::new(),
@@ -316,6 +317,7 @@ impl Failure {
                     Operation::List => " -operation=list",
                     Operation::Scan => " -operation=scan",
                 };
+
                 let is_plain = |c: char| c.is_ascii_alphanumeric() || "/-_.:@+,=".contains(c);
                 let path = if path.chars().all(is_plain) { &**path } else { "PATH" };
                 format!("{NOT_ALLOWED}: 'conclave policy explain{flag} {path}' shows why")
@@ -336,7 +338,7 @@ impl Failure {
         (self.status() == 503 && !matches!(self, Self::Sealed | Self::NotInitialized)).then_some(RETRY_AFTER)
     }
 
-    /// Whether operators should see the cause in the log.
+    /// Whether this is a fault of the node, whose cause operators should see in the log.
     pub fn is_fault(&self) -> bool {
         matches!(self, Self::Internal(_) | Self::Rule(Error::Corrupt(_) | Error::View(_)))
     }
@@ -376,7 +378,7 @@ impl From<conclave_kernel::view::ViewError> for Failure {
     }
 }
 
-/// Vault's words for a mount that the caller cannot see, and any advice of ours.
+/// Returns Vault's message for a mount that the caller cannot see, followed by any advice.
 fn preflight_messages(path: &str, advice: Option<&str>) -> Vec<String> {
     let refusal = format!(
         "preflight capability check returned 403, please ensure client's policies grant access to path \"{path}/\""

@@ -19,7 +19,7 @@ pub struct Fault {
     pub is_damage: bool,
 }
 
-/// The first fault, for all parts that may find one. Cheap to clone.
+/// Holds the node's first fault, and is shared by all parts that may find one. Cheap to clone.
 #[derive(Clone)]
 pub struct Faults(watch::Sender<Option<Fault>>);
 
@@ -44,8 +44,8 @@ impl Faults {
         });
     }
 
-    /// As [`Faults::report`], if the data to be read is damaged or the disk cannot read it. Other errors may pass, and
-    /// concern one request.
+    /// Calls [`Faults::report`] if the error means that the data is damaged or that the disk cannot read it.
+    /// Other errors may be transient, and affect only one request.
     pub fn report_unreadable(&self, error: &StorageError) {
         let message = error.to_string();
         if error.is_damage() || message.contains(UNREADABLE) {
@@ -58,7 +58,7 @@ impl Faults {
         let mut faults = self.0.subscribe();
         match faults.wait_for(Option::is_some).await.map(|fault| fault.clone()) {
             Ok(Some(fault)) => fault,
-            // Cannot be: `self` holds the sender, and only faults are waited for.
+            // Unreachable: `self` holds the sender, and the wait ends only for a fault.
             _ => std::future::pending().await,
         }
     }

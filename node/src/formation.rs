@@ -27,7 +27,7 @@ pub struct FormationState {
     pub findings: Mutex<Findings>,
     /// The member that `operator raft join -retry` has named.
     pub retried: Mutex<Option<Target>>,
-    /// What the last request to join has asked for, in place of the configuration.
+    /// The suffrage that the last request to join asked for. It overrides the configuration.
     pub suffrage: Mutex<Option<Suffrage>>,
     pub pending: Mutex<Option<PendingJoin>>,
     transport: OnceLock<Arc<dyn Transport>>,
@@ -40,7 +40,7 @@ pub struct Findings {
     pub waiting: Option<String>,
     /// The listed address at which this node itself answers.
     pub own_url: Option<String>,
-    /// Listed nodes that belong to another cluster.
+    /// The number of listed nodes that belong to another cluster.
     pub foreign_peers: usize,
     /// A listed node has proven that it is a member of a cluster with this node's seal.
     pub has_seen_cluster: bool,
@@ -48,16 +48,17 @@ pub struct Findings {
 
 /// A join that waits for key shares.
 pub struct PendingJoin {
-    /// Who this node was when it began: once it is somebody else, the join is over.
+    /// This node's identity when the join began. Once the node has another identity, the join is over.
     pub former: Option<PeerIdentity>,
     pub member: Target,
-    /// The member's. After a restore, the key shares name the cluster that made the backup.
+    /// The id of the member's cluster. The key shares may name another: after a restore, they name the
+    /// cluster that made the backup.
     pub cluster_id: ClusterId,
     pub opening: Opening,
 }
 
 impl FormationState {
-    /// For a simulation. The first call counts.
+    /// Replaces the transport, for a simulation. Only the first call has an effect.
     pub fn use_transport(&self, transport: Arc<dyn Transport>) {
         let _already_set = self.transport.set(transport);
     }
@@ -70,7 +71,8 @@ impl FormationState {
         self.findings.lock().waiting.clone()
     }
 
-    /// Runs `look` on the join that waits for key shares, if the node that is now `own` has one.
+    /// Runs `look` on the join that waits for key shares, if there is one. A join that began under an
+    /// identity other than `own` is discarded.
     pub fn with_pending<T>(
         &self,
         own: Option<PeerIdentity>,

@@ -1,4 +1,5 @@
-//! Gauges that are read when a client asks for the metrics: of the node itself, which always has them, and of its cluster.
+//! Gauges that are read when a client asks for the metrics: those of the node itself, which are always there,
+//! and those of its cluster.
 
 mod backup;
 pub mod failing;
@@ -25,6 +26,7 @@ pub fn observe(node: &Node) {
     let problems = health::problems(node);
     let has = |codes: &[&str]| problems.iter().any(|problem| codes.contains(&problem.code()));
     let cluster = node.cluster();
+
     gauge!("conclave_initialized").set(flag(!has(&["not_initialized"])));
     gauge!("conclave_sealed").set(flag(cluster.as_ref().is_none_or(|cluster| cluster.seal.is_sealed())));
     gauge!("conclave_serving").set(flag(problems.is_empty()));
@@ -32,6 +34,7 @@ pub fn observe(node: &Node) {
     for code in Problem::CODES {
         gauge!("conclave_not_serving", "reason" => code).set(flag(has(&[code])));
     }
+
     if let Some((free, size)) = node.disk.bytes() {
         gauge!("conclave_disk_free_bytes").set(free as f64);
         gauge!("conclave_disk_size_bytes").set(size as f64);
@@ -43,6 +46,7 @@ pub fn observe(node: &Node) {
     gauge!("conclave_connections").set(node.connections.count() as f64);
     gauge!("conclave_connections_max").set(node.connections.limit() as f64);
     node.audit().observe();
+
     if let Some(cluster) = cluster {
         for warning in &crate::warnings::ALL {
             gauge!("conclave_warning", "code" => warning.code)
@@ -75,6 +79,7 @@ fn observe_audit_devices(node: &Node, cluster: &Cluster) {
     if !cluster.seal.is_sealed() {
         gauge!("conclave_audit_devices").set(devices.as_ref().map_or(0, |devices| devices.count()) as f64);
     }
+
     let (Some(devices), Some((free, size))) = (devices, node.audit_disk.bytes()) else { return };
     for (name, ..) in devices.iter().filter(|(_, type_name, _)| *type_name == "file") {
         gauge!("conclave_audit_disk_free_bytes", "device" => name.to_owned()).set(free as f64);
@@ -90,10 +95,12 @@ fn observe_members(cluster: &Cluster) {
     gauge!("conclave_members").set(members.len() as f64);
     let reached = members.iter().filter(|member| reaches(member.node_id)).count();
     gauge!("conclave_members_reachable").set(reached as f64);
+
     let tolerance = cluster.membership.quorum_sets().into_iter().map(|voters| {
         voters.iter().filter(|voter| reaches(**voter)).count().saturating_sub(voters.len() / 2 + 1)
     });
     gauge!("conclave_raft_failure_tolerance").set(tolerance.min().unwrap_or_default() as f64);
+
     let remote = cluster.remote_from(cluster.node_id);
     for member in members {
         let seconds = |took: Option<Duration>| took.map_or(f64::NAN, |took| took.as_secs_f64());
@@ -111,10 +118,12 @@ fn observe_members(cluster: &Cluster) {
         let reached = flag(reaches(member.node_id));
         gauge!("conclave_member_reachable", "member" => member.node.name).set(reached);
     }
+
     gauge!("conclave_clock_ahead_seconds").set(cluster.contacts.clock_ahead_ms() as f64 / 1000.0);
 }
 
-/// NaN stands for a seal that was removed, and for a cluster that only key shares unseal.
+/// Sets the gauges of the automatic seals. NaN stands for a seal that was removed, and for a cluster that
+/// only key shares unseal.
 fn observe_seals(cluster: &Cluster) {
     let proofs = cluster.seal.proofs.all();
     let any_works = proofs.values().flatten().map(Result::is_ok).max();
@@ -129,7 +138,7 @@ fn observe_seals(cluster: &Cluster) {
     }
 }
 
-/// Reads how many leases there are and may be.
+/// Sets the gauges for the number of leases and for the lease quotas.
 fn observe_leases(cluster: &Cluster) -> Result<(), conclave_kernel::Error> {
     let Some(unsealed) = cluster.seal.unsealed() else { return Ok(()) };
     let barrier = &unsealed.barrier;
@@ -159,17 +168,20 @@ fn observe_cluster(cluster: &Cluster) {
     gauge!("conclave_raft_applied_index").set(applied as f64);
     gauge!("conclave_raft_snapshot_index").set(raft.snapshot.as_ref().map_or(0, |id| id.index) as f64);
     gauge!("conclave_raft_voters").set(raft.membership_config.membership().voter_ids().count() as f64);
+
     if let Some(unsealed) = cluster.seal.unsealed() {
         gauge!("conclave_key_term").set(f64::from(unsealed.barrier.keyring().active_term()));
         gauge!("conclave_held").set(flag(cluster.hold().is_some()));
         gauge!("conclave_key_term_seals").set(unsealed.barrier.seals_done() as f64);
     }
+
     if let Err(error) = observe_leases(cluster) {
         tracing::warn!(%error, "the leases cannot be counted");
     }
     if let Err(error) = backup::observe(cluster) {
         tracing::warn!(%error, "the status of the backups cannot be read");
     }
+
     gauge!("conclave_record_cache_bytes").set(cluster.reader.record_cache_bytes() as f64);
     gauge!("conclave_change_feed_bytes").set(cluster.reader.changes().bytes() as f64);
     for (name, value) in cluster.reader.rocksdb_properties() {

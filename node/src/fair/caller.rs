@@ -8,8 +8,8 @@
 //!                                      -> all others                           -> name
 //! ```
 //!
-//! Each level divides its parent's share, so making up names gains nothing. Whether a name exists plays no part: the time in a
-//! queue would reveal it.
+//! Each level divides its parent's share, so making up names gains nothing. Whether a name exists plays no
+//! part, because the time in a queue would reveal that.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, Hash, RandomState};
@@ -25,10 +25,10 @@ use tokio::time::Instant;
 
 use super::flows::PAUSE;
 
-/// Names, and connections, that are remembered.
+/// The most names or connections that each table of `Logins` remembers.
 const REMEMBERED_MAX: usize = 16_384;
 const ACCEPTED_FOR: Duration = Duration::from_secs(7 * 86_400);
-/// Short, because ports are used again.
+/// How long a failed login is remembered. This is short, because client ports are reused.
 const FAILED_FOR: Duration = Duration::from_secs(10);
 
 fn key(of: impl Hash) -> u64 {
@@ -37,14 +37,14 @@ fn key(of: impl Hash) -> u64 {
 }
 
 pub struct Caller {
-    /// Its place in the tree above; never empty.
+    /// The keys that lead to the caller in the tree above. Never empty.
     pub(super) path: Vec<u64>,
-    /// The same for all its requests, wherever they are in the tree.
+    /// Identifies the caller in all its requests, wherever those are placed in the tree.
     pub(super) key: u64,
     connection: Option<u64>,
-    /// For logs and metrics: without a name or an accessor.
+    /// A label for logs and metrics. It contains no name and no accessor.
     pub label: String,
-    /// For operators with `sudo`.
+    /// Details of the caller, for operators with `sudo`.
     pub client: Client,
 }
 
@@ -53,7 +53,7 @@ impl Caller {
         Arc::new(Self { path: vec![key], key, connection: None, label, client })
     }
 
-    /// The node's own background work.
+    /// Returns the caller that stands for the node's own background work.
     pub fn node() -> Arc<Self> {
         Self::new(key("node"), "node".to_owned(), Client::default())
     }
@@ -70,6 +70,7 @@ impl Caller {
                 Client { accessor: token.entry.accessor.clone(), ..client },
             );
         }
+
         Self::new(
             key(entity_id),
             format!("entity:{entity_id}"),
@@ -78,7 +79,7 @@ impl Caller {
     }
 }
 
-/// How logins by password have ended at this node.
+/// The outcomes of recent password logins at this node.
 #[derive(Default)]
 pub struct Logins {
     accepted: Remembered,
@@ -87,14 +88,16 @@ pub struct Logins {
 }
 
 impl Logins {
-    /// A caller without a valid token. `claim`: the path and role of its login, or the credential that it shows.
+    /// Returns the caller for a request without a valid token. `claim` is the path and role of its login, or
+    /// the credential that it presents.
     pub fn caller(&self, (network, port): (IpAddr, u16), claim: &str) -> Arc<Caller> {
         let (name, connection) = (key((network, claim)), key((network, port)));
         let mut client = Client { network: network.to_string(), ..Client::default() };
         let (class, member) = if planted::is(Bug::MadeUpNamesWin) {
             ("new", name)
         } else if self.accepted.has(name) {
-            // Any other claim may be a secret, such as a password in the wrong field.
+            // Only a claim that was once accepted is shown. Any other may be a secret, such as a password in
+            // the wrong field.
             claim.clone_into(&mut client.display_name);
             (if self.just_tried.has(name) { "again" } else { "accepted" }, name)
         } else if self.failed.has(connection) {
@@ -102,6 +105,7 @@ impl Logins {
         } else {
             ("new", name)
         };
+
         let path = vec![key("anonymous"), key(network), key(class), member];
         Arc::new(Caller {
             path,
@@ -123,7 +127,7 @@ impl Logins {
     }
 }
 
-/// Keys with their ends.
+/// A bounded set of keys, each with its expiry.
 #[derive(Default)]
 struct Remembered(Mutex<BTreeMap<u64, Instant>>);
 
@@ -134,6 +138,7 @@ impl Remembered {
 
     fn add(&self, key: u64, time: Duration) {
         let mut ends = self.0.lock();
+        // When the set is full, forget the half that expires first.
         if ends.len() == REMEMBERED_MAX {
             let mut sorted: Vec<_> = ends.values().copied().collect();
             let middle = *sorted.select_nth_unstable(REMEMBERED_MAX / 2).1;

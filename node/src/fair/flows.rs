@@ -1,7 +1,9 @@
-//! Who is next: fair queueing by virtual time, in a tree. A flow is a caller or a group of them.
+//! Decides who is served next: fair queueing by virtual time, in a tree. A flow is a caller or a group of
+//! callers.
 //!
-//! Of siblings, the one is served that will have got least afterwards. Of equals it is the newest, and a flow that has paused
-//! is new: so a client that asks now and then passes any number of those that never pause.
+//! Among siblings, the flow that will have received the least after its turn is served. A tie goes to the
+//! newest flow, and a flow that has paused counts as new. So a client that asks now and then overtakes any
+//! number of clients that never pause.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -10,11 +12,11 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// After a pause of this length, what a flow has got is forgotten.
+/// After a pause of this length, what a flow has received is forgotten.
 pub const PAUSE: Duration = Duration::from_millis(200);
 
 pub struct Waiter {
-    /// Counts the arrivals at a queue.
+    /// The waiter's position in the order of arrivals at its queue.
     pub number: u64,
     pub cost: usize,
     pub granted: oneshot::Sender<()>,
@@ -22,19 +24,21 @@ pub struct Waiter {
 
 #[derive(Default)]
 pub struct Flow {
-    /// The number of its first request.
+    /// The arrival number of the flow's first request.
     since: u64,
-    /// What it has got, on its parent's clock.
+    /// How much the flow has received, on its parent's virtual clock.
     served: u64,
-    /// Where a child starts that had nothing waiting: it saves nothing up.
+    /// The virtual time at which a child starts if it had nothing waiting, so that an idle child saves up no
+    /// credit.
     clock: u64,
-    /// These three include all flows below it.
+    /// The cost that is granted and not yet released. Like the next two fields, this includes all flows
+    /// below.
     pub held: usize,
     pub waiting: usize,
     pub waiting_cost: usize,
     idle_since: Option<Instant>,
     children: BTreeMap<u64, Flow>,
-    /// Only a flow without children has any.
+    /// The waiting requests. Only a flow without children has any.
     waiters: VecDeque<Waiter>,
 }
 
@@ -43,6 +47,7 @@ impl Flow {
         self.waiting += 1;
         self.waiting_cost += waiter.cost;
         self.idle_since = None;
+
         let Some((key, below)) = path.split_first() else { return self.waiters.push_back(waiter) };
         self.children.retain(|_, child| child.idle_since.is_none_or(|since| now < since + PAUSE));
         let child =
@@ -53,7 +58,8 @@ impl Flow {
         child.push(below, waiter, now);
     }
 
-    /// Takes out the next waiter of the children that hold less than `share`. Its cost is held from now on.
+    /// Removes and returns the next waiter among the children that hold less than `share`. Its cost counts as
+    /// held from now on.
     pub fn grant(&mut self, share: usize) -> Option<Waiter> {
         let ready = self.children.values_mut().filter(|child| child.waiting > 0 && child.held < share);
         let finish = |child: &Self| child.served + (child.waiting_cost / child.waiting) as u64;
@@ -64,6 +70,7 @@ impl Flow {
             }
             None => self.waiters.pop_front()?,
         };
+
         self.waiting -= 1;
         self.waiting_cost -= waiter.cost;
         self.held += waiter.cost;
@@ -92,7 +99,7 @@ impl Flow {
         Some(self.without(waiter, now))
     }
 
-    /// Takes out the last waiter of the flow that waits for most.
+    /// Removes and returns the last waiter of the flow with the highest waiting cost.
     pub fn evict(&mut self, now: Instant) -> Option<Waiter> {
         let waiter =
             match self.children.values_mut().max_by_key(|child| (child.waiting_cost, Reverse(child.since))) {

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::{Caller, Resource};
 
-/// Also bounds log lines and labels.
+/// The most heavy callers that are tracked. This also bounds log lines and metric labels.
 const CALLERS_MAX: usize = 16;
 const KEPT_FOR: Duration = Duration::from_secs(60);
 
@@ -39,14 +39,14 @@ impl HeavyCallers {
         all
     }
 
-    /// Counts one request.
+    /// Counts one request of `caller` that was held back.
     pub(super) fn note(&self, resource: Resource, caller: &Arc<Caller>) {
         let (mut all, last) = (self.recent(), Instant::now());
         if let Some(known) =
             all.iter_mut().find(|known| known.resource == resource && known.caller.label == caller.label)
         {
             (known.held_back, known.last) = (known.held_back + 1, last);
-            // A login gets its name once it was accepted.
+            // Update the caller, because a login's name is shown only once it was accepted.
             if known.caller.key != caller.key || !caller.client.display_name.is_empty() {
                 known.caller = Arc::clone(caller);
             }
@@ -62,7 +62,7 @@ impl HeavyCallers {
         self.recent().clone()
     }
 
-    /// What the leader has not been told yet.
+    /// Returns what was held back since the last call, to be reported to the leader.
     pub fn take_activities(&self) -> Vec<Activity> {
         let activity = |heavy: &mut HeavyCaller| {
             let client = heavy.caller.client.clone();

@@ -1,10 +1,11 @@
-//! Fair queues for what a node has little of, so that a client that floods it delays only itself.
+//! Fair queues for a node's scarce resources, so that a client that floods the node delays only itself.
 //!
 //! ```text
 //! Queues::enter(resource, caller, cost) -> Turn::wait -> the work -> drop
 //! ```
 //!
-//! `flows.rs` says who is next, `queue.rs` who is refused, and `heavy.rs` remembers them for operators.
+//! `flows.rs` decides who is next, `queue.rs` decides who is refused, and `heavy.rs` remembers the callers
+//! that were held back, for operators.
 
 mod caller;
 mod flows;
@@ -22,9 +23,10 @@ use self::queue::{Limits, Queue};
 pub use self::queue::{Turn, pause_if_throttled};
 
 const MIB: usize = 1024 * 1024;
-/// Concurrent hashes at most, of 19 MiB each.
+/// The most password hashes that one caller may run at once. Each takes 19 MiB.
 const HASHES_MAX: usize = 4;
-/// Small proposals of so many bytes are under way before any is queued: a node that keeps up never asks whose they are.
+/// Small proposals bypass the queue until this many bytes are under way, so a node that keeps up never has to
+/// identify their callers.
 const UNQUEUED_BYTES_MAX: usize = MIB;
 /// A larger body or proposal always needs a turn.
 pub const SMALL_BYTES_MAX: usize = 16 * 1024;
@@ -44,7 +46,7 @@ pub enum Resource {
 }
 
 impl Resource {
-    /// In the order of their declaration.
+    /// All resources, in the order of their declaration.
     pub const ALL: [Self; 6] = [
         Self::Bodies,
         Self::Proposals,
@@ -54,7 +56,7 @@ impl Resource {
         Self::Computations,
     ];
 
-    /// As in logs and labels.
+    /// Returns the resource's name in logs and metric labels.
     pub fn name(self) -> &'static str {
         match self {
             Self::Bodies => "bodies",
@@ -66,7 +68,7 @@ impl Resource {
         }
     }
 
-    /// What waits for it, in messages.
+    /// Describes the requests that wait for this resource, for error messages.
     pub fn requests(self) -> &'static str {
         match self {
             Self::Bodies => "large requests",
@@ -83,13 +85,15 @@ impl Resource {
         let turns = |share, waiting| Limits { share, capacity: share + 1, waiting };
         match self {
             Self::Bodies => Limits { share: 4 * MIB, capacity: 16 * MIB, waiting: 128 * MIB },
-            // All that is under way is ahead of the next write in the log. Those that wait have dropped their plans.
+            // The capacity is small, because everything under way precedes the next write in the log. The
+            // queue's bytes need no limit, because waiting writes have dropped their plans.
             Self::Proposals => Limits { share: MIB, capacity: 2 * MIB, waiting: usize::MAX },
-            // When work begins, hundreds log in at once.
+            // The queue is long, because hundreds of people log in at once when the working day begins.
             Self::PasswordHashes => turns(spare_processors().min(HASHES_MAX), 1_024),
             Self::RsaKeys => turns(spare_processors(), 256),
             Self::LongReads => turns(spare_processors(), usize::MAX),
-            // Signing may be a node's whole job. The scheduler prefers the request threads, because those have slept.
+            // Use all processors, because signing may be a node's whole job. The scheduler still prefers the
+            // request threads, because those have slept.
             Self::Computations => turns(processors(), usize::MAX),
         }
     }
@@ -113,7 +117,8 @@ impl Default for Queues {
 }
 
 impl Queues {
-    /// Asks for `cost` of a resource: bytes, or 1.
+    /// Joins the queue for `resource`. `cost` is a number of bytes, or 1 for resources that are counted in
+    /// turns.
     pub fn enter(&self, resource: Resource, caller: &Arc<Caller>, cost: usize) -> Turn {
         self.queues[resource as usize].enter(caller, cost)
     }
@@ -133,7 +138,7 @@ impl Queues {
     }
 }
 
-/// Counts a proposal until it is dropped.
+/// Counts a proposal's bytes as under way until it is dropped.
 pub struct Bypass<'a> {
     total: &'a AtomicUsize,
     bytes: usize,

@@ -15,18 +15,20 @@ use crate::metrics;
 
 /// Requests in one queue at most, whatever they cost.
 const WAITING_MAX: usize = 4_096;
-/// How long any request waits.
+/// The longest that any request waits.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// A caller is heavy while so many of its requests wait, one of them for a [`LOOK_INTERVAL`].
+/// A caller is heavy while this many of its requests wait, and one of them has waited for a
+/// [`LOOK_INTERVAL`].
 const HEAVY_WAITING: usize = 64;
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a heavy caller's request waits if others need the resource too.
 const HEAVY_PATIENCE: Duration = Duration::from_secs(5);
 const REFUSAL_PAUSE: Duration = Duration::from_millis(500);
 
-/// In the units of a resource. The request that reaches `share` or `capacity` may exceed it.
+/// A queue's limits, in the units of its resource. The request that reaches `share` or `capacity` may exceed
+/// it.
 pub struct Limits {
-    /// What one caller holds, and the most that one request counts for.
+    /// The most that one caller may hold, and the most that one request counts for.
     pub share: usize,
     pub capacity: usize,
     pub waiting: usize,
@@ -43,7 +45,7 @@ pub struct Queue {
 struct State {
     flows: Flow,
     arrivals: u64,
-    /// The caller that came last, and the arrival since which no other has come.
+    /// The caller that arrived last, and the arrival number since which no other caller has arrived.
     last_caller: u64,
     alone_since: u64,
 }
@@ -57,16 +59,20 @@ impl Queue {
         let caller = if planted::is(Bug::CallersShareOneQueue) { Caller::node() } else { Arc::clone(caller) };
         let (cost, now) = (cost.clamp(1, self.limits.share), Instant::now());
         let (granted, mut grant) = oneshot::channel();
+
         let mut state = self.state.lock();
         state.arrivals += 1;
         let number = state.arrivals;
         if std::mem::replace(&mut state.last_caller, caller.key) != caller.key {
             state.alone_since = number;
         }
+
         let flows = &mut state.flows;
         flows.push(&caller.path, Waiter { number, cost, granted }, now);
         self.grant(flows);
         let is_granted = grant.try_recv().is_ok();
+
+        // If the queue is over its limits, evict waiters of the flows that ask for most.
         let is_full = |flows: &Flow| flows.waiting > WAITING_MAX || flows.waiting_cost > self.limits.waiting;
         while is_full(flows) && !planted::is(Bug::QueueUnbounded) && flows.evict(now).is_some() {}
         Turn { queue: Arc::clone(self), caller, number, cost, grant, is_granted }
@@ -76,7 +82,7 @@ impl Queue {
         while flows.held < self.limits.capacity
             && let Some(waiter) = flows.grant(self.limits.share)
         {
-            // A turn leaves the queue before it drops its receiver.
+            // The receiver still exists, because a turn leaves the queue before it drops its receiver.
             let _received = waiter.granted.send(());
         }
     }
@@ -86,7 +92,7 @@ impl Queue {
     }
 }
 
-/// A place in a queue, and then a part of its resource. Dropping it gives up either.
+/// A place in a queue and, once granted, a share of the resource. Dropping the turn gives up either.
 pub struct Turn {
     queue: Arc<Queue>,
     caller: Arc<Caller>,
@@ -109,8 +115,11 @@ impl Turn {
         flows.waiting > flows.waiting_at(&self.caller.path)
     }
 
+    /// Waits until the turn is granted.
+    ///
     /// # Errors
-    /// [`Failure::Throttled`]: this caller asks for too much. [`Failure::Overloaded`]: all together do.
+    /// [`Failure::Throttled`] if this caller asks for too much, and [`Failure::Overloaded`] if all callers
+    /// together do.
     pub async fn wait(mut self) -> Result<Self, Failure> {
         let (began, mut is_noted) = (Instant::now(), false);
         while !self.is_granted {
@@ -126,6 +135,8 @@ impl Turn {
                     None => return Err(self.overloaded()),
                 },
             };
+
+            // Only heavy callers and evicted requests get here.
             let Queue { resource, heavy, .. } = &*self.queue;
             if !std::mem::replace(&mut is_noted, true) {
                 heavy.note(*resource, &self.caller);
@@ -138,9 +149,11 @@ impl Turn {
         Ok(self)
     }
 
+    /// Returns how long this request may wait if its caller is heavy, or `None` if the caller is not.
     fn patience_if_heavy(&self, waited: Duration) -> Option<Duration> {
         let (state, path) = (self.queue.state.lock(), &self.caller.path);
-        // Many names at one address may be many people, so it is blamed only when the time is over anyway.
+        // Many names at one address may be many people, so the address as a whole is blamed only once
+        // `PATIENCE` has passed anyway.
         let blamed = if waited < PATIENCE { path } else { &path[..path.len().min(2)] };
         let is_alone = state.alone_since <= self.number;
         (state.flows.waiting_at(blamed) >= HEAVY_WAITING).then_some(if is_alone {
@@ -170,7 +183,8 @@ impl Drop for Turn {
     }
 }
 
-/// Delays a refusal: a client that ignores `Retry-After` would else keep the node busy with refusing it.
+/// Delays the refusal of a throttled request. Otherwise a client that ignores `Retry-After` would keep the
+/// node busy with refusals.
 pub async fn pause_if_throttled(failure: &Failure) {
     if matches!(failure, Failure::Throttled { .. }) {
         Box::pin(tokio::time::sleep(REFUSAL_PAUSE)).await;

@@ -20,7 +20,7 @@ impl<'a> Mark<'a> {
         Ok(Self { name, kubernetes: kubernetes.map_err(|error| format!("the ConfigMap {name}: {error}"))? })
     }
 
-    /// Its data, if it exists. A mark of any other cluster than `own` is an error.
+    /// Returns the ConfigMap's data, if the ConfigMap exists. Fails if it names any cluster other than `own`.
     pub async fn check(&self, own: Option<ClusterId>) -> Result<Option<Value>, String> {
         let name = self.name;
         let Some(mut found) = self.ask(Method::GET, None, 404).await? else { return Ok(None) };
@@ -37,15 +37,19 @@ impl<'a> Mark<'a> {
         }
     }
 
-    /// Makes it the mark of this cluster, unless it is another's. Kubernetes lets only one creation succeed.
+    /// Creates the mark for this cluster if there is none, and returns its data. Fails if another cluster has
+    /// the mark. Kubernetes lets only one creation succeed.
     pub async fn claim(&self, cluster_id: ClusterId) -> Result<Value, String> {
         if let Some(data) = self.check(Some(cluster_id)).await? {
             return Ok(data);
         }
+
         let metadata = json!({ "name": self.name });
         let data = json!({ "cluster_id": cluster_id });
         let body = json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data });
         self.ask(Method::POST, Some(&body), 409).await?;
+
+        // Read the mark back, because another node may have created it first.
         let data = self.check(Some(cluster_id)).await?;
         data.ok_or_else(|| format!("the ConfigMap {} was created and is gone again", self.name))
     }
@@ -57,7 +61,8 @@ impl<'a> Mark<'a> {
         Ok(())
     }
 
-    /// `None`: the answer had the status `expected`.
+    /// Sends a request for the ConfigMap and returns the response's body, or `None` if the response has the
+    /// error status `expected`.
     async fn ask(
         &self,
         method: Method,

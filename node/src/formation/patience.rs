@@ -1,6 +1,7 @@
 //! How long nodes wait for each other while they form a cluster or join one.
 //!
-//! These hold with round trips of 400 ms and syncs of 2 s, where a commit takes up to 5 s. They cost time only if something hangs.
+//! These timeouts suffice for round trips of 400 ms and syncs of 2 s, with which a commit takes up to 5 s.
+//! They cost time only if something hangs.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! How far a new cluster is with its `initialize` blocks: a record from its first transaction until all is done.
+//! How far a new cluster has got with its `initialize` blocks. The record exists from the cluster's first
+//! transaction until all requests are done.
 
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::stored::{self, Stored};
@@ -10,14 +11,16 @@ use zeroize::Zeroize as _;
 use crate::cluster::Cluster;
 use crate::config::formation::initialize::History;
 
-/// Begins the ids of these requests, as the audit log shows them.
+/// The prefix of these requests' ids in the audit log.
 pub const REQUEST_ID_PREFIX: &str = "initialize-";
 
 #[derive(Serialize, Deserialize)]
 pub struct Progress {
-    /// Kept so that any leader can go on, and revoke it in the end. Nobody else ever sees it.
+    /// The root token, kept so that any leader can continue, and revoke the token at the end. Nobody else
+    /// ever sees it.
     pub root_token: String,
-    /// The founder's configuration had requests. A leader whose own has none must not take that for the end.
+    /// Whether the founder's configuration had requests. If so, a leader whose own configuration has none
+    /// must not conclude that all are done.
     pub has_steps: bool,
     /// The requests that are done.
     pub done: History,
@@ -32,13 +35,14 @@ impl Drop for Progress {
 }
 
 impl Progress {
-    /// `None`: all is done, or this node is sealed.
+    /// Loads the record. Returns `None` if initialization is done or this node is sealed.
     pub fn load(cluster: &Cluster) -> Result<Option<Stored<Self>>, Error> {
         let Some(unsealed) = cluster.seal.unsealed() else { return Ok(None) };
         cluster.optimistic_now(|view, _| stored::load(view, &unsealed.barrier, &key(), 0))
     }
 
-    /// Stores it in place of the record at `revision`; 0: there is none.
+    /// Plans to store this progress in place of the record at `revision`, which is 0 if there is no record
+    /// yet.
     pub fn txn(&self, ctx: &mut Context<'_>, revision: u64) -> Result<Txn, Error> {
         let mut txn = Txn::default();
         txn.require(key(), revision);

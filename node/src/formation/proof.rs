@@ -1,8 +1,9 @@
 //! How two nodes that have never met prove to each other that they can use the same seal.
 //!
-//! Each process draws a secret and offers it wrapped by the seal. The key of their MACs comes from both secrets, so both
-//! must be able to unwrap: wrapping alone may be public. What is unwrapped is never sent, and a context of its own keeps
-//! any other ciphertext of that seal from being unwrapped here. Strangers cause a bounded number of calls to a KMS.
+//! Each process draws a secret and offers it wrapped by the seal. The key of their MACs is derived from both
+//! secrets, so both nodes must be able to unwrap. Wrapping would prove nothing, because it may be public. An
+//! unwrapped secret is never sent, and a dedicated context keeps any other ciphertext of the seal from being
+//! unwrapped here. Strangers can cause only a bounded number of calls to a KMS.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -26,9 +27,10 @@ pub const MESSAGE_BYTES_MAX: usize = 64 * 1024;
 const CONTEXT: &[u8] = b"conclave/formation/1";
 /// How long a failure of a seal is remembered, and the period in which unwrapping is limited.
 const PERIOD: Duration = Duration::from_secs(5);
-/// Offers that are unwrapped in one period at most: of callers, and as many of the nodes that this one calls.
+/// The most offers that are unwrapped in one period. Callers and the nodes that this node calls each have
+/// this allowance.
 const UNWRAPS_PER_PERIOD_MAX: usize = 16;
-/// Offers of each of the two kinds whose result is kept.
+/// How many results of unwrapping are kept, for callers and for callees each.
 const KEPT_MAX: usize = 64;
 /// How long a nonce is valid: the caller may have to ask its KMS twice.
 const NONCE_LIFE: Duration = Duration::from_secs(30);
@@ -73,16 +75,17 @@ impl SharedKey {
 
 /// The proofs of one process.
 pub struct Prover {
-    /// Tells this process from all others, whatever their names.
+    /// A random id that distinguishes this process from all others, whatever their node names.
     pub instance: String,
     began: Instant,
     secret: Key,
     nonce_key: SharedKey,
-    /// Only callers with a valid MAC add to it.
+    /// The nonces that were used and may still be fresh. Only callers with a valid MAC can add one.
     used_nonces: Mutex<BTreeMap<String, Instant>>,
-    /// By the seal's name.
+    /// This process's offers, by the seal's name.
     offers: Mutex<BTreeMap<String, Arc<OfferSlot>>>,
-    /// Apart, so that strangers who call cannot keep this node from talking to the listed ones.
+    /// The unwrapped offers of the nodes that this node calls. They are kept apart from those of callers, so
+    /// that strangers who call cannot keep this node from talking to the listed nodes.
     of_callees: Mutex<Unwrapped>,
     of_callers: Mutex<Unwrapped>,
 }
@@ -97,7 +100,7 @@ impl<T: Clone> Attempt<T> {
         Self { at: Instant::now(), result }
     }
 
-    /// A success stands for ever, a failure for one period.
+    /// Returns the result if it can be reused: a success always, a failure for one `PERIOD`.
     fn standing(&self) -> Option<Result<T, String>> {
         (self.result.is_ok() || self.at.elapsed() < PERIOD).then(|| self.result.clone())
     }
@@ -145,7 +148,8 @@ pub fn random_text() -> String {
 }
 
 impl Prover {
-    /// This process's secret under `seal`, which wraps it once.
+    /// Returns this process's secret, wrapped by `seal`. The result is cached, so each seal wraps it only
+    /// once.
     pub async fn offer(&self, seal: &Seal) -> Result<Offer, String> {
         let name = seal.name().to_string();
         let slot = Arc::clone(self.offers.lock().entry(name.clone()).or_default());
@@ -153,7 +157,9 @@ impl Prover {
         if let Some(result) = slot.as_ref().and_then(Attempt::standing) {
             return result;
         }
-        // A caller that hangs up must not get another call for that.
+
+        // Record a failure first, so that a caller who hangs up and cancels this call cannot cause another
+        // call to the seal at once.
         *slot = Some(Attempt::now(Err(format!("the seal {name} has not answered yet"))));
         let wrapped = seal.wrap(CONTEXT, &self.secret).await;
         let wrapped = wrapped.map_err(|error| format!("the seal {name} cannot be used: {error}"));
@@ -162,7 +168,8 @@ impl Prover {
         result
     }
 
-    /// The key that this node, in `role`, shares with the one that made `offer`, if that can use `seal` too.
+    /// Derives the key that this node, in `role`, shares with the node that made `offer`. The keys match only
+    /// if that node can use `seal` too.
     pub async fn shared_key(&self, role: Role, seal: &Seal, offer: &Offer) -> Result<SharedKey, String> {
         let hash: [u8; 32] = Sha256::digest(serde_json::to_vec(offer).unwrap_or_default()).into();
         let known = self.of_callees.lock().find(&hash).or_else(|| self.of_callers.lock().find(&hash));
@@ -179,18 +186,19 @@ impl Prover {
                 result?
             }
         };
+
         let (caller, callee) =
             if role == Role::Caller { (&self.secret, &theirs) } else { (&theirs, &self.secret) };
         Ok(SharedKey(Secret::new(*derive_key(callee.expose(), "formation-by-seal", caller.expose()))))
     }
 
-    /// Takes no memory until it is used, so anybody may ask for one.
+    /// Returns a new nonce. It takes no memory until it is used, so anybody may ask for one.
     pub fn nonce(&self) -> String {
         let stamp = format!("{}-{}", self.began.elapsed().as_millis(), random_text());
         format!("{stamp}.{}", self.nonce_key.mac(Role::Callee, &[&stamp]))
     }
 
-    /// A secret that belongs to `nonce`, and takes no memory either.
+    /// Derives a secret that belongs to `nonce`. Like the nonce, it takes no memory.
     pub fn secret_of(&self, nonce: &str) -> Key {
         Secret::new(*derive_key(self.nonce_key.0.expose(), "secret-of-nonce", nonce.as_bytes()))
     }
@@ -206,7 +214,8 @@ impl Prover {
         age().is_some_and(|age| age < NONCE_LIFE)
     }
 
-    /// `false`: it is not fresh, or was used before, so the request is a recorded one.
+    /// Marks `nonce` as used. Returns `false` if it is not fresh or was used before, so that the request may
+    /// be a replay.
     pub fn use_nonce(&self, nonce: &str) -> bool {
         let mut used = self.used_nonces.lock();
         used.retain(|_, at| at.elapsed() <= NONCE_LIFE);

@@ -21,18 +21,20 @@ use crate::config::formation::Target;
 /// A status and a body, or why there is none.
 pub type Exchanged = Result<(u16, Bytes), String>;
 
-/// The caller bounds the time.
+/// Sends requests to other nodes. The caller is responsible for timeouts.
 pub trait Transport: Send + Sync {
-    /// A POST of `body` to `/v1/PATH`, or a GET if there is none.
+    /// Sends a POST of `body` to `/v1/PATH`, or a GET if there is no body.
     fn send<'a>(&'a self, to: &'a Target, path: &'a str, body: Option<Bytes>) -> BoxFuture<'a, Exchanged>;
 
-    /// Whether a connection to this cluster port can be made. A simulation has no ports.
+    /// Checks that a connection to this cluster port can be made. The default always succeeds, because a
+    /// simulation has no ports.
     fn reach<'a>(&'a self, _cluster_addr: &'a str) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(async { Ok(()) })
     }
 }
 
-/// A connection for each request, without proxies and redirects: only the listed address itself counts.
+/// The real transport. It opens a connection for each request, and uses no proxy and follows no redirect,
+/// because only the listed address itself counts.
 pub struct Http;
 
 impl Transport for Http {
@@ -53,6 +55,7 @@ impl Transport for Http {
                 .header(CONTENT_TYPE, "application/json")
                 .body(Full::new(body.unwrap_or_default()))
                 .map_err(|error| error.to_string())?;
+
             let tls = run_blocking(|| to.tls_client())?;
             let exchanged = async {
                 let Some((config, name)) = tls else {
@@ -77,9 +80,10 @@ async fn exchange(
 ) -> io::Result<(u16, Bytes)> {
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
-    // The connection ends with this set.
+    // Dropping this set aborts the task that drives the connection.
     let mut driver = tokio::task::JoinSet::new();
     driver.spawn(connection);
+
     let (head, body) = sender.send_request(request).await.map_err(io::Error::other)?.into_parts();
     let body = Limited::new(body, MESSAGE_BYTES_MAX).collect().await.map_err(io::Error::other)?;
     Ok((head.status.as_u16(), body.to_bytes()))

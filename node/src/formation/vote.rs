@@ -1,6 +1,8 @@
-//! A node's word that it is empty and will be part of one certain cluster, kept on disk until it is a member.
+//! A node's promise that it is empty and will be part of one particular cluster. It is kept on disk until the
+//! node is a member.
 //!
-//! It is read and written under the node's bootstrap lock, so that no node gives it while it joins or is initialized.
+//! The vote is read and written under the node's bootstrap lock, so that no node votes while it joins or is
+//! being initialized.
 
 use std::path::Path;
 
@@ -27,11 +29,12 @@ impl Vote {
         run_blocking(load).map_err(|error: std::io::Error| format!("{VOTE_FILE} cannot be read: {error}"))
     }
 
-    /// Gives this vote, unless the node has given one. Returns the one that stands.
+    /// Stores this vote, unless the node has already voted. Returns the vote that stands.
     pub fn cast(self, data_dir: &Path) -> Result<Self, String> {
         if let Some(given) = Self::load(data_dir)? {
             return Ok(given);
         }
+
         let save = || durable::write(&data_dir.join(VOTE_FILE), &serde_json::to_vec(&self)?);
         run_blocking(save).map_err(|error| format!("{VOTE_FILE} cannot be written: {error}"))?;
         hit(Point::FoundingVoted);

@@ -1,5 +1,5 @@
-//! How scheduled backups go. The values come from the replicated state, so they are the same at every node
-//! and after any restart, and the age goes on growing when there are no backups.
+//! Gauges of scheduled backups. The values come from the replicated state, so they are the same at every node
+//! and survive restarts, and the age keeps growing while no backup succeeds.
 
 use conclave_core::backup_schedule::{Schedules, status};
 use conclave_kernel::Error;
