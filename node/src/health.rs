@@ -21,9 +21,9 @@ const STRICT_WAIT: &str = "for its seal or key shares: in strict mode, a sealed 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Problem {
     NotInitialized,
-    /// It is a member and does not take part yet.
+    /// The node is a member but does not take part yet.
     Starting,
-    /// It lost its stored data; the message says what it waits for.
+    /// The node has lost its stored data. The message says what it waits for.
     Rejoining(String),
     Removed,
     Sealed,
@@ -31,9 +31,10 @@ pub enum Problem {
     NoMajority {
         voters: usize,
         reached: usize,
-        /// The names of the others.
+        /// The names of the voters that cannot be reached.
         missing: Vec<String>,
-        /// A change of the membership that has begun. The numbers are those of the side that lacks its majority.
+        /// A pending change of the membership. The numbers then refer to the set of voters that lacks its
+        /// majority.
         pending: Option<String>,
     },
     /// A majority can be reached, but no leader has confirmed this node's state.
@@ -43,14 +44,15 @@ pub enum Problem {
     Restoring,
     AuditBlocked,
     DiskFull,
-    /// The requests of its `initialize` blocks are not done; the message says what keeps them.
+    /// The requests of the `initialize` blocks are not done. The message says what holds them up.
     Initializing(Option<String>),
-    /// Beside another problem: what the node waits for to become a member.
+    /// What the node waits for. This only ever accompanies another problem.
     Waiting(String),
 }
 
 impl Problem {
-    /// All codes that can come together with an unsealed member: labels of metrics.
+    /// The codes of all problems that can keep an unsealed member from serving. They are used as labels of
+    /// metrics.
     pub const CODES: [&'static str; 6] =
         ["no_majority", "no_leader", "restoring", "audit_blocked", "disk_full", "initializing"];
 
@@ -71,7 +73,8 @@ impl Problem {
         }
     }
 
-    /// Unauthenticated clients may read the message, so it contains no names but those of nodes that it waits for.
+    /// Describes the problem. Unauthenticated clients may read the message, so it contains no names except
+    /// those of the nodes that this node waits for.
     pub fn message(&self) -> String {
         match self {
             Self::NotInitialized => "this node does not belong to a cluster yet".to_owned(),
@@ -118,10 +121,12 @@ impl Problem {
     }
 }
 
-/// Everything that keeps this node from serving, the worst first; empty: it serves.
+/// Returns everything that keeps this node from serving, the worst first. The list is empty if the node
+/// serves.
 pub fn problems(node: &Node) -> Vec<Problem> {
     let mut problems = own_problems(node);
-    // It is from the last look at the other nodes, so it explains problems and never is one.
+    // The reason dates from the last look at the other nodes and may be outdated, so it only explains other
+    // problems.
     if !problems.is_empty() {
         problems.extend(node.formation.waiting().map(Problem::Waiting));
     }
@@ -139,6 +144,7 @@ fn own_problems(node: &Node) -> Vec<Problem> {
     if cluster.fence.is_fenced() {
         return vec![cluster.parting_reason().map_or(Problem::Removed, Problem::Rejoining)];
     }
+
     let mut problems = Vec::new();
     if cluster.seal.is_sealed() {
         problems.push(Problem::Sealed);
@@ -150,6 +156,7 @@ fn own_problems(node: &Node) -> Vec<Problem> {
         problems.push(problem);
         problems.extend(awaited.map(|what| Problem::Waiting(what.to_owned())));
     }
+
     if is_restoring(&cluster) {
         problems.push(Problem::Restoring);
     }
@@ -165,11 +172,12 @@ fn own_problems(node: &Node) -> Vec<Problem> {
     problems
 }
 
-/// Why this node has no leader that it could read or write by; `None`: it has one.
+/// Returns why this node has no leader to read or write through, or `None` if it has one.
 pub fn without_leader(cluster: &Cluster) -> Option<Problem> {
     if !cluster.is_cut_off() {
         return None;
     }
+
     let reaches = |voter: &u64| *voter == cluster.node_id || cluster.contacts.has_answered(*voter);
     // In the middle of a change, each set of voters needs its majority.
     for set in cluster.membership.quorum_sets() {
@@ -189,7 +197,7 @@ pub fn without_leader(cluster: &Cluster) -> Option<Problem> {
     Some(Problem::NoLeader { disk_hangs: cluster.sync_latency() >= SYNC_HUNG })
 }
 
-/// What a node of a second site waits for, while it has this problem instead of a leader.
+/// Returns what a node of a second site waits for, given the `problem` that leaves it without a leader.
 fn awaited_promotion(cluster: &Cluster, problem: &Problem) -> Option<&'static str> {
     if cluster.epochs().is_in_promotion() {
         return Some(
@@ -197,6 +205,7 @@ fn awaited_promotion(cluster: &Cluster, problem: &Problem) -> Option<&'static st
              repeat 'conclave operator site promote'",
         );
     }
+
     let zone = cluster.node(cluster.node_id)?.zone;
     let votes =
         cluster.members().iter().any(|member| member.role != Role::Learner && member.node.zone == zone);

@@ -1,7 +1,8 @@
 //! Returns the free pages of glibc's heap to the system.
 //!
-//! RocksDB allocates its cached blocks there, in the arena of whichever thread reads them. glibc by itself only shrinks an arena from its
-//! end, so each stays near the largest size that it ever had, and together they grow for hours.
+//! RocksDB allocates its cached blocks on that heap, in the arena of whichever thread reads them. By itself,
+//! glibc shrinks an arena only from its end, so each arena stays near the largest size that it ever had, and
+//! together they grow for hours.
 
 use std::time::Duration;
 
@@ -16,6 +17,6 @@ pub async fn keep_trimmed() {
 
 #[expect(unsafe_code, reason = "no dependency has a safe wrapper of this function")]
 fn trim() {
-    // SAFETY: it takes no pointer, releases only free pages, and locks each arena itself.
+    // SAFETY: `malloc_trim` takes no pointer, releases only free pages, and locks each arena itself.
     unsafe { libc::malloc_trim(0) };
 }

@@ -36,7 +36,7 @@ pub struct Kubernetes {
 }
 
 impl Kubernetes {
-    /// By the variables and files that Kubernetes gives every pod.
+    /// Creates a client from the variables and files that Kubernetes gives every pod.
     pub fn in_pod(service_account_dir: &Path) -> Result<Self, KubernetesError> {
         let url = kubernetes::in_cluster_url(&Variables::of_process()).ok_or(KubernetesError::NoPod)?;
         let read = |name: &str| {
@@ -54,17 +54,18 @@ impl Kubernetes {
         &self.namespace
     }
 
-    /// Asks at a path such as `/api/v1/namespaces/a/pods/b`. The body of a PATCH is a merge patch. Returns any status,
-    /// with the answer's body, which is null if it is no JSON.
+    /// Sends a request to a path such as `/api/v1/namespaces/a/pods/b`. The body of a PATCH is a merge patch.
+    /// Returns the status, even of an error, and the response's body, which is null if it is not JSON.
     pub async fn request(
         &self,
         method: Method,
         path: &str,
         body: Option<&Value>,
     ) -> Result<(u16, Value), KubernetesError> {
-        // Read each time: Kubernetes replaces the token long before it ends.
+        // Read the token for each request, because Kubernetes replaces it long before it expires.
         let token = tokio::fs::read_to_string(&self.token_file).await;
         let token = Zeroizing::new(token.map_err(|error| unusable(&self.token_file, &error))?);
+
         let failed = |error| KubernetesError::Request { url: self.url.clone(), error };
         let url = format!("{}/{}", self.url, path.trim_start_matches('/'));
         let body = body.map(Value::to_string).unwrap_or_default();

@@ -19,16 +19,16 @@ use self::counter::Counter;
 use crate::cluster::Cluster;
 use crate::metrics;
 
-/// How often the rules are looked up at most.
+/// The shortest time between two lookups of the rules.
 const LOOK_UP_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The requests that a client may still make.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Allowance {
-    /// Requests at once.
+    /// How many requests may be made in one burst.
     pub limit: u32,
     pub remaining: u32,
-    /// Until all of them may be made again.
+    /// The time until the full burst is available again.
     pub reset: Duration,
 }
 
@@ -38,15 +38,15 @@ pub struct RateLimited {
     pub retry_after: Duration,
     /// Set only if the operator has enabled the rate limit headers.
     pub allowance: Option<Allowance>,
-    /// Whether the refusal is to be recorded.
+    /// Whether the refusal is written to the audit log.
     pub recorded: bool,
 }
 
-/// Counts for one node.
+/// The rate limits of one node, with their counters.
 pub struct Limits {
     rules: ArcSwap<Rules>,
     began: Instant,
-    /// Milliseconds since `began`.
+    /// When the rules were last looked up, in milliseconds since `began`. `u64::MAX` before the first lookup.
     looked_up_ms: AtomicU64,
 }
 
@@ -65,10 +65,11 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// Counts a request that `client` made to `path` at the moment `now`. `role_of`: the role that it would log in with.
+    /// Counts a request that `client` made to `path` at `now`. `role_of` gives the role that the request
+    /// would log in with.
     ///
     /// # Errors
-    /// [`RateLimited`]: it must not be answered.
+    /// [`RateLimited`]: the request must be refused.
     pub fn admit(
         &self,
         cluster: &Cluster,
@@ -88,7 +89,7 @@ impl Limits {
     /// Counts a login whose role was not known when it was admitted, if there is a rule for that role.
     ///
     /// # Errors
-    /// [`RateLimited`]: it must not be answered.
+    /// [`RateLimited`]: the login must be refused.
     pub fn admit_role(
         &self,
         path: &str,
@@ -104,7 +105,7 @@ impl Limits {
         }
     }
 
-    /// Whether it may depend on a login's role by which rule it is limited.
+    /// Whether the rule that limits a login at `path` may depend on the login's role.
     pub fn depend_on_role(&self, path: &str) -> bool {
         self.rules.load().quotas.depend_on_role(path)
     }
@@ -120,6 +121,7 @@ impl Limits {
         if !is_due || taken().is_err() {
             return;
         }
+
         match changed(cluster, self.rules.load().revision) {
             Ok(Some((quotas, revision))) => {
                 let former = self.rules.load_full();
@@ -156,7 +158,7 @@ impl Rules {
         }
     }
 
-    /// A rule that did not change goes on counting where it was.
+    /// Builds the counters for `quotas`. A rule that did not change keeps its `former` counter.
     fn of(quotas: Quotas, revision: u64, former: &[Arc<Counter>]) -> Self {
         let counters = quotas.rules().iter().map(|rule| {
             let same = former.iter().find(|counter| counter.rule() == rule);
@@ -167,7 +169,8 @@ impl Rules {
     }
 }
 
-/// The rules, if they are not those of `revision`. A sealed node cannot read them.
+/// Loads the rules if they have changed since `revision`. Returns `None` on a sealed node, which cannot read
+/// them.
 fn changed(cluster: &Cluster, revision: u64) -> Result<Option<(Quotas, u64)>, Error> {
     let Some(unsealed) = cluster.seal.unsealed() else { return Ok(None) };
     cluster.optimistic_now(|view, _| {
@@ -179,7 +182,8 @@ fn changed(cluster: &Cluster, revision: u64) -> Result<Option<(Quotas, u64)>, Er
     })
 }
 
-/// The network that a client counts as: a client with one IPv6 address has 2^64 of them (RFC 6177).
+/// Returns the network that a client is counted as. For IPv6 that is its /64, because a client with one
+/// address has 2^64 of them (RFC 6177).
 pub fn network_of(client: IpAddr) -> IpAddr {
     match client.to_canonical() {
         IpAddr::V6(address) => {

@@ -40,7 +40,7 @@ pub enum LogFormat {
     Json,
 }
 
-/// A level by one of Vault's names, in any case.
+/// Parses one of Vault's names for a log level, ignoring case.
 pub fn level_of(word: &str) -> Option<LevelFilter> {
     Some(match word.trim().to_ascii_lowercase().as_str() {
         "trace" => LevelFilter::TRACE,
@@ -52,11 +52,11 @@ pub fn level_of(word: &str) -> Option<LevelFilter> {
     })
 }
 
-/// The filter that the setting `log_level` stands for. Vault's names of levels are taken, in any case.
+/// Converts the setting `log_level` into a filter. Vault's names for levels are accepted, ignoring case.
 ///
 /// # Errors
-/// The setting is neither a level nor a filter. `Targets` would take any word for a module's name, and log
-/// nothing else.
+/// The setting is neither a level nor a filter. This is checked here because `Targets` would take any word
+/// for a module's name, and log nothing else.
 pub fn filter_of(setting: &str) -> Result<String, String> {
     let refuse = || {
         format!(
@@ -66,6 +66,7 @@ pub fn filter_of(setting: &str) -> Result<String, String> {
     };
     let level = |word: &str| level_of(word).or_else(|| word.trim().parse().ok());
     let is_module = |word: &str| word.contains("::") || word.starts_with("conclave") || word == OPENRAFT;
+
     let (mut general, mut modules) = (None, Vec::new());
     for directive in setting.split(',').map(str::trim).filter(|directive| !directive.is_empty()) {
         match directive.rsplit_once('=') {
@@ -76,9 +77,11 @@ pub fn filter_of(setting: &str) -> Result<String, String> {
             None => general = Some(level(directive).ok_or_else(refuse)?),
         }
     }
+
     // Warnings of the modules that a filter does not name are still written.
     let general = general.unwrap_or(if modules.is_empty() { LevelFilter::INFO } else { LevelFilter::WARN });
     modules.insert(0, general.to_string());
+
     // These parts of the server are crates, which log under their own names.
     let filter = ["audit", "identity", "raft"].iter().fold(modules.join(","), |filter, part| {
         filter.replace(&format!("conclave_node::{part}"), &format!("conclave_node_{part}"))
@@ -86,10 +89,10 @@ pub fn filter_of(setting: &str) -> Result<String, String> {
     filter.parse::<Targets>().map(|_| filter.clone()).map_err(|_| refuse())
 }
 
-/// Begins the log of this process, by its settings.
+/// Starts this process's logging with the given filter and format.
 ///
 /// # Errors
-/// The filter cannot be read, or there is a log already.
+/// The filter cannot be parsed, or logging was already started.
 pub fn start(level: &str, format: LogFormat) -> Result<(), Box<dyn std::error::Error>> {
     // openraft logs every step of every election at "info". Operators who want that set a level for openraft.
     let names_openraft = level.contains(OPENRAFT);
@@ -102,7 +105,8 @@ pub fn start(level: &str, format: LogFormat) -> Result<(), Box<dyn std::error::E
     let is_for_engineers = names_openraft || ["debug", "trace"].iter().any(|more| level.contains(more));
     let filter: Targets = filter.parse()?;
     let enabled = Enabled(loggers::CONFIGURED.get_or_init(|| filter));
-    // What is enabled only for a monitor does not go into the log.
+
+    // Events that are enabled only for a monitor do not go into the log.
     let output = std::io::stdout
         .with_filter(|event| !monitor::is_own(event) || loggers::is_written(event.target(), *event.level()));
     let lines = match format {
@@ -115,6 +119,7 @@ pub fn start(level: &str, format: LogFormat) -> Result<(), Box<dyn std::error::E
         .with(lines)
         .with(monitor::layers())
         .try_init()?;
+
     // A panic must reach the log like any other fault, without the arguments that a debug print would add.
     std::panic::set_hook(Box::new(|panic| {
         let place = panic.location().map(ToString::to_string).unwrap_or_default();
@@ -123,7 +128,7 @@ pub fn start(level: &str, format: LogFormat) -> Result<(), Box<dyn std::error::E
     Ok(())
 }
 
-/// Enables the events of the log, and those that a monitor wants. It has the configured filter.
+/// Enables the events that the log or a monitor wants. The field is the configured filter.
 struct Enabled(&'static Targets);
 
 fn is_enabled(event: &Metadata<'_>) -> bool {

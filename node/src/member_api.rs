@@ -26,7 +26,8 @@ pub enum MemberApiError {
     Refused { status: u16, message: String },
 }
 
-/// Sends `body`, or asks with a GET if there is none.
+/// Sends `body` to `/v1/PATH` at a member's `address`, or a GET if there is no body, and returns the JSON
+/// response.
 pub async fn ask(
     config: &Config,
     address: &str,
@@ -39,11 +40,13 @@ pub async fn ask(
     struct Refusal {
         errors: Vec<String>,
     }
+
     let address = url(address);
     // Plain HTTP is allowed only if this node's own API uses it.
     if !address.starts_with("https://") && !matches!(config.tls, ApiTls::Disabled) {
         return Err(MemberApiError::Plain(address));
     }
+
     let unreachable = |error: conclave_cloud::Error| {
         let cause = error.to_string();
         MemberApiError::Unreachable(match cause.contains(conclave_tls::OTHER_PROTOCOL) {
@@ -53,6 +56,7 @@ pub async fn ask(
     };
     let settings = Settings { is_direct: true, ..Settings::default() };
     let client = Client::new(tls, settings).map_err(unreachable)?;
+
     let url = parse_url(&format!("{address}/v1/{path}")).map_err(unreachable)?;
     let request = match &body {
         Some(body) => Request::json("it", url, body),
@@ -60,6 +64,7 @@ pub async fn ask(
     };
     let request = request.limit(timeout).answer_bytes_max(DOCUMENT_BYTES_MAX);
     let answer = client.send(&request).await.map_err(unreachable)?;
+
     if !answer.is_success() {
         let errors = serde_json::from_slice::<Refusal>(&answer.body).map(|refusal| refusal.errors.join("; "));
         let message = errors.unwrap_or_else(|_| "it gives no reason".to_owned());

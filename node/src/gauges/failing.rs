@@ -14,7 +14,8 @@ use crate::metrics::{
     FAILING_SECONDS, HELD_WORK, LATE_SECONDS, LEASES_IRREVOCABLE, PASSWORDS_FAILING, ROTATIONS_FAILING,
 };
 
-/// Sets the gauges: at followers those only that every node has. It may read many records.
+/// Sets the gauges. Unless this node `leads`, it sets only the gauge of irrevocable leases. May read many
+/// records.
 pub fn observe(cluster: &Cluster, leads: bool) -> Result<(), Error> {
     let Some(unsealed) = cluster.seal.unsealed() else { return Ok(()) };
     let barrier = &unsealed.barrier;
@@ -26,6 +27,7 @@ pub fn observe(cluster: &Cluster, leads: bool) -> Result<(), Error> {
         if !leads {
             return Ok(());
         }
+
         let seconds = |ms: u64| ms as f64 / 1_000.0;
         let rotations = overview(view, barrier, Work::Rotation, now_ms)?;
         gauge!(ROTATIONS_FAILING).set(rotations.count as f64);
@@ -37,6 +39,7 @@ pub fn observe(cluster: &Cluster, leads: bool) -> Result<(), Error> {
             let failing_ms = seen.oldest_ms.map_or(0, |since_ms| now_ms.saturating_sub(since_ms));
             gauge!(FAILING_SECONDS, "work" => work.name()).set(seconds(failing_ms));
         }
+
         let backlog = match Hold::load(view, barrier)? {
             Some(hold) => conclave_core::hold::backlog(&hold, ctx, ENGINES)?,
             None => Backlog { late_ms: due::late_ms(view, now_ms)?, ..Backlog::default() },

@@ -7,7 +7,7 @@ use crate::cluster::Cluster;
 use crate::metrics::ISSUER_DEADLINE;
 use crate::registry::ENGINES;
 
-/// Each is a series, and an alert. The earliest are kept.
+/// The most paths that are reported, because each is a series and an alert. The earliest deadlines are kept.
 const PATHS_MAX: usize = 100;
 
 pub fn observe(cluster: &Cluster) -> Result<(), Error> {
@@ -19,6 +19,7 @@ pub fn observe(cluster: &Cluster) -> Result<(), Error> {
             let own = engine.issuer_deadlines(ctx, &table, mount)?;
             all.extend(own.into_iter().map(|(path, from_s)| (from_s, format!("{}{path}", mount.path()))));
         }
+
         all.sort_unstable();
         for (from_s, path) in all.into_iter().take(PATHS_MAX) {
             gauge!(ISSUER_DEADLINE, "path" => path).set(from_s as f64);

@@ -21,16 +21,17 @@ use super::Allowance;
 /// Maximum number of clients that a rule counts separately. Beyond it, further clients share one counter per
 /// wide network, so that a client with many addresses affects only its neighbours.
 const CLIENTS_MAX: usize = 65_536;
-/// Clients and wide networks together.
+/// The most buckets for clients and wide networks together.
 const BUCKETS_MAX: usize = 2 * CLIENTS_MAX;
-/// After so many requests, clients that have not asked for long are forgotten.
+/// Idle clients are forgotten once per this many requests.
 const TIDY_INTERVAL: u64 = 4_096;
 /// The key shared by all clients for which there is no room for a bucket.
 const SHARED: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
 type Buckets = RateLimiter<IpAddr, BucketStore, MonotonicClock, StateInformationMiddleware>;
 
-/// The state of each bucket, where the clients can be listed.
+/// The states of the buckets. The counter shares this store with the limiter, so that it can see which
+/// clients are known.
 #[derive(Clone, Default)]
 struct BucketStore(Arc<HashMapStateStore<IpAddr>>);
 
@@ -70,7 +71,7 @@ pub struct Counter {
     refill: Duration,
     buckets: Buckets,
     store: BucketStore,
-    /// Since when a client is refused everything.
+    /// When each blocked client was blocked. All requests of such a client are refused.
     blocked: Mutex<HashMap<IpAddr, Instant>>,
     counted: AtomicU64,
 }
@@ -102,13 +103,14 @@ impl Counter {
         {
             return Err(left);
         }
+
         match self.buckets.check_key(&bucket_key) {
             Ok(state) => {
                 let remaining = state.remaining_burst_capacity();
                 let reset = self.refill * (self.burst.get() - remaining.min(self.burst.get()));
                 Ok(Allowance { limit: self.burst.get(), remaining, reset })
             }
-            // Requests of others block no client.
+            // A client in a shared bucket is never blocked, because others may have used the bucket up.
             Err(limited) if block.is_zero() || bucket_key != client => {
                 Err(limited.wait_time_from(MonotonicClock.now()))
             }
@@ -119,7 +121,7 @@ impl Counter {
         }
     }
 
-    /// Forgets clients that have not asked for long.
+    /// Periodically forgets idle clients and expired blocks.
     fn tidy(&self, now: Instant) {
         if self.counted.fetch_add(1, Ordering::Relaxed).is_multiple_of(TIDY_INTERVAL) {
             self.buckets.retain_recent();
@@ -157,7 +159,7 @@ impl Counter {
     }
 }
 
-/// The network of a provider, roughly: a /8 of IPv4, a /32 of IPv6.
+/// Returns roughly the network of the client's provider: a /8 of IPv4, a /32 of IPv6.
 fn wide_network(client: IpAddr) -> IpAddr {
     match client {
         IpAddr::V4(address) => Ipv4Addr::new(address.octets()[0], 0, 0, 0).into(),

@@ -1,6 +1,7 @@
 //! The levels that `sys/loggers` sets for the parts of a running node.
 //!
-//! They reach only Conclave's own events: below warnings, libraries log what they send and receive.
+//! These levels affect only Conclave's own events, because below warnings, libraries log what they send and
+//! receive.
 
 use std::sync::{Arc, LazyLock, OnceLock};
 
@@ -9,7 +10,8 @@ use tracing::Level;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::Targets;
 
-/// Each logger, by Vault's name where it has one, and the beginnings of its events' targets. The first that fits counts.
+/// Each logger's name, which is Vault's where Vault has one, and the prefixes of its events' targets. The
+/// first match wins.
 const LOGGERS: [(&str, &[&str]); 7] = [
     ("audit", &["conclave_node_audit", "conclave_node::task::audit"]),
     ("expiration", &["conclave_node::task::due", "conclave_node::task::bulk_revocation"]),
@@ -46,7 +48,8 @@ pub fn levels() -> [(&'static str, LevelFilter); LOGGERS.len()] {
     LOGGERS.map(|(name, parts)| (name, all.into_iter().find(|level| is_written(parts[0], *level)).into()))
 }
 
-/// Without a name: of all loggers. Without a level: as configured.
+/// Sets the level of the logger `name`, or of all loggers if no name is given. A `level` of `None` restores
+/// the configured level.
 pub fn set(name: Option<&str>, level: Option<LevelFilter>) {
     super::monitor::change_enabled(|| {
         let before = LEVELS.load();

@@ -1,6 +1,6 @@
 //! Copies of the log's lines for the clients of `sys/monitor`, each at a level of its own.
 //!
-//! Logging never waits for a client: lines that its queue has no room for are dropped and counted.
+//! Logging never waits for a client. Lines that do not fit into the client's queue are dropped and counted.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -37,13 +37,14 @@ struct Queue {
 }
 
 impl Queue {
-    /// Below warnings, libraries log what they send and receive: that must not be for a client to turn on.
+    /// Whether this monitor gets an event. Libraries' events below warnings are left out, because they show
+    /// what is sent and received, and a client must not be able to turn that on.
     fn wants(&self, metadata: &Metadata<'_>) -> bool {
         *metadata.level() <= self.level && (is_own(metadata) || *metadata.level() <= Level::WARN)
     }
 }
 
-/// The log's lines from now on, until it is dropped.
+/// Receives the log's lines from when it is opened until it is dropped.
 pub struct Monitor {
     format: LogFormat,
     lines: mpsc::Receiver<Bytes>,
@@ -51,7 +52,7 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    /// `None`: there are [`MONITORS_MAX`] already.
+    /// Opens a monitor. Returns `None` if there are already [`MONITORS_MAX`].
     pub fn open(level: LevelFilter, format: LogFormat) -> Option<Self> {
         let (sender, lines) = mpsc::channel(QUEUED_LINES_MAX);
         let dropped = Arc::<AtomicU64>::default();
@@ -60,7 +61,7 @@ impl Monitor {
         Some(Self { format, lines, dropped })
     }
 
-    /// The next line, with its newline; `None`: the node stops.
+    /// Waits for the next line, which includes its newline. Returns `None` if the node is stopping.
     pub async fn next(&mut self) -> Option<Bytes> {
         match self.dropped.swap(0, Ordering::Relaxed) {
             0 => self.lines.recv().await,
@@ -101,7 +102,7 @@ fn change<T>(edit: impl FnOnce(&mut Vec<Arc<Queue>>) -> T) -> T {
     })
 }
 
-/// For an edit after which other events are enabled.
+/// Runs an edit that changes which events are enabled, and has `tracing` evaluate its call sites again.
 pub(super) fn change_enabled<T>(edit: impl FnOnce() -> T) -> T {
     let _one_at_a_time = CHANGING.lock();
     let result = edit();
@@ -155,7 +156,7 @@ impl MakeWriter<'_> for Queues {
     }
 }
 
-/// Those who get one line, which is written in one piece.
+/// The queues that get one line. The line is written in a single call.
 struct Recipients(Vec<Arc<Queue>>);
 
 impl io::Write for Recipients {

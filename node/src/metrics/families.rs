@@ -12,7 +12,8 @@ use metrics_util::MetricKindMask;
 const SECONDS: &[f64] =
     &[0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 
-/// A gauge that was not set again for so long is dropped when the next one asks: of a member or a quota that is gone.
+/// A gauge that has not been set for this long, such as one of a removed member or quota, is dropped at the
+/// next scrape.
 const GONE_AFTER: Duration = Duration::from_secs(60);
 
 const COUNTERS: &[(&str, &str)] = &[
@@ -169,8 +170,9 @@ const GAUGES: &[(&str, &str)] = &[
     ("conclave_rocksdb_log_background_errors", "Errors of RocksDB's background work on the log."),
 ];
 
-/// The metrics that a node gives to clients that it cannot ask for a token: its health, as `sys/health` does, and nothing of
-/// clients, secrets or other members' names.
+/// The metrics that a node gives to clients whose token it cannot check. They show its health, as
+/// `sys/health` does, and nothing about clients, secrets or other members' names. An entry that ends in `_`
+/// is a prefix.
 const PUBLIC_FAMILIES: &[&str] = &[
     "conclave_initialized",
     "conclave_serving",
@@ -192,20 +194,22 @@ pub fn install() -> Result<PrometheusHandle, BuildError> {
         .set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), SECONDS)?
         .idle_timeout(MetricKindMask::GAUGE, Some(GONE_AFTER))
         .install_recorder()?;
+
     COUNTERS.iter().for_each(|(name, words)| describe_counter!(*name, *words));
     HISTOGRAMS.iter().for_each(|(name, words)| describe_histogram!(*name, *words));
-    // A rate needs to have seen them at 0.
+    // Start these counters at 0, because a rate needs a sample from before the first increase.
     for method in Method::names().into_iter().chain(["mfa"]) {
         counter!(super::LOGINS_FAILED, "method" => method).absolute(0);
     }
     for rule in Rule::ALL {
         counter!(super::ALERTS, "rule" => rule.name()).absolute(0);
     }
+
     GAUGES.iter().for_each(|(name, words)| describe_gauge!(*name, *words));
     Ok(handle)
 }
 
-/// The part of Prometheus text that is open to all.
+/// Filters Prometheus text down to the `PUBLIC_FAMILIES`.
 pub fn public_only(text: &str) -> String {
     let is_public = |line: &&str| {
         let name = line.trim_start_matches("# HELP ").trim_start_matches("# TYPE ");

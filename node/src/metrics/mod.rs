@@ -1,8 +1,9 @@
 //! Prometheus metrics: their names and descriptions, and the counters. Gauges are read on request, by the
 //! module `gauges`.
 //!
-//! Labels come from closed sets (actions, operations, status classes), never from a request: a label is forever, and a
-//! path or a token in one would be a leak. Only [`HEAVY_CALLER`] names clients: a few, for a minute, by IDs and addresses.
+//! Labels come from closed sets (actions, operations, status classes), never from a request, because a label
+//! is kept forever, and a path or a token in one would be a leak. Only [`HEAVY_CALLER`] names clients: a few,
+//! for a minute, by IDs and addresses.
 
 mod families;
 mod samples;
@@ -69,7 +70,7 @@ pub fn limited(quota: &str) {
     counter!(LIMITED, "quota" => quota.to_owned()).increment(1);
 }
 
-/// Counts one request that was larger, took longer or came with more others than the node allows.
+/// Counts one request that exceeded the node's limit named `bound`, such as on size, time or load.
 pub fn refused(bound: &'static str) {
     counter!(REFUSED, "bound" => bound).increment(1);
 }
@@ -89,12 +90,13 @@ pub fn lease_refused(quota: &str) {
     counter!(LEASES_REFUSED, "quota" => quota.to_owned()).increment(1);
 }
 
-/// Background work that was not done, and is tried again. `why`: `error`, or `conflict` if another change came in between.
+/// Counts background work that failed and will be retried. `why` is a label such as `error`, or `conflict` if
+/// another change came in between.
 pub fn background_failure(work: &'static str, why: &'static str) {
     counter!(BACKGROUND_FAILURES, "work" => work, "why" => why).increment(1);
 }
 
-/// Counts an alert. Whom it is about is no label.
+/// Counts an alert by its rule. The client that it concerns is deliberately not a label.
 pub fn alert(rule: &'static str) {
     counter!(ALERTS, "rule" => rule).increment(1);
 }

@@ -16,7 +16,8 @@ const STATUS_CLASSES: [&str; 3] = ["2xx", "4xx", "5xx"];
 static GATHERED: LazyLock<PerCpu<Mutex<Vec<Sample>>>> = LazyLock::new(PerCpu::default);
 
 enum Sample {
-    /// With indexes into [`OPERATION_LABELS`] and [`STATUS_CLASSES`].
+    /// An answered request. `operation` and `class` are indexes into [`OPERATION_LABELS`] and
+    /// [`STATUS_CLASSES`].
     Request {
         operation: usize,
         class: usize,
@@ -25,7 +26,8 @@ enum Sample {
     Barrier(Duration),
 }
 
-/// The metrics of one operation, kept at hand: finding them by their labels costs as much as a lookup in the state.
+/// The metrics of one operation. They are cached, because finding them by their labels costs as much as a
+/// lookup in the state.
 struct Operation {
     by_class: [Counter; STATUS_CLASSES.len()],
     seconds: Histogram,
@@ -42,12 +44,12 @@ pub fn request(operation: &'static str, status: u16, elapsed: Duration) {
     gather(Sample::Request { operation, class, elapsed });
 }
 
-/// Counts one passage of the read barrier.
+/// Records how long one read waited for its read index.
 pub fn barrier(elapsed: Duration) {
     gather(Sample::Barrier(elapsed));
 }
 
-/// When this returns, the recorder has all samples that were taken before.
+/// Hands all gathered samples to the recorder.
 pub fn flush() {
     GATHERED.iter().for_each(|gathered| record(&mut gathered.lock()));
 }
@@ -69,6 +71,7 @@ fn record(samples: &mut Vec<Sample>) {
         })
     });
     static BARRIER: LazyLock<Histogram> = LazyLock::new(|| histogram!(BARRIER_SECONDS));
+
     for sample in samples.drain(..) {
         match sample {
             Sample::Request { operation, class, elapsed } => {

@@ -1,5 +1,5 @@
-//! Our metrics under the names that alert rules and dashboards for Vault use. They are computed from the text that a client gets, so
-//! they show it nothing more.
+//! Conclave's metrics under the names that alert rules and dashboards for Vault use. They are computed from
+//! the text that a client gets anyway, so they reveal nothing more.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,8 @@ impl Sums<'_> {
         self.0.get(name).copied()
     }
 
-    /// Only the active node of a Vault reports what concerns the whole cluster, so dashboards add it up.
+    /// Returns the metric only at the leader. Dashboards add up cluster-wide metrics over all nodes, because
+    /// only Vault's active node reports them.
     fn at_leader(&self, name: &str) -> Option<f64> {
         self.of(name).filter(|_| self.of("conclave_raft_is_leader") == Some(1.0))
     }
@@ -62,7 +63,7 @@ const COUNTERS: &[Metric] = &[
     }),
 ];
 
-/// Adds them to Prometheus text.
+/// Appends the metrics with Vault's names to Prometheus text.
 pub fn with_vault_names(text: String) -> String {
     let mut sums = Sums(BTreeMap::new());
     for (series, value) in
@@ -71,6 +72,7 @@ pub fn with_vault_names(text: String) -> String {
         let name = series.split('{').next().unwrap_or_default();
         *sums.0.entry(name).or_default() += value.parse().unwrap_or(f64::NAN);
     }
+
     let mut added = String::new();
     for (kind, metrics) in [("gauge", GAUGES), ("counter", COUNTERS)] {
         added.extend(metrics.iter().filter_map(|(name, help, value)| {
