@@ -78,7 +78,7 @@ pub struct Node {
     rejoining: ArcSwapOption<String>,
     has_moved: bool,
     is_duplicate: AtomicBool,
-    /// It has lost its data, and its key does not get it readmitted.
+    /// Whether the node has lost its data and cannot be readmitted with its own key.
     pub must_join_anew: AtomicBool,
     pub connections: Arc<Connections>,
     audit: Arc<AuditLog>,
@@ -101,7 +101,7 @@ pub struct Bootstrap {
     storage: Option<Data>,
     /// Bound at startup, so that a port that is in use is reported immediately.
     cluster_port: Option<TcpListener>,
-    /// For all attempts with a join token, if its own key is of no use.
+    /// The key for all attempts with a join token, if the node's own key cannot be used.
     pub joining_key: Option<NodeKey>,
 }
 
@@ -109,9 +109,11 @@ impl Node {
     pub fn open(config: Config, prometheus: PrometheusHandle) -> Result<Arc<Self>, StartError> {
         ballast::release_for_start(&config.data_dir)?;
         finish_leaving(&config)?;
+
         // The store locks the directory, so it comes before anything else that writes there.
         let (storage, loss) = open_storage(&config.data_dir, || open_store(&config, None))?;
         let cluster_port = bind_cluster_port(&config)?;
+
         let bootstrap =
             Bootstrap { storage: Some(storage), cluster_port: Some(cluster_port), joining_key: None };
         let executor = Arc::new(PooledExecutor::new(config.service_account_dir.clone()));
@@ -141,6 +143,7 @@ impl Node {
         let identity = IdentityStore::open(&config.data_dir)?;
         let names = certificate_names(&config, config.formation.entries());
         let own = identity.load_or_create_provisional(&config.node_name, &names, SystemTime::now())?;
+
         let is_empty =
             matches!(&bootstrap.storage, Some(Data::Open(storage)) if storage.reader.applied_index() == 0);
         // Data without a member's identity cannot take part in its cluster, and must not become part of a new
@@ -148,6 +151,7 @@ impl Node {
         if own.peer().is_none() && !is_empty {
             return Err(StartError::Orphaned(config.data_dir));
         }
+
         let own_id = own.peer().map(|peer| peer.node_id);
         let entry = OwnEntry::open(&config, own_id.is_some()).map_err(StartError::Entry)?;
         let disk = Disk::default();
@@ -191,7 +195,8 @@ impl Node {
         self.entry.certificate_names(&self.config)
     }
 
-    /// Closes the connections by which others have tried the cluster port of this empty node: a full queue would silence it.
+    /// Closes the connections with which other nodes have probed this empty node's cluster port. Nothing
+    /// accepts them yet, and a full backlog would make the port stop answering.
     pub fn clear_cluster_port(&self) {
         if let Ok(bootstrap) = self.bootstrap.try_lock()
             && let Some(port) = &bootstrap.cluster_port
@@ -205,12 +210,14 @@ impl Node {
         self.cluster.load_full()
     }
 
-    /// As [`Node::cluster`], for a moment: this writes to no memory that other threads use.
+    /// Like [`Node::cluster`], for brief use. It is cheaper, because it writes to no memory that other
+    /// threads use.
     pub fn borrow_cluster(&self) -> arc_swap::Guard<Option<Arc<Cluster>>> {
         self.cluster.load()
     }
 
-    /// When this node's certificates end, by their purpose. One that cannot be read is left out.
+    /// Returns when this node's certificates expire, by their purpose. A certificate that cannot be read is
+    /// left out.
     pub fn certificate_expiries(&self) -> Vec<(&'static str, SystemTime)> {
         let identity = self.tls.identity();
         let api = match &self.config.tls {
@@ -218,10 +225,12 @@ impl Node {
             ApiTls::Cluster => Some(identity.certificate_pem().to_owned()),
             ApiTls::Files { certificate, .. } => std::fs::read_to_string(certificate).ok(),
         };
+
         // Clients may still have the authority's earlier certificate.
         let mut authorities = certificates_in(identity.ca_pem());
         let clients_trust_it = matches!(self.config.tls, ApiTls::Cluster);
         let authority = if clients_trust_it { authorities.last() } else { authorities.next() };
+
         let own = [
             ("api", api),
             ("node", Some(identity.certificate_pem().to_owned())),
@@ -235,7 +244,6 @@ impl Node {
         self.api_certificates.lock().clone()
     }
 
-    /// The audit log.
     pub fn audit(&self) -> &Arc<AuditLog> {
         &self.audit
     }
@@ -250,7 +258,7 @@ impl Node {
         let _already_set = self.peer_service.set(handler);
     }
 
-    /// The TLS of a listener of the API.
+    /// Returns the TLS configuration for a listener of the API, or `None` for plain HTTP.
     pub fn api_tls(
         &self,
         listener: &ListenerSettings,
@@ -267,7 +275,8 @@ impl Node {
         listener.handshake.restrict(open).map(Some).map_err(StartError::ClientAuthorities)
     }
 
-    /// Reads files again that the operator may have replaced: for operators who rotate files or renew certificates.
+    /// Reopens the audit files and reloads the API's certificates, which the operator may have rotated or
+    /// renewed.
     pub fn reload(&self) {
         self.audit.reopen();
         for certificate in self.api_certificates() {
@@ -292,12 +301,14 @@ impl Node {
         if let Some(cluster) = self.cluster() {
             return Ok(cluster);
         }
+
         let Some(Data::Open(storage)) = bootstrap.storage.take() else { return Err(StartError::Again) };
         let peer_service = self.peer_service.get().ok_or(StartError::Again)?;
         let environment = self.environment.clone();
         let faults = self.faults.clone();
         let cluster =
             Cluster::start(&self.config, Arc::clone(&self.tls), *storage, environment, faults).await?;
+
         match &self.environment {
             None => {
                 let cluster_port = bootstrap.cluster_port.take().ok_or(StartError::Again)?;
@@ -308,6 +319,8 @@ impl Node {
                 given.transport.serve(cluster.raft().services(Arc::clone(peer_service)), stopped);
             }
         }
+
+        // Before it takes part, the node asks the other members whether its data is an older copy.
         let patience = if self.has_moved { MOVED_PATIENCE } else { ROLLBACK_CHECK_WAIT };
         let recalled = tokio::select! {
             biased;
@@ -319,6 +332,7 @@ impl Node {
             cluster.stop().await;
             return Err(StartError::Rejected(rejection));
         }
+
         self.cluster.store(Some(Arc::clone(&cluster)));
         cluster.raft().take_part();
         self.joined.send_replace(true);
@@ -351,7 +365,7 @@ impl Node {
         self.rejoining.store(Some(Arc::new(reason)));
     }
 
-    /// Becomes the member that `identity` names. Its data as another member, which it is no more, is set aside.
+    /// Becomes the member that `identity` names. Any data from an earlier membership is set aside.
     ///
     /// # Errors
     /// [`StartError`]: the node cannot go on.
@@ -375,19 +389,21 @@ impl Node {
                 return Err(error);
             }
         }
+
         self.replace_kept_data(bootstrap).await?;
         self.adopt(identity)?;
         hit(Point::JoinAdopted);
         if self.must_join_anew.swap(false, Ordering::Relaxed) {
             tracing::info!("this node was readmitted, as an empty learner");
         }
+
         Loss::settle(&self.config.data_dir)?;
         let cluster = self.start_cluster(bootstrap).await?;
         self.rejoining.store(None);
         Ok(cluster)
     }
 
-    /// When the epoch began that this node is in, or waits to rejoin.
+    /// Returns the start time of the epoch that this node is in, or waits to rejoin.
     pub fn epoch_began_ms(&self) -> Result<u64, StartError> {
         if let Some(cluster) = self.cluster() {
             return Ok(cluster.epochs().current().began_ms);
@@ -402,7 +418,8 @@ impl Node {
         self.config.data_dir.join(LEFT_MARKER).exists()
     }
 
-    /// Goes on under the id that the cluster gave, unless it has joined meanwhile.
+    /// Continues under the new id in the cluster's `response`, unless the node has joined in another way
+    /// meanwhile.
     ///
     /// # Errors
     /// [`StartError`]: the node cannot go on.
@@ -411,6 +428,7 @@ impl Node {
         if self.cluster().is_some() {
             return Ok(());
         }
+
         let identity = identity_from(&self.tls.identity(), response)?;
         self.replace_kept_data(&mut bootstrap).await?;
         self.adopt(identity)?;
@@ -427,14 +445,14 @@ impl Node {
     }
 }
 
-/// Whether the node stands at another address than in its last known state of the cluster.
+/// Whether the node's cluster address differs from the one in the last membership that it knew.
 fn has_moved(config: &Config, own: &Address, own_id: Option<u64>) -> Result<bool, StartError> {
     let Some(own_id) = own_id else { return Ok(false) };
     let members = PeerBook::members_at(&config.data_dir).map_err(StartError::Rejoining)?;
     Ok(members.get(&own_id).is_some_and(|known| known.cluster_addr != own.cluster_addr))
 }
 
-/// The identity under which the node goes on.
+/// Builds the identity under which a readmitted node continues.
 ///
 /// # Errors
 /// The parts of the leader's answer do not belong together.
@@ -460,7 +478,8 @@ fn bind_cluster_port(config: &Config) -> Result<TcpListener, StartError> {
 /// A file in the data directory: the node has left its cluster, and erases its data at the next start.
 const LEFT_MARKER: &str = "left-cluster";
 
-/// Forgets the cluster that this node has just left; the parts in memory end with the process.
+/// Marks the data of the cluster that this node has just left for erasure at the next start, and wipes the
+/// node's identity. What is in memory ends with the process.
 pub fn forget_cluster(node: &Node) -> std::io::Result<()> {
     hit(Point::LeaveMark);
     durable::write(&node.config.data_dir.join(LEFT_MARKER), b"")?;
@@ -468,12 +487,14 @@ pub fn forget_cluster(node: &Node) -> std::io::Result<()> {
     node.identity.wipe().map_err(std::io::Error::other)
 }
 
-/// A node that left its cluster starts without data: it must not vote in another cluster with its old log.
+/// Erases the data of a cluster that this node has left, so that it cannot vote in another cluster with its
+/// old log.
 fn finish_leaving(config: &Config) -> Result<(), StartError> {
     let marker = config.data_dir.join(LEFT_MARKER);
     if !marker.exists() {
         return Ok(());
     }
+
     // The marker is removed last, so that a crash in between repeats the erasure.
     Store::erase(&config.data_dir)?;
     IdentityStore::open(&config.data_dir)?.wipe()?;

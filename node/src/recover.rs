@@ -33,16 +33,18 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause between two attempts to reach one.
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(250);
 
-/// Describes the recovery of the member in `data_dir`, and does it if `apply`. `from`: a folder of data that it has set aside.
+/// Describes the recovery of the member in `data_dir`, and performs it if `apply` is set. `from` names a
+/// folder of data that the node has set aside, to use instead of the current data.
 ///
 /// # Errors
-/// An error message: the directory is in use, beyond repair or no member's, or a member that would be left out answers.
+/// The directory is in use, is beyond repair or is not a member's, or a member that would be excluded still
+/// answers.
 pub fn run(data_dir: &Path, from: Option<&str>, apply: bool) -> Result<Value, String> {
     let stopped = StoppedNode::lock(data_dir)?;
     let (remains, known_as) = match stopped.open(from)? {
         Ok(opened) => opened,
         Err(reason) if from.is_some() => return Err(reason),
-        // Never chosen without the operator: it may be months old.
+        // Data that was set aside is only suggested, never chosen, because it may be months old.
         Err(reason) => {
             return Err(match stopped.fallback()? {
                 Some(folder) => {
@@ -52,9 +54,11 @@ pub fn run(data_dir: &Path, from: Option<&str>, apply: bool) -> Result<Value, St
             });
         }
     };
+
     let identity = &stopped.identity;
     let own = stopped.peer;
-    // Older or repaired data may not know the latest members, nor their ids.
+    // Older or repaired data may not know the latest members or their ids, so the peer book is consulted too
+    // in those cases.
     let mut excluded = PeerBook::members_at(data_dir).map_err(|error| error.to_string())?;
     excluded.retain(|_, _| from.is_some() || remains.damage().is_some());
     for (id, node) in remains.membership().nodes() {
@@ -62,6 +66,7 @@ pub fn run(data_dir: &Path, from: Option<&str>, apply: bool) -> Result<Value, St
     }
     let excluded: Vec<_> =
         excluded.into_iter().filter(|(id, _)| ![known_as, own.node_id].contains(id)).collect();
+
     let names = PeerBook::names_at(data_dir).map_err(|error| error.to_string())?;
     let answering = answering(identity.clone(), &names, &excluded)?;
     if !answering.is_empty() {
@@ -72,6 +77,7 @@ pub fn run(data_dir: &Path, from: Option<&str>, apply: bool) -> Result<Value, St
             answering.join(", ")
         ));
     }
+
     let last = remains.last();
     let describe = |(node_id, node): (u64, Node)| ExcludedMember {
         node_id,
@@ -90,10 +96,12 @@ pub fn run(data_dir: &Path, from: Option<&str>, apply: bool) -> Result<Value, St
         damage: remains.damage().map(str::to_owned),
         recovered: apply,
     };
+
     if apply {
         // Recorded first, so that no recovery can go unrecorded.
         note(data_dir, &report.to_json())
             .map_err(|error| format!("cannot write {RECOVERIES_FILE}: {error}"))?;
+
         drop(stopped);
         let forced = if from.is_none() && remains.damage().is_none() {
             drop(remains);
@@ -116,7 +124,7 @@ fn recover_in_place(data_dir: &Path, node_id: u64) -> Result<LogId, Box<dyn Erro
     Ok(forced)
 }
 
-/// The data in use is kept in a folder of its own.
+/// Makes `copy` the data of a cluster of one. The data that was in use is kept in a folder of its own.
 fn recover_from_copy(
     data_dir: &Path,
     copy: OfflineStore,
@@ -125,10 +133,12 @@ fn recover_from_copy(
 ) -> Result<LogId, Box<dyn Error>> {
     let forced = copy.make_sole_member(node_id, known_as)?;
     Store::set_aside(data_dir, &data_dir.join(aside::new_name(data_dir, aside::REPLACED_PREFIX)))?;
-    // Before the move: with the marker, a start would take the new data for a leftover.
+
+    // Remove the marker before the move. With the marker, a start would take the new data for a leftover.
     durable::remove(&data_dir.join(LOSS_FILE))?;
     copy.move_into(data_dir)?;
     Loss::settle(data_dir)?;
+
     // Data that a promotion has left behind would fence the node again.
     if !matches!(epoch::departure_at(data_dir), Ok(None)) {
         durable::remove(&data_dir.join(EPOCH_FILE))?;
@@ -136,10 +146,12 @@ fn recover_from_copy(
     Ok(forced)
 }
 
-/// The names of the members that prove to be there, by their certificates.
+/// Returns the names and addresses of the `members` that complete a TLS handshake with their own
+/// certificates.
 fn answering(identity: Identity, names: &Names, members: &[(u64, Node)]) -> Result<Vec<String>, String> {
     let tls = LiveTls::new(identity).map_err(|error| error.to_string())?;
     let runtime = Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())?;
+
     let deadline = Instant::now() + ANSWER_TIMEOUT;
     let asked = members.iter().map(|(id, node)| {
         let tls = &tls;

@@ -31,10 +31,11 @@ use crate::service::sys::root_recovery::{
 
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Returns the token, its accessor and its lifetime; or the report of the promotion.
+/// Returns a new root token with its accessor and lifetime. If `own` asks for a promotion, returns its report
+/// instead.
 ///
 /// # Errors
-/// An error message.
+/// A message for the operator.
 pub fn run(own: &OwnNode) -> Result<Value, String> {
     let words = [OsString::from("conclave server")].into_iter().chain(own.server_flags.iter().cloned());
     let args = ServerArgs::try_parse_from(words).map_err(|error| error.to_string())?;
@@ -45,6 +46,7 @@ pub fn run(own: &OwnNode) -> Result<Value, String> {
     let identity = identity.filter(|identity| identity.peer().is_some()).ok_or_else(|| {
         format!("{} is not the data directory of a cluster member", config.data_dir.display())
     })?;
+
     conclave_tls::install();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| error.to_string())?;
@@ -58,7 +60,8 @@ pub fn run(own: &OwnNode) -> Result<Value, String> {
             _ => Err(reason),
         }
     });
-    // Another seal may still hang.
+
+    // Do not wait for the runtime's tasks, because a call to another seal may still hang.
     runtime.shutdown_background();
     recovered
 }
@@ -66,6 +69,7 @@ pub fn run(own: &OwnNode) -> Result<Value, String> {
 async fn recover(own: &OwnNode, config: &Config, of_data: &ProofKey) -> Result<Value, String> {
     let (node, Challenge { nonce, offers }) = fetch_challenge(own, config, of_data).await?;
     let key = of_data.and_seal(&unwrap(&config.seals, &offers).await?);
+
     if let Some(mut request) = own.promotion.clone() {
         let proof = key.prove(&promotion_text(&request), nonce);
         request.insert("proof".to_owned(), json!(proof));
@@ -75,12 +79,13 @@ async fn recover(own: &OwnNode, config: &Config, of_data: &ProofKey) -> Result<V
             .map(|mut answer| answer["data"].take())
             .map_err(|reason| format!("{}: {reason}", node.url()));
     }
+
     let recovered: EncryptedRootToken = post(&node, TOKEN_PATH, &key.prove(TOKEN_PATH, nonce)).await?;
     let token = key.decrypt(&recovered).ok_or("the answer is not that of the node")?;
     Ok(RecoveredRootToken { token, accessor: recovered.accessor, ttl: recovered.ttl }.to_json())
 }
 
-/// From the first address at which the node with this data answers.
+/// Fetches a challenge from the first address at which the node with this data answers.
 async fn fetch_challenge(
     own: &OwnNode,
     config: &Config,
@@ -89,6 +94,7 @@ async fn fetch_challenge(
     let mut addresses = if own.tries_listener { listener_urls(config) } else { Vec::new() };
     addresses.extend(own.addresses.iter().cloned());
     addresses.dedup();
+
     let purpose = if own.promotion.is_some() { PROMOTION_PATH } else { CHALLENGE_PATH };
     let mut reasons = String::new();
     for address in addresses {
@@ -100,6 +106,7 @@ async fn fetch_challenge(
             Err(reason) => reasons.push_str(&format!("{reason}\n")),
         }
     }
+
     Err(format!(
         "{reasons}Nothing was changed. The node of {} itself must answer (see -address), run this release, be \
          unsealed, and for a root token have a majority",
@@ -110,7 +117,7 @@ async fn fetch_challenge(
 fn listener_urls(config: &Config) -> Vec<String> {
     let hosts = match config.api_listen.ip() {
         IpAddr::V4(any) if any.is_unspecified() => vec![Ipv4Addr::LOCALHOST.into()],
-        // A container in which IPv6 is turned off can listen there, and has no `::1`.
+        // Try IPv4 too: a container with IPv6 turned off can listen on `[::]`, but has no `::1`.
         IpAddr::V6(any) if any.is_unspecified() => {
             vec![Ipv6Addr::LOCALHOST.into(), Ipv4Addr::LOCALHOST.into()]
         }
@@ -128,7 +135,7 @@ async fn post<T: DeserializeOwned>(node: &Target, path: &str, proof: &Proof) -> 
     answer.map_err(|reason| format!("{}: {reason}", node.url()))
 }
 
-/// By the first seal that works.
+/// Unwraps the node's secret with the first seal that works. All offers are tried concurrently.
 async fn unwrap(seals: &[Seal], offers: &[Offer]) -> Result<Secret<[u8; 32]>, String> {
     let attempts = offers.iter().map(|offer| async move {
         let name = &offer.seal;
@@ -136,6 +143,7 @@ async fn unwrap(seals: &[Seal], offers: &[Offer]) -> Result<Secret<[u8; 32]>, St
         let seal = seal.ok_or_else(|| format!("The seal {name} is not in this command's settings"))?;
         seal.unwrap(CONTEXT, &offer.wrapped).await.map_err(|error| format!("The seal {name}: {error}"))
     });
+
     let mut attempts = attempts.collect::<FuturesUnordered<_>>();
     let mut reasons = String::new();
     while let Some(attempt) = attempts.next().await {

@@ -19,7 +19,8 @@ pub const WITHDRAWN_PREFIX: &str = "withdrawn-";
 const PREFIXES: [&str; 5] =
     [DAMAGED_PREFIX, DIVERGED_PREFIX, REPLACED_PREFIX, SUPERSEDED_PREFIX, WITHDRAWN_PREFIX];
 
-/// A name that no folder has yet: data that is moved to an existing one is taken for a leftover.
+/// Returns a folder name that is not in use yet. It must be new, because data that is moved to an existing
+/// folder is taken for a leftover.
 pub fn new_name(data_dir: &Path, prefix: &str) -> String {
     let mut time_ms = wall_clock_ms();
     loop {
@@ -33,7 +34,7 @@ pub fn new_name(data_dir: &Path, prefix: &str) -> String {
     }
 }
 
-/// The newest first.
+/// Lists the folders of data that was set aside, the newest first.
 pub fn folders(data_dir: &Path) -> io::Result<Vec<String>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(data_dir)? {

@@ -1,6 +1,7 @@
 //! The ballast: an empty file that holds disk space for the day when something else has taken all the rest.
 //!
-//! It is given up piece by piece, since whatever fills the disk may take each piece too. The last third is only for a start.
+//! The ballast is released piece by piece, because whatever fills the disk may take each piece too. The last
+//! third is released only to let the node start.
 
 use std::fs::File;
 use std::io;
@@ -14,7 +15,8 @@ use crate::disk::{MIB, Space};
 
 const FILE: &str = "ballast";
 const BYTES_MAX: u64 = 256 * MIB;
-/// With more free space none is made, so that copies of most data directories do not carry it.
+/// No ballast is created while more space than this is free, so that copies of most data directories do not
+/// carry it.
 const NEEDED_BELOW_BYTES: u64 = 8 * 1024 * MIB;
 
 fn length(data_dir: &Path) -> u64 {
@@ -37,23 +39,27 @@ pub fn adjust(data_dir: &Path, space: Space, needed: u64) -> io::Result<()> {
     if !space.allows_flush() && held > whole / 3 {
         return shrink(data_dir, held.saturating_sub(space.flush_bytes()).max(whole / 3));
     }
+
     if held >= whole || !(needed + whole - held..NEEDED_BELOW_BYTES).contains(&space.free) {
         return Ok(());
     }
     Ok(fallocate(open(data_dir)?, FallocateFlags::empty(), 0, whole)?)
 }
 
-/// Frees what opening the store needs. Without that room RocksDB would wait for it, in silence.
+/// Releases as much of the ballast as opening the store needs. Without that room, RocksDB would silently wait
+/// for it.
 pub fn release_for_start(data_dir: &Path) -> Result<(), StartError> {
     // A directory that does not exist yet has no ballast, and opening it reports other errors.
     let Ok(Some(space)) = Space::of(data_dir) else { return Ok(()) };
     let needed = Store::bytes_to_open(data_dir) + MIB;
     let held = length(data_dir);
-    // Each instance also allocates its next write-ahead log ahead.
+
+    // Each RocksDB instance also preallocates its next write-ahead log.
     let released = (needed + 2 * space.flush_bytes()).saturating_sub(space.free).min(held);
     if released > 0 {
         shrink(data_dir, held - released).map_err(StartError::Ballast)?;
     }
+
     if space.free + released < needed {
         let missing_mib = (needed + 2 * space.flush_bytes()).div_ceil(MIB);
         return Err(StartError::DiskFull { data_dir: data_dir.to_owned(), missing_mib });

@@ -1,7 +1,8 @@
 //! A node's addresses and certificate names: those of its settings, or else those of its entry in `retry_join`.
 //!
-//! The entry is the listed address at which the node finds itself. It is kept in a file, since a member needs it before it
-//! answers. Only an empty node creates that file, so a member that joined under its host's name stays there.
+//! The entry is the listed address at which the node finds itself. It is kept in a file, because a member
+//! needs it before it can answer requests. Only an empty node creates that file, so a member that joined
+//! under its host name keeps that address.
 
 use std::io;
 
@@ -15,7 +16,7 @@ use tokio::sync::Notify;
 use crate::config::Config;
 use crate::config::formation::Target;
 
-/// Has the entry's URL; it is empty until that is found.
+/// The file with the entry's URL. It is empty until the node has found its entry.
 const ENTRY_FILE: &str = "listed-as";
 
 pub struct OwnEntry {
@@ -32,18 +33,21 @@ impl OwnEntry {
         } else if !is_member && path.exists() {
             durable::remove(&path)?;
         }
+
         let kept = durable::read(&path)?;
         let entry = kept.as_ref().and_then(|url| Target::at(str::from_utf8(url).ok()?).ok());
         let follows_list = kept.is_some() && !planted::is(Bug::OwnEntryIgnored);
         Ok(Self { follows_list, entry: Mutex::new(entry), changed: Notify::new() })
     }
 
-    /// Notes the URLs at which this node has just found itself. It keeps its entry while that is one of them, or there are none.
+    /// Updates the entry from the URLs at which this node has just found itself. The current entry stays if
+    /// it is among them, or if none of them is a usable entry.
     pub fn note(&self, config: &Config, own_urls: &[&str]) -> io::Result<()> {
         let is_own = |entry: &Target| own_urls.contains(&entry.url());
         if !self.follows_list || self.entry.lock().as_ref().is_some_and(is_own) {
             return Ok(());
         }
+
         let Some(found) = config.formation.entries().find(|entry| is_own(entry)) else { return Ok(()) };
         run_blocking(|| durable::write(&config.data_dir.join(ENTRY_FILE), found.url().as_bytes()))?;
         *self.entry.lock() = Some(found.clone());
@@ -90,6 +94,7 @@ pub(super) fn certificate_names<'a>(
     names.extend(bound.filter(|address| !address.is_unspecified()).map(|address| address.to_string()));
     names.extend(config.tls_names.iter().cloned());
     names.push(config.node_name.clone());
+
     names.sort();
     names.dedup();
     names.retain(|name| name.parse::<std::net::IpAddr>().is_ok() || is_dns_name(name));

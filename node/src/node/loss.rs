@@ -1,7 +1,9 @@
-//! The loss of a node's stored data, noted on disk: from the moment it is known until the node has another id.
+//! The loss of a node's stored data. It is recorded on disk from the moment it is known until the node has a
+//! new id.
 //!
-//! The marker is written first and removed last, so that Raft never opens damaged or outdated data again. The data stays where it is
-//! until the cluster has readmitted the node: the same accident may have hit all nodes.
+//! The marker is written first and removed last, so that Raft never opens damaged or outdated data again. The
+//! data stays where it is until the cluster has readmitted the node, because the same accident may have hit
+//! all nodes.
 
 use std::path::Path;
 
@@ -17,7 +19,7 @@ use crate::raft::roster::fence::FENCE_FILE;
 use crate::raft::{Fence, PeerBook, RaftError};
 
 pub const LOSS_FILE: &str = "rejoin.json";
-/// Directories of damaged data that are kept for an operator to look at; the oldest beyond go.
+/// How many folders of damaged data are kept for an operator to examine. Older ones are deleted.
 const ASIDE_KEPT_MAX: usize = 2;
 /// Random bytes that name one loss.
 const ATTEMPT_ID_BYTES: usize = 16;
@@ -25,11 +27,11 @@ const ATTEMPT_ID_BYTES: usize = 16;
 /// One loss of stored data.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Loss {
-    /// Names it to the cluster: repeated requests are for one new id.
+    /// Identifies this loss to the cluster, so that repeated requests get the same new id.
     attempt_id: String,
     /// The id under which the node must not act any more.
     node_id: u64,
-    /// Where in the data directory the old data goes.
+    /// The folder in the data directory to which the old data is moved.
     aside: String,
     reason: String,
     /// Time, number and founder of the earliest epoch that the node may rejoin.
@@ -42,7 +44,7 @@ pub struct Loss {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Cause {
-    /// Each start finds the damage again, unless an operator has put the files back.
+    /// The data does not open. Each start finds the damage again, unless an operator has put the files back.
     FailsToOpen,
     OlderCopy,
     Diverged,
@@ -53,12 +55,12 @@ pub enum Cause {
 /// The data of a node that does not take part.
 pub enum Data {
     Open(Box<Opened>),
-    /// It must not be used, and is kept until the cluster offers other data.
+    /// The data must not be used. It is kept until the cluster offers other data.
     Kept(#[expect(dead_code, reason = "holds the directory's lock")] DirectoryLock),
 }
 
 impl Loss {
-    /// The loss that this data directory suffered, if the node has no new id since.
+    /// Loads the loss that this data directory has suffered, if the node has not recovered from it yet.
     ///
     /// # Errors
     /// The marker cannot be read: the node must not start then.
@@ -79,6 +81,7 @@ impl Loss {
             None if cause == Cause::Diverged => DIVERGED_PREFIX,
             None => DAMAGED_PREFIX,
         };
+
         let Epoch { began_ms, number, founder } = record.last_committed();
         let aside = aside::new_name(data_dir, prefix);
         let loss = Self { attempt_id, node_id, aside, reason, epoch: (began_ms, number, founder), cause };
@@ -90,9 +93,10 @@ impl Loss {
     /// Moves the old data out of the way. Completes a move that a crash interrupted.
     ///
     /// # Errors
-    /// The directory is in use, or the disk's error.
+    /// The directory is in use, or the disk failed.
     pub fn set_data_aside(&self, data_dir: &Path) -> Result<(), StartError> {
         Store::set_aside(data_dir, &data_dir.join(&self.aside))?;
+
         let folders = aside::folders(data_dir).map_err(StartError::Rejoining)?;
         let damaged = folders.iter().filter(|name| name.starts_with(DAMAGED_PREFIX));
         for name in damaged.skip(ASIDE_KEPT_MAX).filter(|name| **name != self.aside) {
@@ -107,7 +111,8 @@ impl Loss {
         durable::remove(&data_dir.join(LOSS_FILE)).map_err(StartError::Rejoining)
     }
 
-    /// Whether the data still waits for a replacement. What a promotion has left behind does not: it is compared in its own folder.
+    /// Whether the data stays in place until the cluster replaces it. Data that a promotion has left behind
+    /// is set aside at once, because it is compared with the cluster's state from its own folder.
     fn keeps_data(&self, data_dir: &Path) -> bool {
         let is_departure =
             [SUPERSEDED_PREFIX, WITHDRAWN_PREFIX].iter().any(|prefix| self.aside.starts_with(prefix));
@@ -135,7 +140,8 @@ impl Loss {
         &self.reason
     }
 
-    /// Why the node waits, for any client: the details of damage are only in the log.
+    /// Explains why the node waits, in words that any client may read. The details of damage are only in the
+    /// log.
     pub fn explain(&self, obstacle: &str) -> String {
         let cause = match self.cause {
             Cause::OlderCopy => "its data is an older copy",
@@ -151,15 +157,17 @@ impl Loss {
     }
 }
 
-/// Opens the storage, unless it cannot be used. The loss, if there is one, must be mended before the node takes part.
+/// Opens the storage, unless its data must not be used. If a loss is returned, the node must recover from it
+/// before it takes part.
 ///
 /// # Errors
-/// As [`Store::open`]; damage only of a node that cannot rejoin by itself.
+/// Those of [`Store::open`]. Damage is an error only if the node cannot rejoin by itself.
 pub fn open_storage(
     data_dir: &Path,
     open: impl Fn() -> Result<Box<Opened>, StorageError>,
 ) -> Result<(Data, Option<Loss>), StartError> {
     let loss = match Loss::pending(data_dir)? {
+        // The node was readmitted, but stopped before it removed the marker.
         Some(loss) if has_another_id(data_dir, &loss)? => {
             Loss::settle(data_dir)?;
             return Ok((Data::Open(open()?), None));
@@ -176,6 +184,7 @@ pub fn open_storage(
             Err(error) => return Err(error),
         },
     };
+
     if loss.keeps_data(data_dir) {
         return Ok((Data::Kept(DirectoryLock::take(data_dir)?), Some(loss)));
     }
@@ -199,7 +208,8 @@ fn has_another_id(data_dir: &Path, loss: &Loss) -> Result<bool, StartError> {
     Ok(identity.and_then(|identity| identity.peer()).is_some_and(|peer| peer.node_id != loss.node_id()))
 }
 
-/// Notes the loss of a member that others can take back.
+/// Records damaged data as a loss, if other members can readmit this node. Otherwise returns the damage as an
+/// error.
 fn declare(data_dir: &Path, error: StorageError) -> Result<Loss, StartError> {
     let identity = IdentityStore::open(data_dir)?.load()?;
     let Some(peer) = identity.and_then(|identity| identity.peer()) else { return Err(error.into()) };
@@ -209,7 +219,7 @@ fn declare(data_dir: &Path, error: StorageError) -> Result<Loss, StartError> {
     Loss::declare(data_dir, peer.node_id, Cause::FailsToOpen, error.to_string())
 }
 
-/// Whether the node has taken part before, by its notes beside its storage.
+/// Whether the node has taken part in a cluster before, according to the files beside its storage.
 fn was_member(data_dir: &Path) -> Result<bool, StartError> {
     let Some(identity) = IdentityStore::open(data_dir)?.load()? else { return Ok(false) };
     let Some(peer) = identity.peer() else { return Ok(false) };

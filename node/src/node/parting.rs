@@ -19,7 +19,8 @@ const DUPLICATE: &str = "it is a copy of a member that is running, and takes no 
                          original, and restart this node";
 
 impl Node {
-    /// Stops taking part, and keeps the data. The caller is responsible for the readmission of a node that has a loss.
+    /// Stops taking part in the cluster, and keeps the data in place. If a loss is returned, the caller must
+    /// get the node readmitted.
     pub async fn stand_down(
         &self,
         bootstrap: &mut Bootstrap,
@@ -27,6 +28,7 @@ impl Node {
     ) -> Result<Option<Loss>, StartError> {
         let data_dir = &self.config.data_dir;
         let node_id = self.tls.peer()?.node_id;
+
         let cause = match rejection {
             Rejection::OlderCopy(_) | Rejection::ReplacedKey => Some(Cause::OlderCopy),
             Rejection::Diverged(_) => Some(Cause::Diverged),
@@ -38,6 +40,7 @@ impl Node {
             Some(loss) => self.set_rejoin_reason(loss.explain(NOT_ASKED_YET)),
             None => self.note_duplicate(),
         }
+
         if let Some(former) = self.cluster.swap(None) {
             self.joined.send_replace(false);
             former.watchers.close();
@@ -47,7 +50,8 @@ impl Node {
         Ok(loss)
     }
 
-    /// A duplicate never asks again: it would take the original's place at that one's next restart.
+    /// Marks this node as a copy of a running member. A duplicate never asks to take part again, because it
+    /// would take the original's place when the original next restarts.
     pub fn note_duplicate(&self) {
         tracing::error!("this node does not serve: {DUPLICATE}");
         self.is_duplicate.store(true, Ordering::Relaxed);
@@ -77,11 +81,13 @@ impl Node {
         let mut bootstrap = self.lock_bootstrap().await;
         let Some(former) = self.cluster() else { return Ok(None) };
         let Some(departure) = former.epochs().departure() else { return Ok(None) };
+
         self.set_rejoin_reason(departure.reason());
         self.cluster.store(None);
         self.joined.send_replace(false);
         former.watchers.close();
-        // No operator has asked for this, so a node that one has sealed stays sealed.
+        // Keep the seal's marker. No operator has asked for this step, so a node that an operator has sealed
+        // stays sealed.
         self.part(&mut bootstrap, former, departure.reason(), &[]).await.map(Some)
     }
 
@@ -94,10 +100,11 @@ impl Node {
         ended_markers: &[&str],
     ) -> Result<Loss, StartError> {
         let data_dir = &self.config.data_dir;
-        // Noted first: from here on nothing of it is opened for Raft again.
+        // Record the loss first, so that the data is never opened for Raft again.
         let loss = Loss::declare(data_dir, former.node_id, Cause::Other, reason)?;
         former.stop().await;
         drop(former);
+
         self.begin_empty(bootstrap, &loss).await?;
         for marker in ended_markers {
             durable::remove(&data_dir.join(marker)).map_err(StartError::Leaving)?;
@@ -105,7 +112,8 @@ impl Node {
         Ok(loss)
     }
 
-    /// To be called once a working cluster has admitted this node.
+    /// Sets kept data aside and opens an empty store. Call it only once a working cluster has admitted this
+    /// node.
     pub(super) async fn replace_kept_data(&self, bootstrap: &mut Bootstrap) -> Result<(), StartError> {
         if !matches!(bootstrap.storage, Some(Data::Kept(_))) {
             return Ok(());
@@ -129,6 +137,7 @@ impl Node {
         *bootstrap = Bootstrap { storage: None, cluster_port: None, joining_key: None };
         when_released(|| loss.set_data_aside(data_dir)).await?;
         tracing::info!(kept = loss.aside(), reason = loss.reason(), "this node has set its data aside");
+
         bootstrap.storage = Some(Data::Open(open_store(&self.config, self.environment.as_ref())?));
         if self.environment.is_none() {
             bootstrap.cluster_port = Some(bind_cluster_port(&self.config)?);

@@ -33,7 +33,7 @@ impl<'a> StoppedNode<'a> {
     }
 
     /// Opens a copy of the data in use, or of a folder that was set aside. Also returns the node's id in that data.
-    /// The inner error says why that data is of no use; the outer one, why this is not known.
+    /// The inner error says why the data is unusable. The outer error says why it could not be examined.
     pub fn open(&self, folder: Option<&str>) -> Result<Result<(OfflineStore, u64), String>, String> {
         if let Some(folder) = folder
             && !self.folders()?.iter().any(|known| known == folder)
@@ -42,6 +42,7 @@ impl<'a> StoppedNode<'a> {
                 "this node has not set aside a folder {folder}: 'conclave doctor -data-dir=DIR' lists them"
             ));
         }
+
         let source = folder.map_or_else(|| self.data_dir.to_owned(), |folder| self.data_dir.join(folder));
         let store = match OfflineStore::open_copy(&source, self.data_dir) {
             Ok(store) if store.last().is_some() => store,
@@ -51,6 +52,7 @@ impl<'a> StoppedNode<'a> {
             }
             Err(error) => return Err(format!("{} cannot be examined: {error}", source.display())),
         };
+
         let known_as = store.membership().nodes().find_map(|(id, node)| {
             (*id == self.peer.node_id || (folder.is_some() && node.name == self.identity.name()))
                 .then_some(*id)
@@ -64,7 +66,7 @@ impl<'a> StoppedNode<'a> {
             .map_err(|error| format!("{} cannot be listed: {error}", self.data_dir.display()))
     }
 
-    /// The data in use comes first.
+    /// Describes the data in use, and then each folder that was set aside, the newest first.
     fn data_sets(&self) -> Result<Vec<DataSet>, String> {
         let examine = |folder: Option<String>| {
             let (extent, problem) = match self.open(folder.as_deref())? {
@@ -82,7 +84,7 @@ impl<'a> StoppedNode<'a> {
         std::iter::once(None).chain(self.folders()?.into_iter().map(Some)).map(examine).collect()
     }
 
-    /// The folder to recover from, if the data in use will not do.
+    /// Returns the folder to recover from, if the data in use is unusable.
     pub fn fallback(&self) -> Result<Option<String>, String> {
         Ok(best(&self.data_sets()?).and_then(|set| set.folder.clone()))
     }
@@ -97,7 +99,8 @@ fn extent_of(store: &OfflineStore) -> Option<DataExtent> {
     })
 }
 
-/// Of one node. Data that was set aside may be of an abandoned history, whose terms say nothing, so the newest folder is the last resort.
+/// Returns the best of one node's data sets: the data in use, or else the newest usable folder. Terms are not
+/// compared, because data that was set aside may belong to an abandoned history.
 fn best(sets: &[DataSet]) -> Option<&DataSet> {
     sets.iter().find(|set| set.extent.is_some())
 }
@@ -115,6 +118,7 @@ pub fn examine(data_dirs: &[PathBuf]) -> Result<Value, String> {
                 data_dir.display()
             ));
         }
+
         let sets = node.data_sets()?;
         let loss = Loss::pending(data_dir).map_err(|error| error.to_string())?;
         let waits = loss.filter(|loss| !loss.may_be_repaired(data_dir)).map(|loss| loss.reason().to_owned());
@@ -130,6 +134,8 @@ pub fn examine(data_dirs: &[PathBuf]) -> Result<Value, String> {
         }
         nodes.push(sets);
     }
+
+    // Recommend the most advanced data, preferring any that belongs to the present history.
     let is_of_present_history =
         |set: &DataSet| set.folder.as_ref().is_none_or(|name| name.starts_with(aside::DAMAGED_PREFIX));
     let chosen = nodes
@@ -156,7 +162,8 @@ fn of_older_data(set: &DataSet) -> Option<Finding> {
 }
 
 fn command(set: &DataSet) -> String {
-    // The node could not write to files that another user has made.
+    // Run the command as the directory's owner, because the node could not write to files that another user
+    // has created.
     let owner = std::fs::metadata(&set.data_dir).ok().map(|folder| folder.uid());
     let owner = owner.filter(|owner| *owner != rustix::process::geteuid().as_raw());
     let sudo = owner.map(|owner| format!("sudo -u '#{owner}' ")).unwrap_or_default();
