@@ -1,9 +1,9 @@
 //! Rejoining without data (I12): a node that lost its data asks its cluster to readmit it.
 //!
-//! Its acknowledgements and votes count for its Raft id, so it must never act under that id again. It proves its identity
-//! by its certificate; the leader removes the old id, gives it a new one, and the node comes back as an empty learner that
-//! is promoted once it has caught up. Only then is the old data set aside. The leader's side is
-//! `service/sys/readmission.rs`.
+//! The node's acknowledgements and votes count for its Raft id, so it must never act under that id again. It
+//! proves its identity with its certificate. The leader removes the old id and gives it a new one, and the
+//! node comes back as an empty learner that is promoted once it has caught up. The old data is set aside only
+//! once the node is readmitted. The leader's side is `service/sys/readmission.rs`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,12 +30,14 @@ const PAUSE: Duration = Duration::from_secs(1);
 const NO_KEY: &str = "it has no current key, so it joins by the cluster's seal, by key shares ('conclave operator unseal'), or with a \
     token from 'conclave join-token -replace=NAME'";
 
-/// Lets a member take part again. Returns the loss that it must recover from first, if there is one.
+/// Lets a member take part again after its start. Returns the loss that it must recover from first, if there
+/// is one.
 pub async fn resume(node: &Arc<Node>) -> Result<Option<Loss>, StartError> {
     let loss = node.take_loss();
     if loss.is_some() || node.tls.identity().peer().is_none() {
         return Ok(loss);
     }
+
     let mut bootstrap = node.lock_bootstrap().await;
     match node.start_cluster(&mut bootstrap).await {
         Err(StartError::Rejected(rejection)) => node.stand_down(&mut bootstrap, rejection).await,
@@ -43,7 +45,8 @@ pub async fn resume(node: &Arc<Node>) -> Result<Option<Loss>, StartError> {
     }
 }
 
-/// Whenever the node has lost its data or set it aside, has the cluster readmit it. Returns only if that is impossible.
+/// Has the cluster readmit the node whenever it has lost its data or set it aside. Returns only if that is
+/// impossible.
 pub async fn readmit(node: Arc<Node>, loss: Option<Loss>) -> Result<std::convert::Infallible, StartError> {
     if let Some(loss) = loss {
         run(Arc::clone(&node), loss).await?;
@@ -57,19 +60,21 @@ pub async fn readmit(node: Arc<Node>, loss: Option<Loss>) -> Result<std::convert
 /// Asks until the cluster readmits the node, and makes it a member again.
 ///
 /// # Errors
-/// The fault of this node itself: asking again would not help.
+/// This node itself has failed, so asking again would not help.
 async fn run(node: Arc<Node>, loss: Loss) -> Result<(), StartError> {
     tracing::error!(
         reason = loss.reason(),
         "this node's data cannot be used; the node keeps it, and asks its cluster to readmit it. If no majority of the nodes \
          works, stop them all and run 'conclave doctor -data-dir=DIR'"
     );
+
     let mut last_logged = String::new();
     let roster = Roster::new();
-    // Nodes of an old site that are not fenced yet must not take it back.
+    // Nodes of an old site that are not fenced yet must not readmit this node.
     roster.epochs.assume(loss.epoch());
     roster.incarnations.begin(LocalProgress::default());
-    // An operator may have joined it manually meanwhile.
+
+    // The loop also ends if an operator has joined the node manually meanwhile.
     while node.cluster().is_none() {
         if node.tls.lacks_peer_key() || roster.incarnations.rejection() == Some(Rejection::ReplacedKey) {
             tracing::warn!("this node cannot rejoin by itself: {NO_KEY}");
@@ -77,6 +82,7 @@ async fn run(node: Arc<Node>, loss: Loss) -> Result<(), StartError> {
             node.must_join_anew.store(true, Ordering::Relaxed);
             break;
         }
+
         let reason = match ask_members(&node, &loss, &roster).await? {
             Ok(response) => {
                 node.rejoined(response).await?;
@@ -89,6 +95,7 @@ async fn run(node: Arc<Node>, loss: Loss) -> Result<(), StartError> {
             node.note_duplicate();
             break;
         }
+
         if reason != last_logged {
             tracing::warn!(reason, "this node is waiting to be readmitted to its cluster");
             last_logged.clone_from(&reason);
@@ -112,6 +119,7 @@ async fn next_loss(node: &Node) -> Result<Loss, StartError> {
         {
             return Ok(loss);
         }
+
         let has_departed = node.cluster().is_some_and(|cluster| cluster.raft().promotions.has_departed());
         if has_departed && let Some(loss) = node.depart().await? {
             return Ok(loss);
@@ -119,7 +127,8 @@ async fn next_loss(node: &Node) -> Result<Loss, StartError> {
     }
 }
 
-/// Asks every member that is known, and the leader that they name. The message says why none took the node back.
+/// Asks every known member, and the leader that each names, to readmit this node. The inner error says why
+/// none did.
 async fn ask_members(
     node: &Node,
     loss: &Loss,
@@ -136,6 +145,7 @@ async fn ask_members(
     };
     let fence = Fence::open(data_dir, loss.node_id()).map_err(crate::raft::RaftError::from)?;
     let peers = Peers::new(dialer, Arc::new(fence));
+
     let Address { api_addr, cluster_addr, .. } = node.address();
     let request = RejoinRequest {
         attempt_id: hex::decode(loss.attempt_id()).unwrap_or_default().into(),
@@ -144,6 +154,7 @@ async fn ask_members(
         api_addr,
         cluster_addr,
     };
+
     let members = PeerBook::members_at(data_dir).map_err(StartError::Rejoining)?;
     // The node must not ask its own former id.
     let mut asked = BTreeSet::from([loss.node_id()]);
@@ -156,6 +167,7 @@ async fn ask_members(
             Address { name: join.addr.clone(), cluster_addr: found.cluster_addr, ..Address::default() };
         waiting.push((found.node_id, address));
     }
+
     let mut reasons = Vec::new();
     while let Some((node_id, address)) = waiting.pop() {
         if !asked.insert(node_id) {

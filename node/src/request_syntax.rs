@@ -16,10 +16,10 @@ const QUERY_BYTES_MAX: usize = 8 * 1024;
 /// Longest request id taken from a client.
 const REQUEST_ID_BYTES_MAX: usize = 64;
 
-/// The operation that `method` asks for.
+/// Returns the operation that an HTTP method asks for.
 ///
 /// # Errors
-/// [`Failure::Unsupported`]: nothing.
+/// [`Failure::Unsupported`]: the method stands for no operation.
 pub fn operation(method: &str) -> Result<Operation, Failure> {
     Ok(match method {
         "GET" | "HEAD" => Operation::Read,
@@ -44,7 +44,7 @@ pub fn method(operation: Operation) -> &'static str {
     }
 }
 
-/// The path below `/v1/`, decoded and checked. A list's trailing slash stays.
+/// Returns the path below `/v1/`, decoded and validated. The trailing slash of a list request is kept.
 pub fn canonical_path(raw: &str) -> Result<String, Failure> {
     let Some(below) = raw.strip_prefix("/v1/") else {
         return Err(Failure::NoRoute { path: raw.trim_start_matches('/').to_owned() });
@@ -56,8 +56,9 @@ pub fn canonical_path(raw: &str) -> Result<String, Failure> {
     }
 }
 
-/// An OCSP request by GET is base64 in the path. A few in a hundred have two slashes in a row or one at the end, which no
-/// path may have. These are changed to the alphabet for URLs, which the PKI engine reads too.
+/// Makes an OCSP request by GET acceptable as a path. Such a request is base64, and a few in a hundred have
+/// two slashes in a row or one at the end, which no path may have. These are converted to the URL-safe
+/// alphabet, which the PKI engine reads too.
 fn with_whole_ocsp_request(path: String) -> String {
     let Some((mount, request)) = path.split_once("/ocsp/") else { return path };
     let is_request = |der: Vec<u8>| match der[..] {
@@ -75,8 +76,8 @@ fn bad_path(error: PathError) -> Failure {
     Failure::invalid(error.to_string())
 }
 
-/// The path of a request, unchanged, because policies may name it with or without a trailing slash. Writes to
-/// a path that ends in a slash are refused.
+/// Refuses a write to a path that ends in a slash. Otherwise returns the path unchanged, because policies may
+/// name it with or without a trailing slash.
 pub fn target(operation: Operation, path: String) -> Result<String, Failure> {
     // Mounts and devices are listed with their slash, and deleted as they are listed.
     let is_as_listed = operation == Operation::Delete && path.starts_with("sys/");
@@ -98,7 +99,8 @@ pub fn parse_query(raw: &str) -> Result<Query, Failure> {
     Ok(Query(pairs))
 }
 
-/// In a query, unlike in a path, `+` is a space and an encoded slash is just a character.
+/// Decodes a name or value of a query. Unlike in a path, `+` is a space and an encoded slash is just a
+/// character.
 pub fn decode_form(text: &str) -> Result<String, Failure> {
     let spaced = text.replace('+', " ");
     percent_encoding::percent_decode_str(&spaced)
@@ -113,7 +115,7 @@ pub fn is_request_id(id: &str) -> bool {
         && id.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
 }
 
-/// A key that is not too long to be remembered.
+/// Validates an idempotency key, which must be neither empty nor too long to be remembered.
 pub fn idempotency_key(key: &str) -> Result<String, Failure> {
     let max = wire::IDEMPOTENCY_KEY_BYTES_MAX;
     if key.is_empty() || key.len() > max {
@@ -122,11 +124,13 @@ pub fn idempotency_key(key: &str) -> Result<String, Failure> {
     Ok(key.to_owned())
 }
 
-/// Lifetime of the wrapping token; `None`: the response is not wrapped.
+/// Parses `X-Vault-Wrap-TTL` into the wrapping token's lifetime. Returns `None` if the response is not to be
+/// wrapped.
 pub fn wrap_ttl_s(text: &str) -> Result<Option<u64>, Failure> {
     if matches!(text, "" | "0" | "0s") {
         return Ok(None);
     }
+
     let refuse = |why: &str| Failure::invalid(format!("error parsing X-Vault-Wrap-TTL header: {why}"));
     let seconds = conclave_proto::duration::parse_s(text).map_err(|error| refuse(&error.to_string()))?;
     match u64::try_from(seconds) {
@@ -147,6 +151,7 @@ pub fn uri(path: &str, query: &Query) -> String {
         uri.push('/');
         uri.extend(encode(segment));
     }
+
     uri.push('?');
     for (number, (name, value)) in query.0.iter().enumerate() {
         uri.extend((number > 0).then_some('&'));
@@ -155,7 +160,7 @@ pub fn uri(path: &str, query: &Query) -> String {
     uri
 }
 
-/// The value of the header that asks for a refusal in place of a warning.
+/// Parses `X-Conclave-Refuse`, with which a client asks for a refusal in place of a warning.
 pub fn refused_warning(text: &str) -> Result<&'static str, Failure> {
     use conclave_proto::wire::{REFUSE_LOCK_OUT, REFUSE_UNKNOWN_FIELDS};
     [REFUSE_LOCK_OUT, REFUSE_UNKNOWN_FIELDS].into_iter().find(|kind| *kind == text).ok_or_else(|| {

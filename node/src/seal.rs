@@ -36,7 +36,7 @@ use crate::backup::slot::RestoreMarker;
 /// Marks, in the data directory, that an operator sealed this node.
 pub const MARKER: &str = "sealed-by-operator";
 
-/// Announced root keys that a node keeps: several operators may try to replace the key at once.
+/// The most announced root keys that a node keeps. Several operators may try to replace the key at once.
 const ANNOUNCED_MAX: usize = 16;
 
 /// The keys and caches of an unsealed node.
@@ -53,11 +53,12 @@ impl Unsealed {
     /// Makes `txn` conflict if the keyring changes: a node that lags must not store anything under a key that was replaced.
     ///
     /// # Errors
-    /// [`Error::Corrupt`]: `view` has newer keys already.
+    /// [`Error::Corrupt`]: `view` already has newer keys.
     pub fn guard(&self, view: &dyn View, txn: &mut Txn) -> Result<(), Error> {
         if txn.is_empty() {
             return Ok(());
         }
+
         let revision = keyring_revision(view)?;
         if revision > self.keyring_revision {
             return Err(Error::Corrupt("the keyring has changed meanwhile: try again".to_owned()));
@@ -66,7 +67,8 @@ impl Unsealed {
         Ok(())
     }
 
-    /// The keys that authenticate a backup with this wrapped keyring; `None`: this cluster has never had them.
+    /// Returns the keys that authenticate a backup with this `wrapped` keyring, or `None` if this cluster has
+    /// never had them.
     pub fn backup_barrier(&self, wrapped: Option<&[u8]>) -> Option<Barrier> {
         let cluster_id = self.barrier.cluster_id();
         let keyring = self.barrier.keyring().earlier_version(&self.root_key, cluster_id, wrapped)?;
@@ -122,13 +124,15 @@ pub struct SealState {
     /// The keys of a restored backup of another cluster, until the cluster's own records are encrypted with
     /// them.
     pending_keys: ArcSwapOption<PendingKeys>,
-    /// Root keys that a member is about to put in force, oldest first. With them this node serves on without a pause.
+    /// Root keys that a member is about to put in force, oldest first. They let this node keep serving
+    /// without a pause when the key changes.
     announced: Mutex<Vec<Arc<RootKey>>>,
     sealed: watch::Sender<bool>,
     marker: PathBuf,
     /// Held while keys are set or dropped, so that neither a refresh nor a peer can undo an operator's seal.
     gate: Mutex<()>,
-    /// As the marker says, whether or not it could be written.
+    /// Whether an operator has sealed this node. This mirrors the marker file, but holds even if the file
+    /// could not be written.
     by_operator: AtomicBool,
     /// The automatic seals of this node's settings.
     pub configured: Vec<Seal>,
@@ -142,12 +146,12 @@ pub struct PendingKeys {
     pub root_key: Arc<RootKey>,
 }
 
-/// Why keys are set.
+/// Who or what is setting the keys.
 enum Unsealer<'a> {
     Operator,
     /// An automatic seal or a peer, neither of which may undo an operator's seal.
     Itself,
-    /// A newer keyring, which may only replace these keys.
+    /// A refresh with a newer keyring, which may replace only the given keys.
     Refresh(&'a Arc<Unsealed>),
 }
 
@@ -188,12 +192,13 @@ impl SealState {
         self.unsealed.load_full()
     }
 
-    /// As [`SealState::unsealed`], for a moment: this writes to no memory that other threads use.
+    /// Like [`SealState::unsealed`], for brief use. It is cheaper, because it writes to no memory that other
+    /// threads use.
     pub fn borrow_unsealed(&self) -> Guard<Option<Arc<Unsealed>>> {
         self.unsealed.load()
     }
 
-    /// True while the node is sealed.
+    /// Returns a channel whose value is true while the node is sealed.
     pub fn watch(&self) -> watch::Receiver<bool> {
         self.sealed.subscribe()
     }
@@ -206,13 +211,15 @@ impl SealState {
     /// Forgets all keys, until an operator unseals.
     ///
     /// # Errors
-    /// The seal would not outlive a restart; the keys are gone all the same.
+    /// The marker could not be written, so the seal would not survive a restart. The keys are gone all the
+    /// same.
     pub fn seal(&self) -> std::io::Result<()> {
         let _gate = self.gate.lock();
         self.by_operator.store(true, Ordering::Relaxed);
         if planted::is(Bug::SealedInNameOnly) {
             return Ok(());
         }
+
         self.forget();
         hit(Point::SealMark);
         durable::write(&self.marker, b"")?;
@@ -241,6 +248,7 @@ impl SealState {
         let status = AttemptStatus { progress: progress.progress(), nonce: progress.nonce().to_owned() };
         *attempt = former.filter(|_| outcome.is_err()).or(Some(progress));
         drop(attempt);
+
         match outcome? {
             Progress::Waiting { .. } => Ok(status),
             Progress::Unsealed(root_key) => {
@@ -261,7 +269,7 @@ impl SealState {
         })
     }
 
-    /// Unseals by itself, with the root key that a peer or an automatic seal gave; it is checked against the cluster's
+    /// Unseals with a root key from a peer or an automatic seal. The key is checked against the cluster's
     /// commitment. Does nothing if an operator has sealed the node.
     pub fn open(&self, view: &dyn View, config: &SealConfig, root_key: Arc<RootKey>) -> Result<(), Error> {
         self.open_for(&Unsealer::Itself, view, config, root_key)
@@ -277,6 +285,7 @@ impl SealState {
         let barrier = Arc::new(seal::open_barrier(view, config, &root_key)?);
         let keyring_revision = keyring_revision(view)?;
         let waits = RestoreMarker::load(view)?.is_handed_over();
+
         let _gate = self.gate.lock();
         let allowed = match unsealer {
             Unsealer::Operator => {
@@ -286,6 +295,9 @@ impl SealState {
             Unsealer::Itself => !self.stays_sealed(),
             Unsealer::Refresh(old) => self.unsealed().is_some_and(|current| Arc::ptr_eq(&current, old)),
         };
+
+        // After the restore of another cluster's backup, the keys stay pending until the handover is
+        // complete.
         if allowed && waits {
             self.forget();
             self.pending_keys.store(Some(Arc::new(PendingKeys { barrier, root_key })));
@@ -321,7 +333,7 @@ impl SealState {
         drop(self.pending_keys.compare_and_swap(Arc::as_ptr(pending_keys), None));
     }
 
-    /// Keeps `root_key` for the moment at which the stored seal commits to it.
+    /// Keeps `root_key`, so that it is at hand when the stored seal commits to it.
     pub fn announce(&self, root_key: RootKey) {
         let _gate = self.gate.lock();
         if !self.is_sealed() {
@@ -333,7 +345,7 @@ impl SealState {
         }
     }
 
-    /// Whether `view` has no newer keyring than this node uses; so it is while the node is sealed.
+    /// Whether `view` has no newer keyring than this node uses. Always true while the node is sealed.
     pub fn is_current(&self, view: &dyn View) -> Result<bool, Error> {
         Ok(self.outdated(view)?.is_none())
     }
@@ -344,11 +356,12 @@ impl SealState {
         Ok((keyring_revision(view)? > unsealed.keyring_revision).then(|| Arc::clone(unsealed)))
     }
 
-    /// Takes over the keyring that `view` has, if it is a newer one. Returns whether it was. If it has a root key that
-    /// was not announced here, this node has no keys any more.
+    /// Adopts the keyring in `view` if it is newer, and returns whether it was. If it belongs to a root key
+    /// that was not announced here, this node becomes sealed.
     pub fn refresh(&self, view: &dyn View) -> Result<bool, Error> {
         let Some(unsealed) = self.outdated(view)? else { return Ok(false) };
         let (config, _) = load_config(view)?;
+
         let known = self
             .announced
             .lock()
@@ -365,6 +378,7 @@ impl SealState {
                 self.forget();
             }
         }
+
         if !config.is_root_key(&unsealed.root_key) {
             unsealed.barrier.retire();
         }

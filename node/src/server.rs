@@ -33,7 +33,8 @@ use crate::{audit, connections, logging, recoveries, task};
 
 /// Exit code for settings that cannot be used, or a node that cannot start.
 const EXIT_USAGE: u8 = 2;
-/// The same for a node that was started in the way of Vault, which has this code.
+/// The exit code instead of `EXIT_USAGE` if the node was started in Vault's way, because Vault exits with
+/// this code.
 const EXIT_USAGE_OF_VAULT: u8 = 1;
 /// Exit code of a node that stopped because its storage failed.
 const EXIT_FAULT: u8 = 3;
@@ -41,7 +42,7 @@ const EXIT_FAULT: u8 = 3;
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a node whose storage failed may take to end.
 const GIVE_UP_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often the first join is tried again while the member cannot be reached.
+/// The pause between attempts at the first join.
 const JOIN_RETRY: Duration = Duration::from_secs(1);
 
 /// How long a node that was removed while it was stopped may take after its start to learn of that.
@@ -61,6 +62,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
             return ExitCode::from(code);
         }
     };
+
     if args.check && args.dev.is_on() {
         eprintln!("conclave server: --check judges a configuration for production: leave --dev out");
         return ExitCode::from(exit_usage);
@@ -71,12 +73,14 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
         print!("{}", verdict.render(format));
         return ExitCode::from(if verdict.is_valid() { 0 } else { EXIT_USAGE });
     }
+
     let run = || -> Result<(), Box<dyn std::error::Error>> {
         let mut temporary = TemporaryFolder::default();
         let dev = if args.dev.is_on() { Some(Dev::prepare(&args.dev, &temporary.path()?)?) } else { None };
         let config =
             Config::load_with(args, dev.as_ref().map(Dev::tls), &mut || Ok(temporary.path()?.join("data")))?;
         let data_dir = config.data_dir.clone();
+
         let _armed = failpoint::arm()?;
         let planted = planted::active()?;
         logging::start(&config.log_level, config.log_format)?;
@@ -86,8 +90,10 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
         for warning in &config.warnings {
             tracing::warn!("{warning}");
         }
+
         protect_memory();
         restrict_file_modes();
+
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .thread_name("api")
             .enable_all()
@@ -95,6 +101,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
             .build()?;
         let served = runtime.block_on(serve(config, dev.as_ref()));
         runtime.shutdown_timeout(Duration::from_secs(1));
+
         match served {
             Ok(()) | Err(StartError::Fault(_)) => Ok(served?),
             Err(error) => match audit::writable_folder(&data_dir) {
@@ -103,6 +110,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
             },
         }
     };
+
     match run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -114,18 +122,21 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// The node's files are ciphertext, and still for its own user alone to read or copy: RocksDB knows no modes of its own.
+/// Makes new files accessible to the node's user alone. They are ciphertext, but should still not be copied,
+/// and RocksDB cannot set file modes itself.
 fn restrict_file_modes() {
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
 }
 
-/// Keys live in this process's memory: it must not be dumped to disk or read by another process of the same user.
+/// Keeps the process's memory, which holds keys, from being dumped to disk or read by another process of the
+/// same user. Also raises the limit of open files.
 fn protect_memory() {
     use rustix::process::{DumpableBehavior, Resource, Rlimit, getrlimit, set_dumpable_behavior, setrlimit};
     let no_core = Rlimit { current: Some(0), maximum: Some(0) };
     if let Err(error) = setrlimit(Resource::Core, no_core) {
         tracing::warn!(%error, "core dumps could not be disabled");
     }
+
     // Connections, RocksDB's files and Raft share the descriptors: running out of them would stop writes.
     let all = Rlimit { current: getrlimit(Resource::Nofile).maximum, ..getrlimit(Resource::Nofile) };
     if let Err(error) = setrlimit(Resource::Nofile, all) {
@@ -138,16 +149,20 @@ fn protect_memory() {
             "the hard limit of open files is low, so the node takes few connections: raise it to 65536"
         );
     }
+
     if let Err(error) = set_dumpable_behavior(DumpableBehavior::NotDumpable) {
         tracing::warn!(%error, "the process's memory could not be protected from other processes");
     }
 }
 
 async fn serve(config: Config, dev: Option<&Dev>) -> Result<(), StartError> {
-    // First of all: until then a signal ends the process, or is lost if it is the first of a container.
+    // Install the handlers first. Until then a signal ends the process, or is lost if this is a container's
+    // first process.
     let (stop_signal, hangup) = (wait_for_signal(), listen_for(SignalKind::hangup()));
-    // Vault writes a profile of itself on these.
+    // Vault writes a profile of itself on these signals. Here they are ignored, so that they do not end the
+    // node.
     let _ignored = [SignalKind::user_defined1(), SignalKind::user_defined2()].map(listen_for);
+
     // For any library that takes the default provider of the process.
     conclave_tls::install();
     let recorded = metrics::install()?;
@@ -155,9 +170,11 @@ async fn serve(config: Config, dev: Option<&Dev>) -> Result<(), StartError> {
     tokio::spawn(logging::report_suppressed());
     #[cfg(target_env = "gnu")]
     tokio::spawn(crate::heap::keep_trimmed());
+
     let node = Node::open(config, recorded)?;
     recoveries::log(&node.config.data_dir);
     sys::version_history::note(&node.config.data_dir);
+
     let mut listeners = Vec::new();
     for settings in &node.config.listeners {
         listeners.push(Listener::bind(settings, node.api_tls(settings)?).await?);
@@ -166,6 +183,7 @@ async fn serve(config: Config, dev: Option<&Dev>) -> Result<(), StartError> {
     let _pid_file = node.config.pid_file.clone().map(PidFile::write).transpose()?;
     let service = Arc::new(Service::new(Arc::clone(&node)));
     node.serve_peers(Arc::new(PeerService(Arc::clone(&service))));
+
     let (stop, stopping) = watch::channel(false);
     // If the node's address has changed, the others find it through its API, and it must hear from them
     // before it takes part.
@@ -179,6 +197,7 @@ async fn serve(config: Config, dev: Option<&Dev>) -> Result<(), StartError> {
             }
         }
     });
+
     let mut stop_signal = std::pin::pin!(stop_signal);
     let loss = tokio::select! {
         resumed = rejoin::resume(&node) => resumed?,
@@ -192,6 +211,7 @@ async fn serve(config: Config, dev: Option<&Dev>) -> Result<(), StartError> {
         tls = !matches!(node.config.tls, ApiTls::Disabled),
         "the node is up"
     );
+
     tokio::spawn(join_if_configured(Arc::clone(&node)));
     tokio::spawn(reload_on_hangup(Arc::clone(&node), hangup));
     let tasks = tokio::spawn(task::run(Arc::clone(&service), stopping));
@@ -203,8 +223,10 @@ async fn serve(config: Config, dev: Option<&Dev>) -> Result<(), StartError> {
         tracing::info!("==> {product} server started! Log data will stream in below:");
     }
     drop(service);
+
     open.send_replace(true);
     notify(State::Ready);
+
     let rejoining = rejoin::readmit(Arc::clone(&node), loss);
     let stopped_by = tokio::select! {
         () = stop_signal => Ok(()),
@@ -214,15 +236,17 @@ async fn serve(config: Config, dev: Option<&Dev>) -> Result<(), StartError> {
     if let Err(fault) = stopped_by {
         return Err(give_up(&node, fault));
     }
+
     tracing::info!("stopping");
     notify(State::Stopping);
     hand_over(&node).await;
     stop.send_replace(true);
     if let Some(cluster) = node.cluster() {
-        // Their streams would keep the connections open.
+        // The streams of watchers and monitors would keep the connections open.
         cluster.watchers.close();
         logging::monitor::close_all();
     }
+
     drop(serving.await);
     drop(tasks.await);
     if let Some(cluster) = node.cluster() {
@@ -233,7 +257,7 @@ async fn serve(config: Config, dev: Option<&Dev>) -> Result<(), StartError> {
     Ok(())
 }
 
-/// The file goes with it.
+/// The file with the process id. Dropping this removes the file.
 struct PidFile(PathBuf);
 
 impl PidFile {
@@ -255,7 +279,8 @@ fn listen_for(kind: SignalKind) -> Signal {
     signal(kind).expect("the signal handler can be installed")
 }
 
-/// Signals count from this call on, not only once its future is awaited.
+/// Returns a future that completes on SIGTERM or SIGINT. Signals are caught from this call on, even before
+/// the future is awaited.
 fn wait_for_signal() -> impl Future<Output = ()> {
     let (mut terminate, mut interrupt) =
         (listen_for(SignalKind::terminate()), listen_for(SignalKind::interrupt()));
@@ -267,13 +292,14 @@ fn wait_for_signal() -> impl Future<Output = ()> {
     }
 }
 
-/// SIGHUP: sent by operators who rotate an audit file or renew a certificate. It never ends the node.
+/// Resets the log levels and reloads files on each SIGHUP, which operators send after they rotate an audit
+/// file or renew a certificate. The signal never ends the node.
 async fn reload_on_hangup(node: Arc<Node>, mut hangup: Signal) {
     while hangup.recv().await.is_some() {
         notify(State::Reloading);
         logging::loggers::set(None, None);
         let node = Arc::clone(&node);
-        // Files may be slow.
+        // Reading the files may block.
         if let Err(error) = tokio::task::spawn_blocking(move || node.reload()).await {
             tracing::error!(%error, "the node's files could not be reloaded");
         }
@@ -290,6 +316,7 @@ fn give_up(node: &Node, fault: Fault) -> StartError {
         std::thread::sleep(GIVE_UP_TIMEOUT);
         std::process::abort();
     });
+
     let mut message = fault.message;
     if fault.is_damage {
         match node.note_damage(message.clone()) {
@@ -301,7 +328,7 @@ fn give_up(node: &Node, fault: Fault) -> StartError {
     StartError::Fault(message)
 }
 
-/// A leader that stops hands over first, so that no request waits for an election.
+/// Transfers leadership before a leader stops, so that no request waits for an election.
 async fn hand_over(node: &Node) {
     let Some(cluster) = node.cluster() else { return };
     if cluster.leader() == Some(cluster.node_id) && cluster.membership.voters().len() > 1 {
@@ -327,6 +354,7 @@ async fn join_if_configured(node: Arc<Node>) {
         // A member rejoins without a token. The configured one was for its first join.
         return;
     }
+
     let Some(token) = &join.token else {
         if node.cluster().is_none() {
             tracing::error!(
@@ -340,6 +368,7 @@ async fn join_if_configured(node: Arc<Node>) {
         Ok(token) => token,
         Err(error) => return tracing::error!(%error, "the configured join token cannot be used"),
     };
+
     let was_removed = is_removed(&node).await;
     while node.cluster().is_none() || was_removed {
         match sys::join::join_at(&node, &join.addr, &token).await {

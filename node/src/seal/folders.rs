@@ -9,18 +9,18 @@ use conclave_kernel::view::{Folder, ReadFolder};
 use conclave_storage::{PrefixWatch, StateView};
 use parking_lot::Mutex;
 
-/// Folders that are kept at a time, and for how long after they were read last.
+/// How many folders are cached, and for how long after their last use.
 const KEPT_MAX: usize = 8;
 const KEPT_FOR: Duration = Duration::from_secs(60);
-/// Larger ones are read for each page.
+/// Folders with more names are not cached, and are read again for each page.
 const NAMES_MAX: usize = 250_000;
 
-/// Dropped when the node is sealed.
+/// The cached folders. They are dropped when the node is sealed.
 #[derive(Default)]
 pub struct Folders(Mutex<Vec<CachedFolder>>);
 
 struct CachedFolder {
-    /// Where its records are.
+    /// The stored key under which the folder's records lie.
     stored_key: Vec<u8>,
     below: Arc<PrefixWatch>,
     folder: Arc<Folder>,
@@ -28,7 +28,8 @@ struct CachedFolder {
 }
 
 impl Folders {
-    /// The folder at `stored_key` as `view` shows it, or as it is since.
+    /// Returns the folder at `stored_key` as `view` shows it, or a newer version from the cache. Calls `read`
+    /// if it is not cached.
     pub fn read(
         &self,
         view: &StateView<'_>,
@@ -38,6 +39,7 @@ impl Folders {
         if let Some(folder) = self.find(view, &stored_key) {
             return Ok(folder);
         }
+
         let below = view.watch(&stored_key);
         let folder = Arc::new(read()?);
         if let Some(below) = below

@@ -13,19 +13,20 @@ pub type Proof = Result<String, SealError>;
 
 #[derive(Default)]
 pub struct Proofs {
-    /// By the slot's name; `None`: it was not tried yet, or is gone. Gauges cannot be taken back, so names stay.
+    /// The proofs by slot name. `None` if the slot was not tried yet or is gone. Names are never removed,
+    /// because a gauge cannot be withdrawn.
     by_slot: Mutex<BTreeMap<String, Option<Proof>>>,
     round: AtomicU64,
 }
 
 impl Proofs {
-    /// Returns whether that is news.
+    /// Records the proof of a slot, and returns whether it differs from the previous one.
     pub fn note(&self, slot: &str, proof: Proof) -> bool {
         let proof = Some(proof);
         self.by_slot.lock().insert(slot.to_owned(), proof.clone()) != Some(proof)
     }
 
-    /// Forgets the proofs of all other slots.
+    /// Forgets the proofs of all slots other than `slots`.
     pub fn keep(&self, slots: &[Slot]) {
         for (name, proof) in self.by_slot.lock().iter_mut() {
             proof.take_if(|_| slots.iter().all(|slot| slot.name != *name));

@@ -1,6 +1,7 @@
 //! `server -dev`: one node that initialises and unseals itself before it answers, and keeps nothing.
 //!
-//! It is the ordinary server on a temporary folder. Tests wait for the lines that it prints, so they are Vault's.
+//! It is the ordinary server on a temporary folder. It prints the same lines as Vault, because test suites
+//! wait for them.
 
 mod certificates;
 
@@ -26,7 +27,7 @@ use crate::version;
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const READY_PAUSE: Duration = Duration::from_millis(2);
 
-/// Its files go with it.
+/// The setup of development mode. Dropping it removes its certificate files.
 pub struct Dev {
     args: DevArgs,
     certificates: Option<Certificates>,
@@ -46,15 +47,18 @@ impl Dev {
         self.certificates.as_ref().map_or(ApiTls::Disabled, Certificates::tls)
     }
 
-    /// Returns when the node is healthy, and the root token and `secret/` exist.
+    /// Initializes and unseals the node, mounts `secret/`, waits until the node is healthy, and prints the
+    /// banner.
     pub async fn set_up(&self, service: &Arc<Service>, address: SocketAddr) -> Result<(), StartError> {
         let write = async |path, token, body| send(service, Operation::Write, path, token, body).await;
+
         let made = write("sys/init", None, InitRequest::with_shares(1, 1).to_body()).await?;
         let mut made = InitResult::from_json(&made).map_err(|error| StartError::Dev(error.to_string()))?;
         let share = Secret::new(made.keys_base64.pop().unwrap_or_default());
         let token = Secret::new(made.root_token);
         let unseal = UnsealRequest { key: share.expose().clone().into(), ..UnsealRequest::default() };
         write("sys/unseal", None, unseal.to_body()).await?;
+
         let version = if self.args.dev_kv_v1 == Some(true) { "1" } else { "2" };
         let mount = MountRequest {
             r#type: "kv".to_owned(),
@@ -65,6 +69,7 @@ impl Dev {
         if self.args.dev_no_kv != Some(true) {
             write("sys/mounts/secret", Some(&token), mount.to_body()).await?;
         }
+
         let deadline = tokio::time::Instant::now() + READY_TIMEOUT;
         while let Err(error) = send(service, Operation::Read, "sys/health", None, Value::Null).await {
             if tokio::time::Instant::now() >= deadline {
@@ -72,11 +77,12 @@ impl Dev {
             }
             tokio::time::sleep(READY_PAUSE).await;
         }
+
         let is_stored = self.args.dev_no_store_token != Some(true)
             && conclave_cli::store_token(token.expose())
                 .inspect_err(|error| tracing::warn!(%error, "the root token is not stored"))
                 .is_ok();
-        // Nobody may be reading.
+        // Ignore errors, because nobody may be reading standard output.
         drop(io::stdout().write_all(self.banner(address, &share, &token, is_stored).as_bytes()));
         Ok(())
     }
@@ -115,7 +121,7 @@ impl Dev {
     }
 }
 
-/// A request as a client would send it, before any listener accepts one.
+/// Sends a request through the service as a client would, before any listener accepts requests.
 async fn send(
     service: &Arc<Service>,
     operation: Operation,
@@ -128,6 +134,7 @@ async fn send(
     let mut call = call.map_err(|failure| failed(failure.to_string()))?;
     call.headers.token = token.cloned();
     call.body = body.to_string().into();
+
     let answer = service.answer(&mut call).await;
     let body: Value = serde_json::from_slice(&answer.body.into_vault_bytes("")).unwrap_or_default();
     match answer.status {

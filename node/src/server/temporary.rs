@@ -8,12 +8,13 @@ use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
 const FOLDER_PREFIX: &str = "conclave-server-dev-";
-/// Locked while the server runs. It gets this name only then, so a folder in which it is free has no server.
+/// A file that is locked while the server runs. It gets this name only once it is locked, so a folder in
+/// which it is unlocked has no server.
 const LOCK_FILE: &str = "running";
-/// For containers whose own file system is read-only.
+/// The fallback for containers whose own file system is read-only.
 const SHARED_MEMORY: &str = "/dev/shm";
 
-/// It is made when it is first asked for. Its files go with it.
+/// A temporary folder that is created on first use. Dropping this removes the folder with its files.
 #[derive(Default)]
 pub struct TemporaryFolder(Option<(TempDir, File)>);
 
@@ -22,6 +23,7 @@ impl TemporaryFolder {
         if let Some((folder, _)) = &self.0 {
             return Ok(folder.path().to_owned());
         }
+
         let in_folder = |parent: &Path| {
             remove_abandoned(parent);
             let folder = TempDir::with_prefix_in(FOLDER_PREFIX, parent)?;
@@ -38,7 +40,8 @@ impl TemporaryFolder {
     }
 }
 
-/// Test suites often kill their server, which then cannot remove its folder.
+/// Removes the folders of servers that no longer run. Test suites often kill their server, which then cannot
+/// remove its own.
 fn remove_abandoned(parent: &Path) {
     let is_ours = |entry: &fs::DirEntry| {
         entry.file_name().as_encoded_bytes().starts_with(FOLDER_PREFIX.as_bytes())
@@ -53,6 +56,7 @@ fn remove_abandoned(parent: &Path) {
         .filter(is_ours)
         .map(|entry| entry.path())
         .collect();
+
     for folder in folders {
         if File::open(folder.join(LOCK_FILE)).is_ok_and(|lock| lock.try_lock().is_ok()) {
             // Another server may be removing it too.

@@ -27,12 +27,12 @@ use crate::service::known_mounts;
 
 /// Pause between reports.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How long the leader may take to accept one.
+/// How long the leader may take to accept a report.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a fact is not reported again.
 const REPORT_AGAIN_AFTER: Duration = Duration::from_secs(30);
 const REPORTED_MAX: usize = 200_000;
-/// Paths of one message, in bytes, roughly.
+/// The approximate size limit of one message, which consists mostly of paths.
 const MESSAGE_BYTES: usize = 1024 * 1024;
 
 pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
@@ -49,6 +49,7 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
             reporter.begin(cluster.leader(), Instant::now());
             run_blocking(|| reporter.add(client_activity, mounts.as_deref(), now_ms));
         }
+
         if reporter.waiting.len() < WAITING_MAX {
             reporter.waiting.extend(cluster.queues.heavy.take_activities());
         }
@@ -56,7 +57,7 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
     }
 }
 
-/// Takes over the settings of alerts, if they have changed.
+/// Reloads the settings of alerts, if they have changed.
 pub fn refresh(cluster: &Cluster, unsealed: &Unsealed, settings: &mut Settings) {
     let found = cluster.optimistic_now(|view, _| match settings.is_current(view) {
         Ok(true) => Ok(None),
@@ -74,7 +75,7 @@ pub fn refresh(cluster: &Cluster, unsealed: &Unsealed, settings: &mut Settings) 
 struct Reporter {
     settings: Settings,
     waiting: VecDeque<Activity>,
-    /// Hashes of what the leader knows already.
+    /// Hashes of the facts that the leader already knows.
     reported_hashes: HashSet<u64>,
     reported_since: Option<Instant>,
     reported_to: Option<u64>,
@@ -107,7 +108,7 @@ impl Reporter {
         self.reported_hashes.insert(self.hasher.hash_one((client, sort, name)))
     }
 
-    /// `None`: nothing that the leader does not know.
+    /// Turns a client's activity into a report. Returns `None` if it has nothing new for the leader.
     fn activity(
         &mut self,
         client_activity: ClientActivity,
@@ -128,12 +129,13 @@ impl Reporter {
             let entity_id = client_activity.resolved.map(|resolved| resolved.entity.id.clone());
             activity.entity_id = entity_id.unwrap_or_else(|| token.entity_id.clone());
             activity.display_name.clone_from(&token.display_name);
-            // The use of a token that can be used only so often says nothing once it is gone.
+            // A token with limited uses is reported as expired, because its use says nothing once it is gone.
             activity.token_expires_at_ms =
                 if token.uses_left > 0 { 1 } else { client_activity.expires_at_ms };
             activity.token_ttl_ms = if token.period_ms > 0 { 0 } else { token.ttl_ms };
             activity.is_root = token.is_root();
         }
+
         let networks = client_activity.networks.iter().map(ToString::to_string);
         // Clients without a token are distinguished by their network.
         let is_known = activity.token_is_valid;
@@ -145,6 +147,7 @@ impl Reporter {
             activity.networks =
                 networks.filter(|network| self.is_news(client.key(), "network", network)).collect();
         }
+
         let is_silent =
             |settings: &Settings, rule, act: &Act| settings.is_silent(rule, &client, &act.path, now_ms);
         for Reads { first, count, stale } in client_activity.reads.into_values() {
@@ -167,6 +170,7 @@ impl Reporter {
         if activity.refused.iter().all(|act| is_silent(&self.settings, Rule::Refusals, act)) {
             activity.refusals = 0;
         }
+
         let is_token_news = is_known && self.is_news(client.key(), "token", &activity.accessor);
         let has_news = is_token_news
             || !is_known
@@ -178,12 +182,14 @@ impl Reporter {
         has_news.then_some(activity)
     }
 
-    /// Gives the leader what waits for it. What it may not have got is sent again: to count a little twice is better than to miss it.
+    /// Sends the waiting reports to the leader. Reports that may not have arrived are sent again, because
+    /// counting a little twice is better than missing it.
     async fn send(&mut self, cluster: &Cluster) {
         let Some(leader) = cluster.leader().filter(|_| !self.waiting.is_empty()) else { return };
         if leader == cluster.node_id {
             return cluster.reported.add(self.waiting.drain(..).collect());
         }
+
         while !self.waiting.is_empty() {
             let mut bytes = 0;
             let is_in = |activity: &&Activity| {
@@ -193,6 +199,7 @@ impl Reporter {
             };
             let activities: Vec<_> = self.waiting.iter().take_while(is_in).cloned().collect();
             let count = activities.len();
+
             let request = ReportActivityRequest { activities };
             if let Err(error) = cluster.peers.report_activity(leader, request, Instant::now() + TIMEOUT).await
             {

@@ -29,9 +29,9 @@ use crate::seal::Unsealed;
 
 const PAUSE: Duration = Duration::from_millis(500);
 const IDLE_PERIOD: Duration = Duration::from_secs(1);
-/// How long a new leader may take to have applied all that earlier ones have written.
+/// How long a new leader may take to apply all that earlier leaders have written.
 const CATCH_UP: Duration = Duration::from_secs(2);
-/// Messages that are being sent without the outbox. Those that come after them are dropped.
+/// The most messages that are being sent without the outbox. Further messages are dropped.
 const UNQUEUED_MAX: usize = 64;
 
 pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
@@ -46,20 +46,24 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
             drop(cluster.reported.take());
             continue;
         };
+
         let has_queued = cluster.plan(&unsealed, |ctx| queue::is_empty(ctx)) != Ok(true);
         if detector.is_none() && cluster.reported.is_empty() && !has_queued {
             continue;
         }
+
         is_known_to_all = is_known_to_all || cluster.all_support_format(SINCE_FORMAT).await;
         if !is_known_to_all {
             drop(cluster.reported.take());
             continue;
         }
+
         if detector.is_none() {
             detector = load(&cluster, &unsealed).await;
         }
-        // What was reported waits until the earlier alerts are known.
+        // Reports stay queued until the earlier alerts could be loaded.
         let Some(detector) = &mut detector else { continue };
+
         let activities = cluster.reported.take();
         refresh(&cluster, &unsealed, &mut settings);
         if !activities.is_empty() {
@@ -70,6 +74,7 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
             let taken = cluster.plan(&unsealed, |ctx| detector.take_queued(ctx, &settings));
             let _tried_again_in_the_next_round = commit(&cluster, taken, WHAT).await;
         }
+
         for alert in detector.take_raised() {
             publish(&node, &unsealed, &alert);
             if cluster.storage_format() >= OUTBOX {
@@ -88,6 +93,7 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
                 metrics::background_failure(WHAT, "overload");
             }
         }
+
         write(&cluster, &unsealed, detector).await;
     }
 }
@@ -110,6 +116,7 @@ fn publish(node: &Node, unsealed: &Unsealed, alert: &Alert) {
     let rule = alert.rule.name();
     tracing::warn!(rule, id = alert.id, "an alert was raised about a client: see sys/alerts");
     metrics::alert(rule);
+
     let Some(devices) = node.audit().devices() else { return };
     let salts = devices.salts(&unsealed.barrier, unsealed.caches.audit_salts.local());
     let record =
@@ -123,6 +130,7 @@ async fn write(cluster: &Cluster, unsealed: &Unsealed, detector: &mut Detector) 
         Ok(None) => return,
         Err(error) => return tracing::error!(%error, "the alerts cannot be written"),
     };
+
     match cluster.propose(txn).await {
         Ok(Outcome::Applied { revision }) => detector.committed(revision),
         Ok(Outcome::Conflict { .. }) => {

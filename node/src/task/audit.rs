@@ -32,18 +32,21 @@ pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
             audit_log.adopt(table).await;
         }
         audit_log.probe_failing();
+
         if due <= Instant::now() && note(&audit_log, &cluster).await {
             due = Instant::now() + NOTE_PAUSE;
         }
     }
 }
 
-/// Whether there is no more to do for now.
+/// Saves the heads of this node's audit logs in the replicated state. Returns `false` if that should be
+/// retried at the next poll.
 async fn note(audit_log: &AuditLog, cluster: &Cluster) -> bool {
     let Some(unsealed) = cluster.seal.unsealed() else { return false };
     if cluster.fence.is_fenced() || cluster.leader().is_none() {
         return false;
     }
+
     let standings = audit_log.standings();
     match cluster.plan(&unsealed, |ctx| plan_anchors(ctx, &standings)) {
         // Nothing has been recorded yet, or nothing new.

@@ -14,24 +14,26 @@ use rcgen::{
 use crate::config::ApiTls;
 
 const FILES: [&str; 3] = ["vault-ca.pem", "vault-cert.pem", "vault-key.pem"];
-/// `0.0.0.0` is what clients inside Vault's containers are pointed at.
+/// The names in the certificate. `0.0.0.0` is the address that clients inside Vault's containers are given.
 const NAMES: [&str; 7] =
     ["localhost", "localhost4", "localhost6", "localhost.localdomain", "127.0.0.1", "::1", "0.0.0.0"];
 const LIFETIME: Duration = Duration::from_secs(365 * 86_400);
-/// For clients whose clocks are behind.
+/// How far the certificates are backdated, for clients whose clocks are behind.
 const BACKDATING: Duration = Duration::from_secs(3_600);
 
-/// The files of [`FILES`], which go with it.
+/// The paths of the [`FILES`]. Dropping this removes the files.
 pub struct Certificates([PathBuf; 3]);
 
 impl Certificates {
     pub fn write(folder: &Path, more_names: &[String]) -> anyhow::Result<Self> {
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let names = NAMES.map(str::to_owned).into_iter().chain([host]).chain(more_names.iter().cloned());
+
         let mut authority = parameters("Conclave development authority", Vec::new())?;
         authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         authority.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate()?)?;
+
         let mut server = parameters("localhost", names.collect())?;
         server.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         server.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
@@ -42,7 +44,7 @@ impl Certificates {
         fs::create_dir_all(folder)?;
         let folder = std::path::absolute(folder)?;
         let files = Self(FILES.map(|name| folder.join(name)));
-        // Clients of other users need the authority.
+        // Clients that run as other users need to read the authority's certificate.
         let contents = [(authority.pem(), 0o644), (certificate.pem(), 0o644), (key.serialize_pem(), 0o600)];
         for (path, (pem, mode)) in files.0.iter().zip(contents) {
             let mut file = tempfile::NamedTempFile::new_in(&folder)?;
@@ -65,7 +67,7 @@ impl Certificates {
 
 impl Drop for Certificates {
     fn drop(&mut self) {
-        // One that is gone already needs no removing.
+        // Errors are ignored, because a file may already be gone.
         self.0.iter().for_each(|file| drop(fs::remove_file(file)));
     }
 }
