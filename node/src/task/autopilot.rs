@@ -24,7 +24,8 @@ const IDLE_PERIOD: Duration = Duration::from_secs(1);
 /// A leader removes no member before it has led this long, unless the threshold is shorter: after a long outage, all nodes
 /// are overdue, and they come back one by one.
 const GRACE: Duration = Duration::from_secs(600);
-/// A leader that demotes itself hands over, and the request follows it. That should find something left to do, and report it.
+/// How long a new leader waits before it completes demotions. A leader that is asked to demote itself hands
+/// over, and the request follows to the new leader, where it should find the work still to do, and report it.
 const REQUEST_HEAD_START: Duration = Duration::from_secs(2);
 
 pub async fn run(cluster: Arc<Cluster>) {
@@ -37,18 +38,22 @@ pub async fn run(cluster: Arc<Cluster>) {
             cluster.membership.prefer_leaders(BTreeSet::new());
             continue;
         }
+
         let leads_since = *leads_since.get_or_insert_with(Instant::now);
         if cluster.members().iter().any(Member::awaits_vote) {
             pace.stay_active();
         }
+
         if let Err(error) = cluster.membership.complete().await {
             tracing::debug!(%error, "a change of the membership is not completed yet");
         }
+
         let settings = Settings::of(&cluster).unwrap_or_else(|error| {
             tracing::debug!(%error, "autopilot's settings cannot be read");
             Settings::unread()
         });
         cluster.membership.prefer_leaders(candidates_in(&cluster, &settings.leader_zone));
+
         for member in cluster.members() {
             let since = healthy_since.remove(&member.node_id).unwrap_or_else(Instant::now);
             if let Some(silent) = dead_for(&cluster, &member) {
@@ -69,6 +74,7 @@ pub async fn run(cluster: Arc<Cluster>) {
                 }
             }
         }
+
         if leads_since.elapsed() >= REQUEST_HEAD_START
             && let Err(error) = complete_demotions(&cluster, &settings).await
         {
@@ -77,7 +83,7 @@ pub async fn run(cluster: Arc<Cluster>) {
     }
 }
 
-/// The members of the zone that should lead, but for those with a full disk.
+/// Returns the members of the zone that should lead, except those with a full disk.
 fn candidates_in(cluster: &Cluster, zone: &str) -> BTreeSet<u64> {
     let has_room = |id: &u64| cluster.contacts.of(*id).is_none_or(|contact| !is_disk_full(&contact.reasons));
     members_in(cluster, zone).iter().flatten().map(|member| member.node_id).filter(has_room).collect()
@@ -92,13 +98,14 @@ fn dead_for(cluster: &Cluster, member: &Member) -> Option<Duration> {
         .map(|contact| contact.last.elapsed())
 }
 
-/// Promotions go first, as far as they can be made.
+/// Demotes the voters that are due for it, but only once no healthy member is waiting for its vote.
 async fn complete_demotions(cluster: &Cluster, settings: &Settings) -> Result<(), MembershipError> {
     let Ok(_no_other_change) = cluster.admitting.try_lock() else { return Ok(()) };
     let members = cluster.members();
     if !members.iter().any(Member::awaits_demotion) {
         return Ok(());
     }
+
     for member in &members {
         if member.awaits_vote() && is_healthy(cluster, settings, member).await {
             return Ok(());
@@ -107,8 +114,9 @@ async fn complete_demotions(cluster: &Cluster, settings: &Settings) -> Result<()
     cluster.membership.demote_due().await
 }
 
-/// The two exchange their suffrages, so the dead node is the spare when it returns. It need not have had its vote yet: it may
-/// be a spare that died just after its own exchange.
+/// Lets a healthy spare take the place of a dead voter. The two exchange their suffrages, so the dead node is
+/// the spare when it returns. The dead node need not have had its vote yet: it may be a spare that died just
+/// after its own exchange.
 async fn replace_by_spare(
     cluster: &Cluster,
     settings: &Settings,
@@ -118,6 +126,7 @@ async fn replace_by_spare(
     let (membership, members) = (&cluster.membership, cluster.members());
     let living = members.iter().filter(|member| dead_for(cluster, member).is_none());
     let mut candidates: BTreeSet<_> = living.map(|member| member.node_id).collect();
+
     while let Some(spare) =
         spare_for(&members, dead.node_id, &candidates).and_then(|spare| cluster.member(spare))
     {
@@ -152,7 +161,8 @@ fn is_overdue(settings: &Settings, silent: Duration, led: Duration) -> bool {
     settings.cleanup_dead_servers && silent >= threshold && led >= threshold.min(GRACE)
 }
 
-/// A silent node may be of a second site that was promoted. This node would not believe that of a node that it has removed.
+/// Whether a silent member may belong to a second site that was promoted. Such a member must not be removed,
+/// because this node would not believe news of the promotion from a removed node.
 fn may_be_promoted(cluster: &Cluster, silent: &Member) -> bool {
     let is_living_neighbour = |other: &Member| {
         other.node.zone == silent.node.zone
@@ -171,19 +181,21 @@ async fn clean_up(cluster: &Arc<Cluster>, settings: &Settings, member: &Member) 
     let Some(member) = &cluster.member(member.node_id).filter(|now| !may_be_promoted(cluster, now)) else {
         return;
     };
+
     let is_kept = member.role != Role::Learner
         && cluster.membership.voters().len() as u64 <= settings.min_quorum
         && !planted::is(Bug::MinQuorumIgnored);
     if is_kept || cluster.status_of(member.node_id, Instant::now() + STATUS_TIMEOUT).await.is_some() {
         return;
     }
+
     let name = member.node.name.as_str();
     match membership::remove(cluster, member).await {
         Ok(()) => tracing::warn!(member = name, "autopilot has removed a dead member"),
         Err(AttemptError::Failed(failure)) => {
             tracing::warn!(member = name, %failure, "autopilot cannot remove a dead member");
         }
-        // The next leader does it.
+        // The next leader will remove the member.
         Err(_) => {}
     }
 }

@@ -1,5 +1,6 @@
-//! The leader's background work on the state, a piece at a time. Each piece is made from a note in the state, which goes with the
-//! last piece and not before: so a piece that fails is counted, logged and tried again, and never forgotten.
+//! The leader's background work on the state, one piece at a time. Each piece is planned from a job record in
+//! the state, which is deleted only with the last piece. So a piece that fails is counted, logged and
+//! retried, and never forgotten.
 
 use std::time::Duration;
 
@@ -18,11 +19,12 @@ use crate::metrics;
 use crate::registry::{ENGINES, METHODS};
 use crate::seal::Unsealed;
 
-/// Pause after a failure. It doubles with each one in a row, up to the longest.
+/// The pause after a failure. It doubles with each consecutive failure, up to `PAUSE_MAX`.
 const PAUSE: Duration = Duration::from_millis(400);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// Pieces of one round: a mount may have left hundreds of thousands of records. Clients' requests go on between them.
+/// The most pieces in one round. A mount may have left hundreds of thousands of records. Clients' requests go
+/// on between the pieces.
 const PIECES_PER_ROUND_MAX: usize = 32;
 
 type Next = fn(&mut Context<'_>) -> Result<Option<Txn>, Error>;
@@ -56,13 +58,14 @@ impl BackgroundJob {
         Self { what, next, failures: 0, not_before: None }
     }
 
-    /// Does the work that there is now, if it did not fail just before.
+    /// Does the pending work, unless the job is pausing after a failure.
     pub async fn round(&mut self, cluster: &Cluster, unsealed: &Unsealed) {
         if self.not_before.is_some_and(|then| Instant::now() < then) {
             return;
         }
+
         for _ in 0..PIECES_PER_ROUND_MAX {
-            // Some compute for long: a new key of transit takes seconds.
+            // Some jobs compute for long: generating a transit key can take seconds.
             let planned = run_blocking(|| cluster.plan(unsealed, |ctx| piece(ctx, self.next)));
             let committed = commit(cluster, planned, self.what).await;
             self.note(committed.is_err(), Instant::now());
@@ -88,9 +91,10 @@ fn piece(ctx: &mut Context<'_>, next: Next) -> Result<Option<Txn>, Error> {
     if !marker.is_whole() {
         return Ok(None);
     }
+
     let mut piece = next(ctx)?;
     if let Some(txn) = &mut piece {
-        // A restore meanwhile may have brought records back that this would delete.
+        // A restore in between may bring back records that this piece would delete.
         txn.require(plain_key(Kind::RestoreMarker), marker.revision);
     }
     Ok(piece)
@@ -102,6 +106,7 @@ fn next_of_mounts(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
     if let Some(txn) = conclave_core::mount::purged::next_batch(ctx, ENGINES, METHODS, &table)? {
         return Ok(Some(txn));
     }
+
     let mut batch = conclave_core::mount::housekeeping::next_batch(ctx, ENGINES, &table)?;
     if let Some(txn) = &mut batch {
         txn.require(MountTable::record_key(ctx.barrier), table.revision());
@@ -113,7 +118,8 @@ fn next_of_mounts(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Failed;
 
-/// Commits a planned transaction. Returns whether there was one, and no other change came in between.
+/// Commits a planned transaction, and logs and counts any failure. Returns `true` if there was a transaction
+/// and it was applied.
 pub async fn commit(
     cluster: &Cluster,
     planned: Result<Option<Txn>, Error>,
@@ -127,7 +133,7 @@ pub async fn commit(
         Ok(None) => Ok(false),
         Ok(Some(txn)) => match cluster.propose(txn).await {
             Ok(Outcome::Applied { .. }) => Ok(true),
-            // Another change came in between: the next round sees that.
+            // Another change came in between. The next round plans again.
             Ok(Outcome::Conflict { .. }) => {
                 metrics::background_failure(what, "conflict");
                 Ok(false)

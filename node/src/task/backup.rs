@@ -22,17 +22,17 @@ use crate::raft::ProposeError;
 
 /// Pause between looks at the schedules.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Backups that a node makes at a time: each needs disk for a copy of the state.
+/// The most backups that a node makes at once. Each needs disk space for a copy of the state.
 const AT_ONCE_MAX: usize = 2;
 const CLAIM: Duration = Duration::from_millis(CLAIM_MS);
-/// How often a claim is renewed, and how long before its end a node stops that cannot renew it.
+/// How often a claim is renewed, and how long before the claim expires a node gives up if it cannot renew it.
 const RENEWAL: Duration = Duration::from_secs(15);
 const RESERVE: Duration = Duration::from_secs(10);
 /// How long one backup may take.
 const RUN_MAX: Duration = Duration::from_secs(6 * 3600);
-/// How long the state may take to be as new as the cluster's.
+/// How long this node may take to catch up with the cluster.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(10);
-/// How much the thread gives way to those that answer requests.
+/// The nice value of the backup's thread, so that it gives way to the threads that answer requests.
 const NICENESS: i32 = 10;
 
 pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
@@ -44,6 +44,7 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
         if cluster.fence.is_fenced() || cluster.leader().is_none() || !knows_time(&cluster).await {
             continue;
         }
+
         let schedules = schedules(&cluster).unwrap_or_else(|error| {
             tracing::error!(%error, "the backup schedules cannot be read");
             Vec::new()
@@ -65,8 +66,8 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
     }
 }
 
-/// After a start, the time must come from a leader before a backup counts as due: this node's clock may be
-/// wrong.
+/// Whether this node has the cluster's time from a leader, or can get it now. After a start, no backup counts
+/// as due before that, because this node's clock may be wrong.
 async fn knows_time(cluster: &Cluster) -> bool {
     cluster.knows_time() || cluster.read_index.catch_up(Instant::now() + BARRIER_TIMEOUT).await.is_ok()
 }
@@ -80,7 +81,8 @@ fn schedules(cluster: &Cluster) -> Result<Vec<(String, Schedule)>, Error> {
     Ok(written.into_iter().chain(configured).collect())
 }
 
-/// Plans a change of a status, and has it committed. `None`: there is nothing to change.
+/// Plans a change of a backup's status and proposes it. Returns `None` if there is nothing to change or the
+/// node is sealed.
 async fn change<T>(
     cluster: &Cluster,
     plan: impl FnOnce(&mut Context<'_>) -> Result<Option<(Txn, T)>, Error>,
@@ -90,7 +92,7 @@ async fn change<T>(
     Ok(Some((cluster.propose(txn).await, planned)))
 }
 
-/// Takes the next backup on, if it is due and this node is the one to make it.
+/// Claims the next backup of a schedule, if it is due and this node should make it.
 async fn claim(
     node: &Node,
     cluster: &Cluster,
@@ -102,17 +104,19 @@ async fn claim(
     let candidate = Candidate { node_id: cluster.node_id, name: &node.config.node_name, leads, starts };
     let series = Job::series(cluster, name, schedule);
     let url = |at_ms| Job::url(schedule, &series.name_at(at_ms));
+
     let claimed = change(cluster, |ctx| {
-        // A copy may have its original's configuration file, and with it the same bucket.
+        // A copy of a cluster may have its original's configuration file, and with it the same bucket.
         if hold::is_copy(ctx)? || !cluster.is_settled(ctx.view)? {
             return Ok(None);
         }
         status::plan_claim(ctx, name, schedule, candidate, url)
     });
+
     let claimed = claimed.await?;
     Ok(match claimed {
         Some((Ok(txn::Outcome::Applied { .. }), run)) => run,
-        // The claim may have been committed: a read barrier shows whether it was.
+        // The claim may have been committed. A linearizable read shows whether it was.
         Some((Err(ProposeError::Unknown), Some(run))) if is_claimed(cluster, name, run.id).await? => {
             Some(run)
         }
@@ -135,6 +139,7 @@ async fn make(node: Arc<Node>, cluster: Arc<Cluster>, name: String, schedule: Sc
         Ok(_) => supervise(&node, &cluster, &name, &schedule, &run, &mut held_until).await,
         Err(_) => Outcome::Failed("this node is behind its cluster, or cut off from it".to_owned()),
     };
+
     match &outcome {
         Outcome::Good { bytes, index, rotation_error } => {
             let elapsed_ms = began.elapsed().as_millis() as u64;
@@ -147,10 +152,11 @@ async fn make(node: Arc<Node>, cluster: Arc<Cluster>, name: String, schedule: Sc
             tracing::warn!(schedule = name, error, "a backup failed and will be retried")
         }
     }
+
     note(&cluster, &name, &schedule, &run, &outcome, held_until).await;
 }
 
-/// Has a thread make the backup, and keeps it this node's meanwhile.
+/// Runs the backup on a thread of its own, and keeps renewing this node's claim meanwhile.
 async fn supervise(
     node: &Node,
     cluster: &Arc<Cluster>,
@@ -159,13 +165,14 @@ async fn supervise(
     run: &Run,
     held_until: &mut Instant,
 ) -> Outcome {
-    /// However this task ends, the thread does not go on alone.
+    /// Cancels the backup however this task ends, so that the thread does not go on alone.
     struct StopOnDrop(Stop);
     impl Drop for StopOnDrop {
         fn drop(&mut self) {
             self.0.set();
         }
     }
+
     let stop = StopOnDrop(Stop::default());
     let job = Job {
         cluster: Arc::clone(cluster),
@@ -176,6 +183,7 @@ async fn supervise(
         stop: stop.0.clone(),
         runtime: Handle::current(),
     };
+
     let (sender, mut done) = oneshot::channel();
     let thread = std::thread::Builder::new().name("backup".to_owned()).spawn(move || {
         // Affects this thread only. If it fails, requests merely wait a little longer.
@@ -185,6 +193,7 @@ async fn supervise(
     if let Err(error) = thread {
         return Outcome::Failed(format!("no thread can be started: {error}"));
     }
+
     let began = Instant::now();
     loop {
         match tokio::time::timeout(RENEWAL, &mut done).await {
@@ -196,11 +205,13 @@ async fn supervise(
             }
             Err(_) => {}
         }
+
         if began.elapsed() > RUN_MAX {
             // The thread may hang on a network folder for ever. Give up, so that another node can take over.
             stop.0.set();
             return Outcome::Failed(format!("it did not finish within {RUN_MAX:?}"));
         }
+
         let renewed_at = Instant::now();
         let renewed =
             change(cluster, |ctx| Ok(status::plan_renewal(ctx, name, run.id)?.map(|txn| (txn, ())))).await;
@@ -216,7 +227,8 @@ async fn supervise(
     }
 }
 
-/// Notes the result of a backup, for as long as it is this node's to note.
+/// Records the result of a backup in the replicated state, and retries for as long as this node's claim
+/// lasts.
 async fn note(
     cluster: &Cluster,
     name: &str,

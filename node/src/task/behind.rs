@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use crate::cluster::Cluster;
 use crate::service::question::{Question, ask_leader};
 
-/// A node is behind if it takes longer to apply what the leader has applied.
+/// A node is behind if it takes longer than this to apply what the leader has applied.
 const LAG_MAX: Duration = Duration::from_millis(500);
 
 pub async fn run(cluster: Arc<Cluster>) {
@@ -30,7 +30,8 @@ pub async fn run(cluster: Arc<Cluster>) {
     }
 }
 
-/// Never behind a leader of an earlier release: that does not know the question, and would not audit relayed requests.
+/// Whether this node lags behind the leader by more than `LAG_MAX`. Always false with a leader of an earlier
+/// release, which does not know the question and would not audit relayed requests.
 async fn is_behind(cluster: &Cluster) -> bool {
     let Some(goal) = ask_leader::<u64>(cluster, &Question::AppliedIndex).await else { return false };
     let mut applied = cluster.reader.applied();

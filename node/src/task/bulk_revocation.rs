@@ -1,4 +1,5 @@
-//! Revokes the secrets of very many leases ahead of the work on each ([`bulk`]), and remembers which are gone.
+//! Revokes the secrets of very many leases in bulk ([`bulk`]), before each lease is processed by itself, and
+//! remembers which secrets are gone.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,12 +18,13 @@ use super::leadership;
 use crate::cluster::Cluster;
 use crate::registry::ENGINES;
 
-/// How long one pass begins new pages, and how long a page may take. All else that is due waits meanwhile.
+/// For how long a pass starts new pages, and how long a page may take. All other due work waits meanwhile.
 const PASS_MAX: Duration = Duration::from_secs(2);
 const PAGE_MAX: Duration = Duration::from_secs(1);
 /// Pause after a pass in which a revocation failed: a database that hangs must not hold up the others again and again.
 const FAILURE_PAUSE: Duration = Duration::from_secs(30);
-/// With more ids of leases in memory, a pass forgets them. Their revocations are repeated then.
+/// If more lease ids than this are in memory, the next pass forgets them. Their revocations are then
+/// repeated.
 const REVOKED_MAX: usize = 100_000;
 
 /// The ids of leases whose secrets are gone.
@@ -31,7 +33,7 @@ pub type Revoked = Arc<BTreeSet<String>>;
 #[derive(Default)]
 pub struct BulkRevocation {
     revoked: Revoked,
-    /// The key in the index up to which passes were made.
+    /// The key in the index of due work up to which passes were made.
     covered: Vec<u8>,
     paused_until: Option<Instant>,
 }
@@ -46,7 +48,7 @@ impl BulkRevocation {
         *self = Self { paused_until: self.paused_until, ..Self::default() };
     }
 
-    /// Makes a pass if these entries, which are next, are the beginning of very many leases.
+    /// Makes a pass of bulk revocations if the next due `entries` are the first of very many leases.
     pub async fn run_before(
         &mut self,
         entries: &[Entry],
@@ -59,14 +61,17 @@ impl BulkRevocation {
             Item::Owner(_) => entry.key > self.covered,
             Item::Token(_) | Item::Record { .. } => false,
         };
+
         let began = Instant::now();
         let first = entries.iter().filter(is_new).min_by_key(|entry| !is_owner(entry));
         let Some(first) = first.filter(|_| self.paused_until <= Some(began)) else { return };
         let Some(at_ms) = leadership::confirm(cluster).await else { return };
+
         if self.revoked.len() > REVOKED_MAX {
             self.forget();
         }
         self.covered.clone_from(&first.key);
+
         let (mut from, mut under_way) = (None, JoinSet::new());
         // A page is read while the one before it is revoked.
         while let Some(Page { revocations, next }) = read(cluster, at_ms, first, from.as_deref()) {
@@ -97,13 +102,15 @@ impl BulkRevocation {
     }
 }
 
-/// `None`: it cannot be read, which the work on each lease reports.
+/// Reads a page of revocations. Returns `None` on an error, which is reported when each lease is processed by
+/// itself.
 fn read(cluster: &Cluster, at_ms: u64, first: &Entry, from: Option<&[u8]>) -> Option<Page> {
     let unsealed = cluster.seal.unsealed()?;
     run_blocking(|| cluster.plan_at(Some(at_ms), &unsealed, |ctx| bulk::page(ctx, ENGINES, first, from))).ok()
 }
 
-/// For each revocation the id of its lease, unless it has failed.
+/// Runs the revocations concurrently. Returns the lease id for each that succeeded, and `None` for each that
+/// failed.
 async fn revoke(
     executor: Arc<dyn ExternalExecutor>,
     revocations: Vec<(String, ExternalChange)>,

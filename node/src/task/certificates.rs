@@ -16,11 +16,11 @@ use crate::service::Service;
 use crate::service::sys::node_key::{self, KeySettings, is_certificate_due};
 use crate::service::sys::{cluster_ca, peer_unseal};
 
-/// Pause between looks at the calendar.
+/// The pause between checks for due renewals.
 const PAUSE: Duration = Duration::from_secs(5);
 /// The pause grows to this while even new certificates are due, because the clocks are wrong.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// Pause before a renewal that failed is tried again: clients may not get in until then.
+/// The pause before a failed renewal is retried. It is short, because clients may be locked out until then.
 const RETRY: Duration = Duration::from_secs(1);
 /// How long the leader may take to sign.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -47,6 +47,7 @@ pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
                 RETRY
             }
         };
+
         tokio::select! {
             biased;
             _ = sealed.changed() => {}
@@ -61,8 +62,10 @@ async fn round(service: &Arc<Service>, cluster: &Cluster) -> Result<(), Error> {
     if cluster.fence.is_fenced() {
         return Ok(());
     }
+
     if !cluster.seal.is_sealed() {
-        // First, so that a cluster that was off for years comes back with both.
+        // Maintain the CA first, so that a cluster that was off for years comes back with both a valid CA and
+        // valid certificates.
         if cluster.leader() == Some(cluster.node_id) && !node.tls.lacks_peer_key() {
             cluster_ca::maintain(service, cluster).await?;
         }
@@ -70,6 +73,7 @@ async fn round(service: &Arc<Service>, cluster: &Cluster) -> Result<(), Error> {
             return Ok(node_key::refresh(node, cluster).await?);
         }
     }
+
     if node.tls.identity().has_one_key()
         && (is_certificate_due(node, cluster) || has_newer_authority(node, cluster) == Some(true))
     {
@@ -79,7 +83,8 @@ async fn round(service: &Arc<Service>, cluster: &Cluster) -> Result<(), Error> {
     Ok(())
 }
 
-/// Whether the state has a later certificate of the authority than this node's files. `None`: it cannot be read now.
+/// Whether the state has a later CA certificate than this node's files. Returns `None` if that cannot be read
+/// now.
 fn has_newer_authority(node: &Node, cluster: &Cluster) -> Option<bool> {
     let stored = KeySettings::load(cluster).ok()?.authorities.current;
     let end = |pem: &str| validity_of(pem).ok().map(|(_, until)| until);
@@ -90,6 +95,7 @@ async fn renew_at_leader(node: &Node, cluster: &Cluster) -> Result<(), Error> {
     let leader = cluster.leader().ok_or("there is no leader")?;
     let _one_at_a_time = cluster.replacing_key.lock().await;
     node_key::have_pinned(node, cluster).await?;
+
     let identity = node.tls.identity();
     let request =
         RenewCertificateRequest { csr_pem: identity.key().csr_pem()?, names: node.certificate_names() };
@@ -107,6 +113,7 @@ pub async fn report_copies(cluster: Arc<Cluster>) {
         tick(&cluster, RETRY).await;
         let copies = cluster.raft().roster().incarnations.duplicates();
         reported.retain(|start_id| copies.iter().any(|copy| copy.start_id == *start_id));
+
         // One at a time, so that a flood of copies cannot push all other alerts out at once.
         let Some(copy) = copies.iter().find(|copy| !reported.contains(&copy.start_id)) else { continue };
         let path = format!("sys/cluster/copy/{}/{}", copy.node_id, copy.start_id);

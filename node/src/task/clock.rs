@@ -11,7 +11,7 @@ use crate::failure::Failure;
 
 const PAUSE: Duration = Duration::from_millis(250);
 const IDLE_PERIOD: Duration = Duration::from_secs(1);
-/// The state's time is never older than this while the cluster runs.
+/// While the cluster runs, the state's time is never older than this.
 const IDLE_MS_MAX: u64 = 10 * 60 * 1_000;
 
 pub async fn run(cluster: Arc<Cluster>) {
@@ -34,11 +34,13 @@ async fn round(cluster: &Cluster) -> Result<(), Failure> {
     let next = |recorded, now_ms| {
         RecordedJump::next(recorded, cluster.clocks_ahead_ms(), now_ms, cluster.reader.applied_index())
     };
+
     let recorded = load()?;
     *cluster.clock_jump.lock() = recorded;
     if cluster.leader() != Some(cluster.node_id) {
         return Ok(());
     }
+
     let now_ms = cluster.now_ms();
     let is_overdue = |jump: RecordedJump| jump.is_pending() && now_ms >= jump.since_ms + ACCEPTED_AFTER_MS;
     let is_due = next(recorded, now_ms) != recorded
@@ -48,11 +50,13 @@ async fn round(cluster: &Cluster) -> Result<(), Failure> {
     if !is_due || !cluster.is_initialized() {
         return Ok(());
     }
+
     let Some(now_ms) = leadership::confirm(cluster).await else { return Ok(()) };
     let jump = next(load()?, now_ms);
     if jump.is_some_and(is_overdue) {
         return cluster.accept_clocks().await.map(drop);
     }
+
     if let Some(jump) = jump.filter(RecordedJump::is_pending) {
         tracing::error!(
             ahead_ms = jump.ahead_ms,

@@ -26,7 +26,8 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
     loop {
         cluster.contacts.set_own_reasons(health::problems(&node).iter().map(Problem::to_reason).collect());
         probe_members(&cluster).await;
-        // A contact or proof that is missing since the start may just take its time.
+        // Log nothing right after the start, when the first contact or proof of leadership may still be on
+        // its way.
         if began.elapsed() > SILENCE_MAX && !cluster.fence.is_fenced() {
             log.update(&cluster);
         }
@@ -40,28 +41,31 @@ async fn probe_members(cluster: &Cluster) {
     cluster.contacts.keep(&others);
     let round = Instant::now();
     let deadline = round + TIMEOUT;
-    // All at the same time, so that one that hangs does not make the others look dead.
+    // Probe concurrently, so that a member that hangs does not make the others look dead.
     futures::future::join_all(others.iter().map(|node_id| cluster.probe_member(*node_id, deadline))).await;
     cluster.measure_lags(round, &others);
 }
 
-/// What was last logged, so that only changes are.
+/// What was last logged, so that only changes are logged.
 #[derive(Default)]
 struct ContactLog {
     /// Names of members that are silent, by id.
     silent: BTreeMap<u64, String>,
     cut_off_since: Option<Instant>,
-    /// The node was cut off in the last round. That is logged one round later, when the reason is clearer.
+    /// Whether the node was cut off in the last round. That is logged one round later, when the reason is
+    /// clearer.
     suspects: bool,
 }
 
 impl ContactLog {
     fn update(&mut self, cluster: &Cluster) {
         self.update_members(cluster);
-        // A new node can prove nothing until it has its snapshot, which may take minutes.
+
+        // A new node can confirm no leader until it has its snapshot, which may take minutes.
         let awaits_state = cluster.reader.applied_index() == 0 && cluster.leader().is_some();
         let problem = health::without_leader(cluster).filter(|_| !awaits_state && !cluster.behind.get());
         let suspected = std::mem::replace(&mut self.suspects, problem.is_some());
+
         match (problem, self.cut_off_since) {
             (Some(problem), None) if suspected => {
                 self.cut_off_since = Some(Instant::now());
@@ -112,7 +116,7 @@ impl ContactLog {
     }
 }
 
-/// The names of the members that this node reaches, itself included, and those of the others.
+/// Returns the names of the members that this node reaches, itself included, and the names of the others.
 fn names(cluster: &Cluster) -> (String, String) {
     let reaches = |node_id: u64| node_id == cluster.node_id || cluster.contacts.is_reached(node_id);
     let (reached, silent): (Vec<_>, Vec<_>) =

@@ -13,7 +13,7 @@ use crate::node::{Node, ballast};
 
 /// Pause between checks.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The most headroom that is kept from heavy writers for the others.
+/// The most headroom that heavy writers are denied, so that it remains for other clients.
 const MARGIN_BYTES_MAX: u64 = 256 * MIB;
 
 /// The disks of a node. Each has a task of its own, so that one that hangs does not stop the checks of the other.
@@ -35,11 +35,13 @@ pub async fn run(node: Arc<Node>, volume: Volume) {
         // On a thread that may block: a disk that hangs must not hold up other tasks.
         let error =
             tokio::task::spawn_blocking(measure).await.unwrap_or_else(|error| Err(error.into())).err();
+
         // The audit folder exists only once there is a device, and a device that cannot use it reports that itself.
         if let Some(error) = error.as_ref().filter(|_| !was_failing && volume == Volume::Data) {
             tracing::warn!(%error, "the free disk space cannot be determined or reserved");
         }
         was_failing = error.is_some();
+
         let shortage =
             node.cluster().filter(|_| volume == Volume::Data).and_then(|cluster| cluster.shortage());
         if std::mem::replace(&mut logged_shortage, shortage) != shortage {
@@ -50,6 +52,7 @@ pub async fn run(node: Arc<Node>, volume: Volume) {
                 None => tracing::info!("the cluster has room for all writes again"),
             }
         }
+
         node.cluster().map_or_else(|| tokio::time::sleep(PAUSE), |cluster| tick(&cluster, PAUSE)).await;
     }
 }
@@ -74,5 +77,6 @@ fn check_data_disk(node: &Node) -> io::Result<()> {
         node.disk.note_headroom(own.headroom_bytes - own.margin_bytes);
         cluster.note_space(own, space.is_full());
     }
+
     ballast::adjust(&node.config.data_dir, space, needed)
 }

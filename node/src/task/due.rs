@@ -1,4 +1,5 @@
-//! Works off what falls due, at the leader: above all leases of secrets, which are revoked in the systems that they are for.
+//! Processes due work at the leader: above all, expired leases of secrets, which are revoked in their
+//! external systems.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -34,13 +35,13 @@ use crate::service::effects::EffectRunner;
 /// Pause between looks at the index.
 const PAUSE: Duration = Duration::from_millis(200);
 const IDLE_PERIOD: Duration = Duration::from_secs(2);
-/// Pause before an item is decided about again that cannot be read.
+/// The pause before an item that could not be planned is tried again.
 const FAILURE_PAUSE: Duration = Duration::from_secs(10);
-/// Items that are worked off at a time, without those that wait for a slow system.
+/// The most items that are processed at once, not counting those that wait for a slow system.
 const AT_ONCE_MAX: usize = 64;
-/// Items that wait for one system. Further ones stay due, and come again.
+/// The most items that wait for one system. Further items stay due and are picked up again later.
 const WAITING_MAX: usize = 1_024;
-/// A system that takes longer for a change is slow.
+/// A system that takes longer than this for a change counts as slow.
 const SLOW_AFTER: Duration = Duration::from_secs(1);
 /// The name of this work in logs and metrics.
 const WHAT: &str = "what falls due";
@@ -60,6 +61,7 @@ pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
     let shares = Arc::new(Shares::default());
     let slot_freed = Arc::new(Notify::new());
     let mut pace = Pace::new(&cluster, PAUSE, IDLE_PERIOD);
+
     loop {
         tokio::select! {
             Some(done) = working.join_next() => {
@@ -81,10 +83,11 @@ pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
             Some(_) = asking.join_next() => {}
             () = pace.wait() => {}
         }
+
         let leads = cluster.leader() == Some(cluster.node_id) && !cluster.fence.is_fenced();
         if !leads {
             if has_led {
-                // The next leader needs the connections, of which a server has only so many.
+                // Close the connections. The next leader needs them, and a server allows only so many.
                 executor.release(true);
                 bulk.forget();
             }
@@ -93,12 +96,14 @@ pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
         }
         has_led = true;
         executor.release(false);
+
         let horizon_ms = pace.horizon_ms();
         if !working.is_empty()
             || cluster.view(|view| conclave_kernel::due::late_ms(view, horizon_ms)) != Ok(0)
         {
             pace.stay_active();
         }
+
         match next(&cluster, &mut queue, &items, slots.available_permits()) {
             Ok(entries) if entries.is_empty() && working.is_empty() => bulk.forget(),
             Ok(entries) => {
@@ -127,7 +132,7 @@ pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
     }
 }
 
-/// The next entries that are due, but for the items that are being worked off.
+/// Returns up to `count` due entries, except those of the `items` that are being processed.
 fn next(
     cluster: &Cluster,
     queue: &mut DueQueue,
@@ -153,19 +158,22 @@ struct DueWork {
     entry: Entry,
     revoked: Revoked,
     shares: Arc<Shares>,
-    /// Its place among the items that are worked off at a time, until its system turns out to be slow.
+    /// The entry's place among the `AT_ONCE_MAX` items. It is given up if the entry's system turns out to be
+    /// slow.
     slot: Option<OwnedSemaphorePermit>,
     slot_freed: Arc<Notify>,
-    /// Its place in the share of its system.
+    /// The entry's place in its system's share.
     turn: Option<OwnedSemaphorePermit>,
 }
 
 impl DueWork {
-    /// Decides and runs effects until the item is settled or fails: then it is still due, and comes again. A request to another
-    /// server is handed back, since the item is not due while that is under way.
+    /// Decides and runs effects until the item is settled or fails. A failed item is still due, and is picked
+    /// up again. A request to another server is returned instead of run, because the item is not due while
+    /// that is under way.
     async fn process(mut self) -> (Self, Option<Effect>) {
         // A rotation may need a new RSA key, and an owner has many leases: that takes a while.
         let is_long = !matches!(self.entry.item, Item::Lease(_) | Item::Token(_));
+
         let mut results = EffectResults::default();
         loop {
             let effect = match self.settle(&results, is_long).await {
@@ -189,14 +197,15 @@ impl DueWork {
         running.await
     }
 
-    /// Takes a place in the share of the effect's system, before any intent is committed. Returns whether it had to wait; `None`: too
-    /// many wait already.
+    /// Takes a place in the share of the effect's system, before any intent is committed. Returns whether it
+    /// had to wait, or `None` if too many items are already waiting.
     async fn wait_for_turn(&mut self, effect: &Effect) -> Option<bool> {
         let Some(share) = self.shares.of(effect).filter(|_| self.turn.is_none()) else { return Some(false) };
         self.turn = Arc::clone(&share).try_acquire_owned().ok();
         if self.turn.is_some() {
             return Some(false);
         }
+
         if Arc::strong_count(&share) > WAITING_MAX {
             return None;
         }
@@ -206,8 +215,8 @@ impl DueWork {
         Some(true)
     }
 
-    /// Sends a request and decides about its response, and the same for each request that comes of it. If the item asks for
-    /// another effect, it is due, and will ask again.
+    /// Sends a request and decides on its response, and repeats that for each follow-up request. If the item
+    /// asks for another kind of effect, it is due again, and will ask for that once more.
     async fn follow_requests(mut self, first: Effect) {
         let mut next = Some(first);
         while let Some(effect @ Effect::Request(request)) = &next {
@@ -231,16 +240,20 @@ impl DueWork {
             drop(unsealed);
             let (decided, versions) = decided
                 .map_or_else(|error| (Err(error), Vec::new()), |(step, versions)| (Ok(step), versions));
+
             if let Ok(Step::Blocked(_, effect)) = &decided
                 && self.wait_for_turn(effect).await?
             {
-                // The decision is old by now, and another node may lead.
+                // The decision is outdated after the wait, and another node may lead by now.
                 confirmed_ms = Some(leadership::confirm(&self.cluster).await?);
                 continue;
             }
+
             let (txn, effect) = match decided {
                 Ok(Step::Settled) => return None,
                 Ok(Step::Blocked(intent, effect)) if intent.is_empty() => {
+                    // No commit proves that this node still leads, so the effect may run only if it was
+                    // decided on a confirmed state (I8).
                     if at_ms.is_some() {
                         return Some(effect);
                     }
@@ -256,6 +269,7 @@ impl DueWork {
                     return None;
                 }
             };
+
             match self.cluster.propose(txn).await {
                 Ok(Outcome::Applied { .. }) => {
                     for version in &versions {
@@ -273,7 +287,7 @@ impl DueWork {
         }
     }
 
-    /// Also returns the versions of secrets that the step writes.
+    /// Plans the entry's next step. Also returns the versions of secrets that the step writes.
     fn decide(
         &self,
         ctx: &mut Context<'_>,
@@ -285,7 +299,7 @@ impl DueWork {
         if let Step::Commit(txn) | Step::Blocked(txn, _) = &mut step
             && !txn.is_empty()
         {
-            // A restore meanwhile may have brought back what this would delete.
+            // A restore in between may bring back what this transaction would delete.
             txn.require(plain_key(Kind::RestoreMarker), marker.revision);
             versions = written::versions(ctx, txn)?;
         }

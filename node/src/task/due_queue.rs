@@ -1,4 +1,4 @@
-//! Picks the next entries of the index of due work, past those that a hold keeps waiting.
+//! Picks the next entries from the index of due work, and skips those that a hold keeps waiting.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -10,19 +10,22 @@ use conclave_runtime::blocking::run_blocking;
 
 use crate::registry::ENGINES;
 
-/// No new entry is due earlier than this long ago, as a rule. Milliseconds, as below.
+/// As a rule, no new entry has a due time further in the past than this.
 const SETTLED_MS: u64 = 10_000;
-/// How often a hold's entries are read from the beginning, for the exceptions.
+/// How often the entries are read from the beginning during a hold, to find the exceptions to that rule.
 const RESCAN_MS: u64 = 5 * 60 * 1_000;
-/// With more items under way, some wait for a slow system. Their entries are then read again only every few seconds.
+/// If more items than this are under way, some wait for a slow system. Their entries are then read again only
+/// every `BUSY_RESCAN_MS`.
 const BUSY_REREAD_MAX: usize = 256;
 const BUSY_RESCAN_MS: u64 = 5_000;
 
 #[derive(Default)]
 pub struct DueQueue {
-    /// The key up to which all entries wait. They stay at the head of the index, and would else be read five times a second.
+    /// The key up to which a hold keeps all entries waiting. These stay at the head of the index, and would
+    /// otherwise be read five times a second.
     held_until: Option<Vec<u8>>,
-    /// The revision of the hold that this is about, and when its first entry was read.
+    /// The revision of the hold that `held_until` refers to, and when the scan last started from the
+    /// beginning.
     hold_revision: u64,
     scanned_ms: u64,
     /// Without a hold: the last key that was read, and when reading first reached the end.
@@ -31,8 +34,8 @@ pub struct DueQueue {
 }
 
 impl DueQueue {
-    /// Up to `count` entries that are due, but for the items that are being worked off. Of each item only the first entry:
-    /// several at once would conflict, and each would try again.
+    /// Returns up to `count` due entries, except those of `busy` items. Only an item's first entry is
+    /// returned, because several at once would conflict, and each would retry.
     pub fn next(
         &mut self,
         ctx: &Context<'_>,
@@ -41,6 +44,7 @@ impl DueQueue {
     ) -> Result<Vec<Entry>, Error> {
         let mut picked = BTreeSet::new();
         let mut pick = |entry: &Entry| !busy.contains(&entry.item) && picked.insert(entry.item.clone());
+
         let Some(hold) = Hold::load(ctx.view, ctx.barrier)? else {
             if busy.len() <= BUSY_REREAD_MAX
                 || self.caught_up_ms.is_some_and(|at_ms| ctx.now_ms >= at_ms + BUSY_RESCAN_MS)
@@ -52,9 +56,11 @@ impl DueQueue {
             let mut read = || self.read_on(ctx, count, &mut pick);
             return if is_long { run_blocking(read) } else { read() };
         };
+
         if hold.revision != self.hold_revision || ctx.now_ms >= self.scanned_ms + RESCAN_MS {
             *self = Self { hold_revision: hold.revision, scanned_ms: ctx.now_ms, ..Self::default() };
         }
+
         let (after, mut entries, mut all_wait) = (self.held_until.clone(), Vec::new(), true);
         let visit = |entry: Entry, waits: bool| {
             all_wait &= waits;

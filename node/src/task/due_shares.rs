@@ -7,14 +7,15 @@ use conclave_kernel::effect::Effect;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-/// Changes that are under way in one system. Its pool bounds the connections, and joins changes into transactions.
+/// The most changes that are under way in one system. The system's pool bounds the connections, and joins
+/// changes into transactions.
 const CHANGES_MAX: usize = 64;
 
 #[derive(Default)]
 pub struct Shares(Mutex<BTreeMap<String, Weak<Semaphore>>>);
 
 impl Shares {
-    /// `None`: the effect changes no other system.
+    /// Returns the share of the system that `effect` changes, or `None` if it changes no other system.
     pub fn of(&self, effect: &Effect) -> Option<Arc<Semaphore>> {
         let Effect::Change(change) = effect else { return None };
         let mut shares = self.0.lock();

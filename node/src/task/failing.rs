@@ -1,4 +1,4 @@
-//! Measures what keeps failing in other systems, and which issuers end soon, for the metrics.
+//! Updates the metrics of work that keeps failing in other systems, and of issuers that expire soon.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +19,7 @@ pub async fn run(cluster: Arc<Cluster>) {
             tokio::time::sleep(UNAVAILABLE_PAUSE).await;
             continue;
         }
+
         let leads = cluster.leader() == Some(cluster.node_id);
         if let Err(error) = run_blocking(|| gauges::failing::observe(&cluster, leads)) {
             tracing::warn!(%error, "what keeps failing in other systems cannot be counted");

@@ -27,7 +27,8 @@ use crate::service::sys::doctor;
 
 const PERIOD: Duration = Duration::from_secs(4);
 const INTERVAL: Duration = Duration::from_secs(30);
-/// A scan is followed by a pause that is so many times as long, within these bounds.
+/// The pause after a scan is this many times as long as the scan, but between `INTERVAL` and
+/// `SCAN_PAUSE_MAX`.
 const SCAN_PAUSE_FACTOR: u32 = 1_000;
 const SCAN_PAUSE_MAX: Duration = Duration::from_secs(6 * 60 * 60);
 /// The name of this work in logs and metrics.
@@ -36,17 +37,19 @@ const WHAT: &str = "announcing findings";
 pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
     let (mut settings, mut seen) = (Settings::default(), BTreeSet::new());
     let (mut health_at, mut scan_at) = (Instant::now(), Instant::now());
-    // `None`: the present outage was announced.
+    // When an outage is announced next. `None` once the current outage was announced.
     let mut outage_at = Some(Instant::now() + INTERVAL);
     loop {
         tick(&cluster, PERIOD).await;
         cluster.seal.unsealed().inspect(|unsealed| refresh(&cluster, unsealed, &mut settings));
         let is_wanted = settings.receivers_of(Topic::Findings).next().is_some();
+
         if !is_wanted || !health::lacks_majority(&cluster) {
             outage_at = Some(Instant::now() + INTERVAL);
         } else if outage_at.is_some_and(|at| at <= Instant::now()) {
             outage_at = (!announce_outage(&cluster, &settings).await).then(|| Instant::now() + INTERVAL);
         }
+
         if !is_wanted || unsealed_leader(&cluster).is_none() {
             seen.clear();
             continue;
@@ -61,7 +64,8 @@ pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
     }
 }
 
-/// Returns the identities of the findings. Only those that were `seen` the last time too are sent: a restart is no news.
+/// Examines the cluster's health, and returns the identities of the findings. Only findings that were also
+/// `seen` the last time are announced, so that a mere restart causes no message.
 async fn examine_health(
     service: &Arc<Service>,
     cluster: &Cluster,
@@ -80,7 +84,7 @@ async fn examine_health(
     found
 }
 
-/// Returns the pause until the next scan.
+/// Scans the stored contents and announces the findings. Returns the pause until the next scan.
 async fn examine_contents(cluster: &Cluster) -> Duration {
     let mut took = Duration::ZERO;
     let examine = |ctx: &Context<'_>, mounts: &MountTable| {
@@ -110,7 +114,8 @@ async fn announce(
     commit(cluster, run_blocking(|| cluster.plan(&unsealed, plan)), WHAT).await
 }
 
-/// Without a majority there is no leader and no queue, so each node that is left says so itself.
+/// Sends the finding of a lost majority directly, and returns whether a receiver accepted it. Without a
+/// majority there is no leader and no queue, so each remaining node must do this itself.
 async fn announce_outage(cluster: &Cluster, settings: &Settings) -> bool {
     let finding = doctor::of_lost_majority(cluster, &cluster.members()).await;
     let Some((finding, unsealed)) = finding.zip(cluster.seal.unsealed()) else { return false };

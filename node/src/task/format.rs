@@ -1,13 +1,14 @@
 //! Marks the data directory as this release's, once every member of the cluster reads the formats that this release may write.
 //!
-//! Until then an earlier release can be started on it again: an upgrade of one node at a time can be undone.
+//! Until then, an earlier release can be started on the directory again, so a rolling upgrade can be undone.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cluster::Cluster;
 
-/// Pause between rounds in which all members are asked. It begins short, since a new node gets no vote before it has their answer.
+/// The pause between rounds in which all members are asked. It starts short, because a new node gets no vote
+/// before it has their answers.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
