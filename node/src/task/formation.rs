@@ -22,10 +22,12 @@ use crate::service::sys::seal_join::{apply, await_shares, bound_by};
 
 /// Pause between rounds.
 const PAUSE: Duration = Duration::from_millis(300);
-/// The pause once a node has waited for the same thing for [`PATIENCE`]: each round makes new TLS connections.
+/// The pause once a node has waited for the same thing for [`PATIENCE`]. It is longer because each round
+/// makes new TLS connections.
 const SLOW_PAUSE: Duration = Duration::from_millis(1500);
 const PATIENCE: Duration = Duration::from_secs(10);
-/// The longest pause after refused applications: each leaves audit records.
+/// The longest pause after refused applications. The pause grows because each application leaves audit
+/// records.
 const REFUSED_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// How often a member looks for nodes of another cluster.
 const WATCH_PERIOD: Duration = Duration::from_secs(10);
@@ -36,7 +38,7 @@ const REMOVED: &str =
 struct Rounds {
     node: Arc<Node>,
     next_watch: Instant,
-    /// Applications that were refused in a row.
+    /// How many applications to join were refused in a row.
     refusals: u32,
     has_forgotten_vote: bool,
 }
@@ -51,19 +53,21 @@ pub async fn run(node: Arc<Node>) {
             tracing::warn!(reason, "this node is waiting");
             last_news = Instant::now();
         }
+
         let pause = if last_news.elapsed() < PATIENCE { PAUSE } else { SLOW_PAUSE };
         sleep((PAUSE * rounds.refusals).clamp(pause, REFUSED_PAUSE_MAX)).await;
     }
 }
 
 impl Rounds {
-    /// The error says what the node waits for.
+    /// Runs one round. The error says what the node waits for.
     async fn round(&mut self) -> Result<(), String> {
         let node = Arc::clone(&self.node);
         let formation = &node.config.formation;
         let own = node.tls.peer().ok();
         let mut targets = formation.listed.clone();
         targets.extend(node.formation.retried.lock().clone().filter(|_| own.is_none()));
+
         let Some(own) = own else {
             if targets.is_empty() && !formation.founds {
                 return Ok(());
@@ -72,10 +76,12 @@ impl Rounds {
             let peers = survey(&node, &targets, None).await;
             return self.round_of_empty_node(&peers).await;
         };
+
         if !self.has_forgotten_vote && founding::finish(&node, own).await? {
             Vote::forget(&node.config.data_dir)?;
             self.has_forgotten_vote = true;
         }
+
         let must_join = node.must_join_anew.load(Ordering::Relaxed);
         if must_join && targets.is_empty() {
             targets = last_known_members(&node, own)?;
@@ -83,14 +89,15 @@ impl Rounds {
         if targets.is_empty() || node.is_duplicate() {
             return Ok(());
         }
+
         let cluster = node.cluster();
         if cluster.as_ref().is_some_and(|cluster| cluster.parting_reason().is_some()) {
-            // It rejoins by its certificate.
+            // The node rejoins with its certificate instead.
             return Ok(());
         }
         let is_fenced = cluster.as_ref().is_some_and(|cluster| cluster.fence.is_fenced());
         if cluster.is_some_and(|cluster| cluster.read_index.age().is_some()) {
-            // It has been a member since its start.
+            // A leader has confirmed this node as a member since it started.
             if is_fenced {
                 return Err(REMOVED.to_owned());
             }
@@ -101,23 +108,26 @@ impl Rounds {
             node.formation.pending.lock().take();
             return Ok(());
         }
+
         let mut peers = survey(&node, &targets, Some(own.cluster_id)).await;
         // An old site that is not fenced yet has no say about this node.
         let began_ms = node.epoch_began_ms().map_err(|error| error.to_string())?;
         peers.retain(|peer| {
             !peer.state.as_ref().is_ok_and(|state| state.members.is_some() && state.epoch_began_ms < began_ms)
         });
+
         let has_expired = node.tls.identity().validity().is_ok_and(|(_, until)| until < SystemTime::now());
         let mut states = peers.iter().filter_map(|peer| peer.state.as_ref().ok());
         let is_left_out = states.any(|state| {
             state.cluster_id == Some(own.cluster_id)
                 && state.members.as_ref().is_some_and(|members| !members.contains(&own.node_id))
         });
-        // It may have been confirmed, and removed, while the others were asked.
+        // A leader may have confirmed this node, and then removed it, while the others were asked.
         let was_confirmed = node.cluster().is_some_and(|cluster| cluster.read_index.age().is_some());
         if !was_confirmed && (must_join || is_fenced || has_expired || is_left_out) {
             return self.join(&peers, own.cluster_id, Some(own)).await;
         }
+
         if own.node_id != FIRST_NODE_ID && node.cluster().is_some_and(|cluster| cluster.members().is_empty())
         {
             return Err(format!("for the leader to reach it at {}", node.address().cluster_addr));
@@ -129,12 +139,14 @@ impl Rounds {
         let node = Arc::clone(&self.node);
         let vote = Vote::load(&node.config.data_dir)?;
         let has_seal = enabled_seals(&node).next().is_some();
-        // Without a seal nothing is proven yet: the key shares will do that.
+
+        // Without a seal, go by the cluster that a peer claims. The key shares will prove the claim later.
         let cluster_of = |peer: &Peer| match has_seal {
             true => peer.state.as_ref().ok()?.cluster_id,
             false => peer.challenge.as_ref()?.cluster_id,
         };
         let clusters: BTreeSet<_> = peers.iter().filter_map(cluster_of).collect();
+
         match (clusters.first(), &vote) {
             (Some(_), Some(vote)) if clusters.contains(&vote.cluster_id) => {
                 self.join(peers, vote.cluster_id, None).await
@@ -175,6 +187,7 @@ impl Rounds {
                 false => format!("for an unsealed member of cluster {cluster_id}: {}", describe(node, peers)),
             });
         }
+
         let has_majority = |peer: &&Peer| {
             peer.state
                 .as_ref()
@@ -189,7 +202,8 @@ impl Rounds {
                 describe(node, peers)
             ));
         }
-        // In turns: one member may be sealed, or have an older list.
+
+        // Ask the members in turn, because one may be sealed or have an older list.
         let member = &members[self.refusals as usize % members.len()].target;
         let applied = apply(node, member, cluster_id, former, None).await;
         self.refusals = if applied.is_ok() { 0 } else { self.refusals.saturating_add(1) };
@@ -205,11 +219,13 @@ fn last_known_members(node: &Node, own: PeerIdentity) -> Result<Vec<Target>, Str
     Ok(urls.filter_map(|url| Target::at(url).ok()).collect())
 }
 
-/// Greets all `targets`, and notes what others need to know of that. `own`: this node's cluster.
+/// Greets all `targets`, and records the findings that other parts of the node need. `own` is this node's
+/// cluster, if it has one.
 async fn survey(node: &Node, targets: &[Target], own: Option<ClusterId>) -> Vec<Peer> {
     let greetings = targets.iter().map(|target| async move {
         let peer = greet(node, target, None).await;
-        // Not only when the last one has timed out: an operator may initialize this node meanwhile.
+        // Note the entry at once instead of after the slowest target, because an operator may initialize this
+        // node meanwhile.
         if node.entry.is_missing() {
             note_entry(node, std::slice::from_ref(&peer));
         }
@@ -217,6 +233,7 @@ async fn survey(node: &Node, targets: &[Target], own: Option<ClusterId>) -> Vec<
     });
     let peers = join_all(greetings).await;
     note_entry(node, &peers);
+
     let proven = |peer: &Peer| peer.state.as_ref().ok()?.cluster_id;
     let has_seal = enabled_seals(node).next().is_some();
     let ours = own.or_else(|| peers.iter().find_map(proven));
@@ -225,6 +242,7 @@ async fn survey(node: &Node, targets: &[Target], own: Option<ClusterId>) -> Vec<
         claimed.is_some() && claimed != ours && (has_seal || own.is_some())
     };
     let foreign: Vec<_> = peers.iter().filter(is_foreign).map(|peer| peer.target.url()).collect();
+
     let mut findings = node.formation.findings.lock();
     if !foreign.is_empty() && foreign.len() != findings.foreign_peers {
         tracing::error!(
@@ -268,7 +286,7 @@ fn is_this_node(node: &Node, peer: &Peer) -> bool {
     instance == Some(&node.formation.prover.instance)
 }
 
-/// How each of the others stands, for people.
+/// Describes the state of each of the other peers, for messages to operators.
 fn describe<'a>(node: &Node, peers: impl IntoIterator<Item = &'a Peer>) -> String {
     let has_seal = enabled_seals(node).next().is_some();
     let one = |peer: &Peer| {
@@ -284,6 +302,7 @@ fn describe<'a>(node: &Node, peers: impl IntoIterator<Item = &'a Peer>) -> Strin
         };
         Some(format!("{}: {said}", peer.target.url()))
     };
+
     let all: Vec<_> = peers.into_iter().filter_map(one).collect();
     if all.is_empty() { "no other node is listed".to_owned() } else { all.join("; ") }
 }

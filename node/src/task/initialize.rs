@@ -1,7 +1,8 @@
 //! The leader's work for a cluster that has founded itself: the requests of its `initialize` blocks, and its mark.
 //!
-//! Each request goes through the pipeline as a client's does, so it is audited. It has an idempotency key, and is recorded
-//! as done afterwards: whichever leader comes next makes it take effect once. In the end the root token is revoked.
+//! Each request goes through the pipeline like a client's, so it is audited. It has an idempotency key, and
+//! is recorded as done afterwards, so it takes effect once even if the leader changes. In the end the root
+//! token is revoked.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,9 +33,9 @@ const RETRY: Duration = Duration::from_secs(2);
 /// How often the mark is compared with the cluster.
 const MARK_PERIOD: Duration = Duration::from_secs(60);
 
-/// A request has not succeeded.
+/// Why a request has not succeeded.
 struct Trouble {
-    /// For everybody: without the server's message, which may name what the request has sent.
+    /// A summary that anybody may read. It omits the server's message, which may quote what the request sent.
     summary: String,
     message: String,
 }
@@ -59,6 +60,7 @@ pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
             }
             Err(error) => Err(Failure::from(error).into()),
         };
+
         if let Err(Trouble { summary, message }) = outcome {
             let reason = if summary.is_empty() { message } else { format!("{summary}: {message}") };
             if reason != last_logged {
@@ -80,6 +82,7 @@ async fn advance(service: &Arc<Service>, cluster: &Cluster) -> Result<(), Troubl
     else {
         return Ok(());
     };
+
     let steps = &config.formation.steps;
     let outcome = match steps.iter().find(|step| !progress.done.contains_key(&step.name)) {
         Some(step) => perform(service, step, &progress).await.map(|kept| {
@@ -92,18 +95,19 @@ async fn advance(service: &Arc<Service>, cluster: &Cluster) -> Result<(), Troubl
         }),
         None => return finish(service, cluster, &progress, revision).await,
     };
+
     let trouble = outcome.as_ref().err().map(|trouble| trouble.summary.clone());
     if outcome.is_ok() || trouble != progress.trouble {
         progress.trouble = trouble;
         let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
         let txn = cluster.plan(&unsealed, |ctx| progress.txn(ctx, revision)).map_err(Failure::from)?;
-        // After a conflict, the next round goes on from what another leader has recorded.
+        // After a conflict, the next round continues from what another leader has recorded.
         cluster.propose_with_retries(txn).await?;
     }
     outcome
 }
 
-/// Returns what later requests can refer to.
+/// Makes the request of one step. Returns what later requests can refer to.
 async fn perform(service: &Arc<Service>, step: &Step, progress: &Progress) -> Result<Value, Trouble> {
     let (name, node) = (step.name.as_str(), service.node_name());
     let unmade = |message| Trouble {
@@ -117,26 +121,32 @@ async fn perform(service: &Arc<Service>, step: &Step, progress: &Progress) -> Re
         let message = "its token would be revoked with the root token: use auth/token/create-orphan";
         return Err(unmade(message.to_owned()));
     }
+
     let mut call = call_of(&request, progress).map_err(|failure| unmade(failure.messages().concat()))?;
     call.headers.idempotency_key = call.changes().then(|| format!("initialize-{:016x}", name_hash(name)));
-    // A request that has taken effect is done for good, so a mistake must keep it from that.
+    // Refuse unknown fields, because a request that has taken effect is never repeated, even after a typo is
+    // corrected.
     call.headers.refuse = (!request.allows_failure).then_some(REFUSE_UNKNOWN_FIELDS);
     call.headers.all_warnings = true;
     let (status, response) = send(service, call).await;
+
     for warning in response["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
         tracing::warn!(name, warning, "a request of an initialize block has a warning");
     }
+
     let errors = response["errors"].as_array().into_iter().flatten().filter_map(Value::as_str);
     let message = errors.collect::<Vec<_>>().join("; ");
     let is_absent = status == 404 && message.is_empty();
-    // An earlier leader made it: with other files or variables, or at the one route that knows no idempotency key.
+    // An earlier leader has already made the request: either with other files or variables, or at the one
+    // route that supports no idempotency key.
     let was_made = message.contains("Idempotency-Key was used")
         || request.path.starts_with("sys/audit/") && message.contains("already in use");
+
     if status < 300 || is_absent {
         tracing::info!(name, "made a request of an initialize block");
         return Ok(json!({ "request": request.kept, "response": response }));
     }
-    // Trouble of the cluster itself says nothing about the request, so it is never skipped for that.
+    // A failure of the cluster itself says nothing about the request, so `allow_failure` does not cover it.
     if was_made || request.allows_failure && (status < 500 || status == 502) {
         tracing::warn!(name, status, error = message, "a request of an initialize block is passed over");
         return Ok(json!({ "request": request.kept }));
@@ -147,13 +157,14 @@ async fn perform(service: &Arc<Service>, step: &Step, progress: &Progress) -> Re
     })
 }
 
-/// Whether it makes a child of the root token. If that were the only login, nobody could ever use the cluster.
+/// Whether the request creates a child of the root token, which is revoked with it. If that were the only
+/// login, nobody could ever use the cluster.
 fn is_lost_token(request: &Evaluated) -> bool {
     let is_orphan = fields::boolean_of(&request.data["no_parent"]) == Some(true);
     request.path == "auth/token/create" && request.token.is_none() && !is_orphan
 }
 
-/// Names may be longer than an idempotency key.
+/// Hashes a step's name, which may be longer than an idempotency key.
 fn name_hash(name: &str) -> u64 {
     use sha2::Digest as _;
     sha2::Sha256::digest(name).iter().take(8).fold(0, |hash, byte| hash << 8 | u64::from(*byte))
@@ -166,6 +177,7 @@ fn call_of(request: &Evaluated, progress: &Progress) -> Result<Call, Failure> {
     };
     let fields = request.data.as_object().into_iter().flatten();
     let query = Query(fields.filter(|_| !sends_body).map(parameter).collect());
+
     let mut call = Call::new(request.operation, request.path.clone(), query, request_id())?;
     let token = request.token.clone().unwrap_or_else(|| Secret::new(progress.root_token.clone()));
     call.headers.token = Some(token).filter(|token| !token.expose().is_empty());
@@ -201,16 +213,17 @@ async fn finish(
         Ok::<_, Failure>(send(service, call).await.0)
     };
     let revoked = with_root_token(Operation::Write, "auth/token/revoke-self").await?;
-    // A refusal: an earlier leader has revoked it.
+    // A 403 means that an earlier leader has already revoked the token.
     if !matches!(revoked, 200..300 | 403) {
         return Err(Failure::Internal(format!("revoking the root token fails with status {revoked}")).into());
     }
+
     cluster.propose_with_retries(Progress::finish(revision)).await?;
     tracing::info!("initialized the cluster, and revoked the root token");
     Ok(())
 }
 
-/// Gives the mark the cluster's CA certificate, and makes it again if it is deleted.
+/// Keeps the cluster's CA certificate in the mark, and recreates the mark if it is deleted.
 pub async fn keep_mark(node: Arc<Node>, cluster: Arc<Cluster>) {
     let Some(name) = &node.config.formation.config_map else { return };
     let mut last_logged = String::new();
@@ -219,6 +232,7 @@ pub async fn keep_mark(node: Arc<Node>, cluster: Arc<Cluster>) {
             sleep(PAUSE).await;
             continue;
         }
+
         let published = async {
             let mark = Mark::new(name, &node.config.service_account_dir)?;
             mark.publish(cluster.cluster_id, node.tls.identity().ca_pem()).await

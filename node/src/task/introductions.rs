@@ -7,7 +7,7 @@ use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::service::sys::node_key::KeySettings;
 
-/// A member of an earlier release goes on refusing.
+/// The pause between introductions. It is needed because a member of an earlier release keeps refusing.
 const PAUSE: Duration = Duration::from_millis(500);
 
 pub async fn run(cluster: Arc<Cluster>) {

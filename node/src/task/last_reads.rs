@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::cluster::Cluster;
 
-/// A node that dies forgets the reads of so long.
+/// The pause between commits. A node that dies forgets the reads since its last commit.
 const PAUSE: Duration = Duration::from_secs(60);
 
 pub async fn run(cluster: Arc<Cluster>) {

@@ -22,12 +22,13 @@ use crate::service::sys::promoted;
 const PAUSE: Duration = Duration::from_millis(200);
 const IDLE_PERIOD: Duration = Duration::from_secs(4);
 
-/// How often a round goes on dropping expired records.
+/// The most empty transactions that one round proposes to drop expired records.
 const PIECES_PER_ROUND_MAX: usize = 32;
-/// A record that was written so late that it had expired already is dropped with the next entry: no client looks for it.
+/// How far into the past the search for expired records reaches. A record that was written even longer after
+/// its expiry is dropped with the next entry, and no client looks for it.
 const LATE_MS_MAX: u64 = 2_000;
 
-/// Seals that this leader has reserved: under which term, and up to where.
+/// The encryptions that this leader has reserved: the key term, and the count up to which they are reserved.
 type Reserved = Option<(u32, u64)>;
 
 pub async fn run(cluster: Arc<Cluster>) {
@@ -41,15 +42,17 @@ pub async fn run(cluster: Arc<Cluster>) {
         let leads = cluster.leader() == Some(cluster.node_id);
         drop_expired(&cluster, leads, &mut dropped_until_ms).await;
         if !leads {
-            // Another leader may reserve meanwhile: the reservation that this one had counts as used.
+            // Another leader may make a reservation meanwhile, so this node's counts as used up.
             reserved = None;
             sweep = Sweep::default();
             continue;
         }
+
         if matches!(cluster.reader.next_expiry_ms(dropped_until_ms), Ok(Some(due_ms)) if due_ms < pace.horizon_ms())
         {
             pace.stay_active();
         }
+
         sweep.round(&cluster).await;
         if cluster.seal.is_sealed() {
             // Unsealing makes a new barrier, whose count starts at zero.
@@ -58,11 +61,13 @@ pub async fn run(cluster: Arc<Cluster>) {
             pace.stay_active();
             continue;
         }
+
         if let Err(error) = promoted::settle(&cluster).await {
             tracing::warn!(%error, "the promotion is not settled yet, and scheduled jobs wait");
             pace.stay_active();
             continue;
         }
+
         if let Err(error) = cluster.refresh_keys() {
             tracing::error!(%error, "the keyring cannot be read");
         }
@@ -76,8 +81,9 @@ pub async fn run(cluster: Arc<Cluster>) {
     }
 }
 
-/// Applying any entry drops the records that have expired by then. While no client writes, the leader does: it looks at
-/// the first expiring record, and at nothing else. The others only remember from where to look.
+/// Has expired records dropped while no client writes. Applying any log entry drops the records that have
+/// expired by then, so the leader proposes an empty transaction if the first record to expire is due.
+/// Followers only remember where to start looking.
 async fn drop_expired(cluster: &Cluster, leads: bool, dropped_until_ms: &mut u64) {
     for _ in 0..PIECES_PER_ROUND_MAX {
         let now_ms = cluster.optimistic_now(|_, now_ms| now_ms);
@@ -101,7 +107,7 @@ async fn drop_expired(cluster: &Cluster, leads: bool, dropped_until_ms: &mut u64
     }
 }
 
-/// A sealed leader can decide nothing: it hands leadership to a member that can.
+/// Hands leadership to a member that can decide requests, which a sealed leader cannot.
 async fn step_aside(cluster: &Cluster) {
     match cluster.membership.transfer_leadership().await {
         Ok(()) => tracing::info!("transferred leadership, because this node is sealed"),
@@ -110,7 +116,8 @@ async fn step_aside(cluster: &Cluster) {
     }
 }
 
-/// Counts seals ahead, so that a leader that dies has counted too many rather than too few.
+/// Reserves encryptions under the active key term in advance, so that a leader that dies has counted too many
+/// rather than too few.
 async fn keep_count(cluster: &Cluster, unsealed: &Unsealed, reserved: Reserved) -> Reserved {
     let term = unsealed.barrier.keyring().active_term();
     let enough = reserved.is_some_and(|(of, until)| {
@@ -119,6 +126,7 @@ async fn keep_count(cluster: &Cluster, unsealed: &Unsealed, reserved: Reserved) 
     if enough {
         return reserved;
     }
+
     let planned = cluster.plan(unsealed, seal::plan_reservation);
     let (reservation, txn) = match planned {
         Ok(planned) => planned,
@@ -127,6 +135,7 @@ async fn keep_count(cluster: &Cluster, unsealed: &Unsealed, reserved: Reserved) 
             return reserved;
         }
     };
+
     match cluster.propose(txn).await {
         Ok(Outcome::Applied { .. }) => {
             unsealed.barrier.count_at_least(reservation.from);
@@ -147,6 +156,7 @@ async fn rotate_when_due(cluster: &Cluster, unsealed: &Unsealed) {
         if !rotation.is_due(unsealed.barrier.seals_done(), keyring.active_since_ms(), ctx.now_ms) {
             return Ok(None);
         }
+
         let (config, _) =
             seal::load_config(ctx.view)?.ok_or_else(|| Error::Corrupt("the seal".to_owned()))?;
         tracing::info!(term = keyring.active_term() + 1, "rotating the keyring, since it is due");

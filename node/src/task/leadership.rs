@@ -13,13 +13,15 @@ use crate::seal::Unsealed;
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The cluster's time at which this node's state was current, if it still leads. Decide at that time, not at a later one.
+/// Confirms that this node still leads, and returns the cluster's time at which its state was current.
+/// Callers must decide at that time, not at a later one.
 pub async fn confirm(cluster: &Cluster) -> Option<u64> {
     let point = cluster.read_index.catch_up(Instant::now() + TIMEOUT).await.ok()?;
     (cluster.leader() == Some(cluster.node_id)).then_some(point.time_ms)
 }
 
-/// The keys, if this node believes that it leads. That is enough for work that may be done twice.
+/// Returns the keys if this node is unsealed and believes that it leads. That belief is enough for work that
+/// may be done twice.
 pub fn unsealed_leader(cluster: &Cluster) -> Option<Arc<Unsealed>> {
     let leads = cluster.leader() == Some(cluster.node_id) && !cluster.fence.is_fenced();
     cluster.seal.unsealed().filter(|_| leads)

@@ -17,13 +17,13 @@ use crate::service::Service;
 use crate::service::sys::{lost, promoted};
 
 const PAUSE: Duration = Duration::from_secs(1);
-/// After failures in a row. Each attempt reads both states.
+/// The longest pause after consecutive failures. It is long because each attempt reads both states.
 const PAUSE_MAX: Duration = Duration::from_secs(3_600);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Of one comparison, and the comparisons of one attempt.
+/// The most revocations from one comparison, and the most comparisons in one attempt.
 const REVOCATIONS_MAX: usize = 20_000;
 const COMPARISONS_MAX: usize = 8;
-/// Marks a folder, so that a restart does not disable an entity that was enabled again.
+/// Marks a folder as done, so that a restart does not disable an entity again that was enabled meanwhile.
 const DONE_FILE: &str = "REVOCATIONS-REPEATED";
 
 pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
@@ -39,6 +39,7 @@ pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
         {
             continue;
         }
+
         for folder in folders {
             match repeat_all(&service, &cluster, &folder).await {
                 Ok(()) => _ = done.insert(folder),
@@ -53,11 +54,13 @@ pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
 
 async fn repeat_all(service: &Service, cluster: &Cluster, folder: &str) -> Result<(), Failure> {
     let mark = service.node().config.data_dir.join(folder).join(DONE_FILE);
-    // What is left of a promotion by an earlier release, or long ago, an operator may have left on purpose.
+    // Skip data from a promotion by an earlier release, or from long ago: an operator may have left its
+    // revocations unrepeated on purpose.
     promoted::settle(cluster).await?;
     if cluster.view(promotion::time_ms)? == 0 || run_blocking(|| mark.exists()) {
         return Ok(());
     }
+
     for _ in 0..COMPARISONS_MAX {
         let mut count = 0;
         for revocation in lost::revocations(service, cluster, folder, REVOCATIONS_MAX).await? {
@@ -69,17 +72,18 @@ async fn repeat_all(service: &Service, cluster: &Cluster, folder: &str) -> Resul
             }) {
                 Ok(txn) if txn.is_empty() => {}
                 Ok(txn) => {
-                    // After a conflict, the next comparison finds it again.
+                    // After a conflict, the next comparison finds the revocation again.
                     cluster.propose_with_retries(txn).await?;
                     count += 1;
                 }
-                // The error may name a path.
+                // The error is not logged, because it may name a path.
                 Err(_) => tracing::warn!(
                     folder,
                     "a lost revocation needs an operator: see 'conclave operator site lost'"
                 ),
             }
         }
+
         if count == 0 {
             return run_blocking(|| std::fs::File::create(&mark)).map(drop).map_err(Failure::internal);
         }

@@ -51,21 +51,23 @@ pub async fn run(service: Arc<Service>, stopping: watch::Receiver<bool>) {
     if node.config.is_rehearsal {
         std::thread::spawn(exit_with_input);
     }
-    // It has a request to make when the node stops, so it is not just dropped as the others are.
+    // The service registration makes a last request when the node stops, so it is awaited, not dropped like
+    // the other tasks.
     tokio::join!(service_registration::run(&node, stop), run_until_stopped(service, stopping));
 }
 
-/// The node of a rehearsal has real secrets, so it must not outlive a command that was killed.
+/// Exits the process when its standard input closes. The node of a rehearsal has real secrets, so it must not
+/// outlive a command that was killed.
 fn exit_with_input() {
     let _ended = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
     std::process::exit(1);
 }
 
-/// Most tasks run only while the node is a member.
+/// Runs the tasks that every node needs and, while the node is a member, the tasks of a member.
 async fn run_until_stopped(service: Arc<Service>, mut stopping: watch::Receiver<bool>) {
     let mut always = JoinSet::new();
     if service.node().prometheus.is_some() {
-        // A simulated node has another disk.
+        // Only simulated nodes have no metrics, and they do not use the real disk.
         for volume in [disk::Volume::Data, disk::Volume::Audit] {
             always.spawn(disk::run(Arc::clone(service.node()), volume));
         }
@@ -75,6 +77,7 @@ async fn run_until_stopped(service: Arc<Service>, mut stopping: watch::Receiver<
     }
     always.spawn(seals::renew_tokens(Arc::clone(service.node())));
     always.spawn(formation::run(Arc::clone(service.node())));
+
     let mut joined = service.node().joined();
     loop {
         tokio::select! {
@@ -88,7 +91,7 @@ async fn run_until_stopped(service: Arc<Service>, mut stopping: watch::Receiver<
             // A node that was removed joins anew.
             _ = joined.wait_for(|joined| !*joined) => {}
         }
-        // Wherever they wait. Their resources are free then.
+        // Abort the tasks wherever they wait, and wait until their resources are released.
         tasks.shutdown().await;
     }
 }

@@ -15,22 +15,24 @@ use crate::node::Node;
 /// Pause between two looks at the table.
 const PAUSE: Duration = Duration::from_millis(500);
 const IDLE_PERIOD: Duration = Duration::from_secs(4);
-/// Earlier releases would neither follow the defaults nor keep them.
+/// The storage format that has these defaults. Earlier releases would neither follow them nor keep them.
 const SINCE_FORMAT: u32 = 7;
 
 pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
     let defaults = node.config.mount_defaults;
     let plan = |ctx: &mut Context<'_>| {
-        // A table of many mounts takes long to load.
+        // Check the cached table first, because a table of many mounts takes long to load.
         let revision = ctx.view.stamp(&MountTable::record_key(ctx.barrier))?.map(|stamp| stamp.revision);
         let known = cluster.seal.unsealed().and_then(|unsealed| unsealed.caches.mounts.load_full());
         if known.is_some_and(|table| Some(table.revision()) == revision && table.defaults == defaults) {
             return Ok(None);
         }
+
         let table = MountTable::load(ctx.view, ctx.barrier)?;
         let is_due = table.defaults != defaults && RestoreMarker::load(ctx.view)?.is_whole();
         is_due.then(|| MountTable { defaults, ..table }.into_txn(ctx)).transpose()
     };
+
     let mut pace = Pace::new(&cluster, PAUSE, IDLE_PERIOD);
     loop {
         pace.wait().await;

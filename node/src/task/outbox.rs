@@ -19,7 +19,7 @@ use crate::metrics;
 use crate::seal::Unsealed;
 use crate::service::sys::receivers::post;
 
-/// It doubles with each failure in a row, up to the longest.
+/// The pause between rounds. After consecutive failures, a sender's pause doubles up to `PAUSE_MAX`.
 const PAUSE: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 const IDLE_PERIOD: Duration = Duration::from_secs(4);
@@ -28,7 +28,8 @@ const UNQUEUED_PAUSES_S: [u64; 4] = [2, 4, 6, 0];
 /// The name of this work in logs and metrics.
 pub(super) const WHAT: &str = "sending alerts";
 
-/// `console`: this node's address, if it serves the console.
+/// Starts a sender for each receiver while this node leads. `console` is this node's address, if it serves
+/// the console.
 pub async fn run(cluster: Arc<Cluster>, console: Option<String>) {
     let (client, mut settings) = (Arc::new(ExternalClient::default()), Settings::default());
     let (mut senders, mut by_name) = (JoinSet::new(), BTreeMap::<String, AbortHandle>::new());
@@ -37,6 +38,7 @@ pub async fn run(cluster: Arc<Cluster>, console: Option<String>) {
         pace.wait().await;
         while senders.try_join_next().is_some() {}
         by_name.retain(|_, sender| !sender.is_finished());
+
         let Some(unsealed) = unsealed_leader(&cluster) else { continue };
         refresh(&cluster, &unsealed, &mut settings);
         for (name, _) in settings.receivers() {
@@ -53,7 +55,7 @@ pub async fn run(cluster: Arc<Cluster>, console: Option<String>) {
     }
 }
 
-/// Returns when the queue is empty, the receiver is gone, or this node no longer leads.
+/// Sends a receiver's messages until its queue is empty, the receiver is gone, or this node no longer leads.
 async fn drain(cluster: Arc<Cluster>, client: Arc<ExternalClient>, name: String, console: Option<String>) {
     let mut pause = Duration::ZERO;
     loop {
@@ -66,7 +68,7 @@ async fn drain(cluster: Arc<Cluster>, client: Arc<ExternalClient>, name: String,
     }
 }
 
-/// Returns whether there was a message.
+/// Sends the next message in a receiver's queue. Returns whether there was one.
 async fn send_next(
     cluster: &Cluster,
     client: &ExternalClient,
@@ -87,11 +89,13 @@ async fn send_next(
         })
     });
     let Ok(Some((key, request))) = next else { return commit(cluster, next.map(|_| None), what).await };
+
     let rejection = post(client, &request).await;
     if let Some(rejection) = &rejection {
         metrics::background_failure(what, "error");
         tracing::warn!(receiver = name, reason = rejection.reason, "a receiver did not accept a message");
     }
+
     let is_retried = rejection.as_ref().is_some_and(|rejection| !rejection.is_final);
     let Some(unsealed) = cluster.seal.unsealed() else { return Ok(false) };
     commit(cluster, cluster.plan(&unsealed, |ctx| Queue(name).plan_outcome(ctx, Some(key), rejection)), what)
@@ -99,7 +103,8 @@ async fn send_next(
     if is_retried { Err(Failed) } else { Ok(true) }
 }
 
-/// For when nothing can be queued: without a majority, or before an upgrade is finished. Resolves to whether any receiver has it.
+/// Sends a message directly, for when nothing can be queued: without a majority, or before an upgrade is
+/// finished. The future yields whether any receiver accepted it.
 pub(super) fn send_unqueued(
     cluster: &Cluster,
     unsealed: &Unsealed,
@@ -110,6 +115,7 @@ pub(super) fn send_unqueued(
     let requests = cluster.plan(unsealed, |ctx| {
         Vec::from_iter(settings.receivers_of(topic).flat_map(|(_, receiver)| message.request(ctx, &receiver)))
     });
+
     let sending = Vec::from_iter(requests.into_iter().map(|request| async move {
         let client = ExternalClient::default();
         for pause_s in UNQUEUED_PAUSES_S {

@@ -20,7 +20,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 const IDLE_PERIOD: Duration = Duration::from_secs(1);
 /// How long a round may wait for the leader.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Between two comparisons of state hashes.
+/// The time between two comparisons of state hashes.
 const COMPARE_EVERY: Duration = Duration::from_secs(10);
 
 pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
@@ -35,11 +35,13 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
         if let Err(error) = cluster.refresh_keys() {
             tracing::error!(%error, "the keyring cannot be read");
         }
+
         let error_text = report_address(&node, &cluster).await.err().unwrap_or_default();
         if !error_text.is_empty() && error_text != last_logged {
             tracing::warn!(error = error_text, "this node's new address is not saved in the cluster yet");
         }
         last_logged = error_text;
+
         if next_comparison <= Instant::now() {
             next_comparison = Instant::now() + COMPARE_EVERY;
             compare_states(&cluster).await;
@@ -47,7 +49,8 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
     }
 }
 
-/// A node whose address changed comes back by itself: it reaches the leader, and the leader learns where it is now.
+/// Has the leader store this node's addresses and zone if they have changed. So a node that has moved comes
+/// back by itself.
 async fn report_address(node: &Node, cluster: &Cluster) -> Result<(), String> {
     let Some(known) = cluster.node(cluster.node_id) else { return Ok(()) };
     let mut own = conclave_storage::types::Node {
@@ -59,6 +62,7 @@ async fn report_address(node: &Node, cluster: &Cluster) -> Result<(), String> {
     if own.zone != known.zone && !cluster.all_support_format(PLACEMENT_SINCE_FORMAT).await {
         own.zone.clone_from(&known.zone);
     }
+
     let Some(leader) = cluster.leader().filter(|_| own != known) else { return Ok(()) };
     let saved = if leader == cluster.node_id {
         cluster.membership.update_address(cluster.node_id, own).await.map_err(|error| error.to_string())
@@ -79,12 +83,14 @@ async fn report_address(node: &Node, cluster: &Cluster) -> Result<(), String> {
     saved.inspect(|()| tracing::info!("saved this node's new address in the cluster"))
 }
 
-/// Replicas that applied the same entries must have equal states (I2). A difference is a bug or a damaged disk.
+/// Compares this node's state hashes with those of the other members. Replicas that applied the same entries
+/// must have equal states (I2), so a difference means a bug or a damaged disk.
 async fn compare_states(cluster: &Cluster) {
     let (Ok(mut ours), Ok(latest)) = (cluster.reader.state_hashes(), cluster.reader.state_hash()) else {
         return;
     };
     ours.push(latest);
+
     // For each hash that differs, the members that have it.
     let mut dissent: BTreeMap<_, Vec<u64>> = BTreeMap::new();
     for member in cluster.members() {
@@ -95,6 +101,7 @@ async fn compare_states(cluster: &Cluster) {
             continue;
         };
         cluster.book.hear_progress(member.node_id, theirs.applied_index, theirs.term);
+
         let Some((StateHash { index, hash }, differs)) = compare(&ours, &theirs) else { continue };
         if !differs {
             cluster.differing.lock().remove(&member.node_id);
@@ -106,14 +113,16 @@ async fn compare_states(cluster: &Cluster) {
         dissent.entry((index, hash)).or_default().push(member.node_id);
     }
     cluster.book.flush();
-    // Only a majority that agrees can prove this node wrong. If all differ, all go on.
+
+    // Only a majority that agrees on another hash can prove this node wrong. If all differ, all keep running.
     let roster = cluster.raft().roster();
     if dissent.values().any(|agreeing| is_quorum(&roster.effective(), |voter| agreeing.contains(&voter))) {
         roster.incarnations.reject(Rejection::Diverged("a majority has another state".to_owned()));
     }
 }
 
-/// Their newest hash at an index that this node has one for, and whether it differs. A node that has just joined has none yet.
+/// Returns the peer's newest hash at an index for which this node has one too, and whether the two differ. A
+/// node that has just joined has no hash yet.
 fn compare(ours: &[StateHashAt], theirs: &StatusResponse) -> Option<(StateHash, bool)> {
     let stored = StateHash { index: theirs.hash_index, hash: theirs.state_hash.clone() };
     theirs.latest_hash.clone().into_iter().chain([stored]).filter(|theirs| !theirs.hash.is_empty()).find_map(

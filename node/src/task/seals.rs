@@ -1,4 +1,5 @@
-//! Tries each automatic seal, again and again: that unseals a sealed node, and proves at an unsealed one that it would.
+//! Tries each automatic seal again and again. That unseals a sealed node, and proves at an unsealed node that
+//! a cold start would work.
 //!
 //! Each seal has a loop of its own, so one that hangs delays no other, nor unsealing by peers. A failure is only
 //! noted: it never ends or seals the node. The leader also wraps a slot again when its key has a new version.
@@ -17,7 +18,7 @@ use crate::node::Node;
 use crate::service::Service;
 use crate::service::sys::seals::wrap_again;
 
-/// How often a sealed node, and an unsealed one, looks at the stored seals and at static keys.
+/// How often a sealed node and an unsealed node check the stored seals and static keys.
 const TICK_SEALED: Duration = Duration::from_millis(250);
 const TICK: Duration = Duration::from_secs(2);
 /// Pauses between calls to a KMS: while it works, while it fails, and while the node waits to be unsealed.
@@ -26,7 +27,8 @@ const PAUSE_FAILING: Duration = Duration::from_secs(60);
 const PAUSE_WAITING: Duration = Duration::from_secs(2);
 const RENEWAL_PAUSE: Duration = Duration::from_secs(60);
 
-/// Also before the node is a member: it may wait long for its cluster.
+/// Keeps renewing the tokens of the KMS seals. This also runs before the node is a member, because it may
+/// wait long for its cluster.
 pub async fn renew_tokens(node: Arc<Node>) {
     join_all(node.config.seals.iter().filter(|seal| seal.kind() != STATIC).map(renew_token)).await;
 }
@@ -40,7 +42,8 @@ async fn renew_token(seal: &Seal) {
             tracing::warn!("{news}. {TOKEN_REMEDY}");
         }
         last_logged = warning;
-        // The last leases of a token that has ended were short.
+
+        // Once a token has expired, ignore its last lease: that was short, and would cause needless calls.
         let lease = lease.filter(|_| seal.token_time_left() != Some(Duration::ZERO));
         sleep(lease.map_or(RENEWAL_PAUSE, |lease| (lease / 3).clamp(PAUSE_WAITING, RENEWAL_PAUSE))).await;
     }
@@ -56,6 +59,7 @@ pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
                 tick(&cluster).await;
             }
         };
+
         let Some(config) = config.as_ref().filter(|config| config.is_automatic()) else {
             changed.await;
             continue;
@@ -94,6 +98,7 @@ async fn watch_slot(service: &Arc<Service>, cluster: &Cluster, config: &SealConf
             works = failure.is_none();
             last_logged = failure;
         }
+
         let tried = Instant::now();
         loop {
             tick(cluster).await;
@@ -110,12 +115,14 @@ async fn watch_slot(service: &Arc<Service>, cluster: &Cluster, config: &SealConf
     }
 }
 
-/// Returns whether the slot opens.
+/// Tries to open `slot`, records the result, and unseals the node if it waits for keys. Returns whether the
+/// slot opened.
 async fn try_slot(cluster: &Cluster, config: &SealConfig, slot: &Slot) -> bool {
     let opened = auto_seal::open_slot(&cluster.seal.configured, config, slot).await;
     let (seal, waits) = (slot.name.as_str(), cluster.waits_for_keys());
     let proof = opened.as_ref().map(|(opener, _)| opener.name().to_owned()).map_err(Clone::clone);
     let is_news = cluster.seal.proofs.note(seal, proof);
+
     match opened {
         Ok((_, root_key)) if waits => {
             match cluster.view(|view| cluster.seal.open(view, config, Arc::new(root_key))) {

@@ -1,4 +1,5 @@
-//! `service_registration "kubernetes"`: keeps labels on this node's pod that say how it is. Services select pods by them.
+//! `service_registration "kubernetes"`: keeps labels on this node's pod that show its state. Services select
+//! pods by them.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use crate::kubernetes::{Kubernetes, Method};
 use crate::node::Node;
 use crate::service::sys::status;
 
-/// How often the node's state is looked at, which costs no request.
+/// How often the node's state is checked. A check needs no request to Kubernetes.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// How often labels that have not changed are set again, in case somebody has removed them.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
@@ -29,7 +30,7 @@ struct State {
 }
 
 impl State {
-    /// As `sys/health` reports it.
+    /// Returns the node's state as `sys/health` reports it.
     fn of(node: &Node) -> Self {
         let cluster = node.cluster().filter(|cluster| cluster.is_initialized());
         let unsealed = cluster.as_ref().filter(|cluster| !cluster.seal.is_sealed());
@@ -40,7 +41,7 @@ impl State {
         }
     }
 
-    /// Those of Vault's chart, and those of OpenBao's.
+    /// Returns the labels that Vault's and OpenBao's charts use.
     fn labels(self) -> Map<String, Value> {
         let mut version = status::version().replace('+', "-");
         version.truncate(LABEL_BYTES_MAX);
@@ -56,7 +57,7 @@ impl State {
     }
 }
 
-/// Runs until `stopping` turns true. No failure ends it, or the node.
+/// Keeps the pod's labels current until `stopping` turns true. No failure ends this task or the node.
 pub async fn run(node: &Node, mut stopping: watch::Receiver<bool>) {
     let Some(settings) = &node.config.service_registration else { return };
     let mut pod = Pod { node, settings, kubernetes: None };
@@ -64,6 +65,7 @@ pub async fn run(node: &Node, mut stopping: watch::Receiver<bool>) {
         _ = stopping.wait_for(|stop| *stop) => {}
         () = pod.keep_labelled() => {}
     }
+
     // A container that is started again in this pod must not count as the active node meanwhile.
     let stopped = State { sealed: true, active: false, ..State::of(node) };
     if !matches!(tokio::time::timeout(STOP_TIMEOUT, pod.label(stopped)).await, Ok(Ok(()))) {
@@ -99,6 +101,7 @@ impl Pod<'_> {
                     pause
                 }
             };
+
             let again = Instant::now() + wait;
             while Instant::now() < again && State::of(self.node) == state {
                 tokio::time::sleep(CHECK_INTERVAL).await;
@@ -106,14 +109,16 @@ impl Pod<'_> {
         }
     }
 
-    /// `Err` is an error message.
+    /// Sets the pod's labels to `state`, and checks that they were set.
     async fn label(&mut self, state: State) -> Result<(), String> {
-        // Made anew after a failure: the pod's files may have been missing or outdated.
+        // The client is created anew after a failure, because the pod's files may have been missing or
+        // outdated.
         let kubernetes = match self.kubernetes.take() {
             Some(kubernetes) => kubernetes,
             None => Kubernetes::in_pod(&self.node.config.service_account_dir)
                 .map_err(|error| error.to_string())?,
         };
+
         let namespace = self.settings.namespace.as_deref().unwrap_or(kubernetes.namespace());
         let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let name = self.settings.pod_name.as_deref().unwrap_or(&host_name);
@@ -131,6 +136,7 @@ impl Pod<'_> {
             }
             (status, _) => return Err(format!("Kubernetes answered with the status {status}")),
         }
+
         self.kubernetes = Some(kubernetes);
         Ok(())
     }

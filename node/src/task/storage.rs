@@ -1,4 +1,5 @@
-//! A member's care of its data directory: saves what was deleted by accident, and frees the space of deleted data.
+//! Maintains a member's data directory: restores what was deleted by accident, and frees the space of deleted
+//! data.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,13 +31,15 @@ pub async fn guard_files(node: Arc<Node>, cluster: Arc<Cluster>) {
     }
 }
 
-/// A node that leaves notes that before it deletes its identity.
+/// Writes the node's identity files again if they were deleted. A node that leaves its cluster marks that
+/// before it deletes its identity, so this does not undo it.
 pub fn restore_identity(node: &Node, cluster: &Cluster) {
-    // It must not put back a key that is just being replaced.
+    // Do not put back a key that is just being replaced.
     let Ok(_unchanged) = cluster.replacing_key.try_lock() else { return };
     if node.identity.is_complete() || cluster.fence.is_fenced() || node.has_left() {
         return;
     }
+
     let restored = node.identity.adopt(&node.tls.identity()).map_err(std::io::Error::other);
     cluster.files.report(restored.map(|()| vec![node.config.data_dir.join("tls")]));
 }
@@ -51,6 +54,7 @@ pub async fn reclaim_space(node: Arc<Node>, cluster: Arc<Cluster>) {
         let round = move || (reclaimer.round(&reader, free, is_short), reclaimer);
         let Ok((outcome, returned)) = spawn_blocking(round).await else { return };
         reclaimer = returned;
+
         match outcome {
             // The last snapshot may still link the old files.
             Ok(true) => cluster.raft().renew_snapshot().await,

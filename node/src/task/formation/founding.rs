@@ -20,11 +20,15 @@ use crate::service::sys::handshake::{Peer, cast_vote, greet, try_ports};
 use crate::service::sys::init::{FIRST_NODE_ID, check_may_found, initialize_unattended};
 use crate::service::sys::seal_join::bound_by;
 
-/// `peers`: the listed nodes, of which none has proven to be a member. `vote`: this node's own.
+/// Founds the cluster if this is the first listed node and all listed nodes agree. The error says what the
+/// node waits for.
+///
+/// `peers` are the listed nodes, of which none has proven to be a member. `vote` is this node's own vote.
 pub async fn found(node: &Arc<Node>, peers: &[Peer], vote: Option<Vote>) -> Result<(), String> {
     let config = &node.config;
     let name = &node.config.node_name;
     let peers = &peers[..config.formation.listed.len()];
+
     if let Some(first) = peers.first().filter(|first| !is_this_node(node, first)) {
         let first = first.target.url();
         let others = describe(node, peers);
@@ -43,18 +47,23 @@ pub async fn found(node: &Arc<Node>, peers: &[Peer], vote: Option<Vote>) -> Resu
         return Err(bound_by(vote));
     }
     check_may_found(node)?;
+
     let resumed = vote.map(|vote| vote.cluster_id);
-    // Nobody is bound to a founding that cannot succeed: `operator init` stays possible until now.
+    // Check everything before any vote, so that no node is bound to a founding that cannot succeed, and
+    // `operator init` stays possible.
     all_agree(node, peers, resumed, false)?;
     if !planted::is(Bug::FoundedWithoutPorts) {
         all_reach_each_other(node, peers).await?;
     }
+
     let mark =
         config.formation.config_map.as_deref().map(|name| Mark::new(name, &config.service_account_dir));
     let mark = mark.transpose()?;
     if let Some(mark) = &mark {
         mark.check(resumed).await?;
     }
+
+    // Vote first, and then collect the votes of all listed nodes.
     let proposal = Vote { cluster_id: resumed.unwrap_or_else(ClusterId::random), founder: name.clone() };
     if cast_vote(node, proposal.clone()).await?.as_ref() != Some(&proposal) {
         return Err("this node has become part of another cluster meanwhile".to_owned());
@@ -62,6 +71,7 @@ pub async fn found(node: &Arc<Node>, peers: &[Peer], vote: Option<Vote>) -> Resu
     let cluster_id = proposal.cluster_id;
     let voters = join_all(peers.iter().map(|peer| greet(node, &peer.target, Some(cluster_id)))).await;
     all_agree(node, &voters, Some(cluster_id), true)?;
+
     if let Some(mark) = &mark {
         mark.claim(cluster_id).await?;
     }
@@ -69,14 +79,16 @@ pub async fn found(node: &Arc<Node>, peers: &[Peer], vote: Option<Vote>) -> Resu
     initialize(node, cluster_id).await
 }
 
-/// Whether each reaches the cluster ports of the others. Else the founder would serve as the only voter, beside dead learners.
+/// Checks that each node reaches the cluster ports of all others. Otherwise the founder would serve as the
+/// only voter, beside dead learners.
 async fn all_reach_each_other(node: &Node, peers: &[Peer]) -> Result<(), String> {
     let mut by_addr = BTreeMap::new();
     for peer in peers {
         let Some(told) = peer.state.as_ref().ok().and_then(|state| state.cluster_addr.clone()) else {
             continue;
         };
-        // It may have found its entry in the list only by that answer.
+        // Use this node's current address, because it may have found its entry in the list only through that
+        // answer.
         let addr = if is_this_node(node, peer) { node.address().cluster_addr } else { told };
         if let Some(other) = by_addr.insert(addr.clone(), &peer.target) {
             let one = peer.target.url();
@@ -86,6 +98,7 @@ async fn all_reach_each_other(node: &Node, peers: &[Peer]) -> Result<(), String>
             ));
         }
     }
+
     let mut attempts = Vec::new();
     for (own, target) in &by_addr {
         attempts.push(try_ports(node, target, by_addr.keys().filter(|addr| *addr != own).cloned().collect()));
@@ -94,6 +107,7 @@ async fn all_reach_each_other(node: &Node, peers: &[Peer]) -> Result<(), String>
     if failures.is_empty() {
         return Ok(());
     }
+
     Err(format!(
         "for the cluster ports to answer, before it founds a cluster: open them between the nodes, or correct \
          cluster_addr. {}",
@@ -101,7 +115,8 @@ async fn all_reach_each_other(node: &Node, peers: &[Peer]) -> Result<(), String>
     ))
 }
 
-/// Whether all are different nodes, empty, and bound to no other cluster than `cluster_id`.
+/// Checks that all `peers` are distinct nodes, empty, and bound to no cluster other than `cluster_id`. With
+/// `must_vote`, each must also have voted for it.
 fn all_agree(
     node: &Node,
     peers: &[Peer],
@@ -131,6 +146,7 @@ fn all_agree(
             (None, _) => {}
         }
     }
+
     let unknown: Vec<_> = peers.iter().filter(|peer| peer.state.is_err()).collect();
     if !unknown.is_empty() && !planted::is(Bug::SilenceTakenForEmpty) {
         return Err(format!(
@@ -152,6 +168,7 @@ async fn initialize(node: &Arc<Node>, cluster_id: ClusterId) -> Result<(), Strin
         }
         .txn(ctx, 0)
     });
+
     founded
         .await
         .map_err(|failure| format!("to found cluster {cluster_id}: {}", failure.messages().concat()))?;
@@ -159,19 +176,23 @@ async fn initialize(node: &Arc<Node>, cluster_id: ClusterId) -> Result<(), Strin
     Ok(())
 }
 
-/// Completes a founding that was interrupted after this node had become `own`. Returns whether its vote has done its work.
+/// Completes a founding that was interrupted after this node had become `own`. Returns whether the node's
+/// vote is no longer needed.
 pub async fn finish(node: &Arc<Node>, own: PeerIdentity) -> Result<bool, String> {
     let Some(vote) = Vote::load(&node.config.data_dir)? else { return Ok(true) };
     if own != (PeerIdentity { cluster_id: vote.cluster_id, node_id: FIRST_NODE_ID }) {
         return Ok(true);
     }
+
     let Some(cluster) = node.cluster() else { return Ok(false) };
-    // After a power cut the first records may be in the log and not in the state: they must not be made again.
+    // After a power cut, the first records may be in the log but not yet in the state. They must not be
+    // created again.
     let has_log = cluster.raft().raft().is_initialized().await.map_err(|error| error.to_string())?;
     let deadline = Instant::now() + node.config.request_wait;
     if !cluster.is_initialized() && has_log && cluster.read_index.catch_up(deadline).await.is_err() {
         return Ok(false);
     }
+
     if !cluster.is_initialized() {
         initialize(node, own.cluster_id).await?;
     }
