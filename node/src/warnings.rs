@@ -1,5 +1,5 @@
-//! Accidents that a node survives, and that need an operator all the same. `sys/health` and a metric say that there is one, to anybody;
-//! `doctor` has the names and the remedy.
+//! Accidents that a node survives, but that still need an operator. `sys/health` and a metric tell anybody
+//! that there is one. `doctor` gives the names and the remedy.
 
 use conclave_core::doctor::{Finding, quoted};
 use conclave_kernel::time::time_text;
@@ -11,17 +11,18 @@ use crate::disk::MIB;
 use crate::node::Node;
 use crate::node::aside::{DIVERGED_PREFIX, SUPERSEDED_PREFIX};
 
-/// Recent logins from one address at one mount that are a flood: about 3 a second for an hour, or all at once.
+/// This many recent logins from one address at one mount are a flood: about 3 a second for an hour, or all at
+/// once.
 const LOGINS_MAX: f64 = 3_000.0;
 /// How far the cluster's time may be ahead of the clocks.
 const AHEAD_MS_MAX: u64 = 10 * 60 * 1_000;
 
 pub struct Warning {
-    /// Also that of its findings.
+    /// The warning's code, which its findings have too.
     pub code: &'static str,
-    /// Without names or addresses.
+    /// A summary without names or addresses, which anybody may read.
     pub summary: &'static str,
-    /// Must not use the disk.
+    /// Looks for the warning's findings. It must not use the disk.
     find: fn(&Node, &Cluster) -> Vec<Finding>,
 }
 
@@ -86,7 +87,7 @@ fn of_shortage(_: &Node, cluster: &Cluster) -> Vec<Finding> {
     ]
 }
 
-/// For the end of a finding's problem.
+/// Describes the size of the data and its heaviest writers, for the end of a finding's message.
 pub fn what_grows(cluster: &Cluster) -> String {
     let stored = (cluster.reader.state_files_bytes() + cluster.reader.log_size().bytes()) / MIB;
     let describe = |volume: &Volume| {
@@ -143,6 +144,7 @@ fn of_divergence(_: &Node, cluster: &Cluster) -> Vec<Finding> {
         let command = format!("conclave operator recover -data-dir=COPY -from={} -apply", quoted(folder));
         findings.push(finding(problem, remedy).with_command(command));
     }
+
     let differing = cluster.differing.lock().clone();
     for other in differing.into_iter().filter_map(|node_id| cluster.node(node_id)) {
         let problem = format!(
@@ -203,6 +205,7 @@ fn of_clocks(_: &Node, cluster: &Cluster) -> Vec<Finding> {
     if !cluster.knows_time() {
         return Vec::new();
     }
+
     if let Some(ahead_ms) = cluster.clocks_ahead_ms() {
         let problem = format!(
             "The clocks are {} ahead of the cluster's time: they are wrong, or all nodes were off. Nothing was purged by them yet",
@@ -212,6 +215,7 @@ fn of_clocks(_: &Node, cluster: &Cluster) -> Vec<Finding> {
                       undone, and happens by itself within a day";
         return vec![finding(problem, remedy).with_command(ACCEPT_COMMAND)];
     }
+
     let now_ms = cluster.now_ms();
     let behind_ms = now_ms.saturating_sub(cluster.agreed_ms(now_ms));
     if behind_ms > AHEAD_MS_MAX {
@@ -222,6 +226,7 @@ fn of_clocks(_: &Node, cluster: &Cluster) -> Vec<Finding> {
         let remedy = "If the clocks are wrong, set them. Otherwise it runs slower until it is right, which takes five times as long";
         return vec![finding(problem, remedy)];
     }
+
     let Some(jump) = *cluster.clock_jump.lock() else { return Vec::new() };
     let Some(ended_ms) = jump.ended_ms else { return Vec::new() };
     let problem = format!(

@@ -42,7 +42,8 @@ async fn attempt(node: &Node, cluster: &Cluster) {
     if !node.config.peer_unseal || !config.peer_unseal {
         return;
     }
-    // Each node of a dark site costs the whole timeout.
+
+    // Ask reachable members first, because each node of a lost site costs the whole timeout.
     let mut members = cluster.members();
     members.sort_by_cached_key(|member| !cluster.contacts.is_reached(member.node_id));
     for member in members {
