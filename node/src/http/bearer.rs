@@ -17,20 +17,21 @@ use crate::service::{Body, Call};
 
 pub const JSON: &str = "application/json; charset=utf-8";
 pub const UNAUTHORIZED: u16 = 401;
-/// Several times the largest secret with its metadata. Bodies are parsed before their caller is known.
+/// The limit for a body: several times the largest secret with its metadata. It is small because bodies are
+/// parsed before their caller is known.
 pub const BODY_BYTES_MAX: usize = 256 * 1024;
 
 /// Why a request has failed.
 pub struct Refused {
-    /// Its code is empty, unless the rules have named one in the API's terms.
+    /// The status and the message. The code is empty, unless the rules have named one in the API's terms.
     pub refusal: Refusal,
     retry_after: Option<Duration>,
-    /// It has not reached the service, and so has no audit record yet.
+    /// The failure to audit, if the request has not reached the service and so has no audit record yet.
     unrecorded: Option<Failure>,
 }
 
 impl Refused {
-    /// With the status 401.
+    /// Creates a refusal with the status 401.
     pub fn unauthorized(message: impl Into<String>) -> Self {
         let refusal = Refusal { status: UNAUTHORIZED, code: String::new(), message: message.into() };
         Self { refusal, retry_after: None, unrecorded: Some(Failure::TokenNotValid) }
@@ -40,12 +41,12 @@ impl Refused {
         Self { unrecorded: Some(Failure::NoToken), ..Self::unauthorized(message) }
     }
 
-    /// Of a call, which the service has recorded.
+    /// Converts the failure of a call, which the service has already audited.
     fn answered(failure: &Failure) -> Self {
         let messages = failure.messages();
         let refusal = messages.first().and_then(|first| Refusal::parse(first)).unwrap_or_else(|| {
             let status = match failure.status() {
-                // By its words, as the leader's answer has nothing else.
+                // Compare the messages, because an answer forwarded from the leader has nothing else.
                 403 if messages == Failure::TokenNotValid.messages() => UNAUTHORIZED,
                 STATUS_REMOVED => 503,
                 status => status,
@@ -59,7 +60,8 @@ impl Refused {
         Self { refusal, retry_after: failure.retry_after(), unrecorded: None }
     }
 
-    /// Leaves its audit records, if it has none. A rate limit or the audit log may replace it by their own refusal.
+    /// Writes the refusal's audit records, if it has none yet. A rate limit or the audit log may replace it
+    /// with their own refusal.
     pub async fn recorded(self, exchange: &Exchange, api: &str) -> Self {
         let Some(failure) = &self.unrecorded else { return self };
         let operation = request_syntax::operation(exchange.head.method.as_str()).unwrap_or(Operation::Read);
@@ -96,7 +98,7 @@ pub fn token(exchange: &Exchange) -> Option<&str> {
     Some(token.trim()).filter(|token| scheme.eq_ignore_ascii_case("bearer") && !token.is_empty())
 }
 
-/// The host and port by which the client has reached this node.
+/// Returns the host and port by which the client has reached this node.
 pub fn authority(exchange: &Exchange) -> Option<&str> {
     let named =
         exchange.head.uri.authority().map(Authority::as_str).or_else(|| exchange.header(HOST.as_str()))?;
@@ -104,7 +106,7 @@ pub fn authority(exchange: &Exchange) -> Option<&str> {
     Some(named).filter(|named| (1..=260).contains(&named.len()) && named.bytes().all(is_plain))
 }
 
-/// `mount` ends in a slash.
+/// Performs a translated request at `mount`, which ends in a slash.
 pub async fn perform(
     exchange: &Exchange,
     token: Secret<String>,
@@ -125,7 +127,7 @@ pub async fn answer(exchange: &Exchange, call: &mut Call, body: Vec<u8>) -> Resu
     exchange.answer(call).await.map_err(|failure| Refused::answered(&failure))
 }
 
-/// The response that is a handler's JSON.
+/// Makes a response whose body is the JSON of a handler's reply.
 pub fn respond(exchange: &Exchange, reply: Reply) -> Response<Payload> {
     let json = reply.data.map(|mut json| std::mem::take(&mut *json)).unwrap_or_default();
     exchange.respond(reply.status, JSON, json.into())

@@ -20,9 +20,9 @@ use crate::service::{Body, Budget, Call, Reservation, Service, Unread, route};
 
 /// How long a client may take to send a body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a body that is still coming keeps its turn from other callers.
+/// How long a body that is still arriving may keep its turn while other callers wait.
 const TURN_SLICE: Duration = Duration::from_millis(500);
-/// A form at most: its bytes and its fields.
+/// The maximum size of a form. `FORM_FIELDS_MAX` limits its fields.
 const FORM_BYTES_MAX: usize = 64 * 1024;
 const FORM_FIELDS_MAX: usize = 1_000;
 
@@ -42,7 +42,7 @@ pub async fn receive(call: &mut Call, bytes_max: usize, service: &Service) -> Re
     Ok(())
 }
 
-/// Reads a body as it is. `credential` and `client` say whose it is.
+/// Reads a body without converting it. `credential` and `client` identify its sender for the fair queue.
 pub async fn read(
     body: Unread,
     bytes_max: usize,
@@ -58,8 +58,8 @@ pub async fn read(
     read
 }
 
-/// Whether a body is a form, as `curl -d 'role_id=...&secret_id=...'` sends it. JSON that is sent by `curl -d` says that it is a
-/// form, too: a body that begins as JSON does is JSON.
+/// Returns whether a body is a form, as `curl -d 'role_id=...&secret_id=...'` sends it. `curl -d` labels JSON
+/// as a form too, so a body that begins like JSON counts as JSON.
 fn is_form(headers: &HeaderMap, body: &[u8]) -> bool {
     let mime = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let mime = mime.split(';').next().unwrap_or_default().trim();
@@ -67,12 +67,13 @@ fn is_form(headers: &HeaderMap, body: &[u8]) -> bool {
         && !matches!(body.trim_ascii_start(), [b'{' | b'[', ..])
 }
 
-/// A form as the JSON that it stands for, so that later code sees one kind of body. A field that is given several times is a
-/// list.
+/// Converts a form to JSON, so that later code sees one kind of body. A field that is given several times
+/// becomes a comma-separated list.
 fn fields_of_form(form: &[u8], budget: &Arc<Budget>) -> Result<Body, Failure> {
     if form.len() > FORM_BYTES_MAX {
         return Err(Failure::TooLarge(format!("a form has at most {FORM_BYTES_MAX} bytes: send JSON")));
     }
+
     let malformed = || Failure::invalid("the form in the request's body is not valid UTF-8");
     let text = std::str::from_utf8(form.trim_ascii()).map_err(|_| malformed())?;
     let mut fields = Map::new();
@@ -90,6 +91,7 @@ fn fields_of_form(form: &[u8], budget: &Arc<Budget>) -> Result<Body, Failure> {
             _ => drop(fields.insert(name, value.into())),
         }
     }
+
     Body::received(Value::Object(fields).to_string().into(), budget)
 }
 
@@ -109,7 +111,8 @@ where
     read.map_err(|_| Failure::TooSlow { waited: limit })?
 }
 
-/// Reads a body, refusing it at the first byte that is too much. A large one stays with the client until it has its `turn`.
+/// Reads a body, and refuses it at the first byte over the limit. A large body is not read further until it
+/// has its `turn`.
 async fn read_body<B, T>(
     mut body: B,
     bytes_max: usize,
@@ -131,6 +134,7 @@ where
     if announced > bytes_max as u64 {
         return Err(too_large());
     }
+
     let mut whole = BytesMut::new();
     let mut reservation = Reservation::of(budget);
     let (announced, mut ask, mut turn) = (announced as usize, Some(turn), None);
@@ -142,6 +146,7 @@ where
             whole.reserve(announced.min(wire::RECORD_BYTES_MAX));
             slice_end = Some(Instant::now() + TURN_SLICE);
         }
+
         let next = match slice_end {
             Some(end) => timeout_at(end, body.frame()).await,
             None => Ok(body.frame().await),
@@ -152,6 +157,7 @@ where
             slice_end = turn.as_ref().map(|_| Instant::now() + TURN_SLICE);
             continue;
         };
+
         let Some(frame) = next else { break };
         let frame = frame.map_err(|_| Failure::invalid("the request's body ended early"))?;
         let Ok(chunk) = frame.into_data() else { continue };

@@ -14,7 +14,7 @@ use crate::failure::Failure;
 /// Each proxy appends the address of its own client.
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 
-/// The client's address; the port is that of the connection. Only `proxies` may name another address.
+/// Returns the client's address, with the port of the connection. Only `proxies` may name another address.
 ///
 /// # Errors
 /// [`Failure`]: a proxy names an invalid address, or the listener rejects such a request.
@@ -31,6 +31,7 @@ pub fn address(peer: SocketAddr, headers: &HeaderMap, proxies: &Proxies) -> Resu
         }
         return Ok(peer);
     }
+
     let mut hops = 0;
     let mut client = peer.ip().to_canonical();
     // Read from the end: the first address that is not a proxy's is the client's. Anything before it was sent
@@ -44,6 +45,7 @@ pub fn address(peer: SocketAddr, headers: &HeaderMap, proxies: &Proxies) -> Resu
             hops += 1;
         }
     }
+
     if proxies.hop_skips.is_some() && hops > 0 {
         return Err(Failure::invalid(
             "X-Forwarded-For has fewer addresses than x_forwarded_for_hop_skips needs",
@@ -52,7 +54,7 @@ pub fn address(peer: SocketAddr, headers: &HeaderMap, proxies: &Proxies) -> Resu
     Ok(SocketAddr::new(client, peer.port()))
 }
 
-/// Only once, since any client can send the header.
+/// Warns that `X-Forwarded-For` is ignored. It warns only once, since any client can send the header.
 fn warn_of_untrusted_proxy(sender: IpAddr) {
     static WARNED: Once = Once::new();
     WARNED.call_once(|| {
@@ -71,7 +73,7 @@ pub fn is_proxy(address: IpAddr, proxies: &Proxies) -> bool {
     proxies.trusted.iter().any(|proxies| proxies.contains(&address))
 }
 
-/// Some proxies add the port.
+/// Parses an address in `X-Forwarded-For`, to which some proxies add the port.
 fn parse(named: &str) -> Option<IpAddr> {
     let address = named.parse().or_else(|_| named.parse::<SocketAddr>().map(|address| address.ip()));
     address.ok().map(|address: IpAddr| address.to_canonical())

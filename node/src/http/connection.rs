@@ -22,25 +22,26 @@ use super::activity::{Activity, RunningRequest};
 use super::opening::Opened;
 use super::response::Payload;
 
-/// Most bytes of a request's head.
+/// The maximum size of a request's head.
 const HEADER_BYTES_MAX: usize = 64 * 1024;
-/// Most concurrent requests on one HTTP/2 connection.
+/// The maximum number of concurrent requests on one HTTP/2 connection.
 const STREAMS_MAX: u32 = 256;
-/// What HTTP/2 takes in of a body that is not read yet. The connection's window has room for all streams: else bodies that wait
-/// for their turn would block those that have it.
+/// How much of an unread body HTTP/2 accepts. The connection's window has room for all streams, because
+/// otherwise bodies that wait for their turn would block those that have it.
 const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
 
 /// How long a client may take.
 pub struct Bounds {
-    /// For its first bytes, and then for each request's head from its first byte on.
+    /// The time for a connection's first bytes, and then for each request's head from its first byte on.
     pub head: Duration,
-    /// How often an HTTP/2 client is asked whether it is still there, and how long it may take to say so.
+    /// How often an HTTP/2 client is pinged. `ping_timeout` is how long it may take to respond.
     pub ping_interval: Duration,
     pub ping_timeout: Duration,
-    /// Until its next request, or for taking the next part of an answer; it may answer pings meanwhile. Load balancers keep idle
-    /// connections for a minute or more, and send a request on one that is closed here in that moment.
+    /// The time until the client's next request, or for taking the next part of an answer. Pings do not count
+    /// as activity. It is long because load balancers keep idle connections for a minute or more, and could
+    /// send a request on one just as it is closed here.
     pub idle: Duration,
-    /// For closing the connection, once it has been idle for too long.
+    /// The time for closing the connection, once it has been idle for too long.
     pub close: Duration,
 }
 
@@ -78,7 +79,7 @@ pub struct Server {
 impl Server {
     pub fn new(bounds: Bounds) -> Self {
         let mut http = auto::Builder::new(TokioExecutor::new());
-        // hyper's own timeout for heads counts from the end of the last request.
+        // Turn off hyper's own timeout for heads, because it counts from the end of the last request.
         http.http1().timer(TokioTimer::new()).header_read_timeout(None).max_buf_size(HEADER_BYTES_MAX);
         http.http2()
             .timer(TokioTimer::new())
@@ -110,11 +111,13 @@ impl Server {
         let opened = opened.map_err(|error| Ended::Broken(error.into()))?;
         let is_http1 = !opened.is_http2();
         let stream = TokioIo::new(opened.reporting_to(&activity));
+
         let service = service_fn({
             let activity = Arc::clone(&activity);
             move |request| {
                 let under_way = RunningRequest::begin(&activity);
-                // An `async` block would have room for the answer's future twice.
+                // `map` keeps the future small: an `async` block would reserve room for the answer's future
+                // twice.
                 handler(request).map(move |mut response| {
                     under_way.dismiss_if_removed(&mut response, is_http1);
                     Ok::<_, Infallible>(under_way.watch(response))
@@ -122,7 +125,9 @@ impl Server {
             }
         });
         let mut connection = pin!(self.http.serve_connection_with_upgrades(stream, service));
-        // In a set, it is polled only when it is woken itself, and not at each step of each request.
+
+        // Inside a `FuturesUnordered`, the watchdog is polled only when it is woken itself, and not at each
+        // step of each request.
         let mut watchdog = FuturesUnordered::from_iter([async {
             tokio::select! {
                 () = stopped(&mut stop) => Ok(None),
@@ -132,11 +137,12 @@ impl Server {
             }
         }]);
         let close_within = tokio::select! {
-            // The connection first: its progress may end the wait for the others.
+            // Poll the connection first, because its progress may end the wait that the watchdog times.
             biased;
             ended = connection.as_mut() => return ended.map_err(Ended::Broken),
             Some(limit) = watchdog.next() => limit?,
         };
+
         connection.as_mut().graceful_shutdown();
         let closed = match close_within {
             Some(limit) => timeout(limit, connection).await.map_err(|_| Ended::Idle)?,

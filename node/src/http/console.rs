@@ -1,6 +1,7 @@
 //! The web console: one page for all addresses below `/ui/`, and its script.
 //!
-//! Both are static, so they are sent while the node is new or sealed too. All that the console does is ask the API as anybody could.
+//! Both are static, so they are also sent while the node is new or sealed. The console only calls the API, as
+//! any client could.
 
 use std::io::Read as _;
 use std::sync::LazyLock;
@@ -26,7 +27,7 @@ const NOT_BUNDLED: &str = "This program was built without the web console. To ge
 
 struct Files {
     page: Bytes,
-    /// It has the hash of the script.
+    /// The script's path, which contains its hash.
     script_path: String,
     script: Bytes,
     script_gzip: Bytes,
@@ -36,7 +37,7 @@ static FILES: LazyLock<Option<Files>> =
     LazyLock::new(|| Files::of(Bytes::from_static(conclave_console::SCRIPT_GZIP)));
 
 impl Files {
-    /// `None`: there is no script.
+    /// Builds the files from the compressed script. Returns `None` if there is no script.
     fn of(script_gzip: Bytes) -> Option<Self> {
         let mut script = Vec::new();
         GzDecoder::new(&script_gzip[..]).read_to_end(&mut script).ok().filter(|length| *length > 0)?;
@@ -75,6 +76,7 @@ fn choose<B>(files: Option<&Files>, request: &Request<B>) -> Response<Bytes> {
     if !path.starts_with(ASSETS) {
         return respond(StatusCode::OK, "text/html; charset=utf-8", files.page.clone());
     }
+
     let is_gzip = accepts(request, ACCEPT_ENCODING, "gzip");
     let script = if is_gzip { files.script_gzip.clone() } else { files.script.clone() };
     let mut response = respond(StatusCode::OK, "text/javascript; charset=utf-8", script);
@@ -83,8 +85,8 @@ fn choose<B>(files: Option<&Files>, request: &Request<B>) -> Response<Bytes> {
     if is_gzip {
         headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     }
-    // Behind a load balancer, the page may have come from a node of another release. This script works with it,
-    // but must not be kept under the hash of the other.
+    // Behind a load balancer, the page may have come from a node of another release. This script works with
+    // that page, but must not be cached under the hash of the other script.
     if path == files.script_path {
         headers.insert(CACHE_CONTROL, HeaderValue::from_static(FOR_EVER));
     }

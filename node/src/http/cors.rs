@@ -19,31 +19,34 @@ const PREFLIGHT_S: &str = "300";
 pub enum CrossOrigin {
     /// The browser asks whether it may send a request. These headers are the whole answer.
     Preflight(HeaderMap),
-    /// It is answered as usual, with these headers.
+    /// The request is answered as usual, with these headers.
     Allowed(HeaderMap),
     Refused(Failure),
 }
 
 impl CrossOrigin {
-    /// By this node's own state, without a read index: a browser keeps a preflight for minutes anyway. `None`: CORS does not
-    /// concern the request.
+    /// Classifies a request, or returns `None` if CORS does not concern it. Uses this node's own state
+    /// without a read index, because a browser caches a preflight for minutes anyway.
     pub fn of<B>(request: &Request<B>, service: &Service) -> Option<Box<Self>> {
         let origin = request.headers().get(ORIGIN)?;
-        // Browsers name the origin in the writes of this node's own pages too.
+        // Browsers also send `Origin` with the writes of this node's own pages, which are not cross-origin.
         let host = request.uri().authority().map(|authority| authority.as_str().as_bytes());
         let host = host.or_else(|| request.headers().get(HOST).map(HeaderValue::as_bytes));
         let origin_text = origin.to_str().unwrap_or_default();
         if origin_text.split_once("://").is_some_and(|(_, authority)| Some(authority.as_bytes()) == host) {
             return None;
         }
+
         let cluster = service.node().cluster()?;
         let unsealed = cluster.seal.unsealed()?;
-        // Without the headers a browser shows the page nothing, so settings that cannot be read open nothing.
+        // If the settings cannot be read, no CORS headers are sent. That is safe: without them, a browser
+        // shows the page nothing.
         let cors = cluster.view(|view| Cors::load(view, &unsealed.barrier)).ok()??;
         if !cors.allows(origin_text) {
             let message = "origin not allowed: add it to allowed_origins of sys/config/cors";
             return Some(Box::new(Self::Refused(Error::refused(message).into())));
         }
+
         let mut headers = HeaderMap::new();
         headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone());
         headers.insert(VARY, HeaderValue::from_static("Origin"));
@@ -53,6 +56,7 @@ impl CrossOrigin {
         if request.method() != Method::OPTIONS {
             return Some(Box::new(Self::Allowed(headers)));
         }
+
         headers.insert(ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static(METHODS));
         headers.insert(ACCESS_CONTROL_ALLOW_HEADERS, cors.allowed_headers.join(",").try_into().ok()?);
         headers.insert(ACCESS_CONTROL_MAX_AGE, HeaderValue::from_static(PREFLIGHT_S));

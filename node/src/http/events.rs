@@ -21,11 +21,12 @@ use tokio_tungstenite::tungstenite::{Message, Utf8Bytes};
 use super::response::Payload;
 use crate::service::Streamed;
 
-/// A sign of life, so that load balancers keep the connection and a client notices if it is gone.
+/// How often a keepalive is sent, so that load balancers keep the connection and a client notices if it is
+/// gone.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
-/// Clients have nothing to say on a WebSocket but pings and goodbyes.
+/// The size limit for a client's messages. Clients send only pings and close frames on a WebSocket.
 const RECEIVED_BYTES_MAX: usize = 4 * 1024;
-/// Each socket has memory for it all the time.
+/// The size of the read buffer. It is small because each socket holds this memory all the time.
 const RECEIVED_AT_ONCE_BYTES: usize = 512;
 
 /// A client that wants a WebSocket.
@@ -35,7 +36,7 @@ pub struct WebSocketRequest {
 }
 
 impl WebSocketRequest {
-    /// `None`: it is an ordinary request.
+    /// Returns `None` if the request does not ask for a WebSocket.
     pub fn of(request: &mut Request<Incoming>) -> Option<Self> {
         let headers = request.headers();
         let wants = headers.get(UPGRADE)?.as_bytes().eq_ignore_ascii_case(b"websocket");
@@ -44,7 +45,8 @@ impl WebSocketRequest {
     }
 }
 
-/// Has the events of an answer sent in the way that the client wants them.
+/// Sends the events of an answer on a WebSocket if the client has asked for one, and else as Server-Sent
+/// Events.
 pub fn send(
     mut response: Response<Payload>,
     events: mpsc::Receiver<Streamed>,
@@ -55,14 +57,16 @@ pub fn send(
         *response.body_mut() = as_body(events);
         return response;
     };
+
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     let headers = response.headers_mut();
     headers.remove(CONTENT_TYPE);
     headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
     headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
     headers.extend(HeaderValue::from_str(&accept_key).map(|key| (SEC_WEBSOCKET_ACCEPT, key)));
+
     tokio::spawn(async move {
-        // Fails if the client has gone.
+        // The upgrade fails if the client has gone.
         if let Ok(upgraded) = on_upgrade.await {
             let config = WebSocketConfig::default()
                 .max_message_size(Some(RECEIVED_BYTES_MAX))
@@ -88,7 +92,8 @@ fn as_body(events: mpsc::Receiver<Streamed>) -> Payload {
         };
         Some((Ok(Frame::data(text)), events))
     });
-    // At once, so that clients and proxies see that it has begun.
+
+    // Send a comment line at once, so that clients and proxies see that the stream has begun.
     let begun = stream::once(async { Ok(Frame::data(Bytes::from_static(b":\n\n"))) });
     Payload::Right(BodyExt::boxed(StreamBody::new(begun.chain(frames))))
 }
@@ -125,6 +130,7 @@ async fn serve(
             }
         }
     }
+
     // The client may have closed it already.
     let _closed = socket.close(None).await;
 }

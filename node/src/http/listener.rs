@@ -1,4 +1,4 @@
-//! Accepts connections, makes TLS, and serves HTTP/1.1 and HTTP/2 on them until the node stops.
+//! Accepts connections, performs the TLS handshake, and serves HTTP/1.1 and HTTP/2 until the node stops.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -51,7 +51,7 @@ impl Listener {
         Ok(Self { tcp, tls: tls.map(TlsAcceptor::from), settings: Arc::new(settings.clone()) })
     }
 
-    /// With the port that the system has chosen, if the settings left that to it.
+    /// Returns the bound address, with the port that the system has chosen if the settings left that open.
     pub fn address(&self) -> SocketAddr {
         self.tcp.local_addr().unwrap_or(self.settings.address)
     }
@@ -78,6 +78,7 @@ impl Listener {
                     }
                 },
             };
+
             // Small answers must not wait for the client's delayed acknowledgement.
             if stream.set_nodelay(true).is_err() {
                 continue;
@@ -87,6 +88,7 @@ impl Listener {
                 continue;
             };
             let stream = Socket::new(stream, Arc::clone(&activity), admission);
+
             let connection = Connection {
                 service: Arc::clone(&service),
                 server: Arc::clone(&server),
@@ -101,6 +103,7 @@ impl Listener {
                 Some(tls) => tokio::spawn(connection.handshake_and_serve(stream, tls)),
             };
         }
+
         drop(self.tcp);
         if tokio::time::timeout(DRAIN_TIMEOUT, serving.closed()).await.is_err() {
             tracing::warn!(
@@ -123,7 +126,8 @@ struct Connection {
 }
 
 impl Connection {
-    /// Serves in a task of its own: connections last, and this one has memory for the handshake.
+    /// Performs the TLS handshake, and then serves in a new task. Connections last long, and this task holds
+    /// the memory for the handshake.
     async fn handshake_and_serve(self, stream: Socket, tls: TlsAcceptor) {
         match tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await {
             Ok(Ok(stream)) => {
@@ -166,13 +170,14 @@ impl Connection {
                 Either::Right(Either::Right(handle(Arc::clone(&session), request)))
             }
         };
+
         if let Err(error) = self.server.serve(stream, self.activity, self.stop, handler).await {
             tracing::debug!(%client, %error, "a connection ended early");
         }
     }
 }
 
-/// The cloud's API that a request is for; `None`: it is for Vault's.
+/// Returns the handler of the cloud's API that a request is for, or `None` if it is for Vault's API.
 fn cloud_api(request: &hyper::Request<Incoming>, service: &Service) -> Option<fn(Exchange) -> Responding> {
     if aws::is_requested(request) {
         return Some(aws::answer);
@@ -195,8 +200,8 @@ struct Session {
     shown: Option<Arc<[Bytes]>>,
 }
 
-/// Answers a request. Its head is parsed before the future is created, to keep the future small; and that is boxed, as hyper
-/// moves it several times.
+/// Answers a request to Vault's API. The head is parsed before the future is created, to keep the future
+/// small. The future is boxed because hyper moves it several times.
 fn handle(
     session: Arc<Session>,
     mut request: hyper::Request<Incoming>,
@@ -208,6 +213,7 @@ fn handle(
     if let Some(alias) = &session.service.node().config.namespace_alias {
         request::remove_namespace(&mut request, alias, |path| is_mounted(path, &session.service));
     }
+
     let mut parsed = request::parse(request, peer, proxies);
     if let Ok(call) = &mut parsed {
         call.opens_metrics = session.settings.unauthenticated_metrics_access;
@@ -215,6 +221,7 @@ fn handle(
         let is_proxys = client::is_proxy(peer.ip(), proxies);
         call.certificates = session.shown.clone().map(|shown| if is_proxys { Arc::default() } else { shown });
     }
+
     Box::pin(async move {
         let service = &session.service;
         let (mut answer, head, id) = match (&mut parsed, cross_origin.as_deref()) {
@@ -222,7 +229,7 @@ fn handle(
                 let answer = Box::pin(service.refuse(&RejectedRequest::from(&*call), failure)).await;
                 (answer, call.head, &call.request_id)
             }
-            // No route takes its method.
+            // A preflight always counts as malformed, because no route takes the method OPTIONS.
             (Err(malformed), Some(CrossOrigin::Preflight(_))) => (Answer::new(200, ""), true, &malformed.id),
             (Ok(call), _) => {
                 let answer = match body::receive(call, session.settings.body_bytes_max, service).await {
@@ -239,6 +246,7 @@ fn handle(
                 (Box::pin(service.refuse(&rejected, failure)).await, *head, id)
             }
         };
+
         let events = match &mut answer.body {
             AnswerBody::Events(events) if !head => Some(std::mem::replace(events, mpsc::channel(1).1)),
             _ => None,
@@ -257,7 +265,8 @@ fn handle(
     })
 }
 
-/// The operator's headers never replace those of the answer itself, such as the policy of a page.
+/// Adds the operator's headers. They never replace a header of the response itself, such as a page's content
+/// security policy.
 fn with_custom_headers<B>(
     mut response: hyper::Response<B>,
     settings: &ListenerSettings,

@@ -4,7 +4,7 @@ use conclave_kernel::MountTable;
 
 use crate::service::{Service, known_mounts, plan};
 
-/// By this node's state.
+/// Returns whether `path` is below a mount, according to this node's state.
 pub fn is_mounted(path: &str, service: &Service) -> bool {
     let Ok(cluster) = service.unsealed_cluster() else { return false };
     let has_path = |table: &MountTable| table.resolve(path.trim_start_matches("/v1/")).is_some();

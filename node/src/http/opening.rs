@@ -16,7 +16,8 @@ use super::activity::Activity;
 /// The preface of every HTTP/2 connection, with which no HTTP/1.1 one begins.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// Parts that are this short together are written as one: copying them costs less than the system's call for several.
+/// Parts up to this total size are joined and written as one, because copying them costs less than a vectored
+/// write.
 const JOINED_BYTES_MAX: usize = 1536;
 
 /// A stream whose first bytes have been looked at.
@@ -63,6 +64,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Opened<S> {
             }
             return read;
         }
+
         self.activity.receive();
         let length = self.first.len().min(buffer.remaining());
         buffer.put_slice(&self.first[..length]);
@@ -101,6 +103,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Opened<S> {
         if length > JOINED_BYTES_MAX {
             return Pin::new(&mut self.rest).poll_write_vectored(context, parts);
         }
+
         let mut joined = [0; JOINED_BYTES_MAX];
         let mut at = 0;
         for part in parts {

@@ -39,24 +39,24 @@ const WRAP_FORMAT: HeaderName = HeaderName::from_static("x-vault-wrap-format");
 const NAMESPACE: HeaderName = HeaderName::from_static("x-vault-namespace");
 const MFA: HeaderName = HeaderName::from_static(wire::HEADER_MFA);
 
-/// Headers of one request at most, as hyper has it for HTTP/1. With HTTP/2, a header can be a single byte on
-/// the wire and take a hundred times as much memory here until the request ends.
+/// The maximum number of headers in a request, the same as hyper's limit for HTTP/1. With HTTP/2, a header
+/// can be a single byte on the wire and take a hundred times as much memory here until the request ends.
 const HEADERS_MAX: usize = 100;
-/// The path of the API's help, which describes the path behind it.
+/// The prefix of the API's help route, which describes the path that follows it.
 const PATH_HELP: &str = "sys/internal/path-help/";
 
 /// A malformed request: the data for its response and its audit records.
 pub struct MalformedRequest {
     pub id: String,
     pub client: SocketAddr,
-    /// HEAD: the answer goes without its body.
+    /// Whether the method is HEAD, so that the answer is sent without its body.
     pub head: bool,
     pub operation: &'static str,
     pub path: String,
     pub failure: Failure,
 }
 
-/// Parses a request that came from `peer`, but for its body: [`super::body`].
+/// Parses a request that came from `peer`, except for its body, which [`super::body`] reads.
 pub fn parse(
     request: Request<Incoming>,
     peer: SocketAddr,
@@ -67,6 +67,7 @@ pub fn parse(
     let address = client::address(peer, &head.headers, proxies);
     let client = *address.as_ref().unwrap_or(&peer);
     let id = request_id(&head.headers);
+
     let parsed = address.and_then(|_| {
         check_header_count(&head.headers)?;
         parse_head(&head.method, &head.uri, &head.headers, id)
@@ -83,6 +84,7 @@ pub fn parse(
             failure,
         })
     })?;
+
     call.client = Some(client);
     call.headers.sent = head.headers;
     call.unread = Mutex::new(Some(body));
@@ -96,7 +98,7 @@ pub fn check_header_count(headers: &HeaderMap) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Everything of a request but its body.
+/// Parses the method, the URI and the headers of a request.
 pub fn parse_head(
     method: &Method,
     uri: &Uri,
@@ -105,21 +107,25 @@ pub fn parse_head(
 ) -> Result<Call, Failure> {
     let path = canonical_path(uri.path())?;
     let mut query = parse_query(uri.query().unwrap_or_default())?;
+
     let cloud = Call::take_cloud(&mut query)?;
-    // Only `conclave import` has no other way. To ignore the rest would not do: the leader reads them from the forwarded URI.
+    // Only `conclave import` may name an action here, because it has no other way. Other actions must be
+    // refused and not just ignored, since the leader would read them from the forwarded URI.
     if let Some(cloud) = cloud.filter(|cloud| cloud.api != Api::Import) {
         return Err(Failure::invalid(format!(
             "{cloud} is not served at Vault's API: remove the parameter action, or use that cloud's client"
         )));
     }
+
     let (operation, path) = match query.first("help") {
-        // Whatever the method is: a client that asks for help on a request must not make that request.
+        // A client that asks for help on a request must not make that request, whatever its method is.
         Some(help) if !help.is_empty() => (Operation::Read, format!("{PATH_HELP}{path}")),
         _ => {
             let operation = operation(method, &query)?;
             (operation, target(operation, path)?)
         }
     };
+
     Ok(Call {
         operation,
         cloud,
@@ -141,7 +147,7 @@ pub fn parse_head(
     })
 }
 
-/// The client's id if it is harmless, else a new one.
+/// Returns the client's request ID if it is well-formed, and else a new one.
 pub fn request_id(headers: &HeaderMap) -> String {
     let given = headers.get(REQUEST_ID).and_then(|id| id.to_str().ok());
     match given.filter(|id| is_request_id(id)) {
@@ -150,7 +156,7 @@ pub fn request_id(headers: &HeaderMap) -> String {
     }
 }
 
-/// The operation that the method asks for; a GET may ask for a list by its query.
+/// Returns the operation that the method asks for. A GET may ask for a list or a scan in its query.
 fn operation(method: &Method, query: &Query) -> Result<Operation, Failure> {
     match request_syntax::operation(method.as_str())? {
         Operation::Read if flag(query, "list")? => Ok(Operation::List),
@@ -159,7 +165,8 @@ fn operation(method: &Method, query: &Query) -> Result<Operation, Failure> {
     }
 }
 
-/// A boolean as Go's `ParseBool` takes it, since Vault's clients send any of these.
+/// Parses a boolean query parameter as Go's `ParseBool` does, since Vault's clients send any of these
+/// spellings.
 fn flag(query: &Query, name: &str) -> Result<bool, Failure> {
     match query.first(name) {
         None | Some("" | "0" | "f" | "F" | "false" | "FALSE" | "False") => Ok(false),
@@ -178,9 +185,11 @@ fn parse_headers(headers: &HeaderMap) -> Result<CallHeaders, Failure> {
             .transpose()
     };
     refuse_unfinished(text(NAMESPACE)?, text(WRAP_FORMAT)?)?;
+
     let authorization = text(AUTHORIZATION)?;
     let bearer = authorization.and_then(|value| value.strip_prefix("Bearer "));
     let token = text(TOKEN)?.filter(|token| !token.is_empty()).or(bearer);
+
     Ok(CallHeaders {
         token: token.map(|token| Secret::new(token.to_owned())),
         consistency: consistency(text(CONSISTENCY)?, text(MAX_STALE)?)?,
@@ -198,13 +207,13 @@ fn parse_headers(headers: &HeaderMap) -> Result<CallHeaders, Failure> {
     })
 }
 
-/// The id and the secret of an OAuth client, with a colon between them.
+/// Decodes Basic authorization into the ID and the secret of an OAuth client, with a colon between them.
 fn oauth_client(authorization: &str) -> Option<Secret<String>> {
     let decoded = BASE64.decode(authorization.strip_prefix("Basic ")?.trim()).ok()?;
     String::from_utf8(decoded).ok().filter(|text| text.contains(':')).map(Secret::new)
 }
 
-/// The codes of other factors: a header each.
+/// Collects the MFA codes, each of which has a header of its own.
 fn codes(headers: &HeaderMap) -> Result<Codes, Failure> {
     let mut codes = Codes::default();
     for value in headers.get_all(MFA) {
@@ -215,7 +224,8 @@ fn codes(headers: &HeaderMap) -> Result<Codes, Failure> {
     Ok(codes)
 }
 
-/// Makes a request for this namespace one for the root. It may be named in the header, or else in the URL, as in those of CRLs.
+/// Turns a request for the namespace `alias` into one for the root. The namespace may be named in the header,
+/// or else in the URL, as in the URLs of CRLs.
 pub fn remove_namespace<B>(request: &mut Request<B>, alias: &str, is_mounted: impl FnOnce(&str) -> bool) {
     let alias = alias.trim_matches('/');
     let named = request.headers().get(NAMESPACE).and_then(|name| name.to_str().ok());
@@ -257,7 +267,7 @@ pub(super) fn consistency(mode: Option<&str>, bound: Option<&str>) -> Result<Con
         Some("linearizable") => Ok(Consistency::Linearizable),
         Some("stale") => Ok(Consistency::Stale {
             bound: match bound {
-                // The node has a bound of its own.
+                // The node applies a limit of its own.
                 None => Duration::MAX,
                 Some(text) => conclave_proto::duration::parse_s(text)
                     .ok()

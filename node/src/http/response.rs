@@ -1,4 +1,4 @@
-//! From an [`Answer`] to a hyper response.
+//! Converts an [`Answer`] to a hyper response.
 
 use std::borrow::Cow;
 
@@ -16,7 +16,7 @@ use hyper::header::{
 
 use crate::service::{Answer, AnswerBody};
 
-/// Headers of most answers, with those that hyper adds.
+/// The number of headers that most responses have, including those that hyper adds.
 const HEADERS_EXPECTED: usize = 10;
 const REQUEST_ID: HeaderName = HeaderName::from_static(wire::HEADER_REQUEST_ID);
 const NODE: HeaderName = HeaderName::from_static(wire::HEADER_NODE);
@@ -26,13 +26,14 @@ const RATE_LIMIT: HeaderName = HeaderName::from_static("x-ratelimit-limit");
 const RATE_REMAINING: HeaderName = HeaderName::from_static("x-ratelimit-remaining");
 const RATE_RESET: HeaderName = HeaderName::from_static("x-ratelimit-reset");
 
-/// Whole answers are the rule and cost no allocation; downloads stream.
+/// The body of a response. Most answers are whole and cost no allocation, while downloads stream.
 pub type Payload = Either<Full<Bytes>, http_body_util::combinators::BoxBody<Bytes, std::io::Error>>;
 
 pub fn write(answer: Answer, head: bool, request_id: &str, node_name: &str) -> Response<Payload> {
     let mut response = Response::new(Either::Left(Full::default()));
     *response.status_mut() =
         hyper::StatusCode::from_u16(answer.status).unwrap_or(hyper::StatusCode::INTERNAL_SERVER_ERROR);
+
     let headers = response.headers_mut();
     headers.reserve(HEADERS_EXPECTED);
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
@@ -48,6 +49,7 @@ pub fn write(answer: Answer, head: bool, request_id: &str, node_name: &str) -> R
             insert(headers, name, &value);
         }
     }
+
     insert(headers, REQUEST_ID, request_id);
     insert(headers, NODE, node_name);
     if let Some(index) = answer.index {
@@ -67,6 +69,7 @@ pub fn write(answer: Answer, head: bool, request_id: &str, node_name: &str) -> R
     if let Some(name) = answer.attachment {
         insert(headers, CONTENT_DISPOSITION, &format!("attachment; filename=\"{name}\""));
     }
+
     if !head {
         *response.body_mut() = match answer.body {
             AnswerBody::Stream(chunks) => {

@@ -1,4 +1,5 @@
-//! A client's socket, which fails once it has to make room for another. That ends a handshake, a request or a WebSocket alike.
+//! A client's socket, which fails once it is evicted to make room for another. That ends a handshake, a
+//! request or a WebSocket alike.
 
 use std::io;
 use std::pin::Pin;

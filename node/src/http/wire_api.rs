@@ -30,16 +30,16 @@ pub struct Exchange {
     pub service: Arc<Service>,
     pub head: Parts,
     pub request_id: String,
-    /// It came by TLS.
+    /// Whether the request came over TLS.
     pub is_tls: bool,
     client: SocketAddr,
-    /// Why the listener does not take this request.
+    /// Why the listener rejects this request, if it does.
     malformed: Option<Failure>,
     body_bytes_max: usize,
     unread: Option<Unread>,
-    /// The age of the oldest stale answer to its calls.
+    /// The age of the oldest stale answer to this request's calls.
     stale_for: Mutex<Option<Duration>>,
-    /// The shortest of the answers to its calls.
+    /// The shortest remaining time of timed access among the answers to this request's calls.
     access_ttl_ms: Mutex<Option<u64>>,
 }
 
@@ -67,16 +67,17 @@ impl Exchange {
         }
     }
 
-    /// The first value of a header, if it is text.
+    /// Returns the first value of a header, if it is text.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.head.headers.get(name)?.to_str().ok()
     }
 
-    /// Receives the body, within the listener's limit and `bytes_max`. Empty at a second call.
+    /// Receives the body, within the listener's limit and `bytes_max`. A second call returns an empty body.
     pub async fn body(&mut self, bytes_max: usize) -> Result<Body, Failure> {
         self.check()?;
         let Some(unread) = self.unread.take() else { return Ok(Body::default()) };
-        // A bearer token, or the key ID of AWS's `Credential=ID/...`, whose signature needs the body.
+        // Identify the sender for the fair queue by the bearer token, or by the key ID in AWS's
+        // `Credential=ID/...`. AWS's signature cannot be checked yet, because that needs the body.
         let credential =
             self.header("authorization").and_then(|sent| sent.split([' ', '/']).nth(1)).unwrap_or_default();
         body::read(unread, bytes_max.min(self.body_bytes_max), &self.service, credential, Some(self.client))
@@ -87,7 +88,8 @@ impl Exchange {
         self.malformed.clone().map_or(Ok(()), Err)
     }
 
-    /// A call of this client, for [`Exchange::answer`] once it has its token and body.
+    /// Creates a call of this client. The API adds the token and the body, and passes it to
+    /// [`Exchange::answer`].
     pub fn call(&self, operation: Operation, path: String, query: Query) -> Result<Call, Failure> {
         self.check()?;
         let mut call = Call::new(operation, path, query, self.request_id.clone())?;
@@ -117,8 +119,8 @@ impl Exchange {
         *self.access_ttl_ms.lock()
     }
 
-    /// Counts a request that becomes no call for the rate limits, and leaves its audit records, with `path` as its path. `Some`:
-    /// the client must get this failure instead.
+    /// Counts a request that does not become a call for the rate limits, and writes its audit records with
+    /// `path` as its path. Returns a failure if the client must get that one instead.
     pub async fn record_refusal(
         &self,
         operation: Operation,
@@ -138,7 +140,8 @@ impl Exchange {
         plan::read_state(&*self.service.unsealed_cluster()?, read)
     }
 
-    /// Reads a state that has all that was committed before: this node's, or the leader's while this node is behind.
+    /// Reads a state that has everything committed before this call: this node's, or the leader's while this
+    /// node is behind.
     async fn read_current<T>(
         &self,
         read: impl Fn(&mut Context<'_>) -> Result<T, Error>,
@@ -167,17 +170,18 @@ impl Exchange {
         self.service.node().borrow_cluster().as_ref().is_some_and(|cluster| cluster.behind.get())
     }
 
-    /// By [`Exchange::read_recent`].
+    /// Returns the settings of the cloud APIs, read by [`Exchange::read_recent`].
     pub async fn settings(&self) -> Result<Arc<CloudApis>, Failure> {
         self.read_recent(load_settings).await
     }
 
-    /// Also if they were changed at another node a moment ago.
+    /// Returns the settings of the cloud APIs, including a change made at another node a moment ago.
     pub async fn current_settings(&self) -> Result<Arc<CloudApis>, Failure> {
         Box::pin(self.read_current(load_settings)).await
     }
 
-    /// Also finds a key that was created at another node a moment ago. Whether the key still works is decided with its token.
+    /// Looks up an access key, including one created at another node a moment ago. Whether the key still
+    /// works is decided with its token.
     pub async fn access_key(&self, id: &str) -> Result<Option<Arc<AccessKey>>, Failure> {
         let load = |ctx: &mut Context<'_>| AccessKey::load(ctx.view, ctx.barrier, id);
         if let Some(key) = self.read_state(load)? {
@@ -186,7 +190,7 @@ impl Exchange {
         Box::pin(self.read_current(load)).await
     }
 
-    /// With the headers that all answers of this node have.
+    /// Makes a response with the headers that all answers of this node have.
     pub fn respond(&self, status: u16, content_type: &'static str, body: Bytes) -> Response<Payload> {
         let stale_for = *self.stale_for.lock();
         let headers = Vec::from_iter(

@@ -13,22 +13,23 @@ use crate::service::Body;
 
 pub const TARGET: &str = "x-amz-target";
 pub const CONTENT_TYPE: &str = "application/x-amz-json-1.1";
-/// A value has up to 65,536 characters, which JSON may write with twelve bytes each.
+/// The limit for a body. A value has up to 65,536 characters, which JSON may write with twelve bytes each.
 pub const BODY_BYTES_MAX: usize = 1024 * 1024;
 const NOT_FOUND: &str = "ResourceNotFoundException";
 
-/// A request whose signature is right, or that of an agent.
+/// A request whose signature is correct, or a request of an agent.
 pub struct Signed<'a> {
     exchange: &'a Exchange,
     body: &'a Body,
     caller: Caller,
-    /// Its reads are parts of a `BatchGetSecretValue`, which policies may deny apart from them.
+    /// Whether the reads are part of a `BatchGetSecretValue`, which policies may deny separately from single
+    /// reads.
     pub is_batch: bool,
-    /// For secrets that are named without an ARN. `None`: that of the caller's region.
+    /// The mount for secrets that are named without an ARN. `None` means the mount of the caller's region.
     pub own_mount: Option<String>,
-    /// That of the last call that has succeeded.
+    /// The path of the last call that has succeeded.
     pub path: String,
-    /// What that call has read through references, as JSON.
+    /// The targets that the last successful call has read through references, as JSON.
     pub targets: Option<String>,
 }
 
@@ -48,7 +49,7 @@ impl<'a> Signed<'a> {
         Self { exchange, body, caller, is_batch: false, own_mount: None, path: String::new(), targets: None }
     }
 
-    /// Also returns the name of the action.
+    /// Verifies the request's signature. Also returns the name of the action.
     pub async fn verify(exchange: &'a Exchange, body: &'a Body) -> Result<(Self, &'a str), AwsError> {
         let action = exchange.header(TARGET).and_then(|target| target.strip_prefix("secretsmanager."));
         let action = action.ok_or_else(|| {
@@ -57,11 +58,12 @@ impl<'a> Signed<'a> {
                 "Of AWS's services, only Secrets Manager and STS are served here.",
             )
         })?;
+
         let caller = Caller::verify(exchange, Api::SecretsManager, body).await?;
         Ok((Self::new(exchange, body, caller), action))
     }
 
-    /// Returns AWS's JSON. The fields of a change are those of the request's body.
+    /// Performs an action and returns AWS's JSON. For a change, `fields` must be those of the request's body.
     pub async fn perform(&mut self, action: &str, fields: &Map<String, Value>) -> Result<Vec<u8>, AwsError> {
         let target = aws::target(action, fields)?;
         let outcome = match &target.fallback {
@@ -71,11 +73,13 @@ impl<'a> Signed<'a> {
         outcome.map_err(|error| self.explained(error, action, fields))
     }
 
-    /// An ARN may lack its suffix, and then the end of its name looks like one. Only the secret that is meant is asked for, so that
-    /// no refusal of another is recorded. A denial is always that of the first reading: it must not tell which secrets exist.
+    /// Calls one of the two readings of an ARN. An ARN may lack its suffix, and then the end of its name
+    /// looks like one. Only the secret that is meant is asked for, so that no refusal of another is recorded.
+    /// A denial is always that of the first reading, because it must not reveal which secrets exist.
     async fn call_either(&mut self, target: &Target, fallback: &Target) -> Result<Vec<u8>, AwsError> {
         let is_elsewhere = |error: &AwsError| error.reason == Reason::Denied || error.has_code(NOT_FOUND);
-        // This node may lag before a call, and does not after one.
+        // This node's state may lag before a call but not after one, so the reading is checked again
+        // afterwards.
         if self.means_fallback(target).await? {
             return match self.call_at_mount(fallback).await {
                 Err(error)
@@ -87,6 +91,7 @@ impl<'a> Signed<'a> {
                 outcome => outcome,
             };
         }
+
         let outcome = self.call_at_mount(target).await;
         // A forced deletion succeeds once both readings have found nothing.
         if outcome.as_ref().is_err_and(is_elsewhere)
@@ -132,8 +137,9 @@ impl<'a> Signed<'a> {
         }
     }
 
-    /// A region may have been given another mount a moment ago, at another node. A change waits to know that; a read has its
-    /// barrier anyway, and is made again if it went to the wrong mount.
+    /// Calls a target in the mount of its region. The region may have been given another mount a moment ago,
+    /// at another node. So a change waits for the current settings. A read has its read barrier anyway, and
+    /// is repeated if it went to the wrong mount.
     async fn call_at_mount(&mut self, target: &Target) -> Result<Vec<u8>, AwsError> {
         self.caller.settings = if target.operation.changes() {
             self.exchange.current_settings().await?
@@ -141,7 +147,7 @@ impl<'a> Signed<'a> {
             let outcome = self.call(target).await;
             match self.exchange.settings().await {
                 Ok(now) if now != self.caller.settings => now,
-                // A node that was sealed meanwhile has said so.
+                // If the node was sealed meanwhile, the outcome already says so.
                 Ok(_) | Err(Failure::Sealed) => return outcome,
                 Err(failure) => return outcome.and(Err(AwsError::from(failure).recorded())),
             }
@@ -161,8 +167,10 @@ impl<'a> Signed<'a> {
         if call.changes() {
             call.body = Body::received(self.body.bytes().clone(), service.body_budget())?;
         }
+
         let mut reply = self.exchange.answer(&mut call).await.map_err(|failure| {
-            // The engine says in AWS's terms that a secret is missing.
+            // The engine reports a missing secret in AWS's terms, so a plain 404 or 405 means that the mount
+            // is missing.
             let failure = match failure.status() {
                 404 | 405 => Failure::invalid(format!(
                     "There is no KV version 2 mount at {mount}: enable one, or change sys/config/cloud-apis."
@@ -171,12 +179,13 @@ impl<'a> Signed<'a> {
             };
             AwsError::from(failure).recorded()
         })?;
+
         self.path = std::mem::take(&mut call.path);
         self.targets = targets_json(&reply.headers).map(str::to_owned);
         Ok(reply.data.as_deref_mut().map_or_else(|| b"{}".to_vec(), std::mem::take))
     }
 
-    /// Begins a denial with AWS's words, which name the caller.
+    /// Prefixes a denial with AWS's wording, which names the caller.
     fn explained(&self, mut error: AwsError, action: &str, fields: &Map<String, Value>) -> AwsError {
         if error.reason == Reason::Denied
             && let Ok(Some(caller)) = self.exchange.read_state(|ctx| self.caller.principal(ctx))
@@ -187,7 +196,8 @@ impl<'a> Signed<'a> {
                 "User: {} is not authorized to perform: secretsmanager:{action} on resource: {resource} ({})",
                 caller.arn, error.message
             );
-            // `policy explain` knows neither of these.
+
+            // Add hints for the two causes that `policy explain` does not know.
             if self.is_batch {
                 error.message.push_str(". A Deny of BatchGetSecretValue refuses it too.");
             } else if action == "GetSecretValue" && fields.keys().any(|name| name.starts_with("Version")) {

@@ -17,7 +17,7 @@ use crate::request_syntax::decode_form;
 
 pub const CONTENT_TYPE: &str = "text/xml";
 const NAMESPACE: &str = "https://sts.amazonaws.com/doc/2011-06-15/";
-/// AWS takes JWTs of up to 20,000 characters.
+/// The limit for a body. AWS accepts JWTs of up to 20,000 characters.
 const BODY_BYTES_MAX: usize = 32 * 1024;
 const PARAMETERS_MAX: usize = 32;
 
@@ -33,6 +33,7 @@ pub async fn answer(exchange: &mut Exchange) -> Result<Vec<u8>, AwsError> {
             return Err(AwsError::new(Reason::UnknownAction, message));
         }
     };
+
     let id = &exchange.request_id;
     let text = format!(
         "<{action}Response xmlns=\"{NAMESPACE}\"><{action}Result>{result}</{action}Result>\
@@ -78,10 +79,11 @@ async fn caller_identity(exchange: &Exchange, body: &[u8]) -> Result<String, Aws
     let mut call =
         caller.call(exchange, Operation::Read, "auth/token/lookup-self".to_owned(), Query::default())?;
     match exchange.answer(&mut call).await.map_err(AwsError::from) {
-        // The token is valid, and AWS asks for no more than that.
+        // A denial still shows that the token is valid, and AWS requires no more than that.
         Ok(_) | Err(AwsError { reason: Reason::Denied, .. }) => {}
         Err(error) => return Err(error.recorded()),
     }
+
     caller.settings = exchange.settings().await?;
     let Principal { arn, user_id } =
         exchange.read_recent(|ctx| caller.principal(ctx)).await?.ok_or_else(AwsError::unknown_key)?;
@@ -95,7 +97,8 @@ struct LoggedIn {
     lease_duration: u64,
 }
 
-/// A login at a `kubernetes` or `jwt` mount. The request is not signed: the JWT is its proof.
+/// Handles `AssumeRoleWithWebIdentity` by a login at a `kubernetes` or `jwt` mount. The request is not
+/// signed, because the JWT is its proof.
 async fn assume_role(exchange: &Exchange, form: &Query) -> Result<String, AwsError> {
     let settings = exchange.current_settings().await?;
     let asked = WebIdentity::parse(form, &settings)?;
@@ -104,16 +107,18 @@ async fn assume_role(exchange: &Exchange, form: &Query) -> Result<String, AwsErr
     let reply = exchange.answer(&mut call).await.map_err(|failure| {
         let error = match failure.status() {
             400 | 403..=405 => AwsError::coded("InvalidIdentityToken", refusal_of_login(&failure, &asked)),
-            // The provider of the JWT, or Kubernetes' API server.
+            // The provider of the JWT, or Kubernetes' API server, has failed.
             502 => AwsError::coded("IDPCommunicationError", failure.messages().join(": ")),
             _ => failure.into(),
         };
         error.recorded()
     })?;
+
     let login = reply.auth.as_deref().and_then(|auth| serde_json::from_slice::<LoggedIn>(auth).ok());
     let login = login.filter(|login| !login.client_token.is_empty()).ok_or_else(|| {
         AwsError::new(Reason::Denied, "The login needs a second factor, which STS cannot take.").recorded()
     })?;
+
     let lasts_ms = asked.duration_s.min(login.lease_duration) * 1_000;
     Ok(exchange.read_state(|ctx| {
         let session =
@@ -132,7 +137,7 @@ async fn assume_role(exchange: &Exchange, form: &Query) -> Result<String, AwsErr
 
 fn refusal_of_login(failure: &Failure, asked: &WebIdentity<'_>) -> String {
     let path = &asked.login_path;
-    // A path that is no login asks for a token.
+    // The missing token was refused, so the path is not a login.
     if failure.messages() == Failure::NoToken.messages() {
         return format!(
             "There is no login at {path}: enable a kubernetes or jwt method there, name its mount in the role's ARN \

@@ -1,7 +1,7 @@
 //! Stands in for Microsoft's login service: client credentials are the role ID and a secret ID of an AppRole.
 //!
-//! The tenant is `adfs`, as in Azure Stack. The SDKs take that for a server of the customer's own. With any other tenant they would
-//! first ask Microsoft whether it knows this host.
+//! The tenant is `adfs`, as in Azure Stack. The SDKs treat that as the customer's own server. With any other
+//! tenant they would first ask Microsoft whether it knows this host.
 
 use conclave_kernel::{Operation, Query};
 use conclave_kv::cloud::Refusal;
@@ -16,25 +16,27 @@ use crate::request_syntax::parse_query;
 
 const DISCOVERY: &str = "/adfs/.well-known/openid-configuration";
 const TOKEN: &str = "/adfs/oauth2/token";
-/// The path in the audit records of requests that become no login.
+/// The path in the audit records of requests that do not become a login.
 const API: &str = "azure:token";
 const UNSUPPORTED_GRANT: &str = "UnsupportedGrantType";
 const FORM_BYTES_MAX: usize = 8 * 1024;
-/// For a token that does not expire.
+/// The lifetime that is reported for a token that does not expire.
 const EXPIRES_IN_S: u64 = 24 * 3_600;
 
 pub fn is_path(path: &str) -> bool {
     path == DISCOVERY || path == TOKEN
 }
 
-/// This node as the client has named it. The SDKs speak only HTTPS, so without TLS here a proxy has ended it.
+/// Returns this node's URL as the client has named it. The SDKs speak only HTTPS, so if this connection has
+/// no TLS, a proxy has terminated it.
 pub fn url(exchange: &Exchange) -> Result<String, Failure> {
     let authority =
         bearer::authority(exchange).ok_or_else(|| Failure::invalid("the header Host is not valid"))?;
     Ok(format!("https://{authority}"))
 }
 
-/// Tells a client where to get a token. The SDKs demand that the vault is a subdomain of the resource.
+/// Returns the `WWW-Authenticate` challenge, which tells a client where to get a token. The SDKs demand that
+/// the vault is a subdomain of the resource.
 pub fn challenge(exchange: &Exchange) -> Option<String> {
     let authority = bearer::authority(exchange)?;
     let resource = authority.split_once('.').map_or(authority, |(_, parent)| parent);
@@ -51,6 +53,7 @@ pub async fn answer(mut exchange: Exchange) -> Response<Payload> {
         Ok(json) => return exchange.respond(200, JSON, json.to_string().into()),
         Err(refused) => refused.recorded(&exchange, API).await,
     };
+
     let refusal = &refused.refusal;
     let error = match refusal.status {
         UNAUTHORIZED => "invalid_client",
@@ -70,7 +73,7 @@ fn discovery(exchange: &Exchange) -> Result<Value, Refused> {
     Ok(json!({
         "issuer": format!("{url}/adfs"),
         "token_endpoint": format!("{url}{TOKEN}"),
-        // The SDKs demand these two, and use them only for people.
+        // The SDKs require these two fields, but use them only for the logins of people.
         "authorization_endpoint": format!("{url}/adfs/oauth2/authorize"),
         "jwks_uri": format!("{url}/adfs/discovery/keys"),
         "grant_types_supported": ["client_credentials"],
@@ -91,6 +94,7 @@ async fn token(exchange: &mut Exchange) -> Result<Value, Refused> {
         let help = "send the role ID of an AppRole as client_id, and a secret ID as client_secret";
         return Err(Failure::invalid(help).into());
     };
+
     let path = format!("auth/{}login", exchange.current_settings().await?.azure_approle_mount);
     let mut call = exchange.call(Operation::Write, path, Query::default())?;
     let login = json!({ "role_id": role_id, "secret_id": secret_id }).to_string();
@@ -100,6 +104,7 @@ async fn token(exchange: &mut Exchange) -> Result<Value, Refused> {
         }
         refused
     })?;
+
     let auth: Value = reply.auth.and_then(|auth| serde_json::from_slice(&auth).ok()).unwrap_or_default();
     let Some(token) = auth["client_token"].as_str().filter(|token| !token.is_empty()) else {
         return Err(Refused::unauthorized(

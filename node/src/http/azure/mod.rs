@@ -41,6 +41,7 @@ async fn reply(exchange: &mut Exchange) -> Result<Reply, Refused> {
     let query = parse_query(head.uri.query().unwrap_or_default())?;
     let request =
         wire::request(head.method.as_str(), head.uri.path(), &query, &authority::url(exchange)?, &body)?;
+
     // A change must not go to the mount of outdated settings.
     let settings = if request.operation.changes() {
         exchange.current_settings().await?
@@ -68,6 +69,7 @@ fn refuse(exchange: &Exchange, refused: &Refused) -> Response<Payload> {
         }
         None => json!({ "code": code, "message": refusal.message }),
     };
+
     let mut response = refused.respond(exchange, refusal.status, &json!({ "error": error }));
     if refusal.status == UNAUTHORIZED
         && let Some(Ok(challenge)) = authority::challenge(exchange).map(HeaderValue::try_from)

@@ -15,7 +15,7 @@ use crate::http::wire_api::Exchange;
 const CONTENT_TYPE: &str = "application/grpc";
 const STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
-/// Besides all that is not ASCII.
+/// The characters that are percent-encoded in `grpc-message`, besides all that are not ASCII.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 
 pub fn respond(exchange: &Exchange, method: &str, reply: &Reply) -> Response<Payload> {

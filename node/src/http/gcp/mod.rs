@@ -19,10 +19,11 @@ use crate::service::Service;
 
 /// The path in the audit records of requests that name no secret yet.
 const API: &str = "gcp:secretmanager";
-/// All of Google's SDKs send it.
+/// A header that all of Google's SDKs send.
 const SDK_HEADER: &str = "x-goog-api-client";
 
-/// REST shares its paths with a mount named `projects`. If there is one, only Google's SDKs get past it.
+/// Returns whether a request is for Google's API. Its REST paths collide with a mount named `projects`. If
+/// there is such a mount, only requests from Google's SDKs count.
 pub fn is_requested<B>(request: &Request<B>, service: &Service) -> bool {
     let (path, headers) = (request.uri().path(), request.headers());
     if wire::is_rest_path(path) {
@@ -54,7 +55,7 @@ pub fn answer(mut exchange: Exchange) -> Responding {
     })
 }
 
-/// `method` is that of gRPC.
+/// Authenticates, translates and performs a request. `method` is the gRPC method, or `None` for REST.
 async fn reply(exchange: &mut Exchange, method: Option<&str>) -> Result<Reply, Refused> {
     let body = exchange.body(BODY_BYTES_MAX).await?;
     let token = match bearer::token(exchange) {
@@ -67,6 +68,7 @@ async fn reply(exchange: &mut Exchange, method: Option<&str>) -> Result<Reply, R
             ));
         }
     };
+
     let head = &exchange.head;
     let Asked { project, request } = match method {
         Some(method) => wire::grpc(method, &body)?,

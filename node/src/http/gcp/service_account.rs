@@ -14,33 +14,38 @@ use crate::http::bearer::{self, Refused};
 use crate::http::wire_api::Exchange;
 
 const JWT_BYTES_MAX: usize = 8 * 1024;
-/// The SDKs sign for an hour, which is the most that Google takes. The rest is for the difference of clocks.
+/// The longest lifetime of a JWT. The SDKs sign for an hour, which is the most that Google accepts. The rest
+/// allows for differences between clocks.
 const LIFETIME_S_MAX: i64 = 3_600 + 300;
 const SCOPE: &str = "https://www.googleapis.com/auth/cloud-platform";
 const VERIFIED_MAX: usize = 16_384;
 
-/// An SDK sends one JWT for an hour, and checking its signature takes longer than reading a secret. These are the hashes of those
-/// that were right, each with its key's ID and its end. The key itself is looked up for each request, and never changes.
+/// The hashes of the JWTs that were verified, each with its key's ID and its expiry. An SDK sends the same
+/// JWT for an hour, and checking its signature takes longer than reading a secret. The key itself is looked
+/// up for each request, and never changes.
 static VERIFIED: RwLock<BTreeMap<[u8; 32], (String, i64)>> = RwLock::new(BTreeMap::new());
 
-/// No token that Conclave makes begins as JSON does in base64.
+/// Returns whether a bearer token is a JWT. No token that Conclave makes begins with `eyJ`, as JSON does in
+/// base64.
 pub fn is_jwt(bearer: &str) -> bool {
     bearer.starts_with("eyJ") && bearer.contains('.')
 }
 
-/// The token of the key that has signed `jwt`.
+/// Verifies `jwt`, and returns the token of the access key that has signed it.
 pub async fn token_of(exchange: &Exchange, jwt: &str) -> Result<Secret<String>, Refused> {
     let refuse = |why: &str| Refused::unauthorized(format!("The JWT is not valid: {why}."));
     let unknown = || refuse("no key of 'conclave access-key list' has signed it");
     if jwt.len() > JWT_BYTES_MAX {
         return Err(refuse("it is too long"));
     }
+
     let hash: [u8; 32] = Sha256::digest(jwt).into();
     let now_s = (wall_clock_ms() / 1_000).cast_signed();
     let known = VERIFIED.read().get(&hash).filter(|(_, ends_s)| now_s < *ends_s).map(|(id, _)| id.clone());
     if let Some(id) = known {
         return Ok(Secret::new(exchange.access_key(&id).await?.ok_or_else(unknown)?.token.to_string()));
     }
+
     let compact = Compact::parse(jwt).map_err(refuse)?;
     let key =
         exchange.access_key(compact.key_id.as_deref().ok_or_else(unknown)?).await?.ok_or_else(unknown)?;
@@ -51,6 +56,7 @@ pub async fn token_of(exchange: &Exchange, jwt: &str) -> Result<Secret<String>, 
     }
     let (algorithm, claims) = (compact.algorithm, compact.unproven_claims());
     let ends_s = check(algorithm, &claims, bearer::authority(exchange), now_s).map_err(refuse)?;
+
     let mut verified = VERIFIED.write();
     if verified.len() == VERIFIED_MAX {
         verified.clear();
@@ -59,7 +65,7 @@ pub async fn token_of(exchange: &Exchange, jwt: &str) -> Result<Secret<String>, 
     Ok(Secret::new(key.token.to_string()))
 }
 
-/// Returns its end, in Unix seconds.
+/// Checks the claims of a JWT, and returns its expiry in Unix seconds.
 fn check(
     algorithm: Algorithm,
     claims: &Map<String, Value>,
@@ -73,6 +79,7 @@ fn check(
     if text("sub").is_some_and(|subject| Some(subject) != text("iss")) {
         return Err("a service account cannot act for another subject");
     }
+
     let is_ours = |audience: &&str| {
         let host = audience.strip_prefix("https://").and_then(|rest| rest.split('/').next());
         let is_googles = |host: &str| host.starts_with("secretmanager.") && host.ends_with(".googleapis.com");
@@ -85,6 +92,7 @@ fn check(
     if !is_for_us {
         return Err("its audience is not Secret Manager, and its scope not cloud-platform");
     }
+
     let ends_s = claims.get("exp").and_then(Value::as_i64).filter(|ends_s| *ends_s <= now_s + LIFETIME_S_MAX);
     ends_s.ok_or("it must expire within an hour")
 }

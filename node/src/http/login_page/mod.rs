@@ -1,7 +1,8 @@
 //! The page on which people log in to the clients of an OpenID provider: where browsers are sent to be authorized.
 //!
-//! It is static. All that it does is ask the API as anybody could, and it lets nothing else run: each script and style is named by
-//! its hash. It is no view of the console, since logins to other services must work with `ui = false` and without a bundle.
+//! The page is static, and only calls the API as any client could. It lets nothing else run: its policy names
+//! each script and style by hash. It is not part of the console, since logins to other services must work
+//! with `ui = false` and without a bundle.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -22,11 +23,12 @@ use super::response::Payload;
 
 const STYLE: &str = include_str!("style.css");
 const SCRIPT: &str = include_str!("script.js");
-/// As in OpenBao, whose discovery documents name this path.
+/// The page's path is `BEFORE_NAME`, the provider's name, and `BEHIND_NAME`. This is the path that OpenBao's
+/// discovery documents name.
 const BEFORE_NAME: &str = "/ui/vault/identity/oidc/provider/";
 const BEHIND_NAME: &str = "/authorize";
 const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
-/// Longest form, in bytes: that of a query, which it becomes.
+/// The maximum size of a form. It is the limit of a query, because the form becomes one.
 const FORM_BYTES_MAX: usize = 8 * 1024;
 const FORM_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -54,13 +56,14 @@ pub fn is_requested(method: &Method, path: &str) -> bool {
         && matches!(*method, Method::GET | Method::POST)
 }
 
-/// Whether a browser comes back from single sign-on. The console has that address if it is on, and leads back to the page.
+/// Returns whether a browser is coming back from single sign-on. If the console is enabled, it serves that
+/// address and leads back to the page.
 pub fn is_callback(method: &Method, path: &str) -> bool {
     method == Method::GET && path.starts_with("/ui/vault/auth/") && path.ends_with("/oidc/callback")
 }
 
-/// The page. A client may also post its request as a form (OpenID Connect Core 1.0, 3.1.2.1): the browser is then
-/// redirected to the page with the same parameters, so that the page stays static.
+/// Answers with the page. A client may also post its request as a form (OpenID Connect Core 1.0, 3.1.2.1).
+/// The browser is then redirected to the page with the same parameters, so that the page stays static.
 pub async fn answer<B>(request: Request<B>) -> Response<Payload>
 where
     B: Body<Error: Into<Box<dyn std::error::Error + Send + Sync>>>,
@@ -68,6 +71,7 @@ where
     if request.method() == Method::GET {
         return respond(StatusCode::OK, "text/html; charset=utf-8", PAGE.text.clone());
     }
+
     let Some(location) = location_of_form(request).await else {
         let message =
             format!("Send the authorization request as a form of at most {FORM_BYTES_MAX} bytes.\n");
@@ -78,7 +82,8 @@ where
     response
 }
 
-/// The page's own path, with the parameters of the query and the form. `None`: there is no form.
+/// Returns the page's own path with the parameters of the query and the form, or `None` if there is no valid
+/// form.
 async fn location_of_form<B>(request: Request<B>) -> Option<HeaderValue>
 where
     B: Body<Error: Into<Box<dyn std::error::Error + Send + Sync>>>,
@@ -90,6 +95,7 @@ where
     if !media_type.trim().eq_ignore_ascii_case("application/x-www-form-urlencoded") {
         return None;
     }
+
     let query = form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes());
     let parameters = query.chain(form_urlencoded::parse(&form));
     let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(parameters).finish();

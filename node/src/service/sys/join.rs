@@ -135,8 +135,8 @@ pub async fn join_at(node: &Arc<Node>, addr: &str, token: &JoinToken) -> Result<
     // Use the key that the node has had since its first start. If the answer is lost, even in a crash, the
     // member recognises by this key that the same node asks again.
     let mut key = node.tls.identity().key().clone();
-    // But a key that the cluster has replaced may be on other copies of this node's disk, so it must not be
-    // used again.
+    // A node that cannot be readmitted with its own key needs a new one: the replaced key may be on other
+    // copies of its disk.
     if node.must_join_anew.load(Ordering::Relaxed) {
         key = bootstrap.joining_key.get_or_insert(NodeKey::generate().map_err(Failure::internal)?).clone();
     }

@@ -21,7 +21,7 @@ pub(super) const ROUTES: &[Route] = &[
     )
     .plan(Since(SINCE_FORMAT), |ctx, request| cloud_api(ctx, request, C::ReadSettings))
     .returns::<CloudApis>(),
-    // It changes the ARNs of secrets, and so which policies match them.
+    // This needs `sudo`, because it changes the ARNs of secrets, and so which policies match them.
     route(
         Sys,
         &[Write],
@@ -36,7 +36,7 @@ pub(super) const ROUTES: &[Route] = &[
         .fields(&[AccessKeyRequest::FIELDS])
         .returns::<NewAccessKey>()
         .sudo(),
-    // It shows all their accessors, as `auth/token/accessors` does.
+    // This needs `sudo`, because it shows the accessors of all keys, as `auth/token/accessors` does.
     route(Sys, &[List], "sys/access-keys", "List the access keys, with their owners.")
         .plan(Since(SINCE_FORMAT), |ctx, request| cloud_api(ctx, request, C::ListKeys))
         .returns::<KeysWithInfo<AccessKeyInfo>>()

@@ -180,7 +180,7 @@ pub(super) const ROUTES: &[Route] = &[
     .fields(&[AutopilotConfigRequest::FIELDS]),
 ];
 
-/// Those of [`admission::JoinRequest`], a message between nodes.
+/// The fields of [`admission::JoinRequest`], a message between nodes.
 const ADMISSION: &[Field] = &[
     secret("token", "The proof that the node has a join token, bound to this request.").required(),
     text("csr", "The request for the node's certificate, as PEM.").required(),

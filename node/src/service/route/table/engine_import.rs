@@ -24,7 +24,7 @@ pub(super) const ROUTES: &[Route] = &[route(
 
 fn import(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
     let mount = format!("{}/", request.captured);
-    // Policies name the mount in this path, so it has one spelling.
+    // Policies name the mount through this path, so the path must have only one spelling.
     let (undo, "") = request.undo(ctx, &mount)? else {
         return Err(Error::invalid("the path must end with that of a mount"));
     };

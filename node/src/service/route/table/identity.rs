@@ -162,7 +162,8 @@ pub(super) const ROUTES: &[Route] = &[
         .sudo(),
 ];
 
-// Not part of the requests' declarations, since the handlers warn of these fields in an answer with data.
+// These fields are not part of the requests' declarations, since the handlers warn of them in an answer with
+// data.
 const ENTITY_IGNORED: &[Field] = &[ignored("external_id scim_client_id")];
 const ALIAS_IGNORED: &[Field] = &[ignored("external_id issuer")];
 const GROUP_IGNORED: &[Field] = &[ignored("scim_client_id")];

@@ -172,6 +172,8 @@ fn fill(pattern: &str, body: &Map<String, Value>) -> Result<String, Error> {
     Ok(format!("{start}{}{end}", lenient::text(body, field)?.unwrap_or_default()))
 }
 
+/// Plans a batch. Each item needs the right to write at the path `ordinary`, filled in from the item's
+/// fields.
 fn batch(
     ctx: &mut Context<'_>,
     request: &Permitted<'_>,
@@ -189,7 +191,8 @@ fn secret_ids(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Er
     let acl = request.rights(ctx)?.acl();
     let maker = request.author().maker();
     batch(ctx, request, "{role}/custom-secret-id", &|ctx, txn, item| {
-        // Its uses and its lifetime may exceed what the role allows today.
+        // Also require the right to write the role, because the secret ID's uses and lifetime may exceed what
+        // the role allows today.
         acl.require(&Right::new(Write, fill("{role}", item.fields)?))?;
         conclave_logins::import_secret_id(ctx, txn, request.mounts, &maker, item)
     })

@@ -42,7 +42,7 @@ pub(super) const ROUTES: &[Route] = &[
     .returns::<ResetLink>()
     .sudo()
     .scanning(),
-    // The code authorizes these two.
+    // The invitation's code authorizes the next two routes.
     route(Sys, &[Write], "sys/invitation/lookup", "Read an invitation, and get a new TOTP secret for it.")
         .anonymous(Any, |ctx, decision| {
             decision.admit_anonymous(ctx)?;

@@ -138,17 +138,19 @@ fn import<'a>(request: &Permitted<'a>) -> LeaseImport<'a> {
 
 fn lease(ctx: &mut Context<'_>, permitted: &Permitted<'_>, kind: L) -> Result<PlanOutcome, Failure> {
     let &Permitted { call, permit, mounts, captured, fields, .. } = permitted;
-    // Policies for OpenBao and for earlier releases do not know the older paths, which must be no way around their denials.
+    // Policies for OpenBao and for earlier releases do not know Vault's older paths, so a denial of the path
+    // below `sys/leases/` must also apply to its older form.
     if let Some(rest) = call.path.strip_prefix("sys/").filter(|rest| rest.starts_with("re")) {
         let path = format!("sys/leases/{rest}");
         let acl = permitted.caller.identity.acl();
-        // A denial that matches both paths has been outranked for this one on purpose.
+        // If a denial matches the older path too, another rule has outranked it there on purpose.
         if acl.find(&path, Write).is_some_and(|rule| rule.capabilities.denies())
             && !acl.denies(&call.path, Write)
         {
             return Err(Failure::NotAllowed { operation: Write, path: path.into(), advice: None });
         }
     }
+
     let query = call.query.paged(permit.page());
     let results = call.results.lock().clone();
     let request = Request { query: &query, ..call.to_request(captured, fields, &results) };

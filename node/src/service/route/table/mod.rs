@@ -68,5 +68,5 @@ pub fn routes() -> impl Iterator<Item = &'static Route> {
     TABLES.iter().copied().flatten()
 }
 
-/// Of changes that are made in batches.
+/// The field by which a client continues a change that is made in batches.
 const CURSOR: &[Field] = &[text("after", "For the next batch: the value of `next` in the previous answer.")];

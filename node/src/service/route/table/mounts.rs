@@ -145,12 +145,13 @@ fn deletion(request: &Permitted<'_>) -> Result<Deletion, Error> {
     Deletion::of(&request.call.query, request.author())
 }
 
-/// Auth mounts are in the same table as engines, below `auth/`.
+/// Returns the mount's path in the mount table, where auth mounts are below `auth/`.
 fn auth_path(request: &Permitted<'_>) -> String {
     format!("{AUTH_PREFIX}{}", request.captured)
 }
 
-/// An engine and a login method can have the same name, so the path says which is meant.
+/// Returns the storage format that a new mount's type needs. An engine and a login method can have the same
+/// name, so the path says which is meant.
 fn new_mount_format(call: &Call) -> Result<Option<u32>, Failure> {
     let named = call.json()?.get("type").and_then(Value::as_str).unwrap_or_default();
     if call.path.starts_with("sys/auth/") || call.path.starts_with("sys/import/mounts/auth/") {

@@ -134,7 +134,7 @@ pub(super) const ROUTES: &[Route] = &[
         .parameters(&[openapi::PARAMETERS])
         .returns::<Object>()
         .shape(Shape::Bare),
-    // The help that `?help=1` behind any path asks for.
+    // A request for any path with `?help=1` is rewritten to this route.
     route(Sys, &[Read], "sys/internal/path-help/{path}", "Return the help for a path.")
         .any_token(|table, caller, path| path_help::answer(table, caller.acl(), path))
         .returns::<Object>()

@@ -201,7 +201,7 @@ fn oidc(ctx: &mut Context<'_>, request: &Permitted<'_>, kind: O) -> Result<Plan,
     handle(ctx, request.decision, kind, Some(request.caller), request.fields)
 }
 
-/// For services that have no token, or that authenticate in another way.
+/// Handles a route that needs no token, for services that have none or that authenticate in another way.
 fn public(ctx: &mut Context<'_>, decision: &Decision<'_>, kind: O) -> Result<Decided, Failure> {
     decision.admit_anonymous(ctx)?;
     decision.with_fields(ctx, false, |ctx, fields| {

@@ -126,7 +126,7 @@ pub(super) const ROUTES: &[Route] = &[
     .shape(Shape::Doubled)
     .sudo()
     .in_lower_case(),
-    // Alerts tell who reads what, and a silence hides that: so all of these need `sudo`.
+    // Alerts show who reads what, and a silence hides that, so all these routes need `sudo`.
     route(Sys, &[Read], "sys/alerts", "Read the recent alerts about unusual requests.")
         .plan(Since(alert::SINCE_FORMAT), |ctx, request| alert(ctx, request, A::Read))
         .returns::<Alerts>()

@@ -135,6 +135,8 @@ fn read(ctx: &mut Context<'_>, request: &Permitted<'_>, form: Form) -> Result<Pl
         None | Some(0) => return policy(ctx, request, P::Read, form),
         Some(version) => version,
     };
+
+    // A numbered version comes from the policy's history.
     let (undo, path) = request.undo(ctx, &request.call.path)?;
     let kept = undo.read_version(ctx, path, version)?;
     let text = |field: &serde_json::Value| field.as_str().map(str::to_owned);
@@ -152,7 +154,8 @@ fn password(ctx: &mut Context<'_>, request: &Permitted<'_>, kind: PasswordReques
     password_api::handle(ctx, kind, request.captured, request.fields)
 }
 
-/// For a read in all but its method, whose caller can accept a stale answer.
+/// Serves a POST that only reads as a read, if its caller accepts a stale answer or this node falls back to
+/// one.
 fn allow_stale<'a>(
     service: &'a Arc<Service>,
     cluster: &'a Arc<Cluster>,

@@ -160,7 +160,8 @@ fn check_not_moved(request: &Permitted<'_>) -> Result<(), Error> {
     request.mounts.resolve(request.captured).map_or(Ok(()), |(mount, path)| mount.check_not_moved(path))
 }
 
-/// Reads are noted in memory first, and a report must not call a secret unread for that.
+/// Commits the reads that this node has only noted in memory, so that the report does not call those secrets
+/// unread.
 fn commit_last_reads<'a>(
     service: &'a Arc<Service>,
     cluster: &'a Arc<Cluster>,
