@@ -1,10 +1,11 @@
-//! The mounts that routes below `sys/import/` name.
+//! Finds the auth mounts that requests below `sys/import/` refer to.
 
 use conclave_access::method;
 use conclave_access::token::Method;
 use conclave_kernel::{Error, Mount, MountTable};
 
-/// The mount and the name in `auth/MOUNT/FOLDER/NAME`. The name must be in lower case: policies were asked about this spelling.
+/// Returns the mount and the name in the path `auth/MOUNT/FOLDER/NAME`. The name must already be in lower
+/// case, because the caller's policies were checked against this spelling.
 pub fn resolve<'t>(
     table: &'t MountTable,
     path: &str,
@@ -16,6 +17,7 @@ pub fn resolve<'t>(
             "the path must be {folder}NAME, in lower case, below a mount of this login method"
         ))
     };
+
     let (mount, below) =
         table.resolve(path).filter(|(mount, _)| Method::of(mount) == Some(kind)).ok_or_else(unknown)?;
     let name =

@@ -1,4 +1,5 @@
-//! The login methods. Each is a folder that knows no other; `lockout` and the files beside them are what they share.
+//! The login methods. Each method has a folder, and uses no other method. The methods share `lockout` and the
+//! files beside their folders.
 
 mod approle;
 mod aws;
@@ -56,7 +57,7 @@ pub const METHODS: LoginMethods = LoginMethods(&[
     &github::Github,
 ]);
 
-/// The storage format since which releases know the settings in `body`; `None`: all do.
+/// Returns the storage format that introduced the settings in `body`, or `None` if all releases know them.
 pub fn since_format(body: &Map<String, Value>) -> Option<u32> {
     let lists =
         ["policies", "value"].into_iter().filter_map(|name| lenient::texts(body, name).ok().flatten());

@@ -1,4 +1,5 @@
-//! What `ldap` and `github` share. Another system has the users and their groups, and the mount maps their names to policies.
+//! Shared code of `ldap` and `github`. An external system has the users and their groups, and the mount maps
+//! their names to policies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,22 +21,24 @@ use crate::named::{self, Named};
 use crate::objects;
 use crate::platform::CONFIG;
 
-/// Longest name, in bytes: that of an alias.
+/// Maximum length of a name in bytes. Aliases have the same limit.
 const NAME_BYTES_MAX: usize = 512;
-/// Stands for all who can log in, among the groups of `access who`.
+/// The pseudo-group by which `access who` lists everybody who can log in.
 const EVERYONE: &str = "(everyone)";
-/// The name of both rows.
+/// The name of both record types: the mappings of users, and those of groups.
 pub const MAPPINGS: &str = "policies of external users and groups";
 
+/// The policies that a mount gives to one user or group of the external system.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Mapping<const IS_GROUP: bool> {
     version: u32,
-    /// It may have slashes, so the end of the record's path does not tell it.
+    /// The name is stored here because it may contain slashes, and so cannot be taken from the end of the
+    /// record's path.
     pub name: String,
     pub policies: Vec<String>,
-    /// Of a user: groups beside those of the other system.
+    /// For a user: further groups, in addition to those from the external system.
     pub groups: Vec<String>,
-    /// The policies as they were written, for an API that shows them so.
+    /// The list of policies as the client wrote it, for an API that returns it in that form.
     pub written: String,
 }
 
@@ -87,6 +90,7 @@ impl<const IS_GROUP: bool> Mapping<IS_GROUP> {
         Ok(Reply::of(&Keys { keys: paging::page(names, request.query)? }).into())
     }
 
+    /// Returns the object for a mapping's record.
     pub fn object<S: Encode>(
         source: &Source<'_>,
         folder: &str,
@@ -97,7 +101,8 @@ impl<const IS_GROUP: bool> Mapping<IS_GROUP> {
         Ok(vec![Object::new(noun, format!("{folder}/{}", mapping.name), &mapping, show(&mapping).to_json())])
     }
 
-    /// An empty one if there is none. `txn` requires it either way: a new one may deny something.
+    /// Loads a mapping, or returns an empty one if there is none. `txn` requires the record's revision in
+    /// both cases, because a mapping that is created meanwhile may add a policy that denies something.
     fn required(ctx: &Context<'_>, txn: &mut Txn, mount_uuid: &str, name: &str) -> Result<Self, Error> {
         let found = named::load::<Self>(ctx, mount_uuid, name)?;
         txn.require(
@@ -114,12 +119,14 @@ pub fn is_name(name: &str) -> bool {
 
 type References = Result<Vec<(String, Reference)>, Error>;
 
-/// The policies that a mapping in `folder` names.
+/// Returns the policies that a mapping in `folder` refers to, each with the mapping's path.
 pub fn references(folder: &str, table: &MountTable, source: &Source<'_>) -> References {
     let mapping = source.parse::<User>()?;
     Ok(policies_at(&format!("{folder}/{}", mapping.name), &mapping.policies, table, source))
 }
 
+/// Returns a reference to each of `policies`, paired with the full form of `path`, which is relative to the
+/// mount.
 pub fn policies_at(
     path: &str,
     policies: &[String],
@@ -130,7 +137,7 @@ pub fn policies_at(
     Reference::policies(policies).into_iter().map(|policy| (path.clone(), policy)).collect()
 }
 
-/// The settings of a mount, for a login or a renewal, and the precondition that they are unchanged.
+/// Loads a mount's settings for a login or a renewal, with the precondition that they are unchanged.
 pub fn config<T: Named>(ctx: &Context<'_>, mount_uuid: &str) -> Result<(T, Precondition), Error> {
     let Stored { value, revision, .. } = named::load::<T>(ctx, mount_uuid, CONFIG)?
         .ok_or_else(|| Error::invalid("this login method is not configured: write its config first"))?;
@@ -146,13 +153,13 @@ pub fn renewal_terms<T: Named>(
         .map(|(config, unchanged)| RenewalTerms { unchanged, params: params(config) })
 }
 
-/// A user for whom the other system has vouched.
+/// A user whom the external system has authenticated.
 #[derive(Default)]
 pub struct Member {
     pub username: String,
     pub alias: String,
     pub groups: Vec<String>,
-    /// Of the token, beside the username.
+    /// The token's metadata, to which the username is added.
     pub meta: BTreeMap<String, String>,
     pub alias_meta: BTreeMap<String, String>,
     /// See [`LoginOrigin::principal`].
@@ -160,7 +167,7 @@ pub struct Member {
     pub warnings: Vec<String>,
 }
 
-/// How a mount gives policies.
+/// The settings by which a mount maps users and groups to policies.
 pub struct Rules<'a> {
     pub method: Method,
     pub params: &'a TokenParams,
@@ -174,13 +181,15 @@ impl Rules<'_> {
         if self.is_case_sensitive { name.to_owned() } else { name.to_lowercase() }
     }
 
-    /// Checks the caller's address, before the other system is asked.
+    /// Checks the caller's address against the mount's bound CIDRs. Call this before asking the external
+    /// system.
     pub fn expect_from(&self, request: &Request<'_>) -> Result<(), Error> {
         let bound = &self.params.bound_cidrs;
         if bound.is_empty() || is_within(bound, request.from) { Ok(()) } else { Err(Error::Denied) }
     }
 
-    /// The settings of a user's tokens, and all their groups.
+    /// Returns the settings of a user's tokens, and the user's groups. The policies come from the mount and
+    /// from the mappings of the user and the groups. `txn` gets preconditions on these mappings.
     fn resolve(
         &self,
         ctx: &Context<'_>,
@@ -191,13 +200,15 @@ impl Rules<'_> {
     ) -> Result<(TokenParams, Vec<String>), Error> {
         let mut policies: BTreeSet<String> = self.params.policies.iter().cloned().collect();
         let mut groups: BTreeSet<String> = groups.iter().filter(|name| !name.is_empty()).cloned().collect();
+
         for name in username.into_iter().chain(self.default_name) {
             let user = User::required(ctx, txn, mount_uuid, &self.stored_name(name))?;
             policies.extend(user.policies);
             groups.extend(user.groups);
         }
+
         if groups.len() > identity::login::NOTED_GROUPS_MAX {
-            // Too many to remember, so only those count that mean something here.
+            // The alias cannot remember this many groups, so keep only those with a mapping or a group alias.
             for name in std::mem::take(&mut groups) {
                 if named::load::<Group>(ctx, mount_uuid, &self.stored_name(&name))?.is_some()
                     || identity::login::has_group_alias(ctx, accessor, &name)?
@@ -206,14 +217,17 @@ impl Rules<'_> {
                 }
             }
         }
+
         for name in groups.iter().map(String::as_str).chain(self.default_name) {
             policies.extend(Group::required(ctx, txn, mount_uuid, &self.stored_name(name))?.policies);
         }
+
         let params = TokenParams { policies: Vec::from_iter(policies), ..self.params.clone() };
         Ok((params, Vec::from_iter(groups)))
     }
 
-    /// `path` is below the mount. `secret` is kept with the token, for renewals to ask with.
+    /// Plans the login of an authenticated user. `path` is the login's path below the mount. `secret` is
+    /// stored with a service token, so that renewals can ask the external system again.
     pub fn accept(
         &self,
         ctx: &mut Context<'_>,
@@ -231,6 +245,7 @@ impl Rules<'_> {
             Some(&member.username),
             &member.groups,
         )?;
+
         member.meta.insert("username".to_owned(), member.username.clone());
         let accepted = Accepted {
             origin: LoginOrigin {
@@ -251,6 +266,7 @@ impl Rules<'_> {
             from: request.from,
             warnings: member.warnings,
         };
+
         let mut login = plan_login(ctx, mount, accepted)?;
         login.txn.append(read);
         if login.token.entry.kind == TokenKind::Service {
@@ -259,7 +275,8 @@ impl Rules<'_> {
         Ok(login)
     }
 
-    /// Fails unless `member` is the token's user, and would get its policies again. Returns their groups.
+    /// Checks a renewal: `member` must be the token's user, and a new login must give the same policies as
+    /// the token has. Returns the user's groups.
     pub fn confirm(
         &self,
         ctx: &Context<'_>,
@@ -271,6 +288,7 @@ impl Rules<'_> {
         if member.alias.to_lowercase() != origin.alias.to_lowercase() {
             return Err(Error::invalid("the user has another name now, not renewing: log in again"));
         }
+
         let (params, groups) = self.resolve(
             ctx,
             txn,
@@ -284,7 +302,8 @@ impl Rules<'_> {
         Ok(groups)
     }
 
-    /// The groups, the users who have logged in, with the groups that they had last, and the other users who have a mapping.
+    /// Visits the groups, then the users who have logged in, with their last known groups, and then the
+    /// remaining users who have a mapping.
     pub fn each_subject(
         &self,
         ctx: &Context<'_>,
@@ -306,10 +325,12 @@ impl Rules<'_> {
                 ..LoginSubject::new(name.to_owned(), params)
             })
         };
+
         visit(EVERYONE, None, &[])?;
         named::each(ctx, mount, |_, group: Group| {
             visit(&group.name, None, std::slice::from_ref(&group.name))
         })?;
+
         let mut visited = BTreeSet::from_iter(self.default_name.map(str::to_owned));
         identity::login::each_alias(ctx, mount.accessor(), &mut |alias| {
             let name = self.stored_name(alias.metadata.get("name").unwrap_or(&alias.name));
@@ -318,6 +339,7 @@ impl Rules<'_> {
             }
             visit(&name, Some(&alias.name), &alias.groups)
         })?;
+
         named::each(ctx, mount, |_, user: User| {
             if visited.contains(&user.name) { Ok(()) } else { visit(&user.name, Some(&user.name), &[]) }
         })

@@ -16,26 +16,26 @@ use serde::de::DeserializeOwned;
 /// A role or a user.
 pub(crate) trait Named: Serialize + DeserializeOwned + Clone + Send + Sync + 'static {
     const KIND: Kind;
-    /// Version of the record's form: every field that came later has a default.
+    /// Version of the record's format. Every field that was added later has a default.
     const VERSION: u32;
 
-    /// The version of the form that this record was stored in.
+    /// Returns the version of the format in which this record was stored.
     fn version(&self) -> u32;
 
-    /// Whether this release knows that form.
+    /// Whether this release knows the format in which the record was stored.
     fn has_known_version(&self) -> bool {
         self.version() == Self::VERSION
     }
 }
 
-/// A record as a read and its history show it: without secrets.
+/// A record that clients can read. Reads and the history get the result of `show`, which has no secrets.
 pub(crate) trait Shown: Named {
     type Response: Response;
 
     fn show(&self) -> Self::Response;
 }
 
-/// The prefix of the keys of all such records of a mount.
+/// Returns the key prefix of a mount's records of type `T`.
 pub(crate) fn prefix<T: Named>(ctx: &Context<'_>, mount_uuid: &str) -> Vec<u8> {
     ctx.barrier.key(T::KIND, [mount_uuid])
 }
@@ -48,8 +48,10 @@ pub(crate) fn exists<T: Named>(ctx: &Context<'_>, mount: &Mount, name: &str) -> 
     Ok(ctx.view.stamp(&key::<T>(ctx, mount.uuid(), name))?.is_some())
 }
 
+/// Loads a user or role by its name.
+///
 /// # Errors
-/// [`Error::Corrupt`]: a later release has stored it. [`Error::View`].
+/// [`Error::Corrupt`]: a later release has stored the record. [`Error::View`].
 pub(crate) fn load<T: Named>(
     ctx: &Context<'_>,
     mount_uuid: &str,
@@ -62,7 +64,8 @@ pub(crate) fn load<T: Named>(
     }
 }
 
-/// The record and its revision, or else a new one and 0, as [`put`] takes them.
+/// Returns the record and its revision. If there is no such record, returns the result of `new` and the
+/// revision 0, which [`put`] expects for a new record.
 pub(crate) fn load_or<T: Named>(
     ctx: &Context<'_>,
     mount_uuid: &str,
@@ -73,8 +76,8 @@ pub(crate) fn load_or<T: Named>(
     Ok(found.map_or_else(|| (new(), 0), |found| (found.value, found.revision)))
 }
 
-/// The user or role of a login, and the precondition that it is unchanged; `None`: it no longer
-/// exists.
+/// Loads the user or role of a login, with the precondition that its record is unchanged. Returns `None` if
+/// the user or role no longer exists.
 pub(crate) fn of_login<T: Named>(
     ctx: &Context<'_>,
     origin: &LoginOrigin,
@@ -84,7 +87,7 @@ pub(crate) fn of_login<T: Named>(
     Ok(found.map(|Stored { value, revision, .. }| (value, Precondition { key, revision })))
 }
 
-/// As [`of_login`], for a renewal: that is refused once the role is gone.
+/// Loads a token's role for a renewal. Unlike [`of_login`], this fails if the role no longer exists.
 pub(crate) fn role_of_token<T: Named>(
     ctx: &Context<'_>,
     origin: &LoginOrigin,
@@ -96,7 +99,8 @@ pub(crate) fn role_is_gone() -> Error {
     Error::invalid("the role of this token no longer exists, cannot renew")
 }
 
-/// Writes the record that stood at `revision` (0: it is new).
+/// Returns a transaction that writes the record, and requires that it is still at `revision` (0 for a new
+/// record).
 pub(crate) fn put<T: Named>(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -114,6 +118,7 @@ pub(crate) fn put<T: Named>(
 /// Deletes the record. It is no error if there is none.
 pub(crate) fn delete<T: Named>(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
     let Some(found) = load::<T>(ctx, mount.uuid(), name)? else { return Ok(Reply::no_content().into()) };
+
     let mut txn = mount.guarded_txn(ctx);
     let key = key::<T>(ctx, mount.uuid(), name);
     txn.require(key.clone(), found.revision);
@@ -121,10 +126,10 @@ pub(crate) fn delete<T: Named>(ctx: &Context<'_>, mount: &Mount, name: &str) -> 
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-/// The names of all, or a page of them.
+/// Lists the names of a mount's users or roles, or the requested page of them.
 ///
 /// # Errors
-/// [`Error::NotFound`]: there are none. As [`stored::names_below`].
+/// [`Error::NotFound`]: there are no names to list. Also the errors of [`stored::names_below`].
 pub(crate) fn list<T: Named>(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -134,7 +139,7 @@ pub(crate) fn list<T: Named>(
     Ok(Reply::of(&Keys { keys: paging::page(names, request.query)? }).into())
 }
 
-/// Calls `visit` with all of a mount, and their names.
+/// Calls `visit` with the name and the record of each user or role of a mount.
 pub(crate) fn each<T: Named>(
     ctx: &Context<'_>,
     mount: &Mount,
@@ -152,12 +157,13 @@ pub(crate) fn each<T: Named>(
     Ok(())
 }
 
-/// The user or role that a request's path names, as it is stored.
+/// Returns the name of the user or role in a request's path, in its stored spelling.
 pub fn in_path(request: &Request<'_>) -> Result<String, Error> {
     subject(request.param("name"))
 }
 
-/// The user or role in a field of a login, if there is one.
+/// Returns the name of the user or role in a field of a login request, or `None` if the field is missing,
+/// empty or malformed.
 pub fn in_field(request: &Request<'_>, field: &str) -> Option<String> {
     lenient::text(request.body, field).ok().flatten().filter(|name| !name.is_empty())
 }
@@ -168,7 +174,7 @@ pub fn creates<T: Named>(ctx: &Context<'_>, mount: &Mount, folder: &str, path: &
     Ok(!exists::<T>(ctx, mount, &name)?)
 }
 
-/// The reply to a write: without content, unless it has warnings.
+/// Returns the reply to a write: status 204, or status 200 if there are warnings.
 pub fn done(warnings: Vec<String>) -> Reply {
     if warnings.is_empty() { Reply::no_content() } else { Reply { warnings, ..Reply::empty(200) } }
 }

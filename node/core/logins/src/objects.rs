@@ -1,4 +1,5 @@
-//! What the record types of all login methods share.
+//! Helpers for the record types of all login methods: their objects, their references to policies, and their
+//! merges in a restore.
 
 use conclave_access::params::TokenParams;
 use conclave_kernel::object::{Object, Source};
@@ -13,20 +14,23 @@ use serde::{Deserialize, Serialize};
 use crate::named::Shown;
 
 pub const ROLE_PATTERNS: &[&str] = &["role/{name}"];
-/// The names of rows.
+/// `ROLES` and `SETTINGS` are the names of record types that several methods have.
 pub const ROLES: &str = "login roles";
 pub const SETTINGS: &str = "settings of login methods";
 
-/// The object in the record of a role.
+/// Returns the object for a role's record.
 pub fn role<T: Shown>(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
     let role: T = source.parse()?;
     Ok(vec![Object::new("role", format!("role/{}", source.name()), &role, role.show().to_json())])
 }
 
+/// Returns the object for a mount's settings. `whole` is the stored form, and `shown` is the form that a read
+/// returns.
 pub fn settings(path: &str, whole: &impl Serialize, shown: impl Encode) -> Object {
     Object::new("configuration", path.to_owned(), whole, shown.to_json())
 }
 
+/// Returns the policies that a role's record refers to, each with the role's path.
 pub fn role_references(
     _: &Context<'_>,
     table: &MountTable,
@@ -35,7 +39,8 @@ pub fn role_references(
     policies_in("role", table, source)
 }
 
-/// The policies that the record of a user or role in `folder` names.
+/// Returns the policies that the record of a user or role in `folder` refers to, each with the path of that
+/// user or role.
 pub fn policies_in(
     folder: &str,
     table: &MountTable,
@@ -50,12 +55,14 @@ pub fn policies_in(
     Ok(policies.into_iter().map(|policy| (path.clone(), policy)).collect())
 }
 
+/// Returns the path of the mount that a record belongs to, or an empty string if the table has no such mount.
 pub fn mount_path<'t>(table: &'t MountTable, source: &Source<'_>) -> &'t str {
     table.iter().find(|mount| mount.uuid() == source.mount_uuid).map_or("", Mount::path)
 }
 
-/// Settings go back with a restore, but a secret or a trusted key that was replaced stays so. `keep` copies these from the present
-/// settings, and returns whether they differed.
+/// Merges a mount's settings in a restore. The backup's settings win, but a secret or a trusted key that was
+/// replaced since then must not come back. `keep` copies such values from the present settings into the
+/// restored ones, and returns whether they differed.
 pub fn merge_settings<T: Serialize + DeserializeOwned>(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -73,7 +80,8 @@ pub fn merge_settings<T: Serialize + DeserializeOwned>(
     Ok(())
 }
 
-/// Takes the present value, unless that is unset. Returns whether it differed.
+/// Replaces the restored value with the present one, unless the present one is unset. Returns whether that
+/// changed the restored value.
 pub fn keep<T: PartialEq + Default>(restored: &mut T, present: T) -> bool {
     let differs = present != T::default() && present != *restored;
     if differs {

@@ -1,4 +1,4 @@
-//! From a method's verdict on a login to its plan.
+//! Turns a method's verdict on a login into a plan.
 
 use conclave_access::login::AcceptedLogin;
 use conclave_access::mfa;
@@ -8,11 +8,12 @@ use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
 /// A method's verdict on a login. The method itself creates no token.
 pub enum LoginOutcome {
     Accepted(AcceptedLogin),
+    /// The login is denied, or must wait for an effect such as a password check.
     Other(PlanOutcome),
 }
 
 impl LoginOutcome {
-    /// Of a login that may have to ask another server first.
+    /// Converts the result of a login that may have to ask another server first.
     pub fn of(accepted: Result<AcceptedLogin, Halt>) -> Result<Self, Error> {
         match accepted {
             Ok(login) => Ok(Self::Accepted(login)),

@@ -1,4 +1,5 @@
-//! What the logins of Google Cloud and Azure share: a token that the platform has signed, and roles with lists of bindings.
+//! Shared code of the `gcp` and `azure` methods: verifies a token that the cloud platform has signed, and
+//! checks the lists of bindings in roles.
 
 use conclave_access::method;
 use conclave_access::params::{TokenParams, is_within};
@@ -17,14 +18,14 @@ use crate::setting;
 pub const ANY: &str = "*";
 /// The name of the one record with a mount's settings.
 pub const CONFIG: &str = "config";
-/// Longest text, in bytes.
+/// Maximum length of a text setting, in bytes.
 pub const TEXT_BYTES_MAX: usize = 2_048;
-/// Entries of a list at most.
+/// Maximum number of entries in a list.
 const ENTRIES_MAX: usize = 256;
 
 pub type Claims = Map<String, Value>;
 
-/// A login's request, before its token is verified.
+/// A login request whose token has not been verified yet.
 pub struct Attempt<R> {
     pub role_name: String,
     pub role: Stored<R>,
@@ -32,7 +33,8 @@ pub struct Attempt<R> {
 }
 
 impl<R: Named> Attempt<R> {
-    /// Fails unless the role exists and allows the caller's address: only then is another server asked.
+    /// Loads the role of a login, and checks that it allows the caller's address. This comes first so that a
+    /// login that fails here causes no request to another server.
     pub fn of(
         ctx: &Context<'_>,
         mount: &Mount,
@@ -43,9 +45,11 @@ impl<R: Named> Attempt<R> {
     ) -> Result<Self, Error> {
         let named = role.filter(|name| !name.is_empty()).ok_or_else(|| Error::invalid("role is required"))?;
         let token = jwt.ok_or_else(|| Error::invalid("jwt is required"))?;
+
         let role_name = method::subject(&named).map_err(|_| Error::invalid("no role has such a name"))?;
         let role = named::load::<R>(ctx, mount.uuid(), &role_name)?;
         let role = role.ok_or_else(|| Error::invalid(format!("role {role_name:?} not found")))?;
+
         let bound = &params(&role.value).bound_cidrs;
         if !bound.is_empty() && !is_within(bound, request.from) {
             return Err(Error::Denied);
@@ -54,16 +58,19 @@ impl<R: Named> Attempt<R> {
     }
 }
 
+/// Returns the settings for fetching public documents: the system's CAs, no bearer token, and caching
+/// allowed.
 pub fn library<'r>(request: &Request<'r>) -> Library<'r> {
     Library { responses: request.responses(), authorities: "", bearer: "", anew: false }
 }
 
+/// Returns the time that tokens are checked against, in Unix seconds.
 pub fn now_s(ctx: &Context<'_>) -> i64 {
     i64::try_from(ctx.agreed_ms / 1_000).unwrap_or(i64::MAX)
 }
 
-/// The claims of a token that one of the keys at `keys_url` has signed, and that has not ended. An empty `issuer` or list of
-/// `audiences` allows any.
+/// Verifies that one of the keys at `keys_url` has signed the token and that it has not expired, and returns
+/// its claims. An empty `issuer` or list of `audiences` allows any.
 pub fn verify(
     ctx: &Context<'_>,
     library: Library<'_>,
@@ -78,6 +85,7 @@ pub fn verify(
             Error::invalid(format!("the token is not signed by any of the keys at {keys_url}"))
         }
     })?;
+
     if !claims.get("exp").is_some_and(Value::is_i64) {
         return Err(Error::invalid("the token has no expiration time (exp)").into());
     }
@@ -86,7 +94,8 @@ pub fn verify(
         issuer,
         subject: "",
         audiences,
-        // The tokens of Vault's clients have no time but their end.
+        // The tokens that Vault's clients sign have only `exp`. Without `nbf` and `iat`, this leeway sets how
+        // long before its expiry a token is valid.
         leeways: Leeways { not_before_s: LEEWAY_S_MAX, ..Leeways::default() },
         needs_time: true,
         now_s: now_s(ctx),
@@ -95,6 +104,7 @@ pub fn verify(
     Ok(claims)
 }
 
+/// Converts a failure to fetch `url` into an upstream error. A `Halt`, such as a pending fetch, is passed on.
 pub fn unreadable(url: &str, cause: FetchError) -> Halt {
     match cause {
         FetchError::Halt(halt) => halt,
@@ -102,12 +112,13 @@ pub fn unreadable(url: &str, cause: FetchError) -> Halt {
     }
 }
 
-/// Whether keys from this URL can be trusted: forged ones would allow any login.
+/// Whether keys from this URL are safe from being replaced on the network. Forged keys would allow any login.
 pub fn is_trustworthy(url: &str) -> bool {
     is_url(url) && Url::parse(url).is_ok_and(|url| is_secret(&url))
 }
 
-/// The URL of a service, without a slash at its end; empty: the default.
+/// Validates the URL of a service, and returns it without a trailing slash. An empty URL stands for the
+/// default.
 pub fn endpoint(name: &str, url: &str) -> Result<String, Error> {
     if !url.is_empty() && (!is_trustworthy(url) || url.contains(['?', '#'])) {
         return Err(Error::invalid(format!("{name} must be an https URL without a query")));
@@ -121,6 +132,7 @@ pub fn update(list: &mut Vec<String>, given: Option<Vec<String>>, name: &str) ->
     check(list, name)
 }
 
+/// Checks the size of a list of bindings, and that `*` is not mixed with other entries.
 pub fn check(list: &[String], name: &str) -> Result<(), Error> {
     if list.len() > ENTRIES_MAX || list.iter().any(|text| text.len() > TEXT_BYTES_MAX) {
         return Err(Error::invalid(format!("{name} has at most {ENTRIES_MAX} entries")));
@@ -131,7 +143,7 @@ pub fn check(list: &[String], name: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// Whether the list keeps anybody out.
+/// Whether the list excludes any caller. An empty list and `*` allow all.
 pub fn restricts(list: &[String]) -> bool {
     !list.is_empty() && list != [ANY]
 }
@@ -155,7 +167,8 @@ pub fn refuse_unchecked(body: &Map<String, Value>, name: &str, instead: &str) ->
     }
 }
 
-/// The warning for settings that hold credentials, of which none are needed.
+/// Returns a warning for each of the credential fields `names` that `body` sets, because this server neither
+/// needs nor stores them.
 pub fn unused_credentials(body: &Map<String, Value>, names: &[&str]) -> Vec<String> {
     let is_given =
         |name: &&&str| body.get(**name).and_then(Value::as_str).is_some_and(|text| !text.is_empty());

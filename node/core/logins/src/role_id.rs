@@ -1,4 +1,5 @@
-//! The IDs of roles. An ID is the name of the alias of a role's logins, and so decides their entity.
+//! Imports the IDs of `aws` and `gcp` roles. A role's ID can be the alias name of its logins, and then
+//! decides their entity.
 
 use conclave_access::method;
 use conclave_access::token::Method;
@@ -35,6 +36,7 @@ pub fn import_role_id(
     }
 }
 
+/// Replaces a role's ID with the one in `body`. `id_of` selects the role's ID field.
 fn replace<R: Named>(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -44,9 +46,12 @@ fn replace<R: Named>(
 ) -> Result<Plan, Error> {
     let mut found = named::load::<R>(ctx, mount.uuid(), name)?.ok_or_else(unknown)?;
     let role_id = RoleIdImport::parse(body)?.role_id;
+
+    // The ID must be unused in all mounts of this method.
     stored::each::<R>(ctx.view, ctx.barrier, R::KIND, 0, |mut role| {
         if *id_of(&mut role) == role_id { Err(Error::invalid("role_id is already in use")) } else { Ok(()) }
     })?;
+
     *id_of(&mut found.value) = role_id;
     Ok(Plan { txn: named::put(ctx, mount, name, found.revision, &found.value)?, reply: Reply::no_content() })
 }

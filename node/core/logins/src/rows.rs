@@ -1,4 +1,4 @@
-//! The rows and handlers that are the same for the roles and users of all methods.
+//! The endpoints and handlers that are the same for the roles and users of all methods.
 
 use conclave_kernel::Operation::{Delete, List, Read};
 use conclave_kernel::backend::Endpoint;
@@ -16,7 +16,7 @@ pub const fn list<T: Named>(pattern: &'static str, summary: &'static str) -> End
     Endpoint::new(pattern, summary, const { &[on(List, named::list::<T>)] }).parameters(&[PAGE])
 }
 
-/// Answers with the user or role that the path names.
+/// Returns the handler that reads the user or role in the request's path.
 pub const fn read<T: Shown>() -> Handler {
     on(Read, |ctx, mount, request| {
         let found = named::load::<T>(ctx, mount.uuid(), &named::in_path(request)?)?.ok_or(Error::NotFound)?;
@@ -25,7 +25,7 @@ pub const fn read<T: Shown>() -> Handler {
     .returns::<T::Response>()
 }
 
-/// For a role that has no other records.
+/// Returns the handler that deletes a role. Use it only for roles that have no other records to delete.
 pub const fn delete<T: Named>() -> Handler {
     on(Delete, |ctx, mount, request| named::delete::<T>(ctx, mount, &named::in_path(request)?))
 }

@@ -1,8 +1,8 @@
 //! Counts wrong passwords in the replicated state, so that the count is the same at every node and
 //! survives a change of leader.
 //!
-//! A name is locked out while its record says so; the record expires. Names without a user are
-//! counted like those of users: otherwise a client could learn which names exist.
+//! A name is locked out from when its count reaches the threshold until the count's record expires. Names
+//! without a user are counted too, because otherwise a client could learn which names exist.
 
 use conclave_faults::{Bug, planted};
 use conclave_kernel::crypto::Kind;
@@ -39,7 +39,7 @@ pub fn prefix(barrier: &Barrier, mount_uuid: &str) -> Vec<u8> {
     barrier.key(Kind::UserpassFailures, [mount_uuid])
 }
 
-/// The wrong passwords that are counted for `name` now.
+/// Loads the current count of wrong passwords for `name`.
 pub fn load(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<FailureCount, Error> {
     let key = key(ctx.barrier, mount.uuid(), name);
     // An expired record may still be stored, so the transaction must require its revision too.
@@ -61,10 +61,14 @@ pub fn add(
     if mount.lockout().disabled {
         return Ok(());
     }
+
+    // The record's expiry ends the lockout, or resets a count that is below the threshold.
     let count = counted.count + 1;
     let lockout = mount.lockout();
     let lasts_s = if count >= threshold(mount) { lockout.duration_s } else { lockout.counter_reset_s };
     let lasts_s = if lasts_s == 0 { DURATION_S } else { lasts_s };
+
+    // Concurrent guesses conflict on this precondition, so that each of them is counted.
     let key = key(ctx.barrier, mount.uuid(), name);
     if !planted::is(Bug::GuessUnguarded) {
         txn.require(key.clone(), counted.revision);
@@ -73,7 +77,7 @@ pub fn add(
     stored::put(ctx, txn, &key, &format!("{}/{name}", mount.uuid()), &Failures { count }, expires_at_ms)
 }
 
-/// Resets the count, as after a right password.
+/// Resets the count, for example after a correct password.
 pub fn forget(ctx: &Context<'_>, mount: &Mount, name: &str, counted: &FailureCount, txn: &mut Txn) {
     let key = key(ctx.barrier, mount.uuid(), name);
     // The transaction conflicts if the name has been locked out meanwhile.

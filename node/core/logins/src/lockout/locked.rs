@@ -42,6 +42,7 @@ pub struct LockedAtMount {
 pub fn locked_users(ctx: &Context<'_>, table: &MountTable, query: &Query) -> Result<Plan, Error> {
     let given = LockedUsersQuery::parse(&query.first_fields())?;
     let of = given.mount_accessor.as_deref();
+
     let mut total = 0;
     let mut mounts = Vec::new();
     let is_asked = |mount: &&Mount| of.is_none_or(|accessor| mount.accessor() == accessor);
@@ -58,9 +59,12 @@ pub fn locked_users(ctx: &Context<'_>, table: &MountTable, query: &Query) -> Res
             mounts.push(shown(mount.accessor(), &locked));
         }
     }
+
+    // A mount that the client asked for is listed even if it has no locked-out names.
     if let Some(accessor) = of.filter(|_| mounts.is_empty()) {
         mounts.push(shown(accessor, &[]));
     }
+
     let all = LockedInNamespace {
         namespace_id: "root".to_owned(),
         namespace_path: String::new(),
@@ -78,6 +82,7 @@ pub fn unlock_user(ctx: &mut Context<'_>, table: &MountTable, path: &str) -> Res
     let (accessor, name) = path.split_once("/unlock/").ok_or(Error::NotFound)?;
     let mount = mounts_with_lockout(table).find(|mount| mount.accessor() == accessor);
     let Some(mount) = mount else { return Ok(Reply::no_content().into()) };
+
     let name = name.to_lowercase();
     let counted = failures::load(ctx, mount, &name)?;
     let mut txn = mount.guarded_txn(ctx);

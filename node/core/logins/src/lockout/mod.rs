@@ -1,4 +1,4 @@
-//! Locks a name out after wrong passwords, for all methods that take one.
+//! Locks a name out after repeated wrong passwords. All methods that take a password use this module.
 
 pub mod failures;
 pub mod locked;
