@@ -6,7 +6,7 @@ use conclave_kernel::{Context, Error, job_queue, scan, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
-/// Records that one batch deletes.
+/// Maximum number of records that one batch deletes.
 const BATCH: usize = 256;
 
 #[derive(Serialize, Deserialize)]
@@ -15,18 +15,19 @@ struct Job {
     role_uid: String,
 }
 
-/// Queues a job.
+/// Queues a job to delete the secret IDs of a role.
 pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str, role_uid: &str) -> Result<(), Error> {
     let key = ctx.barrier.key(Kind::AppRoleClearing, [mount_uuid, role_uid]);
     let job = Job { mount_uuid: mount_uuid.to_owned(), role_uid: role_uid.to_owned() };
     stored::put(ctx, txn, &key, role_uid, &job, 0)
 }
 
-/// The next batch of work, if there is any.
+/// Plans the next batch of deletions, or returns `None` if there is nothing to do.
 pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
     job_queue::next_batch(ctx, Kind::AppRoleClearing, clear)
 }
 
+/// Deletes a batch of a job's records, and the job itself once no records are left.
 fn clear(ctx: &mut Context<'_>, txn: &mut Txn, job_key: &[u8], job: Job) -> Result<bool, Error> {
     let ids = [job.mount_uuid.as_str(), &job.role_uid];
     let below =

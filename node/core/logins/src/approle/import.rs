@@ -1,4 +1,5 @@
-//! Secret IDs from the storage of Vault or OpenBao, which has only their HMACs. The role keeps the key of these.
+//! Imports secret IDs from the storage of Vault or OpenBao, which has only their HMACs. The role keeps the
+//! HMAC key, so that logins can compute the same HMACs.
 
 use std::collections::BTreeMap;
 
@@ -53,7 +54,8 @@ struct Details {
     token_bound_cidrs: Vec<String>,
 }
 
-/// One item of `sys/import/secret-ids`. Its mark is the number of uses that it had left on the other server.
+/// Imports one item of `sys/import/secret-ids`. The item's mark is the number of uses that the secret ID had
+/// left on the other server.
 pub fn import_secret_id(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -66,26 +68,32 @@ pub fn import_secret_id(
     let found = named::load::<Role>(ctx, mount.uuid(), &name)?
         .ok_or_else(|| Error::invalid("its role is not here"))?;
     let mut role = found.value;
+
     let Hmac { hmac_key, secret_id_hmac } = Hmac::parse(item.fields)?;
     let key = Some(hmac_key);
     let hash = secret_id::imported_hash(ctx.barrier, &role, &secret_id_hmac);
     let Some(given) = parse(ctx, item.fields, maker)? else { return Ok(Outcome::Ended) };
     let brought = Outcome::Brought(given.uses_left.to_string());
+
     match secret_id::by_accessor(ctx, mount, &role, &given.accessor)? {
         Some(present) if present.hash != hash => Err(Error::invalid("another secret ID has this accessor")),
+        // The secret ID is already here. Subtract its uses on the other server since the last run.
         Some(present) => {
             let before = item.mark.parse().unwrap_or(present.stored.value.uses_left);
             follow_uses(ctx, txn, mount, &role, &present, before.saturating_sub(given.uses_left))?;
             Ok(brought)
         }
+        // An earlier run imported the secret ID, and it has ended here since. It must not come back.
         None if item.is_known => Ok(Outcome::Ended),
         None => {
-            // A custom one was destroyed there, and registered again.
+            // A record with the same hash but another accessor means that a custom secret ID was destroyed on
+            // the other server, and registered again.
             let replaced = secret_id::load(ctx, mount, &role, &hash)?;
             if let Some(replaced) = &replaced {
                 secret_id::delete(ctx, txn, mount, &role, replaced);
             }
             secret_id::put_new(ctx, txn, mount, &role, &hash, &given)?;
+
             if role.imported_key == key {
                 txn.append(mount.guarded_txn(ctx));
                 txn.require(named::key::<Role>(ctx, mount.uuid(), &name), found.revision);
@@ -98,7 +106,8 @@ pub fn import_secret_id(
     }
 }
 
-/// Logins at both servers count.
+/// Subtracts the uses on the other server from an imported secret ID, so that logins at both servers count
+/// against its limit.
 fn follow_uses(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -114,18 +123,23 @@ fn follow_uses(
     secret_id::plan_uses(ctx, txn, mount, role, present, uses)
 }
 
-/// `None`: it has expired.
+/// Parses an item into the record of a secret ID. Returns `None` if the secret ID has expired.
 fn parse(ctx: &mut Context<'_>, body: &Map<String, Value>, maker: &Maker) -> Result<Option<SecretId>, Error> {
     let limits = Limits::parse(body)?;
     let created_ms = limits.creation_time.ok_or_else(|| Error::invalid("missing creation_time"))?;
-    // Vault's `secret_id_ttl` can be longer: it is not cut to the limit of the mount.
+
+    // The lifetime is computed from the expiry time. Vault's `secret_id_ttl` can be longer, because it is not
+    // capped at the mount's limit.
     let ttl_s = match limits.expiration_time {
         None => 0,
         Some(ends_ms) if ends_ms <= ctx.agreed_ms || ends_ms < created_ms + MS_PER_S => return Ok(None),
         Some(ends_ms) => (ends_ms - created_ms) / MS_PER_S,
     };
-    // The cluster's time may be ahead of the clocks. Whole seconds, so that the times usually stay as they were.
+
+    // Convert the other server's times to the cluster's time, which may be ahead of the wall clocks. The
+    // offset is rounded down to whole seconds, so that the times usually stay as they were.
     let ahead_ms = ctx.now_ms.saturating_sub(ctx.agreed_ms) / MS_PER_S * MS_PER_S;
+
     let details = Details::parse(body)?;
     check_metadata(&details.metadata)?;
     Ok(Some(SecretId {

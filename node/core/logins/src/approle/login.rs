@@ -25,6 +25,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     let invalid = || Error::invalid("invalid role or secret ID");
     let given = AppRoleLogin::parse(request.body)?;
     let role_id = required(Some(trimmed(&given.role_id)), "role_id")?;
+
     let id_key = role::id_key(ctx.barrier, mount.uuid(), &role_id);
     let by_id =
         stored::load_cached::<ById>(ctx.view, ctx.barrier, &id_key, ctx.now_ms)?.ok_or_else(invalid)?;
@@ -43,6 +44,8 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     } else {
         None
     };
+
+    // The client's address must be allowed by both the secret ID and the role.
     let entry = secret_id.as_ref().map(|found| &found.stored.value);
     let from_elsewhere = |on: &str| {
         Err(Error::invalid(format!("source address unauthorized by CIDR restrictions on the {on}")))
@@ -75,6 +78,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         from: request.from,
         warnings: body_warnings(request.body, &[AppRoleLogin::FIELDS]),
     };
+
     let mut plan = plan_login(ctx, mount, accepted)?;
     plan.txn.require(id_key, by_id.revision);
     plan.txn.require(named::key::<role::Role>(ctx, mount.uuid(), &name), found.revision);
@@ -87,7 +91,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     Ok(plan)
 }
 
-/// The role whose ID a login request has.
+/// Returns the name of the role whose ID is in a login request.
 pub fn role_of(ctx: &Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Option<String>, Error> {
     let Ok(given) = AppRoleLogin::parse(body) else { return Ok(None) };
     let role_id = given.role_id.trim();

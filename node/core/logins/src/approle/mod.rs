@@ -35,7 +35,8 @@ use crate::{named, rows};
 
 pub struct AppRole;
 
-/// OpenBao checks all secret IDs then; here each one is deleted when it expires.
+/// The warning for `tidy/secret-id`. OpenBao scans all secret IDs on that request, but here each one is
+/// deleted when it expires.
 const TIDY_WARNING: &str = "Secret IDs are deleted when they expire: there is nothing to tidy.";
 
 const ENDPOINTS: &[Endpoint] = &[
@@ -156,7 +157,7 @@ impl LoginMethod for AppRole {
         named::creates::<Role>(ctx, mount, "role/", path)
     }
 
-    /// The settings of a token's role.
+    /// Returns the settings of a token's role.
     fn renewal_terms(
         &self,
         ctx: &Context<'_>,

@@ -1,4 +1,5 @@
-//! A role's settings have a history and go back with a restore. A role ID that was replaced, and secret IDs, never come back.
+//! The record and credential types of `approle`. A role's settings have a history and are rolled back by a
+//! restore. Replaced role IDs and revoked secret IDs never come back.
 
 use std::ops::ControlFlow;
 
@@ -38,7 +39,8 @@ pub const CREDENTIAL_TYPES: &[CredentialType] = &[CredentialType {
 const ROLE: ObjectType = ObjectType {
     patterns: objects::ROLE_PATTERNS,
     read: |_, source| {
-        // The key is no setting: it ends with the secret IDs.
+        // The HMAC key is left out because it is not a setting: it belongs to the imported secret IDs, and is
+        // deleted with them.
         let mut role: Role = source.parse()?;
         role.imported_key = None;
         Ok(vec![Object::new("role", format!("role/{}", source.name()), &role, role.show().to_json())])
@@ -46,12 +48,15 @@ const ROLE: ObjectType = ObjectType {
     put_back,
 };
 
+/// Puts back a role's earlier settings. An existing role keeps its role ID and its secret IDs.
 fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
     let mut role: Role = earlier.parse()?;
     if let Some(present) = earlier.present::<Role>(ctx)? {
         (role.uid, role.role_id, role.imported_key) = (present.uid, present.role_id, present.imported_key);
         return earlier.put(ctx, &role);
     }
+
+    // The role was deleted. With a new UID, its old secret IDs stay invalid even if they are still stored.
     role.uid = new_uuid(ctx);
     let txn = role::put(ctx, earlier.mount()?, earlier.name(), 0, None, &role)?;
     let warning =
@@ -59,29 +64,39 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
     Ok(PutBack { warnings: Vec::from_iter(warning), ..txn.into() })
 }
 
+/// Merges a role's record in a restore, so that neither a replaced role ID nor the secret IDs of a deleted
+/// role come back.
 fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
     let Some(mut role) = difference.load_restored::<Role>(ctx)?.map(|found| found.value) else {
         return Ok(());
     };
+
+    // If the backup may be newer than the present state, the backup's role ID wins.
     if !difference.is_present_newer {
         if difference.load_present::<Role>(ctx)?.is_none_or(|present| present.value.role_id != role.role_id) {
             difference.count(Outcome::Unverified, "role IDs", 1);
         }
         return Ok(());
     }
+
     let path = difference.path(ctx)?;
     let (uuid, name) = path.split_once('/').ok_or_else(stored::unknown)?;
     let present = difference.load_present::<Role>(ctx)?.map(|found| found.value);
-    // The secret IDs of a deleted role are in the present state until the leader has cleared them away.
+
+    // The secret IDs of a deleted role stay in the present state until the leader has deleted them. A new UID
+    // keeps them from becoming valid again.
     let job = ctx.barrier.key(Kind::AppRoleClearing, [uuid, role.uid.as_str()]);
     let is_clearing = difference.present_view.stamp(&job)?.is_some();
     if is_clearing {
         role.uid = new_uuid(ctx);
     }
+
     if present.is_none() && !role.bind_secret_id {
         let mount = difference.mount.map_or("", Mount::path);
         difference.warnings.push(format!("{mount}role/{name} comes back, and its role ID alone logs in"));
     }
+
+    // If the role ID was replaced after the backup, keep the present ID, and map that to the role.
     match present.filter(|present| present.role_id != role.role_id) {
         Some(present) => {
             let [old, new] = [&role.role_id, &present.role_id].map(|id| role::id_key(ctx.barrier, uuid, id));
@@ -101,7 +116,7 @@ fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) 
     difference.put(ctx, txn, &role)
 }
 
-/// It has no holder: it is made for a service.
+/// Describes a secret ID as a credential. It has no holder, because secret IDs are made for services.
 fn describe(role: &str, secret_id: SecretId) -> Credential {
     Credential {
         description: format!("role {role}"),
@@ -127,6 +142,7 @@ fn each(ctx: &Context<'_>, mount: &Mount, _: &Selection, visit: Visit<'_>) -> Re
     })
 }
 
+/// Visits the secret IDs, in all roles of the mount, whose value or accessor is `text`.
 fn find(ctx: &Context<'_>, mount: &Mount, text: &str, visit: Visit<'_>) -> Result<(), Error> {
     named::each(ctx, mount, |name, role: Role| {
         for hash in secret_id::hashes(ctx.barrier, &role, text)? {

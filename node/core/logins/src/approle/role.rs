@@ -17,7 +17,7 @@ use crate::setting::{null_if_empty, update};
 
 /// Longest role ID, in bytes.
 const ROLE_ID_BYTES_MAX: usize = 4_096;
-/// Networks of a role at most.
+/// Maximum number of CIDR blocks in a list.
 const CIDRS_MAX: usize = 256;
 
 #[derive(Default, Request)]
@@ -57,8 +57,8 @@ pub struct RoleResponse {
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Role {
     version: u32,
-    /// Part of the keys of its secret IDs. A role that is deleted and created again gets another
-    /// one, so the old secret IDs are not valid for it.
+    /// A random ID that is part of the keys of the role's secret IDs. A role that is deleted and created
+    /// again gets a new one, so the old secret IDs are not valid for it.
     pub uid: String,
     pub role_id: String,
     pub bind_secret_id: bool,
@@ -71,7 +71,7 @@ pub struct Role {
     /// 0: secret IDs do not expire.
     #[serde(default)]
     pub secret_id_ttl_s: u64,
-    /// The key under which another server has hashed the secret IDs that were imported from it.
+    /// The HMAC key with which another server hashed the secret IDs that were imported from it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub imported_key: Option<String>,
     pub params: TokenParams,
@@ -110,10 +110,12 @@ pub struct ById {
     pub name: String,
 }
 
+/// Returns the key of the record that maps a role ID to its role.
 pub fn id_key(barrier: &Barrier, mount_uuid: &str, role_id: &str) -> Vec<u8> {
     barrier.key(Kind::AppRoleId, [mount_uuid, role_id])
 }
 
+/// Loads a role, or fails with `Error::NotFound`.
 pub fn expect(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Stored<Role>, Error> {
     named::load::<Role>(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)
 }
@@ -134,7 +136,7 @@ impl Role {
         }
     }
 
-    /// Sets the given fields but the role ID, and the token settings that `body` has.
+    /// Applies the fields of `given` except the role ID, and the token settings in `body`.
     pub fn apply(&mut self, given: RoleRequest, body: &Map<String, Value>) -> Result<(), Error> {
         update(&mut self.bind_secret_id, given.bind_secret_id);
         for (name, cidrs) in [
@@ -153,6 +155,8 @@ impl Role {
             self.secret_id_ttl_s = lifetime_s(ttl_s, "secret_id_ttl")?;
         }
         self.old_names.apply(&mut self.params, body, &["policies", "period"])?;
+
+        // The role ID alone must not be enough to log in from anywhere.
         if !self.bind_secret_id && self.secret_id_bound_cidrs.is_empty() && self.params.bound_cidrs.is_empty()
         {
             return Err(Error::invalid("at least one constraint should be enabled on the role"));
@@ -178,6 +182,7 @@ pub fn write(
             return Err(Error::invalid("local_secret_ids is not supported: there is one cluster"));
         }
     }
+
     let (revision, old_id, mut role) = match found {
         Some(found) => (found.revision, Some(found.value.role_id.clone()), found.value),
         None => (0, None, Role::new(ctx)),
@@ -186,6 +191,7 @@ pub fn write(
         role.role_id = role_id;
     }
     role.apply(given, body)?;
+
     let warnings = role.params.warnings(mount);
     let txn = put(ctx, mount, name, revision, old_id.as_deref(), &role)?;
     Ok(Plan { txn, reply: named::done(warnings) })
@@ -196,6 +202,7 @@ pub fn delete(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan, 
     let Some(found) = named::load::<Role>(ctx, mount.uuid(), name)? else {
         return Ok(Reply::no_content().into());
     };
+
     let mut txn = mount.guarded_txn(ctx);
     let key = named::key::<Role>(ctx, mount.uuid(), name);
     txn.require(key.clone(), found.revision);
@@ -221,6 +228,7 @@ pub fn put(
     if old_id == Some(&role.role_id) {
         return Ok(txn);
     }
+
     if role.role_id.len() > ROLE_ID_BYTES_MAX {
         return Err(Error::invalid(format!("a role_id has at most {ROLE_ID_BYTES_MAX} bytes")));
     }
@@ -228,6 +236,7 @@ pub fn put(
     if ctx.view.stamp(&new_key)?.is_some() {
         return Err(Error::invalid("role_id already in use"));
     }
+
     txn.require(new_key.clone(), 0);
     let path = format!("{}/{name}", mount.uuid());
     stored::put(ctx, &mut txn, &new_key, &path, &ById { name: name.to_owned() }, 0)?;
@@ -237,6 +246,8 @@ pub fn put(
     Ok(txn)
 }
 
+/// Parses a list of CIDR blocks. `field` names the list in error messages.
+///
 /// # Errors
 /// [`Error::Invalid`]: there are too many, or one is not a CIDR block.
 pub fn cidr_blocks(given: &[String], field: &str) -> Result<Vec<IpNet>, Error> {

@@ -10,7 +10,8 @@ use super::role::{self, Role, RoleRequest};
 use crate::named;
 use crate::setting::{null_if_empty, update};
 
-/// The token settings that have a path. They are read as in a write of the whole role.
+/// The fields of the token settings that have a path of their own. They are parsed as in a write of the whole
+/// role.
 pub const SETTING: &[Field] = &[
     texts("token_policies", "At `policies`: the policies of the tokens."),
     texts("policies", "Older name of `token_policies`."),
@@ -107,6 +108,7 @@ impl RoleField {
         Self::ALL.into_iter().find(|field| field.part() == part)
     }
 
+    /// Returns the last segment of the setting's path.
     fn part(self) -> &'static str {
         match self {
             Self::Policies => "policies",
@@ -125,7 +127,7 @@ impl RoleField {
         }
     }
 
-    /// The field names that a body may use, the current one first.
+    /// Returns the field names that a body may use for the setting, the current name first.
     fn names(self) -> &'static [&'static str] {
         match self {
             Self::Policies => &["token_policies", "policies"],
@@ -196,11 +198,12 @@ impl RoleField {
     }
 }
 
-/// Handles a request about one setting.
+/// Reads, changes or resets one setting of a role.
 pub fn handle(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let name = &named::in_path(request)?;
     let field = RoleField::named(request.param("field")).ok_or(Error::NotFound)?;
     let found = named::load::<role::Role>(ctx, mount.uuid(), name)?;
+
     match request.operation {
         Operation::Read => Ok(Reply::of(&field.show(&found.ok_or(Error::NotFound)?.value)).into()),
         Operation::Write if field != RoleField::LocalSecretIds => {
@@ -210,6 +213,7 @@ pub fn handle(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
                 .iter()
                 .filter_map(|name| Some(((*name).to_owned(), request.body.get(*name)?.clone())))
                 .collect();
+
             let mut role = found.value.clone();
             let mut given = RoleRequest::parse(&body)?;
             update(&mut role.role_id, given.role_id.take());
@@ -217,10 +221,11 @@ pub fn handle(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
                 return Err(Error::invalid(format!("missing {}", field.names()[0])));
             }
             role.apply(given, &body)?;
-            // At this path, OpenBao keeps no capitals.
+            // OpenBao does not keep the capitals of policy names that are written at this path.
             if field == RoleField::Policies {
                 role.params.spellings = TokenParams::default().spellings;
             }
+
             let mut plan = change(ctx, mount, name, found.revision, &found.value.role_id, &role)?;
             // The endpoint's row has the fields of all settings, but only those of this one were read.
             let known = [field.names(), &["role_name"]].concat();

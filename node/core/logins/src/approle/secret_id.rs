@@ -1,5 +1,5 @@
-//! Secret IDs: stored only as keyed hashes, and below their role, so that neither a secret ID nor
-//! an accessor of one role is valid for another.
+//! The records of secret IDs. A secret ID is stored only as a keyed hash. Its records are below its role, so
+//! that neither a secret ID nor an accessor of one role is valid for another.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::role::Role;
 
-/// Version of the record's form: every field that came later has a default.
+/// Version of the record's format. Every field that was added later has a default.
 const VERSION: u32 = 1;
 const MS_PER_S: u64 = 1_000;
 
@@ -25,26 +25,27 @@ const MS_PER_S: u64 = 1_000;
 #[derive(Clone, Serialize, Deserialize)]
 pub struct SecretId {
     pub(super) version: u32,
-    /// By the accessor, the secret ID can be looked up and destroyed, but not used to log in.
+    /// A public name by which the secret ID can be looked up and destroyed, but not used to log in.
     pub accessor: String,
     /// Unix milliseconds of the cluster's time.
     pub created_ms: u64,
     pub updated_ms: u64,
     /// Remaining uses; 0: unlimited.
     pub uses_left: u64,
-    /// 0: it does not expire.
+    /// Lifetime from creation; 0: the secret ID does not expire.
     pub ttl_s: u64,
     #[serde(default)]
     pub metadata: BTreeMap<String, String>,
-    /// Networks that logins with it may come from; empty: any.
+    /// Networks that logins with this secret ID may come from; empty: any.
     #[serde(default)]
     pub cidr_list: Vec<IpNet>,
-    /// Networks that its tokens can be used from, within those of the role; empty: the role's.
+    /// Networks that the tokens of its logins can be used from, within the role's networks; empty: the role's
+    /// networks apply.
     #[serde(default)]
     pub token_bound_cidrs: Vec<IpNet>,
     #[serde(default, skip_serializing_if = "Maker::is_unknown")]
     pub maker: Maker,
-    /// It logs in no more, and is deleted once its tokens are revoked.
+    /// The secret ID can no longer log in, and is deleted once its tokens are revoked.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_retiring: bool,
 }
@@ -77,23 +78,25 @@ struct ByAccessor {
     hash: String,
 }
 
-/// A stored secret id with its hash.
+/// A stored secret ID with its hash.
 pub struct SecretIdEntry {
     pub hash: String,
     pub stored: Stored<SecretId>,
 }
 
-/// The keyed hash of a secret ID, in hex.
+/// Returns the keyed hash of a secret ID, in hex.
 pub fn hash(barrier: &Barrier, role: &Role, secret_id: &str) -> String {
     barrier.token_hash(format!("\0secret-id/{}/{secret_id}", role.uid).as_bytes())
 }
 
-/// That of an imported one, from the other server's HMAC of it. The prefix differs, so that the HMAC itself does not log in.
+/// Returns the keyed hash of an imported secret ID, computed from the other server's HMAC of it. The prefix
+/// differs from that in `hash`, so that the HMAC itself cannot be used as a secret ID.
 pub fn imported_hash(barrier: &Barrier, role: &Role, hmac: &str) -> String {
     barrier.token_hash(format!("\0imported-secret-id/{}/{hmac}", role.uid).as_bytes())
 }
 
-/// The hashes under which a secret ID may be stored. One that was registered by hand before its import has both.
+/// Returns the hashes under which a secret ID may be stored. A secret ID that was registered by hand and
+/// later also imported is stored under both.
 pub fn hashes(
     barrier: &Barrier,
     role: &Role,
@@ -108,7 +111,7 @@ pub fn hashes(
     Ok(std::iter::once(hash(barrier, role, secret_id)).chain(imported))
 }
 
-/// The record of a secret ID, unless it has expired.
+/// Finds the record of a secret ID, unless it has expired.
 pub fn find(
     ctx: &Context<'_>,
     mount: &Mount,
@@ -128,7 +131,8 @@ fn accessor_key(barrier: &Barrier, mount: &Mount, role: &Role, accessor: &str) -
     barrier.key(Kind::SecretIdAccessor, [mount.uuid(), &role.uid, accessor])
 }
 
-/// Of the time of its last login. A secret ID with limited uses has none.
+/// Returns the key of the record with the time of a secret ID's last login. A secret ID with limited uses has
+/// no such record.
 pub fn login_key(barrier: &Barrier, mount: &Mount, role: &Role, accessor: &str) -> Vec<u8> {
     barrier.key(Kind::SecretIdLogin, [mount.uuid(), &role.uid, accessor])
 }
@@ -150,7 +154,7 @@ impl SecretId {
         }
     }
 
-    /// The answer to a lookup.
+    /// Returns the response to a lookup.
     pub fn show(&self) -> SecretIdResponse {
         let ends_ms = self.ends_ms();
         SecretIdResponse {
@@ -170,12 +174,13 @@ impl SecretId {
         }
     }
 
+    /// Returns the expiry time in Unix milliseconds, or 0 if the secret ID does not expire.
     pub fn ends_ms(&self) -> u64 {
         if self.ttl_s == 0 { 0 } else { self.created_ms.saturating_add(self.ttl_s * MS_PER_S) }
     }
 }
 
-/// The secret ID of a role with this hash, unless it has expired.
+/// Loads a role's secret ID by its hash, unless it has expired.
 pub fn load(
     ctx: &Context<'_>,
     mount: &Mount,
@@ -189,7 +194,7 @@ pub fn load(
     }
 }
 
-/// The secret ID of a role with this accessor, unless it has expired.
+/// Loads a role's secret ID by its accessor, unless it has expired.
 pub fn by_accessor(
     ctx: &Context<'_>,
     mount: &Mount,
@@ -203,7 +208,7 @@ pub fn by_accessor(
     }
 }
 
-/// The accessors of a role's secret IDs, sorted.
+/// Returns the accessors of a role's secret IDs, sorted.
 ///
 /// # Errors
 /// [`Error::TooLarge`]: there are more than one response can list.
@@ -221,10 +226,12 @@ pub fn put_new(
     hash: &str,
     secret_id: &SecretId,
 ) -> Result<(), Error> {
+    // An expired or replaced record may still be stored under this key, so the revision need not be 0.
     let place = key(ctx.barrier, mount, role, hash);
     let stamp = ctx.view.stamp(&place)?;
     txn.require(place, stamp.map_or(0, |stamp| stamp.revision));
     put(ctx, txn, mount, role, hash, secret_id)?;
+
     let accessor = &secret_id.accessor;
     let key = accessor_key(ctx.barrier, mount, role, accessor);
     let path = format!("{}/{accessor}", role.uid);
@@ -255,6 +262,7 @@ pub fn plan_uses(
 ) -> Result<(), Error> {
     let secret_id = &found.stored.value;
     match secret_id.uses_left {
+        // 0 means unlimited, so there is nothing to count.
         0 => txn.require(key(ctx.barrier, mount, role, &found.hash), found.stored.revision),
         uses_left if uses_left <= uses => delete(ctx, txn, mount, role, found),
         uses_left => {
@@ -266,13 +274,13 @@ pub fn plan_uses(
     Ok(())
 }
 
-/// Deletes a secret ID.
+/// Deletes a secret ID, and requires that its record is unchanged.
 pub fn delete(ctx: &Context<'_>, txn: &mut Txn, mount: &Mount, role: &Role, found: &SecretIdEntry) {
     txn.require(key(ctx.barrier, mount, role, &found.hash), found.stored.revision);
     revoke(ctx, txn, mount, role, found);
 }
 
-/// Deletes a secret ID even if it is used meanwhile.
+/// Deletes a secret ID without a precondition, so that a concurrent login cannot make the deletion conflict.
 pub fn revoke(ctx: &Context<'_>, txn: &mut Txn, mount: &Mount, role: &Role, found: &SecretIdEntry) {
     txn.delete(key(ctx.barrier, mount, role, &found.hash));
     let SecretId { accessor, uses_left, .. } = &found.stored.value;

@@ -80,6 +80,7 @@ struct UnknownAccessor {
     error: String,
 }
 
+/// Creates a random secret ID.
 pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let name = &named::in_path(request)?;
     let role = named::load::<Role>(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
@@ -87,6 +88,7 @@ pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     make(ctx, mount, name, &role, &secret_id, request)
 }
 
+/// Stores a secret ID that the operator has chosen.
 pub fn register(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let name = &named::in_path(request)?;
     let role = named::load::<Role>(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
@@ -119,6 +121,9 @@ pub fn destroy_by_id(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>
     let name = &named::in_path(request)?;
     let secret_id = secret_id_in(request)?;
     let role = existing_role(ctx, mount, name)?;
+
+    // The secret ID may be stored under two hashes. If a restore removed it, undoing that restore must not
+    // bring it back.
     let mut plan = Plan::from(Reply::no_content());
     for hash in secret_id::hashes(ctx.barrier, &role.value, &secret_id)? {
         if let Some(found) = secret_id::load(ctx, mount, &role.value, &hash)? {
@@ -157,7 +162,8 @@ pub fn destroy_by_accessor(
     Ok(Plan { txn: destroy(ctx, mount, &role.value, &found), reply: destroyed(mount, name) })
 }
 
-/// The tokens are not counted: that takes a scan, and programs destroy secret IDs often.
+/// Returns the reply to destroying a secret ID, with a warning that its tokens stay valid. The warning does
+/// not count the tokens, because that takes a scan, and programs destroy secret IDs often.
 fn destroyed(mount: &Mount, role: &str) -> Reply {
     let warning = format!(
         "Tokens from logins with this secret ID stay valid. If it has leaked, revoke all tokens of the role: \
@@ -173,14 +179,15 @@ fn existing_role(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Stored<
         .ok_or_else(|| Error::invalid(format!("role {name:?} does not exist")))
 }
 
-/// From the body or the query: many clients send no body with a DELETE.
+/// Returns the secret ID from the body, or else from the query, because many clients send no body with a
+/// DELETE.
 fn secret_id_in(request: &Request<'_>) -> Result<Zeroizing<String>, Error> {
     let in_body = SecretIdRequest::parse(request.body)?.secret_id;
     let in_query = SecretIdQuery::parse(&request.query.first_fields())?.secret_id;
     required(in_body.or(Some(in_query)), "secret_id")
 }
 
-/// As [`secret_id_in`].
+/// Returns the accessor from the body, or else from the query, as [`secret_id_in`] does for the secret ID.
 fn accessor_in(request: &Request<'_>) -> Result<String, Error> {
     let in_body = AccessorRequest::parse(request.body)?.secret_id_accessor;
     let in_query = AccessorQuery::parse(&request.query.first_fields())?.secret_id_accessor;
@@ -197,6 +204,7 @@ fn destroy(ctx: &Context<'_>, mount: &Mount, role: &Role, found: &SecretIdEntry)
     txn
 }
 
+/// Plans the write of a new secret ID, with the request's limits and metadata.
 fn make(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -210,6 +218,8 @@ fn make(
     if !role.bind_secret_id {
         return Err(Error::invalid("bind_secret_id is not set on the role"));
     }
+
+    // The request can narrow the role's limits, but not widen them.
     let given = NewSecretIdRequest::parse(body)?;
     let uses = num_uses(role, given.num_uses)?;
     let ttl_s = ttl_s(role, mount, given.ttl)?;
@@ -224,6 +234,7 @@ fn make(
         return Err(Error::invalid("the CIDR blocks of the secret ID must be a subset of those of the role"));
     }
     check_metadata(&given.metadata)?;
+
     let entry = SecretId {
         metadata: given.metadata,
         cidr_list,
@@ -231,12 +242,14 @@ fn make(
         maker: request.requester.maker(),
         ..SecretId::new(ctx, uses, ttl_s)
     };
+
     let mut txn = mount.guarded_txn(ctx);
     // The transaction conflicts if the role is changed or deleted meanwhile.
     txn.require(named::key::<role::Role>(ctx, mount.uuid(), name), *revision);
     let hash = secret_id::hash(ctx.barrier, role, secret_id);
     secret_id::put_new(ctx, &mut txn, mount, role, &hash, &entry)?;
     service_secret::note_login(ctx, &mut txn, mount, (name, role), &entry, 0)?;
+
     let made = NewSecretId {
         secret_id: Zeroizing::new(secret_id.to_owned()),
         secret_id_accessor: entry.accessor,
@@ -247,6 +260,8 @@ fn make(
     Ok(Plan { txn, reply: Reply { warnings, ..Reply::of(&made) } })
 }
 
+/// Returns the number of uses of a new secret ID. The role's number is the default and the limit; 0 means
+/// unlimited.
 fn num_uses(role: &Role, asked: Option<i64>) -> Result<u64, Error> {
     let Some(asked) = asked else { return Ok(role.secret_id_num_uses) };
     let asked = u64::try_from(asked).map_err(|_| Error::invalid("num_uses cannot be negative"))?;
@@ -256,6 +271,8 @@ fn num_uses(role: &Role, asked: Option<i64>) -> Result<u64, Error> {
     Ok(asked)
 }
 
+/// Returns the lifetime of a new secret ID; 0 means no expiry. The role's lifetime is the default and the
+/// limit. Any other result than 0 is capped at the mount's maximum.
 fn ttl_s(role: &Role, mount: &Mount, asked: Option<i64>) -> Result<u64, Error> {
     let longest_s = mount.effective_max_lease_s();
     let Some(asked) = asked else {
@@ -268,7 +285,7 @@ fn ttl_s(role: &Role, mount: &Mount, asked: Option<i64>) -> Result<u64, Error> {
     Ok(asked.min(longest_s))
 }
 
-/// The `metadata` field: a JSON object of strings, encoded as a string, or `key=value` pairs
+/// Parses the `metadata` field: a JSON object of strings that is encoded as a string, or `key=value` pairs
 /// separated by commas.
 fn metadata(body: &Map<String, Value>, name: &str) -> Result<BTreeMap<String, String>, Invalid> {
     let refuse =

@@ -1,6 +1,7 @@
 //! The secret IDs of a project's service: when each last logged in, and how one is retired.
 //!
-//! The time has a record of its own, so that logins do not conflict, and the secret ID keeps its revision.
+//! The time of the last login has a record of its own, so that logins do not conflict with each other, and
+//! the secret ID keeps its revision.
 
 use conclave_kernel::{Context, Error, Mount, format, stored};
 use conclave_proto::log::Txn;
@@ -8,7 +9,7 @@ use conclave_proto::log::Txn;
 use super::role::{self, Role};
 use super::secret_id::{self, SecretId};
 
-/// Logins within this time after a recorded one cost no write.
+/// A login within this time after the recorded one is not recorded, which saves a write.
 const PRECISION_MS: u64 = 60_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -21,13 +22,15 @@ pub enum LastLogin {
 pub struct ServiceSecret {
     pub accessor: String,
     pub created_ms: u64,
-    /// Empty: not recorded.
+    /// Name of the secret ID's maker; empty if that was not recorded.
     pub creator: String,
     pub last_login: LastLogin,
     pub is_retiring: bool,
 }
 
-/// `login_ms` is 0 for a new secret ID. Other roles than those of projects cost neither a read nor a write.
+/// Records the time of a secret ID's last login. `login_ms` is 0 for a new secret ID, and means "never". For
+/// roles that do not belong to a project, and for secret IDs with limited uses, this neither reads nor
+/// writes.
 pub(super) fn note_login(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -39,6 +42,7 @@ pub(super) fn note_login(
     if !name.starts_with("project.") || secret.uses_left != 0 || ctx.view.format() < format::GRANTS {
         return Ok(());
     }
+
     let key = secret_id::login_key(ctx.barrier, mount, role, &secret.accessor);
     match last_login(ctx, &key)? {
         LastLogin::AtMs(last_ms) if login_ms.abs_diff(last_ms) < PRECISION_MS => Ok(()),
@@ -54,7 +58,7 @@ fn last_login(ctx: &Context<'_>, key: &[u8]) -> Result<LastLogin, Error> {
     })
 }
 
-/// The oldest first. `txn` comes to require that all of them stay.
+/// Returns a role's secret IDs, the oldest first. Adds preconditions to `txn` that all of them are unchanged.
 pub fn all(ctx: &Context<'_>, txn: &mut Txn, mount: &Mount, role: &str) -> Result<Vec<ServiceSecret>, Error> {
     let role = role::expect(ctx, mount, role)?.value;
     let mut all = Vec::new();
@@ -69,7 +73,7 @@ pub fn all(ctx: &Context<'_>, txn: &mut Txn, mount: &Mount, role: &str) -> Resul
     Ok(all)
 }
 
-/// Refuses its logins from now on.
+/// Marks a secret ID as retiring, so that logins with it are refused from now on.
 pub fn begin_retiring(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -79,6 +83,7 @@ pub fn begin_retiring(
 ) -> Result<(), Error> {
     let role = role::expect(ctx, mount, role)?.value;
     let found = secret_id::by_accessor(ctx, mount, &role, accessor)?.ok_or(Error::NotFound)?;
+
     txn.append(mount.guarded_txn(ctx));
     txn.require(secret_id::key(ctx.barrier, mount, &role, &found.hash), found.stored.revision);
     let retiring = SecretId { is_retiring: true, updated_ms: ctx.now_ms, ..found.stored.value };

@@ -10,7 +10,8 @@ use super::user::{User, unusable_hash};
 use crate::lockout::failures;
 use crate::named;
 
-/// A user who does not exist is created, without policies.
+/// Sets the password that an invited user has chosen, and resets the count of wrong passwords. A user who
+/// does not exist yet is created without policies.
 pub fn set_password(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -21,16 +22,19 @@ pub fn set_password(
     let found = named::load::<User>(ctx, mount.uuid(), name)?;
     let revision = found.as_ref().map_or(0, |found| found.revision);
     let mut user = found.map_or_else(|| User::new(unusable_hash(), ctx.now_ms), |found| found.value);
+
     user.hash = hash;
     user.maker = maker;
     user.is_invited = true;
     user.revoked = None;
+
     let mut txn = named::put(ctx, mount, name, revision, &user)?;
     txn.delete(failures::key(ctx.barrier, mount.uuid(), name));
     Ok(txn)
 }
 
-/// `totp_fingerprints`: those of the second factors that end with it.
+/// Revokes a user's password, and remembers its hash so that a reset link cannot set it again.
+/// `totp_fingerprints` identifies the second factors that are revoked with it.
 pub fn end_password(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -47,18 +51,19 @@ pub fn end_password(
     named::put(ctx, mount, name, found.revision, &found.value)
 }
 
+/// Returns the revoked password and second factors of a user. The result is empty for an unknown user.
 pub fn revoked(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Revoked, Error> {
     Ok(named::load::<User>(ctx, mount.uuid(), name)?
         .and_then(|found| found.value.revoked)
         .unwrap_or_default())
 }
 
-/// `None`: there is no such user.
+/// Returns whether a user has a usable password, or `None` if there is no such user.
 pub fn has_password(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<bool>, Error> {
     Ok(named::load::<User>(ctx, mount.uuid(), name)?.map(|found| found.value.hash != unusable_hash()))
 }
 
-/// Visits the names of those who have a password now.
+/// Visits the name of each invited user who currently has a password.
 pub fn each(
     ctx: &Context<'_>,
     mount: &Mount,

@@ -25,10 +25,13 @@ use crate::setting::required;
 pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<LoginOutcome, Error> {
     let name = method::subject(request.path.strip_prefix("login/").unwrap_or_default())?;
     let password = required(UserpassLogin::parse(request.body)?.password, "password")?;
+
     let counted = failures::load(ctx, mount, &name)?;
     if counted.is_locked {
         return Err(Error::Denied);
     }
+
+    // An unknown name goes through the password check too, so that it is treated like a wrong password.
     let found = named::load::<user::User>(ctx, mount.uuid(), &name)?;
     let hash = found.as_ref().map(|found| &found.value.hash);
     let matches = match request.password() {
@@ -37,11 +40,13 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         Some(PasswordDone::Verified { against, matches }) if against.as_ref() == hash => *matches,
         _ => return Ok(PlanOutcome::needs(PasswordWork::verify(password, hash.cloned())).into()),
     };
+
     let Some(user) = found.filter(|_| matches) else {
         let mut txn = mount.guarded_txn(ctx);
         failures::add(ctx, mount, &name, &counted, &mut txn)?;
         return Ok(PlanOutcome::Denied(txn, Error::invalid("invalid username or password")).into());
     };
+
     // The path has the stored spelling of the name, so that revoking or counting leases below it
     // covers all of the user's tokens.
     let path = format!("{}login/{name}", mount.path());
@@ -64,6 +69,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         from: request.from,
         warnings: body_warnings(request.body, &[UserpassLogin::FIELDS]),
     };
+
     let mut plan = plan_login(ctx, mount, accepted)?;
     plan.token.entry.maker = user.value.maker.through("");
     plan.txn.require(named::key::<user::User>(ctx, mount.uuid(), &name), user.revision);

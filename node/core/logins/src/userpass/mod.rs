@@ -108,7 +108,8 @@ impl LoginMethod for Userpass {
         })
     }
 
-    /// Also with a name that no user can have: that is "not found", and not a missing token.
+    /// Treats every path below `login/` as a login, even if no user can have that name. The client then gets
+    /// "not found" instead of an error about a missing token.
     fn is_login(&self, path: &str) -> bool {
         path.strip_prefix("login/").is_some_and(|name| !name.is_empty())
     }
@@ -117,7 +118,7 @@ impl LoginMethod for Userpass {
         named::creates::<User>(ctx, mount, "users/", path)
     }
 
-    /// The settings of a token's user. The user must still exist and have the token's policies.
+    /// Returns the settings of a token's user. The user must still exist and have the token's policies.
     fn renewal_terms(
         &self,
         ctx: &Context<'_>,

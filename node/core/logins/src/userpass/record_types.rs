@@ -1,4 +1,5 @@
-//! A user is both: settings, which have a history and go back with a restore, and a password, which never comes back.
+//! The record and credential types of `userpass`. A user's record has settings, which have a history and are
+//! rolled back by a restore, and a password, which never comes back once it is replaced.
 
 use conclave_access::identity;
 use conclave_faults::{Bug, planted};
@@ -26,13 +27,15 @@ pub const RECORD_TYPES: &[RecordType] =
 pub const CREDENTIAL_TYPES: &[CredentialType] = &[CredentialType {
     name: "password",
     issued_at: &[(Write, "users/{name}"), (Write, "users/{name}/password")],
-    // A search by the password would cost a hash for each user, and let callers guess without a lockout.
+    // `find` finds nothing: a search by password would cost one hash for each user, and would let callers
+    // guess passwords without a lockout.
     tracking: Tracking::Stored { each, find: |_, _, _, _| Ok(()), end },
 }];
 
 const USER: ObjectType = ObjectType {
     patterns: &["users/{name}"],
     read: |_, source| {
+        // The object has only the user's settings, so that the history keeps no password hashes.
         let mut user: User = source.parse()?;
         (user.hash, user.maker) = (unusable_hash(), Maker::default());
         user.revoked = None;
@@ -41,6 +44,8 @@ const USER: ObjectType = ObjectType {
     put_back,
 };
 
+/// Puts back a user's earlier settings, and keeps the current password. A deleted user comes back without a
+/// password.
 fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
     let mut user = earlier.parse::<User>()?;
     let mut warnings = Vec::new();
@@ -59,14 +64,18 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
     Ok(PutBack { warnings, ..earlier.put(ctx, &user)? })
 }
 
+/// Merges a user's record in a restore, so that a replaced password or a deleted user does not come back.
 fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
     let Some(mut user) = difference.load_restored::<User>(ctx)?.map(|found| found.value) else {
         difference.count(Outcome::Removed, USERS, 1);
         return Ok(());
     };
+
     match difference.load_present::<User>(ctx)?.map(|found| found.value) {
         Some(present) if present.hash == user.hash || planted::is(Bug::OldPasswordRestored) => {}
+        // The backup may be newer than the present state, so the backup's password wins.
         _ if !difference.is_present_newer => difference.count(Outcome::Unverified, "passwords", 1),
+        // The same user has another password now: restore the settings, but keep the present password.
         Some(present) if present.created_ms == user.created_ms => {
             user.is_invited |= present.is_invited;
             user.revoked = present.revoked;
@@ -74,7 +83,8 @@ fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) 
             difference.put(ctx, txn, &user)?;
             difference.count(Outcome::StaysEnded, "passwords", 1);
         }
-        // It was deleted. A new user of its name must not get its policies.
+        // The user was deleted after the backup. A new user with the same name must not get the old user's
+        // policies.
         namesake => {
             if namesake.is_some() {
                 let mount = difference.mount.map_or("", Mount::path);
@@ -91,6 +101,7 @@ fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) 
     Ok(())
 }
 
+/// Visits the password of each user who has a usable one.
 fn each(ctx: &Context<'_>, mount: &Mount, _: &Selection, visit: Visit<'_>) -> Result<(), Error> {
     named::each(ctx, mount, |name, user: User| {
         if user.hash == unusable_hash() {
@@ -108,7 +119,8 @@ fn each(ctx: &Context<'_>, mount: &Mount, _: &Selection, visit: Visit<'_>) -> Re
     })
 }
 
-/// The users keep their settings: they may be colleagues, who only need a new password.
+/// Revokes passwords. The users keep their settings, because they may be colleagues who only need a new
+/// password.
 fn end(ctx: &mut Context<'_>, txn: &mut Txn, mount: &Mount, passwords: &[Credential]) -> Result<(), Error> {
     for password in passwords {
         txn.append(invited::end_password(ctx, mount, &password.handle, &[])?);

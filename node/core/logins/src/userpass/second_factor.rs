@@ -1,4 +1,5 @@
-//! A user's own second factor. A stolen token must not take the account from its owner, so a change needs all that a login does.
+//! Lets users set their own second factor. A stolen token must not be enough to take over the account, so a
+//! change needs the same proofs as a login.
 
 use conclave_access::mfa::enrolment::{Enrolment, required_passcode};
 use conclave_api::identity::TotpOffer;
@@ -28,6 +29,7 @@ pub struct SecondFactor {
     totp: TotpOffer,
 }
 
+/// Offers the caller a new TOTP secret. Nothing is stored until the caller confirms the secret with `set`.
 pub fn offer(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let name = user::own_name(mount, request)?;
     let enrolment = Enrolment::of(ctx, mount, request.requester.entity_id)?;
@@ -35,16 +37,22 @@ pub fn offer(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         .into())
 }
 
+/// Makes a TOTP secret the caller's second factor. This needs the caller's password, and also a code of the
+/// current device if logins require one.
 pub fn set(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
     let name = user::own_name(mount, request)?;
     let given = PresentFactors::parse(request.body)?;
     let password = required(given.current_password, "current_password")?;
+
     let counted = failures::load(ctx, mount, name)?;
     if counted.is_locked {
         return Err(Error::Denied);
     }
+
     let enrolment = Enrolment::of(ctx, mount, request.requester.entity_id)?;
     let enrolled = enrolment.plan(ctx, request.body)?;
+
+    // Check the password. A wrong one counts towards the lockout, as at a login.
     let found = named::load::<User>(ctx, mount.uuid(), name)?.ok_or(Error::Denied)?;
     let hash = Some(found.value.hash);
     let matches = match request.password() {
@@ -56,6 +64,7 @@ pub fn set(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resul
         failures::add(ctx, mount, name, &counted, &mut txn)?;
         return Ok(PlanOutcome::Denied(txn, Error::invalid("the current password is wrong")));
     }
+
     if enrolment.is_required() {
         let (checked, is_right) = enrolment
             .check_present(ctx, &required_passcode(&given.current_passcode.get()?, "current_passcode")?)?;
@@ -64,9 +73,10 @@ pub fn set(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resul
                            is lost, ask an administrator for a reset link";
             return Ok(PlanOutcome::Denied(checked, Error::invalid(message)));
         }
-        // The old secret is replaced, so its code needs no mark.
+        // The old secret is being replaced, so its code does not have to be marked as used.
         txn.preconditions.extend(checked.preconditions);
     }
+
     txn.append(enrolled);
     txn.require(named::key::<User>(ctx, mount.uuid(), name), found.revision);
     failures::forget(ctx, mount, name, &counted, &mut txn);

@@ -42,7 +42,7 @@ pub struct ChangePasswordRequest {
     password: Option<Zeroizing<String>>,
 }
 
-/// The token settings that have a path. They are read as in a write of the whole user.
+/// The fields of `users/NAME/policies`. They are parsed as in a write of the whole user.
 pub const POLICIES: &[Field] = &[
     texts("token_policies", "Policies of the user's tokens."),
     texts("policies", "Older name of `token_policies`."),
@@ -56,10 +56,12 @@ pub struct User {
     /// Who has set the password.
     #[serde(default, skip_serializing_if = "Maker::is_unknown")]
     pub maker: Maker,
-    /// Tells it from an earlier user of the same name. Unix milliseconds; 0: an earlier release has created it.
+    /// Creation time in Unix milliseconds, which distinguishes this user from an earlier one with the same
+    /// name. 0 if an earlier release created the user.
     #[serde(default)]
     pub created_ms: u64,
-    /// The person has chosen a password by an invitation or a reset link. Later ones must be as long.
+    /// The user has chosen a password through an invitation or a reset link. Later passwords must have the
+    /// same minimum length.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_invited: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -70,11 +72,12 @@ pub struct User {
     old_names: OldNames,
 }
 
-/// What a stranger may have, so that a reset link must not set it again.
+/// A user's revoked password and second factors. An attacker may know them, so a reset link must not set them
+/// again.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Revoked {
     pub password: Option<StoredHash>,
-    /// Keyed hashes of the secrets.
+    /// Keyed hashes of the TOTP secrets.
     pub totp_fingerprints: BTreeSet<String>,
 }
 
@@ -115,7 +118,7 @@ impl User {
     }
 }
 
-/// Its salt and its hash are all zeros, so no password matches.
+/// Returns the hash for a user without a password. Its salt and digest are all zeros, so no password matches.
 pub fn unusable_hash() -> StoredHash {
     StoredHash::Bcrypt(format!("$2b$10${}", ".".repeat(53)))
 }
@@ -129,20 +132,23 @@ pub fn check_length(password: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// The password in a body.
+/// The new password in a request.
 enum PasswordInput {
     Nothing,
     Hash(StoredHash),
-    /// Not hashed yet.
+    /// The password must be hashed first.
     Work(PasswordWork),
 }
 
+/// Parses the new password or password hash in a request. The password of an invited user must have the
+/// minimum length.
 fn password_in(request: &Request<'_>, is_invited: bool) -> Result<PasswordInput, Error> {
     let given = PasswordRequest::parse(request.body)?;
     let password = given.password.filter(|password| !password.is_empty());
     if is_invited && let Some(password) = &password {
         check_length(password)?;
     }
+
     match (password, given.password_hash.filter(|hash| !hash.is_empty())) {
         (Some(_), Some(_)) => Err(Error::invalid("only one of password or password_hash may be provided")),
         (None, Some(hash)) => StoredHash::bcrypt(&hash).map(PasswordInput::Hash),
@@ -175,12 +181,13 @@ pub fn write(
         (Some(found), _) => found.value.clone(),
         (None, PasswordInput::Nothing) => return Err(no_password()),
         (None, PasswordInput::Hash(hash)) => User::new(hash.clone(), ctx.now_ms),
-        // Other errors are reported before anything is hashed.
+        // Validate the token settings first, so that no password is hashed for an invalid request.
         (None, PasswordInput::Work(work)) => {
             TokenParams::default().apply(TokenRequest::parse(request.body)?)?;
             return Ok(PlanOutcome::needs(work.clone()));
         }
     };
+
     let mut user = old;
     user.apply(request.body)?;
     let has_new = match given {
@@ -191,11 +198,13 @@ pub fn write(
         }
         PasswordInput::Nothing => false,
     };
+
     let is_replaced = found.as_ref().is_some_and(|found| found.value.hash != user.hash);
     let mut txn = named::put(ctx, mount, name, found.map_or(0, |found| found.revision), &user)?;
     if has_new {
         txn.delete(failures::key(ctx.barrier, mount.uuid(), name));
     }
+
     let mut plan = Plan { txn, reply: named::done(user.params.warnings(mount)) };
     plan.reply.warnings.extend(is_replaced.then(|| left_open(mount, name)));
     Ok(plan.into())
@@ -214,6 +223,7 @@ pub fn write_password(
         PasswordInput::Work(work) => return Ok(PlanOutcome::needs(work)),
         PasswordInput::Hash(hash) => hash,
     };
+
     let user = User { hash, maker: request.requester.maker(), ..found.value };
     let mut txn = named::put(ctx, mount, name, found.revision, &user)?;
     txn.delete(failures::key(ctx.barrier, mount.uuid(), name));
@@ -221,7 +231,8 @@ pub fn write_password(
     Ok(Plan { txn, reply }.into())
 }
 
-/// It leaves the status 204, so only clients that ask for all warnings get it.
+/// Returns the warning that a user's tokens and second factor outlive a change of password. The warning does
+/// not change the status 204, so only clients that ask for all warnings get it.
 fn left_open(mount: &Mount, name: &str) -> String {
     format!(
         "The tokens and any second factor of {name} stay valid. If the password was lost or stolen, revoke them and let \
@@ -230,8 +241,9 @@ fn left_open(mount: &Mount, name: &str) -> String {
     )
 }
 
-/// Changes the password of the user whose login has made the caller's token. A stolen token must not become a lasting login, so the
-/// current password is needed too, and wrong ones count towards the lockout.
+/// Changes the password of the user whose login created the caller's token. The current password is needed
+/// too, so that a stolen token cannot be turned into a permanent login. Wrong passwords count towards the
+/// lockout.
 pub fn change_own_password(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -241,15 +253,20 @@ pub fn change_own_password(
     let given = ChangePasswordRequest::parse(request.body)?;
     let current = required(given.current_password, "current_password")?;
     let new = required(given.password, "password")?;
+
     let counted = failures::load(ctx, mount, name)?;
     if counted.is_locked {
         return Err(Error::Denied);
     }
+
     let found = named::load::<User>(ctx, mount.uuid(), name)?.ok_or_else(no_user)?;
-    // Release 0.4 has not marked the people whom it invited, but all of them have got a second factor.
+    // Release 0.4 did not set `is_invited`, but all users whom it invited have a second factor.
     if found.value.is_invited || enrolment::is_required_of(ctx, mount, name)? {
         check_length(&new)?;
     }
+
+    // One effect checks the current password and hashes the new one. Its result counts only if the stored
+    // hash is still the one that was checked.
     let hash = match request.password() {
         Some(PasswordDone::Changed { from, new }) if *from == found.value.hash => new.clone(),
         _ => return Ok(PlanOutcome::needs(PasswordWork::change(current, found.value.hash, new))),
@@ -259,14 +276,16 @@ pub fn change_own_password(
         failures::add(ctx, mount, name, &counted, &mut txn)?;
         return Ok(PlanOutcome::Denied(txn, Error::invalid("the current password is wrong")));
     };
-    // Else a user that somebody has made for themselves could shake its maker off.
+
+    // The maker's entities stay. Otherwise somebody who created a user for their own use could hide that by
+    // changing its password.
     let maker = Maker { chain: request.requester.maker().chain, ..found.value.maker.clone() };
     let mut txn = named::put(ctx, mount, name, found.revision, &User { hash, maker, ..found.value })?;
     failures::forget(ctx, mount, name, &counted, &mut txn);
     Ok(Plan { txn, reply: Reply::no_content() }.into())
 }
 
-/// The user whose login has made the caller's token.
+/// Returns the name of the user whose login at this mount created the caller's token.
 pub fn own_name<'a>(mount: &Mount, request: &Request<'a>) -> Result<&'a str, Error> {
     let name = request.requester.login.filter(|(uuid, _)| *uuid == mount.uuid()).map(|(_, name)| name);
     name.ok_or_else(|| Error::invalid("this needs the token of a login at this mount: log in first"))
@@ -291,10 +310,12 @@ pub fn write_policies(
 /// Deletes a user, and the count of wrong passwords. It is no error if there is no such user.
 pub fn delete(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
     let Some(found) = named::load::<User>(ctx, mount.uuid(), name)? else {
+        // If a restore removed this user, undoing that restore must not bring the user back.
         let mut txn = Txn::default();
         restore::end_rolled_back(ctx.view, &mut txn, &named::key::<User>(ctx, mount.uuid(), name))?;
         return Ok(Plan { txn, reply: Reply::no_content() });
     };
+
     let mut txn = mount.guarded_txn(ctx);
     let key = named::key::<User>(ctx, mount.uuid(), name);
     txn.require(key.clone(), found.revision);
