@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::platform::Claims;
 
-/// An empty text: the token does not say.
+/// The identity and the resource that a token identifies. A field is empty if the token does not contain it.
 #[derive(Serialize, Deserialize)]
 pub struct Caller {
     pub object_id: String,
@@ -16,7 +16,7 @@ pub struct Caller {
     pub groups: Vec<String>,
     /// The machine, or else the managed identity.
     resource_id: ResourceId,
-    /// The managed identity. In AKS it is in another resource group than the machine.
+    /// The managed identity. In AKS, its resource group differs from the machine's.
     #[serde(default)]
     identity_id: ResourceId,
 }
@@ -44,7 +44,8 @@ impl Caller {
         [&self.resource_id, &self.identity_id]
     }
 
-    /// By Vault's names. Policies can refer to it, so nothing is taken from the request's own fields.
+    /// Returns the caller's metadata, with the keys that Vault uses. Policies can refer to the metadata, so
+    /// it comes only from the token, and never from the request's other fields.
     pub fn metadata(&self) -> BTreeMap<String, String> {
         let facts = [
             ("app_id", Some(self.app_id.clone())),
@@ -70,17 +71,20 @@ impl ResourceId {
         self.segment(3, "resourcegroups")
     }
 
-    /// Only of a uniform scale set: the machines of a flexible one have a name that any other could take.
+    /// Returns the name of the scale set, if it is a uniform one. The machines of a flexible scale set show
+    /// it only in their names, which any other machine could take.
     pub fn scale_set(&self) -> Option<String> {
         self.machine("virtualMachineScaleSets")
     }
 
+    /// Returns the resource's name, if it is a compute resource of the type `kind`.
     fn machine(&self, kind: &str) -> Option<String> {
         self.segment(5, "providers").filter(|provider| provider.eq_ignore_ascii_case("Microsoft.Compute"))?;
         self.segment(7, kind)
     }
 
-    /// The name that follows `label`. By its place: a resource group can be called `subscriptions`.
+    /// Returns the segment after `label`, which must be at `index`. A search for the label would be wrong,
+    /// because a resource group can be called `subscriptions`.
     fn segment(&self, index: usize, label: &str) -> Option<String> {
         let mut rest = self.0.split('/').skip(index);
         rest.next().filter(|found| found.eq_ignore_ascii_case(label))?;

@@ -1,4 +1,4 @@
-//! The settings of a mount: whose tokens it trusts, and what they must be for.
+//! The settings of a mount: the tenant whose tokens it trusts, and the audience that they must have.
 
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::object::{self, ObjectType};
@@ -48,9 +48,9 @@ pub struct Config {
     /// The audience of tokens.
     pub resource: String,
     environment: String,
-    /// In place of the environment's.
+    /// URL of the login service; empty: the environment's default.
     authority_host: String,
-    /// Only shown again.
+    /// Stored only so that reads return it.
     client_id: String,
 }
 
@@ -64,6 +64,7 @@ impl Named for Config {
 }
 
 impl Config {
+    /// Returns the URL of the tenant's OpenID discovery document. Fails if the environment is unknown.
     pub fn discovery_url(&self) -> Result<String, Error> {
         let of_environment = match self.environment.to_ascii_lowercase().as_str() {
             "" | "azurepubliccloud" => "https://login.microsoftonline.com",
@@ -107,6 +108,7 @@ fn show(config: &Config) -> ConfigResponse {
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
     let (mut config, revision) = named::load_or(ctx, mount.uuid(), CONFIG, Config::default)?;
     let given = ConfigRequest::parse(body)?;
+
     config.version = Config::VERSION;
     for (text, setting) in [
         (given.tenant_id, &mut config.tenant_id),
@@ -117,9 +119,13 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) ->
     ] {
         update(setting, text.map(|text| text.trim().to_owned()));
     }
+
     config.authority_host = platform::endpoint("authority_host", &config.authority_host)?;
+    // This call validates the environment.
     config.discovery_url()?;
-    // An ID has dashes and a domain has dots. `common` and its like stand for all tenants.
+
+    // A tenant's ID has dashes, and its domain has dots. Names without either, such as `common`, are refused
+    // because they stand for all tenants.
     let tenant = &config.tenant_id;
     let is_plain = tenant.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte));
     if !is_plain || !tenant.trim_matches('.').contains(['-', '.']) {
@@ -128,6 +134,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) ->
     if config.resource.is_empty() {
         return Err(Error::invalid("resource is required: what clients ask their tokens for"));
     }
+
     let txn = named::put(ctx, mount, CONFIG, revision, &config)?;
     Ok(Plan { txn, reply: named::done(platform::unused_credentials(body, &["client_secret"])) })
 }

@@ -21,12 +21,15 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     let config = named::load::<Config>(ctx, mount.uuid(), CONFIG)?;
     let config =
         config.ok_or_else(|| Error::invalid("write tenant_id and resource to this mount's config first"))?;
+
     let mut caller = Caller::of(&verify(ctx, request, &config.value, &token)?)?;
     role.value.admit(&caller)?;
 
     let groups = caller.groups.clone();
-    // A token can name 200 groups. Renewals need only those that the role names.
+    // A token can name 200 groups. The caller is stored for renewals, which need only the groups that the
+    // role names.
     caller.groups.retain(|group| role.value.groups.iter().any(|bound| bound.eq_ignore_ascii_case(group)));
+
     let alias_meta = caller.metadata();
     let mut meta = alias_meta.clone();
     meta.insert("role".to_owned(), role_name.clone());
@@ -49,13 +52,15 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         from: request.from,
         warnings: body_warnings(request.body, &[AzureLogin::FIELDS]),
     };
+
     let mut plan = plan_login(ctx, mount, accepted)?;
     plan.txn.require(named::key::<Config>(ctx, mount.uuid(), CONFIG), config.revision);
     plan.txn.require(named::key::<Role>(ctx, mount.uuid(), &role_name), role.revision);
     Ok(plan)
 }
 
-/// All tenants have the same keys: only the issuer tells them apart. It is not the URL of the document that names it.
+/// Verifies a token and returns its claims. All tenants share the same keys, so only the issuer tells them
+/// apart. The issuer is read from the discovery document, because it differs from that document's URL.
 fn verify(ctx: &Context<'_>, request: &Request<'_>, config: &Config, token: &str) -> Result<Claims, Halt> {
     let library = platform::library(request);
     let url = config.discovery_url()?;
@@ -66,7 +71,8 @@ fn verify(ctx: &Context<'_>, request: &Request<'_>, config: &Config, token: &str
     else {
         return Err(Error::Upstream(format!("{url} lacks an issuer or an https URL of its keys")).into());
     };
-    // Clients differ in whether they ask for a resource with its last slash.
+
+    // Some clients request the resource with a trailing slash, and some without.
     let resource = config.resource.trim_end_matches('/');
     platform::verify(ctx, library, token, keys_url, (issuer, &[resource.to_owned(), format!("{resource}/")]))
 }

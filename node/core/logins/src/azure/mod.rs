@@ -1,5 +1,5 @@
-//! `azure`: logins of Azure's managed identities and applications, by an access token. The tenant's public keys prove it: the
-//! server needs no credentials, and knows nothing but what the token says.
+//! `azure`: logins of Azure's managed identities and applications with an access token. The token is verified
+//! with the tenant's public keys, so the server needs no credentials, and knows only what the token says.
 
 mod caller;
 mod config;
@@ -111,7 +111,7 @@ impl LoginMethod for Azure {
         named::creates::<Role>(ctx, mount, "role/", path)
     }
 
-    /// The settings of a token's role, if that still allows the caller.
+    /// Returns the settings of a token's role, if the role still allows the caller.
     fn renewal_terms(
         &self,
         ctx: &Context<'_>,
@@ -119,6 +119,7 @@ impl LoginMethod for Azure {
         _: &TokenEntry,
     ) -> Result<RenewalTerms, Error> {
         let (role, unchanged) = named::role_of_token::<Role>(ctx, origin)?;
+        // Only imported tokens have no principal.
         if origin.principal.is_empty() {
             role.admit_imported(&origin.alias)?;
         } else {

@@ -92,6 +92,7 @@ pub fn write(
 ) -> Result<Plan, Error> {
     let (mut role, revision) = named::load_or(ctx, mount.uuid(), name, Role::default)?;
     let given = RoleRequest::parse(body)?;
+
     role.version = Role::VERSION;
     role.old_names.apply(&mut role.params, body, &OldNames::ALL)?;
     platform::refuse_unchecked(body, LOCATIONS, RESOURCE_GROUPS)?;
@@ -100,23 +101,28 @@ pub fn write(
     platform::update(&mut role.subscriptions, given.bound_subscription_ids, SUBSCRIPTIONS)?;
     platform::update(&mut role.resource_groups, given.bound_resource_groups, RESOURCE_GROUPS)?;
     platform::update(&mut role.scale_sets, given.bound_scale_sets, SCALE_SETS)?;
-    // Any subscription of the tenant can have a resource group or scale set of the same name.
+
+    // Resource groups and scale sets are not enough as bindings, because any subscription of the tenant can
+    // have one with the same name.
     if ![&role.principals, &role.groups, &role.subscriptions].iter().any(|list| restricts(list)) {
         return Err(Error::invalid(format!(
             "name {PRINCIPALS}, {GROUPS} or {SUBSCRIPTIONS}: else everybody in the tenant could log in"
         )));
     }
+
     Ok(Plan { txn: named::put(ctx, mount, name, revision, &role)?, reply: Reply::no_content() })
 }
 
 impl Role {
-    /// Checks the caller against the bindings. Its machine must meet them all, or its managed identity.
+    /// Checks the caller against the role's bindings. Either the caller's machine or its managed identity
+    /// must meet all of them.
     pub fn admit(&self, caller: &Caller) -> Result<(), Error> {
         let [machine, identity] = caller.resources();
         self.admit_at(caller, identity).or_else(|_| self.admit_at(caller, machine))
     }
 
-    /// Of an imported token, only the object ID is proven. Vault checks no binding at a renewal.
+    /// Checks the renewal of an imported token against the bound principals, because only the token's object
+    /// ID is proven. Vault checks no binding at a renewal.
     pub fn admit_imported(&self, object_id: &str) -> Result<(), Error> {
         if allows(&self.principals, [&object_id.to_owned()]) {
             return Ok(());

@@ -11,7 +11,8 @@ use crate::platform::Claims;
 const DOMAIN: &str = ".gserviceaccount.com";
 const ACCOUNT_BYTES_MAX: usize = 256;
 
-/// An empty text: the token does not say.
+/// The service account and the instance that a token identifies. A field is empty if the token does not
+/// contain it.
 #[derive(Default, Serialize, Deserialize)]
 pub struct Caller {
     pub email: String,
@@ -31,12 +32,14 @@ pub struct Instance {
 }
 
 impl Caller {
-    /// Of a token that is signed with a service account's own key. The account can write any claim, so only its name counts
-    /// (CVE-2020-16251). That name becomes part of a URL.
+    /// Reads the caller from a token that a service account has signed with its own key. The account can
+    /// write any claim, so only its name counts (CVE-2020-16251). The name's characters are restricted
+    /// because it becomes part of a URL.
     pub fn of_account(claims: &Claims) -> Result<Self, Error> {
         let subject = claims.get("sub").and_then(Value::as_str).unwrap_or_default();
         let is_plain = subject.len() <= ACCOUNT_BYTES_MAX
             && subject.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"@.-_".contains(&byte));
+
         if is_plain && subject.ends_with(DOMAIN) && subject.matches('@').count() == 1 {
             Ok(Self { email: subject.to_ascii_lowercase(), ..Self::default() })
         } else if is_plain && !subject.is_empty() && subject.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -48,7 +51,7 @@ impl Caller {
         }
     }
 
-    /// Of a token that Google has signed.
+    /// Reads the caller from a token that Google has signed.
     pub fn of_google(claims: &Claims) -> Result<Self, Error> {
         let mut caller = Self::of_account(claims)?;
         if let Some(email) = claims.get("email").and_then(Value::as_str) {
@@ -57,6 +60,7 @@ impl Caller {
             }
             caller.email = email.to_ascii_lowercase();
         }
+
         let instance = claims.get("google").and_then(|google| google.get("compute_engine"));
         caller.instance = instance
             .map(Instance::deserialize)
@@ -65,7 +69,8 @@ impl Caller {
         Ok(caller)
     }
 
-    /// The reverse of [`Caller::metadata`]. Vault too renews a token by its metadata.
+    /// Rebuilds the caller from a token's metadata, as the reverse of [`Caller::metadata`]. Imported tokens
+    /// need this for renewals, which Vault also checks by the metadata.
     pub fn of_metadata(metadata: &BTreeMap<String, String>) -> Self {
         let text = |name: &str| metadata.get(name).cloned().unwrap_or_default();
         let instance = metadata.contains_key("zone").then(|| Instance {
@@ -79,12 +84,12 @@ impl Caller {
         Self { email: text("service_account_email"), unique_id: text("service_account_id"), instance }
     }
 
-    /// The name by which Google publishes the account's keys.
+    /// Returns the name under which Google publishes the account's keys.
     pub fn account(&self) -> &str {
         if self.email.is_empty() { &self.unique_id } else { &self.email }
     }
 
-    /// The project of the service account, as its email address shows it.
+    /// Returns the project of the service account, if its email address shows the project.
     pub fn account_project(&self) -> Option<String> {
         let (name, domain) = self.email.strip_suffix(DOMAIN)?.split_once('@')?;
         let project = match domain {
@@ -97,11 +102,12 @@ impl Caller {
             }
             _ => domain.strip_suffix(".iam")?,
         };
-        // The project `example.com:shop` is written `shop.example.com` there.
+
+        // In an email address, the project `example.com:shop` is written as `shop.example.com`.
         Some(project.split_once('.').map_or_else(|| project.to_owned(), |(id, of)| format!("{of}:{id}")))
     }
 
-    /// By Vault's names.
+    /// Returns the known facts about the caller as metadata, with the keys that Vault uses.
     pub fn metadata(&self) -> BTreeMap<String, String> {
         let mut facts = vec![
             ("service_account_id", self.unique_id.clone()),
@@ -118,6 +124,7 @@ impl Caller {
                 ("instance_creation_timestamp", instance.instance_creation_timestamp.to_string()),
             ]);
         }
+
         let known = facts.into_iter().filter(|(_, value)| !value.is_empty());
         known.map(|(name, value)| (name.to_owned(), value)).collect()
     }

@@ -1,4 +1,4 @@
-//! The settings of a mount. It works without any.
+//! The settings of a mount. All have defaults, so a mount works without being configured.
 
 use std::collections::BTreeMap;
 
@@ -56,9 +56,10 @@ pub struct ConfigResponse {
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Config {
     version: u32,
-    /// Only `api` is used: Vault's other services are never asked.
+    /// Custom URLs of Google's services. Only `api` is used, because this server never calls the other
+    /// services that Vault does.
     endpoints: BTreeMap<String, String>,
-    /// Each instance is an entity of its own. Else each role is one.
+    /// Whether each instance is an entity of its own. Otherwise all logins of a role share one entity.
     pub alias_by_instance: bool,
     pub iam_metadata: Vec<String>,
     pub gce_metadata: Vec<String>,
@@ -74,13 +75,13 @@ impl Named for Config {
 }
 
 impl Config {
-    /// The server of Google's public keys.
+    /// Returns the base URL of the server that publishes Google's public keys.
     pub fn api(&self) -> &str {
         self.endpoints.get("api").map_or(API, String::as_str)
     }
 }
 
-/// The settings and their revision.
+/// Returns a mount's settings and their revision, or the defaults and 0 if there are none.
 pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<(Config, u64), Error> {
     let default = || Config {
         version: Config::VERSION,
@@ -118,6 +119,7 @@ fn show(config: &Config) -> ConfigResponse {
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
     let (mut config, revision) = load(ctx, mount)?;
     let given = ConfigRequest::parse(body)?;
+
     if !matches!(given.iam_alias.as_deref(), None | Some("" | "role_id")) {
         return Err(Error::invalid(
             "iam_alias must be role_id: a token of a service account does not prove its unique ID. Give each account a role",
@@ -129,6 +131,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) ->
         Some("instance_id") => config.alias_by_instance = true,
         Some(_) => return Err(Error::invalid("gce_alias must be role_id or instance_id")),
     }
+
     for (service, url) in given.custom_endpoint {
         if !["api", "iam", "crm", "compute"].contains(&service.as_str()) {
             return Err(Error::invalid("the keys of custom_endpoint are api, iam, crm and compute"));
@@ -138,13 +141,15 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) ->
             url => config.endpoints.insert(service, url),
         };
     }
+
     choose(&mut config.iam_metadata, given.iam_metadata, "iam_metadata", IAM_METADATA)?;
     choose(&mut config.gce_metadata, given.gce_metadata, "gce_metadata", GCE_METADATA)?;
+
     let txn = named::put(ctx, mount, CONFIG, revision, &config)?;
     Ok(Plan { txn, reply: named::done(platform::unused_credentials(body, &["credentials"])) })
 }
 
-/// Replaces a choice among `all`, for which `default` stands.
+/// Replaces `chosen` with the fields of `all` that the request names. The name `default` selects all of them.
 fn choose(
     chosen: &mut Vec<String>,
     given: Option<Vec<String>>,

@@ -16,7 +16,7 @@ use crate::named;
 use crate::platform::{self, Attempt, CONFIG, Claims};
 
 const GOOGLE: &str = "https://accounts.google.com";
-/// By which the caller's clock may be ahead, in seconds.
+/// How far the caller's clock may be ahead, in seconds.
 const CLOCK_SKEW_S: u64 = 60;
 
 pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<AcceptedLogin, Halt> {
@@ -35,6 +35,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     let mut meta = caller.metadata();
     meta.insert("role".to_owned(), role_name.clone());
     meta.retain(|name, _| if is_gce { &config.gce_metadata } else { &config.iam_metadata }.contains(name));
+
     let accepted = Accepted {
         origin: LoginOrigin {
             method: Method::Gcp,
@@ -54,13 +55,14 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         from: request.from,
         warnings: body_warnings(request.body, &[GcpLogin::FIELDS]),
     };
+
     let mut plan = plan_login(ctx, mount, accepted)?;
     plan.txn.require(named::key::<Config>(ctx, mount.uuid(), CONFIG), config_revision);
     plan.txn.require(named::key::<Role>(ctx, mount.uuid(), &role_name), role.revision);
     Ok(plan)
 }
 
-/// The caller, if the token is valid and the role allows it.
+/// Verifies the token, checks that the role allows the caller, and returns the caller.
 fn prove(
     ctx: &Context<'_>,
     request: &Request<'_>,
@@ -70,6 +72,8 @@ fn prove(
     let role = &attempt.role.value;
     let token = &attempt.token;
     let library = platform::library(request);
+
+    // The unverified issuer only selects the keys to verify with: Google's, or those of a service account.
     let unproven = Compact::parse(token).map_err(Error::invalid)?.unproven_claims();
     let issuer = unproven.get("iss").and_then(Value::as_str).unwrap_or_default();
     let is_from_google = issuer == GOOGLE || GOOGLE.strip_prefix("https://") == Some(issuer);
@@ -80,14 +84,18 @@ fn prove(
         role.admit(&caller)?;
         (claims, caller)
     } else {
-        // The bindings first: strangers must not have the keys of any other account fetched.
+        // Check the bindings first, so that a stranger cannot make the server fetch the keys of an account
+        // that the role does not allow.
         let caller = Caller::of_account(&unproven)?;
         role.admit(&caller)?;
         let keys_url = format!("{}/service_accounts/v1/metadata/jwk/{}", config.api(), caller.account());
         (platform::verify(ctx, library, token, &keys_url, ("", &[]))?, caller)
     };
+
     check_audience(&claims, &attempt.role_name)?;
-    // Google's tokens last an hour, and no caller can ask for less.
+
+    // The role's limit does not apply to tokens that Google has signed: they last an hour, and no caller can
+    // ask for less.
     let lifetime_s_max = if is_from_google { JWT_LIFETIME_S_MAX } else { role.jwt_lifetime_s_max };
     let left_s = claims.get("exp").and_then(Value::as_i64).unwrap_or(i64::MAX) - platform::now_s(ctx);
     if u64::try_from(left_s).is_ok_and(|left_s| left_s > lifetime_s_max + CLOCK_SKEW_S) {
@@ -98,7 +106,8 @@ fn prove(
     Ok(caller)
 }
 
-/// A token without an audience may have been made for any other service.
+/// Checks that all audiences of the token name this role. A token without an audience is refused, because it
+/// may have been made for any other service.
 fn check_audience(claims: &Claims, role_name: &str) -> Result<(), Error> {
     let wanted = format!("vault/{role_name}");
     let given = audiences(claims).unwrap_or_default();

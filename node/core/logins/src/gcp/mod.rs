@@ -1,5 +1,5 @@
-//! `gcp`: logins of Google Cloud's service accounts and instances, by a signed token. Google's public keys prove it: the
-//! server needs no credentials, and knows nothing but what the token says.
+//! `gcp`: logins of Google Cloud's service accounts and instances with a signed token. The token is verified
+//! with Google's public keys, so the server needs no credentials, and knows only what the token says.
 
 mod caller;
 mod config;
@@ -83,7 +83,7 @@ const ROLE: ObjectType = ObjectType {
     read: objects::role::<Role>,
     put_back: |ctx, earlier| {
         let mut role: Role = earlier.parse()?;
-        // The ID decides the entity of its logins.
+        // Keep the present role ID, because it decides the entity of the role's logins.
         if let Some(present) = earlier.present::<Role>(ctx)? {
             role.role_id = present.role_id;
         }
@@ -131,7 +131,7 @@ impl LoginMethod for Gcp {
         Ok(())
     }
 
-    /// The settings of a token's role, if that still allows the caller.
+    /// Returns the settings of a token's role, if the role still allows the caller.
     fn renewal_terms(
         &self,
         ctx: &Context<'_>,

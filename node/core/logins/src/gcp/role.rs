@@ -13,7 +13,7 @@ use super::caller::Caller;
 use crate::named::{self, Named, Shown};
 use crate::platform::{self, allows, restricts};
 
-/// No token may last longer, in seconds: those of instances last so long.
+/// Upper limit for the lifetime of a JWT, in seconds. The tokens of instances last this long.
 pub const JWT_LIFETIME_S_MAX: u64 = 3_600;
 const JWT_LIFETIME_S_DEFAULT: u64 = 900;
 const ACCOUNTS: &str = "bound_service_accounts";
@@ -101,7 +101,7 @@ pub struct Role {
     zones: Vec<String>,
     regions: Vec<String>,
     pub jwt_lifetime_s_max: u64,
-    /// A role of the type `iam` takes the token of an instance for one of its service account.
+    /// A role of the type `iam` accepts an instance's token as proof of the instance's service account.
     allow_gce_inference: bool,
     pub params: TokenParams,
     old_names: OldNames,
@@ -150,6 +150,7 @@ pub fn write(
         Some("gce") => Some(RoleType::Gce),
         Some(_) => return Err(Error::invalid("type must be iam or gce")),
     };
+
     let (mut role, revision) = match (named::load::<Role>(ctx, mount.uuid(), name)?, role_type) {
         (Some(found), Some(given)) if given != found.value.role_type => {
             return Err(Error::invalid("role type cannot be changed for an existing role"));
@@ -158,11 +159,13 @@ pub fn write(
         (None, Some(given)) => (Role::new(new_uuid(ctx), given), 0),
         (None, None) => return Err(Error::invalid("role type cannot be empty: it is iam or gce")),
     };
+
     role.apply(given, body)?;
     role.check()?;
     Ok(Plan { txn: named::put(ctx, mount, name, revision, &role)?, reply: role.reply() })
 }
 
+/// Adds service accounts to a role of the type `iam`, or removes them.
 pub fn edit_accounts(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -172,15 +175,18 @@ pub fn edit_accounts(
     let found = named::load::<Role>(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
     let AccountsRequest { add, remove } = AccountsRequest::parse(body)?;
     platform::check(&remove, "remove")?;
+
     let mut role = found.value;
-    // Without its last account, a role of the type `gce` would allow all.
+    // Roles of the type `gce` are refused, because removing their last account would allow all accounts.
     if role.role_type != RoleType::Iam || (add.is_empty() && remove.is_empty()) {
         return Err(Error::invalid("give add or remove, for a role of the type iam"));
     }
+
     role.accounts.extend(add);
     role.accounts.retain(|account| !remove.iter().any(|one| one.eq_ignore_ascii_case(account)));
     role.accounts.sort();
     role.accounts.dedup();
+
     platform::check(&role.accounts, ACCOUNTS)?;
     role.check()?;
     Ok(Plan { txn: named::put(ctx, mount, name, found.revision, &role)?, reply: role.reply() })
@@ -205,12 +211,14 @@ impl Role {
 
     fn apply(&mut self, given: RoleRequest, body: &Map<String, Value>) -> Result<(), Error> {
         self.old_names.apply(&mut self.params, body, &OldNames::ALL)?;
+
         for name in ["bound_labels", "bound_instance_groups", "bound_instance_group"] {
             platform::refuse_unchecked(body, name, "a service account of their own for these instances")?;
         }
         if given.add_group_aliases {
             platform::refuse_unchecked(body, "add_group_aliases", "a role for each project")?;
         }
+
         update_list(
             &mut self.projects,
             ("bound_projects", given.bound_projects),
@@ -227,10 +235,12 @@ impl Role {
             ("bound_regions", given.bound_regions),
             ("bound_region", given.bound_region),
         )?;
-        // They may be given as links.
+
+        // Zones and regions may be given as URLs, whose last segment is the name.
         for place in self.zones.iter_mut().chain(&mut self.regions) {
             *place = place.rsplit('/').next().unwrap_or_default().to_owned();
         }
+
         if let Some(seconds) = given.max_jwt_exp.filter(|seconds| *seconds > 0) {
             self.jwt_lifetime_s_max = seconds;
         }
@@ -254,7 +264,8 @@ impl Role {
         Err(Error::invalid(problem))
     }
 
-    /// The reply to a write.
+    /// Returns the reply to a write. It has a warning if `bound_projects` restricts the logins of a default
+    /// compute account.
     fn reply(&self) -> Reply {
         let mut reply = Reply::no_content();
         let is_default = |account: &String| account.ends_with("@developer.gserviceaccount.com");
@@ -270,9 +281,11 @@ impl Role {
         reply
     }
 
-    /// Checks the caller against the bindings.
+    /// Checks the caller against the role's bindings.
     pub fn admit(&self, caller: &Caller) -> Result<(), Error> {
         let refusal = |message: &str| Err(Error::invalid(message));
+
+        // An `iam` role binds the project of the service account, and a `gce` role that of the instance.
         let project = match (self.role_type, &caller.instance) {
             (RoleType::Iam, Some(_)) if !self.allow_gce_inference => {
                 return refusal(
@@ -287,7 +300,7 @@ impl Role {
             }
             (RoleType::Gce, Some(instance)) => {
                 let region = instance.zone.rsplit_once('-').map(|(region, _)| region.to_owned());
-                // As in Vault, zones come before regions.
+                // As in Vault, the regions are ignored if the role has zones.
                 let is_in_place = match self.zones.is_empty() {
                     true => allows(&self.regions, &region),
                     false => allows(&self.zones, [&instance.zone]),
@@ -298,6 +311,7 @@ impl Role {
                 Some(instance.project_id.clone())
             }
         };
+
         if !allows(&self.projects, &project) {
             return refusal("the token does not show a project among the role's bound_projects");
         }

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 const PUBLIC: &str = "https://api.github.com/";
-/// The largest page that GitHub gives.
+/// The largest page size that GitHub allows.
 const PAGE_SIZE: usize = 100;
 const PAGES_MAX: usize = 20;
 
@@ -25,9 +25,9 @@ pub struct Team {
 }
 
 pub struct Api<'a> {
-    /// With a slash at its end; empty: github.com.
+    /// The API's URL with a trailing slash; empty: github.com.
     pub base_url: &'a str,
-    /// Empty: none.
+    /// The bearer token; empty: requests are anonymous.
     pub token: &'a str,
     pub responses: &'a ExternalResponses,
 }
@@ -40,13 +40,14 @@ impl Api<'_> {
         let failed = |cause: &str| Error::Upstream(format!("{url} cannot be read: {cause}"));
         let response = self.responses.outcome(request.with_bearer_token(self.token))?;
         let response = response.as_ref().map_err(|cause| failed(cause))?;
+
         let error = match response.status {
             200 => {
                 return Ok(
                     serde_json::from_slice(&response.body).map_err(|_| failed("the answer is malformed"))?
                 );
             }
-            // GitHub says that with 403 too.
+            // GitHub reports its rate limit with status 403 as well as 429.
             403 | 429 if String::from_utf8_lossy(&response.body).contains("rate limit") => {
                 failed("GitHub's rate limit is reached")
             }
@@ -60,7 +61,8 @@ impl Api<'_> {
         Err(error.into())
     }
 
-    /// Reads until a page has nothing new: a short one need not be the last.
+    /// Reads all pages of a list. It stops at the first page that has nothing new, because a short page need
+    /// not be the last.
     pub fn list<T: DeserializeOwned + PartialEq>(&self, path: &str) -> Result<Vec<T>, Halt> {
         let mut all = Vec::<T>::new();
         for number in 1..=PAGES_MAX {

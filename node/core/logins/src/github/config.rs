@@ -37,7 +37,7 @@ pub struct ConfigResponse {
 pub struct Config {
     version: u32,
     pub organization: String,
-    /// Decides who is a member: a name that an organization gives up can be taken by anybody.
+    /// Membership is checked by this ID, because anybody can take a name that an organization has given up.
     pub organization_id: u64,
     pub base_url: String,
     pub params: TokenParams,
@@ -81,6 +81,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     let (mut config, revision) = named::load_or(ctx, mount.uuid(), CONFIG, Config::default)?;
     let given = ConfigRequest::parse(request.body)?;
     config.version = Config::VERSION;
+
     let before = (config.organization.to_lowercase(), config.base_url.clone());
     config.organization = given.organization.unwrap_or(config.organization);
     let is_plain =
@@ -94,6 +95,8 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         config.base_url = if url.is_empty() { url } else { platform::endpoint("base_url", &url)? + "/" };
     }
     config.old_names.apply(&mut config.params, request.body, &["policies", "ttl", "max_ttl"])?;
+
+    // Without a given ID, ask GitHub for it, unless the organization and the server are unchanged.
     match given.organization_id.filter(|id| *id != 0) {
         Some(id) => config.organization_id = id,
         None if before == (config.organization.to_lowercase(), config.base_url.clone()) => {}
@@ -102,6 +105,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
             config.organization_id = api.get::<Account>(&format!("orgs/{}", config.organization))?.id;
         }
     }
+
     let txn = named::put(ctx, mount, CONFIG, revision, &config)?;
     Ok(Plan { txn, reply: named::done(config.params.warnings(mount)) })
 }

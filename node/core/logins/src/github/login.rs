@@ -1,4 +1,4 @@
-//! A login with a token of GitHub's.
+//! A login with a GitHub token.
 
 use conclave_access::identity;
 use conclave_access::login::AcceptedLogin;
@@ -25,16 +25,19 @@ pub struct GithubLogin {
 pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<AcceptedLogin, Halt> {
     let (config, unchanged) = mapping::config::<Config>(ctx, mount.uuid())?;
     config.rules().expect_from(request)?;
+
     let token = GithubLogin::parse(request.body)?.token.unwrap_or_default();
     let mut member = member(&config, &token, request.responses())?;
     refuse_namesake(ctx, mount, &member)?;
+
     member.warnings.extend(body_warnings(request.body, &[GithubLogin::FIELDS]));
     let mut login = config.rules().accept(ctx, mount, request, "login", member, &token)?;
     login.txn.preconditions.push(unchanged);
     Ok(login)
 }
 
-/// Anybody can take a name that was given up at GitHub.
+/// Refuses a login if the alias with this name belongs to another GitHub account. At GitHub, anybody can take
+/// a name that was given up.
 fn refuse_namesake(ctx: &Context<'_>, mount: &Mount, member: &Member) -> Result<(), Error> {
     let mut entity = identity::entity_by_alias(ctx, mount.accessor(), &member.alias)?;
     let alias = entity.as_mut().and_then(|entity| entity.value.alias_mut(mount.accessor(), &member.alias));
@@ -48,11 +51,13 @@ fn refuse_namesake(ctx: &Context<'_>, mount: &Mount, member: &Member) -> Result<
     Ok(())
 }
 
-/// The token's user, if they are in the organization, with its teams by name and by slug.
+/// Asks GitHub for the token's user, who must be a member of the organization. The groups are the user's
+/// teams in that organization, each by its name and by its slug.
 pub fn member(config: &Config, token: &str, responses: &ExternalResponses) -> Result<Member, Halt> {
     if !(1..=TEXT_BYTES_MAX).contains(&token.len()) || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(Error::invalid("the GitHub token is missing or malformed").into());
     }
+
     let api = Api { base_url: &config.base_url, token, responses };
     let user: Account = api.get("user")?;
     let is_ours = |organization: &Account| organization.id == config.organization_id;
@@ -66,6 +71,7 @@ return Error::invalid("GitHub shows no organizations to a fine-grained token: us
         )
     })?;
     let teams = api.list::<Team>("user/teams")?.into_iter().filter(|team| is_ours(&team.organization));
+
     let is_renamed = !organization.login.eq_ignore_ascii_case(&config.organization);
     let warning = format!("the organization is now called {:?}: write that to config", organization.login);
     Ok(Member {

@@ -108,13 +108,14 @@ struct MappingResponse {
     value: String,
 }
 
-/// A read shows the list as it was written.
+/// Parses a list of policies, and also returns its text, because reads return the list as it was written.
 fn list_and_text(body: &Map<String, Value>, name: &str) -> Result<(Vec<String>, String), Invalid> {
     let list = lenient::texts(body, name)?.unwrap_or_default();
     let text = lenient::text(body, name)?.unwrap_or_default();
     Ok((list, text))
 }
 
+/// Returns the name of the user or team in the path, in its stored spelling.
 fn name(request: &Request<'_>) -> String {
     request.param("name").to_lowercase()
 }
