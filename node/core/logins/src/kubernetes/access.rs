@@ -8,13 +8,15 @@ use zeroize::Zeroizing;
 use super::config::Config;
 
 pub struct Access {
-    /// As PEM; never empty.
+    /// The certificate authorities of the API server, in PEM. Never empty.
     pub authorities: String,
     /// The token for requests to the API server; empty: there is none.
     pub reviewer: Zeroizing<String>,
 }
 
 impl Access {
+    /// Takes the CAs and the reviewer's token from the mount's settings, or else from the node's pod.
+    ///
     /// # Errors
     /// [`Halt::Blocked`]: a file of the pod must be read first. [`Error::Invalid`]: there are no
     /// certificate authorities for the cluster.
@@ -24,8 +26,10 @@ impl Access {
         if is_complete || config.disable_local_ca_jwt {
             return Ok(Self { authorities: config.ca_cert.clone(), reviewer });
         }
+
         let own = read(responses, PodFile::Authorities)?;
-        // An empty text would mean the system's certificate authorities.
+        // An empty file is refused, because an empty string would select the system's certificate
+        // authorities.
         let own = own.and_then(|own| {
             let is_usable = !own.is_empty() && holds_authorities(&own);
             is_usable
@@ -41,6 +45,7 @@ impl Access {
             }
             (given, _) => given.to_owned(),
         };
+
         // The pod's token must be sent only to the API server of the pod's own cluster, and to no
         // other server that a mount may name.
         let is_own =
@@ -48,13 +53,14 @@ impl Access {
         if !reviewer.is_empty() || !is_own {
             return Ok(Self { authorities, reviewer });
         }
-        // Without a reviewer's token, each service account's token is reviewed with itself.
+
+        // If the pod has no token either, each login's token authorizes its own review.
         let reviewer = read(responses, PodFile::Token)?.unwrap_or_default();
         Ok(Self { authorities, reviewer })
     }
 }
 
-/// The trimmed content of a file, or the reason why it cannot be read.
+/// Returns the trimmed content of a file of the pod, or the reason why it cannot be read.
 fn read(responses: &ExternalResponses, file: PodFile) -> Result<Result<Zeroizing<String>, String>, Halt> {
     let content = responses.outcome(ExternalRequest::pod_file(file))?.as_ref();
     Ok(content.map_err(Clone::clone).map(|response| {
@@ -63,8 +69,8 @@ fn read(responses: &ExternalResponses, file: PodFile) -> Result<Result<Zeroizing
     }))
 }
 
-/// Whether each certificate of `some` is one of `all`. They are read as the connection reads them: another parser could
-/// miss one that is then trusted.
+/// Whether `some` has certificates, and all of them are in `all`. This uses the same parser as the TLS
+/// connection, because another parser could miss a certificate that the connection then trusts.
 fn is_among(some: &str, all: &str) -> bool {
     let [some, all] = [some, all].map(|pem| conclave_tls::certificates(pem.as_bytes()).unwrap_or_default());
     !some.is_empty() && some.iter().all(|one| all.contains(one))

@@ -16,8 +16,9 @@ pub struct Account {
 }
 
 impl Account {
-    /// `None`: a claim has an unexpected type.
+    /// Reads the account from a token's claims. Returns `None` if a claim has an unexpected type.
     pub fn of(claims: &Map<String, Value>) -> Option<Self> {
+        // Legacy tokens have one top-level claim for each field.
         let old = |name: &str| text(claims, &format!("kubernetes.io/serviceaccount/{name}"));
         let audiences = audiences(claims)?.into_iter().map(str::to_owned).collect();
         let mut account = Self {
@@ -27,6 +28,8 @@ impl Account {
             secret_name: old("secret.name")?,
             audiences,
         };
+
+        // Bound tokens have one nested claim, whose values take precedence.
         match claims.get("kubernetes.io") {
             None | Some(Value::Null) => {}
             Some(Value::Object(given)) => {
@@ -44,15 +47,16 @@ impl Account {
         Some(account)
     }
 
-    /// The user name of the account in its cluster. `None`: a name with a colon could be taken for
-    /// a namespace and a name.
+    /// Returns the account's user name in its cluster. Returns `None` if the namespace or the name has a
+    /// colon, which would make the user name ambiguous.
     pub fn user(&self) -> Option<String> {
         let is_plain = !self.namespace.contains(':') && !self.name.contains(':');
         is_plain.then(|| format!("system:serviceaccount:{}:{}", self.namespace, self.name))
     }
 }
 
-/// The value of a string claim; empty if there is none. `None`: it is not a string.
+/// Returns the value of a string claim, or an empty string if the claim is missing. Returns `None` if the
+/// claim has another type.
 fn text(object: &Map<String, Value>, name: &str) -> Option<String> {
     match object.get(name) {
         None | Some(Value::Null) => Some(String::new()),

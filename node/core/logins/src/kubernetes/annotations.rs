@@ -13,7 +13,8 @@ use super::config::Config;
 
 const PREFIX: &str = "vault.hashicorp.com/alias-metadata-";
 
-/// Policies may deny by this metadata, so a login fails if it cannot be read.
+/// Reads a service account's metadata annotations from the API server, if the mount uses them. A failure
+/// refuses the login, because policies may deny access based on this metadata.
 pub fn read(
     config: &Config,
     responses: &ExternalResponses,
@@ -23,10 +24,13 @@ pub fn read(
     if !config.uses_annotations {
         return Ok(BTreeMap::new());
     }
+
+    // The names become part of a URL.
     let Account { namespace, name, .. } = account;
     if !fields::is_name(namespace) || !fields::is_name(name) {
         return Err(Error::Denied.into());
     }
+
     let access = Access::of(config, responses)?;
     let url = format!("{}/api/v1/namespaces/{namespace}/serviceaccounts/{name}", config.api_server());
     let bearer = if access.reviewer.is_empty() { token } else { access.reviewer.as_str() };
@@ -37,6 +41,7 @@ pub fn read(
         let message = "the service account cannot be read for use_annotations_as_alias_metadata: let the reviewer get serviceaccounts";
         return Err(Error::Upstream(message.to_owned()).into());
     };
+
     let annotations = found["metadata"]["annotations"].as_object().into_iter().flatten();
     Ok(annotations
         .filter_map(|(key, value)| Some((key.strip_prefix(PREFIX)?.to_owned(), value.as_str()?.to_owned())))

@@ -15,13 +15,13 @@ use super::access::Access;
 use super::keys;
 use crate::objects::{self, keep};
 
-/// Version of the record's form: every field that came later has a default.
+/// Version of the record's format. Every field that was added later has a default.
 const VERSION: u32 = 1;
 /// Maximum number of configured keys.
 const KEYS_MAX: usize = 32;
-/// Longest text in PEM and longest token, in bytes.
+/// Maximum length of a PEM text or a token, in bytes.
 const PEM_BYTES_MAX: usize = 64 * 1024;
-/// Longest other text, in bytes.
+/// Maximum length of any other text, in bytes.
 const TEXT_BYTES_MAX: usize = 2_048;
 
 #[derive(Request)]
@@ -74,12 +74,14 @@ pub struct ConfigResponse {
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Config {
     version: u32,
-    /// A URL.
+    /// The API server as it was configured: a URL, a host, or `HOST:PORT`.
     pub host: String,
     pub ca_cert: String,
-    /// The token for review requests; empty: that of the pod, or else the token under review.
+    /// The token for review requests. If it is empty, the pod's token is used, or else the token under
+    /// review.
     pub reviewer_token: String,
-    /// If this and `jwks_url` are empty, only the cluster verifies signatures.
+    /// Public keys that verify tokens. If this and `jwks_url` are empty, only the cluster verifies
+    /// signatures.
     pub pem_keys: Vec<String>,
     /// Where the cluster publishes its keys.
     #[serde(default)]
@@ -109,6 +111,7 @@ pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<Option<Stored<Config>>, 
     }
 }
 
+/// A restore keeps the present reviewer's token and keys, if the API server is the same.
 pub const MERGE: Merge = Merge::With(|ctx, txn, difference| {
     objects::merge_settings(ctx, txn, difference, |config: &mut Config, present| {
         config.host == present.host
@@ -140,7 +143,7 @@ pub const OBJECT: ObjectType = ObjectType {
     },
 };
 
-/// The settings, without the token.
+/// Reads the settings, without the reviewer's token.
 pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
     let config = load(ctx, mount)?.ok_or(Error::NotFound)?.value;
     Ok(Reply::of(&show(&config)).into())
@@ -166,11 +169,15 @@ fn show(config: &Config) -> ConfigResponse {
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Halt> {
     let revision = load(ctx, mount)?.map_or(0, |found| found.revision);
     let mut config = Config::of(ConfigRequest::parse(request.body)?)?;
-    // Logins at earlier releases would take the metadata away again.
+    // Annotations stay off until the storage format is new enough, because a login at a node of an earlier
+    // release would remove the metadata again.
     config.uses_annotations &= ctx.view.format() >= format::HISTORY;
+
+    // If logins will contact the API server, check now that its certificate authorities are known.
     if !config.disable_token_review || keys::is_at_cluster(&config) {
         Access::of(&config, request.responses())?;
     }
+
     let mut txn = mount.guarded_txn(ctx);
     let key = key(ctx.barrier, mount.uuid());
     txn.require(key.clone(), revision);
@@ -178,13 +185,13 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-/// The URL of `host`, which may have a port, and need not have a scheme.
+/// Returns the URL for `host`, which may have a port. The scheme defaults to `https`.
 fn url_of(host: &str) -> String {
     let scheme = if host.contains("://") { "" } else { "https://" };
     format!("{scheme}{}", host.trim_end_matches('/'))
 }
 
-/// Checks that there is at most one source of keys, and one where tokens are not reviewed.
+/// Checks that there is at most one source of keys, and exactly one if tokens are not reviewed.
 fn check_keys(pem_keys: &[String], jwks_url: &str, disable_token_review: bool) -> Result<(), Error> {
     match (pem_keys.is_empty(), jwks_url.is_empty()) {
         (false, false) => Err(Error::invalid("only one of pem_keys and jwks_url can be set")),
@@ -202,11 +209,12 @@ impl Config {
         !self.pem_keys.is_empty() || !self.jwks_url.is_empty()
     }
 
-    /// The URL of the API server, without a slash at its end.
+    /// Returns the URL of the API server, without a trailing slash.
     pub fn api_server(&self) -> String {
         url_of(&self.host)
     }
 
+    /// Validates a request, and converts it into settings.
     fn of(given: ConfigRequest) -> Result<Self, Error> {
         let host = given.kubernetes_host;
         if host.is_empty() {
@@ -217,6 +225,7 @@ impl Config {
         if disable_local_ca_jwt && ca_cert.is_empty() {
             return Err(Error::invalid("kubernetes_ca_cert must be given when disable_local_ca_jwt is true"));
         }
+
         let pem_keys = given.pem_keys;
         if pem_keys.len() > KEYS_MAX || pem_keys.iter().any(|pem| pem.len() > PEM_BYTES_MAX) {
             return Err(Error::invalid(format!(
@@ -226,6 +235,7 @@ impl Config {
         for pem in &pem_keys {
             Key::of_pem(pem).map_err(Error::invalid)?;
         }
+
         let jwks_url = given.jwks_url;
         if !jwks_url.is_empty() && (!is_url(&jwks_url) || Url::parse(&jwks_url).is_err()) {
             return Err(Error::invalid("jwks_url must be a URL"));
@@ -238,6 +248,7 @@ impl Config {
                  logins as any service account",
             ));
         }
+
         let issuer = given.issuer;
         let disable_iss_validation = given.disable_iss_validation.unwrap_or(!disable_token_review);
         if disable_token_review && !disable_iss_validation && issuer.is_empty() {
@@ -246,12 +257,14 @@ impl Config {
                  cluster's /.well-known/openid-configuration",
             ));
         }
+
         if !is_url(&url_of(&host)) || host.contains(['?', '#']) {
             return Err(Error::invalid("kubernetes_host must be a host, host:port or a URL"));
         }
         if !holds_authorities(&ca_cert) {
             return Err(Error::invalid("kubernetes_ca_cert holds no certificates"));
         }
+
         Ok(Self {
             version: VERSION,
             host,

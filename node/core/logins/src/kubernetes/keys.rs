@@ -8,20 +8,22 @@ use conclave_keys::jose::{Key, KeySet};
 use super::access::Access;
 use super::config::Config;
 
-/// The keys of the mount's cluster. `anew`: cached ones are not enough.
+/// Returns the keys of the mount's cluster. With `anew`, cached keys are not used.
 ///
 /// # Errors
-/// [`Halt::Blocked`]: they must be fetched first. [`Error::Upstream`]: they cannot be fetched.
+/// [`Halt::Blocked`]: the keys must be fetched first. [`Error::Upstream`]: the keys cannot be fetched.
 pub fn keys(config: &Config, responses: &ExternalResponses, anew: bool) -> Result<KeySet, Halt> {
     if config.jwks_url.is_empty() {
         let keys: Result<Vec<Key>, &str> = config.pem_keys.iter().map(|pem| Key::of_pem(pem)).collect();
         return Ok(KeySet::given(keys.map_err(Error::invalid)?));
     }
+
+    // Only the API server's own key endpoint gets the cluster's CAs and a token. At any other URL the keys
+    // are public, as with clusters that publish their issuer on the Internet.
     let access = if is_at_cluster(config) { Some(Access::of(config, responses)?) } else { None };
-    // At any other URL the keys are public, as with clusters that publish their issuer on the
-    // Internet.
     let (authorities, bearer) =
         access.as_ref().map_or(("", ""), |access| (access.authorities.as_str(), access.reviewer.as_str()));
+
     let library = Library { responses, authorities, bearer, anew };
     library.keys(&config.jwks_url).map_err(|cause| match cause {
         FetchError::Halt(halt) => halt,

@@ -42,6 +42,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     let given = KubernetesLogin::parse(request.body)?;
     let named = required(given.role, "role")?;
     let token = required(given.jwt, "jwt")?;
+
     let name = method::subject(&named).map_err(|_| Error::invalid("no role has such a name"))?;
     let role = named::load::<role::Role>(ctx, mount.uuid(), &name)?;
     let role = role.ok_or_else(|| Error::invalid(format!("invalid role name {:?}", named.as_str())))?;
@@ -49,6 +50,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     if !bound.is_empty() && !is_within(bound, request.from) {
         return Err(Error::Denied.into());
     }
+
     let config = config::load(ctx, mount)?;
     let config = config.ok_or_else(|| Error::invalid("could not load backend configuration"))?;
     let account = account(ctx, &config.value, &role.value, request.responses(), &token)?;
@@ -56,6 +58,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         review(&config.value, &role.value, request.responses(), &token, &account)?;
     }
     let annotations = annotations::read(&config.value, request.responses(), &token, &account)?;
+
     let mut plan = accept(ctx, mount, request, (&name, &role.value), &account, annotations)?;
     plan.txn.require(config::key(ctx.barrier, mount.uuid()), config.revision);
     plan.txn.require(named::key::<role::Role>(ctx, mount.uuid(), &name), role.revision);
@@ -79,7 +82,7 @@ fn review(
     if review::confirms(outcome, account, &wanted) { Ok(()) } else { Err(Error::Denied.into()) }
 }
 
-/// The service account that the token names, if the role allows it.
+/// Checks the token's claims, and returns its service account if the role allows that account.
 fn account(
     ctx: &Context<'_>,
     config: &Config,
@@ -87,6 +90,7 @@ fn account(
     responses: &ExternalResponses,
     token: &str,
 ) -> Result<Account, Halt> {
+    // Without a review by the cluster, these checks alone decide the login, so they are stricter.
     let is_final = config.disable_token_review;
     if is_final && role.audience.is_empty() {
         // Otherwise any service that receives a token could log in with it.
@@ -94,6 +98,7 @@ fn account(
             "the role must name an audience: tokens of this mount are not reviewed by their cluster";
         return Err(Error::refused(message).into());
     }
+
     let (algorithm, claims) = claims(config, responses, token)?;
     let expected = Expected {
         algorithms: &ALGORITHMS,
@@ -105,6 +110,7 @@ fn account(
         now_s: i64::try_from(ctx.agreed_ms / MS_PER_S).unwrap_or(i64::MAX),
     };
     expected.check(algorithm, &claims).map_err(Error::refused)?;
+
     let account = Account::of(&claims).ok_or(Error::Denied)?;
     let is_one = |list: &[String], name: &str| list.iter().any(|one| matches_glob(one, name));
     if !is_one(&role.names, &account.name) {
@@ -123,8 +129,8 @@ fn account(
     Ok(account)
 }
 
-/// The token's claims. They are verified if the mount has keys; else only the cluster's review
-/// proves them.
+/// Returns the token's algorithm and claims. The signature is verified if the mount has keys. Otherwise only
+/// the cluster's review proves the claims.
 fn claims(config: &Config, responses: &ExternalResponses, token: &str) -> Result<Verified, Halt> {
     if !config.has_keys() {
         let compact = Compact::parse(token).map_err(|_| Error::Denied)?;
@@ -134,6 +140,7 @@ fn claims(config: &Config, responses: &ExternalResponses, token: &str) -> Result
     Ok(verified.map_err(|_| Error::Denied)?)
 }
 
+/// Plans the token for a service account that has passed all checks.
 fn accept(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -158,6 +165,7 @@ fn accept(
     );
     let mut meta = alias_meta.clone();
     meta.insert("role".to_owned(), role_name.to_owned());
+
     let accepted = Accepted {
         origin: LoginOrigin {
             method: Method::Kubernetes,

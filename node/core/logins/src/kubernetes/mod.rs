@@ -110,7 +110,7 @@ impl LoginMethod for Kubernetes {
         named::creates::<Role>(ctx, mount, "role/", path)
     }
 
-    /// The settings of a token's role.
+    /// Returns the settings of a token's role.
     fn renewal_terms(
         &self,
         ctx: &Context<'_>,

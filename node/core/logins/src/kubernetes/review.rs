@@ -12,13 +12,14 @@ use super::config::Config;
 
 const PATH: &str = "/apis/authentication.k8s.io/v1/tokenreviews";
 
-/// The TokenReview request.
+/// Builds the TokenReview request. Without a reviewer's token, the token under review authorizes the request.
 pub fn question(config: &Config, access: &Access, token: &str, audiences: &[String]) -> ExternalRequest {
     let review = json!({
         "apiVersion": "authentication.k8s.io/v1",
         "kind": "TokenReview",
         "spec": { "token": token, "audiences": audiences },
     });
+
     let header = |name: &str| (name.to_owned(), Zeroizing::new("application/json".to_owned()));
     let external = ExternalRequest {
         url: format!("{}{PATH}", config.api_server()),
@@ -34,6 +35,7 @@ pub fn question(config: &Config, access: &Access, token: &str, audiences: &[Stri
 pub fn confirms(outcome: &ExternalResult, account: &Account, audiences: &[String]) -> bool {
     let Some(review) = outcome.as_ref().ok().filter(|brought| brought.is_success()) else { return false };
     let Some(review) = object(&review.body).map(Value::Object) else { return false };
+
     let status = &review["status"];
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let is_for = |audience: &String| {

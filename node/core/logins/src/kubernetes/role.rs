@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 use crate::named::{self, Named, Shown};
 use crate::setting::update;
 
-/// Entries of a list at most.
+/// Maximum number of entries in a list.
 const ENTRIES_MAX: usize = 256;
 /// Longest text, in bytes.
 const TEXT_BYTES_MAX: usize = 2_048;
@@ -67,7 +67,7 @@ pub struct Role {
     version: u32,
     pub names: Vec<String>,
     pub namespaces: Vec<String>,
-    /// Empty: any.
+    /// The audience that tokens must have; empty: any.
     pub audience: String,
     pub alias_source: AliasSource,
     pub params: TokenParams,
@@ -114,6 +114,7 @@ pub fn write(
     let (mut role, revision) = named::load_or(ctx, mount.uuid(), name, Role::new)?;
     role.apply(body)?;
     let txn = named::put(ctx, mount, name, revision, &role)?;
+
     if role.params.max_ttl_s <= mount.effective_max_lease_s() {
         return Ok(Plan { txn, reply: Reply::no_content() });
     }
@@ -138,11 +139,13 @@ impl Role {
     fn apply(&mut self, body: &Map<String, Value>) -> Result<(), Error> {
         let given = RoleRequest::parse(body)?;
         self.old_names.apply(&mut self.params, body, &OldNames::ALL)?;
+
         update(&mut self.names, given.bound_service_account_names);
         if self.names.is_empty() {
             return Err(Error::invalid(format!("{NAMES:?} can not be empty")));
         }
         alone(&self.names)?;
+
         update(&mut self.namespaces, given.bound_service_account_namespaces);
         if !given.bound_service_account_namespace_selector.is_empty() {
             return Err(Error::invalid(format!("{SELECTOR} is not supported")));
@@ -153,6 +156,7 @@ impl Role {
             )));
         }
         alone(&self.namespaces)?;
+
         update(&mut self.audience, given.audience);
         match given.alias_name_source.as_deref() {
             None => {}
@@ -168,7 +172,7 @@ impl Role {
     }
 }
 
-/// Checks a list of names: if it has `*`, it must have no other entry.
+/// Checks the size of a list of names, and that `*` is not mixed with other entries.
 fn alone(list: &[String]) -> Result<(), Error> {
     if list.len() > ENTRIES_MAX || list.iter().any(|text| text.len() > TEXT_BYTES_MAX) {
         return Err(Error::invalid(format!("a role is bound to at most {ENTRIES_MAX} names or namespaces")));

@@ -25,7 +25,7 @@ use crate::setting::update;
 
 const USER_FILTER: &str = "({{.UserAttr}}={{.Username}})";
 const GROUP_FILTER: &str = "(|(memberUid={{.Username}})(member={{.UserDN}})(uniqueMember={{.UserDN}}))";
-/// In the order of their numbers in the protocol.
+/// The values of `dereference_aliases`, in the order of their numbers in the LDAP protocol.
 pub const DEREFERENCES: [&str; 4] = ["never", "searching", "finding", "always"];
 const TLS_VERSIONS: [&str; 4] = ["tls10", "tls11", "tls12", "tls13"];
 const URLS_MAX: usize = 16;
@@ -46,7 +46,7 @@ pub struct Config {
     version: u32,
     pub settings: Settings,
     pub secrets: Secrets,
-    /// Not among the settings, since Terraform writes -1 for no paging.
+    /// Kept outside `Settings`, and signed, because Terraform writes -1 for no paging.
     pub max_page_size: i64,
     pub params: TokenParams,
 }
@@ -83,7 +83,7 @@ pub struct Settings {
     pub dereference_aliases: String,
 }
 
-/// No read shows these.
+/// The settings that reads never return.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Secrets {
     pub bindpass: String,
@@ -112,6 +112,7 @@ impl Shown for Config {
     }
 }
 
+/// A restore keeps the present secrets, if the restored settings name the same account and share a server.
 pub const MERGE: Merge = Merge::With(|ctx, txn, difference| {
     objects::merge_settings(ctx, txn, difference, |config: &mut Config, present| {
         config.shares_account_with(&present) && keep(&mut config.secrets, present.secrets)
@@ -140,7 +141,7 @@ pub const OBJECT: ObjectType = ObjectType {
     },
 };
 
-/// With its revision. A mount without settings has the defaults.
+/// Returns a mount's settings and their revision, or the defaults and 0 if there are none.
 pub fn load(ctx: &Context<'_>, mount_uuid: &str) -> Result<(Config, u64), Error> {
     named::load_or(ctx, mount_uuid, CONFIG, Config::new)
 }
@@ -151,6 +152,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     if body.values().filter_map(Value::as_str).any(|text| text.len() > TEXT_BYTES_MAX) {
         return Err(Error::invalid(format!("a setting has at most {TEXT_BYTES_MAX} bytes")));
     }
+
     let given = ConfigRequest::parse(body)?;
     let rotates = given.rotation_period > 0
         || given.rotation_schedule.as_ref().is_some_and(|schedule| !schedule.is_empty());
@@ -158,6 +160,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     OldNames::default().apply(&mut config.params, body, &["policies"])?;
     config.settings.complete();
     config.check()?;
+
     let mut warnings = config.params.warnings(mount);
     for (applies, warning) in [
         (rotates, "bindpass is not rotated here: change it in the directory, and write it again"),
@@ -169,20 +172,22 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     ] {
         warnings.extend(applies.then(|| warning.to_owned()));
     }
+
     let mut reply = named::done(warnings);
-    // This one must not change the status 204.
+    // This warning is added after `done`, because it must not change the status 204.
     reply.warnings.extend(config.settings.exposure_warning().map(str::to_owned));
     Ok(Plan { txn: named::put(ctx, mount, CONFIG, revision, &config)?, reply })
 }
 
-/// By the host's text, since `Url` parses IPv4 addresses only for the web's schemes.
+/// Whether the URL names this machine. It checks the host's text, because `Url` parses IPv4 addresses only
+/// for web schemes such as `http`.
 fn is_loopback(url: &Url) -> bool {
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
 impl Settings {
-    /// If somebody on the network could read the passwords of logins.
+    /// Returns a warning if somebody on the network could read the passwords of logins.
     fn exposure_warning(&self) -> Option<&'static str> {
         let remote: Vec<Url> =
             self.urls().filter_map(|url| Url::parse(url).ok()).filter(|url| !is_loopback(url)).collect();
@@ -195,6 +200,7 @@ impl Settings {
         )
     }
 
+    /// Fills empty settings with their defaults, and converts `url` and `userattr` to lower case.
     fn complete(&mut self) {
         for (setting, default) in [
             (&mut self.url, "ldap://127.0.0.1"),
@@ -214,7 +220,8 @@ impl Settings {
         self.userattr.make_ascii_lowercase();
     }
 
-    /// Without the rest of a DN in a URL's path, which has commas too.
+    /// Splits `url` at its commas. A DN in a URL's path has commas too, so the pieces that continue such a DN
+    /// are skipped.
     pub fn urls(&self) -> impl Iterator<Item = &str> {
         self.url.split(',').map(str::trim).filter(|part| part.contains("://") || !part.contains('='))
     }
@@ -295,6 +302,7 @@ impl Config {
                 return Err(Error::invalid(message));
             }
         }
+
         let certificate = secrets.client_tls_cert.as_bytes();
         let key = secrets.client_tls_key.as_bytes();
         if !certificate.is_empty() || !key.is_empty() {
@@ -302,12 +310,15 @@ impl Config {
                 Error::invalid(format!("client_tls_cert and client_tls_key cannot be used: {error}"))
             })?;
         }
-        // With a space, so that a name is refused in the place of an attribute.
+
+        // Try both templates. The sample name has a space, so that a template fails if it uses the name as an
+        // attribute.
         self.user_filter("a name")?;
         self.group_filter("a name", "cn=a name").map(drop)
     }
 
-    /// Whether the secrets of one may be sent where the other says.
+    /// Whether both settings have the same `binddn` and a server in common, so that the secrets of one may be
+    /// used with the other.
     fn shares_account_with(&self, other: &Self) -> bool {
         self.settings.binddn == other.settings.binddn
             && self.settings.urls().any(|url| other.settings.urls().any(|own| own == url))
@@ -323,6 +334,8 @@ impl Config {
         self.has_account() || self.settings.discoverdn
     }
 
+    /// Returns the filter that finds the user `name`. A custom `userfilter` applies only if users are
+    /// searched for before they bind.
     pub fn user_filter(&self, name: &str) -> Result<Filter, Error> {
         let Settings { userattr, userfilter, upndomain, .. } = &self.settings;
         let template = if self.searches_first() { userfilter.as_str() } else { USER_FILTER };

@@ -1,4 +1,4 @@
-//! The fields of a write of a mount's settings.
+//! The request that writes a mount's settings.
 
 use conclave_api::auth::readers::text_if_valid;
 use conclave_schema::{Invalid, Request, lenient};
@@ -78,7 +78,7 @@ pub struct ConfigRequest {
     pub rotation_schedule: Option<String>,
 }
 
-/// `null` counts as 0.
+/// Parses a timeout in seconds. `null` counts as 0.
 fn timeout_s(body: &Map<String, Value>, name: &str) -> Result<Option<u64>, Invalid> {
     Ok(lenient::seconds(body, name)?.or(body.contains_key(name).then_some(0)))
 }

@@ -1,4 +1,5 @@
-//! What a login or a renewal asks the directory: first who the user is, then whether the password is theirs, and their groups.
+//! The requests of a login or a renewal to the directory: first find the user, then check the password and
+//! read the user's groups.
 
 use conclave_kernel::Error;
 use conclave_kernel::external_call::ldap::{BROKEN_OFF, Entry, Operation, Outcome, Search, Session, element};
@@ -19,25 +20,30 @@ const NO_SUCH_OBJECT: u32 = 32;
 const TOKEN_GROUPS: &str = "tokenGroups";
 const GROUPS_MAX: usize = 5_000;
 
-/// One user's dealings with the directory. Each step returns `None` if the name or the password is wrong.
+/// The directory, as it is queried for one user. Each step returns `None` if the name or the password is
+/// wrong.
 pub struct Directory<'a> {
     pub config: &'a Config,
     pub responses: &'a ExternalResponses,
     pub name: &'a str,
-    /// `None`: the mount's account asks alone, for a renewal.
+    /// The user's password. `None` in a renewal that binds only as the mount's account.
     pub password: Option<&'a str>,
 }
 
 impl Directory<'_> {
+    /// Finds the user's entry. Returns `None` unless exactly one entry matches.
     pub fn find_user(&self) -> Result<Option<User>, Halt> {
         let Settings { userdn, userattr, upndomain, .. } = &self.config.settings;
         if userdn.is_empty() && upndomain.is_empty() && !self.config.searches_first() {
             return Err(Error::invalid("the config of this login method needs userdn").into());
         }
+
+        // Keep only the filter's comparisons that contain the name. The other comparisons are the same for
+        // every name, so a filter for a dummy name reveals them.
         let Filter { encoded, mut equalities } = self.config.user_filter(self.name)?;
-        // The others are the same for every name.
         let constant = self.config.user_filter("\0")?.equalities;
         equalities.retain(|equality| !constant.contains(equality));
+
         let compared = equalities.iter().map(|(attribute, _)| attribute.as_str());
         let attributes: Vec<&str> = compared.chain([userattr.as_str()]).chain(user::ATTRIBUTES).collect();
         let own_name = self.bind_name();
@@ -46,6 +52,7 @@ impl Directory<'_> {
         } else {
             read(&own_name, &attributes)
         };
+
         let (as_user, as_mount) = if self.config.searches_first() {
             (None, Some(self.account()))
         } else {
@@ -53,12 +60,14 @@ impl Directory<'_> {
         };
         let Some(mut outcomes) = self.run(as_user, as_mount, vec![search])? else { return Ok(None) };
         let entries = entries(outcomes.remove(0), "the search for the user below userdn")?;
+
         // An empty DN would make the user's bind anonymous.
         let entry = <[Entry; 1]>::try_from(entries).ok().filter(|[entry]| !entry.dn.is_empty());
         Ok(entry.and_then(|[entry]| User::named(entry, self.name, &equalities)))
     }
 
-    /// Takes about as long as a wrong password, so that the time of a refusal does not tell which names exist.
+    /// Binds as a user that does not exist. This takes about as long as a wrong password, so that the timing
+    /// of a refusal does not reveal which names exist.
     pub fn bind_as_nobody(&self) -> Result<(), Halt> {
         if self.config.searches_first() {
             let nobody = format!("cn=conclave-unknown-user,{}", self.config.settings.userdn);
@@ -67,7 +76,7 @@ impl Directory<'_> {
         Ok(())
     }
 
-    /// Proves the password, and returns the names of the user's groups.
+    /// Verifies the password, if there is one, and returns the names of the user's groups.
     pub fn groups(&self, user: &User) -> Result<Option<Vec<String>>, Halt> {
         let (settings, dn) = (&self.config.settings, user.entry.dn.as_str());
         let searcher = match settings.anonymous_group_search {
@@ -79,12 +88,15 @@ impl Directory<'_> {
             "" => None,
             base => Some(self.group_search(base, user)?),
         };
+
         let as_user = self.password.and(Some(dn));
         let Some(mut outcomes) = self.run(as_user, searcher.clone(), Vec::from_iter(search))? else {
             return Ok(None);
         };
         let found = outcomes.pop().filter(|outcome| outcome.code != NO_SUCH_OBJECT).unwrap_or_default();
         let mut found = entries(found, "the search for the user's groups")?;
+
+        // `tokenGroups` has only SIDs, so a second request must look up the group of each.
         if settings.use_token_groups {
             let sids = found.iter().flat_map(|entry| entry.values(TOKEN_GROUPS));
             // "1.1" asks for no attributes.
@@ -92,25 +104,31 @@ impl Directory<'_> {
             if searches.len() > GROUPS_MAX {
                 return Err(too_many_groups().into());
             }
+
+            // The password is already verified. Bind as the user again only if there is no other account to
+            // search with.
             let as_user = as_user.filter(|_| searcher.is_none());
             let Some(outcomes) = self.run(as_user, searcher, searches)? else { return Ok(None) };
             found.clear();
-            // Those of other domains, and of deleted groups, have no entry here.
+            // The SIDs of other domains and of deleted groups have no entry in this directory.
             for outcome in outcomes.into_iter().filter(|one| ![NO_SUCH_OBJECT, REFERRAL].contains(&one.code))
             {
                 found.extend(entries(outcome, "the search for a group by its SID")?);
             }
         }
+
         Ok(Some(self.group_names(&found, dn)?))
     }
 
     fn group_search(&self, base: &str, user: &User) -> Result<Search, Error> {
         let mut filter = self.config.group_filter(self.name, &user.entry.dn)?.encoded;
-        // `memberUid` minds the case. Another spelling must not shed a group that demands a second factor.
+        // `memberUid` is case-sensitive, so search for the entry's spelling of the name too. Otherwise a user
+        // could log in with another spelling to escape a group that requires a second factor.
         let as_spelled = self.config.group_filter(&user.spelling, &user.entry.dn)?.encoded;
         if as_spelled != filter {
             filter = element(filter::OR, &[&filter, &as_spelled]);
         }
+
         let page_size = self.config.max_page_size.clamp(0, i32::MAX.into()) as u32;
         Ok(Search { is_subtree: true, filter, page_size, ..read(base, &[&self.config.settings.groupattr]) })
     }
@@ -119,9 +137,10 @@ impl Directory<'_> {
         let Settings { groupattr, use_pre111_group_cn_behavior, .. } = &self.config.settings;
         let name_in =
             |dn: &str| common_name(dn, *use_pre111_group_cn_behavior).unwrap_or_else(|| dn.to_owned());
+
         let mut names = Vec::new();
         for entry in found {
-            // So Active Directory says that it has left values out.
+            // Active Directory adds `;range=` to an attribute's name when it has left out some of the values.
             if entry.attributes.iter().any(|(name, _)| name.contains(";range=")) {
                 return Err(too_many_groups());
             }
@@ -137,10 +156,11 @@ impl Directory<'_> {
                 values => names.extend(values.into_iter().map(name_in)),
             }
         }
+
         if names.len() > GROUPS_MAX { Err(too_many_groups()) } else { Ok(names) }
     }
 
-    /// What a user binds as who was not searched for.
+    /// Returns the name with which the user binds if there is no search for the user first.
     fn bind_name(&self) -> String {
         let Settings { userdn, userattr, upndomain, .. } = &self.config.settings;
         match upndomain.as_str() {
@@ -149,13 +169,14 @@ impl Directory<'_> {
         }
     }
 
-    /// Binds as the mount's account, or anonymously.
+    /// Returns the bind as the mount's account, or an anonymous bind if the mount has no account.
     fn account(&self) -> Operation {
         let Config { settings, secrets, .. } = self.config;
         if self.config.has_account() { bind(&settings.binddn, &secrets.bindpass) } else { bind("", "") }
     }
 
-    /// One connection: the user's bind, the mount's, and searches. Returns an outcome for each search.
+    /// Runs the user's bind, the mount's bind and the searches, in that order, on one connection. Returns an
+    /// outcome for each search, or `None` if the user's bind is refused.
     fn run(
         &self,
         as_user: Option<&str>,
@@ -173,9 +194,12 @@ impl Directory<'_> {
         operations.extend(as_mount);
         let (binds, expected) = (operations.len(), operations.len() + searches.len());
         operations.extend(searches.into_iter().map(Operation::Search));
+
         let response = self.responses.outcome(self.request(operations, as_user.is_some()))?.as_ref();
         let response = response.map_err(|cause| failed(&format!("no server could be used: {cause}")))?;
         let mut outcomes: Vec<Outcome> = serde_json::from_slice(&response.body).unwrap_or_default();
+
+        // Find the first bind that failed. The user's bind, if there is one, has the index 0.
         match outcomes.iter().take(binds).map(|outcome| outcome.code).enumerate().find(|(_, code)| *code != 0)
         {
             Some((_, code)) if NEEDS_TLS.contains(&code) => {
@@ -222,6 +246,7 @@ fn bind(name: &str, password: &str) -> Operation {
     Operation::Bind { name: name.to_owned(), password: password.to_owned().into() }
 }
 
+/// Returns a search that reads these attributes of the one entry `dn`.
 fn read(dn: &str, attributes: &[&str]) -> Search {
     let mut attributes: Vec<String> = attributes.iter().map(|name| name.to_ascii_lowercase()).collect();
     attributes.sort_unstable();
@@ -229,7 +254,8 @@ fn read(dn: &str, attributes: &[&str]) -> Search {
     Search { base: dn.to_owned(), filter: Filter::any(), attributes, ..Search::default() }
 }
 
-/// A part of the entries will not do: a missing group may deny something.
+/// Returns the entries of a successful search. A partial result is an error, because a missing group may have
+/// a policy that denies something.
 fn entries(outcome: Outcome, search: &str) -> Result<Vec<Entry>, Error> {
     let hint = match outcome.code {
         0 => return Ok(outcome.entries),
@@ -250,7 +276,8 @@ fn failed(cause: &str) -> Error {
     Error::Upstream(format!("ldap operation failed: {cause}"))
 }
 
-/// With status 400, as in Vault: clients repeat a request that gets 502.
+/// Returns the error for a failure after the password may have been sent. Its status is 400, as in Vault,
+/// because clients retry after a 502, and the directory may count each attempt.
 fn failed_after_bind(cause: &str) -> Error {
     Error::invalid(format!(
         "ldap operation failed: {cause}. The directory may have counted this attempt, so it was not repeated"

@@ -2,20 +2,23 @@
 
 use conclave_kernel::external_call::ldap::{OCTET_STRING, SEQUENCE, element};
 
-/// Filters within filters at most.
+/// Maximum nesting depth of a filter.
 const DEPTH_MAX: usize = 32;
 const UNBALANCED: &str = "each condition must stand in parentheses of its own, as in (&(a=b)(c=d))";
+/// The BER tag of an `or` filter.
 pub const OR: u8 = 0xa1;
 
 #[derive(Default)]
 pub struct Filter {
+    /// The filter in BER, as a search request carries it.
     pub encoded: Vec<u8>,
-    /// The attributes that it compares for equality, each with the value.
+    /// The attributes that the filter compares for equality, each with the value that it is compared to.
     pub equalities: Vec<(String, String)>,
 }
 
 impl Filter {
-    /// Parses a template in which `{{.NAME}}` stands for one of `values`. Those are only ever data.
+    /// Parses a template in which `{{.NAME}}` stands for one of `values`. The values are escaped, so they
+    /// cannot change the filter's structure.
     pub fn of(template: &str, values: &[(&str, &str)]) -> Result<Self, String> {
         let (mut text, mut rest) = (String::new(), template);
         while let Some((before, after)) = rest.split_once("{{") {
@@ -29,19 +32,22 @@ impl Filter {
             rest = after;
         }
         text.push_str(rest);
+
         let (mut filter, mut rest) = (Self::default(), text.trim_start());
         filter.encoded = filter.parse(&mut rest, DEPTH_MAX)?;
         if rest.is_empty() { Ok(filter) } else { Err(UNBALANCED.to_owned()) }
     }
 
-    /// Matches every entry.
+    /// Returns the encoded filter `(objectClass=*)`, which matches every entry.
     pub fn any() -> Vec<u8> {
         element(0x87, &[b"objectClass"])
     }
 
+    /// Parses and encodes the filter in parentheses at the start of `rest`, and advances `rest` past it.
     fn parse(&mut self, rest: &mut &str, depth_left: usize) -> Result<Vec<u8>, &'static str> {
         let depth_left = depth_left.checked_sub(1).ok_or("it is nested too deeply")?;
         *rest = rest.strip_prefix('(').ok_or(UNBALANCED)?;
+
         let encoded = match rest.as_bytes().first() {
             Some(b'(') => self.parse(rest, depth_left)?,
             Some(&operator @ (b'&' | b'|' | b'!')) => {
@@ -64,21 +70,28 @@ impl Filter {
                     .ok_or("a condition must be ATTRIBUTE=VALUE, with \\XX for special characters")?
             }
         };
+
         *rest = rest.strip_prefix(')').ok_or(UNBALANCED)?.trim_start();
         Ok(encoded)
     }
 
+    /// Encodes one condition, such as `a=b`, with the tags of RFC 4511, section 4.5.1. Returns `None` if the
+    /// condition is malformed.
     fn item(&mut self, item: &str) -> Option<Vec<u8>> {
         let (left, value) = item.split_once('=')?;
         let name = |tag, name: &str| is_attribute(name).then(|| element(tag, &[name.as_bytes()]));
         let data = |tag, value: &str| Some(element(tag, &[&unescape(value)?]));
         let assertion =
             |tag, left| Some(element(tag, &[&name(OCTET_STRING, left)?, &data(OCTET_STRING, value)?]));
+
+        // The comparisons `>=`, `<=` and `~=`.
         for (sign, tag) in [('>', 0xa5), ('<', 0xa6), ('~', 0xa8)] {
             if let Some(left) = left.strip_suffix(sign) {
                 return assertion(tag, left);
             }
         }
+
+        // An extensible match, `attribute:dn:rule:=value`. It needs an attribute or a rule.
         if let Some(left) = left.strip_suffix(':') {
             let mut parts = left.split(':').peekable();
             let attribute = parts.next().filter(|attribute| !attribute.is_empty());
@@ -93,6 +106,8 @@ impl Filter {
                 &[&rule, &attribute, &data(0x83, value)?, &in_dn.unwrap_or_default()],
             ));
         }
+
+        // A value without stars tests for equality, and one with only stars for presence.
         let stars = value.matches('*').count();
         if stars == 0 {
             self.equalities.push((left.to_owned(), String::from_utf8_lossy(&unescape(value)?).into_owned()));
@@ -101,9 +116,11 @@ impl Filter {
         if stars == value.len() {
             return name(0x87, left);
         }
+
+        // Any other value is a match of substrings.
         let mut parts = Vec::new();
         for (index, part) in value.split('*').enumerate().filter(|(_, part)| !part.is_empty()) {
-            // At the beginning, anywhere, or at the end.
+            // The tags 0x80, 0x81 and 0x82 mark a substring at the beginning, anywhere, and at the end.
             parts.extend(data(0x80 + u8::from(index > 0) + u8::from(index == stars), part)?);
         }
         Some(element(0xa4, &[&name(OCTET_STRING, left)?, &element(SEQUENCE, &[&parts])]))
@@ -118,7 +135,8 @@ fn is_plain(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"-._".contains(&byte)
 }
 
-/// Filters and DNs differ in what must be escaped, but both allow `\XX` for any byte.
+/// Escapes a value for a filter or a DN. The two differ in what must be escaped, but both allow `\XX` for any
+/// byte.
 pub fn escape(value: &str) -> String {
     let escaped = |byte: u8| if is_plain(byte) { char::from(byte).into() } else { format!("\\{byte:02x}") };
     value.bytes().map(escaped).collect()

@@ -16,15 +16,17 @@ use crate::lockout::failures;
 use crate::mapping::{self, Member};
 use crate::outcome::LoginOutcome;
 
-/// For every wrong name and wrong password.
+/// The error for both a wrong name and a wrong password, so that it does not reveal which names exist.
 const REFUSED: &str = "invalid credentials";
 
+/// Plans a login. A wrong name or password is counted towards the lockout.
 pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<LoginOutcome, Halt> {
     let (config, unchanged) = mapping::config::<Config>(ctx, mount.uuid())?;
     let rules = config.rules();
     rules.expect_from(request)?;
+
     let password = LdapLogin::parse(request.body)?.password.unwrap_or_default();
-    // Servers that are written in C may take a password for empty if it begins with a zero byte.
+    // A server that is written in C may treat a password that begins with a zero byte as empty.
     if password.is_empty() || password.starts_with('\0') {
         return Err(Error::invalid("missing password").into());
     }
@@ -33,6 +35,8 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     if !mapping::is_name(&name) {
         return Err(Error::invalid(REFUSED).into());
     }
+
+    // Refuse a locked-out name before asking the directory.
     let count = |ctx: &Context<'_>, name: &str| {
         Some(failures::load(ctx, mount, name)?).filter(|counted| !counted.is_locked).ok_or(Error::Denied)
     };
@@ -40,10 +44,13 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     let directory =
         Directory { config: &config, responses: request.responses(), name: &name, password: Some(&password) };
     let user = directory.find_user()?;
-    // All names that lead to one entry share a count. Without a search, a wrong password does not get that far.
+
+    // All names that lead to the same entry share one count of wrong passwords. That works only if the user
+    // is searched for first, because otherwise a wrong password finds no entry.
     let own_name = user.as_ref().filter(|_| config.searches_first()).and_then(|user| own_name(&config, user));
     let counted_name = own_name.unwrap_or(&name).to_lowercase();
     let counted = count(ctx, &counted_name)?;
+
     let groups = match &user {
         Some(user) => directory.groups(user)?,
         None => directory.bind_as_nobody().map(|()| None)?,
@@ -53,6 +60,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         failures::add(ctx, mount, &counted_name, &counted, &mut txn)?;
         return Ok(PlanOutcome::Denied(txn, Error::invalid(REFUSED)).into());
     };
+
     let mut member = member(&alias(ctx, mount.accessor(), &config, &name, &user)?, &typed, &user, groups);
     member.warnings = body_warnings(request.body, &[LdapLogin::FIELDS]);
     if member.groups.is_empty() && !config.settings.groupdn.is_empty() {
@@ -60,6 +68,8 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
             .warnings
             .push("no LDAP groups found below groupdn: the token has no policies of such groups".to_owned());
     }
+
+    // Without an account of the mount, renewals must bind as the user, so the token keeps the password.
     let kept = if config.has_account() { "" } else { password.as_str() };
     let mut login = rules.accept(ctx, mount, request, &format!("login/{name}"), member, kept)?;
     login.txn.preconditions.push(unchanged);
@@ -67,7 +77,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     Ok(LoginOutcome::Accepted(login))
 }
 
-/// Returns the user's groups, if they could still log in and get the token's policies.
+/// Checks that the user could still log in and get the token's policies, and returns the user's groups.
 pub fn renew(
     ctx: &Context<'_>,
     txn: &mut Txn,
@@ -79,24 +89,28 @@ pub fn renew(
     let name = config.rules().stored_name(&squeezed(entry.meta.get("username").unwrap_or(&origin.subject)));
     let password = (!config.has_account()).then_some(entry.login_secret.as_str());
     let directory = Directory { config: &config, responses, name: &name, password };
+
     let refused = || {
         Error::invalid(
             "the user was removed or disabled in the directory, or has a new password: not renewing",
         )
     };
-    // An imported token has no stamp.
+    // An imported token has no password stamp to compare with.
     let is_unchanged = |user: &User| origin.principal.is_empty() || origin.principal == user.password_stamp();
     let user = directory.find_user()?.filter(|user| is_unchanged(user) && !user.is_disabled(ctx.agreed_ms));
     let user = user.ok_or_else(refused)?;
+
     let groups = directory.groups(&user)?.ok_or_else(refused)?;
     let alias = alias(ctx, &origin.mount_accessor, &config, &name, &user)?;
     Ok(config.rules().confirm(ctx, txn, origin, entry, &member(&alias, &name, &user, groups))?)
 }
 
+/// Returns the first value of `userattr` in the user's entry.
 fn own_name<'u>(config: &Config, user: &'u User) -> Option<&'u str> {
     user.entry.texts(&config.settings.userattr).into_iter().next().map(str::trim)
 }
 
+/// Returns the alias name for a user's login. Fails if any of the user's names belongs to a disabled entity.
 fn alias(
     ctx: &Context<'_>,
     accessor: &str,
@@ -106,23 +120,28 @@ fn alias(
 ) -> Result<String, Error> {
     let Settings { userattr, userdn, upndomain, username_as_alias, .. } = &config.settings;
     let entity = |alias: &str| entity_by_alias(ctx, accessor, alias);
-    // Somebody who was offboarded before their first login is blocked under its name, and values have no fixed order.
+
+    // Somebody who was offboarded before their first login is blocked under their login name. Check all
+    // values of `userattr` too, because they have no fixed order.
     for other in user.entry.texts(userattr).into_iter().chain([name]) {
         if entity(other)?.is_some_and(|entity| entity.value.disabled) {
             return Err(Error::Denied);
         }
     }
+
     let own = match username_as_alias {
         true => Some(leading(&user.entry.dn, userattr).unwrap_or_else(|| name.to_owned()).to_lowercase()),
         false => own_name(config, user).map(str::to_owned),
     };
-    // Earlier Vaults named the alias so. An imported entity must keep its user, and its restrictions.
+    // Earlier versions of Vault gave the alias this name. An imported entity must keep its user, so that its
+    // restrictions still apply.
     let earlier = match upndomain.as_str() {
         _ if *username_as_alias => Some(name.to_owned()),
         _ if config.searches_first() => None,
         "" => Some(format!("{userattr}={name},{userdn}")),
         domain => Some(format!("{name}@{domain}")),
     };
+
     for alias in own.iter().chain(&earlier) {
         if entity(alias)?.is_some() {
             return Ok(alias.clone());

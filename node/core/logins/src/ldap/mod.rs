@@ -111,7 +111,7 @@ struct MappingResponse {
     groups: Option<String>,
 }
 
-/// The user or group in the path, as it is stored.
+/// Returns the name of the user or group in the path, in its stored spelling.
 fn name(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<String, Error> {
     Ok(config::load(ctx, mount.uuid())?.0.rules().stored_name(request.param("path").trim_end_matches('/')))
 }
@@ -224,6 +224,7 @@ impl LoginMethod for Ldap {
         origin: &mut LoginOrigin,
         entry: &mut TokenEntry,
     ) -> Result<(), Error> {
+        // Renewals need the user's password only if the mount has no account of its own in the directory.
         if !mapping::config::<Config>(ctx, &origin.mount_uuid)?.0.has_account() {
             entry.login_secret = lenient::text(internal, "password")?.unwrap_or_default();
         }

@@ -2,7 +2,8 @@
 
 use super::filter::is_attribute;
 
-/// The first common name in a DN. `None`: it has none, or is no DN. `needs_capitals`: only `CN=` counts, and not `cn=`.
+/// Returns the first common name in a DN, or `None` if there is none or the DN is malformed. With
+/// `needs_capitals`, only `CN=` counts, and not `cn=`.
 pub fn common_name(dn: &str, needs_capitals: bool) -> Option<String> {
     let mut rest = dn;
     loop {
@@ -17,13 +18,13 @@ pub fn common_name(dn: &str, needs_capitals: bool) -> Option<String> {
     }
 }
 
-/// The value that a DN begins with, if that is of `attribute`.
+/// Returns the first value of a DN, if it belongs to `attribute`.
 pub fn leading(dn: &str, attribute: &str) -> Option<String> {
     let (_, rest) = dn.split_once('=').filter(|(own, _)| own.eq_ignore_ascii_case(attribute))?;
     Some(value(rest)?.0)
 }
 
-/// The first value without its escapes, and what follows its separator.
+/// Parses the value at the start of `text`. Returns the unescaped value, and the text after its separator.
 fn value(text: &str) -> Option<(String, &str)> {
     let (bytes, mut value, mut kept, mut at) = (text.as_bytes(), Vec::new(), 0, 0);
     while let Some(&byte) = bytes.get(at) {
@@ -31,6 +32,7 @@ fn value(text: &str) -> Option<(String, &str)> {
         match byte {
             b',' | b'+' | b';' => break,
             b'\\' => {
+                // A backslash is followed by two hex digits, or by the escaped character itself.
                 let pair = bytes.get(at..at + 2).and_then(|digits| hex::decode(digits).ok());
                 value.push(*pair.as_ref().map_or(bytes.get(at), |decoded| decoded.first())?);
                 at += 1 + usize::from(pair.is_some());
@@ -46,12 +48,13 @@ fn value(text: &str) -> Option<(String, &str)> {
     Some((String::from_utf8(value).ok()?, text.get(at..)?))
 }
 
-/// What Active Directory takes for the DN of the object with a binary SID.
+/// Converts a binary SID to the form `<SID=S-...>`, which Active Directory accepts as the object's DN.
 pub fn dn_of_sid(sid: &[u8]) -> Option<String> {
     let (&[revision, count], rest) = sid.split_first_chunk()?;
     let (authority, parts) =
         rest.split_at_checked(6).filter(|(_, parts)| parts.len() == 4 * usize::from(count))?;
     let authority = authority.iter().fold(0, |number, byte| (number << 8) | u64::from(*byte));
+
     let mut dn = format!("<SID=S-{revision}-{authority}");
     for part in parts.chunks(4) {
         dn.push_str(&format!("-{}", u32::from_le_bytes(part.try_into().ok()?)));

@@ -1,17 +1,20 @@
-//! What a user's entry says about them.
+//! Reads a user's directory entry: the spelling of the name, the last change of the password, and whether the
+//! account is disabled.
 
 use conclave_kernel::external_call::ldap::Entry;
 
-/// When the password was changed: in Active Directory, with a password policy of OpenLDAP, and in FreeIPA.
+/// The attributes with the time of the last password change: in Active Directory, in OpenLDAP with a password
+/// policy, and in FreeIPA.
 const CHANGED: [&str; 3] = ["pwdLastSet", "pwdChangedTime", "krbLastPwdChange"];
 const CONTROL: &str = "userAccountControl";
 const EXPIRES: &str = "accountExpires";
 const LOCKED_AT: &str = "pwdAccountLockedTime";
-/// An administrator's lock. Any other time is that of wrong passwords, and stays in the entry after the lockout has ended.
+/// The start of the value of `pwdAccountLockedTime` that marks a lock by an administrator. Any other value is
+/// the time of a lockout after wrong passwords, and stays in the entry after that lockout has ended.
 const PERMANENT: &str = "00000101";
 const LOCK: &str = "nsAccountLock";
 pub const ATTRIBUTES: [&str; 7] = [CHANGED[0], CHANGED[1], CHANGED[2], CONTROL, EXPIRES, LOCKED_AT, LOCK];
-/// The flag in `userAccountControl`.
+/// The flag in `userAccountControl` that marks a disabled account.
 const DISABLED: u64 = 2;
 /// Active Directory counts steps of 100 ns since 1601.
 const MS_BEFORE_1970: u64 = 11_644_473_600_000;
@@ -19,18 +22,22 @@ const STEPS_PER_MS: u64 = 10_000;
 
 pub struct User {
     pub entry: Entry,
-    /// The name of the login, in the case that the entry has.
+    /// The login name, with the capitalization that the entry has.
     pub spelling: String,
 }
 
-/// Without the spaces that directories ignore.
+/// Trims a name and collapses its runs of whitespace, because directories ignore such spaces.
 pub fn squeezed(name: &str) -> String {
     name.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 impl User {
-    /// `equalities` are those of the filter that have the name in them. `None`: the entry has only a name that the directory takes
-    /// for the same, with other accents, say. Here that would be another user, without their restrictions.
+    /// Returns the user for the entry that a search for `name` has found. `equalities` are the filter's
+    /// comparisons that contain the name.
+    ///
+    /// Returns `None` if the entry matched only because the directory treats another name as equal, such as
+    /// one with other accents. In Conclave that spelling would be another user, without the real user's
+    /// restrictions.
     pub fn named(entry: Entry, name: &str, equalities: &[(String, String)]) -> Option<Self> {
         let is_same = |one: &str, other: &str| squeezed(one).to_lowercase() == squeezed(other).to_lowercase();
         let mut pairs = Vec::new();
@@ -40,11 +47,13 @@ impl User {
         if !pairs.is_empty() && !pairs.iter().any(|(value, asked)| is_same(value, asked)) {
             return None;
         }
+
         let spelling = pairs.iter().map(|(value, _)| *value).find(|value| is_same(value, name));
         Some(Self { spelling: spelling.unwrap_or(name).to_owned(), entry })
     }
 
-    /// Changes with the password, if the directory tells. It is never empty.
+    /// Returns a value that changes with the password, if the directory reports such changes. The value is
+    /// never empty.
     pub fn password_stamp(&self) -> String {
         CHANGED.map(|attribute| self.entry.texts(attribute).concat()).join("/")
     }
