@@ -19,7 +19,7 @@ pub struct Principal {
     pub partition: String,
     pub account: String,
     kind: Kind,
-    /// Without the path, which STS leaves out for assumed roles.
+    /// The name of the user or role, without the path, which STS leaves out for assumed roles.
     pub name: String,
     /// The session name of an assumed role.
     pub session: Option<String>,
@@ -39,11 +39,13 @@ impl Principal {
         if arn.len() > ARN_BYTES_MAX || !arn.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(NoPrincipal);
         }
+
         let parts: Vec<&str> = arn.split(':').collect();
         let ["arn", partition, service, "", account, resource] = parts[..] else { return Err(NoPrincipal) };
         if !is_partition(partition) || !is_account(account) {
             return Err(NoPrincipal);
         }
+
         let segments: Vec<&str> = resource.split('/').collect();
         if segments.iter().any(|segment| segment.is_empty()) {
             return Err(NoPrincipal);
@@ -57,6 +59,7 @@ impl Principal {
         if !is_name(name) || !session.is_none_or(|session| is_name(session)) {
             return Err(NoPrincipal);
         }
+
         Ok(Self {
             partition: partition.to_owned(),
             account: account.to_owned(),
@@ -70,7 +73,7 @@ impl Principal {
         self.kind == Kind::User
     }
 
-    /// The canonical ARN: account, kind and name, without path and session. It is unique, since
+    /// Returns the canonical ARN: account, kind and name, without path and session. It is unique, because
     /// names are unique in an account whatever their paths.
     pub fn canonical(&self) -> String {
         let kind = match self.kind {

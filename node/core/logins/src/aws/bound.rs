@@ -16,7 +16,7 @@ use crate::setting::update;
 
 /// Maximum number of principals of a role.
 const PRINCIPALS_MAX: usize = 256;
-/// Of these, how many one write may look up in IAM.
+/// Maximum number of principals that one write may look up in IAM.
 const LOOKUPS_MAX: usize = 8;
 const NAME: &str = "bound_iam_principal_arn";
 /// Matches any text at the end of an ARN.
@@ -52,7 +52,7 @@ pub struct Holder {
 }
 
 impl Holder {
-    /// Parses the text of [`Holder::kept`].
+    /// Parses the text that [`Holder::kept`] returns.
     pub fn of(text: &str) -> Self {
         let mut parts = text.split(' ').map(str::to_owned);
         let mut next = || parts.next();
@@ -69,7 +69,7 @@ impl Holder {
 }
 
 impl Bound {
-    /// Sets the given fields; `look_up` asks IAM.
+    /// Applies the given fields. `look_up` asks IAM for a principal.
     ///
     /// # Errors
     /// [`Halt::Blocked`]: IAM must be asked first. [`Error::Invalid`]: the role would match no
@@ -90,12 +90,14 @@ impl Bound {
             None if is_new => self.resolves = true,
             None => {}
         }
+
         let is_changed = given.bound_iam_principal_arn.is_some() || self.resolves != resolved;
         update(&mut self.arns, given.bound_iam_principal_arn);
         if self.arns.is_empty() {
             let message = "at least one bound parameter should be specified on the role";
             return Err(Error::invalid(message).into());
         }
+
         if is_changed {
             self.check()?;
             self.ids = if self.resolves { self.resolve(look_up)? } else { Vec::new() };
@@ -103,7 +105,8 @@ impl Bound {
         Ok(())
     }
 
-    /// With the unique IDs that another server has looked up. IAM could by now name a new principal of the same name.
+    /// Builds the bindings of an imported role, with the unique IDs that the other server looked up. They are
+    /// not looked up again, because a name may belong to a new principal by now.
     pub fn imported(given: BoundRequest, ids: Vec<String>) -> Result<Self, Error> {
         let bound = Self {
             arns: given.bound_iam_principal_arn.unwrap_or_default(),
@@ -119,7 +122,9 @@ impl Bound {
         Ok(bound)
     }
 
-    /// For an imported token, whose path the other server has checked but not kept: the first that could have admitted it.
+    /// Returns a stand-in for the full ARN of an imported token's principal, whose path the other server
+    /// checked but did not keep. The stand-in is the first bound prefix that could have admitted the
+    /// principal. Returns `None` if the path does not matter.
     pub fn assumed_path(&self, holder: &Holder) -> Option<String> {
         let mut starts = self.arns.iter().filter_map(|arn| arn.strip_suffix(ANY));
         starts
@@ -150,7 +155,7 @@ impl Bound {
         )))
     }
 
-    /// The unique IDs of the principals whose ARNs have no star.
+    /// Looks up the unique IDs of the principals whose ARNs have no star.
     fn resolve(&self, look_up: impl Fn(&Principal) -> Result<Entry, Halt>) -> Result<Vec<String>, Halt> {
         let named: Vec<&String> = self.arns.iter().filter(|arn| !arn.ends_with(ANY)).collect();
         if named.len() > LOOKUPS_MAX {
@@ -160,17 +165,19 @@ impl Bound {
             ))
             .into());
         }
+
         let resolve = |arn: &String| -> Result<String, Halt> {
             let principal =
                 Principal::parse(arn).map_err(|_| Error::invalid("it is neither a user nor a role"))?;
             let found = look_up(&principal)?;
-            // Names are unique in an account, whatever their path. But a path in the request must
-            // be right.
+            // IAM finds a principal by its name alone, which is unique in an account. But if the bound ARN
+            // has a path, that path must be right.
             if found.arn != *arn && principal.canonical() != *arn {
                 return Err(Error::invalid("the user or role of this name has another path").into());
             }
             Ok(found.unique_id)
         };
+
         let numbered = (1..).zip(named);
         numbered
             .map(|(number, arn)| {
@@ -195,6 +202,8 @@ impl Bound {
         if is_named {
             return Some(true);
         }
+
+        // One matching prefix is enough. Without one, the result is open if any prefix needs the path.
         let starts = self.arns.iter().filter_map(|arn| arn.strip_suffix(ANY));
         let all: Vec<Option<bool>> = starts.map(|start| begins(start, holder)).collect();
         let is_open = !all.contains(&Some(true)) && all.contains(&None);

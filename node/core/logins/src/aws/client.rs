@@ -20,15 +20,16 @@ use super::signed::Signed;
 use crate::objects::{self, keep};
 use crate::setting::{null_if_empty, update};
 
-/// Version of the record's form: every field that came later has a default.
+/// Version of the record's format. Every field that was added later has a default.
 const VERSION: u32 = 1;
-/// The header with the server that the request is meant for, which must be signed.
+/// The header that names the server which a signed request is meant for. If the mount requires this header,
+/// it must be signed.
 pub const SERVER_ID: &str = "X-Vault-AWS-IAM-Server-ID";
 /// Longest value of a setting, in bytes.
 const TEXT_BYTES_MAX: usize = 1_024;
 /// Maximum number of additional headers.
 const HEADERS_MAX: usize = 32;
-/// In Vault: the default of the AWS library. No other value is accepted here.
+/// The only accepted value of `max_retries`. In Vault it selects the default of the AWS library.
 const RETRIES_DEFAULT: i64 = -1;
 /// Unsupported settings, for requests to AWS that this server never makes.
 const NOT_USED: [&str; 8] = [
@@ -88,16 +89,16 @@ pub struct ClientConfig {
     /// The access key that signs requests to IAM; empty: IAM cannot be asked.
     pub(super) access_key: String,
     pub(super) secret_key: String,
-    /// Empty: the endpoint of the partition.
+    /// URL of IAM; empty: the endpoint of the principal's partition.
     pub(super) iam_endpoint: String,
-    /// Empty: the global endpoint.
+    /// URL of STS; empty: the global endpoint.
     pub sts_endpoint: String,
     /// The region that requests must be signed for; empty: any.
     pub sts_region: String,
     /// Each request is sent to the STS endpoint of the region that it was signed for.
     pub use_sts_region_from_client: bool,
     pub iam_server_id_header_value: String,
-    /// In Go's canonical form: `X-Amz-Own`.
+    /// Further `X-Amz-` headers that a signed request may have, in Go's canonical form, such as `X-Amz-Own`.
     pub allowed_sts_header_values: Vec<String>,
 }
 
@@ -110,7 +111,7 @@ impl fmt::Debug for ClientConfig {
 /// The endpoint of IAM.
 pub struct Iam {
     pub url: String,
-    /// With the port, unless it is the default one.
+    /// The URL's host, with the port unless that is the default one.
     pub host: String,
     /// The region that requests are signed for.
     pub region: &'static str,
@@ -127,6 +128,7 @@ pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<Option<Stored<ClientConf
     }
 }
 
+/// A restore keeps the present access key.
 pub const MERGE: Merge = Merge::With(|ctx, txn, difference| {
     objects::merge_settings(ctx, txn, difference, |config: &mut ClientConfig, present| {
         keep(&mut config.access_key, present.access_key) | keep(&mut config.secret_key, present.secret_key)
@@ -176,6 +178,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) ->
     let mut config = found.map(|found| found.value).unwrap_or_default();
     config.version = VERSION;
     config.apply(body)?;
+
     let mut txn = mount.guarded_txn(ctx);
     let key = key(ctx.barrier, mount.uuid());
     txn.require(key.clone(), revision);
@@ -205,6 +208,7 @@ impl ClientConfig {
         if given.max_retries.is_some_and(|retries| retries != RETRIES_DEFAULT) {
             return Err(Error::invalid("max_retries is not supported: the client can retry the login"));
         }
+
         for (name, text, place) in [
             ("access_key", given.access_key, &mut self.access_key),
             ("secret_key", given.secret_key, &mut self.secret_key),
@@ -228,6 +232,7 @@ impl ClientConfig {
             }
         }
         update(&mut self.use_sts_region_from_client, given.use_sts_region_from_client);
+
         if let Some(headers) = given.allowed_sts_header_values {
             if headers.len() > HEADERS_MAX || headers.iter().any(|name| name.len() > TEXT_BYTES_MAX) {
                 return Err(Error::invalid(format!(
@@ -236,6 +241,7 @@ impl ClientConfig {
             }
             self.allowed_sts_header_values = headers.iter().map(|name| spelled(name.trim())).collect();
         }
+
         for (name, endpoint) in [("sts_endpoint", &self.sts_endpoint), ("iam_endpoint", &self.iam_endpoint)] {
             if !endpoint.is_empty() {
                 endpoint_of(name, endpoint)?;
@@ -256,7 +262,7 @@ impl ClientConfig {
         self.allowed_sts_header_values.iter().any(|allowed| allowed.eq_ignore_ascii_case(name))
     }
 
-    /// The access key for requests to IAM.
+    /// Returns the access key for requests to IAM, or an error if none is configured.
     pub fn key(&self) -> Result<Key<'_>, Error> {
         if self.access_key.is_empty() || self.secret_key.is_empty() {
             return Err(Error::invalid(
@@ -267,7 +273,7 @@ impl ClientConfig {
         Ok(Key { id: &self.access_key, secret: &self.secret_key })
     }
 
-    /// The configured endpoint of IAM, or else that of a partition.
+    /// Returns the configured endpoint of IAM, or else the partition's endpoint.
     ///
     /// # Errors
     /// [`Error::Invalid`]: IAM cannot be reached for this partition.
@@ -281,11 +287,11 @@ impl ClientConfig {
         Ok(Iam { host: authority(&url), url: url.into(), region })
     }
 
-    /// The request to STS. It is sent to the configured endpoint, whatever server the client's
-    /// request names.
+    /// Builds the request that forwards a signed request to STS. The mount's settings choose its destination,
+    /// whatever server the client's request names.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: the request was signed for another region, or for no STS.
+    /// [`Error::Invalid`]: the request was signed for another region, or for a host that is not STS.
     pub fn external(&self, signed: Signed) -> Result<ExternalRequest, Error> {
         let region_host = host_of_region(&signed.region)
             .ok_or_else(|| Error::invalid("invalid Authorization header: it names no region"))?;
@@ -303,11 +309,13 @@ impl ClientConfig {
             }
         };
         let url = endpoint_of("sts_endpoint", &endpoint)?;
+
         // The `Host` header may select the service that answers, so only names of STS are
         // forwarded.
         if signed.host != authority(&url) && !is_sts(&signed.host) {
             return Err(Error::invalid("iam_request_url must name AWS's STS, or the server of sts_endpoint"));
         }
+
         let mut headers = signed.headers;
         headers.push(("host".to_owned(), signed.host));
         Ok(ExternalRequest {
@@ -340,13 +348,14 @@ fn endpoint_of(name: &str, text: &str) -> Result<Url, Error> {
     }
 }
 
+/// Returns a URL's host, with the port unless that is the default one.
 fn authority(url: &Url) -> String {
     let host = url.host_str().unwrap_or_default();
     url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"))
 }
 
-/// The host of STS in a region such as `eu-central-1`; `None`: it is not a region of a public
-/// partition.
+/// Returns the host of STS in a region such as `eu-central-1`, or `None` if the text is not a region name of
+/// a public partition.
 fn host_of_region(region: &str) -> Option<String> {
     let words: Vec<&str> = region.split('-').collect();
     let (number, words) = words.split_last()?;
@@ -366,7 +375,7 @@ fn is_sts(host: &str) -> bool {
     host == GLOBAL_STS_HOST || regional.is_some_and(|regional| regional.strip_prefix("sts.") == rest)
 }
 
-/// A header's name in Go's canonical form: each word is capitalized.
+/// Converts a header's name to Go's canonical form, in which each word is capitalized.
 fn spelled(name: &str) -> String {
     let word = |word: &str| {
         let (first, rest) = word.split_at(word.chars().next().map_or(0, char::len_utf8));

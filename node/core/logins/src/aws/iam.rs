@@ -17,21 +17,21 @@ use super::xml::{self, Form};
 const VERSION: &str = "2010-05-08";
 pub(super) const NAMESPACE: &str = "https://iam.amazonaws.com/doc/2010-05-08/";
 const SERVICE: &str = "iam";
-/// Longest accepted answer, in bytes, and maximum number of its XML nodes: a role comes with its
-/// policy and tags.
+/// Maximum size of a response in bytes, and maximum number of its XML nodes. Both are generous because a role
+/// comes with its policy and tags.
 const ANSWER_BYTES_MAX: usize = 128 * 1024;
 const NODES_MAX: u32 = 2_048;
 const STATUS_UNKNOWN: u16 = 404;
 const NEEDED: &str = "the access key of config/client must be allowed iam:GetUser and iam:GetRole";
-/// Requests are signed with a time that changes in steps of this length, in milliseconds. So all
-/// decisions of one login make the same request, which is sent once. AWS accepts times that are off
-/// by up to five minutes.
+/// The signing time is rounded down to a multiple of this, in milliseconds, so that all decisions of one
+/// login build the same request, which is then sent only once. AWS accepts times that are off by up to five
+/// minutes.
 const TIME_STEP_MS: u64 = 60_000;
 
 /// A user or role in IAM.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// With the path.
+    /// The ARN, including the path.
     pub arn: String,
     pub unique_id: String,
 }
@@ -40,8 +40,8 @@ impl Entry {
     /// Looks up a user or role.
     ///
     /// # Errors
-    /// [`Halt::Blocked`]: IAM must be asked first. [`Error::Invalid`]: it does not exist, or the
-    /// settings for IAM are incomplete. [`Error::Upstream`]: IAM fails.
+    /// [`Halt::Blocked`]: IAM must be asked first. [`Error::Invalid`]: the user or role does not exist, or
+    /// the settings for IAM are incomplete. [`Error::Upstream`]: IAM fails.
     pub fn look_up(
         principal: &Principal,
         config: &ClientConfig,
@@ -49,8 +49,8 @@ impl Entry {
         now_ms: u64,
     ) -> Result<Self, Halt> {
         let now_ms = now_ms - now_ms % TIME_STEP_MS;
-        // Use the answer to an earlier decision's request, which was signed with the previous time
-        // step.
+        // The time step may have changed since an earlier decision of this login sent its request. If so, use
+        // the response to that request.
         let before = question(principal, config, now_ms.saturating_sub(TIME_STEP_MS))?;
         let outcome = match responses.outcome(before) {
             Ok(outcome) => outcome,
@@ -74,6 +74,7 @@ impl Entry {
                 return Err(Error::Upstream(format!("IAM returned status {status}{cause}")));
             }
         }
+
         let [root, result, kind, id] = if principal.is_user() {
             ["GetUserResponse", "GetUserResult", "User", "UserId"]
         } else {
@@ -85,6 +86,7 @@ impl Entry {
             Some(Self { arn: xml::text(entry, "Arn")?, unique_id: xml::text(entry, id)? })
         });
         let found = found.ok_or_else(|| Error::Upstream("IAM returned an unexpected answer".to_owned()))?;
+
         // IAM looks in the account of the credentials that sign the request, where another
         // principal may have the same name (CVE-2025-11621).
         let is_meant =
@@ -99,11 +101,13 @@ impl Entry {
     }
 }
 
+/// Builds the signed `GetUser` or `GetRole` request for a principal.
 fn question(principal: &Principal, config: &ClientConfig, now_ms: u64) -> Result<ExternalRequest, Error> {
     let (action, field) = if principal.is_user() { ("GetUser", "UserName") } else { ("GetRole", "RoleName") };
     let mut form = Serializer::new(String::new());
     form.append_pair("Action", action).append_pair("Version", VERSION).append_pair(field, &principal.name);
     let form = form.finish();
+
     let place = config.iam(&principal.partition)?;
     let scope = Scope { service: SERVICE, region: place.region, host: &place.host };
     let headers = signature::headers(&config.key()?, scope, &form, now_ms);

@@ -9,12 +9,12 @@ use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-/// Version of the record's form: every field that came later has a default.
+/// Version of the record's format. Every field that was added later has a default.
 const VERSION: u32 = 1;
 const METADATA_DEFAULT: [&str; 2] = ["account_id", "auth_type"];
-/// Metadata that can be chosen.
+/// The metadata keys that `iam_metadata` can select.
 const METADATA: [&str; 5] = ["account_id", "auth_type", "canonical_arn", "client_arn", "client_user_id"];
-/// Resets a setting to its default.
+/// The value that resets a list of metadata keys to its default.
 const RESET: &str = "default";
 const EC2_ALIAS: &str = "role_id";
 
@@ -75,11 +75,11 @@ pub struct IdentityResponse {
 pub struct IdentityConfig {
     version: u32,
     pub iam_alias: IamAlias,
-    /// `None`: the default.
+    /// The selected metadata keys; `None`: the default ones.
     #[serde(default)]
     iam_metadata: Option<Vec<String>>,
-    /// `ec2_metadata` was set to an empty list. Only stored, to be read back: else Terraform would
-    /// set it at each run.
+    /// Whether `ec2_metadata` was set to an empty list. This is stored only so that reads return it, because
+    /// otherwise Terraform would set it again at each run.
     #[serde(default)]
     ec2_tells_nothing: bool,
 }
@@ -155,6 +155,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) ->
     let revision = found.as_ref().map_or(0, |found| found.revision);
     let mut config = found.map(|found| found.value).unwrap_or_default();
     let given = IdentityRequest::parse(body)?;
+
     if given.ec2_alias.is_some_and(|alias| alias != EC2_ALIAS) {
         return Err(Error::invalid("ec2_alias is not supported: logins of the type ec2 are not supported"));
     }
@@ -169,6 +170,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) ->
             ));
         }
     }
+
     if let Some(alias) = given.iam_alias {
         config.iam_alias = IamAlias::named(&alias).ok_or_else(|| {
             let names = IamAlias::ALL.map(|(name, _)| name).join(" ");
@@ -186,6 +188,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) ->
             )));
         }
     }
+
     let mut txn = mount.guarded_txn(ctx);
     let key = key(ctx.barrier, mount.uuid());
     txn.require(key.clone(), revision);

@@ -25,11 +25,11 @@ const EC2: [&str; 5] = ["pkcs7", "identity", "signature", "nonce", "ec2_login"];
 /// The metadata key for the ID of the token's role.
 pub const ROLE_ID: &str = "role_id";
 
-/// Plans the login. The first decision asks for STS's answer.
+/// Plans the login. The first decision asks for STS's response.
 ///
 /// # Errors
-/// [`Error::Invalid`]: it is another request, STS refuses it, or the role does not allow the
-/// principal. [`Error::Upstream`]: STS fails. [`Error::Denied`]: the client's address is not
+/// [`Error::Invalid`]: the signed request is not `GetCallerIdentity`, STS refuses it, or the role does not
+/// allow the principal. [`Error::Upstream`]: STS fails. [`Error::Denied`]: the client's address is not
 /// allowed.
 pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<AcceptedLogin, Halt> {
     check_type(request.body)?;
@@ -40,12 +40,14 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     let name = method::subject(name.as_deref().unwrap_or(&principal.name)).map_err(|_| unknown())?;
     let found = named::load::<role::Role>(ctx, mount.uuid(), &name)?.ok_or_else(unknown)?;
     let role = &found.value;
+
+    // Ask IAM for the principal's path only if the role's bindings depend on it.
     let mut holder =
         Holder { canonical: principal.canonical(), unique_id: caller.unique_id.clone(), full_arn: None };
     if role.bound.has(&holder).is_none() {
         let found = Entry::look_up(&principal, &config, request.responses(), ctx.agreed_ms)?;
-        // With another unique ID, this is a new principal of the same name, and the caller's was
-        // deleted.
+        // If IAM returns another unique ID, the caller's principal was deleted, and the path belongs to a new
+        // principal with the same name.
         holder.full_arn = Some(found.arn).filter(|_| found.unique_id == caller.unique_id);
     }
     if role.bound.has(&holder) != Some(true) {
@@ -74,6 +76,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         Some(session) => format!("{}/{session}", principal.name),
         None => principal.name.clone(),
     };
+
     let accepted = Accepted {
         origin: LoginOrigin {
             method: Method::Aws,
@@ -93,6 +96,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         from: request.from,
         warnings: body_warnings(request.body, &[AwsLogin::FIELDS]),
     };
+
     let mut plan = plan_login(ctx, mount, accepted)?;
     plan.txn.require(named::key::<role::Role>(ctx, mount.uuid(), &name), found.revision);
     plan.txn.require(client::key(ctx.barrier, mount.uuid()), config_revision);
@@ -108,14 +112,17 @@ struct VerifiedCaller {
     config_revision: u64,
 }
 
+/// Checks the signed request, and asks STS which principal has signed it.
 fn proven(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<VerifiedCaller, Halt> {
     let config = client::load(ctx, mount)?;
     let (config_revision, config) =
         config.map_or_else(Default::default, |found| (found.revision, found.value));
-    // Only an answer to this request under the current settings counts: they may have changed
-    // meanwhile.
+
+    // The request is built again at each decision, because the settings may have changed meanwhile. Only a
+    // response to the request under the current settings counts.
     let external = config.external(Signed::read(request.body, &config)?)?;
     let caller = CallerIdentity::read(request.responses().outcome(external)?)?;
+
     let principal =
         Principal::parse(&caller.arn).ok().filter(|principal| principal.account == caller.account);
     let principal =
@@ -123,13 +130,13 @@ fn proven(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Ver
     Ok(VerifiedCaller { caller, principal, config, config_revision })
 }
 
-/// The role of a login that names none, once STS has named the principal: the role with the
-/// principal's name.
+/// Returns the role for a login that names none: the role with the principal's name. Returns `None` until STS
+/// has identified the principal.
 pub fn role_of(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Option<String> {
     proven(ctx, mount, request).ok().map(|proven| proven.principal.name)
 }
 
-/// Checks that it is a login by a signed request.
+/// Checks that the body is a login with a signed request, and not one of the type `ec2`.
 fn check_type(body: &Map<String, Value>) -> Result<(), Error> {
     if EC2.iter().any(|name| body.contains_key(*name)) {
         return Err(Error::invalid("logins of the type ec2 are not supported: sign a request for STS"));

@@ -114,7 +114,7 @@ const ROLE: ObjectType = ObjectType {
     read: objects::role::<Role>,
     put_back: |ctx, earlier| {
         let mut role: Role = earlier.parse()?;
-        // The ID decides the entity of its logins.
+        // Keep the present role ID, because it decides the entity of the role's logins.
         if let Some(present) = earlier.present::<Role>(ctx)? {
             role.role_id = present.role_id;
         }
@@ -166,7 +166,7 @@ impl LoginMethod for Aws {
         origin: &mut LoginOrigin,
         entry: &mut TokenEntry,
     ) -> Result<(), Error> {
-        // Old releases of Vault have these in the token's metadata.
+        // Old releases of Vault keep these values in the token's metadata instead of `internal`.
         let fact = |name: &str| {
             internal.get(name).and_then(Value::as_str).or(entry.meta.get(name).map(String::as_str))
         };
@@ -177,6 +177,7 @@ impl LoginMethod for Aws {
             unique_id: unique_id.unwrap_or_default(),
             full_arn: None,
         };
+
         if let Some((role, _)) = named::of_login::<Role>(ctx, origin)? {
             holder.full_arn = role.bound.assumed_path(&holder);
             entry.meta.insert(login::ROLE_ID.to_owned(), role_id.unwrap_or(role.role_id));
@@ -185,8 +186,8 @@ impl LoginMethod for Aws {
         Ok(())
     }
 
-    /// The settings of a token's role. It must still be the same role, and be bound to the token's
-    /// principal.
+    /// Returns the settings of a token's role. The role must still be the same one, and be bound to the
+    /// token's principal.
     fn renewal_terms(
         &self,
         ctx: &Context<'_>,

@@ -1,11 +1,11 @@
-//! Reads why AWS refuses a request, by the error code in its answer. Error messages never repeat
-//! anything from the answer, except known error codes.
+//! Finds out why AWS refused a request, from the error code in its response. Error messages never repeat
+//! anything from the response, except known error codes.
 
 use conclave_kernel::external_call::ExternalResponse;
 
 use super::xml::{self, Form};
 
-/// Longest accepted answer, in bytes; a real one has about 400.
+/// Maximum size of a response, in bytes. A real one has about 400.
 const ANSWER_BYTES_MAX: usize = 16 * 1024;
 const NODES_MAX: u32 = 64;
 /// Temporary errors. AWS returns them with status 400, though the same request can succeed a moment
@@ -26,7 +26,7 @@ const CAUSES: [(&str, &str); 6] = [
 ];
 
 pub enum Refusal {
-    /// The request can be repeated; the error code.
+    /// The request can be retried. Holds the error code.
     Temporary(&'static str),
     /// The cause, for the error message.
     Cause(&'static str),
@@ -34,13 +34,14 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// Reads an answer of the service with this namespace.
+    /// Parses an error response of the service with this XML namespace.
     pub fn read(response: &ExternalResponse, namespace: &'static str) -> Self {
         let form =
             Form { namespace, root: "ErrorResponse", bytes_max: ANSWER_BYTES_MAX, nodes_max: NODES_MAX };
         let Some(code) = form.read(response, |root| xml::text(xml::only(root, "Error")?, "Code")) else {
             return Self::Unknown;
         };
+
         if let Some(known) = TEMPORARY.into_iter().find(|known| *known == code) {
             return Self::Temporary(known);
         }

@@ -96,7 +96,7 @@ pub struct RoleResponse {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Role {
     version: u32,
-    /// A role that is deleted and created again gets another one.
+    /// A random ID. A role that is deleted and created again gets a new one.
     pub role_id: String,
     #[serde(flatten)]
     pub bound: Bound,
@@ -136,6 +136,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, name: &str, request: &Request
     let found = named::load::<Role>(ctx, mount.uuid(), name)?;
     let given = RoleRequest::parse(body)?;
     refuse_ec2(&given, body)?;
+
     let is_new = found.is_none();
     let revision = found.as_ref().map_or(0, |found| found.revision);
     let mut role = match found {
@@ -148,6 +149,8 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, name: &str, request: &Request
             old_names: OldNames::default(),
         },
     };
+
+    // Resolving the bound ARNs may need lookups in IAM, which use the mount's client settings.
     let config = client::load(ctx, mount)?;
     let (config_revision, config) =
         config.map_or_else(Default::default, |found| (found.revision, found.value));
@@ -156,12 +159,14 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, name: &str, request: &Request
         Entry::look_up(principal, &config, request.responses(), now_ms)
     })?;
     role.old_names.apply(&mut role.params, body, &OLD_NAMES)?;
+
     let warnings = role.params.warnings(mount);
     let mut txn = named::put(ctx, mount, name, revision, &role)?;
     txn.require(client::key(ctx.barrier, mount.uuid()), config_revision);
     Ok(Plan { txn, reply: named::done(warnings) })
 }
 
+/// Refuses the settings of the login type `ec2`, unless they have their default values.
 fn refuse_ec2(given: &RoleRequest, body: &Map<String, Value>) -> Result<(), Error> {
     if given.auth_type.as_ref().is_some_and(|kind| kind != IAM) {
         return Err(Error::invalid("auth_type must be \"iam\": other types are not supported"));
@@ -180,6 +185,8 @@ pub fn import(
     let (mount, name) = crate::import::resolve(table, path, Method::Aws, "role/")?;
     let given = RoleRequest::parse(body)?;
     refuse_ec2(&given, body)?;
+
+    // An imported role ID replaces the present one. No other role of the mount may have it.
     let found = named::load::<Role>(ctx, mount.uuid(), &name)?;
     let ids = ImportedIds::parse(body)?;
     let present_id = found.as_ref().map(|found| found.value.role_id.clone());
@@ -191,6 +198,7 @@ pub fn import(
             Ok(())
         }
     })?;
+
     let mut params = TokenParams::default();
     let mut old_names = OldNames::default();
     old_names.apply(&mut params, body, &OLD_NAMES)?;

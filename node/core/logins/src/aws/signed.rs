@@ -18,7 +18,7 @@ use crate::setting::required;
 const FIELD_BYTES_MAX: usize = 64 * 1024;
 /// Maximum number of headers.
 const HEADERS_MAX: usize = 64;
-/// Longest value of a header, in bytes: a session token has some thousand.
+/// Maximum length of a header's value, in bytes. A session token has several thousand.
 const HEADER_BYTES_MAX: usize = 16 * 1024;
 const METHOD: &str = "POST";
 const ACTION: &str = "GetCallerIdentity";
@@ -60,7 +60,7 @@ const SET_WHEN_SENT: [&str; 2] = ["host", "content-length"];
 /// A checked request, with the parts that are forwarded.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Signed {
-    /// With the port, unless it is the default one.
+    /// The host of the request's URL, with the port unless that is the default one.
     pub host: String,
     /// The region of the signature.
     pub region: String,
@@ -77,10 +77,10 @@ impl fmt::Debug for Signed {
 }
 
 impl Signed {
-    /// Reads the request from the fields of a login.
+    /// Parses and checks the signed request in the fields of a login.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: it is not a `GetCallerIdentity` request that the mount's settings allow.
+    /// [`Error::Invalid`]: the request is not a `GetCallerIdentity` request that the mount's settings allow.
     pub fn read(fields: &Map<String, Value>, config: &ClientConfig) -> Result<Self, Error> {
         let given = AwsSignedRequest::parse(fields)?;
         match field(&given.iam_http_request_method, "iam_http_request_method")? {
@@ -94,11 +94,14 @@ impl Signed {
         let host = host_of(&url)?;
         let body = decoded(field(&given.iam_request_body, "iam_request_body")?, "iam_request_body")?;
         check_body(&body)?;
+
         let headers = headers_of(given.iam_request_headers)?;
         let find = |wanted: &str| headers.iter().find(|(name, _)| name == wanted).map(|(_, value)| value);
         let authorization =
             find("authorization").ok_or_else(|| Error::invalid("missing Authorization header"));
         let authorization = authorization.and_then(|text| Authorization::parse(text));
+
+        // A signed server ID keeps a request that was meant for another server from being replayed here.
         if !config.iam_server_id_header_value.is_empty() {
             let wrong = |what: &str| Error::invalid(format!("error validating {SERVER_ID} header: {what}"));
             let given = find(&SERVER_ID.to_ascii_lowercase());
@@ -111,6 +114,8 @@ impl Signed {
                 return Err(wrong("vault header wasn't signed"));
             }
         }
+
+        // AWS interprets `X-Amz-` headers, so only known ones and those that the operator allows may occur.
         let is_unknown = |name: &String| {
             name.starts_with(AMZ_PREFIX)
                 && !AMZ_ALLOWED.contains(&name.as_str())
@@ -121,6 +126,7 @@ impl Signed {
                 "invalid request header: allowed_sts_header_values does not have this X-Amz header",
             ));
         }
+
         let authorization = authorization?;
         if find("host").is_some_and(|given| !given.eq_ignore_ascii_case(&host)) {
             return Err(Error::invalid("invalid request header: Host is not that of iam_request_url"));
@@ -131,6 +137,7 @@ impl Signed {
     }
 }
 
+/// Returns a field's value, after checking that it is neither empty nor too long.
 fn field<'a>(given: &'a str, name: &str) -> Result<&'a str, Error> {
     required(Some(given), name)?;
     if given.len() > FIELD_BYTES_MAX {
@@ -139,14 +146,15 @@ fn field<'a>(given: &'a str, name: &str) -> Result<&'a str, Error> {
     Ok(given)
 }
 
+/// Decodes base64 into text, ignoring line breaks.
 fn decoded(text: &str, name: &str) -> Result<String, Error> {
     let text: String = text.chars().filter(|sign| !matches!(sign, '\r' | '\n')).collect();
     let bytes = BASE64.decode(text).ok().and_then(|bytes| String::from_utf8(bytes).ok());
     bytes.ok_or_else(|| Error::invalid(format!("failed to base64 decode {name}")))
 }
 
-/// The host of the request's URL. The URL must have no other parts: they could change the meaning
-/// of the request.
+/// Returns the host of the request's URL, with its port. The URL must have no other parts, because they could
+/// change the meaning of the request.
 fn host_of(url: &str) -> Result<String, Error> {
     let invalid = |what: &str| Error::invalid(format!("error parsing iam_request_url: {what}"));
     if !url.bytes().all(|byte| byte.is_ascii_graphic()) {
@@ -159,11 +167,12 @@ fn host_of(url: &str) -> Result<String, Error> {
     if url.query().is_some() || url.fragment().is_some() || url.path() != "/" {
         return Err(invalid("it must have no path, no query and no fragment"));
     }
+
     let host = url.host_str().ok_or_else(|| invalid("it has no host"))?;
     Ok(url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}")))
 }
 
-/// The body must be `GetCallerIdentity`, and nothing else.
+/// Checks that the body has the action `GetCallerIdentity` and the API version, and nothing else.
 fn check_body(body: &str) -> Result<(), Error> {
     let invalid = || Error::invalid("iam request body is invalid");
     let mut actions = 0;
@@ -175,7 +184,9 @@ fn check_body(body: &str) -> Result<(), Error> {
             _ => return Err(invalid()),
         }
     }
-    // Other parsers may also split forms at other characters.
+
+    // Allow only plain characters, because other parsers may split a form at characters that this one does
+    // not.
     let is_plain =
         body.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'=' | b'&' | b'-'));
     if (actions, versions) == (1, 1) && is_plain { Ok(()) } else { Err(invalid()) }
@@ -200,6 +211,7 @@ fn headers_of(given: Either<Map<String, Value>, String>) -> Result<Vec<(String, 
     if pairs.len() > HEADERS_MAX {
         return Err(Error::invalid(format!("{NAME} has at most {HEADERS_MAX} headers")));
     }
+
     let mut headers: Vec<(String, String)> = Vec::with_capacity(pairs.len());
     for (name, value) in pairs {
         let name = name.to_ascii_lowercase();
@@ -215,6 +227,7 @@ fn headers_of(given: Either<Map<String, Value>, String>) -> Result<Vec<(String, 
     Ok(headers)
 }
 
+/// Returns a header's only value, if it is printable ASCII and not empty.
 fn value_of(value: &Value) -> Option<String> {
     let text = match value {
         Value::String(text) => text.clone(),
@@ -236,6 +249,7 @@ fn is_token(name: &str) -> bool {
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte))
 }
 
+/// A parsed `Authorization` header:
 /// `AWS4-HMAC-SHA256 Credential=KEY/DATE/REGION/sts/aws4_request, SignedHeaders=a;b, Signature=HEX`
 struct Authorization<'a> {
     text: &'a str,
@@ -248,6 +262,8 @@ impl<'a> Authorization<'a> {
         let unsigned = || Error::invalid("invalid Authorization header: it is not a signature for STS");
         let rest =
             text.strip_prefix(ALGORITHM).and_then(|rest| rest.strip_prefix(' ')).ok_or_else(unsigned)?;
+
+        // Each of the three parts must occur exactly once.
         let mut parts = [("Credential", None), ("SignedHeaders", None), ("Signature", None)];
         for part in rest.split(',') {
             let (name, value) = part.trim().split_once('=').ok_or_else(unsigned)?;
@@ -257,6 +273,7 @@ impl<'a> Authorization<'a> {
         let [(_, Some(credential)), (_, Some(signed)), (_, Some(signature))] = parts else {
             return Err(unsigned());
         };
+
         let scope: Vec<&str> = credential.split('/').collect();
         let [key, date, region, SERVICE, SCOPE_END] = scope[..] else { return Err(unsigned()) };
         let signed: Vec<&str> = signed.split(';').collect();
@@ -272,13 +289,15 @@ impl<'a> Authorization<'a> {
         self.signed.iter().any(|name| name.eq_ignore_ascii_case(header))
     }
 
-    /// The headers to forward: those that the signature covers, and the signature.
+    /// Returns the headers to forward: those that the signature covers, a content type, and `Authorization`
+    /// itself.
     fn covered(&self, headers: &[(String, String)]) -> Result<Vec<(String, String)>, Error> {
         if self.signed.iter().any(|name| CONNECTION_HEADERS.contains(name)) {
             return Err(Error::invalid(
                 "invalid request header: headers about the connection must not be signed",
             ));
         }
+
         let named = |wanted: &&str| headers.iter().find(|(name, _)| name == wanted);
         let mut covered = Vec::new();
         for name in
@@ -290,6 +309,7 @@ impl<'a> Authorization<'a> {
             }
             covered.push(pair.clone());
         }
+
         if !covered.iter().any(|(name, _)| name == "content-type") {
             let kind = "application/x-www-form-urlencoded";
             covered.push(("content-type".to_owned(), kind.to_owned()));

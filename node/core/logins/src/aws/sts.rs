@@ -1,5 +1,5 @@
-//! Reads STS's answer. Only the exact form of an answer to `GetCallerIdentity` is accepted: other
-//! answers of the same server may contain text that the client chose (CVE-2020-16250).
+//! Parses STS's response. Only the exact form of a response to `GetCallerIdentity` is accepted, because other
+//! responses of the same server may contain text that the client chose (CVE-2020-16250).
 
 use conclave_kernel::Error;
 use conclave_kernel::external_call::ExternalResult;
@@ -8,9 +8,9 @@ use super::arn;
 use super::refusal::Refusal;
 use super::xml::{self, Form};
 
-/// Longest accepted answer, in bytes; a real one has about 500.
+/// Maximum size of a response, in bytes. A real one has about 500.
 const ANSWER_BYTES_MAX: usize = 16 * 1024;
-/// Maximum number of XML nodes; a real answer has about 20.
+/// Maximum number of XML nodes. A real response has about 20.
 const NODES_MAX: u32 = 128;
 pub(super) const NAMESPACE: &str = "https://sts.amazonaws.com/doc/2011-06-15/";
 const FORM: Form = Form {
@@ -20,7 +20,7 @@ const FORM: Form = Form {
     nodes_max: NODES_MAX,
 };
 pub(super) const STATUS_OK: u16 = 200;
-/// Statuses from this one on are errors of the server.
+/// The lowest status that reports a server error.
 const STATUS_SERVER: u16 = 500;
 
 /// The principal that signed the request, as STS names it.
@@ -33,11 +33,11 @@ pub struct CallerIdentity {
 }
 
 impl CallerIdentity {
-    /// Reads STS's answer.
+    /// Parses STS's response.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: STS refuses the request. [`Error::Upstream`]: STS fails, or the answer
-    /// has another form.
+    /// [`Error::Invalid`]: STS refuses the request. [`Error::Upstream`]: STS fails, or the response has
+    /// another form.
     pub fn read(outcome: &ExternalResult) -> Result<Self, Error> {
         let response = outcome
             .as_ref()
@@ -55,6 +55,7 @@ impl CallerIdentity {
                 Refusal::Unknown => Error::Upstream(message),
             });
         }
+
         let caller = FORM.read(response, |root| {
             let result = xml::only(root, "GetCallerIdentityResult")?;
             let field = |name| xml::text(result, name);

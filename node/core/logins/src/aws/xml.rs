@@ -1,23 +1,24 @@
-//! Parses XML answers of AWS. Only the expected form is accepted.
+//! Parses XML responses from AWS. Only the expected form is accepted.
 
 use conclave_kernel::external_call::ExternalResponse;
 use roxmltree::{Document, Node, ParsingOptions};
 
 pub(super) const MEDIA_TYPE: &str = "text/xml";
 
-/// The expected form of an answer.
+/// The expected form of a response.
 pub struct Form {
     pub namespace: &'static str,
     /// The name of the root element.
     pub root: &'static str,
-    /// Longest answer, in bytes.
+    /// Maximum size of the response, in bytes.
     pub bytes_max: usize,
     /// Maximum number of XML nodes.
     pub nodes_max: u32,
 }
 
 impl Form {
-    /// Parses the answer, and passes its root element to `read`. `None`: it has another form.
+    /// Parses the response, and passes its root element to `read`. Returns `None` if the response has another
+    /// form.
     pub fn read<T>(
         &self,
         response: &ExternalResponse,
@@ -28,6 +29,7 @@ impl Form {
         if !(begun.starts_with(self.root) || begun.starts_with("?xml")) || !is_xml(&response.content_type) {
             return None;
         }
+
         // Without a document type there are no entities that could expand without limit.
         let options =
             ParsingOptions { allow_dtd: false, nodes_limit: self.nodes_max, ..ParsingOptions::default() };
@@ -43,7 +45,7 @@ fn is_xml(content_type: &str) -> bool {
     parts.next() == Some(MEDIA_TYPE) && parts.all(|part| part.eq_ignore_ascii_case("charset=utf-8"))
 }
 
-/// The child element of this name, in its parent's namespace, if there is exactly one.
+/// Returns the child element with this name in its parent's namespace, if there is exactly one.
 pub fn only<'a>(parent: Node<'a, 'a>, name: &str) -> Option<Node<'a, 'a>> {
     let namespace = parent.tag_name().namespace()?;
     let mut named = parent.children().filter(|child| child.has_tag_name((namespace, name)));
@@ -51,7 +53,7 @@ pub fn only<'a>(parent: Node<'a, 'a>, name: &str) -> Option<Node<'a, 'a>> {
     named.next().is_none().then_some(first)
 }
 
-/// The text of the only child element of this name, if it contains only text.
+/// Returns the text of the only child element with this name, if that element contains only text.
 pub fn text(parent: Node<'_, '_>, name: &str) -> Option<String> {
     let mut children = only(parent, name)?.children();
     let text = children.next().filter(Node::is_text)?.text()?;
