@@ -15,7 +15,7 @@ use serde_json::{Map, Value};
 use crate::objects;
 use crate::setting::update;
 
-/// Version of the record's form: every field that came later has a default.
+/// Version of the record's format. Every field that was added later has a default.
 const VERSION: u32 = 1;
 /// The cache sizes that OpenBao accepts.
 const CACHE_SIZES: RangeInclusive<i64> = 2..=100_000;
@@ -47,7 +47,7 @@ pub struct Settings {
     /// An alias gets the metadata of its login's token.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_alias_metadata: bool,
-    /// Only stored, to be read back: a node has one cache for all mounts.
+    /// Stored only so that reads return it. A node has one OCSP cache for all mounts.
     #[serde(default)]
     ocsp_cache_size: i64,
     /// The names of the CRLs, sorted.
@@ -77,6 +77,7 @@ pub const OBJECT: ObjectType = ObjectType {
         Ok(vec![objects::settings("config", &settings, settings.show())])
     },
     put_back: |ctx, earlier| {
+        // Keep the present list of CRLs, so that going back to earlier settings undoes no revocation.
         let crls = load(ctx, earlier.mount()?.uuid())?.crls;
         earlier.put(ctx, &Settings { crls, ..earlier.parse()? })
     },
@@ -116,6 +117,7 @@ pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
     let mut settings = load(ctx, mount.uuid())?;
     let given = ConfigRequest::parse(body)?;
+
     if let Some(is_enabled) = given.enable_identity_alias_metadata {
         if is_enabled && ctx.view.format() < format::HISTORY {
             return Err(Error::invalid(
@@ -133,6 +135,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) ->
         settings.ocsp_cache_size = size;
     }
     update(&mut settings.disable_binding, given.disable_binding);
+
     let mut txn = mount.guarded_txn(ctx);
     settings.put(ctx, &mut txn, mount.uuid())?;
     Ok(Plan { txn, reply: Reply::no_content() })

@@ -21,7 +21,7 @@ use super::config::{self, Settings};
 use super::parsed::Certificate;
 use crate::named;
 
-/// Version of the record's form: every field that came later has a default.
+/// Version of the record's format. Every field that was added later has a default.
 const VERSION: u32 = 1;
 /// Maximum number of CRLs of a mount: each login checks all of them.
 const CRLS_MAX: usize = 16;
@@ -54,10 +54,11 @@ pub struct CrlResponse {
 #[derive(Serialize, Deserialize)]
 struct Crl {
     version: u32,
-    /// The DER of the issuer's name, in hex. Empty in an imported one: Vault keeps none, and applies it to all issuers.
+    /// The DER of the issuer's name, in hex. Empty in an imported CRL, which applies to all issuers, because
+    /// Vault keeps no issuer and does the same.
     issuer: String,
-    /// The serial numbers in decimal, each between spaces. One string, since a list may be long and
-    /// a login searches it for one number.
+    /// The serial numbers in decimal, each with a space before and after it. They are one string, because a
+    /// list may be long and a login only searches it for one number.
     serials: String,
 }
 
@@ -94,12 +95,13 @@ fn find(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<Crl>, 
     }
 }
 
-/// After a restore, what either state has revoked stays so.
+/// Merges a CRL in a restore, so that revocations are not undone. The present CRL wins, or is joined with the
+/// backup's if their order is unknown.
 pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
     let Some(present) = difference.load_present::<Crl>(ctx)?.map(|found| found.value) else { return Ok(()) };
     difference.count(Outcome::Kept, NAME, 1);
     match difference.load_restored::<Crl>(ctx)?.map(|found| found.value) {
-        // Nothing says which of the two is the later one.
+        // Either CRL may be the newer one, so keep the serial numbers of both.
         Some(restored) if !difference.is_present_newer && restored.issuer == present.issuer => {
             let all: BTreeSet<&str> =
                 restored.serials.split_whitespace().chain(present.serials.split_whitespace()).collect();
@@ -108,6 +110,8 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
         }
         _ => difference.take_present(txn),
     }
+
+    // Logins check only the CRLs that the mount's settings name.
     let path = difference.path(ctx)?;
     let mut settings = config::load(ctx, difference.mount_uuid())?;
     settings.add_crl(path.rsplit('/').next().unwrap_or_default());
@@ -119,8 +123,11 @@ pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Err
     Ok(Reply::of(&Keys { keys: paging::page(names, query)? }).into())
 }
 
+/// Reads, writes or deletes the CRL in the request's path.
+///
 /// # Errors
-/// As the rules say.
+/// `Error::Invalid`: the CRL to read or delete does not exist, the new CRL is malformed, or the mount has too
+/// many CRLs. `Error::TooLarge`: the new CRL is too large.
 pub fn handle(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let name = named::in_path(request)?;
     let name = name.as_str();
@@ -146,12 +153,14 @@ pub fn handle(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     }
 }
 
+/// Stores a CRL, and adds its name to the mount's settings.
 fn put(ctx: &mut Context<'_>, mount: &Mount, name: &str, crl: &Crl) -> Result<Plan, Error> {
     let mut settings = config::load(ctx, mount.uuid())?;
     settings.add_crl(name);
     if settings.crls.len() > CRLS_MAX {
         return Err(Error::invalid(format!("a mount has at most {CRLS_MAX} CRLs")));
     }
+
     let mut txn = mount.guarded_txn(ctx);
     settings.put(ctx, &mut txn, mount.uuid())?;
     let key = key(ctx.barrier, mount.uuid(), name);
@@ -163,7 +172,8 @@ fn put(ctx: &mut Context<'_>, mount: &Mount, name: &str, crl: &Crl) -> Result<Pl
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-/// `POST sys/import/login-crl/PATH`: of a CRL, Vault keeps only the serial numbers.
+/// `POST sys/import/login-crl/PATH`: imports a CRL as a list of serial numbers, which is all that Vault keeps
+/// of it.
 pub fn import(
     ctx: &mut Context<'_>,
     table: &MountTable,
@@ -187,9 +197,11 @@ fn parse(body: &Map<String, Value>) -> Result<Crl, Error> {
         }
         return Err(Error::invalid("one of 'crl' or 'url' must be provided"));
     };
+
     let failed = || Error::invalid("failed to parse CRL: it must be a single CRL in PEM format");
     let der = CertificateRevocationListDer::from_pem_slice(text.as_bytes()).map_err(|_| failed())?;
-    // The parser would skip a list that does not begin its line, and its certificates would stay valid.
+    // Only one CRL is parsed, so the certificates in a second one would stay valid. Count the markers in the
+    // text, because the PEM parser would skip one that is not at the start of its line.
     if text.matches("-----BEGIN X509 CRL").count() > 1 {
         return Err(failed());
     }
@@ -197,6 +209,7 @@ fn parse(body: &Map<String, Value>) -> Result<Crl, Error> {
     if !rest.is_empty() {
         return Err(failed());
     }
+
     let mut serials = String::from(" ");
     for revoked in parsed.iter_revoked_certificates() {
         serials.push_str(&revoked.serial().to_string());

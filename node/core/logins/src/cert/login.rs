@@ -20,9 +20,9 @@ use crate::named;
 /// Plans the login.
 ///
 /// # Errors
-/// [`Error::Invalid`]: there is no client certificate, or no role accepts it. [`Error::Denied`]:
-/// the client's address is not allowed. [`Halt::Blocked`]: it only remains to ask whether the
-/// certificate was revoked.
+/// [`Error::Invalid`]: there is no client certificate, or no role accepts it. [`Error::Denied`]: the client's
+/// address is not allowed. [`Halt::Blocked`]: all other checks have passed, and an OCSP responder must be
+/// asked whether the certificate was revoked.
 pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<AcceptedLogin, Halt> {
     let settings = config::load(ctx, mount.uuid())?;
     let shown = PeerChain::read(request.certificates, ctx.agreed_ms)?;
@@ -35,6 +35,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     if leaf.common_name.is_empty() {
         return Err(Error::invalid("missing name in alias: the certificate has no common name").into());
     }
+
     let mut warnings = body_warnings(request.body, &[CertLogin::FIELDS]);
     warnings.extend(taken.warning());
     let meta = metadata(leaf, &role.value);
@@ -57,17 +58,20 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         from: request.from,
         warnings,
     };
+
     let mut plan = plan_login(ctx, mount, accepted)?;
     plan.token.entry.certificate_key.clone_from(&leaf.key_fingerprint);
     plan.txn.require(named::key::<role::Role>(ctx, mount.uuid(), &role.value.name), role.revision);
     settings.require(ctx, &mut plan.txn, mount.uuid());
     plan.token.entry.certificate_status.clone_from(&taken.status_names);
     plan.token.entry.maker = Maker::default().through(&colon_hex(&leaf.serial_bytes));
+
+    // This comes last, so that a login that fails for another reason causes no OCSP request.
     plan.txn.append(taken.settled()?);
     Ok(plan)
 }
 
-/// The role of a login that names none, found in the same way as by the login itself.
+/// Returns the role for a login that names none, found in the same way as by the login itself.
 pub fn role_of(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Option<String> {
     let settings = config::load(ctx, mount.uuid()).ok()?;
     let shown = PeerChain::read(request.certificates, ctx.agreed_ms).ok()?;
@@ -79,6 +83,8 @@ pub fn colon_hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(":")
 }
 
+/// Returns the metadata of a login's token: the role's name, the certificate's identifiers, and the
+/// extensions that the role selects.
 fn metadata(leaf: &Certificate, role: &Role) -> BTreeMap<String, String> {
     let mut metadata = BTreeMap::from([
         ("cert_name".to_owned(), role.name.clone()),

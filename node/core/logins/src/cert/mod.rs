@@ -1,7 +1,7 @@
 //! `cert`: logins with the client's certificate of the TLS handshake.
 //!
-//! The listener asks for a certificate and accepts any client that proves to have its key. The
-//! roles of the mount decide which certificates can log in. Design: `node/docs/guides/certificate-login.md`.
+//! The listener asks for a certificate, and accepts any client that proves that it has the certificate's key.
+//! The mount's roles decide which certificates can log in. See `node/docs/guides/certificate-login.md`.
 
 mod config;
 mod crl;
@@ -130,7 +130,7 @@ impl LoginMethod for Cert {
         RECORD_TYPES
     }
 
-    /// Its certificates come from a PKI mount, or from elsewhere.
+    /// This method issues no credentials: the certificates come from a PKI mount, or from elsewhere.
     fn credential_types(&self) -> &'static [CredentialType] {
         &[]
     }
@@ -179,7 +179,7 @@ impl LoginMethod for Cert {
         Ok(())
     }
 
-    /// The settings of a token's role. The role must still exist and have the token's policies.
+    /// Returns the settings of a token's role. The role must still exist and have the token's policies.
     fn renewal_terms(
         &self,
         ctx: &Context<'_>,

@@ -20,31 +20,32 @@ const TEXT_TAGS: [u8; 5] = [0x0c, 0x12, 0x13, 0x16, 0x1a];
 /// Largest length in the short form of DER, which has one byte.
 const SHORT_LENGTH_MAX: u8 = 0x7f;
 
-/// A certificate.
+/// A parsed X.509 certificate, with the fields that logins use.
 #[derive(Clone)]
 pub struct Certificate {
     pub der: Vec<u8>,
     pub common_name: String,
     pub units: Vec<String>,
-    /// Without those that are not text, which match no pattern.
+    /// The subject's organizations. Values that are not text are left out, so they match no pattern.
     pub organizations: Vec<String>,
     pub dns_names: Vec<String>,
     pub emails: Vec<String>,
     pub uris: Vec<String>,
-    /// URLs of the OCSP responders that its issuer names.
+    /// URLs of the OCSP responders that the certificate names.
     pub responders: Vec<String>,
     /// String values of extensions by OID; empty for an extension of another type.
     pub extensions: BTreeMap<String, String>,
     pub is_ca: bool,
-    /// Its extended key usage allows client authentication, or is missing.
+    /// Whether the extended key usage allows client authentication, or is missing.
     pub is_for_clients: bool,
-    /// In decimal.
+    /// The serial number in decimal.
     pub serial: String,
     pub serial_bytes: Vec<u8>,
-    /// Its names in [`certificate_status`].
+    /// The IDs by which [`certificate_status`] knows the certificate (`fingerprint`), and its subject and key
+    /// (`scope`).
     pub fingerprint: String,
     pub scope: String,
-    /// In DER; empty: it has none.
+    /// The name constraints in DER; empty if there are none.
     pub name_constraints: Vec<u8>,
     /// The DER of the subject's and the issuer's name, in hex.
     pub subject: String,
@@ -53,18 +54,20 @@ pub struct Certificate {
     pub authority_key_id: Vec<u8>,
     /// Fingerprint of the public key: a renewed certificate for the same key has the same one.
     pub key_fingerprint: String,
-    /// Unix milliseconds.
+    /// The validity period, in Unix milliseconds.
     not_before_ms: i64,
     not_after_ms: i64,
 }
 
 impl Certificate {
-    /// `None`: it cannot be parsed, or is ambiguous.
+    /// Parses a certificate in DER. Returns `None` if it is malformed or ambiguous.
     pub fn parse(der: &[u8]) -> Option<Self> {
         let (rest, parsed) = x509_parser::parse_x509_certificate(der).ok()?;
         if !rest.is_empty() {
             return None;
         }
+
+        // A subject with two common names is ambiguous.
         let mut common_names = parsed.subject().iter_common_name();
         let common_name = match common_names.next() {
             Some(name) => attribute_text(name)?,
@@ -73,6 +76,7 @@ impl Certificate {
         if common_names.next().is_some() {
             return None;
         }
+
         let units = parsed.subject().iter_organizational_unit();
         let units: Option<Vec<String>> = units.map(attribute_text).collect();
         let usage = parsed.extended_key_usage().ok()?;
@@ -104,11 +108,13 @@ impl Certificate {
             not_before_ms: parsed.validity().not_before.timestamp().saturating_mul(MS_PER_S),
             not_after_ms: parsed.validity().not_after.timestamp().saturating_mul(MS_PER_S),
         };
+
         certificate.read_names(&parsed)?;
         certificate.read_extensions(&parsed)?;
         Some(certificate)
     }
 
+    /// Reads the subject alternative names. Returns `None` if one of them is malformed.
     fn read_names(&mut self, parsed: &X509Certificate<'_>) -> Option<()> {
         let Some(names) = parsed.subject_alternative_name().ok()? else { return Some(()) };
         for name in names.value.general_names.iter().take(NAMES_MAX) {
@@ -123,6 +129,7 @@ impl Certificate {
         Some(())
     }
 
+    /// Reads the extensions. Returns `None` if an extension occurs twice.
     fn read_extensions(&mut self, parsed: &X509Certificate<'_>) -> Option<()> {
         for extension in parsed.extensions() {
             match extension.parsed_extension() {
@@ -143,6 +150,7 @@ impl Certificate {
                 }
                 _ => {}
             }
+
             let text = text_of(extension.value).unwrap_or_default();
             if self.extensions.insert(extension.oid.to_id_string(), text).is_some() {
                 return None;
@@ -151,9 +159,12 @@ impl Certificate {
         Some(())
     }
 
-    /// Whether the key of this certificate in DER has signed it. Nothing else is checked.
+    /// Whether the key of `signer`, a certificate in DER, has signed this certificate. Nothing else is
+    /// checked.
     pub fn is_signed_by(&self, signer: &[u8]) -> bool {
         let verify = || {
+            // A certificate is a sequence of the signed content, the algorithm and the signature. The
+            // signature is a bit string, whose first byte counts its unused bits.
             let whole = Any::from_der(&self.der).ok()?.1.data;
             let (rest, _) = Any::from_der(whole).ok()?;
             let (signature, algorithm) = Any::from_der(rest).ok()?;
@@ -168,30 +179,31 @@ impl Certificate {
         verify() == Some(true)
     }
 
-    /// Whether `now_ms` is in its validity period.
+    /// Whether `now_ms` is in the certificate's validity period.
     pub fn is_valid_at(&self, now_ms: u64) -> bool {
         let now_ms = i64::try_from(now_ms).unwrap_or(i64::MAX);
         // The certificate is valid until the end of its last second.
         self.not_before_ms <= now_ms && now_ms < self.not_after_ms.saturating_add(MS_PER_S)
     }
 
-    /// Unix milliseconds.
+    /// Returns the expiry time in Unix milliseconds.
     pub fn ends_ms(&self) -> u64 {
         u64::try_from(self.not_after_ms).unwrap_or(0)
     }
 }
 
-/// All certificates of a PEM text; `None`: one of them cannot be read.
+/// Parses all certificates in a PEM text. Returns `None` if any of them cannot be parsed.
 pub fn all_of_pem(text: &str) -> Option<Vec<Certificate>> {
     let ders = conclave_tls::certificates(text.as_bytes()).ok()?;
     ders.iter().map(|der| Certificate::parse(der)).collect()
 }
 
-/// A part of a name. Older authorities use the first two types for all that a PrintableString cannot hold, such as `_`.
+/// Returns the text of one attribute of a distinguished name. Older CAs use T61String or BMPString for any
+/// value that a PrintableString cannot hold, such as one with `_`.
 fn attribute_text(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     let bytes = attribute.as_slice();
     match attribute.attr_value().tag() {
-        // OpenSSL and Go take it for Latin-1.
+        // OpenSSL and Go decode this type as Latin-1.
         Tag::T61String => Some(bytes.iter().copied().map(char::from).collect()),
         Tag::BmpString => {
             let (units, []) = bytes.as_chunks::<2>() else { return None };
@@ -201,10 +213,12 @@ fn attribute_text(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     }
 }
 
-/// The value of an extension, if it is a string.
+/// Returns the value of an extension, if it is a string.
 fn text_of(value: &[u8]) -> Option<String> {
     let (tag, rest) = value.split_first()?;
     let (first, rest) = rest.split_first()?;
+
+    // DER requires the shortest form of the length, and the string must fill the rest of the value.
     let text = match *first {
         length @ 0..=SHORT_LENGTH_MAX => (usize::from(length) == rest.len()).then_some(rest)?,
         0x81 => {
@@ -218,6 +232,7 @@ fn text_of(value: &[u8]) -> Option<String> {
         }
         _ => return None,
     };
+
     if !TEXT_TAGS.contains(tag) {
         return None;
     }

@@ -17,27 +17,32 @@ use super::parsed::Certificate;
 use super::trust::PeerChain;
 use super::{config, status, trial};
 
-/// In place of the fingerprint of the key, in a token whose certificate the other server has not kept.
+/// Stands in for the key's fingerprint in an imported token whose certificate the other server did not keep.
 const UNKNOWN_KEY: &str = "unknown";
 const SERIAL_DIGITS_MAX: usize = 128;
 
-/// Completes an imported token. OpenBao keeps its certificate; Vault only the serial number and the key identifiers.
+/// Adds the data that renewals need to an imported token. OpenBao keeps the login's certificate, but Vault
+/// keeps only its serial number and key identifiers.
 pub fn adopt(internal: &Map<String, Value>, entry: &mut TokenEntry) {
     let der = internal.get("certificate").and_then(Value::as_str).and_then(|text| BASE64.decode(text).ok());
     let serial = entry.meta.get("serial_number").filter(|digits| digits.len() <= SERIAL_DIGITS_MAX);
     if let Some(serial) = serial.and_then(|digits| digits.parse::<BigUint>().ok()) {
         entry.maker = entry.maker.through(&colon_hex(&serial.to_bytes_be()));
     }
+
     (entry.certificate_status, entry.certificate_key) = match der.and_then(|der| Certificate::parse(&der)) {
         Some(leaf) => (status::names(&leaf, None), leaf.key_fingerprint),
         None => (Vec::new(), UNKNOWN_KEY.to_owned()),
     };
 }
 
+/// Whether `leaf` has the key with which the token's login was made.
 fn is_of_login(leaf: &Certificate, entry: &TokenEntry) -> bool {
     if entry.certificate_key != UNKNOWN_KEY {
         return leaf.key_fingerprint == entry.certificate_key;
     }
+
+    // Without the key's fingerprint, compare the identifiers in the token's metadata.
     let has = |name: &str, value: &str| entry.meta.get(name).is_some_and(|kept| kept == value);
     has("authority_key_id", &colon_hex(&leaf.authority_key_id))
         && has("subject_key_id", &colon_hex(&leaf.subject_key_id))
@@ -47,8 +52,8 @@ fn is_of_login(leaf: &Certificate, entry: &TokenEntry) -> bool {
 /// Checks that the client may renew the token.
 ///
 /// # Errors
-/// [`Error::Invalid`]: the token cannot be renewed with these certificates. [`Halt::Blocked`]: as
-/// with a login.
+/// [`Error::Invalid`]: the token cannot be renewed with these certificates. [`Halt::Blocked`]: an OCSP
+/// responder must be asked first.
 pub fn may_renew(
     ctx: &Context<'_>,
     origin: &LoginOrigin,
@@ -59,6 +64,7 @@ pub fn may_renew(
     let settings = config::load(ctx, &origin.mount_uuid)?;
     let mut guard = Txn::default();
     status::check(ctx, &mut guard, &entry.certificate_status)?;
+
     if !settings.disable_binding {
         let shown = PeerChain::read(certificates, ctx.agreed_ms)?;
         let name = Some(origin.subject.as_str());
@@ -70,6 +76,7 @@ pub fn may_renew(
         }
         guard.append(taken.settled()?);
     }
+
     settings.require(ctx, &mut guard, &origin.mount_uuid);
     Ok(guard.preconditions)
 }

@@ -21,7 +21,8 @@ const CERTIFICATES_MAX: usize = 16;
 /// Maximum number of entries in each list, and maximum size of an entry in bytes.
 const ENTRIES_MAX: usize = 256;
 const ENTRY_BYTES_MAX: usize = 1_024;
-/// The version of a role that has `organizations`. Releases up to 0.3.0 refuse it, where they would ignore the field.
+/// The format version of a role that has `organizations`. Releases up to 0.3.0 refuse this version, and would
+/// otherwise ignore the restriction.
 const VERSION_WITH_ORGANIZATIONS: u32 = 2;
 /// Deprecated field names.
 const OLD_NAMES: [&str; 5] = ["policies", "ttl", "max_ttl", "period", "bound_cidrs"];
@@ -120,7 +121,7 @@ pub struct Role {
     pub units: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub organizations: Vec<String>,
-    /// `OID:pattern`.
+    /// Extensions that a certificate must have, each as `OID:pattern`.
     #[serde(default)]
     pub required_extensions: Vec<String>,
     /// OIDs of extensions whose values become metadata.
@@ -202,6 +203,7 @@ impl Role {
             }
             self.display_name = display_name;
         }
+
         update(&mut self.allowed_names, given.allowed_names);
         update(&mut self.common_names, given.allowed_common_names);
         update(&mut self.dns_names, given.allowed_dns_sans);
@@ -232,7 +234,7 @@ impl Role {
     /// Parses the role's certificates.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: there are none, or they cannot be parsed.
+    /// [`Error::Invalid`]: the role has no certificates, or they cannot be parsed.
     pub fn certificates(&self) -> Result<Vec<Certificate>, Error> {
         let failed = || Error::invalid("failed to parse certificate");
         let parsed = parsed::all_of_pem(&self.certificate).ok_or_else(failed)?;
@@ -250,6 +252,7 @@ impl Role {
         if certificates.len() > CERTIFICATES_MAX {
             return Err(Error::invalid(format!("a role has at most {CERTIFICATES_MAX} certificates")));
         }
+
         let first = &certificates[0];
         if !first.is_ca && !first.is_for_clients {
             return Err(Error::invalid(
@@ -263,6 +266,7 @@ impl Role {
         let default_s = mount.effective_default_lease_s();
         let max_s = mount.effective_max_lease_s();
         let TokenParams { ttl_s, max_ttl_s, period_s, .. } = self.params;
+
         let mut warnings = Vec::new();
         if ttl_s > default_s {
             warnings.push(format!(
@@ -286,7 +290,9 @@ impl Role {
     }
 }
 
-/// A role goes back, as all configuration does. Whether it dropped a certificate by mistake or after a leak, only an operator knows.
+/// Lets a restore roll a role back, like all configuration, but warns if the role then trusts a certificate
+/// that was removed after the backup. Only an operator knows whether it was removed by mistake or after a
+/// leak.
 pub fn merge(ctx: &mut Context<'_>, _: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
     let Some(restored) = difference.load_restored::<Role>(ctx)?.map(|found| found.value) else {
         return Ok(());
@@ -295,6 +301,7 @@ pub fn merge(ctx: &mut Context<'_>, _: &mut Txn, difference: &mut Difference<'_>
         .load_present::<Role>(ctx)?
         .and_then(|found| found.value.certificates().ok())
         .unwrap_or_default();
+
     let is_dropped = |one: &Certificate| present.iter().all(|other| other.scope != one.scope);
     if difference.is_present_newer && restored.certificates().unwrap_or_default().iter().any(is_dropped) {
         let path = format!("{}certs/{}", difference.mount.map_or("", Mount::path), restored.name);
@@ -316,6 +323,7 @@ pub fn write(
         name.clone_into(&mut role.display_name);
     }
     role.check()?;
+
     let txn = named::put(ctx, mount, name, revision, &role)?;
     let warnings = role.warnings(mount);
     Ok(Plan { txn, reply: named::done(warnings) })

@@ -16,7 +16,8 @@ pub fn is_revoked(ctx: &Context<'_>, guard: &mut Txn, certificate: &Certificate)
     Ok(status::revoked_ms(ctx, guard, &certificate.fingerprint)?.is_some())
 }
 
-/// For a certificate that a role trusts: no chain leads above it, so its issuer is looked up.
+/// Whether this cluster has revoked a certificate that a role trusts, or withdrawn its issuer. A login's
+/// chain ends at this certificate, so the issuer must be looked up by its name.
 pub fn is_withdrawn(ctx: &Context<'_>, guard: &mut Txn, trusted: &Certificate) -> Result<bool, Error> {
     if is_revoked(ctx, guard, trusted)? {
         return Ok(true);
@@ -24,16 +25,21 @@ pub fn is_withdrawn(ctx: &Context<'_>, guard: &mut Txn, trusted: &Certificate) -
     if trusted.subject == trusted.issuer {
         return Ok(false);
     }
+
     let name = status::name(&hex::decode(&trusted.issuer).unwrap_or_default());
     Ok(status::withdrawn(ctx, guard, &name)?.iter().any(|issuer| trusted.is_signed_by(&issuer.certificate)))
 }
 
-/// What a token keeps of its login: the serial number, and the fingerprints of the certificate and of its issuer.
+/// Returns the names under which a revocation of a login's certificate would be recorded: the serial number,
+/// and the fingerprints of the certificate and of its issuer. The token keeps them.
 pub fn names(leaf: &Certificate, issuer: Option<&Certificate>) -> Vec<String> {
     let fingerprints = std::iter::once(leaf).chain(issuer).map(|one| one.fingerprint.clone());
     std::iter::once(hex::encode(&leaf.serial_bytes)).chain(fingerprints).collect()
 }
 
+/// Checks that this cluster has not revoked a login's certificate, its issuer, or its holder or maker.
+/// `guard` gets the preconditions for that.
+///
 /// # Errors
 /// [`Error::Invalid`]: one of these [`names`] is revoked.
 pub fn check(ctx: &Context<'_>, guard: &mut Txn, names: &[String]) -> Result<(), Error> {
@@ -45,16 +51,19 @@ pub fn check(ctx: &Context<'_>, guard: &mut Txn, names: &[String]) -> Result<(),
     if is_revoked { Err(revoked()) } else { Ok(()) }
 }
 
-/// Whether the issuer was made in this cluster, so that no responder knows more about its certificates.
+/// Whether the issuer was made in this cluster. If so, no OCSP responder knows more about its certificates
+/// than the cluster does.
 pub fn is_own(ctx: &Context<'_>, issuer: &Certificate) -> Result<bool, Error> {
     Ok(!status::issuers(ctx, &issuer.scope)?.is_empty())
 }
 
-/// The certificates by which these authorities have renewed themselves. Only the parent of an authority can extend the trust in it.
+/// Returns the renewals that this cluster has made of these authorities, the latest expiry first. A renewal
+/// counts only if it has the same parent, because only an authority's parent can extend the trust in it. It
+/// must also have the same name constraints.
 pub fn successors(ctx: &Context<'_>, authorities: &[Certificate]) -> Result<Vec<Certificate>, Error> {
     let mut successors = Vec::new();
     for trusted in authorities.iter().filter(|one| one.is_ca) {
-        // Most have the same parent.
+        // Most renewals have the same parent, so remember the last one whose signature was verified.
         let mut verified = None;
         for known in status::issuers(ctx, &trusted.scope)? {
             if verified.as_ref() == Some(&known.renewed_by) || trusted.is_signed_by(&known.renewed_by) {
@@ -64,7 +73,9 @@ pub fn successors(ctx: &Context<'_>, authorities: &[Certificate]) -> Result<Vec<
             }
         }
     }
-    // A token remembers its issuer, and a revocation is kept for as long as that lasts.
+
+    // Prefer the renewal that expires last: a token remembers its issuer, and a revocation is kept only until
+    // that issuer expires.
     successors.sort_by_key(|one| std::cmp::Reverse(one.ends_ms()));
     Ok(successors)
 }

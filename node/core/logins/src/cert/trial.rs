@@ -32,12 +32,12 @@ struct RoleSearch<'t, 'c> {
     mount_uuid: &'t str,
     shown: &'t PeerChain,
     settings: &'t Settings,
-    /// Loaded for the first role that could accept the certificate.
+    /// The mount's CRLs. They are loaded only when a role could accept the certificate.
     revoked: Option<Revoked>,
-    /// The certificate's issuer, if there is a chain to a role's authorities. By the authorities,
-    /// since many roles have the same.
+    /// The results of chain searches: the certificate's issuer, or `None` if there is no chain. The key is a
+    /// role's authorities in PEM, because many roles have the same ones.
     issuers: BTreeMap<String, Option<Certificate>>,
-    /// Requires that the cluster has revoked no more than it had.
+    /// Preconditions that the cluster has not revoked any of the checked certificates meanwhile.
     guard: Txn,
     /// A certificate was passed over because the cluster has revoked it.
     has_met_revoked: bool,
@@ -48,7 +48,7 @@ struct RoleSearch<'t, 'c> {
 /// A role that accepts the client's certificate.
 pub struct RoleMatch {
     pub role: Stored<Role>,
-    /// See [`status::names`].
+    /// The names under which a revocation would be recorded. See [`status::names`].
     pub status_names: Vec<String>,
     guard: Txn,
     doubt: Option<RevocationCheck>,
@@ -58,7 +58,8 @@ pub struct RoleMatch {
 enum RevocationCheck {
     /// A responder must be asked whether the certificate was revoked.
     Pending(ExternalRequest),
-    /// The revocation status is unknown, and the role accepts the certificate anyway; the reason.
+    /// The revocation status is unknown, and the role accepts the certificate anyway. Holds the reason why
+    /// the status is unknown.
     Undetermined(&'static str),
 }
 
@@ -84,9 +85,9 @@ impl RoleMatch {
     }
 }
 
-/// The role of this name, or else the first one in the order of names that accepts the certificate.
-/// An OCSP request that is still needed is returned separately ([`RoleMatch::settled`]), so that it is
-/// sent only after all other checks have succeeded.
+/// Finds the role that accepts the certificate: the role `name`, or without a name the first such role in the
+/// order of names. An OCSP request that is still needed is returned separately ([`RoleMatch::settled`]), so
+/// that it is sent only after all other checks have succeeded.
 ///
 /// # Errors
 /// [`Error::Invalid`]: no role accepts the certificate.
@@ -110,6 +111,7 @@ pub fn role(
             format!("there are more than {ROLES_TRIED_MAX} roles: log in with 'name' set to one of them");
         return Err(Error::invalid(message));
     }
+
     let mut trial = RoleSearch {
         ctx,
         mount_uuid,
@@ -131,9 +133,12 @@ pub fn role(
         if !shown.satisfies(&role.value) || trial.revoked()?.has(&shown.leaf) {
             continue;
         }
+
         let status_names =
             status::names(&shown.leaf, trial.issuers.get(&role.value.certificate).and_then(Option::as_ref));
         status::check(ctx, &mut trial.guard, &status_names)?;
+
+        // If an OCSP responder must still be asked, the role matches for now, and `settled` asks later.
         let doubt = match trial.standing(&role.value, responses) {
             Ok(RevocationStatus::Good) => None,
             Ok(RevocationStatus::Undetermined(why)) if role.value.ocsp.fail_open => {
@@ -154,6 +159,8 @@ pub fn role(
         };
         return Ok(RoleMatch { role, status_names, guard: trial.guard, doubt });
     }
+
+    // No role accepts the certificate. Report the most specific reason.
     Err(match untold {
         Some(why) => Error::invalid(format!("{UNSUITABLE}; {UNTOLD}: {why}")),
         None if is_known => Error::invalid(UNSUITABLE),
@@ -171,8 +178,8 @@ impl RoleSearch<'_, '_> {
         let certificates = role.certificates()?;
         match certificates.first() {
             Some(first) if !first.is_ca && !self.shown.is(first) => return Ok(false),
-            // Self-signed certificates are often marked as authorities, as `openssl req -x509`
-            // does.
+            // The role trusts the client's certificate itself. This also applies to certificates that are
+            // marked as authorities, because self-signed ones often are, for example by `openssl req -x509`.
             _ if certificates.iter().any(|one| self.shown.is(one)) => {
                 let is_withdrawn = status::is_withdrawn(self.ctx, &mut self.guard, &self.shown.leaf)?;
                 return if is_withdrawn { Err(status::revoked()) } else { Ok(true) };
@@ -180,6 +187,8 @@ impl RoleSearch<'_, '_> {
             Some(_) if self.shown.names_one_of(&certificates) => {}
             _ => return Ok(false),
         }
+
+        // A search for a chain verifies signatures, so its results are cached and the searches are limited.
         if let Some(known) = self.issuers.get(&role.certificate) {
             return Ok(known.is_some());
         }
@@ -194,7 +203,8 @@ impl RoleSearch<'_, '_> {
         Ok(is_issued)
     }
 
-    /// The certificate's issuer, if a chain without revoked certificates leads to one of `authorities`, or to a renewal of one.
+    /// Returns the certificate's issuer, if a chain without revoked certificates leads to one of
+    /// `authorities`, or to a renewal of one.
     fn issuer(&mut self, authorities: Vec<Certificate>) -> Result<Option<Certificate>, Error> {
         let (shown, mut others) = (self.shown, Vec::new());
         for other in &shown.others {
@@ -204,14 +214,18 @@ impl RoleSearch<'_, '_> {
                 others.push(other);
             }
         }
+
         let authorities = self.unrevoked(authorities)?;
         if let Some(issuer) = shown.issuer(&authorities, &others, &mut self.fault) {
             return Ok(Some(issuer));
         }
+
         let successors = status::successors(self.ctx, &authorities)?;
         Ok(shown.issuer(&self.unrevoked(successors)?, &others, &mut self.fault))
     }
 
+    /// Keeps the authorities that a presented certificate names as its issuer, unless the cluster or a CRL
+    /// has revoked them.
     fn unrevoked(&mut self, authorities: Vec<Certificate>) -> Result<Vec<Certificate>, Error> {
         let mut unrevoked = Vec::new();
         for authority in authorities {
@@ -227,12 +241,13 @@ impl RoleSearch<'_, '_> {
         Ok(unrevoked)
     }
 
-    /// The revocation status of the certificate, if the role has OCSP enabled.
+    /// Returns the certificate's OCSP status, or `Good` if the role does not use OCSP.
     fn standing(&mut self, role: &Role, responses: &ExternalResponses) -> Result<RevocationStatus, Halt> {
         let settings = &role.ocsp;
         if !settings.is_enabled {
             return Ok(RevocationStatus::Good);
         }
+
         let issuer = match self.issuers.get(&role.certificate) {
             Some(issuer) => issuer.clone(),
             // The role trusts the certificate itself, so the issuer must be among the configured
@@ -243,17 +258,21 @@ impl RoleSearch<'_, '_> {
                 self.issuer(named)?
             }
         };
-        // Its revocations were looked up already, and a node may not reach or trust the cluster's public address.
+
+        // Skip OCSP for the cluster's own issuers. Their revocations were looked up already, and a node may
+        // be unable to reach or trust the cluster's public address.
         if let Some(issuer) = &issuer
             && settings.servers.is_empty()
             && status::is_own(self.ctx, issuer)?
         {
             return Ok(RevocationStatus::Good);
         }
+
         let issuer = issuer.map(|issuer| CertificateDer::from(issuer.der));
         ocsp::standing(settings, &self.shown.leaf, issuer.as_ref(), responses, self.ctx.agreed_ms)
     }
 
+    /// Returns the mount's CRLs, and loads them on first use.
     fn revoked(&mut self) -> Result<&Revoked, Error> {
         if self.revoked.is_none() {
             self.revoked = Some(Revoked::load(self.ctx, self.mount_uuid, self.settings)?);

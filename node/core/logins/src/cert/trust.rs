@@ -15,7 +15,8 @@ use super::role::Role;
 /// Maximum number of certificates that a client can present.
 const SHOWN_MAX: usize = 8;
 
-/// The certificates that a client presented. It has proven that it has the key of the first.
+/// The certificates that a client presented. The TLS handshake has proven that the client has the key of
+/// `leaf`.
 pub struct PeerChain {
     pub leaf: Certificate,
     pub others: Vec<Certificate>,
@@ -23,6 +24,8 @@ pub struct PeerChain {
 }
 
 impl PeerChain {
+    /// Parses the certificates of a handshake, and checks that the client's own is valid at `now_ms`.
+    ///
     /// # Errors
     /// [`Error::Invalid`]: there is no usable certificate.
     pub fn read(certificates: Option<&[Bytes]>, now_ms: u64) -> Result<Self, Error> {
@@ -32,12 +35,14 @@ impl PeerChain {
         if shown.len() > SHOWN_MAX {
             return Err(Error::invalid(format!("a client can present at most {SHOWN_MAX} certificates")));
         }
+
         let leaf = Certificate::parse(leaf).ok_or_else(untrusted)?;
         if !leaf.is_valid_at(now_ms) {
             return Err(Error::invalid(
                 "failed to verify client's certificate: it has expired or is not yet valid",
             ));
         }
+
         if !others.iter().all(|der| conclave_tls::is_well_formed(der)) {
             return Err(Error::invalid("a certificate of the client's chain is malformed: leave it out"));
         }
@@ -51,8 +56,9 @@ impl PeerChain {
         shown.any(|one| authorities.iter().any(|authority| authority.subject == one.issuer))
     }
 
-    /// The issuer of the client's certificate, if there is a valid chain from it to one of
-    /// `authorities` through `others`. If a genuine chain is invalid, an empty `fault` gets the reason.
+    /// Returns the issuer of the client's certificate, if a valid chain leads through `others` to one of
+    /// `authorities`. If a genuine chain is invalid, the reason is stored in `fault`, unless that already has
+    /// one.
     pub fn issuer(
         &self,
         authorities: &[Certificate],
@@ -62,6 +68,7 @@ impl PeerChain {
         fn der(certificate: &Certificate) -> CertificateDer<'_> {
             CertificateDer::from(certificate.der.as_slice())
         }
+
         let trusted: Vec<_> = authorities.iter().filter(|one| one.is_ca).map(der).collect();
         let intermediates: Vec<_> = others.iter().copied().map(der).collect();
         let now = UnixTime::since_unix_epoch(Duration::from_millis(self.now_ms));
@@ -102,7 +109,7 @@ fn allows<'n>(patterns: &[String], mut names: impl Iterator<Item = &'n String>) 
     patterns.is_empty() || names.any(|name| patterns.iter().any(|pattern| matches_glob(pattern, name)))
 }
 
-/// The error for a certificate that no role trusts.
+/// Returns the error for a certificate that no role trusts.
 pub fn untrusted() -> Error {
     Error::invalid("invalid certificate or no client certificate supplied")
 }

@@ -25,13 +25,13 @@ const SERVERS_MAX: usize = 4;
 /// The revocation status of a certificate, as far as it is known.
 pub enum RevocationStatus {
     Good,
-    /// It was revoked, or is unknown to the responder.
+    /// The certificate was revoked, or is unknown to the responder.
     Bad,
-    /// No responder gave a valid response; the reason.
+    /// The responders gave too few valid responses to decide, or could not be asked. Holds the reason.
     Undetermined(&'static str),
 }
 
-/// The revocation status of `leaf`.
+/// Returns the revocation status of `leaf`, from the responders that the role or else the certificate names.
 ///
 /// # Errors
 /// [`Halt::Blocked`]: a responder must be asked first.
@@ -47,6 +47,7 @@ pub fn standing(
             "its issuer's certificate is needed: add it to ocsp_ca_certificates",
         ));
     };
+
     let given = if settings.servers.is_empty() { &leaf.responders } else { &settings.servers };
     let servers: Vec<&String> = given.iter().filter(|server| is_url(server)).collect();
     if servers.is_empty() || servers.len() > SERVERS_MAX {
@@ -54,6 +55,7 @@ pub fn standing(
             "it names no OCSP responder, or too many: set ocsp_servers_override",
         ));
     }
+
     let request = id.to_request();
     let mut undetermined = None;
     let issuer = issuer.clone().into_owned();
@@ -85,6 +87,7 @@ impl Inquiry {
     }
 }
 
+/// Builds the request to one responder. With `anew`, a cached response is not used.
 fn question(
     server: &str,
     settings: &Settings,
@@ -108,8 +111,8 @@ fn question(
     }
 }
 
-/// One responder's status for the certificate. A cached response is used if there is one; if it is
-/// out of date, or the status may have changed since, the responder is asked again.
+/// Returns one responder's status for the certificate, or the reason why there is none. A cached response is
+/// tried first. If that is out of date, or the status may have changed since, the responder is asked again.
 fn responder_status(
     question: impl Fn(bool) -> ExternalRequest,
     responses: &ExternalResponses,
@@ -122,7 +125,8 @@ fn responder_status(
         let fetched = match responses.outcome(question(anew))? {
             Ok(fetched) if fetched.is_success() => fetched,
             Ok(_) => return Ok(Err("its OCSP responder returned an error")),
-            // The error itself may have the URL, which is not for the client.
+            // The original error is not passed on, because it may contain the URL, which the client must not
+            // see.
             Err(error) if error.contains("its certificate") => {
                 return Ok(Err(
                     "the TLS certificate of its OCSP responder is not accepted: check its name and dates, and add its CA to ocsp_ca_certificates",
@@ -130,7 +134,9 @@ fn responder_status(
             }
             Err(_) => return Ok(Err("its OCSP responder does not answer")),
         };
+
         match inquiry.read(&fetched.body) {
+            // The responder may have learned of the certificate since the response was cached.
             Ok(answer) if !anew && answer.status == Status::Unknown => {}
             Ok(answer) if answer.holds(inquiry.now_ms, !anew) && is_recent(&answer) => {
                 return Ok(Ok(answer.status));

@@ -15,7 +15,8 @@ pub struct CertId {
 }
 
 impl CertId {
-    /// `None`: one of the certificates (DER) cannot be read.
+    /// Builds the ID from a certificate and its issuer, both in DER. Returns `None` if either cannot be
+    /// parsed.
     pub fn of(leaf: &[u8], issuer: &[u8]) -> Option<Self> {
         let (_, leaf) = x509_parser::parse_x509_certificate(leaf).ok()?;
         let (_, issuer) = x509_parser::parse_x509_certificate(issuer).ok()?;
@@ -35,8 +36,8 @@ impl CertId {
         ])
     }
 
-    /// The request for this certificate, in DER. It has no nonce, so that the response can be
-    /// cached until it is out of date.
+    /// Returns the OCSP request for this certificate, in DER. The request has no nonce, so that the response
+    /// can be cached until it is out of date.
     pub fn to_request(&self) -> Vec<u8> {
         let request = sequence(&[&self.to_sequence()]);
         let list = sequence(&[&request]);

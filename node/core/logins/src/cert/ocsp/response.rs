@@ -1,6 +1,6 @@
-//! Reads a responder's answer (RFC 6960, 4.2): accepted if it is about the certificate in question,
-//! and signed by its issuer or by a responder that the issuer or the role has authorized
-//! (CVE-2024-2660).
+//! Parses an OCSP response (RFC 6960, 4.2). A response is accepted only if it is about the certificate in
+//! question, and is signed by that certificate's issuer or by a responder that the issuer or the role has
+//! authorized (CVE-2024-2660).
 
 use std::time::Duration;
 
@@ -45,12 +45,14 @@ pub struct Answer {
 /// The authorities that may sign responses about a certificate.
 pub struct Signers<'a> {
     pub issuer: &'a CertificateDer<'a>,
-    /// Further ones, which the role trusts.
+    /// Further signers that the role trusts (`ocsp_ca_certificates`).
     pub named: &'a [Certificate],
     pub now_ms: u64,
 }
 
 impl Answer {
+    /// Parses a response, verifies its signature, and returns its status for the certificate `asked`.
+    ///
     /// # Errors
     /// An error message: why the response is refused.
     pub fn read(body: &[u8], asked: &CertId, signers: &Signers<'_>) -> Result<Self, &'static str> {
@@ -60,11 +62,13 @@ impl Answer {
         if status != SUCCESSFUL {
             return Err("its OCSP responder cannot answer");
         }
+
         let basic = response.tagged(0).and_then(|mut bytes| basic(&mut bytes)).ok_or(UNREADABLE)?;
         let signed = Signed::read(basic).ok_or(UNREADABLE)?;
         if !signed.is_by_one_of(signers) {
             return Err("its OCSP responder's answer is not signed by its issuer or an authorized responder");
         }
+
         let answers = answers(signed.data, asked).ok_or(UNREADABLE)?;
         match <[Self; 1]>::try_from(answers) {
             Ok([answer]) => Ok(answer),
@@ -72,8 +76,8 @@ impl Answer {
         }
     }
 
-    /// Whether the response is valid at `now_ms`. `exactly`: an expired response is refused without
-    /// tolerance for clock differences, since a newer one can still be requested.
+    /// Whether the response is valid at `now_ms`. With `exactly`, an expired response gets no tolerance for
+    /// clock differences. Use that while a newer response can still be requested.
     pub fn holds(&self, now_ms: u64, exactly: bool) -> bool {
         let now_ms = i64::try_from(now_ms).unwrap_or(i64::MAX);
         let skew_ms = if exactly { 0 } else { SKEW_MS };
@@ -102,7 +106,8 @@ impl<'a> Parts<'a> {
         (part.header.is_universal() && part.tag() == Tag::Sequence).then_some(Self(part.data))
     }
 
-    /// The content of the next element, if that is an optional one with this context-specific tag.
+    /// Consumes the next element and returns its content, if the element has this context-specific tag.
+    /// Otherwise consumes nothing.
     fn tagged(&mut self, number: u32) -> Option<Self> {
         let mut after = *self;
         let part: Any<'_> = after.next()?;
@@ -133,7 +138,7 @@ impl<'a> Parts<'a> {
     }
 }
 
-/// The content of a basic OCSP response, the only supported type.
+/// Returns the content of a basic OCSP response, which is the only supported type.
 fn basic<'a>(bytes: &mut Parts<'a>) -> Option<&'a [u8]> {
     let mut bytes = bytes.sequence()?;
     (bytes.next::<Oid<'_>>()? == BASIC).then_some(())?;
@@ -152,11 +157,14 @@ struct Signed<'a> {
 impl<'a> Signed<'a> {
     fn read(basic: &'a [u8]) -> Option<Self> {
         let mut parts = Parts(basic).sequence()?;
+        // The signature covers the whole first element, including its tag and length.
         let all = parts.0;
         parts.sequence()?;
         let data = &all[..all.len() - parts.0.len()];
+
         let algorithm = parts.sequence()?.0;
         let signature = parts.next()?;
+
         let mut certificates = Vec::new();
         if let Some(mut list) = parts.tagged(0) {
             let mut list = list.sequence()?;
@@ -190,13 +198,14 @@ impl Signers<'_> {
     }
 }
 
-/// All responses about the certificate in question.
+/// Parses the signed data of a response, and returns all of its statuses for the certificate `asked`.
 fn answers(data: &[u8], asked: &CertId) -> Option<Vec<Answer>> {
     let mut data = Parts(data).sequence()?;
     // There is only one version, which some responders write explicitly.
     let _version = data.tagged(0);
     let _responder: Any<'_> = data.next()?;
     let produced_at_ms = data.time_ms()?;
+
     let mut responses = data.sequence()?;
     let mut found = Vec::new();
     while !responses.0.is_empty() {
@@ -209,12 +218,14 @@ fn answers(data: &[u8], asked: &CertId) -> Option<Vec<Answer>> {
             (true, Tag(2)) => Status::Unknown,
             _ => return None,
         };
+
         let this_update_ms = response.time_ms()?;
         let next_update_ms = match response.tagged(0) {
             Some(mut next) => Some(next.time_ms()?),
             None => None,
         };
         let holds_until_ms = next_update_ms.unwrap_or(produced_at_ms.saturating_add(MOMENT_MS));
+
         if !response.ends() {
             return None;
         }
@@ -223,7 +234,8 @@ fn answers(data: &[u8], asked: &CertId) -> Option<Vec<Answer>> {
     data.ends().then_some(found)
 }
 
-/// `None`: it is not based on SHA-1, so it is no answer to a request from here.
+/// Parses a certificate ID. Returns `None` if it is malformed or does not use SHA-1, as all requests from
+/// this server do.
 fn cert_id(mut parts: Parts<'_>) -> Option<CertId> {
     (parts.sequence()?.next::<Oid<'_>>()? == OID_HASH_SHA1).then_some(())?;
     Some(CertId {

@@ -77,6 +77,7 @@ impl Settings {
         if let Some(seconds) = max_age_s {
             self.age_s_max = (seconds > 0).then_some(seconds);
         }
+
         if let Some(pem) = given.ocsp_ca_certificates {
             self.ca_certificates = pem;
             let count = self.certificates()?.len();
@@ -88,6 +89,7 @@ impl Settings {
                 return Err(Error::invalid(message));
             }
         }
+
         if let Some(servers) = given.ocsp_servers_override {
             if servers.len() > SERVERS_MAX || !servers.iter().all(|server| is_url(server)) {
                 let message = format!("ocsp_servers_override has at most {SERVERS_MAX} http or https URLs");
