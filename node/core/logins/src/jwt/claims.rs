@@ -16,8 +16,8 @@ pub enum Comparison {
     Glob,
 }
 
-/// The claim `name`, which is a JSON pointer (RFC 6901) if it begins with a slash. A single
-/// audience is returned as a list.
+/// Returns the claim `name`, which is a JSON pointer (RFC 6901) if it begins with a slash. A single audience
+/// is returned as a list.
 pub fn find(claims: &Value, name: &str) -> Option<Value> {
     let found = if name.starts_with('/') { claims.pointer(name) } else { claims.get(name) }?;
     match found {
@@ -27,8 +27,7 @@ pub fn find(claims: &Value, name: &str) -> Option<Value> {
     }
 }
 
-/// The values of a claim: a single value becomes a list with one entry. `None`: it is an object or
-/// null.
+/// Returns the values of a claim, with a single value as a list of one. Returns `None` for an object or null.
 pub fn listed(value: &Value) -> Option<&[Value]> {
     match value {
         Value::Array(list) => Some(list),
@@ -65,7 +64,7 @@ pub fn check_bound(
     Ok(())
 }
 
-/// The metadata that the role takes from the claims.
+/// Returns the metadata that a role's `claim_mappings` take from the claims. Missing claims are skipped.
 ///
 /// # Errors
 /// An error message: a claim is not text.

@@ -9,6 +9,8 @@ use zeroize::Zeroizing;
 use super::config::Client;
 
 impl Client {
+    /// Builds a POST of the form `pairs` with the client's credentials. A public client sends only its ID.
+    /// Any other sends its secret by Basic authentication if `secret_in_header`, and else in the form.
     pub(super) fn post(
         &self,
         url: &str,
@@ -21,6 +23,7 @@ impl Client {
         let mut request = ExternalRequest::new(url, authorities, Task::Get)
             .with_header("content-type", "application/x-www-form-urlencoded")
             .with_header("accept", "application/json");
+
         if self.secret.is_empty() {
             form.append_pair("client_id", &self.id);
         } else if secret_in_header {
@@ -31,6 +34,7 @@ impl Client {
         } else {
             form.append_pair("client_id", &self.id).append_pair("client_secret", &self.secret);
         }
+
         ExternalRequest { task: Task::Post(form.finish().into_bytes().into()), ..request }
     }
 }

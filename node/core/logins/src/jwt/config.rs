@@ -18,20 +18,20 @@ use super::provider_config::ProviderConfig;
 use crate::named;
 use crate::objects::{self, keep};
 
-/// Version of the record's form: every field that came later has a default.
+/// Version of the record's format. Every field that was added later has a default.
 const VERSION: u32 = 1;
 /// Maximum number of configured keys.
 const KEYS_MAX: usize = 32;
 /// Longest text in PEM, in bytes.
 pub const PEM_BYTES_MAX: usize = 64 * 1024;
-/// Longest other text, in bytes.
+/// Maximum length of any other text, in bytes.
 const TEXT_BYTES_MAX: usize = 4_096;
 
 /// The response mode in which the provider sends the code in a form, and not in the URL.
 pub const FORM_POST: &str = "form_post";
-/// The storage format of releases that know it.
+/// The storage format that introduced `form_post`.
 const FORM_POST_SINCE_FORMAT: u32 = 7;
-/// That of releases that know `provider_config` and the device flow.
+/// The storage format that introduced `provider_config` and the device flow.
 const PROVIDERS_SINCE_FORMAT: u32 = 8;
 
 #[derive(Default, Request)]
@@ -116,17 +116,17 @@ pub struct ConfigResponse {
 pub struct Config {
     version: u32,
     pub signer: Signer,
-    /// Empty: all supported ones.
+    /// The algorithms that tokens may be signed with; empty: all supported ones.
     pub algorithms: Vec<Algorithm>,
     pub bound_issuer: String,
     pub default_role: String,
-    /// For logins at the provider.
+    /// The OIDC client, which only logins at the provider need.
     pub client: Option<Client>,
     #[serde(default, skip_serializing_if = "ProviderConfig::is_empty")]
     pub provider: ProviderConfig,
     response_mode: String,
     response_types: Vec<String>,
-    /// Only stored, to be read back: there are no namespaces.
+    /// Stored only so that reads return it. This server has no namespaces.
     namespace_in_state: bool,
 }
 
@@ -163,13 +163,14 @@ impl JwksPair {
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Client {
     pub id: String,
-    /// Empty: it is a public client.
+    /// Empty for a public client.
     pub secret: String,
 }
 
-/// The storage format since which releases know the settings in `body`; `None`: all do.
+/// Returns the storage format that introduced the settings in `body`, or `None` if all releases know them.
 pub fn since_format(body: &Map<String, Value>) -> Option<u32> {
-    // The body is that of any write below an auth mount, so each field is read by itself.
+    // This is called for every write below an auth mount, so it parses single fields instead of a whole
+    // request.
     let is_public_client = lenient::boolean(body, "oidc_public_client") == Ok(Some(true));
     if is_public_client || jwks_pairs(body, "jwks_pairs").is_ok_and(|pairs| !pairs.is_empty()) {
         return Some(format::IMPORTED_LOGINS);
@@ -194,6 +195,8 @@ pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<Option<Stored<Config>>, 
     }
 }
 
+/// A restore keeps the present public keys, the present secret of the same client at the same provider, and
+/// the present key in `provider_config`.
 pub const MERGE: Merge = Merge::With(|ctx, txn, difference| {
     objects::merge_settings(ctx, txn, difference, |config: &mut Config, present| {
         let is_kept = match (&mut config.signer, present.signer, config.client.as_mut().zip(present.client)) {
@@ -230,6 +233,7 @@ pub const OBJECT: ObjectType = ObjectType {
                     "that version has another provider: write it again, with its oidc_client_secret",
                 ));
             }
+
             config.client = config.client.and(present.client);
             config.provider.keep_key(&present.provider);
             if !config.provider.is_usable() {
@@ -240,8 +244,8 @@ pub const OBJECT: ObjectType = ObjectType {
     },
 };
 
-/// The settings without the client secret, and whether the provider's discovery document can be
-/// read.
+/// Reads the settings without their secrets, and reports whether the provider's discovery document can be
+/// fetched.
 pub fn read(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Halt> {
     let config = load(ctx, mount)?.ok_or(Error::NotFound)?.value;
     let checked = match &config.signer {
@@ -252,6 +256,7 @@ pub fn read(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<P
         }
         _ => Ok(()),
     };
+
     let (status, warnings) = match checked {
         Ok(()) => ("valid", Vec::new()),
         Err(FetchError::Halt(halt)) => return Err(halt),
@@ -260,6 +265,7 @@ pub fn read(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<P
             ("invalid", vec![format!("{before}: {message}")])
         }
     };
+
     let shown = ConfigResponse { status: status.to_owned(), ..config.show() };
     Ok(Reply { warnings, ..Reply::of(&shown) }.into())
 }
@@ -272,6 +278,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     let given = ConfigRequest::parse(request.body)?;
     let skip = given.skip_jwks_validation;
     let config = Config::of(given, found.as_ref().map(|found| &found.value), &mut warnings)?;
+
     match provider::check(&config, request.responses()) {
         Ok(()) => {}
         Err(FetchError::Halt(halt)) => return Err(halt),
@@ -285,10 +292,12 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
             warnings.push(message);
         }
     }
+
     Ok(put(ctx, mount, found.map_or(0, |found| found.revision), &config, warnings)?)
 }
 
-/// The first settings of a mount, for a well-known issuer. It is not asked before the first login.
+/// Writes the first settings of a new mount, which trust a well-known issuer. The issuer is not contacted
+/// before the first login.
 pub fn trust_issuer(ctx: &mut Context<'_>, mount: &Mount, url: &str) -> Result<Plan, Error> {
     let given = ConfigRequest {
         oidc_discovery_url: url.to_owned(),
@@ -313,7 +322,7 @@ fn put(
 }
 
 impl Config {
-    /// Of the TLS of an OpenID Connect provider.
+    /// Returns the CAs for TLS to the OpenID Connect provider, in PEM; empty: the system's.
     pub fn authorities(&self) -> &str {
         if let Signer::Discovered { ca_pem, .. } = &self.signer { ca_pem } else { "" }
     }
@@ -322,10 +331,12 @@ impl Config {
         self.response_mode == FORM_POST
     }
 
+    /// Validates a request, and converts it into settings. Only `namespace_in_state` is kept from `before`.
     fn of(given: ConfigRequest, before: Option<&Self>, warnings: &mut Vec<String>) -> Result<Self, Error> {
         let client = Client { id: given.oidc_client_id.clone(), secret: given.oidc_client_secret.clone() };
         let client = Some(client).filter(|client| !client.id.is_empty() || !client.secret.is_empty());
         let signer = Signer::of(&given, client.as_ref(), warnings)?;
+
         if !given.override_allowed_server_names.is_empty() {
             return Err(Error::invalid("override_allowed_server_names is not supported"));
         }
@@ -341,6 +352,7 @@ impl Config {
                 method::subject(name).map_err(|_| Error::invalid("default_role is not a valid role name"))?
             }
         };
+
         Ok(Self {
             version: VERSION,
             signer,
@@ -384,6 +396,8 @@ impl Config {
 }
 
 impl Signer {
+    /// Validates the request's source of keys, of which there must be exactly one, and that `client` suits
+    /// it.
     fn of(given: &ConfigRequest, client: Option<&Client>, warnings: &mut Vec<String>) -> Result<Self, Error> {
         let discovered = given.oidc_discovery_url.clone();
         let published = given.jwks_url.clone();
@@ -395,6 +409,7 @@ impl Signer {
                 "exactly one of 'jwt_validation_pubkeys', 'jwks_url' or 'oidc_discovery_url' must be set",
             ));
         }
+
         let is_public = given.oidc_public_client;
         if is_public && client.is_none_or(|client| !client.secret.is_empty()) {
             return Err(Error::invalid(
@@ -406,6 +421,8 @@ impl Signer {
                 "both 'oidc_client_id' and 'oidc_client_secret' must be set for OIDC",
             ));
         }
+
+        // An operator may give the discovery document's URL instead of the issuer's.
         if !discovered.is_empty() {
             let url = match discovered.split_once(WELL_KNOWN) {
                 Some((url, _)) => {
@@ -424,12 +441,14 @@ impl Signer {
             }
             return Ok(Self::Discovered { url, ca_pem: given.oidc_discovery_ca_pem.clone() });
         }
+
         if client.is_some() {
             return Err(Error::invalid("'oidc_discovery_url' must be set for OIDC"));
         }
         if !pairs.is_empty() {
             return Ok(Self::Pairs { pairs });
         }
+
         if !published.is_empty() {
             if !holds_authorities(&given.jwks_ca_pem) {
                 return Err(Error::invalid("error checking jwks_ca_pem"));
@@ -439,6 +458,7 @@ impl Signer {
             }
             return Ok(Self::Published { url: published, ca_pem: given.jwks_ca_pem.clone() });
         }
+
         if pems.len() > KEYS_MAX || pems.iter().any(|pem| pem.len() > PEM_BYTES_MAX) {
             return Err(Error::invalid(format!(
                 "jwt_validation_pubkeys has at most {KEYS_MAX} keys of {PEM_BYTES_MAX} bytes"

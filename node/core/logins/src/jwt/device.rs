@@ -1,4 +1,5 @@
-//! The device authorization grant (RFC 8628), for a shell that no browser can return to.
+//! The device authorization grant (RFC 8628), for clients that a browser cannot be redirected to, such as a
+//! remote shell.
 //!
 //! ```text
 //! oidc/auth_url  -> a page of the provider, a code to enter there, and an encrypted state with the device code
@@ -14,13 +15,13 @@ use super::config::Client;
 use super::provider::Provider;
 use super::role::Role;
 
-/// Between polls, unless role or provider say otherwise.
+/// Time between polls, unless the role or the provider sets another.
 const INTERVAL_S: u64 = 5;
-/// The longest wait for the user.
+/// Maximum time that the user has to approve the login.
 const LIFETIME_S_MAX: u64 = 30 * 60;
 const DEVICE_CODE_BYTES_MAX: usize = 4_096;
 const DESCRIPTION_CHARS_MAX: usize = 200;
-/// Clients look for exactly these messages.
+/// The errors that tell a client to poll again. Clients look for exactly these messages.
 const PENDING: [&str; 2] = ["authorization_pending", "slow_down"];
 
 /// Whether an error only tells the client to poll again.
@@ -28,14 +29,15 @@ pub fn is_pending(error: &Error) -> bool {
     matches!(error, Error::Invalid(message) if PENDING.contains(&message.as_str()))
 }
 
-/// A login that the provider waits for.
+/// A device login that waits at the provider for the user's approval.
 pub struct Authorization {
     pub device_code: String,
     pub lifetime_s: u64,
-    /// For the client, but for the state.
+    /// The response for the client. Its `state` is not set yet.
     pub shown: OidcAuthUrl,
 }
 
+/// Asks the provider for a device code, and for the page at which the user approves the login.
 pub fn authorize(
     client: &Client,
     authorities: &str,
@@ -47,30 +49,35 @@ pub fn authorize(
     let url = provider.device_url.as_deref();
     let url =
         url.ok_or_else(|| Error::invalid(failed("the provider has no device_authorization_endpoint")))?;
-    // The form is preferred for the secret: several providers take no other in this flow.
+    // Send the client secret in the form where possible, because several providers accept it nowhere else in
+    // this flow.
     let post = client.post(url, authorities, &[("scope", &role.scope())], provider.secret_in_header);
     let answer = answer(request.responses().outcome(post)?, &[&client.secret])?;
+
     let text = |name: &str| answer[name].as_str().filter(|text| !text.is_empty());
-    // Google says "url".
+    // Google's field names have "url" in place of "uri".
     let complete = text("verification_uri_complete").or(text("verification_url_complete"));
     let page = complete.or(text("verification_uri")).or(text("verification_url")).filter(|url| is_url(url));
     let device_code = text("device_code").filter(|code| code.len() <= DEVICE_CODE_BYTES_MAX);
     let (page, device_code) =
         page.zip(device_code).ok_or_else(|| Error::Upstream(failed("the answer is malformed")))?;
+
     let seconds = |name: &str| answer[name].as_u64().filter(|seconds| *seconds > 0);
     let interval_s = Some(role.poll_interval_s).filter(|seconds| *seconds > 0).or(seconds("interval"));
     let shown = OidcAuthUrl {
         auth_url: page.to_owned(),
         state: None,
         poll_interval: Some(interval_s.unwrap_or(INTERVAL_S).to_string()),
-        // Also if the link has it: users compare it with the page, against phishing (RFC 8628, 3.3.1).
+        // Return the code even if the link contains it, so that users can compare it with the page as a
+        // defence against phishing (RFC 8628, 3.3.1).
         user_code: Some(text("user_code").map(str::to_owned)),
     };
     let lifetime_s = seconds("expires_in").map_or(LIFETIME_S_MAX, |seconds| seconds.min(LIFETIME_S_MAX));
     Ok(Authorization { device_code: device_code.to_owned(), lifetime_s, shown })
 }
 
-/// The provider's tokens, once the user has agreed.
+/// Polls the provider for the user's tokens. Until the user has approved the login, this fails with an error
+/// that `is_pending` recognizes.
 pub fn tokens(
     client: &Client,
     authorities: &str,
@@ -85,14 +92,17 @@ pub fn tokens(
     Ok(answer(request.responses().outcome(post)?, &[&client.secret, device_code])?)
 }
 
-/// The provider's reason after a colon. Strangers see it, so it is left out if it quotes one of `secrets`, even escaped.
+/// Returns a colon and the first line of the provider's error description, or an empty string. Clients
+/// without a token see this text, so it is left out if it quotes one of `secrets`, even in escaped form.
 fn description(answer: &Value, secrets: &[&str]) -> String {
     let line = answer["error_description"].as_str().and_then(|text| text.lines().next()).unwrap_or_default();
+    // Escaping leaves letters and digits unchanged, so look for the longest run of them in each secret.
     let is_separator = |sign: char| !sign.is_ascii_alphanumeric();
     let mut longest_parts =
         secrets.iter().filter_map(|secret| secret.split(is_separator).max_by_key(|part| part.len()));
     let quotes_secret =
         longest_parts.any(|part| !part.is_empty() && line.contains(part)) || line.contains("Basic ");
+
     if line.is_empty() || quotes_secret {
         return String::new();
     }
@@ -102,10 +112,13 @@ fn description(answer: &Value, secrets: &[&str]) -> String {
     )
 }
 
+/// Parses the provider's response, and turns an OAuth error code into an error that reveals none of
+/// `secrets`.
 fn answer(outcome: &ExternalResult, secrets: &[&str]) -> Result<Value, Error> {
     let failed = |cause: &str| Error::Upstream(format!("the provider cannot be used: {cause}"));
     let response = outcome.as_ref().map_err(|cause| failed(cause))?;
     let answer = strict_json::object(&response.body).map_or(Value::Null, Value::Object);
+
     let is_code =
         |code: &&str| code.len() <= 64 && code.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
     match answer["error"].as_str().filter(is_code) {

@@ -20,7 +20,8 @@ const UNVERIFIED: &str = "Token verification failed. ";
 /// Maximum clock difference when `max_age` is checked, in seconds.
 const AUTH_TIME_SKEW_S: u64 = 60;
 
-/// The provider's claims about the user who came back with `code`, or has agreed to the login of a device.
+/// Exchanges `code` at the provider, and returns the verified claims about the user. `code` is the
+/// authorization code, or the device code in the device flow.
 ///
 /// # Errors
 /// [`Halt::Blocked`]: the provider must be asked first. [`Error::Invalid`]: the exchange fails, or
@@ -41,6 +42,7 @@ pub fn claims(
     let provider = Provider::discover(&flow.library(request, false), flow.issuer).map_err(refuse)?;
     let url = provider.token_url.clone();
     let url = url.ok_or_else(|| refuse(FetchError::Bad("the provider has no token_endpoint".to_owned())))?;
+
     let answer = if sent.is_device() {
         device::tokens(flow.client, flow.authorities, &provider, &url, code, request)?
     } else {
@@ -57,10 +59,12 @@ pub fn claims(
         });
         answer.map_err(refuse)?.into()
     };
+
     let text = |name: &str| answer.get(name).and_then(Value::as_str);
     let token = text("id_token").ok_or_else(|| unverified("No id_token found in response."))?;
     let mut claims = verify(ctx, flow, config, role, request, &provider, token)?;
     check(ctx, flow, role, sent, &claims)?;
+
     if let (Some(url), Some(access)) = (provider.user_url, text("access_token")) {
         complete(&mut claims, request.responses().outcome(about_user(flow, &url, access))?);
     }
@@ -73,6 +77,7 @@ fn unverified(message: &str) -> Error {
     Error::invalid(format!("{UNVERIFIED}{message}"))
 }
 
+/// Builds the request to the provider's UserInfo endpoint.
 fn about_user(flow: &Flow<'_>, url: &str, access: &str) -> ExternalRequest {
     ExternalRequest::new(url, flow.authorities, Task::Get)
         .with_bearer_token(access)
@@ -98,6 +103,7 @@ fn verify(
         Unverified::Malformed(message) => unverified(message),
         Unverified::UnknownKey | Unverified::Signature => unverified("failed to verify id token signature"),
     })?;
+
     let expected = Expected {
         algorithms: &config.algorithms,
         issuer: &provider.issuer,
@@ -121,14 +127,17 @@ fn check(
     claims: &Map<String, Value>,
 ) -> Result<(), Error> {
     let text = |name: &str| claims.get(name).and_then(Value::as_str);
-    // The device flow has no nonce: its code never leaves the cluster in clear.
+    // The device flow needs no nonce, because its device code never leaves the cluster in clear text, except
+    // to the provider.
     if !sent.is_device() && text("nonce") != Some(sent.nonce.as_str()) {
         return Err(failed("invalid ID token nonce."));
     }
+
     let named = audiences(claims).unwrap_or_default();
     if (named.len() > 1 || claims.contains_key("azp")) && text("azp") != Some(flow.client.id.as_str()) {
         return Err(unverified("the token was issued for another client (azp)"));
     }
+
     let bound = role.bound_audiences.as_deref().unwrap_or_default();
     if !bound.is_empty() && !bound.iter().any(|one| named.contains(&one.as_str())) {
         return Err(unverified("invalid id_token audiences"));
@@ -136,6 +145,7 @@ fn check(
     if !role.bound_subject.is_empty() && text("sub") != Some(role.bound_subject.as_str()) {
         return Err(failed("sub claim does not match bound subject"));
     }
+
     if role.max_age_s > 0 {
         let at_s = claims.get("auth_time").and_then(Value::as_u64);
         let now_s = u64::try_from(now_s(ctx)).unwrap_or_default();

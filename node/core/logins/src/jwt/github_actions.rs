@@ -1,5 +1,6 @@
-//! What the role of a project's service in GitHub Actions checks beyond Vault's fields. A name that was given up at GitHub can be
-//! taken by a stranger, so the IDs behind it become bound claims, at the latest with the first login.
+//! The checks, beyond Vault's fields, in the role of a project's service in GitHub Actions. A stranger can
+//! take a name that was given up at GitHub, so the IDs of the repository and of its owner become bound
+//! claims, at the latest with the first login.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 pub const ID_CLAIMS: [&str; 2] = ["repository_id", "repository_owner_id"];
-/// GitHub ignores case in these, but not in branches and tags.
+/// Claims in which GitHub ignores case, unlike in the names of branches and tags.
 const NAME_CLAIMS: [&str; 2] = ["repository", "environment"];
 
 pub type BoundClaims = BTreeMap<String, Value>;
@@ -19,8 +20,11 @@ pub struct GithubActions {
 }
 
 impl GithubActions {
-    /// Refuses by the event, and spells the token's names as the role does. Returns whether `bound` has got IDs from the token: they
-    /// must be stored if it passes all other checks.
+    /// Prepares a login for the check of bound claims. Fails if the token's event is refused, or if the token
+    /// is from another repository with the same name. Otherwise rewrites the token's names to the role's
+    /// capitalization, and copies the IDs that `bound` lacks from the token.
+    ///
+    /// Returns whether `bound` got new IDs. The caller must store them if the login passes all other checks.
     pub(super) fn prepare(&self, bound: &mut BoundClaims, claims: &mut Value) -> Result<bool, Error> {
         if let Some(event) = self.refused_events.iter().find(|event| claims["event_name"] == **event) {
             return Err(Error::invalid(format!(
@@ -28,6 +32,7 @@ impl GithubActions {
                  another event, such as push"
             )));
         }
+
         let bound_before = bound.len();
         for name in NAME_CLAIMS.into_iter().chain(ID_CLAIMS) {
             let Some(sent) = fields::text_of(&claims[name]).filter(|sent| !sent.is_empty()) else { continue };
@@ -54,7 +59,7 @@ pub fn has_ids(bound: &BoundClaims) -> bool {
     ID_CLAIMS.iter().all(|name| bound.contains_key(*name))
 }
 
-/// Copies the IDs that `bound` lacks, if both are for one repository.
+/// Copies the IDs that `bound` lacks from `known`, if both are for the same repository.
 pub(super) fn keep_ids(bound: &mut BoundClaims, known: &BoundClaims) {
     let repository =
         |claims: &BoundClaims| claims.get("repository").map(|name| name.to_string().to_lowercase());

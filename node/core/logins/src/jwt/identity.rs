@@ -14,7 +14,7 @@ use super::config::Config;
 use super::provider_config::Subject;
 use super::role::Role;
 
-/// The hint for a token from which the provider has left the groups out.
+/// The end of the error message for a token from which the provider has left out the groups.
 const ELSEWHERE: &str = "is not in the token, because the user is in too many groups (Entra ID: 200): \
                          set provider_config to fetch them, or have the provider send only the groups that \
                          are assigned to this application";
@@ -29,13 +29,15 @@ pub struct UserIdentity {
 /// What a login has proven.
 pub struct Proof {
     pub claims: Value,
-    /// For the provider's API; empty: none.
+    /// The user's access token for the provider's API; empty if the login has none.
     pub access_token: Zeroizing<String>,
-    /// The provider has sent both. Else the client has.
+    /// Whether the claims and the access token came directly from the provider. Otherwise the client has sent
+    /// them.
     pub is_from_provider: bool,
 }
 
-/// Reads the user from the claims. The messages for `refuse` name claims, as the role spells them, and never their values.
+/// Reads the user's name, metadata and groups from the claims, and checks the role's bound claims. The
+/// messages that are passed to `refuse` name claims as the role spells them, and never contain their values.
 pub fn known(
     ctx: &mut Context<'_>,
     config: &Config,
@@ -52,6 +54,8 @@ pub fn known(
         Some(_) => Err(format!("claim {named:?} could not be converted to string")),
     };
     let name = name.map_err(refuse)?;
+
+    // Claims from the provider's API are added first, so that mappings and bound claims can use them.
     let subject = Subject {
         name: &name,
         access_token: &proof.access_token,
@@ -60,6 +64,7 @@ pub fn known(
         responses: request.responses(),
     };
     config.provider.complete(ctx, &subject, claims)?;
+
     let nothing = BTreeMap::new();
     let mut metadata = metadata(role.claim_mappings.as_ref().unwrap_or(&nothing), claims).map_err(refuse)?;
     metadata.insert("role".to_owned(), role_name.to_owned());
@@ -67,6 +72,7 @@ pub fn known(
         Some(fetched) => fetched,
         None => groups(&role.groups_claim, claims).map_err(refuse)?,
     };
+
     if let Some(bound) = &role.bound_claims {
         check_bound(role.comparison, bound, claims)
             .map_err(|error| refuse(format!("error validating claims: {error}")))?;
@@ -74,6 +80,7 @@ pub fn known(
     Ok(UserIdentity { name, metadata, groups })
 }
 
+/// Returns the group names in the claim `claim`, or none if the role names no such claim.
 fn groups(claim: &str, claims: &Value) -> Result<Vec<String>, String> {
     if claim.is_empty() {
         return Ok(Vec::new());
@@ -84,6 +91,7 @@ fn groups(claim: &str, claims: &Value) -> Result<Vec<String>, String> {
     })?;
     let list = listed(&found);
     let list = list.ok_or_else(|| format!("{claim:?} claim could not be converted to string list"))?;
+
     let mut groups = Vec::with_capacity(list.len());
     for group in list {
         let group = group.as_str().ok_or("a value in groups claim could not be parsed as string")?;

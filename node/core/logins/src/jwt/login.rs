@@ -43,6 +43,7 @@ pub fn login(
     }
     let token = given.jwt.ok_or_else(|| Error::invalid("missing token"))?;
     expect_from(&role.value, request)?;
+
     let (algorithm, claims) = verify(&config.value, request.responses(), &token)?;
     let audiences_bound = role.value.bound_audiences.as_deref().unwrap_or_default();
     let expected = Expected {
@@ -55,10 +56,12 @@ pub fn login(
         now_s: now_s(ctx),
     };
     expected.check(algorithm, &claims).map_err(|message| Error::invalid(format!("{INVALID}{message}")))?;
+    // A token with an audience may be meant for another service, so the role must name that audience.
     if audiences_bound.is_empty() && audiences(&claims).is_none_or(|named| !named.is_empty()) {
         let message = "audience claim found in JWT but no audiences bound to the role";
         return Err(Error::invalid(message).into());
     }
+
     let access_token = trimmed(&given.distributed_claim_access_token.get()?);
     let mut claims = Value::Object(claims);
     let has_new_ids = match (&role.value.github_actions, &mut role.value.bound_claims) {
@@ -67,19 +70,21 @@ pub fn login(
     };
     let proof = identity::Proof { claims, access_token, is_from_provider: false };
     let known = identity::known(ctx, &config.value, (&name, &role.value), request, proof, Error::Invalid)?;
+
     let warnings = body_warnings(request.body, &[JwtLogin::FIELDS]);
     let mut plan = identity::plan(ctx, mount, method, request, (&name, &role.value), known, warnings)?;
     if !planted::is(Bug::SignerUnguarded) {
         plan.txn.require(config::key(ctx.barrier, mount.uuid()), config.revision);
     }
     plan.txn.require(named::key::<role::Role>(ctx, mount.uuid(), &name), role.revision);
+    // This login has bound the role to the IDs of its GitHub repository.
     if has_new_ids {
         plan.txn.append(named::put(ctx, mount, &name, role.revision, &role.value)?);
     }
     Ok(plan)
 }
 
-/// The role that the request names, or else the mount's default role.
+/// Loads the role that the request names, or else the mount's default role.
 pub fn role_of(
     ctx: &Context<'_>,
     mount: &Mount,
@@ -91,6 +96,7 @@ pub fn role_of(
     if named.is_empty() {
         return Err(Error::invalid("missing role"));
     }
+
     let name = method::subject(&named).map_err(|_| Error::invalid("no role has such a name"))?;
     match named::load::<role::Role>(ctx, mount.uuid(), &name)? {
         Some(role) => Ok((name, role)),
@@ -123,5 +129,6 @@ fn verify(config: &Config, responses: &ExternalResponses, token: &str) -> Result
         };
         Halt::Refused(Error::invalid(format!("{before}{message}")))
     };
+
     verify_by(token, |anew| provider::keys(config, responses, anew).map_err(refuse))?.map_err(refused)
 }

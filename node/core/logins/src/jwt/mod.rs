@@ -40,7 +40,7 @@ use self::role::{Role, RoleRequest};
 use crate::outcome::LoginOutcome;
 use crate::{named, objects, rows};
 
-/// With the name that it is mounted by.
+/// The method under one of its two names, `jwt` or `oidc`.
 pub struct Jwt(pub Method);
 
 const CALLBACK: &str = "oidc/callback";
@@ -129,6 +129,7 @@ const ROLE: ObjectType = ObjectType {
     put_back: service_role::put_back,
 };
 
+/// Returns the reference from a mount's settings to its default role, if they name one.
 fn default_role(
     ctx: &Context<'_>,
     table: &MountTable,
@@ -170,7 +171,7 @@ impl LoginMethod for Jwt {
         request: &Request<'_>,
     ) -> Result<Option<String>, Error> {
         match (request.path, named::in_field(request, "role")) {
-            // The role is in the state, whatever the request names.
+            // These requests use the role in their `state`, whatever role they name.
             (CALLBACK | oidc::POLL, _) => Ok(oidc::role_in_state(ctx, mount, request)),
             (_, None) => Ok(config::load(ctx, mount)?.map(|config| config.value.default_role)),
             (_, named) => Ok(named),
@@ -181,7 +182,7 @@ impl LoginMethod for Jwt {
         named::creates::<Role>(ctx, mount, "role/", path)
     }
 
-    /// The settings of a token's role.
+    /// Returns the settings of a token's role.
     fn renewal_terms(
         &self,
         ctx: &Context<'_>,

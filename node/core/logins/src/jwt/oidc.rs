@@ -5,7 +5,8 @@
 //! oidc/callback  -> checks that state, exchanges the code for an ID token (PKCE), logs the user in
 //! ```
 //!
-//! The two requests can be answered by different nodes. The [`device`] flow has the same state, and ends in `oidc/poll`.
+//! Different nodes can answer the two requests. The [`device`] flow uses the same kind of state, and ends at
+//! `oidc/poll`.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -34,7 +35,7 @@ use crate::named;
 use crate::outcome::LoginOutcome;
 
 pub const POLL: &str = "oidc/poll";
-/// Version of the record's form.
+/// Version of the format of `LoginState`.
 const VERSION: u32 = 1;
 /// How long a user may take to log in at the provider, in milliseconds.
 const STATE_MS: u64 = 10 * 60 * 1_000;
@@ -94,14 +95,14 @@ pub struct PostedCode {
 pub struct LoginState {
     version: u32,
     mount_uuid: String,
-    /// When it expires, in Unix milliseconds of the cluster's time.
+    /// When the state expires, in Unix milliseconds of the cluster's time.
     until_ms: u64,
     role: String,
     pub redirect_uri: String,
     pub nonce: String,
     pub verifier: String,
     client_nonce: String,
-    /// Empty unless it is the device flow.
+    /// The provider's device code. Empty unless the login uses the device flow.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     device_code: String,
 }
@@ -133,6 +134,7 @@ impl LoginState {
         !self.device_code.is_empty()
     }
 
+    /// Encrypts the state into the text of the `state` parameter.
     fn seal(&self, ctx: &mut Context<'_>) -> String {
         let payload = Zeroizing::new(serde_json::to_vec(self).expect("text and numbers always become JSON"));
         URL_SAFE_NO_PAD.encode(ctx.barrier.seal_carried(Carried::OidcState, &payload, ctx.rng))
@@ -147,7 +149,7 @@ impl LoginState {
         holds.then_some(sent)
     }
 
-    /// The key of the record that marks this state as used.
+    /// Returns the key of the record that marks this state as used.
     fn key(&self, ctx: &Context<'_>) -> Vec<u8> {
         ctx.barrier.key(Kind::OidcState, [self.mount_uuid.as_str(), &self.nonce])
     }
@@ -166,6 +168,7 @@ pub fn auth_url(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> 
     let (role_name, role) = role_of(ctx, mount, &config.value, given.role)?;
     let client_nonce = bounded(given.client_nonce, "client_nonce", CLIENT_NONCE_BYTES_MAX)?;
     let redirect_uri = bounded(given.redirect_uri, "redirect_uri", URL_BYTES_MAX)?;
+
     let sent = LoginState {
         version: VERSION,
         mount_uuid: mount.uuid().to_owned(),
@@ -180,6 +183,7 @@ pub fn auth_url(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> 
     if role.value.is_device {
         return begin_at_device(ctx, &flow, &role.value, request, sent);
     }
+
     if sent.redirect_uri.is_empty() {
         return Err(Error::invalid("missing redirect_uri").into());
     }
@@ -187,6 +191,7 @@ pub fn auth_url(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> 
     if !is_allowed(&sent.redirect_uri, role.value.redirect_uris.as_deref().unwrap_or_default()) {
         return Ok(nowhere());
     }
+
     let provider = match Provider::discover(&flow.library(request, false), flow.issuer) {
         Ok(provider) => provider,
         Err(FetchError::Halt(halt)) => return Err(halt),
@@ -200,6 +205,7 @@ pub fn auth_url(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> 
     let Some(mut url) = provider.authorization_url.and_then(|url| Url::parse(&url).ok()) else {
         return Ok(nowhere());
     };
+
     let state = sent.seal(ctx);
     complete(&mut url, &flow, &role.value, &state, &sent);
     if config.value.is_form_post() {
@@ -208,6 +214,8 @@ pub fn auth_url(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> 
     Ok(Reply::of(&OidcAuthUrl { auth_url: url.into(), ..OidcAuthUrl::default() }).into())
 }
 
+/// Starts the device flow: gets a device code from the provider, and returns the page for the user together
+/// with the encrypted state.
 fn begin_at_device(
     ctx: &mut Context<'_>,
     flow: &Flow<'_>,
@@ -219,15 +227,18 @@ fn begin_at_device(
         return Err(Error::invalid("missing client_nonce").into());
     }
     expect_from(role, request)?;
+
     let provider = Provider::discover(&flow.library(request, false), flow.issuer);
     let provider = provider.map_err(|cause| cause.refuse("the provider cannot be used: "))?;
     let device::Authorization { device_code, lifetime_s, mut shown } =
         device::authorize(flow.client, flow.authorities, &provider, role, request)?;
+
     let until_ms = ctx.now_ms.saturating_add(lifetime_s * 1_000);
     shown.state = Some(LoginState { device_code, until_ms, redirect_uri: String::new(), ..sent }.seal(ctx));
     Ok(Reply::of(&shown).into())
 }
 
+/// Adds the parameters of the authorization request, including the PKCE challenge, to the provider's URL.
 fn complete(url: &mut Url, flow: &Flow<'_>, role: &Role, state: &str, sent: &LoginState) {
     let challenge = URL_SAFE_NO_PAD.encode(Sha256::digest(sent.verifier.as_bytes()));
     let mut query = url.query_pairs_mut();
@@ -285,6 +296,7 @@ pub fn callback(
     if stored::load::<UsedState>(ctx.view, ctx.barrier, &key, ctx.now_ms)?.is_some() {
         return Err(failed("Expired or missing OAuth state."));
     }
+
     match finish(ctx, mount, method, request, &config, &sent) {
         Ok(mut login) => {
             let spent = &mut login.token.spent;
@@ -310,6 +322,7 @@ pub fn posted(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result
     if !config.value.is_form_post() {
         return Err(Error::Unsupported);
     }
+
     let given = Callback::parse(request.body)?;
     let state = bounded(given.state, "state", STATE_BYTES_MAX)?;
     LoginState::open(ctx, mount, &state).ok_or_else(|| failed("Expired or missing OAuth state."))?;
@@ -318,11 +331,13 @@ pub fn posted(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result
     if code.is_empty() {
         return Err(failed("No code or id_token received."));
     }
+
     let warning = "the login is not complete yet: send code and state to this path with GET".to_owned();
     Ok(Reply { warnings: vec![warning], ..Reply::of(&PostedCode { code, state }) }.into())
 }
 
-/// Fails if the provider has sent an error code. Only known codes are repeated.
+/// Fails if the provider has sent an error code. The error message repeats the code only if it is a known
+/// one.
 fn expect_no_refusal(error: &str) -> Result<(), Error> {
     let refusal = error.trim().to_ascii_lowercase();
     if refusal.is_empty() {
@@ -333,7 +348,7 @@ fn expect_no_refusal(error: &str) -> Result<(), Error> {
     Err(failed(known.copied().unwrap_or(unknown)))
 }
 
-/// The parameters of a callback, or the fields of a poll in the same form.
+/// Parses the parameters of a callback, or the fields of a poll into the same form.
 fn callback_in(request: &Request<'_>) -> Result<CallbackQuery, Invalid> {
     if !is_poll(request) {
         return CallbackQuery::parse(&request.query.first_fields());
@@ -346,18 +361,21 @@ fn is_poll(request: &Request<'_>) -> bool {
     request.path.trim_end_matches('/') == POLL
 }
 
-/// The started login in the request's `state`, if it is of the request's flow.
+/// Decrypts the login state in a request. Returns `None` if the state is invalid or expired, or belongs to
+/// the other flow: polls are only for the device flow, and callbacks only for the browser's.
 fn sent(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Option<LoginState> {
     let state =
         Some(callback_in(request).ok()?.callback.state).filter(|state| state.len() <= STATE_BYTES_MAX)?;
     LoginState::open(ctx, mount, &state).filter(|sent| sent.is_device() == is_poll(request))
 }
 
-/// The role in the request's `state`.
+/// Returns the name of the role in the request's `state`.
 pub fn role_in_state(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Option<String> {
     sent(ctx, mount, request).map(|sent| sent.role)
 }
 
+/// Checks a callback or poll against its login state, exchanges the code for the user's claims, and plans the
+/// login.
 fn finish(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -372,6 +390,7 @@ fn finish(
     if sent.is_device() != role.value.is_device {
         return Err(failed("The role's callback_mode has changed.").into());
     }
+
     let CallbackQuery { callback, client_nonce } = callback_in(request)?;
     expect_no_refusal(&callback.error)?;
     let is_same = sent.client_nonce.as_bytes().ct_eq(client_nonce.as_bytes());
@@ -379,6 +398,7 @@ fn finish(
         return Err(Error::invalid("invalid client_nonce").into());
     }
     expect_from(&role.value, request)?;
+
     let code = if sent.is_device() { &sent.device_code } else { &callback.code };
     if code.is_empty() || code.len() > CODE_BYTES_MAX {
         return Err(failed("No code or id_token received.").into());
@@ -386,6 +406,7 @@ fn finish(
     let proof = exchange::claims(ctx, &flow, &config.value, &role.value, request, sent, code)?;
     let role_named = (sent.role.as_str(), &role.value);
     let known = identity::known(ctx, &config.value, role_named, request, proof, |message| failed(&message))?;
+
     let mut plan = identity::plan(ctx, mount, method, request, role_named, known, Vec::new())?;
     plan.txn.require(config::key(ctx.barrier, mount.uuid()), config.revision);
     plan.txn.require(named::key::<role::Role>(ctx, mount.uuid(), &sent.role), role.revision);

@@ -17,12 +17,12 @@ pub struct Provider {
     pub user_url: Option<String>,
     /// The provider accepts the client secret only in the body (`client_secret_post`).
     pub secret_in_body: bool,
-    /// It accepts it only in a header (`client_secret_basic`).
+    /// The provider accepts the client secret only in a header (`client_secret_basic`).
     pub secret_in_header: bool,
 }
 
 impl Provider {
-    /// Fetches the discovery document of `issuer`, which must have the same issuer (OpenID Connect
+    /// Fetches the discovery document of `issuer`. The document must name that same issuer (OpenID Connect
     /// Discovery 1.0, 4.3).
     pub fn discover(library: &Library<'_>, issuer: &str) -> Result<Self, FetchError> {
         let document = library.object(&format!("{}/{WELL_KNOWN}", issuer.trim_end_matches('/')))?;
@@ -38,6 +38,7 @@ impl Provider {
             }
             _ => return Err(FetchError::Bad("the provider's document names no issuer".to_owned())),
         }
+
         let url = |name: &str| match text(name) {
             None | Some("") => Ok(None),
             // A provider with an https URL must not refer to http URLs.
@@ -48,6 +49,7 @@ impl Provider {
         };
         let keys_url =
             url("jwks_uri")?.ok_or_else(|| FetchError::Bad("the provider has no jwks_uri".to_owned()))?;
+
         let methods = document.get("token_endpoint_auth_methods_supported").and_then(Value::as_array);
         let takes = |method: &str| methods.is_some_and(|methods| methods.iter().any(|one| one == method));
         Ok(Self {
@@ -55,7 +57,7 @@ impl Provider {
             keys_url,
             authorization_url: url("authorization_endpoint")?,
             token_url: url("token_endpoint")?,
-            // An unusable one must not stop the other logins.
+            // An unusable URL for the device flow must not break the other kinds of login.
             device_url: url("device_authorization_endpoint").unwrap_or_default(),
             user_url: url("userinfo_endpoint")?,
             secret_in_body: takes("client_secret_post") && !takes("client_secret_basic"),
@@ -64,7 +66,7 @@ impl Provider {
     }
 }
 
-/// The keys of the issuer that a mount trusts.
+/// Returns the keys of the issuer that a mount trusts. With `anew`, cached keys are not used.
 pub fn keys(config: &Config, responses: &ExternalResponses, anew: bool) -> Result<KeySet, FetchError> {
     let library = |authorities| Library { responses, authorities, bearer: "", anew };
     match &config.signer {
@@ -79,7 +81,7 @@ pub fn keys(config: &Config, responses: &ExternalResponses, anew: bool) -> Resul
             for pair in pairs {
                 match library(pair.authorities()).keys(&pair.jwks_url) {
                     Ok(set) => sets.push(set),
-                    // The tokens of the other issuers must still be accepted.
+                    // One unreadable key set must not block the tokens that the other sets verify.
                     Err(FetchError::Bad(cause)) => failures.push(cause),
                     Err(halt) => return Err(halt),
                 }
@@ -87,7 +89,8 @@ pub fn keys(config: &Config, responses: &ExternalResponses, anew: bool) -> Resul
             sets.into_iter().reduce(KeySet::union).ok_or_else(|| FetchError::Bad(failures.join("; ")))
         }
         Signer::Discovered { url, ca_pem } => {
-            // The URL of the keys changes less often than the keys do.
+            // The cached discovery document is good enough, because the keys' URL changes less often than the
+            // keys do.
             let provider = Provider::discover(&Library { anew: false, ..library(ca_pem) }, url)?;
             library(ca_pem).keys(&provider.keys_url)
         }

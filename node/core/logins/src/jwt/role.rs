@@ -24,7 +24,8 @@ const TEXT_BYTES_MAX: usize = 2_048;
 /// The metadata key that every token has.
 const RESERVED_METADATA: &str = "role";
 
-/// Unsupported fields, which are accepted only with the value that describes the behaviour here.
+/// Unsupported fields, each with the values that match this server's behaviour. Other values are refused,
+/// unless they are empty.
 const FIXED: [(&str, &[&str]); 3] = [
     ("oauth2_metadata", &[]),
     ("oidc_disable_confirmation", &["false"]),
@@ -152,16 +153,17 @@ pub struct Role {
     pub redirect_uris: Option<Vec<String>>,
     /// Maximum time since the user's login at the provider, in seconds; 0: unlimited.
     pub max_age_s: u64,
-    /// Its users log in by the device flow.
+    /// Whether the role's users log in by the device flow.
     #[serde(default)]
     pub is_device: bool,
-    /// 0: the provider's.
+    /// Time between polls in the device flow; 0: the provider's interval.
     #[serde(default)]
     pub poll_interval_s: u64,
-    /// Only stored, to be read back: claims are never logged.
+    /// Stored only so that reads return it. Claims are never logged.
     #[serde(default)]
     verbose_oidc_logging: bool,
-    /// Only projects set it, for their services.
+    /// Further checks for logins from GitHub Actions. Only projects set them, for the roles of their
+    /// services.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub github_actions: Option<GithubActions>,
     pub params: TokenParams,
@@ -230,6 +232,7 @@ pub fn write(
     update(ctx, mount, name, (revision, role), body)
 }
 
+/// Applies `body` to the role `before`, whose record is at `revision`, and plans the write.
 pub fn update(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -242,19 +245,21 @@ pub fn update(
     role.keep_github_checks(&before);
     role.check()?;
     let txn = named::put(ctx, mount, name, revision, &role)?;
+
     let mut warnings = Vec::new();
     if role.params.max_ttl_s > mount.effective_max_lease_s() {
         let message = "token max ttl is greater than the system or backend mount's maximum TTL value; \
                        issued tokens' max TTL value will be truncated";
         warnings.push(message.to_owned());
     }
+
     let mut reply = named::done(warnings);
-    // These must not change the status 204.
+    // These warnings are added after `done`, because they must not change the status 204.
     reply.warnings.extend(reset_warnings(&before, &role, body));
     Ok(Plan { txn, reply })
 }
 
-/// Names the settings that have gone back to their defaults because `body` omits them.
+/// Returns a warning for each setting that was reset to its default because `body` omits it.
 fn reset_warnings(before: &Role, after: &Role, body: &Map<String, Value>) -> Vec<String> {
     let settings = [
         ("role_type", "jwt", before.role_type != after.role_type),
@@ -299,8 +304,9 @@ impl Role {
         }
     }
 
-    /// Sets the fields that `body` has. `role_type`, `callback_mode` and `bound_claims_type` are reset to their
-    /// defaults if `body` does not have them. A service's role keeps both types, which its project has chosen.
+    /// Sets the fields that `body` has. `role_type`, `callback_mode` and `bound_claims_type` are reset to
+    /// their defaults if `body` omits them. The role of a project's service in GitHub Actions keeps
+    /// `role_type` and `bound_claims_type`, because its project has chosen them.
     fn apply(&mut self, body: &Map<String, Value>) -> Result<(), Error> {
         let given = RoleRequest::parse(body)?;
         self.role_type = match given.role_type.as_deref() {
@@ -310,6 +316,7 @@ impl Role {
             Some(_) => return Err(Error::invalid("invalid 'role_type': it must be jwt or oidc")),
         };
         self.old_names.apply(&mut self.params, body, &OldNames::ALL)?;
+
         for (name, given, seconds, max_s) in [
             ("expiration_leeway", given.expiration_leeway, &mut self.leeways.expiration_s, LEEWAY_S_MAX),
             ("not_before_leeway", given.not_before_leeway, &mut self.leeways.not_before_s, LEEWAY_S_MAX),
@@ -323,6 +330,7 @@ impl Role {
                 None => {}
             }
         }
+
         for (name, given, list) in [
             ("bound_audiences", given.bound_audiences, &mut self.bound_audiences),
             ("oidc_scopes", given.oidc_scopes, &mut self.scopes),
@@ -335,6 +343,7 @@ impl Role {
                 *list = Some(given);
             }
         }
+
         setting::update(&mut self.bound_subject, given.bound_subject);
         setting::update(&mut self.user_claim, given.user_claim);
         setting::update(&mut self.groups_claim, given.groups_claim);
@@ -343,12 +352,14 @@ impl Role {
         if let Some(max_age_s) = given.max_age {
             self.max_age_s = lifetime_s(max_age_s, "max_age")?;
         }
+
         self.is_device = match given.callback_mode.as_deref() {
             None | Some("" | "client") => false,
             Some("device") => true,
             Some(_) => return Err(Error::invalid("callback_mode can only be client or device")),
         };
         self.poll_interval_s = given.poll_interval.unwrap_or(self.poll_interval_s);
+
         self.apply_claims(given.claims)?;
         FIXED.iter().try_for_each(|(name, values)| fixed(body, name, values))
     }
@@ -360,6 +371,7 @@ impl Role {
             Some("glob") => Comparison::Glob,
             Some(_) => return Err(Error::invalid("invalid 'bound_claims_type': it must be string or glob")),
         };
+
         if let Some(bound) = given.bound_claims {
             if bound.len() > ENTRIES_MAX {
                 return Err(Error::invalid(format!("bound_claims has at most {ENTRIES_MAX} entries")));
@@ -371,6 +383,7 @@ impl Role {
             self.bound_claims =
                 Some(bound.iter().map(|(name, value)| (name.clone(), value.clone())).collect());
         }
+
         if let Some(mappings) = given.claim_mappings {
             let mut targets = BTreeSet::new();
             for target in mappings.values() {
@@ -397,12 +410,14 @@ impl Role {
         if self.user_claim.is_empty() {
             return Err(Error::invalid("a user claim must be defined on the role"));
         }
+
         let is_empty = |list: &Option<Vec<String>>| list.as_ref().is_none_or(Vec::is_empty);
         if self.role_type == RoleType::Oidc && !self.is_device && is_empty(&self.redirect_uris) {
             return Err(Error::invalid(
                 "'allowed_redirect_uris' must be set if 'role_type' is 'oidc' or unspecified.",
             ));
         }
+
         let is_unbound = is_empty(&self.bound_audiences)
             && self.params.bound_cidrs.is_empty()
             && self.bound_subject.is_empty()
@@ -414,7 +429,8 @@ impl Role {
         Ok(())
     }
 
-    /// Takes over what another form of this role knows about its repository.
+    /// Copies the GitHub Actions checks from another version of this role. If both versions are for the same
+    /// repository, also copies the repository's IDs that this version lacks.
     pub fn keep_github_checks(&mut self, known: &Self) {
         if let (Some(checks), Some(claims)) = (&known.github_actions, &known.bound_claims) {
             self.github_actions = Some(checks.clone());
@@ -422,7 +438,7 @@ impl Role {
         }
     }
 
-    /// What the provider is asked for.
+    /// Returns the `scope` parameter for the provider: `openid`, followed by the role's other scopes.
     pub fn scope(&self) -> String {
         let scopes = self.scopes.iter().flatten().map(String::as_str).filter(|scope| *scope != "openid");
         std::iter::once("openid").chain(scopes).collect::<Vec<_>>().join(" ")

@@ -1,4 +1,5 @@
-//! The role of a service in CI: how projects mark and read it, and how GitHub's IDs outlast a restore or rollback.
+//! The roles of projects' services in CI. Projects create and read them here. The IDs of a role's GitHub
+//! repository survive a restore or a rollback.
 
 use conclave_kernel::object::{Earlier, PutBack};
 use conclave_kernel::restore::{Difference, Outcome};
@@ -11,7 +12,7 @@ use super::github_actions::{BoundClaims, GithubActions, has_ids};
 use super::role::{self, Role};
 use crate::named;
 
-/// As a write of the role by the API, which cannot set `checks`.
+/// Creates a role as a write through the API would, and also sets `checks`, which the API cannot set.
 pub fn create(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -24,6 +25,7 @@ pub fn create(
     role::update(ctx, mount, name, (0, role), body)
 }
 
+/// Returns a role's bound claims and its GitHub Actions checks, or `None` if there is no such role.
 pub fn read(
     ctx: &Context<'_>,
     mount: &Mount,
@@ -33,7 +35,7 @@ pub fn read(
     Ok(found.map(|found| (found.value.bound_claims.unwrap_or_default(), found.value.github_actions)))
 }
 
-/// The issuer whose tokens the mount accepts, if its settings name one.
+/// Returns the issuer whose tokens the mount accepts, if its settings name one.
 pub fn issuer(ctx: &Context<'_>, mount: &Mount) -> Result<Option<String>, Error> {
     Ok(config::load(ctx, mount)?.and_then(|found| match &found.value.signer {
         _ if !found.value.bound_issuer.is_empty() => Some(found.value.bound_issuer.clone()),
@@ -42,6 +44,7 @@ pub fn issuer(ctx: &Context<'_>, mount: &Mount) -> Result<Option<String>, Error>
     }))
 }
 
+/// Puts back an earlier version of a role, and keeps the present GitHub checks and repository IDs.
 pub(super) fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
     let mut role: Role = earlier.parse()?;
     if let Some(present) = earlier.present::<Role>(ctx)? {
@@ -51,6 +54,7 @@ pub(super) fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<P
     Ok(PutBack { warnings, ..earlier.put(ctx, &role)? })
 }
 
+/// Merges a role in a restore. The role keeps its last known GitHub checks and repository IDs.
 pub(super) fn merge(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -59,6 +63,7 @@ pub(super) fn merge(
     let Some(restored) = difference.load_restored::<Role>(ctx)?.map(|found| found.value) else {
         return Ok(());
     };
+
     let known = difference.load_last_known::<Role>(ctx)?;
     let mut role = restored.clone();
     if let Some(known) = &known {
@@ -68,6 +73,7 @@ pub(super) fn merge(
         difference.put(ctx, txn, &role)?;
         difference.count(Outcome::Kept, "bindings to GitHub repositories", 1);
     }
+
     if lacks_ids(&role) && !known.as_ref().is_some_and(lacks_ids) {
         let warning = unbound(difference.mount, &difference.path(ctx)?);
         difference.warnings.push(warning);
@@ -79,6 +85,7 @@ fn lacks_ids(role: &Role) -> bool {
     role.github_actions.is_some() && !role.bound_claims.as_ref().is_some_and(has_ids)
 }
 
+/// Returns the warning for a role that does not know the IDs of its repository.
 fn unbound(mount: Option<&Mount>, path: &str) -> String {
     format!(
         "{}role/{} does not know the IDs of its repository, and takes them from its next login: check that the \

@@ -9,14 +9,16 @@ use crate::jwt::claims::{find, is_elsewhere};
 use crate::platform::is_trustworthy;
 
 const GRAPH: &str = "https://graph.microsoft.com";
-/// Tokens still name the retired Azure AD Graph.
+/// The URLs of the retired Azure AD Graph, which tokens still name, each with its replacement in Microsoft
+/// Graph.
 const SUCCESSORS: [(&str, &str); 3] = [
     ("https://graph.windows.net/", GRAPH),
     ("https://graph.microsoftazure.us/", "https://graph.microsoft.us"),
     ("https://graph.chinacloudapi.cn/", "https://microsoftgraph.chinacloudapi.cn"),
 ];
 
-/// The IDs of the user's groups, nested ones too. `None`: the token will do.
+/// Fetches the IDs of the user's groups, including nested ones. Returns `None` if the groups should be read
+/// from the token instead.
 pub fn groups(
     settings: &Settings,
     subject: &Subject<'_>,
@@ -27,10 +29,14 @@ pub fn groups(
     if !settings.fetch_groups && !is_left_out {
         return Ok(None);
     }
+
     let refuse = |cause: &str| Error::invalid(format!("failed to fetch groups: {cause}"));
     if subject.access_token.is_empty() {
         return Err(refuse("the login has no access token: send distributed_claim_access_token").into());
     }
+
+    // Prefer the source that the token names for the groups. Otherwise ask for the groups of the token's
+    // user.
     let api =
         |usual: &'static str| if settings.api_url.is_empty() { usual } else { settings.api_url.as_str() };
     let source = claims["_claim_names"][claim].as_str().map(|name| &claims["_claim_sources"][name]);
@@ -39,7 +45,7 @@ pub fn groups(
             .into_iter()
             .find_map(|(old, new)| Some(format!("{}/v1.0/{}", api(new), url.strip_prefix(old)?)))
             .unwrap_or_else(|| url.to_owned()),
-        // Not `me`: a client could send the access token of somebody else.
+        // Name the user instead of using `me`, because a client could send somebody else's access token.
         (None, Some(id)) => format!("{}/v1.0/users/{}/getMemberObjects", api(GRAPH), escaped(id)),
         (None, None) if subject.is_token_from_provider => format!("{}/v1.0/me/getMemberObjects", api(GRAPH)),
         (None, None) => return Err(refuse("the token has no claim \"oid\"").into()),
@@ -47,6 +53,7 @@ pub fn groups(
     if !is_trustworthy(&url) {
         return Err(refuse("the token names a source of groups that is no https URL").into());
     }
+
     let task = Task::Query(br#"{"securityEnabledOnly":false}"#.to_vec().into());
     let request =
         ExternalRequest::new(&url, subject.authorities, task).with_header("content-type", "application/json");

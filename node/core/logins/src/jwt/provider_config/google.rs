@@ -1,4 +1,5 @@
-//! Groups and custom attributes from the Directory API of Google Workspace, whose tokens have neither.
+//! Fetches groups and custom attributes from the Directory API of Google Workspace, because Google's tokens
+//! contain neither.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -22,8 +23,9 @@ const API: &str = "https://admin.googleapis.com";
 const SCOPES: &str = "https://www.googleapis.com/auth/admin.directory.group.readonly \
                       https://www.googleapis.com/auth/admin.directory.user.readonly";
 const GRANT: &str = "grant_type=urn%3Aietf%3Aparams%3Aoauth%3Agrant-type%3Ajwt-bearer&assertion=";
+/// Lifetime of the signed assertion that is exchanged for an access token.
 const ASSERTION_S: i64 = 600;
-/// Pages of groups that one login reads at most.
+/// Limit on the pages of groups that one login reads.
 const PAGES_MAX: usize = 200;
 const PAGES_AT_ONCE_MAX: usize = 8;
 
@@ -55,7 +57,8 @@ impl KeyFile {
         key.ok_or_else(|| Error::invalid("gsuite_service_account has no RSA key of 2048 bits or more"))?
     }
 
-    /// The request for an access token (RFC 7523).
+    /// Builds the request for the service account's access token (RFC 7523). Unless `administrator` is empty,
+    /// the account acts as that user.
     fn grant(&self, ctx: &mut Context<'_>, administrator: &str) -> Result<ExternalRequest, Error> {
         ctx.view.spend(KeyType::Rsa2048.steps())?;
         let header = json!({ "alg": "RS256", "typ": "JWT", "kid": self.private_key_id });
@@ -66,6 +69,7 @@ impl KeyFile {
         if !administrator.is_empty() {
             claims["sub"] = administrator.into();
         }
+
         let signed = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
         let signature = self.key()?.sign(Algorithm::Rs256.scheme(), signed.as_bytes(), ctx.rng)?;
         let form = format!("{GRANT}{signed}.{}", URL_SAFE_NO_PAD.encode(signature));
@@ -74,11 +78,12 @@ impl KeyFile {
     }
 }
 
+/// Checks that the settings have a usable key file of a service account.
 pub fn check(settings: &Settings) -> Result<(), Error> {
     KeyFile::of(settings)?.key().map(drop)
 }
 
-/// Of the groups of a user or group.
+/// A page to fetch from the list of groups that a user or group is a member of.
 struct Page {
     member: String,
     depth: u64,
@@ -92,17 +97,20 @@ pub struct Directory<'a> {
 }
 
 impl<'a> Directory<'a> {
+    /// Gets the service account's access token for the Directory API.
     pub fn open(
         ctx: &mut Context<'_>,
         settings: &'a Settings,
         subject: &'a Subject<'a>,
     ) -> Result<Self, Halt> {
+        // The request contains the time, so it differs at each decision. Find its response by the grant type.
         let is_grant = |request: &ExternalRequest| matches!(&request.task, Task::Query(form) if form.starts_with(GRANT.as_bytes()));
         let Some(outcome) = subject.responses.find(is_grant) else {
             return Err(Halt::Blocked(
                 KeyFile::of(settings)?.grant(ctx, &settings.gsuite_admin_impersonate)?,
             ));
         };
+
         let remedy =
             "check the service account's key, its domain-wide delegation, and gsuite_admin_impersonate";
         let token =
@@ -123,10 +131,11 @@ impl<'a> Directory<'a> {
         Ok(answer(self.subject.responses.outcome(request)?, "Google", remedy)?)
     }
 
-    /// The addresses of the user's groups, and of those that these are in.
+    /// Returns the email addresses of the user's groups, and of their parent groups up to the configured
+    /// depth.
     pub fn groups(&self) -> Result<Vec<String>, Halt> {
         let mut found = BTreeSet::new();
-        // Breadth first, so that each group is met at its least depth.
+        // Search breadth first, so that each group is first found at its smallest depth.
         let mut pages =
             VecDeque::from([Page { member: self.subject.name.to_owned(), depth: 0, cursor: String::new() }]);
         let mut pages_read = 0;
@@ -134,11 +143,14 @@ impl<'a> Directory<'a> {
             // Without a member, Google lists all groups of the domain.
             pages.retain(|page| !page.member.is_empty());
             let Some(depth) = pages.front().map(|page| page.depth) else { return Ok(Vec::from_iter(found)) };
+
+            // Fetch several pages of the same depth concurrently.
             let count = pages.iter().take(PAGES_AT_ONCE_MAX).take_while(|page| page.depth == depth).count();
             pages_read += count;
             let asked = Vec::from_iter(pages.drain(..count));
             let urls = Vec::from_iter(asked.iter().map(|page| self.url_of(page)));
             let answers = self.get(&urls[0], Task::GetEach(urls.clone()))?;
+
             for (page, url) in asked.into_iter().zip(&urls) {
                 let groups = answers[url]["groups"].as_array().into_iter().flatten();
                 for email in groups.filter_map(|group| group["email"].as_str()) {

@@ -12,11 +12,11 @@ use serde_json::{Map, Value};
 use super::claims::find;
 use crate::platform;
 
-/// The one member that no read shows.
+/// The only field of `provider_config` that reads never return, because it contains a private key.
 const KEY: &str = "gsuite_service_account";
 const BYTES_MAX: usize = 16 * 1024;
 
-/// The members as they were written.
+/// The fields of `provider_config`, as the operator wrote them.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ProviderConfig(Map<String, Value>);
@@ -38,13 +38,13 @@ struct Settings {
 
 /// The user of a login whose token was verified.
 pub struct Subject<'a> {
-    /// By the role's `user_claim`.
+    /// The user's name, from the role's `user_claim`.
     pub name: &'a str,
-    /// Theirs, for the provider's API; empty: the login has none.
+    /// The user's access token for the provider's API; empty if the login has none.
     pub access_token: &'a str,
-    /// Else the client has sent it.
+    /// Whether the access token came directly from the provider. Otherwise the client has sent it.
     pub is_token_from_provider: bool,
-    /// Of the provider's TLS.
+    /// The CAs for TLS to the provider, in PEM; empty: the system's.
     pub authorities: &'a str,
     pub responses: &'a ExternalResponses,
 }
@@ -72,6 +72,7 @@ impl ProviderConfig {
             "gsuite" | "azure" | "secureauth" | "ibmisam" => {}
             _ => return Err(Error::invalid("provider must be azure, gsuite, ibmisam or secureauth")),
         }
+
         let is_known = |name: &str| Settings::FIELDS.iter().any(|field| field.name == name);
         match self.0.iter().find(|(name, value)| !is_known(name) && value.as_str() != Some("")) {
             Some((name, _)) => Err(Error::invalid(format!("{name:?} is not supported"))),
@@ -101,7 +102,8 @@ impl ProviderConfig {
         Self(members)
     }
 
-    /// Takes the key of the present settings, if they ask the same API. Returns whether it differed.
+    /// Copies the service account's key from the present settings, if both have the same provider and API
+    /// URL. Returns whether that changed the key.
     pub fn keep_key(&mut self, present: &Self) -> bool {
         let is_same = ["provider", "api_url"].into_iter().all(|name| self.0.get(name) == present.0.get(name));
         let key = present.0.get(KEY).filter(|_| is_same);
@@ -112,7 +114,7 @@ impl ProviderConfig {
         self.is_empty() || self.check().is_ok()
     }
 
-    /// Adds what the provider's API knows about the user.
+    /// Adds the user's custom attributes from Google Workspace to the claims, if the settings ask for them.
     pub fn complete(
         &self,
         ctx: &mut Context<'_>,
@@ -131,7 +133,8 @@ impl ProviderConfig {
         Ok(())
     }
 
-    /// `None`: they are in `claim`, as with any provider.
+    /// Returns the user's groups if this provider needs special handling: they are fetched from its API, or
+    /// split from one string. Returns `None` if the groups should be read from `claim` as usual.
     pub fn groups(
         &self,
         ctx: &mut Context<'_>,
@@ -151,6 +154,7 @@ impl ProviderConfig {
                     .collect(),
             )
         };
+
         match settings.provider.as_str() {
             _ if claim.is_empty() => Ok(None),
             "gsuite" if settings.fetch_groups => {
@@ -164,14 +168,15 @@ impl ProviderConfig {
     }
 }
 
-/// The object in an answer of `service`. `remedy` is for its refusals.
+/// Parses the JSON object in a response from `service`. `remedy` is added to the error message if the service
+/// refuses the request.
 fn answer(outcome: &ExternalResult, service: &str, remedy: &str) -> Result<Value, Error> {
     let failed = |cause: &str| format!("failed to fetch groups or user information from {service}: {cause}");
     let response = outcome.as_ref().map_err(|cause| Error::Upstream(failed(cause)))?;
     match (response.status, strict_json::object(&response.body)) {
         (200, Some(object)) => Ok(object.into()),
         (200, None) => Err(Error::Upstream(failed("the answer is malformed"))),
-        // Google says that with 403 too.
+        // Google can report its rate limit with status 403.
         (403, _) if String::from_utf8_lossy(&response.body).to_lowercase().contains("ratelimitexceeded") => {
             Err(Error::Upstream(failed("its rate limit is reached: try again in a minute")))
         }
@@ -180,7 +185,7 @@ fn answer(outcome: &ExternalResult, service: &str, remedy: &str) -> Result<Value
     }
 }
 
-/// For a path or a query.
+/// Percent-encodes text for the path or the query of a URL.
 fn escaped(text: &str) -> String {
     url::form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>().replace('+', "%20")
 }
