@@ -1,4 +1,5 @@
-//! What each client did lately, by the requests that are recorded in the audit log: for alerts.
+//! Counts the recent requests of each client, as input for alerts. Only requests that are recorded in the
+//! audit log are counted.
 //!
 //! A thread that answers a request only counts it here; everything else is done by `task/activity.rs`, once a second. Memory grows with
 //! the number of clients and of the paths that they read in that second, and is bounded.
@@ -14,17 +15,18 @@ use conclave_proto::peer::Act;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use parking_lot::Mutex;
 
-/// Shards with a lock each, so that threads seldom wait for each other.
+/// Number of shards. Each has its own lock, so that threads seldom wait for each other.
 const PARTS: usize = 16;
-/// Clients in one part. Those that come after them are not counted.
+/// Maximum number of clients in one shard. The requests of further clients are not counted.
 const CLIENTS_MAX: usize = 1_024;
-/// Paths that one client reads, and all in one part. Further reads are counted without their paths.
+/// Maximum number of read paths that are kept for one client. Further reads are counted without their paths.
 const PATHS_MAX: usize = 256;
+/// Maximum number of read paths that are kept for all clients of one shard together.
 const PATHS_OF_PART_MAX: usize = 4_096;
 const NETWORKS_MAX: usize = 16;
-/// Refused requests whose paths are reported.
+/// Maximum number of refused requests, and of audit changes, whose paths are reported for one client.
 const REFUSED_MAX: usize = 4;
-/// Longer paths are cut: they are examples, and a client can make up any.
+/// Longer paths are truncated, because they only serve as examples, and a client can send any path.
 const PATH_BYTES_MAX: usize = 1_024;
 
 /// The kind of a request, as far as alerts are concerned.
@@ -43,12 +45,14 @@ pub enum Sender<'a> {
         resolved: Option<&'a Arc<ResolvedEntity>>,
         expires_at_ms: u64,
     },
-    /// Identified by the accessor that its token would have; empty if it sent no token.
+    /// A client without a valid token. `accessor` is the accessor that its token would have, or empty if it
+    /// sent no token.
     Unknown {
         accessor: String,
     },
 }
 
+/// A request that is to be counted.
 pub struct Observed<'a> {
     pub sender: Sender<'a>,
     pub from: Option<IpAddr>,
@@ -60,7 +64,7 @@ pub struct Observed<'a> {
 /// The requests of one client since the counters were last taken.
 #[derive(Default)]
 pub struct ClientActivity {
-    /// `None`: it has no valid token.
+    /// The client's token, or `None` if the client has no valid token.
     pub token: Option<Arc<TokenEntry>>,
     pub resolved: Option<Arc<ResolvedEntity>>,
     pub expires_at_ms: u64,
@@ -79,10 +83,11 @@ pub struct ClientActivity {
 pub struct Reads {
     pub first: Act,
     pub count: u64,
-    /// Those of them that were answered while this node could not reach the others.
+    /// How many of the reads were answered while this node could not reach the other nodes.
     pub stale: u64,
 }
 
+/// The request counters of all clients of this node.
 #[derive(Default)]
 pub struct Activities {
     parts: [Mutex<Part>; PARTS],
@@ -100,8 +105,9 @@ impl Activities {
     pub fn count(&self, observed: &Observed<'_>) {
         let network = observed.from.map(network_of);
         let key = match &observed.sender {
-            // The entry of a service token is the same object from one request to the next, and stays here meanwhile, so its address is
-            // that of no other.
+            // A service token's entry is the same object from one request to the next, so its memory address
+            // serves as the key. The counters keep the entry alive, so no other entry can get that address
+            // meanwhile.
             Sender::Known { entry, .. } if entry.kind == TokenKind::Service && entry.uses_left == 0 => {
                 Arc::as_ptr(entry).addr() as u64
             }
@@ -110,12 +116,14 @@ impl Activities {
             }
             Sender::Unknown { accessor } => self.hasher.hash_one((accessor, network)),
         };
-        // Addresses are multiples of their alignment.
+
+        // Memory addresses are multiples of their alignment, so the low bits would not spread the keys.
         let part = (key >> 4) as usize % PARTS;
         let Part { clients, paths } = &mut *self.parts[part].lock();
         if clients.len() >= CLIENTS_MAX && !clients.contains_key(&key) {
             return;
         }
+
         let client_activity = clients.entry(key).or_insert_with(|| ClientActivity::of(observed));
         client_activity.requests += 1;
         if let Some(network) = network
@@ -127,7 +135,7 @@ impl Activities {
         client_activity.add(observed, &self.hasher, paths);
     }
 
-    /// All that was counted since the last time.
+    /// Returns everything that was counted since the last call, and resets the counters.
     pub fn take(&self) -> Vec<ClientActivity> {
         let taken = self.parts.iter().map(|part| std::mem::take(&mut *part.lock()));
         taken.flat_map(|part| part.clients.into_values()).collect()
@@ -152,6 +160,7 @@ impl ClientActivity {
         }
     }
 
+    /// Counts a request by its kind. `paths` is the shard's count of paths.
     fn add(&mut self, observed: &Observed<'_>, hasher: &RandomState, paths: &mut usize) {
         match observed.request_kind {
             RequestKind::Other => {}
@@ -160,6 +169,8 @@ impl ClientActivity {
                 let reads = match self.reads.get_mut(&hash) {
                     Some(reads) => reads,
                     None => {
+                        // Without room for another path, the read is counted in a shared entry under the key
+                        // 0.
                         let has_room = self.reads.len() < PATHS_MAX && *paths < PATHS_OF_PART_MAX;
                         *paths += 1;
                         let first = || Reads { first: observed.act(), count: 0, stale: 0 };
@@ -185,6 +196,7 @@ impl ClientActivity {
 }
 
 impl Observed<'_> {
+    /// Returns the request as an example for an alert: its ID, and its path without any tokens.
     fn act(&self) -> Act {
         let path = conclave_core::audit::without_tokens(self.path, None);
         let path = &path[..path.floor_char_boundary(PATH_BYTES_MAX)];
@@ -192,7 +204,8 @@ impl Observed<'_> {
     }
 }
 
-/// Addresses within it count as one: a machine gets another one now and then.
+/// Returns the /24 or /64 network of an address. All addresses in a network count as one, because a machine's
+/// address changes now and then.
 fn network_of(address: IpAddr) -> IpNet {
     const WHOLE: &str = "the prefix is not longer than an address";
     match address.to_canonical() {

@@ -1,4 +1,5 @@
-//! One device, as requests see it: they offer it records, and wait until it has taken them.
+//! An audit device as requests see it: a request offers records to the device, and waits until the device has
+//! accepted them.
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -32,6 +33,7 @@ pub struct Device {
     file_name: Option<String>,
     required: bool,
     filter: Option<Filter>,
+    /// The longest time that a request waits for this device.
     limit: Duration,
     timers: Timers,
     record_bytes_max: usize,
@@ -39,19 +41,24 @@ pub struct Device {
     may_write_in_place: bool,
     queue: Arc<Queue>,
     state: Arc<State>,
-    /// Identifies this opening of the audit log.
+    /// A random number that identifies this opening of the audit log.
     opening: u64,
 }
 
 impl Device {
+    /// Locks the device's head file, opens its sink, and starts its writer.
     pub fn open(settings: &DeviceSettings, all: &Settings, node: &str) -> Result<Self, OpenError> {
         let folder = settings.target.extra_folder().unwrap_or(&all.folder);
         let fault = |error: io::Error| OpenError { device: settings.name.clone(), reason: error.to_string() };
+
         let heads = make_folder(folder).and_then(|()| HeadFile::open(folder, &settings.name));
         let heads =
             heads.map_err(|error| fault(writable_folder(folder).err().map_or(error, io::Error::other)))?;
+
         let opened = open_sink(settings, folder, node, &heads).map_err(fault)?;
         let mut device = Self::start(settings, node, heads, opened).map_err(fault)?;
+
+        // `offer_as_only` explains these conditions.
         device.may_write_in_place = matches!(settings.target, Target::File { sync: false, .. })
             && is_on_one_file_system(folder, &all.data_dir)
             && Handle::current().metrics().num_workers() > 1;
@@ -62,6 +69,7 @@ impl Device {
         let (sink, head, is_file) = opened;
         let head = head.filter(|_| !planted::is(Bug::TrailBegunAnew));
         let chain = Chain::resume(node, &settings.name, head.as_ref());
+
         let name = settings.name.clone();
         let state = Arc::new(State::new(&name, chain.head()));
         let queue = Queue::new();
@@ -76,6 +84,7 @@ impl Device {
             state: Arc::clone(&state),
         };
         writer.start()?;
+
         Ok(Self {
             name: settings.name.as_str().into(),
             type_name: settings.target.type_name(),
@@ -103,7 +112,8 @@ impl Device {
         self.type_name
     }
 
-    /// The name of its file, if it has one, as in [`Target::File`].
+    /// The name of the device's file as in [`Target::File`], or `None` if the device does not write to a
+    /// file.
     pub fn file_name(&self) -> Option<&str> {
         self.file_name.as_deref()
     }
@@ -116,41 +126,48 @@ impl Device {
         self.filter.is_some()
     }
 
-    /// Whether its filter selects the request that these records are about. An alert is about none, and is always recorded.
+    /// Whether the device's filter selects the request that these records are about. An alert's record is not
+    /// about a request, and is always selected.
     pub fn wants(&self, records: &Records) -> bool {
         let Some(filter) = &self.filter else { return true };
         let Some(request) = records.iter().next().and_then(|record| members(record, ["request"])[0]) else {
             return true;
         };
+
         let text =
             |json: Option<&[u8]>| json.and_then(|json| serde_json::from_slice(json).ok()).unwrap_or_default();
         filter.selects(&members(request, Filter::PROPERTIES).map(text))
     }
 
-    /// Whether it accepts records, judged by the last ones.
+    /// Whether the device accepts records: its last write did not fail, and its current write does not hang.
     pub fn works(&self) -> bool {
         self.state.fault.lock().is_none() && !self.queue.is_stuck_for(self.limit)
     }
 
-    /// Whether only another record can show that it works again, because its thread does not retry.
+    /// Whether the last write failed and the device's thread is not retrying it. Only another record can then
+    /// show that the device works again.
     pub fn is_failing(&self) -> bool {
         self.state.fault.lock().is_some() && !self.queue.is_stuck_for(Duration::ZERO)
     }
 
+    /// Returns the current head of the device's log.
     pub fn standing(&self) -> LogHead {
         LogHead { head: self.state.head.lock().clone(), opening: self.opening }
     }
 
-    /// Queues records, shortened to the device's limit: one that is too long would be refused together with
-    /// all that are written in the same batch. `None`: the device is not required, or its queue is full, or
-    /// it hangs. Records offered to a device that hangs are written when it recovers.
+    /// Queues records for writing, and returns a receiver that reports whether the device accepted them.
+    /// Records are shortened to the device's size limit first, because a record that is too long would be
+    /// refused together with its whole batch.
+    ///
+    /// Returns `None` if the device is not required, its queue is full, or it hangs. Records that are offered
+    /// to a hanging device are written when it recovers.
     pub fn offer(&self, records: Records) -> Option<oneshot::Receiver<bool>> {
         self.enqueue(records, false)
     }
 
-    /// As [`Device::offer`], for the only required device: if that hangs, no request can be answered anyway.
-    /// So a request thread may write in place, provided that the write only fills the page cache of the data
-    /// disk, and that another thread is left to time requests out.
+    /// Like [`Device::offer`], for the only required device. If this device hangs, no request can be answered
+    /// anyway. So a request thread may write the records itself ("in place"), provided that the write only
+    /// fills the page cache of the data disk, and that another thread is left to time requests out.
     pub fn offer_as_only(&self, records: Records) -> Option<oneshot::Receiver<bool>> {
         self.enqueue(records, self.may_write_in_place)
     }
@@ -161,11 +178,14 @@ impl Device {
         if records.size() < size && !self.state.has_shortened.swap(true, Ordering::Relaxed) {
             self.warn_of_shortening();
         }
+
         let count = records.iter().count() as u64;
         let is_awaited = self.required && !self.queue.is_stuck_for(self.limit);
         let (taken, waits) = is_awaited.then(oneshot::channel).unzip();
         let has_room =
             if in_place { self.queue.put_in_place(&records, taken) } else { self.queue.put(&records, taken) };
+
+        // The records count as failed if they were dropped, or if a required device hangs.
         if !has_room || self.required && !is_awaited {
             self.state.failures.increment(count);
         }
@@ -182,12 +202,13 @@ impl Device {
         );
     }
 
-    /// Why the device does not take records, if it does not.
+    /// Returns the error of the last write, or `None` if that write succeeded.
     pub fn fault(&self) -> Option<String> {
         self.state.fault.lock().clone()
     }
 
-    /// Whether the device took the offered records, within its limit.
+    /// Waits for the offered records up to the device's time limit, and returns whether the device accepted
+    /// them.
     pub async fn await_taken(&self, taken: Option<oneshot::Receiver<bool>>) -> bool {
         let Some(taken) = taken else { return false };
         match self.timers.timeout(self.limit, taken).await {
@@ -203,6 +224,7 @@ impl Device {
         self.queue.reopen();
     }
 
+    /// Updates the gauge of the device's queue length.
     pub fn observe(&self) {
         let waiting = self.queue.len();
         gauge!("conclave_audit_queue_length", "device" => self.name.to_string()).set(waiting as f64);
@@ -210,7 +232,7 @@ impl Device {
 }
 
 impl Drop for Device {
-    /// Its thread ends once it has written the queued records.
+    /// Closes the queue. The device's thread ends once it has written the queued records.
     fn drop(&mut self) {
         self.queue.close();
     }
@@ -222,7 +244,8 @@ fn is_on_one_file_system(one: &Path, other: &Path) -> bool {
 
 type Opened = (Box<dyn Sink>, Option<Head>, bool);
 
-/// The sink, the head of its audit log, and whether that can be read from the log itself.
+/// Opens a device's sink. Returns the sink, the head of its audit log, and whether the head can be read from
+/// the log itself, which is true only for a file.
 fn open_sink(settings: &DeviceSettings, folder: &Path, node: &str, heads: &HeadFile) -> io::Result<Opened> {
     Ok(match &settings.target {
         Target::File { name, mode, sync, rotation } => {

@@ -1,5 +1,6 @@
-//! The `file` device: lines appended to one file in the audit folder. Only its owner may read it, and its
-//! group if so configured. It is rotated between two writes, so the lines that share a hash are in one file.
+//! The `file` device, which appends lines to one file in the audit folder. Only the file's owner may read it,
+//! and its group if so configured. The file is rotated between two writes, so the lines that share a hash are
+//! in one file.
 
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Write as _};
@@ -22,13 +23,14 @@ use super::sink::Sink;
 use crate::settings::{FILE_MODE, Rotation};
 
 const FOLDER_MODE: u32 = 0o700;
-/// No name in the audit folder may lead out of it.
+/// The flag for opening a file without following a symbolic link, which could lead out of the audit folder.
 pub const NO_LINKS: i32 = OFlags::NOFOLLOW.bits() as i32;
-/// Where the newest lines are looked for at the end of a file, in bytes: twice what the records of one request may take.
+/// How many bytes at the end of a file are searched for the newest lines: twice the maximum size of one
+/// request's records.
 const END_BYTES: u64 = 16 * 1024 * 1024;
 /// The page cache of a file is released in parts of this size. Each release interrupts all processors.
 const RELEASED_BYTES: u64 = 8 * 1024 * 1024;
-/// How often each part is released: until it is on disk, that only has it written.
+/// How often each part is released. While a part is not on disk yet, releasing it only starts its write-back.
 const RELEASES: u64 = 3;
 /// How long a file goes on growing after its rotation has failed.
 const ROTATION_RETRY_PAUSE: Duration = Duration::from_secs(10);
@@ -43,22 +45,23 @@ pub struct FileSink {
     /// When the first line was written, in Unix nanoseconds.
     begun_ns: Option<i128>,
     rotation_failed_at: Option<Instant>,
-    /// Length of the complete lines, if an incomplete one behind them could not be removed.
+    /// The length of the complete lines, if a failed write left an incomplete line after them that could not
+    /// be removed.
     torn_at: Option<u64>,
-    /// A sync failed: its writes may be lost, and no later sync would report it.
+    /// Whether a sync has failed. The unsynced writes may be lost, and no later sync would report that.
     lost: bool,
-    /// The last lines that could not be written left nothing behind.
+    /// Whether the last failed write left nothing in the file.
     undone: bool,
     /// The thread that released the page cache last.
     releasing: Option<JoinHandle<()>>,
 }
 
 impl FileSink {
-    /// Opens the file and removes a line that a crash left torn, which was never acknowledged.
+    /// Opens or creates the file. A line that a crash left incomplete is removed later, by `head`.
     pub fn open(path: PathBuf, mode: u32, sync: bool, rotation: Rotation) -> io::Result<Self> {
         let file = open_file(&path, mode)?;
         let length = file.metadata()?.len();
-        // If its first line cannot be read, its age counts from the next write.
+        // If the first line cannot be read, the file's age counts from the next write.
         let begun_ns = Stamp::first_in(&file).ok().flatten().map(|first| first.time.as_nanosecond());
         Ok(Self {
             path,
@@ -76,15 +79,17 @@ impl FileSink {
         })
     }
 
-    /// The head of the audit log, as the newest line has it. `None`: the file is empty.
+    /// Reads the head of the audit log from the file's newest lines, or returns `None` if the file is empty.
+    /// First removes the incomplete records that a crash left, which were never acknowledged.
     ///
     /// # Errors
-    /// The file cannot be read, or its newest line is none of an audit log.
+    /// The file cannot be read, or its newest lines are not valid lines of an audit log.
     pub fn head(&mut self) -> io::Result<Option<Head>> {
         let length = self.file.metadata()?.len();
         let begin = length.saturating_sub(END_BYTES);
         let mut end = vec![0; usize::try_from(length - begin).map_err(io::Error::other)?];
         self.file.read_exact_at(&mut end, begin)?;
+
         let (whole, newest) = newest(&end);
         if whole < end.len() {
             tracing::warn!(
@@ -94,6 +99,7 @@ impl FileSink {
             self.length = begin + whole as u64;
             self.file.set_len(self.length)?;
         }
+
         if whole == 0 {
             return Ok(None);
         }
@@ -110,18 +116,23 @@ impl FileSink {
             status = self.file.metadata()?;
             (self.torn_at, self.begun_ns) = (None, None);
         }
+
+        // Remove the incomplete line that an earlier failed write left.
         let mut length = status.len();
         if let Some(whole) = self.torn_at {
             self.file.set_len(whole)?;
             self.torn_at = None;
             length = whole;
         }
+
+        // A partial write is cut off again, so that the file has only complete lines.
         if let Err(error) = self.file.write_all(lines) {
             if self.file.set_len(length).is_err() {
                 self.torn_at = Some(length);
             }
             return Err(error);
         }
+
         if self.sync
             && let Err(error) = self.file.sync_data()
         {
@@ -129,13 +140,15 @@ impl FileSink {
             (self.lost, self.undone) = (true, false);
             return Err(error);
         }
+
         self.length = length + lines.len() as u64;
         self.begun_ns.get_or_insert_with(wall_clock_ns);
         self.release_cache(length, self.length);
         Ok(())
     }
 
-    /// A crash between the two steps leaves no file at the path, and the next start makes one.
+    /// Renames the file to its rotated name, and opens a new file at the path. A crash between the two steps
+    /// leaves no file at the path, and the next start creates one.
     fn rename_and_reopen(&mut self) -> io::Result<()> {
         let now = Timestamp::from_nanosecond(wall_clock_ns()).unwrap_or_default();
         let rotated = rotation::next_path(&self.path, now)?;
@@ -144,17 +157,21 @@ impl FileSink {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return self.reopen(),
             renamed => renamed?,
         }
-        // If the lines go on in the old file, the next start must find them.
+
+        // If no new file can be opened, writing continues in the old file. Rename it back, so that the next
+        // start finds its lines.
         self.reopen().or_else(|error| fs::rename(&rotated, &self.path).and(Err(error)))
     }
 
-    /// Lets the system free the memory of older lines, now that the file has grown. Else a busy audit log displaces the
-    /// state's files from the page cache. That may wait for the disk, so it has a thread of its own, one at a time.
+    /// Drops older lines from the page cache after the file has grown from `before` to `after` bytes.
+    /// Otherwise a busy audit log would displace the state's files from the cache. The call may wait for the
+    /// disk, so it runs on a separate thread, and only one such thread runs at a time.
     fn release_cache(&mut self, before: u64, after: u64) {
         let end = after - after % RELEASED_BYTES;
         if end <= before || self.releasing.as_ref().is_some_and(|thread| !thread.is_finished()) {
             return;
         }
+
         let Ok(file) = self.file.try_clone() else { return };
         let begin = end.saturating_sub(RELEASES * RELEASED_BYTES);
         let release = move || {
@@ -190,7 +207,7 @@ impl Sink for FileSink {
     }
 
     fn rotate(&mut self, save_head: &dyn Fn() -> io::Result<()>) -> io::Result<Option<Surplus>> {
-        // The new file starts without this.
+        // Assume failure. A successful rotation replaces the whole sink, which clears this field.
         self.rotation_failed_at = Some(Instant::now());
         save_head()?;
         self.rename_and_reopen()?;
@@ -203,6 +220,7 @@ impl Sink for FileSink {
     }
 }
 
+/// Opens or creates a regular file for appending, and sets its permissions to `mode`.
 fn open_file(path: &Path, mode: u32) -> io::Result<File> {
     let file = File::options()
         .read(true)
@@ -212,6 +230,7 @@ fn open_file(path: &Path, mode: u32) -> io::Result<File> {
         // Opening a pipe without a reader would block forever.
         .custom_flags(NO_LINKS | OFlags::NONBLOCK.bits() as i32)
         .open(path)?;
+
     let status = file.metadata()?;
     if !status.is_file() {
         return Err(io::Error::other("it is not a regular file"));
@@ -219,6 +238,8 @@ fn open_file(path: &Path, mode: u32) -> io::Result<File> {
     if status.permissions().mode() & 0o777 != mode {
         file.set_permissions(Permissions::from_mode(mode))?;
     }
+
+    // Sync the folder, so that a new file's name survives a power loss.
     if let Some(folder) = path.parent() {
         File::open(folder)?.sync_all()?;
     }
@@ -233,16 +254,18 @@ pub fn make_folder(folder: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(folder)
 }
 
-/// A folder that is missing is made at the start, in the nearest one that exists.
+/// Checks that the server's user can write to `folder`. If the folder is missing, checks its nearest existing
+/// ancestor, in which the server creates it at startup.
 ///
 /// # Errors
-/// Why this user cannot write there, with the remedy.
+/// A message that says why this user cannot write there, and how to fix it.
 pub fn writable_folder(folder: &Path) -> Result<(), String> {
     let folder = std::path::absolute(folder).map_err(|error| error.to_string())?;
     let nearest = folder.ancestors().find(|path| path.symlink_metadata().is_ok()).unwrap_or(&folder);
     let shown = nearest.display();
     let status = nearest.metadata().ok().filter(fs::Metadata::is_dir);
     let owner = status.ok_or_else(|| format!("{shown} is not a directory"))?.uid();
+
     let (user, group) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
     rustix::fs::access(nearest, Access::WRITE_OK | Access::EXEC_OK).map_err(|error| match error {
         rustix::io::Errno::ACCESS if owner != user => format!(
@@ -255,17 +278,19 @@ pub fn writable_folder(folder: &Path) -> Result<(), String> {
     })
 }
 
-/// A node in Vault's place finds Vault's log under its own name. Behind those records, its own could be neither searched nor verified.
+/// Renames the file at `path` if it is an audit log of Vault. A node that replaces Vault finds such a log
+/// under its own file name, and records appended after Vault's could be neither searched nor verified.
 pub fn set_vaults_log_aside(path: &Path) -> io::Result<()> {
     let is_vaults = |line: &[u8]| {
         let record: serde_json::Value = serde_json::from_slice(line).unwrap_or_default();
         record["request"].is_object() && record["chain"].is_null()
     };
     let begins_so = || io::Result::Ok(Lines::new(lines::open(path)?)?.read()?.is_some_and(is_vaults));
-    // Opening it reports what is wrong with a file.
+    // Errors are ignored here, because opening the file for writing reports them.
     if !begins_so().unwrap_or(false) {
         return Ok(());
     }
+
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let aside = path.with_file_name(format!("before-{}-{name}", wall_clock_ns() / 1_000_000));
     tracing::warn!(file = %aside.display(), "an audit file has another server's records, and is renamed");

@@ -6,7 +6,8 @@ use hyper::HeaderMap;
 use super::Devices;
 
 impl Devices {
-    /// The headers that operators have configured. Costs nothing if there are none.
+    /// Returns the headers of a request that operators have configured to be recorded. Costs nothing if none
+    /// are configured.
     pub fn recorded_headers<'a>(&'a self, request_headers: &HeaderMap) -> Vec<AuditedHeader<'a>> {
         let of = |(name, settings): (&'a String, _)| {
             let values = request_headers.get_all(name).iter();

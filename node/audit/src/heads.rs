@@ -13,14 +13,14 @@ use rustix::io::Errno;
 
 use crate::settings::FILE_MODE;
 
-/// Length of the file: a head with room to grow, overwritten in place.
+/// The fixed length of the file, which is overwritten in place. It leaves room for the head to grow.
 const HEAD_BYTES: usize = 512;
 
 /// How long the previous writer of the audit log may take to release its lock.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
-/// Two nodes that wrote to one audit log would break its chain.
+/// Locks the head file exclusively, because two nodes that wrote to one audit log would break its hash chain.
 fn lock(file: &File) -> io::Result<()> {
     let began = Instant::now();
     loop {
@@ -32,8 +32,10 @@ fn lock(file: &File) -> io::Result<()> {
     }
 }
 
-/// The file that holds one device's head, and whose lock is the audit log's. It is synced only before a rotation: after a loss of
-/// power the chain may go back, and verification then says so.
+/// The file that holds one device's head. The lock on this file protects the whole audit log.
+///
+/// The file is synced only before a rotation. So after a power loss the chain may restart from an earlier
+/// head, which verification then reports.
 pub struct HeadFile {
     file: File,
 }
@@ -53,7 +55,7 @@ impl HeadFile {
         Ok(Self { file })
     }
 
-    /// `None`: nothing was noted, or it cannot be read.
+    /// Returns the saved head, or `None` if no head was saved or it cannot be read.
     pub fn read(&self) -> Option<Head> {
         let mut text = [0; HEAD_BYTES];
         self.file.read_exact_at(&mut text, 0).ok()?;
@@ -69,7 +71,7 @@ impl HeadFile {
         self.file.write_all_at(&text, 0)
     }
 
-    /// As [`HeadFile::write`], and it survives a loss of power.
+    /// Like [`HeadFile::write`], but syncs the file, so that the head survives a power loss.
     pub fn write_synced(&self, head: &Head) -> io::Result<()> {
         self.write(head)?;
         self.file.sync_data()

@@ -1,5 +1,5 @@
-//! The `http` device: lines in the body of a POST. They are accepted once the server answers with a success
-//! status; until then they are sent again, unless the server refuses their content.
+//! The `http` device, which sends lines in the body of a POST. The lines count as accepted once the server
+//! answers with a success status. Until then they are sent again, unless the server refuses their content.
 
 use std::io;
 use std::time::Duration;
@@ -11,21 +11,22 @@ use tokio::runtime::{Builder, Runtime};
 use super::sink::Sink;
 use crate::settings::{Authorities, DeviceHeaders};
 
-/// "Bad request", "content too large", "unprocessable content": the same lines would be refused again.
+/// The statuses after which the same lines would be refused again: "bad request", "content too large" and
+/// "unprocessable content".
 const REFUSALS: [u16; 3] = [400, 413, 422];
 const MEDIA_TYPE: &str = "application/x-ndjson";
 
 pub struct HttpSink {
     client: Client,
-    /// All but the body.
+    /// The template of each request: everything but the body.
     request: Request,
-    /// A runtime of its own, so that the device and the API do not delay each other. Its thread notices when
-    /// the other side closes an idle connection.
+    /// A separate runtime, so that the device and the API do not delay each other. Its thread notices when
+    /// the server closes an idle connection.
     runtime: Runtime,
 }
 
 impl HttpSink {
-    /// `sent`: headers that go along with the records.
+    /// Creates a sink that posts to `url`. The headers in `sent` are added to each request.
     pub fn new(
         url: &str,
         authorities: Option<&Authorities>,
@@ -37,6 +38,7 @@ impl HttpSink {
         let roots = authorities.map(Authorities::roots).transpose()?.unwrap_or_default();
         let tls = conclave_tls::client_config(Verify::Full(roots), None);
         let client = Client::new(tls, Settings::default()).map_err(io::Error::other)?;
+
         // The device repeats a write itself, and must learn of each failure: clients may be waiting.
         let mut request = Request::new("the server", Method::POST, parse_url(url).map_err(io::Error::other)?)
             .retries(0)

@@ -4,8 +4,9 @@
 //! service/audited.rs -> Devices::offer -> each device's queue -> its writer: chain, write, sync once for many
 //! ```
 //!
-//! A device is a thread of its own with a bounded queue, so whatever it waits for, no request waits for it longer than
-//! its limit. A request goes on as soon as one required device has taken its record, and fails if none has.
+//! Each device has its own thread and a bounded queue. So even if a device hangs, no request waits for it
+//! longer than the device's time limit. A request continues as soon as one required device has accepted its
+//! record, and fails if none does.
 
 mod activity;
 mod device;
@@ -59,7 +60,7 @@ pub struct OpenError {
     reason: String,
 }
 
-/// No required device took a record.
+/// The error that no required device accepted a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NotTaken;
 
@@ -72,33 +73,33 @@ pub struct AuditLog {
     /// The devices that were enabled through the API, by accessor. Locked while devices are opened or
     /// dropped.
     enabled: Mutex<Vec<(String, Arc<Device>)>>,
-    /// Revision of the device table that they were opened from.
+    /// The revision of the device table from which the `enabled` devices were opened.
     revision: AtomicU64,
-    /// The index of the Raft log up to which the state has no newer table.
+    /// The Raft log index at which the state was last found to have no newer device table.
     checked_at: AtomicU64,
-    /// `None`: there is no device.
+    /// All devices in use, or `None` if there are none.
     devices: ArcSwapOption<Devices>,
 }
 
-/// All devices of one node at one moment. A request writes all its records to the same ones.
+/// All devices of one node at one moment. A request writes all its records to the same devices.
 pub struct Devices {
     list: Vec<Arc<Device>>,
     /// The request headers that records contain.
     headers: AuditedHeaders,
-    /// A required device that is enabled cannot be opened here.
+    /// Whether a required device is enabled but cannot be opened on this node.
     lacking: bool,
 }
 
 /// Records that devices may not have written yet.
 #[must_use]
 pub struct Offered<'d> {
-    /// The required devices, each with its answer if one is to come.
+    /// The required devices, each with the receiver of its result if there is one to wait for.
     waits: Vec<(&'d Device, Option<oneshot::Receiver<bool>>)>,
-    /// At least one of them must write its records.
+    /// Whether the request needs at least one required device to accept its records.
     is_required: bool,
 }
 
-/// The salts of some devices, in their order.
+/// The salts of a set of devices, in the order of the devices.
 pub struct Salts {
     /// The devices that the salts belong to. Weak, so that a disabled device releases its audit log.
     devices: Weak<Devices>,
@@ -106,6 +107,8 @@ pub struct Salts {
 }
 
 impl AuditLog {
+    /// Opens the devices of the node's configuration.
+    ///
     /// # Errors
     /// [`OpenError`]: a device of the settings cannot be opened.
     pub fn open(settings: &Settings, node: &str) -> Result<Arc<Self>, OpenError> {
@@ -124,12 +127,12 @@ impl AuditLog {
         Ok(Arc::new(audit_log))
     }
 
-    /// Whether the operator's file has a device of this name.
+    /// Whether the node's configuration file has a device of this name.
     pub fn is_configured(&self, name: &str) -> bool {
         self.settings.devices.iter().any(|device| device.name == name)
     }
 
-    /// Whether the state at this index of the log has no newer table than the one that was adopted.
+    /// Whether the state at this log index is known to have no newer device table than the adopted one.
     pub fn is_checked_at(&self, index: u64) -> bool {
         self.checked_at.load(Ordering::Acquire) == index
     }
@@ -138,13 +141,16 @@ impl AuditLog {
         self.checked_at.store(index, Ordering::Release);
     }
 
-    /// The revision of the table that was adopted.
+    /// The revision of the adopted device table.
     pub fn revision(&self) -> u64 {
         self.revision.load(Ordering::Acquire)
     }
 
-    /// Opens a device that is to be enabled beside those of `table`, so that it is there when the state has it. One that is
-    /// required must take a record first: else no request could be answered any more, not even the one that disables it.
+    /// Opens a device that is about to be enabled in addition to those of `table`, so that it is ready once
+    /// the change is committed.
+    ///
+    /// A required device must accept the test record `probe` first. Otherwise no request could be answered
+    /// any more, not even the request that disables the device.
     ///
     /// # Errors
     /// The reason, as a message for the client.
@@ -165,19 +171,22 @@ impl AuditLog {
         };
         let opened = tokio::task::spawn_blocking(open).await.unwrap_or_else(|error| Err(error.to_string()));
         let device = opened?;
+
         let taken = device.offer(probe);
         if device.is_required() && !device.await_taken(taken).await {
             let fault = device.fault().unwrap_or_else(|| "it did not answer in time".to_owned());
             return Err(format!("the audit device does not accept records: {fault}"));
         }
+
         self.enabled.lock().push((accessor, device));
         Ok(())
     }
 
-    /// Uses the devices of the settings and of `table` from now on. One that cannot be opened is lacking, and tried again.
+    /// Switches to the devices of the settings and of `table`. If a required device cannot be opened,
+    /// `is_lacking` becomes true, so that the caller tries again.
     pub async fn adopt(self: &Arc<Self>, table: DeviceTable) {
         let audit_log = Arc::clone(self);
-        // Opening waits for files.
+        // Opening a device blocks on files.
         let adopted = tokio::task::spawn_blocking(move || audit_log.adopt_now(&table)).await;
         if let Err(error) = adopted {
             tracing::error!(%error, "the enabled audit devices could not be opened");
@@ -189,6 +198,9 @@ impl AuditLog {
         if table.revision < self.revision() {
             return;
         }
+
+        // Keep the devices that are open already, and open the others. A configured device hides an enabled
+        // device of the same name.
         let mut lacking = false;
         let mut used: Vec<(String, Arc<Device>)> = Vec::new();
         for enabled in table.devices.iter().filter(|enabled| !self.is_configured(&enabled.name)) {
@@ -196,10 +208,11 @@ impl AuditLog {
                 used.push(known.clone());
                 continue;
             }
+
             let settings = self.settings_of(enabled);
             let required = settings.as_ref().map_or(true, |settings| settings.required);
             let device = settings.map_err(|error| error.to_string()).and_then(|settings| {
-                // Each node's configuration may differ.
+                // Check again on this node, because each node's configuration may differ.
                 check_device(&settings, &self.settings.devices).map_err(|error| error.to_string())?;
                 self.open_device(&settings).map_err(|error| error.to_string())
             });
@@ -215,17 +228,20 @@ impl AuditLog {
                 }
             }
         }
+
+        // Dropping the devices that are no longer in the table closes them.
         *opened = used;
         self.assemble(&opened, lacking, table.headers.clone());
         self.revision.store(table.revision, Ordering::Release);
     }
 
-    /// The options of a device that is enabled, without secrets.
+    /// Returns the options of an enabled device, without secrets.
     pub fn shown_options(enabled: &Enabled) -> BTreeMap<String, String> {
         options::shown(enabled)
     }
 
-    /// The storage format since which all releases can open this device, unless all can or none.
+    /// Returns the first storage format whose releases can all open this device. Returns `None` if every
+    /// release can open it, or if its options are invalid.
     pub fn since_format(&self, enabled: &Enabled) -> Option<u32> {
         options::since_format(enabled, &self.settings_of(enabled).ok()?.target)
     }
@@ -238,6 +254,7 @@ impl AuditLog {
         Device::open(settings, &self.settings, &self.node).map(Arc::new)
     }
 
+    /// Publishes the configured devices and `enabled` as the set that new requests use.
     fn assemble(&self, enabled: &[(String, Arc<Device>)], lacking: bool, headers: AuditedHeaders) {
         let mut list = self.configured.clone();
         list.extend(enabled.iter().map(|(_, device)| Arc::clone(device)));
@@ -245,17 +262,18 @@ impl AuditLog {
         self.devices.store(some.then(|| Arc::new(Devices { list, headers, lacking })));
     }
 
-    /// Whether an enabled device should be tried again.
+    /// Whether an enabled, required device could not be opened on this node, and should be tried again.
     pub fn is_lacking(&self) -> bool {
         self.devices.load().as_ref().is_some_and(|devices| devices.lacking)
     }
 
-    /// Whether this node can answer nothing that must be recorded: there are required devices, and none takes records.
+    /// Whether there are required devices and none of them accepts records. This node then cannot answer any
+    /// request that must be recorded.
     pub fn is_blocked(&self) -> bool {
         self.devices.load().as_ref().is_some_and(|devices| devices.are_blocked())
     }
 
-    /// Offers a test record to required devices that fail: load balancers send this node no clients
+    /// Offers a test record to each failing required device. Load balancers send this node no clients
     /// meanwhile, so no other record would show that a device works again.
     pub fn probe_failing(&self) {
         self.each(|device| {
@@ -271,7 +289,7 @@ impl AuditLog {
         self.devices.load_full()
     }
 
-    /// Where this node's audit files are.
+    /// Describes where this node's audit files are, for a search.
     pub fn folder(&self) -> search::Folder {
         let mut folder = search::Folder { path: self.settings.folder.clone(), ..Default::default() };
         self.each(|device| {
@@ -282,19 +300,20 @@ impl AuditLog {
         folder
     }
 
-    /// Has every device reopen its target: after a rotation.
+    /// Tells every device to reopen its target, as is needed after an external rotation.
     pub fn reopen(&self) {
         self.each(Device::reopen);
     }
 
-    /// The head of each device's log. Saved elsewhere, they reveal a log that was rewritten or truncated.
+    /// Returns the head of each device's log. Heads that are saved elsewhere reveal a log that was rewritten
+    /// or truncated.
     pub fn standings(&self) -> Vec<LogHead> {
         let mut standings = Vec::new();
         self.each(|device| standings.push(device.standing()));
         standings
     }
 
-    /// Reads the gauges, just before they are written out.
+    /// Updates the devices' gauges. Called just before the metrics are rendered.
     pub fn observe(&self) {
         self.each(Device::observe);
     }
@@ -307,7 +326,7 @@ impl AuditLog {
 }
 
 impl Devices {
-    /// Name and type of each device, and whether it is required, but not its target.
+    /// Returns each device's name, type, and whether it is required. Targets are left out.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &'static str, bool)> {
         self.list.iter().map(|device| (device.name(), device.type_name(), device.is_required()))
     }
@@ -317,25 +336,27 @@ impl Devices {
         (self.lacking || required.peek().is_some()) && !required.any(|device| device.works())
     }
 
-    /// How many devices there are.
     pub fn count(&self) -> usize {
         self.list.len()
     }
 
-    /// The salts of these devices: from the cache, if it has them.
+    /// Returns the salts of these devices. Takes them from `cache` if it is for the same devices, and
+    /// otherwise derives and caches them.
     pub fn salts(self: &Arc<Self>, barrier: &Barrier, cache: &ArcSwapOption<Salts>) -> Arc<Salts> {
         if let Some(salts) =
             cache.load_full().filter(|salts| Weak::as_ptr(&salts.devices) == Arc::as_ptr(self))
         {
             return salts;
         }
+
         let list = self.list.iter().map(|device| Salt::of_device(barrier, device.name())).collect();
         let salts = Arc::new(Salts { devices: Arc::downgrade(self), list });
         cache.store(Some(Arc::clone(&salts)));
         salts
     }
 
-    /// Offers every device the records that `records` makes for it, given its position.
+    /// Offers records to every device whose filter selects them. `records` is called with each device's
+    /// position, and builds the records for that device.
     pub fn offer(&self, mut records: impl FnMut(usize) -> Records) -> Offered<'_> {
         let required = self.list.iter().filter(|device| device.is_required()).count();
         let offered = self.list.iter().enumerate().map(|(position, device)| {
@@ -351,7 +372,7 @@ impl Devices {
 }
 
 impl Offered<'_> {
-    /// Waits until one device has taken its records.
+    /// Waits until one required device has accepted its records.
     ///
     /// # Errors
     /// [`NotTaken`]: there are required devices, and none has taken them within its limit.
@@ -374,7 +395,7 @@ impl Salts {
     }
 }
 
-/// A test record, as Vault writes it when a device is enabled.
+/// Returns a test record, like the one that Vault writes when a device is enabled.
 pub fn probe(request_id: &str) -> Records {
     let asked = AuditedRequest {
         id: request_id,

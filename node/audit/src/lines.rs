@@ -14,7 +14,7 @@ const GZIP: [u8; 2] = [0x1f, 0x8b];
 /// Longest line that is read as one, in bytes: twice the limit of a record.
 pub const LINE_BYTES_MAX: u64 = 8 * 1024 * 1024;
 const BUFFER_BYTES: usize = 64 * 1024;
-/// Lines in which the first record of a file is looked for.
+/// How many lines are searched for the first record of a file.
 const FIRST_LINES: usize = 4;
 
 pub struct Lines<'r> {
@@ -32,7 +32,7 @@ impl<'r> Lines<'r> {
         Ok(Self { reader, line: Vec::new() })
     }
 
-    /// The next line, with its newline if it has one.
+    /// Returns the next line, including its newline if it has one, or `None` at the end of the file.
     pub fn read(&mut self) -> io::Result<Option<&[u8]>> {
         self.line.clear();
         self.reader.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut self.line)?;
@@ -50,6 +50,7 @@ pub struct Stamp {
 }
 
 impl Stamp {
+    /// Parses the stamp of a line. Returns `None` if the line is not an audit record.
     pub fn of(line: &[u8]) -> Option<Self> {
         #[derive(Deserialize)]
         struct Line {
@@ -62,11 +63,12 @@ impl Stamp {
             device: String,
             number: u64,
         }
+
         let Line { time, chain } = serde_json::from_slice(line).ok()?;
         Some(Self { time: time.parse().ok()?, log: (chain.node, chain.device), number: chain.number })
     }
 
-    /// That of the first record of a file; `None`: it is empty, or no audit log.
+    /// Returns the stamp of the first record of a file, or `None` if the file is empty or not an audit log.
     pub fn first_in(file: impl Read) -> io::Result<Option<Self>> {
         let mut lines = Lines::new(file)?;
         for _ in 0..FIRST_LINES {
@@ -78,7 +80,8 @@ impl Stamp {
     }
 }
 
-/// Opens a file of the audit folder: never through a link, which may lead out of it, and without waiting for the writer of a pipe.
+/// Opens a file of the audit folder for reading. Does not follow a symbolic link, which may lead out of the
+/// folder, and does not wait for the writer of a pipe.
 pub fn open(path: &Path) -> io::Result<File> {
     File::options().read(true).custom_flags((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits() as i32).open(path)
 }

@@ -1,8 +1,11 @@
-//! The queue of one device: bounded, and when its thread looks.
+//! The bounded queue of one device, and the rules for waking the device's thread.
 //!
-//! The thread is woken at once only if it sleeps, if nobody else will wake it ([`idle`]), or if there is enough for one write.
-//! Else it dozes: it looks by itself after [`DOZE`], even if no thread woke it, so that a record waits no longer than that for
-//! being seen. Records that are written in place ([`super::writer`]) wake it only if it sleeps: it looks after [`WATCH`].
+//! A new record wakes the thread at once only if the thread is asleep or watching, if no other thread will
+//! wake it ([`idle`]), or if there is enough for one write. Otherwise the thread is *dozing*: it checks the
+//! queue after [`DOZE`] even if nothing woke it, so no record goes unnoticed for longer than that.
+//!
+//! Records that are to be written in place ([`super::writer`]) wake the thread only if it is asleep or a
+//! group is full. While such records arrive, the thread is *watching*: it checks the queue after [`WATCH`].
 
 pub mod idle;
 
@@ -16,23 +19,24 @@ use tokio::sync::{Notify, oneshot};
 
 use super::records::{Records, each_record};
 
-/// Requests that wait for one device at most.
+/// Maximum number of jobs in one device's queue.
 pub(super) const QUEUE_JOBS: usize = 8_192;
-/// Memory for records that wait for one device, in bytes.
+/// Maximum size of the records in one device's queue, in bytes.
 const QUEUE_BYTES: usize = 64 * 1024 * 1024;
-/// Records that are written at once are closed to others when they have this many bytes.
+/// A group takes no further records once it has this many bytes.
 pub(super) const GROUP_BYTES: usize = 1024 * 1024;
-/// While one group is written, the next one fills.
+/// How many empty groups are kept for reuse. While one group is written, the next one fills.
 const SPARE_GROUPS: usize = 2;
-/// How long a device's thread that had something to do goes on looking by itself.
+/// How long a device's thread waits after its last work before it checks the queue without being woken.
 const DOZE: Duration = Duration::from_millis(1);
-/// [`DOZE`] while records are written in place; also how long such a write may take before it counts as
-/// hanging.
+/// Replaces [`DOZE`] while records are written in place. Also how long such a write may take before it counts
+/// as hanging.
 pub(super) const WATCH: Duration = Duration::from_millis(20);
 
-/// Records that are written at once: the records of some requests, one behind the other. They are copied here, so that a thread
-/// makes all its records in the same memory ([`Records`]); memory that another thread frees is no longer in the processor's
-/// cache.
+/// The concatenated records of several requests, which are written in one batch.
+///
+/// Records are copied into the group, so that a request thread can build all its records in the same memory
+/// ([`Records`]). Memory that another thread frees would no longer be in the processor's cache.
 #[derive(Default)]
 pub(super) struct Group {
     text: Vec<u8>,
@@ -42,9 +46,10 @@ pub(super) struct Group {
 /// The records of one request that are handed over together.
 struct Job {
     bytes: usize,
-    /// Where in them the first record ends.
+    /// The offset in the job's bytes at which the first record ends.
     first_end: usize,
-    /// `None` if no request waits for this device.
+    /// Tells the request whether the device accepted the records. `None` if the request does not wait for
+    /// this device.
     taken: Option<oneshot::Sender<bool>>,
 }
 
@@ -68,7 +73,7 @@ impl Group {
         })
     }
 
-    /// Forgets the records, and returns the requests that wait for them.
+    /// Empties the group, and returns the senders of the requests that wait for its records.
     pub(super) fn clear(&mut self) -> Vec<oneshot::Sender<bool>> {
         self.text.clear();
         self.text.shrink_to(GROUP_BYTES);
@@ -80,10 +85,11 @@ pub(super) struct Queue {
     waiting: Mutex<Waiting>,
     /// Wakes the device's thread.
     due: Condvar,
-    /// Records wait to be written in place.
+    /// Tells the device's task that records wait to be written in place.
     in_place: Notify,
     began: Instant,
-    /// When the writer began its present work, in milliseconds since `began`, and one more; 0: it is idle.
+    /// When the writer began its current work, in milliseconds since `began` plus 1. The value 0 means that
+    /// the writer is idle.
     busy_since: AtomicU64,
 }
 
@@ -93,17 +99,17 @@ struct Waiting {
     /// The number of jobs in all groups.
     jobs: usize,
     bytes: usize,
-    /// Empty ones, whose memory is used again.
+    /// Empty groups, whose memory is reused.
     spare: Vec<Group>,
     reopen: bool,
     closed: bool,
-    /// The thread should look now. The code that sets it wakes the thread.
+    /// Whether the thread should check the queue now. The code that sets this flag wakes the thread.
     due: bool,
-    /// The thread looks only if it is woken.
+    /// Whether the thread has stopped dozing, so that a new record must wake it.
     asleep: bool,
-    /// Records were left to be written in place since the thread last looked.
+    /// Whether records were queued for writing in place since the thread last checked the queue.
     left_in_place: bool,
-    /// `left_in_place` was set when the thread last looked.
+    /// Whether `left_in_place` was set when the thread last checked the queue.
     is_watching: bool,
 }
 
@@ -125,7 +131,8 @@ impl Queue {
         })
     }
 
-    /// Takes the records of a request in, if there is room; `taken`: the request that waits for them.
+    /// Queues the records of a request, and returns whether there was room. `taken` later tells the request
+    /// whether the device accepted them.
     pub(super) fn put(self: &Arc<Self>, records: &Records, taken: Option<oneshot::Sender<bool>>) -> bool {
         let is_cared_for = idle::promises_to_wake(self);
         let mut waiting = self.waiting.lock();
@@ -138,12 +145,13 @@ impl Queue {
         true
     }
 
-    /// As [`Queue::put`], for records that are to be written in place.
+    /// Like [`Queue::put`], for records that are to be written in place.
     pub(super) fn put_in_place(&self, records: &Records, taken: Option<oneshot::Sender<bool>>) -> bool {
         let mut waiting = self.waiting.lock();
         if !waiting.add(records, taken) {
             return false;
         }
+
         waiting.left_in_place = true;
         if waiting.asleep || waiting.bytes >= GROUP_BYTES {
             self.wake(waiting);
@@ -159,7 +167,7 @@ impl Queue {
         self.in_place.notified().await;
     }
 
-    /// Has the thread look, if there is anything for it.
+    /// Wakes the device's thread if the queue has any jobs.
     pub(super) fn wake_for_jobs(&self) {
         let waiting = self.waiting.lock();
         if waiting.jobs > 0 {
@@ -167,14 +175,14 @@ impl Queue {
         }
     }
 
-    /// Has the thread open its sink again.
+    /// Tells the device's thread to reopen its sink.
     pub(super) fn reopen(&self) {
         let mut waiting = self.waiting.lock();
         waiting.reopen = true;
         self.wake(waiting);
     }
 
-    /// The thread ends once it has written the queued records.
+    /// Closes the queue. The device's thread ends once it has written the queued records.
     pub(super) fn close(&self) {
         let mut waiting = self.waiting.lock();
         waiting.closed = true;
@@ -194,6 +202,8 @@ impl Queue {
         let mut waiting = self.waiting.lock();
         let doze = if waiting.is_watching { WATCH } else { DOZE };
         self.due.wait_while_for(&mut waiting, |waiting| !waiting.due, doze);
+
+        // Nothing arrived while the thread dozed, so it goes to sleep.
         if !waiting.due && waiting.jobs == 0 && !waiting.left_in_place {
             waiting.asleep = true;
             match limit {
@@ -204,26 +214,30 @@ impl Queue {
         }
     }
 
-    /// Called by the device's thread: takes its next work, which may be empty. `None`: the device is closed.
+    /// Called by the device's thread: takes its next work, which may be empty. Returns `None` once the device
+    /// is closed and no work is left.
     pub(super) fn take(&self) -> Option<Work> {
         let mut waiting = self.waiting.lock();
         let reopen = std::mem::take(&mut waiting.reopen);
         if waiting.closed && waiting.jobs == 0 && !reopen {
             return None;
         }
+
         let group = self.begin_group(&mut waiting);
         waiting.is_watching = std::mem::take(&mut waiting.left_in_place);
         waiting.due = waiting.closed || waiting.jobs > 0;
         Some(Work { group, reopen })
     }
 
-    /// The next records to be written in place, if there are any.
+    /// Takes the next group to be written in place. The group is empty if nothing is queued.
     pub(super) fn take_in_place(&self) -> Group {
         self.begin_group(&mut self.waiting.lock())
     }
 
+    /// Takes the oldest group, and marks the writer as busy.
     fn begin_group(&self, waiting: &mut Waiting) -> Group {
-        // Under the lock: a caller that finds room in the queue also sees since when the writer is busy.
+        // This is stored under the lock, so that a caller that finds room in the queue also sees since when
+        // the writer is busy.
         self.busy_since.store(self.now_ms(), Ordering::Relaxed);
         let group = waiting.groups.pop_front().unwrap_or_default();
         waiting.bytes -= group.text.len();
@@ -235,13 +249,14 @@ impl Queue {
     /// closed.
     pub(super) fn pause(&self, pause: Duration) -> bool {
         let mut waiting = self.waiting.lock();
-        // More to do is no reason to hurry.
+        // New records wake the thread too, but must not shorten the pause.
         let until = Instant::now() + pause;
         while !waiting.closed && !self.due.wait_until(&mut waiting, until).timed_out() {}
         !waiting.closed
     }
 
-    /// The writer has done the work that it took. `spare`: the group, which is empty now.
+    /// Marks the writer as idle again. `spare` is the group that it has written and emptied, which is kept
+    /// for reuse.
     pub(super) fn done(&self, spare: Group) {
         self.busy_since.store(0, Ordering::Relaxed);
         let mut waiting = self.waiting.lock();
@@ -254,20 +269,22 @@ impl Queue {
         self.waiting.lock().jobs
     }
 
-    /// A request that comes after the first that waited in vain need not wait as well.
+    /// Whether the writer has been busy with its current work for longer than `limit`. Later requests then
+    /// need not wait in vain as the first one did.
     pub(super) fn is_stuck_for(&self, limit: Duration) -> bool {
         let since = self.busy_since.load(Ordering::Relaxed);
         since != 0
             && self.now_ms().saturating_sub(since) > u64::try_from(limit.as_millis()).unwrap_or(u64::MAX)
     }
 
+    /// Returns the milliseconds since `began` plus 1, so that the result is never 0, which means "idle".
     fn now_ms(&self) -> u64 {
         u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX - 1) + 1
     }
 }
 
 impl Waiting {
-    /// Returns whether there was room.
+    /// Adds the records of a request, and returns whether there was room.
     fn add(&mut self, records: &Records, taken: Option<oneshot::Sender<bool>>) -> bool {
         if self.jobs >= QUEUE_JOBS || self.bytes + records.size() > QUEUE_BYTES {
             return false;
@@ -278,7 +295,8 @@ impl Waiting {
         true
     }
 
-    /// The group that the next records belong to.
+    /// Returns the group that takes the next records. Starts a new group if there is none or the last one is
+    /// full.
     fn open_group(&mut self) -> &mut Group {
         if self.groups.back().is_none_or(|group| group.text.len() >= GROUP_BYTES) {
             let spare = self.spare.pop();

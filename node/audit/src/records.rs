@@ -10,14 +10,14 @@ pub struct Records {
 }
 
 impl Records {
-    /// The record that `write` appends.
+    /// Creates `Records` with the one record that `write` appends.
     pub fn of(write: impl FnOnce(&mut Vec<u8>)) -> Self {
         let mut records = Self::default();
         records.add(write);
         records
     }
 
-    /// Adds the record that `write` appends: the first or the second.
+    /// Adds the record that `write` appends. There can be two records at most.
     pub fn add(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         write(&mut self.bytes);
         if self.first_end == 0 {
@@ -25,17 +25,17 @@ impl Records {
         }
     }
 
-    /// The memory that they take, in bytes.
+    /// The total size of the records, in bytes.
     pub fn size(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Both, one behind the other: [`each_record`].
+    /// The concatenated records. [`each_record`] splits them again.
     pub(super) fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// Where the first one ends.
+    /// The offset at which the first record ends.
     pub(super) fn first_end(&self) -> usize {
         self.first_end
     }
@@ -49,6 +49,7 @@ impl Records {
         if self.iter().all(|record| record.len() <= bytes_max) {
             return self;
         }
+
         let mut short = Self::default();
         for record in self.iter() {
             short.add(|out| match record.len() > bytes_max {

@@ -1,4 +1,4 @@
-//! The rotated files of a `file` device: their names, and which of them are one too many.
+//! Names the rotated files of a `file` device, and deletes those beyond the configured number.
 //!
 //! `audit.log` becomes `audit.log-20261227T050711.123Z`. The names sort in the order of the log, also if the clock went back.
 
@@ -16,12 +16,13 @@ const SUFFIX: &str = "%Y%m%dT%H%M%S%.3fZ";
 /// Rotated files that are to be deleted.
 pub struct Surplus {
     files: Vec<PathBuf>,
-    /// The number of the oldest line that stays, if it can be read.
+    /// The number of the oldest line that is kept, or `None` if it cannot be read.
     pub first_kept: Option<u64>,
 }
 
 impl Surplus {
-    /// The oldest rotated files of the log at `path`, beyond `files_max`.
+    /// Returns the rotated files of the log at `path` that are older than the newest `files_max`, or `None`
+    /// if there are no such files.
     pub fn of(path: &Path, files_max: usize) -> io::Result<Option<Self>> {
         let mut files: Vec<_> = rotated(path)?.into_iter().map(|(_, file)| file).collect();
         let kept = files.split_off(files.len().saturating_sub(files_max));
@@ -29,7 +30,8 @@ impl Surplus {
         Ok((!files.is_empty()).then(|| Self { files, first_kept: first.map(|first| first.number) }))
     }
 
-    /// On a thread of its own: freeing a large file takes long, and requests wait for the caller.
+    /// Deletes the files on a separate thread, because freeing a large file takes long, and requests wait for
+    /// the caller.
     pub fn delete(self) {
         let delete = move || {
             for file in self.files {
@@ -47,7 +49,8 @@ impl Surplus {
     }
 }
 
-/// The path that the file at `path` gets when it is rotated at `now`.
+/// Returns the path that the file at `path` gets when it is rotated at `now`. The new name sorts after all
+/// earlier ones, even if the clock went back.
 pub fn next_path(path: &Path, now: Timestamp) -> io::Result<PathBuf> {
     let newest = rotated(path)?.pop().map(|(time, _)| time);
     let earliest = newest.and_then(|newest| newest.checked_add(SignedDuration::from_millis(1)).ok());
@@ -56,7 +59,8 @@ pub fn next_path(path: &Path, now: Timestamp) -> io::Result<PathBuf> {
     Ok(next.into())
 }
 
-/// The rotated files, the oldest first; also those that an operator has compressed. Files of other names are never touched.
+/// Lists the rotated files of the log at `path`, oldest first, including those that an operator has
+/// compressed. Files with other names are left out, so they are never deleted.
 fn rotated(path: &Path) -> io::Result<Vec<(Timestamp, PathBuf)>> {
     let (Some(folder), Some(name)) = (path.parent(), path.file_name().and_then(|name| name.to_str())) else {
         return Ok(Vec::new());
@@ -66,6 +70,7 @@ fn rotated(path: &Path) -> io::Result<Vec<(Timestamp, PathBuf)>> {
         let time = DateTime::strptime(SUFFIX, suffix.strip_suffix(".gz").unwrap_or(suffix)).ok()?;
         TimeZone::UTC.to_timestamp(time).ok()
     };
+
     let mut files = Vec::new();
     for entry in fs::read_dir(folder)? {
         let entry = entry?;

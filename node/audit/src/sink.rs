@@ -4,12 +4,12 @@ use std::io;
 
 use super::rotation::Surplus;
 
-/// Each line, with its newline.
+/// Splits `lines` into single lines, each with its newline.
 pub fn each(lines: &[u8]) -> impl Iterator<Item = &[u8]> {
     lines.split_inclusive(|byte| *byte == b'\n')
 }
 
-/// Takes lines, whole and in order.
+/// A destination that accepts whole lines, in order.
 pub trait Sink: Send {
     /// Writes all lines, each with its newline, so that they survive the failures that the sink is set to survive.
     ///
@@ -17,7 +17,8 @@ pub trait Sink: Send {
     /// The system's error; then see [`Sink::undoes`] and [`Sink::may_take_later`].
     fn write(&mut self, lines: &[u8]) -> io::Result<()>;
 
-    /// Whether lines that could not be written have left nothing behind, so that others may take their numbers.
+    /// Whether the last failed write left nothing behind, so that later lines may reuse its numbers in the
+    /// hash chain.
     fn undoes(&self) -> bool {
         false
     }
@@ -27,7 +28,8 @@ pub trait Sink: Send {
         false
     }
 
-    /// Whether it is not certain yet that the last lines arrived: [`Sink::settle`] should be called in a while.
+    /// Whether it is still uncertain that the last lines arrived. If so, [`Sink::settle`] should be called
+    /// after a while.
     fn is_unsettled(&self) -> bool {
         false
     }
@@ -35,7 +37,7 @@ pub trait Sink: Send {
     /// Makes sure that the last lines arrived.
     ///
     /// # Errors
-    /// The system's error; they are not given up.
+    /// The system's error. The sink keeps the lines, to send them again later.
     fn settle(&mut self) -> io::Result<()> {
         Ok(())
     }
@@ -45,19 +47,19 @@ pub trait Sink: Send {
         false
     }
 
-    /// Begins a new file, once `save_head` has succeeded: an empty file does not say where the hash chain goes on. Returns the old files
-    /// that are too many now.
+    /// Starts a new file, and returns the rotated files that now exceed the limit. `save_head` must succeed
+    /// first, because an empty file does not say where the hash chain continues.
     ///
     /// # Errors
-    /// The system's error; then it goes on as before.
+    /// The system's error. The sink then continues as before.
     fn rotate(&mut self, _save_head: &dyn Fn() -> io::Result<()>) -> io::Result<Option<Surplus>> {
         Ok(None)
     }
 
-    /// Reopens its target.
+    /// Reopens the sink's file or connection.
     ///
     /// # Errors
-    /// The system's error; then it goes on as before.
+    /// The system's error. The sink then continues as before.
     fn reopen(&mut self) -> io::Result<()> {
         Ok(())
     }

@@ -6,9 +6,10 @@ use super::sink::Sink;
 use crate::settings::Stream;
 
 impl Sink for Stream {
-    /// The node's log takes the same lock, so none of its lines lands inside a record.
+    /// Writes under the lock of standard output. The node's own log takes the same lock, so none of its lines
+    /// lands inside a record.
     fn write(&mut self, lines: &[u8]) -> io::Result<()> {
-        // Also for standard error: both are often one pipe.
+        // Take this lock for standard error too, because both streams are often one pipe.
         let mut output = io::stdout().lock();
         match self {
             Self::Stdout => output.write_all(lines).and_then(|()| output.flush()),

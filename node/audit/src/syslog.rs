@@ -16,13 +16,14 @@ use crate::settings::{Endpoint, LOCAL_SYSLOG, SyslogSender};
 pub struct SyslogSink {
     connection: Connection,
     sender: SyslogSender,
-    /// The receiver is this system's daemon, which adds the time and the host, and does not parse RFC 5424.
+    /// Whether the receiver is this system's daemon, which adds the time and the host, and does not parse RFC
+    /// 5424.
     is_local: bool,
     node: String,
     process: u32,
 }
 
-/// The bytes that carry one line on a stream, and which part of it is a message of its own.
+/// One framed line. A stream carries all of `bytes`, and a datagram only the range `message`.
 struct Frame {
     bytes: Vec<u8>,
     message: Range<usize>,
@@ -50,6 +51,7 @@ impl SyslogSink {
                 bytes: [head.as_bytes(), line, b"\n"].concat(),
             };
         }
+
         let head = format!("<{priority}>1 {time} {} {tag} {process} audit - ", self.node);
         let count = format!("{} ", head.len() + line.len());
         let bytes = [count.as_bytes(), head.as_bytes(), line].concat();

@@ -1,5 +1,5 @@
-//! Timers that are used again. Starting and stopping one takes a lock of the whole runtime; moving one that runs to a later
-//! moment takes none.
+//! A pool of reusable timers. Starting or stopping a timer takes a lock of the whole runtime, whereas moving
+//! a running timer to a later moment takes no lock.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -8,24 +8,27 @@ use conclave_runtime::per_cpu::PerCpu;
 use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// Timers that are kept for each processor at most.
+/// Maximum number of spare timers for each processor.
 const SPARE_MAX: usize = 64;
 
-/// For the tasks of one runtime. A spare timer that runs out wakes the task that used it last, which does no harm.
+/// The spare timers for the tasks of one runtime. A spare timer that expires wakes the task that used it
+/// last, which does no harm.
 #[derive(Default)]
 pub(super) struct Timers(PerCpu<Mutex<Vec<Pin<Box<Sleep>>>>>);
 
 impl Timers {
-    /// The output of `future`; `None`: there was none within `limit`.
+    /// Returns the output of `future`, or `None` if it does not finish within `limit`.
     pub(super) async fn timeout<F: Future>(&self, limit: Duration, future: F) -> Option<F::Output> {
         let (deadline, spare) = (Instant::now() + limit, self.0.local());
         let mut timer = spare.lock().pop().unwrap_or_else(|| Box::pin(sleep_until(deadline)));
         timer.as_mut().reset(deadline);
+
         let output = tokio::select! {
             biased;
             output = future => Some(output),
             () = &mut timer => None,
         };
+
         let mut spare = spare.lock();
         if spare.len() < SPARE_MAX {
             spare.push(timer);

@@ -22,6 +22,7 @@ const ANCHORS_BYTES_MAX: u64 = 64 * 1024 * 1024;
 pub fn run(files: &[PathBuf], from: u64, anchors: Option<&Path>) -> Result<Value, String> {
     let anchors = anchors.map(read_anchors).transpose()?.unwrap_or_default();
     let mut verifier = Verifier::new(from, anchors);
+
     for (index, path) in files.iter().enumerate() {
         let fault = |error: std::io::Error| format!("cannot read {}: {error}", path.display());
         let mut reader = BufReader::new(File::open(path).map_err(fault)?);
@@ -38,6 +39,7 @@ pub fn run(files: &[PathBuf], from: u64, anchors: Option<&Path>) -> Result<Value
             verifier.line(place, text.unwrap_or(&line), text.is_some());
         }
     }
+
     let verdict = verifier.end();
     let whole = verdict.is_whole();
     let mut report = serde_json::to_value(verdict).map_err(|error| error.to_string())?;
@@ -46,10 +48,11 @@ pub fn run(files: &[PathBuf], from: u64, anchors: Option<&Path>) -> Result<Value
     Ok(report)
 }
 
+/// Reads the heads in an anchors file, which can have any of the three formats that `run` names.
 fn read_anchors(path: &Path) -> Result<Vec<Head>, String> {
     let fault =
         |error: &dyn std::fmt::Display| format!("cannot read the anchors in {}: {error}", path.display());
-    /// As `sys/audit-anchors` answers.
+    /// The response of `sys/audit-anchors`.
     #[derive(Deserialize)]
     struct Answer {
         data: Anchors,
@@ -58,9 +61,11 @@ fn read_anchors(path: &Path) -> Result<Vec<Head>, String> {
     struct Anchors {
         anchors: Vec<Head>,
     }
+
     let mut text = String::new();
     let file = File::open(path).map_err(|error| fault(&error))?;
     file.take(ANCHORS_BYTES_MAX).read_to_string(&mut text).map_err(|error| fault(&error))?;
+
     if text.trim_start().starts_with('[') {
         return serde_json::from_str(&text).map_err(|error| fault(&error));
     }

@@ -22,11 +22,13 @@ use crate::settings::Endpoint;
 /// If the other side had closed the connection before the last write, its reset would have arrived within
 /// this time.
 const PROOF_DELAY: Duration = Duration::from_secs(1);
-/// How often a stream that both sides have closed is asked whether its end has arrived.
+/// The interval at which a closing stream is polled for whether the connection has ended.
 const CLOSING_POLL: Duration = Duration::from_millis(1);
-/// Most bytes that are kept to be sent again, beside those that are not sent yet.
+/// Maximum number of written bytes that are kept to be sent again. Bytes that are not written yet do not
+/// count.
 const UNPROVEN_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// How often a stream is read to find its end. The data that the other side sends is discarded.
+/// Maximum number of reads in one check for the end of a stream. The data that the other side sends is
+/// discarded.
 const READS_MAX: usize = 64;
 
 /// One end of a connection.
@@ -46,7 +48,7 @@ pub struct Connection {
     endpoint: Endpoint,
     limit: Duration,
     wire: Option<Wire>,
-    /// How many messages are out of the lines that could not all be sent.
+    /// How many lines of the current batch were already sent as datagrams. A retry of the batch skips them.
     messages: usize,
     stream: Outgoing,
 }
@@ -57,11 +59,11 @@ struct Outgoing {
     bytes: Vec<u8>,
     written: usize,
     written_at: Option<Instant>,
-    /// Where the lines begin that are not written whole yet.
+    /// The offset of the batch of lines that is not completely written yet, if there is one.
     unfinished: Option<usize>,
 }
 
-/// The bytes of one line: on a stream, and as a message of its own.
+/// One line in both of its framings: for a stream, and as a datagram.
 pub struct Framed<'l> {
     pub in_stream: &'l [u8],
     pub as_message: &'l [u8],
@@ -95,7 +97,8 @@ impl Connection {
         !self.stream.bytes.is_empty()
     }
 
-    /// Finds out whether the other side was still there for the last write, and sends it again if not.
+    /// Checks whether the other side was still there for the last write, and sends the unconfirmed lines
+    /// again if not.
     ///
     /// # Errors
     /// The unconfirmed lines could not be sent again.
@@ -114,18 +117,22 @@ impl Connection {
             }
             StreamState::Broken => self.lose(),
         }
+
         if self.is_unsettled() { self.write() } else { Ok(()) }
     }
 
     /// Sends all lines. After an error see [`Connection::may_send_later`].
     pub fn send(&mut self, lines: &[Framed<'_>]) -> io::Result<()> {
         self.settle()?;
+
         if matches!(self.wire()?, Wire::Stream(_)) {
+            // If a batch is unfinished, this call is its retry, and the lines are in the buffer already.
             if self.stream.unfinished.is_none() {
                 self.stream.add(lines);
             }
             return self.write();
         }
+
         for line in lines.iter().skip(self.messages) {
             if let Err(error) = self.wire()?.send(line.as_message) {
                 self.wire = None;
@@ -137,7 +144,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Whether the lines that could not be sent are to be given again: always, unless their size is the reason.
+    /// Whether the caller should retry the lines that could not be sent. It always should, unless they were
+    /// too long.
     pub fn may_send_later(&mut self, error: &io::Error) -> bool {
         let is_too_long = error.raw_os_error() == Some(rustix::io::Errno::MSGSIZE.raw_os_error());
         if is_too_long {
@@ -163,6 +171,7 @@ impl Connection {
         written
     }
 
+    /// Writes and flushes the unwritten bytes on the open stream, without handling a failure.
     fn write_on(&mut self) -> io::Result<()> {
         let (Some(Wire::Stream(stream)), out) = (&mut self.wire, &mut self.stream) else { return Ok(()) };
         while out.written < out.bytes.len() {
@@ -179,12 +188,13 @@ impl Connection {
         Ok(())
     }
 
-    /// The connection is gone: whatever is not proven is written again.
+    /// Drops the connection. All bytes that are not known to have arrived will be written again.
     fn lose(&mut self) {
         self.wire = None;
         self.stream.written = 0;
     }
 
+    /// Returns the open connection, and connects first if there is none.
     fn wire(&mut self) -> io::Result<&mut Wire> {
         if self.wire.is_none() {
             self.wire = Some(connect(&self.endpoint, self.limit)?);
@@ -203,12 +213,12 @@ impl Outgoing {
         lines.iter().for_each(|line| self.bytes.extend_from_slice(line.in_stream));
     }
 
-    /// When the last write counts as received, unless a reset has come by then.
+    /// Returns the moment from which the last write counts as received, unless a reset has come by then.
     fn proven_at(&self) -> Instant {
         self.written_at.map_or_else(Instant::now, |at| at + PROOF_DELAY)
     }
 
-    /// All lines that were written whole have arrived.
+    /// Treats all completely written batches as received, and drops them from the buffer.
     fn prove(&mut self) {
         let proven = self.unfinished.unwrap_or(self.bytes.len());
         self.bytes.drain(..proven);
@@ -229,7 +239,8 @@ impl Wire {
 }
 
 impl Stream {
-    /// `proven_at`: [`Outgoing::proven_at`].
+    /// Checks whether the other side has closed or reset the stream. The check may wait until `proven_at`,
+    /// which comes from [`Outgoing::proven_at`].
     fn state(&mut self, proven_at: Instant) -> StreamState {
         // The system reports this error only once, and a read that finds the end of the stream would hide it.
         let fault = match self {
@@ -240,6 +251,8 @@ impl Stream {
         if !matches!(fault, Ok(None)) || self.set_nonblocking(true).is_err() {
             return StreamState::Broken;
         }
+
+        // Read without blocking, to see whether the stream has ended.
         let mut heard = [0; 1024];
         let end = (0..READS_MAX).find_map(|_| match self.read(&mut heard) {
             Ok(0) => Some(StreamState::Closed),
@@ -255,6 +268,7 @@ impl Stream {
         if self.set_nonblocking(false).is_err() {
             return StreamState::Broken;
         }
+
         match (end.unwrap_or(StreamState::Open), self) {
             (StreamState::Closed, Self::Tcp(stream)) => finish_closing(stream, proven_at),
             (StreamState::Closed, Self::Tls(stream)) => finish_closing(&stream.sock, proven_at),
@@ -271,8 +285,9 @@ impl Stream {
     }
 }
 
-/// The other side's close may have crossed the last lines on the network. So this side closes too, and waits a round trip:
-/// the other side then acknowledges that and all before it, or resets the connection.
+/// Finds out whether a TCP peer that has closed the connection received all lines, since its close may have
+/// crossed the last lines on the network. This side closes too, and waits a round trip. The peer then either
+/// acknowledges that close and all data before it, or resets the connection.
 fn finish_closing(stream: &TcpStream, proven_at: Instant) -> StreamState {
     // A connection that has ended has no peer any more, and cannot be shut down.
     let _has_ended = stream.shutdown(Shutdown::Write);
@@ -330,6 +345,7 @@ fn connect(endpoint: &Endpoint, limit: Duration) -> io::Result<Wire> {
             let config = client_config(Verify::Full(authorities.roots()?), None);
             let session = ClientConnection::new(Arc::new(config), name).map_err(io::Error::other)?;
             let mut stream = StreamOwned::new(session, stream);
+
             // Complete the handshake first, so that nothing is sent to an untrusted peer.
             while stream.conn.is_handshaking() {
                 stream
@@ -342,7 +358,8 @@ fn connect(endpoint: &Endpoint, limit: Duration) -> io::Result<Wire> {
     })
 }
 
-/// Datagrams, as `/dev/log` takes them, or else a stream.
+/// Connects to a Unix socket for datagrams, as `/dev/log` takes them, or as a stream if the socket is of that
+/// type.
 fn unix(path: &Path, limit: Duration) -> io::Result<Wire> {
     let socket = UnixDatagram::unbound()?;
     match socket.connect(path) {
@@ -368,7 +385,7 @@ fn tcp(authority: &str, limit: Duration) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Connections are rare, so the runtime that makes one lasts no longer than the attempt.
+/// Blocks on an attempt to connect. Connecting is rare, so each attempt gets a temporary runtime.
 fn waiting<T>(connected: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(connected)
 }

@@ -1,5 +1,6 @@
-//! Writes the queued records of a device, many at once: on the device's own thread, or *in place*, on a thread that answers
-//! requests. That saves two changes of threads for each write; [`super::device::Device::offer_as_only`] says when it is safe.
+//! Writes the queued records of a device in batches: on the device's own thread, or *in place*, on a thread
+//! that answers requests. Writing in place saves two thread switches for each write.
+//! [`super::device::Device::offer_as_only`] says when it is safe.
 
 use std::io;
 use std::sync::atomic::AtomicBool;
@@ -21,7 +22,7 @@ use super::sink::Sink;
 /// Pauses before lines that a device did not accept are written again.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(50);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
-/// When a device is asked whether its last lines arrived, if no others follow.
+/// How long the device's thread waits for further lines before it checks whether the last lines arrived.
 const SETTLE_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of writes whose requests have not been notified yet: beyond it, the device's thread waits.
 const WRITTEN_MAX: usize = 64;
@@ -34,7 +35,7 @@ pub(super) struct State {
     seconds: Histogram,
     /// Why the last write failed, if it did.
     pub(super) fault: Mutex<Option<String>>,
-    /// A record had to be shortened for it.
+    /// Whether a record has been shortened for this device, so that the warning is logged only once.
     pub(super) has_shortened: AtomicBool,
 }
 
@@ -51,15 +52,17 @@ impl State {
     }
 }
 
-/// A thread takes records from the queue only while it holds this, so they are written in their order.
+/// The sink and the hash chain of a device. A thread takes records from the queue only while it holds the
+/// writer's lock, so the records are written in order.
 pub(super) struct Writer {
     pub(super) name: String,
     pub(super) sink: Box<dyn Sink>,
     pub(super) chain: Chain,
-    /// Empty: its memory is used again.
+    /// The buffer for the lines of one write. It is empty between writes, and kept to reuse its memory.
     pub(super) lines: Vec<u8>,
     pub(super) heads: HeadFile,
-    /// The head of the log is read from its own lines.
+    /// Whether the sink is a file. A file's head is read from its own lines, so it need not be saved after
+    /// each write.
     pub(super) is_file: bool,
     pub(super) queue: Arc<Queue>,
     pub(super) state: Arc<State>,
@@ -81,7 +84,7 @@ impl WriteOutcome {
     }
 }
 
-/// The device's thread.
+/// The loop of the device's thread: writes the queued records until the device is closed.
 fn run(writer: &Mutex<Writer>, queue: &Queue, runtime: &Handle, outcomes: &mpsc::Sender<WriteOutcome>) {
     let mut is_unsettled = false;
     loop {
@@ -94,21 +97,24 @@ fn run(writer: &Mutex<Writer>, queue: &Queue, runtime: &Handle, outcomes: &mpsc:
             }
             return;
         };
+
         if work.reopen {
             writer.reopen();
         }
         let mut group = work.group;
         if group.is_empty() && writer.sink.is_unsettled() {
-            // Tried again by itself, and by the next lines.
+            // A failure is retried after `SETTLE_DELAY`, and before the next lines are sent.
             let _later = writer.sink.settle();
         }
         if !group.is_empty() && writer.sink.is_rotation_due() {
             writer.rotate();
         }
+
         let written = writer.write(&mut group);
         queue.done(group);
         is_unsettled = writer.sink.is_unsettled();
         drop(writer);
+
         if !written.waits.is_empty() {
             // Fails only while the node stops.
             let _nobody_waits = outcomes.blocking_send(written);
@@ -116,8 +122,11 @@ fn run(writer: &Mutex<Writer>, queue: &Queue, runtime: &Handle, outcomes: &mpsc:
     }
 }
 
-/// Waits for a write in place. If that hangs, its thread may be the only one of the runtime that is awake, and nobody would
-/// look at sockets and timers: a new task wakes another, which also takes over the tasks that have yielded.
+/// Locks the writer, and keeps the runtime responsive while a write in place holds the lock.
+///
+/// If that write hangs, its thread may be the only runtime thread that is awake, and then no thread would
+/// poll sockets and timers. Spawning a task wakes another thread, which also takes over the tasks that have
+/// yielded.
 fn lock_watching<'w>(writer: &'w Mutex<Writer>, runtime: &Handle) -> MutexGuard<'w, Writer> {
     loop {
         if let Some(writer) = writer.try_lock_for(WATCH) {
@@ -127,8 +136,11 @@ fn lock_watching<'w>(writer: &'w Mutex<Writer>, runtime: &Handle) -> MutexGuard<
     }
 }
 
-/// The device's task on the runtime of the requests; it ends with the thread. It notifies the requests whose records the thread
-/// has written: if that woke them itself, the first one would take its processor.
+/// The device's task on the runtime of the requests. It ends with the device's thread, and does the writes in
+/// place.
+///
+/// The task also notifies the requests whose records the thread has written. If the thread woke these
+/// requests itself, the first of them would take the thread's processor.
 async fn serve(writer: Weak<Mutex<Writer>>, queue: Arc<Queue>, mut outcomes: mpsc::Receiver<WriteOutcome>) {
     loop {
         tokio::select! {
@@ -137,7 +149,8 @@ async fn serve(writer: Weak<Mutex<Writer>>, queue: Arc<Queue>, mut outcomes: mps
                 None => return,
             },
             () = queue.wanted_in_place() => {
-                // Requests that are ready to run leave their records first.
+                // Let the requests that are ready to run queue their records first, so that one write takes
+                // them all.
                 yield_now().await;
                 let Some(writer) = writer.upgrade() else { continue };
                 // A rotation waits for the disk, so it is left to the device's thread.
@@ -169,6 +182,7 @@ impl Writer {
         written
     }
 
+    /// Links the group's records into the hash chain, writes them, and empties the group.
     fn write(&mut self, group: &mut Group) -> WriteOutcome {
         if group.is_empty() {
             return WriteOutcome::default();
@@ -184,6 +198,7 @@ impl Writer {
         let count = self.chain.number() - before.number();
         let began = Instant::now();
         let written = self.write_with_retries(&lines, count);
+
         let state = &self.state;
         state.seconds.record(began.elapsed().as_secs_f64());
         match &written {
@@ -197,15 +212,18 @@ impl Writer {
                     tracing::warn!(device = self.name, "an audit device works again");
                 }
             }
+            // The failed write left nothing behind, so the next lines reuse its numbers.
             Err(_) if self.sink.undoes() => self.chain = before,
             Err(_) => {}
         }
+
         lines.clear();
         lines.shrink_to(GROUP_BYTES);
         self.lines = lines;
         written.is_ok()
     }
 
+    /// Rotates the file, and deletes the rotated files beyond the limit.
     fn rotate(&mut self) {
         let surplus = match self.sink.rotate(&|| self.heads.write_synced(&self.chain.head())) {
             Ok(Some(surplus)) => surplus,
@@ -214,7 +232,8 @@ impl Writer {
                 return tracing::error!(device = self.name, %error, "an audit file cannot be rotated");
             }
         };
-        // No file is deleted before the log says so.
+
+        // Record the deletion in the log before any file is deleted.
         if let Some(first_kept) = surplus.first_kept {
             let (before, mut record) = (self.chain.clone(), Vec::new());
             write_retention(first_kept, wall_clock_ns(), &mut record);
@@ -238,6 +257,8 @@ impl Writer {
                 pause = RETRY_PAUSE_MIN;
                 continue;
             }
+
+            // Count the records as failed when they are given up or first delayed, but not at each retry.
             if !may_take_later || pause == RETRY_PAUSE_MIN {
                 self.state.failures.increment(count);
             }
@@ -249,6 +270,7 @@ impl Writer {
         }
     }
 
+    /// Stores the error of a write, and logs it if the device worked until now.
     fn note_fault(&self, error: &io::Error) {
         if self.state.fault.lock().replace(error.to_string()).is_none() {
             tracing::error!(device = self.name, %error, "an audit device fails");
@@ -262,7 +284,7 @@ impl Writer {
     }
 
     fn reopen(&mut self) {
-        // The new file may be empty when the node ends.
+        // Save the head, because the new file may still be empty when the node stops.
         self.note_head();
         match self.sink.reopen() {
             Ok(()) => tracing::info!(device = self.name, "reopened an audit device"),

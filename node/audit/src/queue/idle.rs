@@ -1,8 +1,9 @@
-//! When a device's thread is woken: just before a thread of the runtime goes to sleep.
+//! Wakes the devices' threads just before a thread of the runtime goes to sleep.
 //!
-//! To wake a thread for every record costs more than to make and write it. A runtime's thread goes to sleep when all that it
-//! works for waits, mostly for records to be taken: so it wakes the devices once, for all of them. That saves work and is not
-//! relied on: a device that nobody wakes looks by itself soon ([`super`]).
+//! Waking a thread for every record would cost more than building and writing the record. A runtime thread
+//! goes to sleep when all its tasks wait, mostly for their records to be accepted. At that moment it wakes
+//! the devices once for all these records. This is only an optimization: a device's thread that is not woken
+//! soon checks its queue anyway ([`super`]).
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -10,7 +11,8 @@ use std::sync::Arc;
 use super::Queue;
 
 thread_local! {
-    /// Where this thread has left records since it last slept. `None`: its runtime has never called [`before_sleep`] on it.
+    /// The queues to which this thread has added records since it last slept. `None` if no runtime has ever
+    /// called [`before_sleep`] on this thread.
     static LEFT: RefCell<Option<Vec<Arc<Queue>>>> = const { RefCell::new(None) };
 }
 
@@ -22,7 +24,8 @@ pub fn before_sleep() {
     });
 }
 
-/// Whether this thread will wake the device of `queue` before it goes to sleep.
+/// Registers `queue` to be woken before this thread goes to sleep. Returns false if no runtime calls
+/// `before_sleep` on this thread, so that the caller must wake the device itself.
 pub(super) fn promises_to_wake(queue: &Arc<Queue>) -> bool {
     LEFT.with_borrow_mut(|left| {
         let Some(left) = left else { return false };
