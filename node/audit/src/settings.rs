@@ -1,5 +1,5 @@
-//! The settings of audit devices, and their form in the configuration file. `audit/options.rs` reads those of
-//! devices that were enabled through the API.
+//! The settings of audit devices, and their form in the configuration file. `settings/options.rs` parses the
+//! settings of devices that were enabled through the API.
 
 mod filter;
 mod headers;
@@ -21,14 +21,15 @@ pub use self::headers::DeviceHeaders;
 pub use self::rotation::Rotation;
 pub use self::syslog::SyslogSender;
 
-/// How long a request waits for a device, by default and at most, in milliseconds.
+/// How long a request waits for a device by default, in milliseconds.
 const LIMIT_MS: u64 = 2_000;
-/// For a file, whose record may wait for a slow sync that is under way, and then for its own.
+/// The default for a file device. It is longer, because a record may have to wait for a slow sync that is
+/// under way, and then for its own sync.
 const FILE_LIMIT_MS: u64 = 5_000;
 const LIMIT_MS_MAX: u64 = 60_000;
 /// Longest name of a device, in bytes.
 const NAME_BYTES_MAX: usize = 64;
-/// Devices at most: each is a thread.
+/// Maximum number of configured devices. Each device has its own thread.
 const DEVICES_MAX: usize = 16;
 /// The name of the device that `audit_file` sets up.
 const FILE_DEVICE: &str = "file";
@@ -44,7 +45,8 @@ pub const LOCAL_SYSLOG: &str = "/dev/log";
 /// syslog-ng accepts 64 KiB (`log-msg-size`). Daemons truncate longer messages.
 const MESSAGE_MAX_BYTES: usize = 8 * 1024;
 const MESSAGE_MAX_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// A message's bytes beside its record: the chain's link, and the header of syslog.
+/// The bytes that a syslog message needs in addition to its record: the link of the hash chain, and the
+/// syslog header.
 const MESSAGE_HEAD_BYTES: usize = 1_024;
 const SCHEMES: [&str; 4] = ["unix", "udp", "tcp", "tls"];
 
@@ -56,9 +58,9 @@ pub struct SettingsError(pub String);
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
     pub folder: PathBuf,
-    /// Further folders in which a device of the API may have its file.
+    /// Further folders in which a device that is enabled through the API may have its file.
     pub extra_folders: Vec<PathBuf>,
-    /// The node's, which may be on the same disk.
+    /// The node's data directory, which may be on the same disk as the audit logs.
     pub data_dir: PathBuf,
     pub devices: Vec<DeviceSettings>,
 }
@@ -70,15 +72,15 @@ pub struct DeviceSettings {
     /// How long a request waits for the device at most.
     pub limit: Duration,
     pub target: Target,
-    /// `None`: it records all requests.
+    /// Selects the requests that the device records. With `None` it records all requests.
     pub filter: Option<Filter>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Target {
-    /// `sync`: records are synced to disk before their request continues.
+    /// A file. With `sync`, records are synced to disk before their request continues.
     File {
-        /// In the audit folder, or the whole path of a file in another one.
+        /// The name of a file in the audit folder, or the full path of a file in another folder.
         name: String,
         /// The file's permissions, as for `chmod`.
         mode: u32,
@@ -94,7 +96,7 @@ pub enum Target {
     Socket {
         endpoint: Endpoint,
     },
-    /// `authorities`: for TLS.
+    /// An HTTP server. `authorities` is set if the URL uses TLS.
     Http {
         url: String,
         authorities: Option<Authorities>,
@@ -103,7 +105,7 @@ pub enum Target {
 }
 
 impl Target {
-    /// Vault's name for it.
+    /// Returns Vault's name for this type of device.
     pub fn type_name(&self) -> &'static str {
         match self {
             Self::File { .. } | Self::Stream(_) => "file",
@@ -113,13 +115,15 @@ impl Target {
         }
     }
 
-    /// The folder of its file, if that is not the audit folder. The head of its log lies there too.
+    /// Returns the folder of the device's file, unless it is the audit folder. The device's head file is in
+    /// the same folder.
     pub fn extra_folder(&self) -> Option<&Path> {
         let Self::File { name, .. } = self else { return None };
         Path::new(name).parent().filter(|folder| folder.is_absolute())
     }
 
-    /// As [`Endpoint::record_bytes_max`].
+    /// Returns the size of the longest record that the target accepts, in bytes. See
+    /// [`Endpoint::record_bytes_max`].
     pub fn record_bytes_max(&self) -> usize {
         match self {
             Self::Syslog { endpoint, message_max_bytes, .. } => {
@@ -153,24 +157,24 @@ impl Endpoint {
     }
 }
 
-/// The authorities that may sign a device's certificate.
+/// The certificate authorities that are trusted to sign the certificate of a device's receiver.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Authorities {
-    /// Those in this file (PEM).
+    /// The authorities in this PEM file.
     File(PathBuf),
-    /// These (PEM).
+    /// The authorities in this PEM text.
     Text(String),
-    /// Those that the node's operating system trusts.
+    /// The authorities that the node's operating system trusts.
     System,
 }
 
 impl Authorities {
-    /// A file is read anew each time.
+    /// Loads the authorities' certificates. A file is read again on each call.
     pub fn roots(&self) -> io::Result<Roots> {
         let roots = match self {
             Self::File(path) => Roots::read(path),
             Self::Text(text) => Roots::from_pem(text.as_bytes()),
-            // Read now, so that a check of the configuration finds a system that has none.
+            // Read the certificates now, so that a check of the configuration notices a system that has none.
             Self::System => Roots::system().certificates().map(|_| Roots::system()),
         };
         roots.map_err(io::Error::other)
@@ -186,10 +190,10 @@ pub struct DeviceSection {
     pub name: Option<String>,
     /// A file's name in the audit folder, or `/dev/stdout`.
     pub path: Option<String>,
-    /// The file lies here instead.
+    /// The folder of the file, if it is not the audit folder.
     #[serde(skip)]
     pub extra_folder: Option<PathBuf>,
-    /// `0600`, or `0640` to let the server's group read it.
+    /// The file's permissions: `0600`, or `0640` to let the server's group read the file.
     pub mode: Option<String>,
     /// `unix:/path`, `udp:host:port`, `tcp:host:port`, `tls:host:port`, or a URL for `http`. The default for
     /// `syslog` is this system's daemon. For `socket`, `host:port` means TCP.
@@ -201,21 +205,21 @@ pub struct DeviceSection {
     #[serde(skip)]
     pub ca_pem: Option<String>,
     pub required: Option<bool>,
-    /// Selects the requests that it records. Such a device is never required.
+    /// Selects the requests that the device records. A device with a filter is never required.
     pub filter: Option<String>,
     pub limit_ms: Option<u64>,
     pub sync: Option<bool>,
     /// A file is rotated when it has this size, or when its first record has this age, such as `24h`.
     pub rotate_bytes: Option<u64>,
     pub rotate_duration: Option<String>,
-    /// The rotated files that are kept.
+    /// How many rotated files are kept.
     pub rotate_max_files: Option<usize>,
     /// The sender's name in `syslog`, by default `conclave`.
     pub tag: Option<String>,
     pub facility: Option<String>,
     /// The longest message that the syslog daemon takes: a longer record is written without its long parts.
     pub message_max_bytes: Option<usize>,
-    /// Sent by `http` with each record.
+    /// The headers that an `http` device sends with its records.
     pub headers: Option<DeviceHeaders>,
 }
 
@@ -229,10 +233,12 @@ pub enum Type {
 }
 
 impl Settings {
-    /// `file`: the short way to set up one required file.
+    /// Builds the settings from the configuration file: fills in defaults, and validates the devices. `file`
+    /// is the setting `audit_file`, a shorthand for one required file device. `written` has the `[[audit]]`
+    /// sections.
     ///
     /// # Errors
-    /// [`SettingsError`]: the settings make no sense.
+    /// [`SettingsError`]: a setting is invalid, or two devices conflict.
     pub fn complete(
         folder: Option<PathBuf>,
         file: Option<String>,
@@ -243,12 +249,14 @@ impl Settings {
             .map(|name| DeviceSection { path: Some(name), ..DeviceSection::new(Type::File, FILE_DEVICE) });
         let devices = short.into_iter().chain(written).map(DeviceSection::complete);
         let devices: Vec<_> = devices.collect::<Result<_, _>>()?;
+
         if devices.len() > DEVICES_MAX {
             return Err(SettingsError(format!("there can be at most {DEVICES_MAX} devices")));
         }
         for (index, device) in devices.iter().enumerate() {
             check_device(device, &devices[..index])?;
         }
+
         Ok(Self {
             folder: folder.unwrap_or_else(|| data_dir.join(FOLDER)),
             extra_folders: Vec::new(),
@@ -295,6 +303,7 @@ impl DeviceSection {
         }
     }
 
+    /// Validates the section, and fills in the defaults.
     pub fn complete(self) -> Result<DeviceSettings, SettingsError> {
         let name = self.name.clone().unwrap_or_else(|| self.r#type.name().to_owned());
         let limit_ms =
@@ -302,6 +311,7 @@ impl DeviceSection {
         if !(1..=LIMIT_MS_MAX).contains(&limit_ms) {
             return Err(fault(&name, &format!("limit_ms must be 1 to {LIMIT_MS_MAX}")));
         }
+
         let filter =
             self.filter.as_deref().map(Filter::parse).transpose().map_err(|error| fault(&name, &error))?;
         if filter.is_some() && self.required == Some(true) {
@@ -310,6 +320,7 @@ impl DeviceSection {
                 "a device with a filter cannot be required: add another one without a filter",
             ));
         }
+
         Ok(DeviceSettings {
             required: self.required.unwrap_or(filter.is_none()),
             filter,
@@ -319,7 +330,7 @@ impl DeviceSection {
         })
     }
 
-    /// A setting that is set and does not apply to this type.
+    /// Returns the name of a setting that is set but does not apply to this type of device.
     fn foreign(&self) -> Option<&'static str> {
         let is_file = self.r#type == Type::File;
         let (is_syslog, is_http) = (self.r#type == Type::Syslog, self.r#type == Type::Http);
@@ -341,6 +352,8 @@ impl DeviceSection {
         set.into_iter().find(|(_, is_set, is_known)| *is_set && !is_known).map(|(name, ..)| name)
     }
 
+    /// Returns the target of a `file` device: a file, or a standard stream. `name` is the device's name, for
+    /// error messages.
     fn file(self, name: &str) -> Result<Target, SettingsError> {
         let mode = self.mode.as_deref().map_or(Some(FILE_MODE), file_mode);
         let mode =
@@ -351,11 +364,14 @@ impl DeviceSection {
         let rotation =
             Rotation::new(self.rotate_bytes, self.rotate_duration.as_deref(), self.rotate_max_files)
                 .map_err(|error| fault(name, &error))?;
+
         match Stream::named(&path) {
             Some(stream) if rotation == Rotation::default() => return Ok(Target::Stream(stream)),
             Some(_) => return Err(fault(name, "only a file can be rotated: remove rotate_*")),
             None => {}
         }
+
+        // Names that end in `.head` are reserved for the devices' head files.
         if !is_plain_name(&path) || path.ends_with(".head") {
             return Err(fault(
                 name,
@@ -377,6 +393,7 @@ impl DeviceSection {
         if self.r#type == Type::File {
             return self.file(name);
         }
+
         let named = self.ca_file.map(Authorities::File).or(self.ca_pem.map(Authorities::Text));
         let sender =
             SyslogSender::new(self.facility.as_deref(), self.tag).map_err(|error| fault(name, &error))?;
@@ -389,6 +406,7 @@ impl DeviceSection {
             }
             (None, _) => return Err(fault(name, "address is not set: set it, for example to host:port")),
         };
+
         if self.r#type == Type::Http {
             let authorities = match (address.split_once("://"), named) {
                 (Some(("https", _)), named) => Some(named.unwrap_or(Authorities::System)),
@@ -400,6 +418,7 @@ impl DeviceSection {
             };
             return Ok(Target::Http { url: address, authorities, headers: self.headers.unwrap_or_default() });
         }
+
         let endpoint = endpoint(name, &address, named)?;
         let message_max_bytes = self.message_max_bytes.unwrap_or(MESSAGE_MAX_BYTES);
         if !(MESSAGE_MAX_BYTES..=MESSAGE_MAX_BYTES_MAX).contains(&message_max_bytes) {
@@ -427,6 +446,8 @@ fn has_scheme(address: &str) -> bool {
     SCHEMES.contains(&scheme) && rest.contains([':', '/'])
 }
 
+/// Parses the address of a `syslog` or `socket` device. `named` has the certificate authorities that the
+/// operator has set, if any.
 fn endpoint(name: &str, address: &str, named: Option<Authorities>) -> Result<Endpoint, SettingsError> {
     let (scheme, rest) = address.split_once(':').unwrap_or((address, ""));
     let is_host = rest.rsplit_once(':').is_some_and(|(host, port)| {
@@ -454,6 +475,7 @@ fn endpoint(name: &str, address: &str, named: Option<Authorities>) -> Result<End
     }
 }
 
+/// Checks that a device has a valid name, and shares neither its name nor its file with a device in `before`.
 pub fn check_device(device: &DeviceSettings, before: &[DeviceSettings]) -> Result<(), SettingsError> {
     let name = device.name.as_str();
     // The name is part of every record, of metrics and of a file's name.
@@ -482,6 +504,7 @@ fn is_plain_name(name: &str) -> bool {
         && name.as_bytes()[0].is_ascii_alphanumeric()
 }
 
+/// Returns an error about the device `name`.
 pub fn fault(name: &str, message: &str) -> SettingsError {
     SettingsError(format!("device \"{name}\": {message}"))
 }

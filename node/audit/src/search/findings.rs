@@ -15,7 +15,7 @@ use super::query::{Issuing, Query, time_text};
 use super::record::{Record, Subject, is_created, may_have_references, quick_path};
 use super::spelling::{marks, named_object};
 
-/// Records that are kept for each row of the answer: two for a request, and some to spare.
+/// How many records are kept for each row of the result: two for a request, and some to spare.
 const RECORDS_PER_ROW: usize = 4;
 
 /// A search that is under way.
@@ -26,7 +26,8 @@ pub(super) struct Findings<'q> {
     /// The newest records by their time, request ID, and whether they are responses. Both records of a request are kept until the
     /// end, since they may be in different files.
     records: BTreeMap<(i64, String, bool), Row>,
-    /// For each log: two devices of a node have the same requests.
+    /// The counts of a summary, by log. Logs are counted separately, because two devices of one node record
+    /// the same requests.
     tallies: BTreeMap<usize, BTreeMap<Access, Tally>>,
     truncated: bool,
     invalid_lines: u64,
@@ -40,11 +41,12 @@ pub struct Found {
     truncated: bool,
     /// Lines that are not audit records.
     pub invalid_lines: u64,
-    /// The devices whose hashes the rows have.
+    /// The names of the devices whose keyed hashes appear in the rows.
     #[serde(default)]
     pub devices: BTreeSet<String>,
 }
 
+/// One request in a list of requests.
 #[derive(Serialize, Deserialize)]
 struct Row {
     time_ns: i64,
@@ -54,10 +56,11 @@ struct Row {
     operation: String,
     from: String,
     accessor_hash: Option<String>,
-    /// `None`: the record was written before the request was answered.
+    /// The error, or `done`. `None` if the record was written before the request was answered.
     result: Option<String>,
 }
 
+/// Who accessed which path. A summary has one row for each distinct value.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Access {
     path: String,
@@ -71,12 +74,13 @@ struct Access {
     effect: Option<String>,
 }
 
+/// The number of requests with the same `Access`, and the times of the first and the last.
 #[derive(Clone, Serialize, Deserialize)]
 struct Tally {
     count: u64,
     first_ns: i64,
     last_ns: i64,
-    /// If all these requests were made with one token.
+    /// The keyed hash of the token's accessor, if all these requests were made with one token.
     accessor_hash: Option<String>,
 }
 
@@ -94,15 +98,19 @@ impl<'q> Findings<'q> {
         }
     }
 
-    /// Looks at one line of the log that the caller has numbered `log`.
+    /// Adds one line to the findings if the query selects it. `log` is the caller's number for the line's
+    /// log.
     pub fn add(&mut self, log: usize, line: &[u8]) {
         self.salts.learn(log, line);
+
+        // Skip a line without parsing it if its path shows that it cannot be selected.
         let may_be_object = |path| !self.query.objects.is_empty() && named_object(path).is_some();
         if quick_path(line).is_some_and(|path| !self.paths.may_select(path) && !may_be_object(path))
             && !may_have_references(line)
         {
             return;
         }
+
         let Some(record) = Record::parse(line) else {
             self.invalid_lines += 1;
             return;
@@ -111,22 +119,28 @@ impl<'q> Findings<'q> {
         if !self.is_wanted(&record) {
             return;
         }
+
         let subject = record.subject(query.unversioned.contains(&*record.request.mount_accessor));
         self.add_targets(log, &record);
+
         let mut paths = self.selected_paths(log, &record, &subject);
         if paths.is_empty() || !self.has_operation(&record.request.operation, subject.reads) {
             return;
         }
+
+        // Getting a credential that the cluster cannot revoke counts as a read.
         let advice = record.advice(&query.issuing).filter(|_| record.has_succeeded());
         let reads = subject.reads || advice.is_some();
         let effect = query.by_effect.then(|| self.effect(&record, reads)).flatten();
         if (query.reads && !reads) || (query.by_effect && effect.is_none()) {
             return;
         }
+
         let version = (subject.has_versions && record.has_succeeded()).then(|| record.version()).flatten();
         if version.zip(query.versions.get(&*subject.path)).is_some_and(|(one, all)| !all.contains(&one)) {
             return;
         }
+
         let access = |path| Access {
             path,
             version,
@@ -142,8 +156,9 @@ impl<'q> Findings<'q> {
         }
     }
 
-    /// A read through a reference is a read of its target, and a project's change is one of each of its secrets.
-    /// A list has one row for the request, with the path that was asked for.
+    /// Adds the other secrets that a request touched. A read through a reference counts as a read of the
+    /// target, and a change of a project counts as a change of each of its secrets. A list of requests gets
+    /// only one row for the request, with the path that the client asked for.
     fn add_targets(&mut self, log: usize, record: &Record<'_>) {
         let query = self.query;
         for target in &record.references {
@@ -158,6 +173,7 @@ impl<'q> Findings<'q> {
             if !is_selected || versions.is_some_and(|(one, all)| !all.contains(&one)) {
                 continue;
             }
+
             let access = Access {
                 path: target.path.clone(),
                 version: target.version,
@@ -175,6 +191,7 @@ impl<'q> Findings<'q> {
         }
     }
 
+    /// Whether a record passes the query's conditions on the record type, time, result and caller.
     fn is_wanted(&self, record: &Record<'_>) -> bool {
         let query = self.query;
         record.is_about_a_request()
@@ -185,6 +202,8 @@ impl<'q> Findings<'q> {
             && self.is_by(record)
     }
 
+    /// Classifies a successful request as `created`, `read` or `wrote`. Returns `None` for a failed request,
+    /// and for a read or listing that returns no secret values.
     fn effect(&self, record: &Record<'_>, reads: bool) -> Option<&'static str> {
         let creates = |issuing: &Issuing| issuing.advice.is_none() && record.issues(issuing);
         match &*record.request.operation {
@@ -196,17 +215,20 @@ impl<'q> Findings<'q> {
         }
     }
 
+    /// Whether the request came from the caller that the query names, or from one of that caller's entities
+    /// or tokens. Always true if the query names no caller.
     fn is_by(&self, Record { auth, request, .. }: &Record<'_>) -> bool {
         let Query { by, entity_ids, tokens, .. } = self.query;
         by.as_ref().is_none_or(|name| auth.is_named(name))
             || auth.entity_id.as_ref().is_some_and(|id| entity_ids.contains(id))
             || tokens.contains(&*auth.client_token)
             || tokens.contains(&*auth.accessor)
-            // Attempts with a token that has ended.
+            // An attempt with an expired or revoked token has the token's hash only in `request`.
             || (auth.client_token.is_empty() && tokens.contains(&*request.client_token))
     }
 
-    /// The paths by which a summary names a request; none: it is not selected.
+    /// Returns the paths under which a summary lists a request. The result is empty if the query's paths do
+    /// not select the request.
     fn selected_paths(&self, log: usize, record: &Record<'_>, subject: &Subject<'_>) -> Vec<String> {
         let within = if subject.is_recursive { self.paths.within(&subject.path) } else { Vec::new() };
         let objects = &self.query.objects;
@@ -223,6 +245,8 @@ impl<'q> Findings<'q> {
         within
     }
 
+    /// Whether the operation `done` matches the query's operation. `reads` says whether the request returned
+    /// secret values, which counts as `read` for any operation.
     fn has_operation(&self, done: &str, reads: bool) -> bool {
         let is_it = |wanted: &str| match wanted {
             "write" => done == "create" || done == "update",
@@ -232,6 +256,7 @@ impl<'q> Findings<'q> {
         self.query.operation.as_deref().is_none_or(is_it)
     }
 
+    /// Adds a row to the list of requests, and drops the oldest row if there are too many.
     fn keep(&mut self, record: &Record<'_>, access: Access) {
         let request = &record.request;
         let row = Row {
@@ -244,6 +269,7 @@ impl<'q> Findings<'q> {
             accessor_hash: accessor_hash(record),
             result: record.is_response().then(|| record.error.clone().unwrap_or_else(|| "done".to_owned())),
         };
+
         self.records.insert((row.time_ns, row.id.clone(), row.result.is_some()), row);
         if self.records.len() > self.query.limit.saturating_mul(RECORDS_PER_ROW) {
             self.records.pop_first();
@@ -251,6 +277,7 @@ impl<'q> Findings<'q> {
         }
     }
 
+    /// Counts a request in the summary of its log.
     fn count(&mut self, log: usize, access: Access, record: &Record<'_>) {
         let tallies = self.tallies.entry(log).or_default();
         let one = Tally {
@@ -268,6 +295,7 @@ impl<'q> Findings<'q> {
         }
     }
 
+    /// Finishes the search: keeps one row for each request, and combines the summaries of the logs.
     pub fn end(self) -> Found {
         // The ID alone does not identify a request: clients may choose it, and reuse it.
         let request = |row: &Row| [&row.id, &row.operation, &row.access.path].map(String::clone);
@@ -275,6 +303,7 @@ impl<'q> Findings<'q> {
             self.records.values().filter(|row| row.result.is_some()).map(request).collect();
         let rows = self.records.into_values();
         let requests = rows.filter(|row| row.result.is_some() || !answered.contains(&request(row))).collect();
+
         let summary = combined(self.tallies.into_values().flatten(), Tally::with_other_device);
         let devices = self.salts.into_devices().collect();
         Found { requests, summary, devices, truncated: self.truncated, invalid_lines: self.invalid_lines }
@@ -296,7 +325,8 @@ impl Tally {
         }
     }
 
-    /// Devices that were enabled at the same time have counted the same requests.
+    /// Combines the tallies of two devices of one node. If their periods overlap, both devices have counted
+    /// the same requests, so the larger count is used instead of the sum.
     fn with_other_device(&self, other: &Self) -> Self {
         let overlaps = self.first_ns <= other.last_ns && other.first_ns <= self.last_ns;
         let both = self.plus(other);
@@ -332,7 +362,7 @@ impl Found {
         self.cut(limit)
     }
 
-    /// Keeps the newest rows.
+    /// Keeps the newest `limit` rows.
     fn cut(mut self, limit: usize) -> Self {
         self.truncated |= self.requests.len().max(self.summary.len()) > limit;
         self.requests.drain(..self.requests.len().saturating_sub(limit));
@@ -342,7 +372,8 @@ impl Found {
         self
     }
 
-    /// `owner` names the entity with an ID: the display name of a child token does not say whose it is.
+    /// Converts the result into the rows of the API's response. `owner` returns the name of the entity with a
+    /// given ID. It is needed because the display name of a child token does not say whose token it is.
     pub fn into_rows(self, query: &Query, mut owner: impl FnMut(&str) -> Option<String>) -> AuditRows {
         let mut describe = |access: Access, accessor_hash| AuditAccess {
             owner: access.entity_id.as_deref().filter(|_| is_created(&access.who)).and_then(&mut owner),
@@ -355,6 +386,7 @@ impl Found {
             advice: access.advice,
             effect: access.effect,
         };
+
         let mut rows = AuditRows {
             truncated: self.truncated,
             entity_ids: query.entity_ids.clone(),

@@ -1,6 +1,7 @@
 //! Reads all audit files in a node's audit folder, and says what they cover.
 //!
-//! Files are known by their content, so it does not matter what has rotated them, or whether their device is still enabled.
+//! Audit files are recognized by their content, so it does not matter which program rotated them, or whether
+//! their device is still enabled.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,30 +18,32 @@ use super::pauses::Pauses;
 use super::query::{nanoseconds, time_text};
 use crate::lines::{self, Lines, Stamp};
 
-/// Lines between two looks at whether to stop.
+/// How many lines are read between two checks of whether to stop.
 const LINES_PER_CHECK: u64 = 1_024;
-/// Gaps that a node names at most.
+/// Maximum number of gaps that a node reports.
 const GAPS_MAX: usize = 20;
-/// A file's time of modification is coarser than that of its records, in seconds.
+/// Tolerance for a file's modification time, in seconds, because it is coarser than the times of the records.
 const MODIFIED_SLACK_S: i64 = 2;
 
 #[derive(Default)]
 pub struct Folder {
     pub path: PathBuf,
-    /// The names of the files that devices write to. Those in other folders have their whole paths, and these folders are read too.
+    /// The names of the files that devices write to. A file in another folder is given by its full path, and
+    /// that folder is searched too.
     pub current: Vec<String>,
-    /// The names of those devices that have a filter. Their files are searched, but cover no time.
+    /// The names of the file devices that have a filter. Their files are searched, but do not count towards
+    /// the period that the search covers.
     pub filtered: Vec<String>,
 }
 
-/// What a node has searched.
+/// The period and the amount of data that a node has searched.
 #[derive(Default, Serialize, Deserialize)]
 pub struct Coverage {
     from_ns: Option<i64>,
     to_ns: Option<i64>,
     files: u64,
     bytes: u64,
-    /// What was not searched, as messages.
+    /// Messages about what could not be searched.
     pub gaps: Vec<String>,
 }
 
@@ -53,14 +56,16 @@ struct LogFile {
 }
 
 impl Folder {
-    /// The folder whose disk the audit log fills: that of the first file.
+    /// Returns the folder whose disk the audit log fills: the folder of the first file device, or else the
+    /// audit folder.
     pub fn in_use(&self) -> PathBuf {
         self.path
             .join(self.current.first().and_then(|name| Path::new(name).parent()).unwrap_or(Path::new("")))
     }
 
-    /// Gives `visit` each line with a number for its log, the newest file first, until `must_stop` says so. Leaves out the files that
-    /// end before `since_ns`.
+    /// Calls `visit` with each line and a number that identifies the line's log. Reads the newest file first,
+    /// and stops when `must_stop` returns true. Skips the files that end before `since_ns`, unless they are
+    /// needed to find a pause in the recording.
     pub fn scan(
         &self,
         since_ns: Option<i64>,
@@ -75,13 +80,16 @@ impl Folder {
         } else {
             coverage.to_ns = i64::try_from(wall_clock_ns()).ok();
         }
-        // For each log: its number, and the first record of the file that follows the one at hand.
+
+        // For each log: its number, and the stamp of the first record in the file that was visited last,
+        // which is the next newer file.
         let mut logs = BTreeMap::<_, (usize, Option<Stamp>)>::new();
         let mut pauses = Pauses::default();
         for file in self.files(&mut coverage) {
             let unused = logs.len();
             let (log, next) = logs.entry(file.first.log.clone()).or_insert((unused, None));
             let next = next.replace(file.first.clone());
+
             let name = &file.name;
             let first_ns = nanoseconds(file.first.time);
             let modified_ns =
@@ -91,7 +99,8 @@ impl Folder {
             if is_unfiltered {
                 pauses.begin_file(first_ns);
             }
-            // The last file before `since_ns` may end with its device being disabled.
+
+            // The last file before `since_ns` is read too, because it may end with its device being disabled.
             let may_begin_pause = is_unfiltered && file.held.is_none() && coverage.from_ns != since_ns;
             if may_begin_pause || since_ns.is_none_or(|since_ns| since_ns <= modified_ns) {
                 let mut visit = |line: &[u8]| {
@@ -109,20 +118,23 @@ impl Folder {
                         coverage.to_ns = coverage.from_ns.and(coverage.to_ns);
                         break;
                     }
-                    // It was the oldest, and has just been deleted.
+                    // The file was the oldest, and a rotation has just deleted it.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                     Err(error) => coverage.gap(format!("{name} cannot be read: {error}")),
                 }
             }
+
             if is_unfiltered {
                 coverage.from_ns = Some(first_ns.max(since_ns.unwrap_or(first_ns)));
             }
         }
+
         pauses.messages(since_ns).into_iter().for_each(|message| coverage.gap(message));
         coverage
     }
 
-    /// The audit files, the newest first, and each once: a rotation or a compression may show one under two names.
+    /// Lists the audit files, newest first. Each file is listed once, although a rotation or a compression
+    /// may briefly show it under two names.
     fn files(&self, coverage: &mut Coverage) -> Vec<LogFile> {
         let mut files = Vec::new();
         let mut look_at = |name: String, is_current: bool| {
@@ -135,8 +147,10 @@ impl Folder {
                 Err(_) => {}
             }
         };
-        // Before the folder is listed: then no rotation can hide a file.
+
+        // Open the current files before listing the folder, so that no rotation can hide a file.
         self.current.iter().for_each(|name| look_at(name.clone(), true));
+
         let folders = self.current.iter().filter_map(|name| Path::new(name).parent()).chain([Path::new("")]);
         let mut errors = Vec::new();
         for folder in folders.collect::<BTreeSet<_>>() {
@@ -150,12 +164,15 @@ impl Folder {
         for error in errors {
             coverage.gap(format!("its audit folder cannot be read: {error}"));
         }
+
+        // Of two files with the same first record, keep the one that is held open, or else the larger one.
         files.sort_by_key(|file| Reverse((file.first.clone(), file.held.is_some(), file.status.len())));
         files.dedup_by(|one, other| one.first == other.first);
         files
     }
 
-    /// `None`: it has nothing to search.
+    /// Opens a file and reads the stamp of its first record. Returns `None` if the file is empty or not a
+    /// regular file.
     fn peek(&self, name: &str, is_current: bool) -> io::Result<Option<LogFile>> {
         let file = lines::open(&self.path.join(name))?;
         let status = file.metadata()?;
@@ -167,7 +184,8 @@ impl Folder {
         Ok(Some(LogFile { name: name.to_owned(), first, status, held: is_current.then_some(file) }))
     }
 
-    /// Returns the stamp of the last line.
+    /// Calls `visit` with each line of a file, and returns the stamp of the last line. Fails with `TimedOut`
+    /// when `must_stop` returns true.
     fn read(
         &self,
         file: &LogFile,
@@ -177,7 +195,8 @@ impl Folder {
         let mut opened =
             file.held.as_ref().map_or_else(|| lines::open(&self.path.join(&file.name)), File::try_clone)?;
         opened.rewind()?;
-        // Not beyond the length that it had: a busy log has no end.
+
+        // Read only up to the length that the file had when it was listed, because a busy log keeps growing.
         let mut lines = Lines::new(opened.take(file.status.len()))?;
         let mut count = 0;
         let mut last = Vec::new();
@@ -186,7 +205,7 @@ impl Folder {
                 return Err(io::ErrorKind::TimedOut.into());
             }
             count += 1;
-            // Else it was being written.
+            // In a current file, a line without a newline is still being written.
             if line.ends_with(b"\n") || file.held.is_none() {
                 visit(line);
                 line.clone_into(&mut last);
@@ -197,7 +216,8 @@ impl Folder {
 }
 
 impl Coverage {
-    /// Notes a file that was read up to `last`. `next`: the first record of the next file of its log.
+    /// Adds a file that was read up to the record `last`. `next` is the first record of the next file of the
+    /// same log. Reports a gap if records are missing between the two.
     fn add(&mut self, file: &LogFile, last: Option<Stamp>, next: Option<Stamp>) {
         (self.files, self.bytes) = (self.files + 1, self.bytes + file.status.len());
         let Some(last) = last else { return };
@@ -216,7 +236,8 @@ impl Coverage {
         }
     }
 
-    /// An entry of the answer's `nodes`; `None`: nothing is covered.
+    /// Returns the entry for the node `name` in the response's `nodes`, or `None` if the search covered no
+    /// period.
     pub fn shown(&self, name: &str) -> Option<SearchedNode> {
         Some(SearchedNode {
             name: name.to_owned(),

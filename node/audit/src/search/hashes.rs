@@ -1,4 +1,5 @@
-//! Computes the hashes that stand for a text in the logs. Each device has its own.
+//! Computes the keyed hashes that stand for a text in the logs. Each device has its own salt, and so its own
+//! hashes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
@@ -11,10 +12,10 @@ use crate::lines::Stamp;
 pub const HASH_PREFIX: &str = "hmac-sha256:";
 const HASH_CHARS: usize = HASH_PREFIX.len() + 64;
 
-/// Gives the salt of a device by its name, also of one that was disabled.
+/// A function that returns the salt of a device by its name, even if the device has been disabled.
 pub type SaltSource = Arc<dyn Fn(&str) -> Salt + Send + Sync>;
 
-/// The salts of the logs that a search has come to. A search without a cluster has none.
+/// The salts of the logs that a search has reached so far. An offline search has no salts.
 #[derive(Default)]
 pub(super) struct LogSalts {
     source: Option<SaltSource>,
@@ -26,7 +27,8 @@ impl LogSalts {
         Self { source: Some(source), by_log: BTreeMap::new() }
     }
 
-    /// Learns the device of a log from one of its lines. Returns whether it was not known before.
+    /// Derives the salt of a log from the device name in one of its lines. Returns whether this call added
+    /// the salt.
     pub(super) fn learn(&mut self, log: usize, line: &[u8]) -> bool {
         let Some(source) = self.source.as_ref().filter(|_| !self.by_log.contains_key(&log)) else {
             return false;
@@ -46,12 +48,13 @@ impl LogSalts {
     }
 }
 
-/// The hash of a text, unless it is one: a mount can have fields recorded in clear.
+/// Returns the keyed hash of `text`, or `text` itself if it is a hash already. Both occur, because a mount
+/// can have fields recorded in clear.
 pub(super) fn hashed(salt: &Salt, text: &str) -> String {
     if text.starts_with(HASH_PREFIX) { text.to_owned() } else { salt.hash(text) }
 }
 
-/// All hashes in some JSON, without parsing it.
+/// Finds all keyed hashes in a JSON text without parsing it.
 pub(super) fn hashes_in(json: &[u8]) -> impl Iterator<Item = &str> {
     static FINDER: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(HASH_PREFIX));
     FINDER.find_iter(json).filter_map(|at| str::from_utf8(json.get(at..at + HASH_CHARS)?).ok())

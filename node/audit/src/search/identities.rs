@@ -1,7 +1,8 @@
-//! Follows a name to the entities and tokens that it stands for, by what the logs say: the person may have been deleted since.
+//! Resolves a name to the entities and tokens that it stands for. It uses only the logs, because the person
+//! may have been deleted since.
 //!
-//! A child token has its parent's entity. An orphan has none, nor has an access key with policies of its own: these are followed by
-//! the records of their creation.
+//! A child token has its parent's entity. An orphan token has no entity, nor has an access key with its own
+//! policies. These two are traced through the records of their creation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +16,7 @@ use super::query::Query;
 use super::record::{Record, is_created, quick_path};
 
 const CREATE: &str = "auth/token/create";
-/// Entities, and creations of tokens, that one search keeps at most.
+/// Maximum number of entities, and of token creations, that one search keeps.
 const KEPT_MAX: usize = 50_000;
 
 #[derive(Default, Serialize, Deserialize)]
@@ -23,10 +24,10 @@ pub struct Identities {
     entity_ids: BTreeSet<String>,
     /// Tokens that did not inherit an entity, each with its creator.
     creators: BTreeMap<String, Creator>,
-    /// A caller in the logs has the name.
+    /// Whether any caller in the logs has the name.
     #[serde(default)]
     pub is_known: bool,
-    /// There were more than are kept.
+    /// Whether entities or tokens were dropped because there were too many.
     pub truncated: bool,
 }
 
@@ -39,15 +40,17 @@ struct Creator {
     accessor: String,
 }
 
+/// Whether a request to `path` creates a token or an access key.
 fn creates(path: &str) -> bool {
     path.starts_with(CREATE) || path == ACCESS_KEY_PATH
 }
 
 impl Identities {
-    /// A function that learns about `name` from each line that it is given.
+    /// Returns a function that learns about `name` from each line that it is given.
     pub fn learner<'s>(&'s mut self, name: &'s str) -> impl FnMut(&[u8]) + 's {
         let quoted = json!(name).to_string();
-        // With its closing quote: a display name has the mount's before it.
+        // Search for the name with its closing quote only, because a display name has the mount's name in
+        // front.
         let finder = Finder::new(&quoted.as_bytes()[1..]).into_owned();
         move |line| {
             let may_tell = finder.find(line).is_some() || quick_path(line).is_none_or(creates);
@@ -61,7 +64,8 @@ impl Identities {
         let auth = &record.auth;
         let has_the_name = auth.is_named(name);
         self.is_known |= has_the_name;
-        // One token or key is not all of its entity.
+
+        // A search for one token or access key must not select all requests of its entity.
         let is_credential = name.starts_with(HASH_PREFIX) || name.starts_with("AKIA");
         // Anybody can give any name to a token that they create, so only that of a login says whose entity it is.
         if let Some(id) = auth
@@ -75,10 +79,13 @@ impl Identities {
                 self.truncated = true;
             }
         }
+
         // The root token descends from nobody, and may have made very many.
         if !creates(&record.request.path) || (auth.display_name == "root" && !has_the_name) {
             return;
         }
+
+        // Remember who created a token or an access key, unless the entity already leads to it.
         let text = |names: &[&str]| serde_json::from_slice::<String>(record.member(names)?).ok();
         let child = match record.granted() {
             Some(child)
@@ -100,7 +107,7 @@ impl Identities {
         }
     }
 
-    /// Adds what another log says.
+    /// Adds the identities that were found in other logs.
     pub fn merge(&mut self, other: Self) {
         self.entity_ids.extend(other.entity_ids);
         self.creators.extend(other.creators);
@@ -108,9 +115,11 @@ impl Identities {
         self.truncated |= other.truncated;
     }
 
-    /// Has `query` select these entities, and all tokens that descend from theirs.
+    /// Extends `query` to select these entities, and all tokens that descend from their tokens.
     pub fn widen(self, query: &mut Query) {
         query.entity_ids.extend(self.entity_ids);
+
+        // Start with the tokens that the named caller created, and index all other tokens by their creators.
         let mut children = BTreeMap::<&str, Vec<&str>>::new();
         let mut pending = Vec::new();
         for (token, creator) in &self.creators {
@@ -123,6 +132,7 @@ impl Identities {
                 children.entry(&creator.accessor).or_default().push(token);
             }
         }
+
         while let Some(token) = pending.pop() {
             pending.extend(children.remove(token).unwrap_or_default());
             query.tokens.insert(token.to_owned());

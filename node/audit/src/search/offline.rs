@@ -22,6 +22,8 @@ const STANDARD_INPUT: &str = "-";
 pub fn run(files: &[String], request: &Value) -> Result<Value, String> {
     let mut query =
         Query::of(request.as_object().unwrap_or(&Map::new())).map_err(|error| error.to_string())?;
+
+    // Resolving a name takes a first pass over the files, but a pipe can be read only once.
     let is_pipe =
         |name: &String| name == STANDARD_INPUT || fs::metadata(name).is_ok_and(|status| !status.is_file());
     let can_follow = !files.iter().any(is_pipe);
@@ -32,6 +34,7 @@ pub fn run(files: &[String], request: &Value) -> Result<Value, String> {
         is_known = Some(identities.is_known);
         identities.widen(&mut query);
     }
+
     let mut findings = Findings::new(&query, LogSalts::default());
     let mut is_empty = true;
     each_line(files, |line| {
@@ -41,12 +44,14 @@ pub fn run(files: &[String], request: &Value) -> Result<Value, String> {
     if is_empty {
         return Err("nothing was searched: these files are empty. Name the rotated files too".to_owned());
     }
+
     let found = findings.end();
     let invalid_lines = found.invalid_lines;
     let found = AuditRows { by_known: is_known, ..found.into_rows(&query, |_| None) };
     Ok(AuditFileSearch { found, invalid_lines, followed: can_follow }.to_json())
 }
 
+/// Calls `visit` with each line of the files. The name `-` stands for standard input.
 fn each_line(files: &[String], mut visit: impl FnMut(&[u8])) -> Result<(), String> {
     let mut read = |name: &str| {
         let file: Box<dyn Read> =

@@ -28,7 +28,8 @@ pub(super) struct Paths {
 }
 
 impl Paths {
-    /// No pattern selects all paths.
+    /// Builds the selection from patterns. A pattern that ends in `*` or `/` is a prefix. Without any
+    /// pattern, all paths are selected.
     pub(super) fn of(patterns: &[String]) -> Self {
         let mut paths = Self::default();
         let typed = patterns.iter().map(|pattern| pattern.trim_start_matches('/'));
@@ -52,13 +53,15 @@ impl Paths {
                 .any(|prefix| path.starts_with(prefix) || path == prefix.trim_end_matches('/'))
     }
 
-    /// As [`Paths::selects`], for any spelling of an object that is no secret, and for its parts.
+    /// Like [`Paths::selects`], for objects other than secrets. Accepts any spelling of the object's path,
+    /// and the paths of its parts.
     pub(super) fn selects_object(&self, path: &str) -> bool {
         let path = canonical(path);
         self.selects(&path) || whole(&path).is_some_and(|object| self.exact.contains(object))
     }
 
-    /// Whether a request to this path of the API can be selected, whatever its mount is.
+    /// Whether a request to this API path might be selected, judged without knowing its mount. This is a
+    /// quick check before a record is parsed.
     pub(super) fn may_select(&self, path: &str) -> bool {
         let without_folder = |(slash, _)| {
             let (mount, below) = path.split_at(slash + 1);
@@ -71,13 +74,15 @@ impl Paths {
             || path.match_indices('/').any(without_folder)
     }
 
-    /// What is selected of all that is at and below `path`: single secrets, and folders with their slash.
+    /// Returns the parts of the selection that lie at or below `path`: single secrets, and folders with a
+    /// trailing slash.
     pub(super) fn within(&self, path: &str) -> Vec<String> {
         let path = path.trim_end_matches('/');
         let folder = format!("{path}/");
         if self.prefixes.iter().any(|prefix| folder.starts_with(prefix)) {
             return vec![folder];
         }
+
         let from = self.exact.range::<str, _>((Bound::Included(folder.as_str()), Bound::Unbounded));
         let secrets = from.take_while(|other| other.starts_with(&folder)).chain(self.exact.get(path));
         secrets.chain(self.prefixes.iter().filter(|prefix| prefix.starts_with(&folder))).cloned().collect()

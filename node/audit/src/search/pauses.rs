@@ -1,20 +1,23 @@
-//! Finds the times in which no file device recorded requests, by the records of the requests that disabled one.
+//! Finds *pauses*: periods in which no file device recorded requests. They are found by the records of the
+//! requests that disabled a device.
 //!
-//! Only the node that answered such a request has its record, so one node reports a pause of all.
+//! Only the node that answered such a request has its record, so that one node reports the pause for all
+//! nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::query::time_text;
 use super::record::{Record, quick_path};
 
-/// Takes the files of unfiltered devices, the newest first.
+/// Collects pauses. It must be given the files of the unfiltered devices, newest first.
 #[derive(Default)]
 pub(super) struct Pauses {
-    /// By the ID of the request that disabled the device.
+    /// The pauses, by the ID of the request that disabled the device.
     found: BTreeMap<String, Pause>,
-    /// Those requests that another device recorded too. That device went on.
+    /// The IDs of the disabling requests that another device recorded too. That device kept recording, so
+    /// there was no pause.
     covered: BTreeSet<String>,
-    /// The pause whose end may follow in the file at hand.
+    /// The ID of the pause whose end may follow in the current file.
     open: Option<String>,
     /// The time of each file's first record.
     beginnings_ns: BTreeSet<i64>,
@@ -32,13 +35,15 @@ impl Pauses {
     }
 
     pub(super) fn add(&mut self, device: &str, line: &[u8]) {
-        // Responses to earlier requests may still follow.
+        // The next request's record ends the pause. A response does not, because responses to earlier
+        // requests may still follow the disabling.
         if self.open.is_some()
             && let Some(record) = Record::parse(line).filter(|record| !record.is_response())
             && let Some(pause) = self.open.take().and_then(|id| self.found.get_mut(&id))
         {
             pause.to_ns = Some(record.time_ns);
         }
+
         let Some(disabled) = quick_path(line).and_then(|path| path.strip_prefix("sys/audit/")) else {
             return;
         };
@@ -54,10 +59,11 @@ impl Pauses {
         }
     }
 
-    /// A message for each pause that reaches beyond `since_ns`, the oldest first.
+    /// Returns a message for each pause that lasts beyond `since_ns`, oldest first.
     pub(super) fn messages(&self, since_ns: Option<i64>) -> BTreeSet<String> {
         let pauses = self.found.iter().filter(|(id, _)| !self.covered.contains(*id));
         let message = |Pause { from_ns, to_ns }: &Pause| {
+            // A pause ends with the next request in its file, or when a later file begins.
             let next_file_ns = self.beginnings_ns.range(from_ns.saturating_add(1)..).next().copied();
             let to_ns = next_file_ns.into_iter().chain(*to_ns).min();
             let to = to_ns.map_or_else(|| "now".to_owned(), time_text);

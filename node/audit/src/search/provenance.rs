@@ -1,8 +1,9 @@
 //! Follows a credential through the logs: to its other names, and to all that was made with it. Also follows an object from its
 //! name to its ID and back.
 //!
-//! The logs have only hashes, but a record that issues a credential has those of all its names, beside those of its maker. One
-//! pass finds what follows from the hashes that are known. The node that was asked repeats that until no member finds more.
+//! The logs have only keyed hashes. But the record that issues a credential has the hashes of all its names,
+//! together with the hashes of the credential that made it. One pass over the logs finds what follows from
+//! the known hashes. The node that was asked repeats the pass until no member finds more.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +16,7 @@ use super::query::{Issuing, time_text};
 use super::record::{Record, quick_path};
 use super::spelling::{mark, marks, named_object};
 
-/// Hashes that one search keeps at most: so many fit into a message between nodes.
+/// Maximum number of hashes that one search keeps, chosen so that they fit into a message between nodes.
 const KEPT_MAX: usize = 100_000;
 const ADDRESSES_MAX: usize = 20;
 /// The fields by which a response names the credential that it issues.
@@ -27,35 +28,37 @@ const ISSUED_FIELDS: [&str; 6] = [
     "token_accessor",
     "serial_number",
 ];
-/// The same, but any wrapped secret may have these too.
+/// Further fields that name an issued credential. They are ignored in the response to an unwrap, because any
+/// wrapped secret may have such fields.
 const COMMON_FIELDS: [&str; 7] =
     ["certificate", "access_key", "secret_key", "password", "service_account_token", "token", "key"];
 const DEPENDENT: &str = "it has no record, and may work until it expires: disable its entity";
 const UNWRAP: &str = "sys/wrapping/unwrap";
 
-/// Where a pass begins.
+/// The input of one pass over the logs.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Leads {
-    /// What the credential may be called, in clear.
+    /// The possible names of the credential, in clear.
     pub own: BTreeSet<String>,
-    /// The IDs of credentials that are known to descend from it.
+    /// The IDs of the credentials that are known to descend from the credential.
     pub made: BTreeSet<String>,
-    /// Paths of objects.
+    /// The paths of the objects to follow.
     pub objects: BTreeSet<String>,
     pub issuing: Vec<Issuing>,
     /// What earlier passes have found.
     pub provenance: Provenance,
 }
 
+/// What the logs show about a credential or about objects.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Provenance {
     /// The hashes of the credential's names.
     pub own: BTreeSet<String>,
-    /// Those of all that descends from it.
+    /// The hashes of the names of all credentials that descend from the credential.
     pub made: BTreeSet<String>,
-    /// The marks of the objects.
+    /// The marks of the objects' names and IDs. See `spelling::mark`.
     pub objects: BTreeSet<String>,
     /// The devices whose hashes these are.
     pub devices: BTreeSet<String>,
@@ -64,14 +67,15 @@ pub struct Provenance {
     addresses: BTreeSet<String>,
     /// What to do about the credential, if it is of a type that the cluster cannot end.
     pub advice: Option<String>,
-    /// When the last batch token expires that descends from it, in Unix nanoseconds.
+    /// The latest expiry of a batch token that descends from the credential, in Unix nanoseconds.
     pub batch_until_ns: i64,
-    /// The last pass has found hashes that its leads did not give.
+    /// Whether the last pass found hashes that were not among its leads, so that another pass is needed.
     pub has_grown: bool,
-    /// There were more than are kept.
+    /// Whether hashes were dropped because there were too many.
     pub truncated: bool,
 }
 
+/// A request that issued or used the credential. Sightings sort by time.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Sighting {
     time_ns: i64,
@@ -103,7 +107,7 @@ impl Provenance {
         self.issued.is_some() || self.last_used.is_some()
     }
 
-    /// Adds what another log says.
+    /// Adds what was found in other logs.
     pub fn merge(&mut self, other: Self) {
         self.own.extend(other.own);
         for hash in other.made {
@@ -122,7 +126,8 @@ impl Provenance {
         self.truncated |= other.truncated;
     }
 
-    /// The request that issued the credential, the last one that used it, and the first addresses that it was used from.
+    /// Returns the request that issued the credential, the last request that used it, and the first addresses
+    /// that it was used from.
     pub fn describe(&self) -> AuditProvenance {
         AuditProvenance {
             issued: self.issued.as_ref().map(Sighting::describe),
@@ -131,6 +136,7 @@ impl Provenance {
         }
     }
 
+    /// Returns whether more hashes can be kept, and sets `truncated` if not.
     fn has_room(&mut self) -> bool {
         let has_room = self.own.len() + self.made.len() + self.objects.len() < KEPT_MAX;
         self.truncated |= !has_room;
@@ -145,6 +151,7 @@ impl Provenance {
         names.iter().any(|name| self.own.contains(name))
     }
 
+    /// Adds `names` to the set that `set` selects, and sets `has_grown` if any of them is new.
     fn add(&mut self, set: fn(&mut Self) -> &mut BTreeSet<String>, names: &[String]) {
         if self.has_room() {
             for name in names {
@@ -166,11 +173,13 @@ impl Pass {
         Self { leads, salts: LogSalts::new(salts) }
     }
 
-    /// Looks at one line of the log that the caller has numbered `log`.
+    /// Learns from one line. `log` is the caller's number for the line's log.
     pub(super) fn add(&mut self, log: usize, line: &[u8]) {
         let is_new_log = self.salts.learn(log, line);
         let Some(salt) = self.salts.get(log) else { return };
         let Leads { own, made, objects, provenance, .. } = &mut self.leads;
+
+        // Each device has its own salt, so the leads are hashed again for each log.
         if is_new_log {
             provenance.own.extend(own.iter().map(|text| hashed(&salt, text)));
             provenance.made.extend(made.iter().map(|id| salt.hash(id)));
@@ -180,7 +189,9 @@ impl Pass {
                     .extend([mark(&salt, family, name), mark(&salt, family, &name.to_lowercase())]);
             }
         }
-        // Logins name certificates and users in clear.
+
+        // Parse only the lines that can add something. All logins are parsed, because they name certificates
+        // and users in clear.
         let may_tell = |path: &str| {
             (!own.is_empty()
                 && (path.contains("/login") || hashes_in(line).any(|hash| provenance.contains(hash))))
@@ -197,7 +208,10 @@ impl Pass {
         }
     }
 
+    /// Learns from one response whether its request used or issued the credential, or made a descendant of
+    /// it.
     fn follow(&mut self, salt: &Salt, record: &Record<'_>) {
+        // Find the names of the credential that the request used.
         let Leads { issuing, provenance, .. } = &mut self.leads;
         let token = record.hashes(salt, &["auth"], ["client_token", "accessor"]);
         let is_login = record.is_login();
@@ -209,16 +223,20 @@ impl Pass {
         if provenance.is_own(&token) {
             provenance.add(|provenance| &mut provenance.own, &token);
         }
-        // Anybody can send any text as a proof: only success shows that it was a credential.
+
+        // A client can send any text as a proof, so only success shows that the text was a credential.
         if provenance.is_own(&used) && (record.has_succeeded() || provenance.is_own(&token)) {
             provenance.last_used = provenance.last_used.take().max(Some(Sighting::new(record)));
             if provenance.addresses.len() < ADDRESSES_MAX {
                 provenance.addresses.insert(record.request.remote_address.to_string());
             }
         }
+
         if !record.has_succeeded() {
             return;
         }
+
+        // Find the names of the credential that the response issued, and of its wrapping token.
         let wrapper = record.hashes(salt, &["response", "wrap_info"], ["token", "accessor"]);
         // Lookups and renewals name credentials too, which their caller has not made.
         let issues = record.request.path == UNWRAP || issuing.iter().any(|issuing| record.issues(issuing));
@@ -232,6 +250,9 @@ impl Pass {
             provenance.advice =
                 record.advice(issuing).or(is_dependent.then_some(DEPENDENT)).map(str::to_owned);
         }
+
+        // The issued names belong to the credential itself, or to a descendant if the request used a known
+        // credential.
         let descends = used.iter().any(|name| provenance.contains(name)) || provenance.is_own(&wrapper);
         for names in [&wrapper, &issued] {
             if provenance.is_own(names) {
@@ -241,6 +262,7 @@ impl Pass {
                 provenance.add(|provenance| &mut provenance.made, names);
             }
         }
+
         if descends && let Some(granted) = record.granted().filter(|granted| granted.token_type == "batch") {
             let until_ns = record.time_ns.saturating_add(granted.token_ttl.saturating_mul(1_000_000_000));
             provenance.batch_until_ns = provenance.batch_until_ns.max(until_ns);
@@ -253,7 +275,7 @@ impl Pass {
     }
 }
 
-/// The names of the credential that a response issues.
+/// Returns the hashed names of the credential that a response issues.
 fn issued(salt: &Salt, record: &Record<'_>) -> Vec<String> {
     let mut names = record.hashes(salt, &["response", "data"], ISSUED_FIELDS);
     if record.request.path != UNWRAP {
@@ -266,10 +288,10 @@ fn issued(salt: &Salt, record: &Record<'_>) -> Vec<String> {
     names
 }
 
-/// The names of the credential that a login shows.
+/// Returns the hashed names of the credential that a login presents.
 fn proofs(salt: &Salt, record: &Record<'_>) -> Vec<String> {
     let mut names = record.hashes(salt, &["request", "data"], ["secret_id"]);
-    // Other methods take metadata from their callers.
+    // Only certificate logins are trusted here, because other methods take metadata from their callers.
     let serial =
         record.auth.metadata["serial_number"].as_str().filter(|_| record.request.mount_type == "cert");
     names.extend(serial.and_then(hexadecimal).map(|serial| salt.hash(&serial)));
@@ -277,14 +299,14 @@ fn proofs(salt: &Salt, record: &Record<'_>) -> Vec<String> {
     names
 }
 
-/// Stands for the user whom a request creates or logs in.
+/// Returns a hash that stands for the userpass user that a request creates or logs in.
 fn user(salt: &Salt, record: &Record<'_>) -> Option<String> {
     let request = &record.request;
     let (_, name) = request.path.rsplit_once('/').filter(|_| request.mount_type == "userpass")?;
     Some(salt.hash(&format!("{}users/{}", request.mount_point, name.to_lowercase())))
 }
 
-/// A serial number as PKI spells it. Logins have it in decimal.
+/// Converts a serial number from decimal, as logins record it, to hexadecimal with colons, as PKI writes it.
 fn hexadecimal(decimal: &str) -> Option<String> {
     let mut bytes = Vec::<u8>::new();
     for digit in decimal.chars() {

@@ -1,4 +1,4 @@
-//! What a search is for.
+//! The conditions of a search in the audit log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,27 +31,31 @@ pub struct Query {
     pub tokens: BTreeSet<String>,
     /// The accessors of key/value mounts without versions, in which `data/` is a folder like any other.
     pub unversioned: BTreeSet<String>,
-    /// The marks of the objects that `paths` name, by all their names and IDs.
+    /// The marks (see `spelling::mark`) of all names and IDs of the objects that `paths` name.
     pub objects: BTreeSet<String>,
     pub issuing: Vec<Issuing>,
-    /// A summary has only the requests that read, created or wrote something, and says which.
+    /// Whether a summary has only the requests that read, created or wrote something, and says which they
+    /// did.
     pub by_effect: bool,
 }
 
-/// Requests that hand out credentials of one type.
+/// Describes the requests that issue credentials of one type.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Issuing {
-    /// Empty: `pattern` is of a whole path.
+    /// The type of mount below which `pattern` applies. If it is empty, `pattern` matches the whole path.
     pub mount_type: String,
     pub is_read: bool,
     pub pattern: String,
-    /// They have no record, so the lack of one does not show that they have ended.
+    /// Whether these credentials have no record of their own, so that the lack of a record does not show that
+    /// they have ended.
     pub is_dependent: bool,
-    /// What to do about one in the wrong hands, if the cluster cannot revoke it.
+    /// What to do about a leaked credential of this type, if the cluster cannot revoke it.
     pub advice: Option<String>,
 }
 
 impl Query {
+    /// Parses and validates the body of a request to `sys/audit-query`.
+    ///
     /// # Errors
     /// [`Error::Invalid`]: a field has a value that it cannot have.
     pub fn of(body: &Map<String, Value>) -> Result<Self, Error> {
@@ -59,6 +63,7 @@ impl Query {
         let body = body.clone().into_iter().filter(|(_, value)| !value.is_null()).collect();
         let AuditQueryRequest { paths, versions, by, operation, since, refused, reads, summary, limit } =
             AuditQueryRequest::parse(&body)?;
+
         if paths.len() > PATHS_MAX {
             return Err(Error::invalid(format!("a query has at most {PATHS_MAX} paths: name their folder")));
         }
@@ -71,6 +76,7 @@ impl Query {
         }
         let since = since.map(|text| text.parse::<Timestamp>()).transpose();
         let since = since.map_err(|_| Error::invalid("since must be a time such as 2026-12-24T08:00:00Z"))?;
+
         Ok(Self {
             paths,
             versions,
@@ -86,12 +92,12 @@ impl Query {
     }
 }
 
-/// Unix nanoseconds, as nodes exchange times.
+/// Converts a time to Unix nanoseconds, the form in which nodes exchange times.
 pub(super) fn nanoseconds(time: Timestamp) -> i64 {
     time.as_nanosecond().clamp(i64::MIN.into(), i64::MAX.into()) as i64
 }
 
-/// As RFC 3339.
+/// Formats Unix nanoseconds as RFC 3339.
 pub(super) fn time_text(unix_ns: i64) -> String {
     Timestamp::from_nanosecond(unix_ns.into()).unwrap_or_default().to_string()
 }

@@ -15,9 +15,10 @@ use super::hashes::hashed;
 use super::paths::FOLDERS;
 use super::query::{Issuing, nanoseconds};
 
-/// Routes that have the path of a secret behind them: those that copy its values, and others.
+/// The routes that copy a secret's values. The secret's path follows the route.
 const COPYING_ROUTES: [&str; 3] = ["sys/secrets/copy/", "sys/secrets/move/", RESTORING_ROUTE];
 const RESTORING_ROUTE: &str = "sys/storage/raft/snapshot-part/";
+/// The other routes that are followed by the path of a secret. They do not count as reads of its values.
 const OTHER_ROUTES: [&str; 7] = [
     "sys/secrets/diff/",
     "sys/trash/restore/",
@@ -27,7 +28,7 @@ const OTHER_ROUTES: [&str; 7] = [
     "sys/history/diff/",
     "sys/history/rollback/",
 ];
-/// It copies a secret's values, though it writes to its metadata.
+/// An AWS action that copies a secret's values, although it is recorded as a write to the secret's metadata.
 const REPLICATING_ACTION: &str = "secretsmanager:ReplicateSecretToRegions";
 
 #[derive(Default, Deserialize)]
@@ -47,7 +48,7 @@ pub(super) struct Record<'l> {
     pub request: Request<'l>,
     pub error: Option<String>,
     status: Option<u16>,
-    /// Of a request to a cloud's API.
+    /// The version of the secret, in the record of a request to a cloud's API.
     secret_version: Option<u64>,
     pub references: Vec<TargetRead>,
 }
@@ -55,10 +56,10 @@ pub(super) struct Record<'l> {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Auth<'l> {
-    /// A keyed hash.
+    /// The keyed hash of the token.
     #[serde(borrow)]
     pub client_token: Cow<'l, str>,
-    /// A keyed hash. Batch tokens have none.
+    /// The keyed hash of the accessor. Batch tokens have no accessor.
     #[serde(borrow)]
     pub accessor: Cow<'l, str>,
     #[serde(borrow)]
@@ -87,7 +88,7 @@ pub(super) struct Request<'l> {
     pub mount_type: Cow<'l, str>,
     #[serde(borrow)]
     pub mount_accessor: Cow<'l, str>,
-    /// A keyed hash, also of a token that is not valid.
+    /// The keyed hash of the token that the client sent, even if the token is not valid.
     #[serde(borrow)]
     pub client_token: Cow<'l, str>,
     #[serde(borrow)]
@@ -96,17 +97,19 @@ pub(super) struct Request<'l> {
 
 /// What a request is about.
 pub(super) struct Subject<'r> {
-    /// As `kv get` takes it.
+    /// The path in the form that `kv get` takes.
     pub path: Cow<'r, str>,
-    /// It is about all below the path as well.
+    /// Whether the request is also about everything below the path.
     pub is_recursive: bool,
-    /// It asks for the values of a key/value secret.
+    /// Whether the request asks for the values of a key/value secret.
     pub reads: bool,
     pub has_versions: bool,
 }
 
-/// The path of the request in a line, if that is found without parsing. No caller can put these bytes earlier into a line: all
-/// that they choose there is text, in which quotes are escaped.
+/// Returns the request's path in a line, or `None` if it cannot be found without parsing the line.
+///
+/// A client cannot forge the bytes that are searched for earlier in the line: everything that a client
+/// chooses there is inside JSON strings, in which quotes are escaped.
 pub(super) fn quick_path(line: &[u8]) -> Option<&str> {
     const BEFORE: &[u8] = br#","namespace":{"id":"root"},"path":""#;
     static FINDER: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(BEFORE));
@@ -123,9 +126,9 @@ pub(super) fn may_have_references(line: &[u8]) -> bool {
 }
 
 impl<'l> Record<'l> {
-    /// `None`: the line is no audit record.
+    /// Parses a line. Returns `None` if it is not an audit record.
     pub(super) fn parse(line: &'l [u8]) -> Option<Self> {
-        // Checked at once, the text is parsed faster than string by string.
+        // Validating UTF-8 once for the whole line is faster than letting the parser do it string by string.
         let record: Self = serde_json::from_str(str::from_utf8(line).ok()?).ok()?;
         Some(Self { line, time_ns: nanoseconds(record.time.parse().ok()?), ..record })
     }
@@ -134,12 +137,13 @@ impl<'l> Record<'l> {
         !["alert", RETENTION].contains(&&*self.r#type)
     }
 
-    /// Else it was written before the request was answered.
+    /// Whether the record was written with the response, and not before the request was answered.
     pub(super) fn is_response(&self) -> bool {
         self.r#type != "request"
     }
 
-    /// A path with nothing there has no error, but a status.
+    /// Whether this is the response to a successful request. The status is checked too, because a "not found"
+    /// response has a status but no error.
     pub(super) fn has_succeeded(&self) -> bool {
         self.is_response() && self.error.is_none() && self.status.is_none_or(|status| status < 300)
     }
@@ -148,13 +152,15 @@ impl<'l> Record<'l> {
         matches!(&*self.request.mount_type, "kv" | "generic")
     }
 
-    /// Whether it is the response to a login. That names the new token as its caller, which the request did not have.
+    /// Whether this is the response to a login. Such a record has the new token in `auth`, which differs from
+    /// the token that the request sent.
     pub(super) fn is_login(&self) -> bool {
         self.request.path.starts_with("auth/")
             && !self.auth.client_token.is_empty()
             && self.auth.client_token != self.request.client_token
     }
 
+    /// Whether the request is one of those that `issuing` describes.
     pub(super) fn issues(&self, issuing: &Issuing) -> bool {
         let Request { path, operation, mount_point, mount_type, .. } = &self.request;
         let operations: &[&str] = if issuing.is_read { &["read"] } else { &["create", "update"] };
@@ -166,12 +172,12 @@ impl<'l> Record<'l> {
             && below.is_some_and(|below| endpoint::capture(&issuing.pattern, below).is_some())
     }
 
-    /// What to do about the credential that it has handed out, if the cluster cannot end that.
+    /// Returns what to do about the credential that the request issued, if the cluster cannot revoke it.
     pub(super) fn advice<'i>(&self, issuing: &'i [Issuing]) -> Option<&'i str> {
         issuing.iter().find_map(|issuing| issuing.advice.as_deref().filter(|_| self.issues(issuing)))
     }
 
-    /// `is_unversioned`: the mount is known to keep no versions.
+    /// Returns what the request is about. `is_unversioned` says that its mount is known to keep no versions.
     pub(super) fn subject(&self, is_unversioned: bool) -> Subject<'_> {
         let Request { path, operation, mount_point, action, .. } = &self.request;
         let plain = |path, reads| Subject {
@@ -180,8 +186,10 @@ impl<'l> Record<'l> {
             reads,
             has_versions: false,
         };
+
         if let Some(source) = COPYING_ROUTES.iter().find_map(|route| path.strip_prefix(route)) {
-            // A flag that was sent as text is hashed, and a long body is omitted.
+            // When in doubt, assume a recursive copy: a flag that was sent as text is hashed, and a long body
+            // is omitted.
             let is_recursive = path.starts_with(RESTORING_ROUTE)
                 || self.member(&["request", "data", "omitted"]).is_some()
                 || self.member(&["request", "data", "recursive"]).is_some_and(|flag| flag != b"false");
@@ -195,6 +203,8 @@ impl<'l> Record<'l> {
         if let Some(secret) = OTHER_ROUTES.iter().find_map(|route| path.strip_prefix(route)) {
             return plain(secret, false);
         }
+
+        // In a versioned mount, drop the segment such as `data/` that follows the mount's path.
         let is_kv = self.is_of_kv();
         let reads = is_kv && operation == "read";
         let below = path.strip_prefix(&**mount_point).filter(|_| !is_unversioned).unwrap_or_default();
@@ -223,7 +233,8 @@ impl<'l> Record<'l> {
         serde_json::from_slice(self.member(&["response", "auth"])?).ok()
     }
 
-    /// The hashes of those members of an object that are texts, and not empty.
+    /// Returns the keyed hashes of the fields `names` in the JSON object at the path `object`. Skips fields
+    /// that are missing, empty or not strings.
     pub(super) fn hashes<const N: usize>(
         &self,
         salt: &Salt,
@@ -238,15 +249,17 @@ impl<'l> Record<'l> {
         texts.map(|text| hashed(salt, &text)).filter(|hash| *hash != of_nothing).collect()
     }
 
+    /// Returns the raw JSON of the nested field at the path `names`.
     pub(super) fn member(&self, names: &[&str]) -> Option<&'l [u8]> {
         names.iter().try_fold(self.line, |object, name| members(object, [name])[0])
     }
 }
 
 impl Auth<'_> {
+    /// Returns the caller's name as search results show it.
     pub(super) fn who(&self) -> String {
         let name = if self.display_name.is_empty() { "-" } else { &self.display_name };
-        // The display name of an AppRole login is that of the mount alone.
+        // The display name of an AppRole login has only the mount's name, so the role is appended.
         match self.metadata["role_name"].as_str() {
             Some(role) if !name.contains('-') => format!("{name}-{role}"),
             _ => name.to_owned(),
@@ -266,7 +279,7 @@ impl Auth<'_> {
     }
 }
 
-/// Whether a display name is that of a token that another token made, and not a login.
+/// Whether a display name belongs to a token that was created by another token, and not by a login.
 pub(super) fn is_created(display_name: &str) -> bool {
     display_name == "token" || display_name.starts_with("token-")
 }

@@ -21,7 +21,8 @@ pub struct Searcher {
 }
 
 impl Searcher {
-    /// What is found within `time`, and its coverage, as a pair.
+    /// Searches for the requests that `query` selects, for at most `time`. Returns the pair of `Found` and
+    /// `Coverage` as JSON.
     ///
     /// # Errors
     /// The reason why there was no search.
@@ -40,7 +41,8 @@ impl Searcher {
         .await
     }
 
-    /// What is learned about `name` within `time`, and its coverage, as a pair.
+    /// Searches for the entities and tokens that `name` stands for, for at most `time`. Returns the pair of
+    /// `Identities` and `Coverage` as JSON.
     ///
     /// # Errors
     /// The reason why there was no search.
@@ -54,7 +56,8 @@ impl Searcher {
         .await
     }
 
-    /// What follows from `leads` within `time`, and its coverage, as a pair.
+    /// Makes one pass that follows `leads`, for at most `time`. Returns the pair of `Provenance` and
+    /// `Coverage` as JSON.
     ///
     /// # Errors
     /// The reason why there was no search.
@@ -73,6 +76,8 @@ impl Searcher {
         .await
     }
 
+    /// Waits for earlier searches, and then runs `search` on a blocking thread. The function that is passed
+    /// to `search` says when it must stop.
     async fn run<T: Serialize>(
         &self,
         time: Duration,
@@ -81,9 +86,11 @@ impl Searcher {
         let deadline = Instant::now() + time;
         let turn = timeout_at(deadline, Arc::clone(&self.turn).lock_owned()).await;
         let turn = turn.map_err(|_| "it is busy with other queries: try again".to_owned())?;
+
         let (sender, result) = oneshot::channel();
         tokio::task::spawn_blocking(move || {
-            // It also stops if nobody waits any more: the client has gone, or the node stops.
+            // The search also stops if its result is no longer awaited: the client has gone, or the node is
+            // stopping.
             let found = search(&|| sender.is_closed() || Instant::now() >= deadline);
             let _nobody_waits = sender.send(json!(found));
             drop(turn);

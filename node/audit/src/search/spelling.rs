@@ -5,9 +5,9 @@ use conclave_core::audit::Salt;
 use super::hashes::{hashed, hashes_in};
 use super::record::Record;
 
-/// Older or alternative routes, and the usual ones.
+/// Pairs of an older or alternative route and the usual route.
 const ROUTES: [(&str, &str); 2] = [("sys/policy/", "sys/policies/acl/"), ("sys/mounts/auth/", "sys/auth/")];
-/// Below these, names have no case.
+/// Below these paths, names are case-insensitive.
 const CASELESS: [&str; 4] = ["sys/policies/acl/", "auth/", "identity/entity/name/", "identity/group/name/"];
 /// An object in one of these folders is also changed at paths below its own, such as `users/ann/password`.
 const FOLDERS_WITH_PARTS: [&str; 3] = ["/users", "/role", "/keys"];
@@ -19,7 +19,7 @@ pub(super) fn canonical(path: &str) -> String {
     if CASELESS.iter().any(|area| path.starts_with(area)) { path.to_lowercase() } else { path }
 }
 
-/// The object that a canonical path names a part of.
+/// Returns the path of the whole object, if a canonical path names a part of an object.
 pub(super) fn whole(path: &str) -> Option<&str> {
     let (object, part) = path.rsplit_once('/')?;
     let (folder, _) = object.rsplit_once('/')?;
@@ -27,8 +27,9 @@ pub(super) fn whole(path: &str) -> Option<&str> {
     (is_tuning || FOLDERS_WITH_PARTS.iter().any(|known| folder.ends_with(known))).then_some(object)
 }
 
-/// For objects that have both a name and an ID: what they are among, and the one that the path names. That is empty if the body
-/// names it.
+/// Parses the path of an object that has both a name and an ID: a group, an entity or an issuer. Returns the
+/// object's *family* (`identity/group`, `identity/entity`, or the issuer's mount), and the name or ID in the
+/// path. The name is empty if the request's body names the object.
 pub fn named_object(path: &str) -> Option<(&str, &str)> {
     for family in ["identity/group", "identity/entity"] {
         match path.strip_prefix(family) {
@@ -37,6 +38,7 @@ pub fn named_object(path: &str) -> Option<(&str, &str)> {
             None => {}
         }
     }
+
     let generated = ["root/generate/", "root/rotate/", "issuers/generate/"]
         .iter()
         .find_map(|route| path.split_once(route));
@@ -44,26 +46,30 @@ pub fn named_object(path: &str) -> Option<(&str, &str)> {
     issuer.or(generated.and_then(|(mount, _)| Some((mount.strip_suffix('/')?, ""))))
 }
 
-/// Stands for a name or an ID, whether a record has it in clear or hashed.
+/// Returns the *mark* of a name or an ID: its family and its keyed hash. The mark is the same whether a
+/// record has the name in clear or hashed.
 pub(super) fn mark(salt: &Salt, family: &str, name: &str) -> String {
     format!("{family} {}", hashed(salt, name))
 }
 
-/// The marks of the objects that a request is about, and whether they are all those of one object for good.
+/// Returns the marks of the objects that a request is about, and whether all these marks permanently name one
+/// and the same object.
 pub(super) fn marks(salt: &Salt, record: &Record<'_>) -> (Vec<String>, bool) {
     let path = &*record.request.path;
     let Some((family, name)) = named_object(path).filter(|_| !record.is_of_kv()) else {
         return (Vec::new(), false);
     };
+
     if name.is_empty() && (path.ends_with("/merge") || path.ends_with("/batch-delete")) {
         let body = record.member(&["request", "data"]).unwrap_or_default();
         return (hashes_in(body).map(|id| mark(salt, family, id)).collect(), false);
     }
+
     let mut names =
         Vec::from_iter([name.to_owned(), name.to_lowercase()].into_iter().filter(|name| !name.is_empty()));
     for part in ["request", "response"] {
         names.extend(record.hashes(salt, &[part, "data"], ["id", "name", "issuer_id", "issuer_name"]));
     }
-    // Another issuer may be the default tomorrow.
+    // The name `default` is not permanent: another issuer may become the default.
     (names.iter().map(|name| mark(salt, family, name)).collect(), record.has_succeeded() && name != "default")
 }

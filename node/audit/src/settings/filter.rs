@@ -7,15 +7,17 @@ use std::vec::IntoIter;
 use regex::{Regex, RegexBuilder, escape};
 
 const BYTES_MAX: usize = 1024;
-/// They bound the depth of the parser's recursion.
+/// Maximum number of opening parentheses, which bounds the depth of the parser's recursion.
 const PARENTHESES_MAX: usize = 32;
-/// Longest compiled pattern, in bytes: each request is compared with it.
+/// Maximum size of a compiled pattern, in bytes. It is limited because every request is matched against the
+/// pattern.
 const PATTERN_BYTES_MAX: usize = 256 * 1024;
 const EXAMPLE: &str = "mount_type == kv and not path matches \"^secret/metadata/\"";
 
 #[derive(Debug, Clone)]
 pub enum Filter {
-    /// Every comparison is a pattern for the property at this position of [`Filter::PROPERTIES`].
+    /// A pattern for the property at this position of [`Filter::PROPERTIES`]. Every kind of comparison is
+    /// translated into such a pattern.
     Matches(usize, Regex),
     Not(Box<Self>),
     All(Vec<Self>),
@@ -23,18 +25,20 @@ pub enum Filter {
 }
 
 impl Filter {
-    /// Members of a record's `request`.
+    /// The fields of a record's `request` that a filter can test.
     pub const PROPERTIES: [&str; 4] = ["mount_point", "mount_type", "operation", "path"];
 
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         // Any other character is a word by itself, which the parser refuses.
         static WORD: LazyLock<Result<Regex, regex::Error>> =
             LazyLock::new(|| Regex::new(r#""(?:[^"\\]|\\.)*"|`[^`]*`|[=!]=|[\w/.-]+|\S"#));
+
         if text.len() > BYTES_MAX || text.matches('(').count() > PARENTHESES_MAX {
             return Err(format!(
                 "filter must have at most {BYTES_MAX} bytes and {PARENTHESES_MAX} parentheses"
             ));
         }
+
         let words = WORD.as_ref().map_err(ToString::to_string)?.find_iter(text).map(|word| word.as_str());
         let mut parser = Parser(words.collect::<Vec<_>>().into_iter().peekable());
         let parsed = parser.any().and_then(|filter| match parser.0.next() {
@@ -44,6 +48,8 @@ impl Filter {
         parsed.map_err(|error| format!("filter: {error}. An example: {EXAMPLE}"))
     }
 
+    /// Whether the filter selects a request. `properties` has the request's values in the order of
+    /// `PROPERTIES`.
     pub fn selects(&self, properties: &[String; 4]) -> bool {
         match self {
             Self::Matches(property, pattern) => pattern.is_match(&properties[*property]),
@@ -57,10 +63,12 @@ impl Filter {
 struct Parser<'t>(Peekable<IntoIter<&'t str>>);
 
 impl Parser<'_> {
+    /// Parses a whole expression. `and` binds more tightly than `or`.
     fn any(&mut self) -> Result<Filter, String> {
         self.joined("or", |parser| parser.joined("and", Self::term).map(Filter::All)).map(Filter::Any)
     }
 
+    /// Parses one or more parts that are separated by the word `by`.
     fn joined(
         &mut self,
         by: &str,
@@ -73,6 +81,7 @@ impl Parser<'_> {
         Ok(parts)
     }
 
+    /// Parses a negation, an expression in parentheses, or a comparison.
     fn term(&mut self) -> Result<Filter, String> {
         if self.takes("not") {
             return Ok(Filter::Not(Box::new(self.term()?)));
@@ -81,6 +90,8 @@ impl Parser<'_> {
             let inner = self.any()?;
             return if self.takes(")") { Ok(inner) } else { Err(expected(")", self.0.next())) };
         }
+
+        // Translate the comparison into a regular expression. Only `in` has the property on its right side.
         let first = self.0.next();
         let negated = self.takes("not");
         let (property, negated, pattern) = match self.0.next() {
@@ -96,6 +107,7 @@ impl Parser<'_> {
             },
             other => return Err(expected("==, !=, contains, in, matches or is empty", other)),
         };
+
         let position = Filter::PROPERTIES.iter().position(|known| Some(*known) == property);
         let position = position
             .ok_or_else(|| expected(&format!("one of {}", Filter::PROPERTIES.join(", ")), property))?;
@@ -106,12 +118,14 @@ impl Parser<'_> {
         Ok(if negated { Filter::Not(Box::new(filter)) } else { filter })
     }
 
+    /// Consumes the next word if it is `word`, and returns whether it did.
     fn takes(&mut self, word: &str) -> bool {
         self.0.next_if_eq(&word).is_some()
     }
 }
 
-/// A word, or a text in quotes (with escapes) or backquotes (without).
+/// Parses a value: a bare word, a text in double quotes (with escapes), or a text in backquotes (without
+/// escapes).
 fn value(word: Option<&str>) -> Result<String, String> {
     let text = word.and_then(|word| match word.chars().next()? {
         '"' => serde_json::from_str(word).ok(),

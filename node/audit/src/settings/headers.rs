@@ -13,31 +13,33 @@ const OF_CONNECTION: [&str; 4] = ["connection", "content-length", "host", "trans
 const ELSEWHERE: [&str; 2] = ["file://", "env://"];
 const FORM: &str = "headers must be a JSON object, such as {\"Authorization\": \"Bearer ...\"}, with a \
                     string or a list of strings for each name";
-/// Stands for a value where headers are shown.
+/// The placeholder that is shown instead of a header's value.
 const HIDDEN: &str = "(not shown)";
 
-/// All values are marked as secrets, so that `Debug` hides them.
+/// The headers of an `http` device. All values are marked as sensitive, so that `Debug` hides them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DeviceHeaders(HeaderMap);
 
 impl DeviceHeaders {
-    /// Reads them as the API has them: JSON in a text.
+    /// Parses headers in the form that the API takes: a JSON object inside a string.
     ///
     /// # Errors
-    /// The reason, without any value.
+    /// An error message that contains no header value.
     pub fn parse(text: &str) -> Result<Self, String> {
-        // Not the parser's own message, which quotes the unexpected input.
+        // Drop the parser's own error message, because it quotes the unexpected input.
         Self::of(&serde_json::from_str(text).map_err(|_| FORM)?)
     }
 
     fn of(value: &Value) -> Result<Self, String> {
         let mut headers = HeaderMap::new();
         for (name, values) in value.as_object().ok_or(FORM)? {
-            // An operator who has mixed up names and values must not read the value in a log.
+            // The error leaves out the name: if the operator has swapped names and values, it would put a
+            // secret into the log.
             let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| "a header has an invalid name")?;
             if OF_CONNECTION.contains(&name.as_str()) {
                 return Err(format!("the header {name} is set by the connection itself: remove it"));
             }
+
             let values = values.as_array().map_or(std::slice::from_ref(values), Vec::as_slice);
             for value in values {
                 let text = value.as_str().ok_or(FORM)?;
@@ -61,7 +63,7 @@ impl DeviceHeaders {
         &self.0
     }
 
-    /// The names, each with a placeholder for its value.
+    /// Returns the headers as a JSON object, with a placeholder for each value.
     pub fn shown(&self) -> String {
         let shown = self.0.keys().map(|name| (name.to_string(), Value::from(HIDDEN)));
         Value::Object(shown.collect()).to_string()

@@ -1,5 +1,6 @@
-//! A device of the API or of an `audit` block: its options, named as Vault names them, as settings. An option that would
-//! let a client choose a file outside the audit folders, read a file of the node, or weaken the audit log is refused.
+//! Converts a device's options, named as in Vault, into settings. The device comes from the API or from an
+//! `audit` block. An option is refused if it would let a client choose a file outside the audit folders, read
+//! a file of the node, or weaken the audit log.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -17,8 +18,8 @@ use crate::settings::{
 const HEADERS: &str = "headers";
 const FILTER: &str = "filter";
 
-/// Options of Vault that accept only these values here, because audit records are the same for all devices;
-/// and what the error message says about other values.
+/// Options of Vault that are fixed here, because audit records are the same for all devices. Each row has the
+/// option, its accepted values, and the explanation that an error message gives for other values.
 const FIXED: [(&str, &[&str], &str); 6] = [
     (
         "skip_test",
@@ -40,10 +41,11 @@ const FIXED: [(&str, &[&str], &str); 6] = [
     ("prefix", &[""], "each line begins with its JSON object: the field \"chain\" there names the device"),
 ];
 
-/// Vault's manual advises other values for these. Its clients get a warning: records hide no less for that.
+/// The fixed options for which Vault's manual recommends other values. A client that sets such a value gets a
+/// warning instead of an error. The option is ignored, so the records still hide as much.
 const TOLERATED: [&str; 3] = ["hmac_accessor", "elide_list_responses", "skip_test"];
 
-/// The options of a device of this type.
+/// Lists the options of a type of device, for an error message.
 fn known(r#type: Type) -> &'static str {
     match r#type {
         Type::File => {
@@ -55,9 +57,10 @@ fn known(r#type: Type) -> &'static str {
     }
 }
 
-/// Takes out the options that can be left without an effect, and returns a warning for each.
+/// Removes the unsupported option values that can safely be ignored, and returns a warning for each.
 ///
-/// `is_configured`: the device is of a configuration file, whose node should start with stricter records rather than not at all.
+/// `is_configured` says that the device comes from a configuration file. More options are ignored then,
+/// because the node should start with stricter records rather than not at all.
 pub fn remove_idle(enabled: &mut Enabled, is_configured: bool) -> Vec<String> {
     let mut warnings = Vec::new();
     enabled.options.retain(|option, value| {
@@ -74,7 +77,8 @@ pub fn remove_idle(enabled: &mut Enabled, is_configured: bool) -> Vec<String> {
     warnings
 }
 
-/// The settings of `enabled`, whose file, if it is one, lies in `folder` or in one of `extra_folders`.
+/// Converts the options of `enabled` into settings. The file of a `file` device must be in `folder` or in one
+/// of `extra_folders`.
 ///
 /// # Errors
 /// [`SettingsError`]: an option is unknown, unsupported or invalid.
@@ -86,7 +90,7 @@ pub fn settings(
     section(enabled, folder, extra_folders)?.complete()
 }
 
-/// The section of a TOML file that says the same.
+/// Converts the options of `enabled` into the equivalent `[[audit]]` section of a TOML file.
 pub fn section(
     enabled: &Enabled,
     folder: &Path,
@@ -100,6 +104,7 @@ pub fn section(
         "http" => Type::Http,
         _ => return Err(fault(name, "its type must be file, syslog, socket or http")),
     };
+
     let mut written = DeviceSection::new(r#type, name);
     let mut socket_type = None;
     for (option, value) in &enabled.options {
@@ -142,6 +147,7 @@ pub fn section(
             _ => fixed(name, r#type, option, value)?,
         }
     }
+
     if let (Some(scheme), Some(address)) = (socket_type, &mut written.address) {
         *address = format!("{scheme}:{address}");
     }
@@ -154,7 +160,8 @@ pub fn section(
     Ok(written)
 }
 
-/// The storage format since which releases know all options of `enabled`, unless all releases do.
+/// Returns the first storage format whose releases know all options of `enabled`, or `None` if every release
+/// knows them.
 pub fn since_format(enabled: &Enabled, target: &Target) -> Option<u32> {
     if matches!(target, Target::Stream(_)) || target.extra_folder().is_some() {
         return Some(conclave_kernel::format::HISTORY);
@@ -162,14 +169,15 @@ pub fn since_format(enabled: &Enabled, target: &Target) -> Option<u32> {
     enabled.options.keys().any(|option| option.starts_with("rotate_") || option == FILTER).then_some(7)
 }
 
-/// The options as a client that lists the devices sees them.
+/// Returns the options as a listing of the devices shows them: without header values, and without the
+/// password in a URL.
 pub fn shown(enabled: &Enabled) -> BTreeMap<String, String> {
     let mut options = enabled.options.clone();
     if options.contains_key(FILTER) {
         options.insert("required".to_owned(), "false".to_owned());
     }
     if let Some(headers) = options.get_mut(HEADERS) {
-        // They were parsed when the device was enabled, so this does not fail.
+        // The headers were parsed when the device was enabled, so this does not fail.
         *headers = DeviceHeaders::parse(headers).map(|headers| headers.shown()).unwrap_or_default();
     }
     if let Some(address) = options.values_mut().find(|value| has_password(value))
@@ -185,15 +193,16 @@ fn has_password(value: &str) -> bool {
     value.contains("://") && Url::parse(value).is_ok_and(|url| url.password().is_some())
 }
 
-/// The file's name without the folder, if it was given with it.
+/// Returns the file name of the path `given`, if that path lies directly in `folder`.
 fn within<'g>(folder: &Path, given: &'g str) -> Option<&'g str> {
-    // The settings may name it from where the server was started, or by a link.
+    // The settings may give the folder as a relative path, or through a symbolic link.
     let spellings =
         [Some(folder.to_owned()), std::path::absolute(folder).ok(), std::fs::canonicalize(folder).ok()];
     let below = |folder: PathBuf| Path::new(given).strip_prefix(folder).ok()?.to_str();
     spellings.into_iter().flatten().filter_map(below).find(|name| !name.contains('/'))
 }
 
+/// Checks that `pem` has certificates that can be trusted as authorities, and returns it.
 fn trusted(name: &str, pem: &str) -> Result<String, SettingsError> {
     conclave_tls::Roots::from_pem(pem.as_bytes()).map_err(|error| fault(name, &error.to_string()))?;
     Ok(pem.to_owned())
@@ -211,7 +220,7 @@ fn number<T: FromStr>(name: &str, option: &str, value: &str) -> Result<T, Settin
     value.parse().map_err(|_| fault(name, &format!("{option} must be a whole number")))
 }
 
-/// Vault's whole seconds.
+/// Parses `write_timeout`, a duration in whole seconds as in Vault, and returns it in milliseconds.
 fn timeout_ms(name: &str, value: &str) -> Result<u64, SettingsError> {
     let seconds = duration::parse_s(value).ok().and_then(|seconds| u64::try_from(seconds).ok());
     let seconds = seconds.filter(|seconds| *seconds > 0).ok_or_else(|| {
@@ -220,6 +229,8 @@ fn timeout_ms(name: &str, value: &str) -> Result<u64, SettingsError> {
     Ok(seconds.saturating_mul(1_000))
 }
 
+/// Accepts an option of `FIXED` that has one of its accepted values. Refuses other values, and unknown
+/// options.
 fn fixed(name: &str, r#type: Type, option: &str, value: &str) -> Result<(), SettingsError> {
     match FIXED.iter().find(|(fixed, ..)| *fixed == option) {
         Some((_, values, _)) if values.contains(&value) => Ok(()),

@@ -1,13 +1,14 @@
-//! When the file of an audit device is rotated, and how many rotated files are kept. The names are those of Vault's server log.
+//! The settings for when the file of an audit device is rotated, and how many rotated files are kept. They
+//! have the same names as the settings of Vault's server log.
 
 use std::time::Duration;
 
 use conclave_proto::duration;
 
-/// A smaller size is taken for a number of megabytes.
+/// The smallest `rotate_bytes`. A smaller number is refused, because it was probably meant as megabytes.
 const BYTES_MIN: u64 = 64 * 1024;
 
-/// `None` is no limit.
+/// The limits of an audit file. `None` means no limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Rotation {
     pub bytes: Option<u64>,
@@ -16,7 +17,7 @@ pub struct Rotation {
 }
 
 impl Rotation {
-    /// 0 is the same as no value.
+    /// Validates the rotation settings. A value of 0 is the same as no value.
     pub(super) fn new(
         bytes: Option<u64>,
         age: Option<&str>,
@@ -31,6 +32,7 @@ impl Rotation {
             age: age.filter(|age| !age.is_zero()),
             files_max: files_max.filter(|files| *files > 0),
         };
+
         if rotation.bytes.is_some_and(|bytes| bytes < BYTES_MIN) {
             return Err(format!("rotate_bytes must be at least {BYTES_MIN}, such as 100000000 for 100 MB"));
         }

@@ -24,6 +24,8 @@ impl Default for SyslogSender {
 }
 
 impl SyslogSender {
+    /// Validates the facility and the tag. The defaults are `auth` and `conclave`.
+    ///
     /// # Errors
     /// An error message with the valid facilities, or with the format of a tag.
     pub fn new(facility: Option<&str>, tag: Option<String>) -> Result<Self, String> {
@@ -36,8 +38,9 @@ impl SyslogSender {
                 format!("facility must be one of {}", known.join(", "))
             })?;
         }
+
         if let Some(tag) = tag {
-            // For the daemon, the tag ends at one of these.
+            // The daemon would take a space, a bracket or a colon as the end of the tag.
             let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"[]:".contains(&byte);
             if !(1..=TAG_BYTES_MAX).contains(&tag.len()) || !tag.bytes().all(is_plain) {
                 return Err(format!(
@@ -50,6 +53,7 @@ impl SyslogSender {
         Ok(sender)
     }
 
+    /// Returns the PRI value of RFC 5424, which combines facility and severity.
     pub fn priority(&self) -> u8 {
         self.facility * 8 + SEVERITY
     }
