@@ -1,4 +1,5 @@
-//! A rotation as AWS's API changes it and sees it, whichever rotator it has. `crate::aws` reads the requests and checks the rights.
+//! Changes and describes a rotation for AWS's API, whichever rotator it has. `crate::aws` parses the requests
+//! and checks the rights.
 
 use conclave_credentials::aws_schedule::Rules;
 use conclave_credentials::schedule::Schedule;
@@ -15,13 +16,13 @@ use super::webhook::Step;
 use super::{Rotation, check_approved, check_configurable, load, name_of, put, record_key};
 use crate::v2::Meta;
 
-/// What a rotation has once AWS's API has changed it. Since format 7.
+/// The extra state that a rotation has once AWS's API has changed it. Since format 7.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Aws {
-    /// `RotationLambdaARN`, as it was given; empty: Vault's API has chosen the rotator.
+    /// `RotationLambdaARN` as the client gave it. Empty if Vault's API chose the rotator.
     rotator_arn: String,
     pub secret_arn: String,
-    /// Names the version of a rotation that was asked for, until that begins.
+    /// The version ID for a requested rotation, until that rotation begins.
     pub next_token: Option<String>,
 }
 
@@ -31,7 +32,7 @@ pub enum Rotator {
     StaticRole(FollowRequest),
 }
 
-/// The rotation of a secret, as it is changed by one request.
+/// The rotation of a secret, while one request changes it.
 pub struct Change<'a> {
     mount: &'a Mount,
     name: String,
@@ -52,18 +53,18 @@ pub struct Status {
     pub static_role: Option<(String, String)>,
 }
 
-/// `RotationLambdaARN` of a secret; empty: it has none.
+/// Returns the `RotationLambdaARN` of a secret, or an empty string if it has none.
 pub fn rotator_arn(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Result<String, Error> {
     let found = load(ctx, mount.uuid(), &name_of(path))?;
     Ok(found.and_then(|found| found.value.aws).unwrap_or_default().rotator_arn)
 }
 
-/// The key of the record that has it.
+/// Returns the key of a secret's rotation record, which holds its `RotationLambdaARN`.
 pub fn rotation_key(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Vec<u8> {
     record_key(ctx.barrier, mount.uuid(), &name_of(path))
 }
 
-/// `None`: the secret is not rotated.
+/// Describes a secret's rotation, or returns `None` if the secret is not rotated.
 pub fn status(
     ctx: &Context<'_>,
     engines: Engines,
@@ -73,6 +74,7 @@ pub fn status(
     let Some(Stored { value: rotation, .. }) = load(ctx, mount.uuid(), &name_of(path))? else {
         return Ok(None);
     };
+
     let aws = rotation.aws.clone().unwrap_or_default();
     let run = rotation.run.as_ref().filter(|run| !run.is_cancelled);
     let mut status = Status {
@@ -85,6 +87,8 @@ pub fn status(
         pending: run.map(|run| run.token.clone()).or(aws.next_token),
         static_role: None,
     };
+
+    // A secret that follows a static role shows that role's schedule.
     match rotation.follows.as_ref().map(|source| (source, source.credentials(ctx, engines))) {
         None => {}
         Some((source, Ok((role, mount)))) => {
@@ -129,6 +133,7 @@ impl<'a> Change<'a> {
                 "a secret cannot change between a static role and another rotator: delete rotation/PATH first",
             ));
         }
+
         match rotator {
             Rotator::StaticRole(asked) => {
                 rotation.bind(ctx, engines, &mut self.txn, &Target::new(self.mount, &self.name), asked)?;
@@ -146,7 +151,8 @@ impl<'a> Change<'a> {
         Ok(())
     }
 
-    /// The transaction that stores it, with a new schedule if there is one. `token` names the version of a rotation that begins now.
+    /// Returns the transaction that stores the rotation, with a new schedule if one is given. `token` is the
+    /// version ID for a rotation that begins now.
     pub fn save(
         mut self,
         ctx: &mut Context<'_>,
@@ -165,6 +171,7 @@ impl<'a> Change<'a> {
             }
             rotation.plan(ctx, schedule, next)?;
         }
+
         if next != NextRotation::OnSchedule {
             rotation.aws.get_or_insert_default().next_token = token;
         }
@@ -187,6 +194,7 @@ impl Rotation {
         if before != (self.settings.schedule.clone(), self.settings.is_paused) {
             self.plan_next(ctx);
         }
+
         match next {
             NextRotation::OnSchedule => return Ok(()),
             NextRotation::Now => self.begin_now(ctx)?,
@@ -196,7 +204,8 @@ impl Rotation {
         Ok(())
     }
 
-    /// A webhook's value that is not in use is revoked. A function's keeps its label, as in AWS.
+    /// Cancels the rotation that is under way. A webhook's unused value is revoked. A function's value keeps
+    /// its label, as in AWS.
     fn cancel(&mut self, ctx: &Context<'_>) {
         self.plan_next(ctx);
         self.recover();
@@ -204,7 +213,9 @@ impl Rotation {
         let Some(run) = self.run.as_mut().filter(|run| is_function || run.step != Step::Finish) else {
             return;
         };
-        // The webhook may be making a value, which must be known to be revoked.
+
+        // At `createSecret` the webhook may be making a value, which must be known before it can be revoked.
+        // So the run is only marked then.
         run.is_cancelled = true;
         if is_function || run.step != Step::Create {
             self.give_up(ctx.now_ms);

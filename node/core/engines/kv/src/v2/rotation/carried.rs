@@ -1,4 +1,5 @@
-//! At the restore of a backup: services have the values that were made since then, and not those of the backup.
+//! Merges rotations when a backup is restored. Services have the values that were made after the backup, so
+//! these values must be kept.
 
 use conclave_kernel::restore::{Difference, Outcome};
 use conclave_kernel::{Context, Error, MountTable, Stored};
@@ -10,7 +11,8 @@ use super::{Rotation, put};
 use crate::records;
 use crate::v2::{Author, Slot, data, whole};
 
-/// Keeps how far a rotation is, and the value that the last one has made, as a new version of the secret.
+/// Keeps the present progress of a rotation, and adds the value that its last rotation made as a new version
+/// of the restored secret.
 pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
     let (restored, present) =
         (difference.load_restored::<Rotation>(ctx)?, difference.load_present::<Rotation>(ctx)?);
@@ -19,12 +21,14 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
     else {
         return Ok(());
     };
+
     let restored = restored.map(|found| found.value);
-    // The static role that a secret follows is merged, and has it fall due.
+    // A follower needs no merge here. Its static role is merged, and that makes the follower fall due.
     if rotation.follows.is_some() || restored.as_ref().is_some_and(|restored| restored.follows.is_some()) {
         return Ok(());
     }
-    // The present one may itself have come from an older backup.
+
+    // The present record may itself have come from an older backup. Then the restored record stays.
     let last_ms = |rotation: &Rotation| rotation.history.last().map(|past| past.at_ms);
     if restored
         .as_ref()
@@ -32,6 +36,7 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
     {
         return Ok(());
     }
+
     let sealed_path = difference.path(ctx)?;
     let place = Target::new(mount, sealed_path.split_once('/').unwrap_or_default().1);
     if let Some(path) = &place.path {
@@ -43,7 +48,7 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
             Some((_, number)) => match keep_value(ctx, difference, (&place, path), *number) {
                 Ok((own, kept)) => {
                     txn.append(own);
-                    // Versions are counted from the backup's.
+                    // The version gets a new number, which continues from the backup's versions.
                     (current, *number) = (Some(kept), kept);
                     difference.count(Outcome::Kept, "rotated values of secrets", 1);
                 }
@@ -55,18 +60,21 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
                 )),
             },
         }
+
         let Some(current) = current else { return Ok(()) };
         if let Some(run) = &mut rotation.run {
             run.version = current;
         }
     }
+
     rotation.due_ms = restored.as_ref().map_or(rotation.due_ms, |restored| restored.due_ms);
-    // Only its being 0 counts: a merge has no preconditions.
+    // Only whether the revision is 0 matters, because a merge has no preconditions.
     let revision = u64::from(restored.is_some());
     put(ctx, txn, mount.uuid(), place.name, Stored { revision, expires_at_ms: 0, value: rotation })
 }
 
-/// Gives the restored state a version of the present one, or the whole secret if it has none. Also returns the current version then.
+/// Copies version `number` of the present secret into the restored state, or the whole secret if the restored
+/// state lacks it. Returns the transaction, and the number of the current version after it.
 fn keep_value(
     ctx: &mut Context<'_>,
     difference: &Difference<'_>,
@@ -82,6 +90,7 @@ fn keep_value(
     let slot = Slot::load(&present, &mount, path)?;
     let meta =
         slot.meta.as_ref().filter(|meta| meta.is_readable(number, present.now_ms)).ok_or(Error::NotFound)?;
+
     if is_restored {
         let (value, id) = (
             data::read_value(&present, &slot, number)?,
@@ -90,7 +99,8 @@ fn keep_value(
         let kept = place.put_version(ctx, &mut txn, &value, id)?;
         return Ok((txn, kept));
     }
-    // Its policy would need a note in the mount table, which no merge may write.
+
+    // A resource policy would need a flag in the mount table, which no merge may write.
     let can_be_kept = meta.resource_policy.is_empty() || mount.record.has_resource_policies;
     let secret = whole::export(&present, &mount, path)?.filter(|_| can_be_kept).ok_or(Error::NotFound)?;
     whole::create(ctx, &mut txn, (&mount, path), &secret, &Author::rotation())?;

@@ -1,7 +1,8 @@
-//! `rotator=database`: a secret gets the username and password of a static role, whenever these change.
+//! `rotator=database`: a secret gets the username and password of a static role whenever they change.
 //!
-//! The static role is what rotates them. The transaction that takes new ones into use has the secrets fall due that follow the role
-//! (`conclave_credentials::followers`); then the leader writes the next version of each.
+//! The static role does the rotating. The transaction that puts its new credentials into use makes the
+//! secrets that follow the role fall due (`conclave_credentials::followers`). The leader then writes the next
+//! version of each.
 
 use conclave_credentials::followers;
 use conclave_credentials::schedule::Schedule;
@@ -22,9 +23,9 @@ use super::steps::Target;
 use super::{Rotation, item, load, name_of, put, webhook};
 use crate::wiped::WipedValue;
 
-/// The rotator's name.
+/// The rotator's name, which is also the engine type of a database mount.
 const DATABASE: &str = "database";
-/// The area of their records in a database mount.
+/// The area in which a database mount stores its static roles.
 const STATIC_ROLES: &str = "static-roles";
 const USERNAME_FIELD: &str = "username";
 const PASSWORD_FIELD: &str = "password";
@@ -34,10 +35,11 @@ const PASSWORD_FIELD: &str = "password";
 pub struct Source {
     mount_uuid: String,
     pub static_role: String,
-    /// The fields of the secret that get the username and the password, or the private key in its place.
+    /// The secret's fields that get the username and the password. A private key takes the place of the
+    /// password.
     username_field: String,
     password_field: String,
-    /// When the credentials were made that the secret has; 0: it has none yet.
+    /// When the credentials that the secret has were made, or 0 if it has none yet.
     #[serde(default)]
     given_ms: u64,
 }
@@ -58,7 +60,7 @@ pub struct FollowRequest {
 }
 
 impl FollowRequest {
-    /// With the usual fields.
+    /// Makes a request with the default field names.
     pub fn new(mount: &str, static_role: &str) -> Self {
         let mount = mount.trim_end_matches('/').to_owned();
         let static_role = static_role.to_owned();
@@ -70,11 +72,12 @@ impl FollowRequest {
         }
     }
 
-    /// `None`: the request is about another rotator.
+    /// Parses and validates a request. Returns `None` if it asks for another rotator.
     fn of(body: &Map<String, Value>) -> Result<Option<Self>, Error> {
         if RotatorChoice::parse(body)?.rotator.is_none_or(|rotator| rotator != DATABASE) {
             return Ok(None);
         }
+
         let given = Self::parse(body)?;
         if given.mount.is_empty() {
             return Err(Error::invalid("mount is missing: the path of the database mount"));
@@ -82,6 +85,7 @@ impl FollowRequest {
         if given.static_role.is_empty() {
             return Err(Error::invalid("static_role is missing: the name of a static role of that mount"));
         }
+
         let mut asked = Self::new(&given.mount, &given.static_role);
         if !given.username_field.is_empty() {
             asked.username_field = given.username_field;
@@ -96,19 +100,21 @@ impl FollowRequest {
     }
 }
 
-/// The path that a caller must be allowed to read who has its credentials written to a secret.
+/// Returns the API path of the static role's credentials. A caller who has them written to a secret must be
+/// allowed to read this path.
 ///
 /// # Errors
-/// [`Error::Invalid`]: the request does not say what to follow.
+/// [`Error::Invalid`] if the request does not say which role to follow.
 pub fn source_path(body: &Map<String, Value>) -> Result<Option<String>, Error> {
     let asked = FollowRequest::of(body)?;
     Ok(asked.map(|FollowRequest { mount, static_role, .. }| format!("{mount}/static-creds/{static_role}")))
 }
 
-/// Has a secret that is there follow a static role, and gives it the credentials of now. `None`: the request asks for another rotator.
+/// Makes an existing secret follow a static role, and gives it the role's present credentials. Returns `None`
+/// if the request asks for another rotator.
 ///
 /// # Errors
-/// [`Error::Invalid`]: there is no such role, or the secret has another rotator.
+/// [`Error::Invalid`] if there is no such role, or the secret has another rotator.
 pub fn write(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -129,13 +135,15 @@ pub fn write(
     if follows == Some(false) {
         return Err(Error::invalid("this secret has another rotator: delete rotation/PATH first"));
     }
+
     let (revision, mut rotation) =
         found.map_or((0, Rotation::never()), |found| (found.revision, found.value));
-    // What AWS's API has named may no longer be what the secret follows.
+    // The rotator that AWS's API named may no longer be what the secret follows.
     rotation.aws = None;
     let mut txn = mount.guarded_txn(ctx);
     rotation.bind(ctx, request.engines, &mut txn, &Target::new(mount, &name), asked)?;
     put(ctx, &mut txn, mount.uuid(), &name, Stored { revision, expires_at_ms: 0, value: rotation })?;
+
     let mut reply = Reply::no_content();
     reply.warnings = fields::body_warnings(request.body, &[RotatorChoice::FIELDS, FollowRequest::FIELDS]);
     if !reply.warnings.is_empty() {
@@ -144,7 +152,7 @@ pub fn write(
     Ok(Some(Plan { txn, reply }))
 }
 
-/// Decides about a secret whose static role has new credentials, or that could not be given them.
+/// Updates a secret whose static role has new credentials, or retries an update that failed.
 pub fn fall_due(
     ctx: &mut Context<'_>,
     engines: Engines,
@@ -154,9 +162,11 @@ pub fn fall_due(
 ) -> Result<due::Step, Error> {
     let mut txn = place.mount.guarded_txn(ctx);
     let rotation = &mut found.value;
+    // An entry that the static role added is not the record's own, so `put` would not remove it.
     if entry.due_ms != rotation.due_ms {
         txn.delete(entry.key.clone());
     }
+
     match rotation.follow(ctx, engines, &mut txn, place) {
         Ok(()) => rotation.settle(),
         Err(error @ (Error::Corrupt(_) | Error::View(_))) => return Err(error),
@@ -182,7 +192,7 @@ impl Source {
         })
     }
 
-    /// The transaction that changes when the role is rotated.
+    /// Returns the transaction that changes when the static role is rotated.
     pub fn plan_role(
         &self,
         ctx: &mut Context<'_>,
@@ -196,7 +206,7 @@ impl Source {
         engines.of(mount)?.plan_static_role(ctx, mount, &self.static_role, schedule.as_ref(), next)
     }
 
-    /// The credentials of now, and the path of their mount.
+    /// Returns the role's present credentials, and the path of its mount.
     pub fn credentials(
         &self,
         ctx: &Context<'_>,
@@ -207,7 +217,7 @@ impl Source {
         Ok((engines.of(mount)?.static_credentials(ctx, mount, &self.static_role)?, mount.path().to_owned()))
     }
 
-    /// The part of a secret's status that comes from its role.
+    /// Returns the part of a secret's rotation status that comes from its role.
     pub fn status(&self, ctx: &Context<'_>, engines: Engines) -> Result<RotationStatus, Error> {
         let mut status = RotationStatus { rotator: DATABASE.to_owned(), ..RotationStatus::default() };
         let mount = match self.credentials(ctx, engines) {
@@ -221,6 +231,7 @@ impl Source {
                 String::new()
             }
         };
+
         status.followed = Some(FollowedRole {
             mount,
             static_role: self.static_role.clone(),
@@ -232,7 +243,7 @@ impl Source {
 }
 
 impl Rotation {
-    /// Has the secret follow a role, and gives it the credentials of now.
+    /// Makes the secret follow a role, and gives it the role's present credentials.
     pub fn bind(
         &mut self,
         ctx: &mut Context<'_>,
@@ -245,6 +256,7 @@ impl Rotation {
         let database = table.find(&mount).filter(|mount| mount.engine_type() == DATABASE);
         let database =
             database.ok_or_else(|| Error::invalid("mount must be the path of a database mount"))?;
+
         followers::add(ctx, txn, database.uuid(), &static_role, &item(place.mount.uuid(), place.name))?;
         let mount_uuid = database.uuid().to_owned();
         self.follows = Some(Source { mount_uuid, static_role, username_field, password_field, given_ms: 0 });
@@ -254,13 +266,14 @@ impl Rotation {
         Ok(())
     }
 
-    /// The secret has what it follows: there is nothing to do until that changes.
+    /// Records that the secret has its role's credentials, so that nothing is due until they change.
     fn settle(&mut self) {
         self.recover();
         self.begins_ms = u64::MAX;
     }
 
-    /// Writes the credentials of now as the secret's next version, if it was not given them yet. All other fields stay.
+    /// Writes the role's present credentials as the secret's next version, unless the secret was already
+    /// given them. All other fields stay.
     fn follow(
         &mut self,
         ctx: &mut Context<'_>,
@@ -275,6 +288,7 @@ impl Rotation {
         if credentials.made_ms == source.given_ms {
             return Ok(());
         }
+
         let present = place.present(ctx)?;
         let present = present.ok_or_else(|| {
             Error::invalid("the secret's current version is deleted: write a new one, or undelete it")
@@ -287,6 +301,7 @@ impl Rotation {
             source.given_ms = credentials.made_ms;
             return Ok(());
         }
+
         let fields = webhook::merged(&present.value.json, &given.0).map_err(Error::Invalid)?;
         let value = present.next(&fields, self.aws.is_some()).map_err(Error::Invalid)?;
         source.given_ms = credentials.made_ms;
@@ -296,7 +311,7 @@ impl Rotation {
     }
 }
 
-/// Whether a secret has these fields already.
+/// Whether the secret already has the given fields with the same values.
 fn holds(secret: &Value, given: &Value) -> bool {
     given.as_object().is_some_and(|given| given.iter().all(|(name, value)| secret.get(name) == Some(value)))
 }

@@ -1,8 +1,9 @@
-//! Rotation by a function that was written for AWS. It is sent only the step, the secret's ARN and a token, and does the rest by
-//! AWS's API: it stores the new value under the token with the label `AWSPENDING`, and at last moves `AWSCURRENT` there.
+//! Rotation by a function that was written for AWS. The function is sent only the step, the secret's ARN and
+//! a token, and does the rest through AWS's API. It stores the new value with the token as its version ID and
+//! the label `AWSPENDING`, and finally moves `AWSCURRENT` to that version.
 //!
-//! No answer ends such a rotation, since the service may have the pending value already: a step is repeated until it succeeds,
-//! or until somebody takes the label away.
+//! An error response never ends such a rotation, because the service may already have the pending value. A
+//! step is repeated until it succeeds, or until somebody removes the label.
 
 use conclave_kernel::{Context, Error};
 
@@ -12,24 +13,24 @@ use super::{Rotation, Run};
 use crate::v2::Meta;
 use crate::v2::details::PENDING;
 
-/// The number of the version that was written with this token, if it is current or pending.
+/// Returns the number of the version that was written with this token, if that version is current or pending.
 fn staged(meta: &Meta, token: &str) -> Result<Option<u64>, Error> {
     let details = meta.details()?;
     let is_staged = |number: &u64| *number == meta.current() || details.labels.get(PENDING) == Some(number);
     Ok(meta.number_of_id(&details, token).filter(is_staged))
 }
 
-/// The token of a rotation that was not completed, which the next one goes on with.
+/// Returns the token of a rotation that was not completed, which the next rotation continues with.
 fn unfinished(meta: &Meta) -> Result<Option<String>, Error> {
     let details = meta.details()?;
     let pending = details.labels.get(PENDING).filter(|number| **number != meta.current());
     let id = pending.and_then(|number| meta.id_of(&details, *number));
-    // It is sent in a header.
+    // The token is sent in a header, so it must be printable ASCII.
     Ok(id.filter(|id| id.bytes().all(|byte| byte.is_ascii_graphic())))
 }
 
 impl Rotation {
-    /// Begins a rotation, or ends one that has lost its version.
+    /// Begins a rotation if one is due, or ends the running one if its pending version is gone.
     pub(super) fn prepare_call(&mut self, ctx: &mut Context<'_>, place: &Target<'_>) -> Result<(), Error> {
         let meta = place.meta(ctx)?.filter(|meta| meta.deleted_ms == 0);
         let is_lost = match (&self.run, &meta) {
@@ -37,6 +38,7 @@ impl Rotation {
             (Some(run), Some(meta)) => run.step != Step::Create && staged(meta, &run.token)?.is_none(),
             (Some(_), None) => true,
         };
+
         if is_lost {
             self.run = None;
             self.note(ctx.now_ms, None, Some(format!("the version with {PENDING} was removed meanwhile")));
@@ -59,7 +61,8 @@ impl Rotation {
         Ok(())
     }
 
-    /// Records that the function has returned. An error message: the secret does not show what it has to have done.
+    /// Advances the rotation after the function has returned. Returns an error message if the secret does not
+    /// show the effect that the step must have.
     pub(super) fn complete_call(
         &mut self,
         ctx: &Context<'_>,

@@ -1,15 +1,18 @@
-//! `rotation/PATH`: gives a secret a new value on schedule, by steps that a webhook carries out at the service that the value is for.
+//! `rotation/PATH`: gives a secret a new value on a schedule. A webhook carries out the steps at the service
+//! that the value is for.
 //!
 //! ```text
 //! createSecret -> the new value is stored -> setSecret -> testSecret -> it becomes the next version -> finishSecret
 //!     -> the earlier value holds until that is confirmed, or the grace period is over -> revokeSecret
 //! ```
 //!
-//! A secret can follow a static role of a database instead, which has steps of its own (`following.rs`), or be rotated by a function
-//! that was written for AWS (`function.rs`), or get random values (`random.rs`).
+//! Instead of using a webhook, a secret can follow a database's static role, which has steps of its own
+//! (`following.rs`). It can also be rotated by a function that was written for AWS (`function.rs`), or get
+//! random values (`random.rs`).
 //!
-//! The leader works it off (`steps.rs`, `conclave_kernel::due`). Each step is asked for until it is answered, with the same values, by the next
-//! leader as well. A value that was made and is not taken into use is revoked, too.
+//! The leader runs the steps (`steps.rs`, `conclave_kernel::due`). Each step's request is repeated with the
+//! same values until it gets a response, even by the next leader. A value that was made but is never used is
+//! revoked too.
 //!
 //! ```text
 //! EngineRecord [mount, "rotation", path...]  how a secret is rotated, and how far that is
@@ -81,7 +84,8 @@ pub(crate) const ENDED_RECORDS: RecordType =
 
 /// How many past rotations are kept.
 const HISTORY: usize = 10;
-/// How long a record is left alone at most that nothing is planned for: then its entry in the index is checked.
+/// Maximum time until a rotation's record is next looked at, even if nothing is planned. Its entry in the
+/// index of due work is checked then.
 const LOOK_MS: u64 = 30 * 24 * 60 * 60 * 1_000;
 const NOT_THERE: &str = "there is no such secret: write its first version before it is rotated";
 const NOT_CONFIGURED: &str = "this secret is not rotated: configure that at rotation/PATH first";
@@ -90,75 +94,78 @@ const FOLLOWS: &str = "this secret follows a static role: rotate and confirm tha
 /// JSON text of a secret's fields.
 type Fields = Zeroizing<String>;
 
-/// How a secret is rotated, and how far that is. All times are Unix milliseconds of the cluster's time.
+/// How a secret is rotated, and the progress of its rotation. All times are Unix milliseconds of the
+/// cluster's time.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Rotation {
     settings: Settings,
-    /// The secret is not rotated itself: it gets what a static role has.
+    /// Set if the secret is not rotated itself, but gets the credentials of a static role.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     follows: Option<Source>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     aws: Option<aws::Aws>,
-    /// When the next one is planned; `u64::MAX`: never.
+    /// When the next rotation is planned, or `u64::MAX` for never.
     planned_ms: u64,
-    /// When it begins: later than planned once it has failed.
+    /// When the next rotation begins. After a failure, this is later than planned.
     begins_ms: u64,
-    /// The one that is under way.
+    /// The rotation that is under way.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     run: Option<Run>,
-    /// The value that is no longer in use, and still holds.
+    /// The value that is no longer in use, but is still valid until it is revoked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     retiring: Option<Retiring>,
-    /// The present step is not asked for again before this.
+    /// The present step is not requested again before this time.
     #[serde(default)]
     retry_ms: u64,
-    /// It was asked for, and the answer is not there yet.
+    /// Whether the present step's request was sent, and its response is not recorded yet.
     #[serde(default)]
     is_asked: bool,
-    /// A request has started the present work, and not the schedule.
+    /// Whether a client's request started the present work, and not the schedule.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_requested: bool,
-    /// Since the last rotation that was completed.
+    /// The failure since the last completed rotation, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     failure: Option<Failure>,
-    /// One that is over, until that is recorded.
+    /// A failure that is over. It is kept only until `put` removes it from the list of failing work.
     #[serde(skip)]
     ended_failure: Option<Failure>,
-    /// Newest last.
+    /// The past rotations, the newest last.
     #[serde(default)]
     history: Vec<HistoryEntry>,
-    /// The last one that was completed, and the version that it made.
+    /// The token of the last completed rotation, and the version that it made.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     completed: Option<(String, u64)>,
     #[serde(default, skip_serializing_if = "Consumers::is_empty")]
     consumers: Consumers,
-    /// When its entry in the index is due.
+    /// When the record's entry in the index of due work is due.
     due_ms: u64,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
 struct Run {
-    /// Names it in all of its requests.
+    /// Identifies this rotation in all its requests.
     token: String,
-    /// The secret's full path when it began.
+    /// The secret's full path when the rotation began. For a function, the secret's ARN.
     secret_id: String,
-    /// The version that is replaced.
+    /// The version that is being replaced. Once a webhook's new value is published, the version that holds
+    /// that value.
     version: u64,
     step: Step,
-    /// The new value. `None`: it is being made.
+    /// The new value, or `None` while it is being made.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pending: Option<Fields>,
-    /// It ends as soon as its value is known.
+    /// Whether the rotation was cancelled. It then ends as soon as its new value is known.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_cancelled: bool,
 }
 
+/// A value that is not in use, and waits to be revoked.
 #[derive(Clone, Serialize, Deserialize)]
 struct Retiring {
     token: String,
     secret_id: String,
     fields: Fields,
-    /// `u64::MAX`: when the next rotation begins.
+    /// When the value is revoked. `u64::MAX` means when the next rotation begins.
     ends_ms: u64,
 }
 
@@ -166,7 +173,7 @@ struct Retiring {
 #[derive(Clone, Serialize, Deserialize)]
 struct HistoryEntry {
     at_ms: u64,
-    /// The version that it made.
+    /// The version that the rotation made.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     version: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -174,7 +181,7 @@ struct HistoryEntry {
 }
 
 impl Rotation {
-    /// One that does not begin by itself.
+    /// Returns a rotation that never begins by itself.
     fn never() -> Self {
         Self { planned_ms: u64::MAX, begins_ms: u64::MAX, ..Self::default() }
     }
@@ -184,7 +191,8 @@ impl Rotation {
         self.begins_ms = self.planned_ms;
     }
 
-    /// Has one begin now, unless one is under way.
+    /// Plans a rotation for now, unless one is under way. Refuses while the earlier value's grace period
+    /// lasts.
     fn begin_now(&mut self, ctx: &Context<'_>) -> Result<(), Error> {
         let now_ms = ctx.now_ms;
         if self.run.as_ref().is_some_and(|run| !run.is_cancelled) {
@@ -198,11 +206,13 @@ impl Rotation {
                 agreed_time_text(ctx, retiring.ends_ms)
             )));
         }
+
         (self.planned_ms, self.begins_ms) = (now_ms, now_ms);
         Ok(())
     }
 
-    /// Has the leader look at it without a pause, since a request has changed it.
+    /// Marks the work as requested by a client, and drops any pause before a retry, so that the leader looks
+    /// at it at once.
     fn hurry(&mut self) {
         self.is_requested = true;
         if !self.is_asked {
@@ -214,7 +224,7 @@ impl Rotation {
         if retiring.ends_ms == u64::MAX { self.begins_ms } else { retiring.ends_ms }
     }
 
-    /// When there is something to do next, whether or not that has just failed.
+    /// Returns when there is next something to do, ignoring any pause before a retry.
     fn work_ms(&self) -> u64 {
         match (&self.run, &self.retiring) {
             (Some(_), _) => 0,
@@ -223,12 +233,12 @@ impl Rotation {
         }
     }
 
-    /// When the record must be looked at next.
+    /// Returns when the record must next be looked at.
     fn next_ms(&self) -> u64 {
         self.work_ms().max(self.retry_ms)
     }
 
-    /// The step that it is at; `None`: there is nothing to do.
+    /// Returns the present step, or `None` if there is nothing to do now.
     fn step(&self, now_ms: u64) -> Option<Step> {
         match (&self.run, &self.retiring) {
             (Some(run), _) => Some(run.step),
@@ -238,7 +248,8 @@ impl Rotation {
         }
     }
 
-    /// Ends the rotation that is under way. A value that was made for it, and is not in use, is revoked at once.
+    /// Ends the rotation that is under way. A value that was made for it, and is not in use, becomes due for
+    /// revocation at once.
     fn give_up(&mut self, now_ms: u64) {
         if let Some(Run { token, secret_id, step, pending: Some(fields), .. }) = self.run.take()
             && step != Step::Finish
@@ -247,6 +258,7 @@ impl Rotation {
         }
     }
 
+    /// Adds an entry to the history, and drops the oldest beyond the limit.
     fn note(&mut self, at_ms: u64, version: Option<u64>, error: Option<String>) {
         self.history.push(HistoryEntry { at_ms, version, error });
         let surplus = self.history.len().saturating_sub(HISTORY);
@@ -254,7 +266,8 @@ impl Rotation {
     }
 }
 
-/// `name`: [`AREA`] with the secret's path behind it, [`ENDED`] with an id, or a rotator's path.
+/// Returns the key of a record. `name` is [`AREA`] followed by the secret's path, [`ENDED`] followed by an
+/// ID, or a rotator's path.
 fn record_key(barrier: &Barrier, mount_uuid: &str, name: &str) -> Vec<u8> {
     let mut segments = name.split('/');
     let row = match segments.next() {
@@ -269,11 +282,13 @@ fn name_of(path: &SecretPath) -> String {
     format!("{AREA}/{}", path.as_str())
 }
 
-/// The path of a rotation below its mount. That of a secret that is no longer rotated is where it was.
+/// Returns the API path of a rotation below its mount. For a secret that is no longer rotated, this is the
+/// path that its rotation had.
 pub(crate) fn path_of(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<String, Error> {
     if is_about(name) {
         return Ok(name.to_owned());
     }
+
     let found = load(ctx, mount.uuid(), name)?.map(|found| found.value);
     let secret_id = found.and_then(|ended| {
         let retiring = ended.retiring.map(|retiring| retiring.secret_id);
@@ -291,7 +306,7 @@ fn load(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<Stored
     stored::load(ctx.view, ctx.barrier, &record_key(ctx.barrier, mount_uuid, name), 0)
 }
 
-/// Writes a record that is next looked at when it is due.
+/// Writes a rotation's record, and updates its entries in the index of due work and the list of failing work.
 fn put(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -301,7 +316,9 @@ fn put(
 ) -> Result<(), Error> {
     let key = record_key(ctx.barrier, mount_uuid, name);
     let item = item(mount_uuid, name);
-    // Storage has an entry for each: one that is never due would outlast its mount.
+
+    // Each record has an entry in the index. Its time is capped, because an entry that is never due would
+    // outlast its mount.
     let due_ms = rotation.next_ms().clamp(ctx.now_ms, ctx.now_ms + LOOK_MS);
     txn.require(key.clone(), revision);
     if revision != 0 && rotation.due_ms != due_ms {
@@ -309,6 +326,7 @@ fn put(
     }
     rotation.due_ms = due_ms;
     rotation.is_requested &= rotation.step(ctx.now_ms).is_some();
+
     let full_name = format!("{mount_uuid}/{name}");
     if let Some(ended) = rotation.ended_failure.take() {
         failing::unlist(ctx.barrier, txn, Work::Rotation, &full_name, &ended);
@@ -316,6 +334,7 @@ fn put(
     if let Some(failure) = &rotation.failure {
         failing::list(ctx, txn, Work::Rotation, &full_name, failure)?;
     }
+
     stored::put(ctx, txn, &key, &full_name, &rotation, 0)?;
     due::put(ctx, txn, due_ms, &item)
 }
@@ -330,7 +349,7 @@ fn delete_record(ctx: &Context<'_>, txn: &mut Txn, mount_uuid: &str, name: &str,
     }
 }
 
-/// What a rotation needs to go on.
+/// Returns the objects that a rotation depends on: its static role, its rotator and its password policy.
 pub(crate) fn references(
     ctx: &Context<'_>,
     table: &MountTable,
@@ -339,6 +358,7 @@ pub(crate) fn references(
     let Some(mount) = table.iter().find(|mount| mount.uuid() == source.mount_uuid) else {
         return Ok(Vec::new());
     };
+
     let Rotation { settings, follows, .. } = source.parse()?;
     let mut needed = Vec::from_iter(follows.map(|role| role.reference(ctx, table)).transpose()?);
     if let Some(named) = &settings.named {
@@ -350,7 +370,8 @@ pub(crate) fn references(
     Ok(needed.into_iter().map(|reference| (path.clone(), reference)).chain(policy).collect())
 }
 
-/// Whether the due work of a rotation was asked for. A secret that follows a static role only copies what that has.
+/// Whether a client requested the due work of a rotation. A secret that follows a static role counts as
+/// requested, because it only copies the role's credentials.
 pub(crate) fn is_requested(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<bool, Error> {
     let found = load(ctx, mount_uuid, name)?;
     Ok(found.is_some_and(|found| found.value.is_requested || found.value.follows.is_some()))
@@ -384,12 +405,14 @@ pub(super) fn list(
     if names.is_empty() { nothing_listed(false) } else { Ok(keys_reply(&names).into()) }
 }
 
-/// Rotations write without approval, and a caller who chooses the rotator chooses the values.
+/// Refuses to configure a rotation where changes need approval. Rotations write without approval, and a
+/// caller who chooses the rotator chooses the values.
 fn check_configurable(mount: &Mount, path: &str) -> Result<(), Error> {
     mount.check_no_approval(Some(path), "a rotation is configured")
 }
 
-/// Members of release 0.4 cannot read the proposal of a rotation, so it is demanded only once they are gone.
+/// Refuses to begin or confirm a rotation without approval. Members of release 0.4 cannot read the proposal
+/// of a rotation, so approval is demanded only once they are gone.
 fn check_approved(ctx: &Context<'_>, mount: &Mount, path: &str, change: &str) -> Result<(), Error> {
     if ctx.view.format() < format::GRANTS { Ok(()) } else { mount.check_approved(path, change) }
 }
@@ -403,13 +426,13 @@ pub(crate) fn check_proposable(ctx: &Context<'_>, mount: &Mount, path: &SecretPa
     require_own(ctx, mount, path).map(drop)
 }
 
-/// A rotation that is not that of a static role.
+/// Loads a secret's rotation, and refuses if it has none or follows a static role.
 fn require_own(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Stored<Rotation>, Error> {
     let found = load(ctx, mount.uuid(), &name_of(path))?.ok_or_else(|| Error::invalid(NOT_CONFIGURED))?;
     if found.value.follows.is_some() { Err(Error::invalid(FOLLOWS)) } else { Ok(found) }
 }
 
-/// The path of a rotation by a function, at or below a folder.
+/// Returns the path of some rotation at or below `folder` that uses a function.
 pub(crate) fn find_function(
     ctx: &Context<'_>,
     mount: &Mount,
@@ -428,7 +451,7 @@ pub(crate) fn find_function(
     Ok(found)
 }
 
-/// Configures the rotation of a secret that is there.
+/// Configures the rotation of an existing secret.
 pub(super) fn write(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -441,6 +464,7 @@ pub(super) fn write(
     if let Some(plan) = following::write(ctx, mount, path, request)? {
         return Ok(plan);
     }
+
     let name = name_of(path);
     let found = load(ctx, mount.uuid(), &name)?;
     let is_new = found.is_none();
@@ -456,10 +480,12 @@ pub(super) fn write(
     if rotation.settings.is_random {
         rotation.prepare_random(ctx, &steps::Target::new(mount, &name))?;
     }
+
     let mut txn = mount.guarded_txn(ctx);
-    // It must not be deleted meanwhile.
+    // The secret must not be deleted before this commits.
     txn.append(slot.guard());
     put(ctx, &mut txn, mount.uuid(), &name, found)?;
+
     let mut reply = match made_key {
         Some(secret_key) => Reply::of(&WebhookKey { secret_key }),
         None => Reply::no_content(),
@@ -475,13 +501,15 @@ pub(super) fn delete(ctx: &mut Context<'_>, mount: &Mount, path: &SecretPath) ->
     let mut txn = mount.guarded_txn(ctx);
     end(ctx, &mut txn, mount, path)?;
     if !txn.is_empty() {
-        // It revokes the earlier value at once, or leaves the secret behind its static role.
+        // Deleting a rotation revokes the earlier value at once, or lets the secret fall behind its static
+        // role.
         mount.check_no_approval(Some(path.as_str()), "a rotation is deleted")?;
     }
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-/// Ends the rotation of a secret, if it has one. What was made for it and is not in use is still revoked.
+/// Ends the rotation of a secret, if it has one. Values that are not in use are still revoked, through a
+/// record under `ENDED`.
 pub(super) fn end(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -491,14 +519,17 @@ pub(super) fn end(
     let name = name_of(path);
     let Some(found) = load(ctx, mount.uuid(), &name)? else { return Ok(()) };
     delete_record(ctx, txn, mount.uuid(), &name, &found);
+
     let mut rotation = found.value;
-    // The webhook may have made a value that nobody knows yet: it is asked for that again.
+    // A webhook at `createSecret` may have made a value that nobody knows yet. Its run continues, so that it
+    // is asked for that value again.
     if rotation.run.as_ref().is_some_and(|run| run.step != Step::Create) || rotation.settings.is_function() {
         rotation.give_up(ctx.now_ms);
     }
     if rotation.run.is_none() && rotation.retiring.is_none() {
         return Ok(());
     }
+
     if let Some(retiring) = &mut rotation.retiring {
         retiring.ends_ms = ctx.now_ms;
     }
@@ -510,12 +541,12 @@ pub(super) fn end(
     put(ctx, txn, mount.uuid(), &name, ended)
 }
 
-/// `rotate/PATH`: begins a rotation now. One that is under way, and waits, goes on now.
+/// `rotate/PATH`: begins a rotation now. If one is under way and waits for a retry, it continues now.
 pub(crate) fn rotate(ctx: &mut Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Plan, Error> {
     change_now(ctx, mount, path, "-rotate", |ctx, rotation| rotation.begin_now(ctx))
 }
 
-/// `confirm-rotation/PATH`: all consumers have the new value, so the earlier one ends now.
+/// `confirm-rotation/PATH`: ends the earlier value now, because all consumers have the new one.
 pub(crate) fn confirm(ctx: &mut Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Plan, Error> {
     change_now(ctx, mount, path, "-confirm-rotation", |ctx, rotation| {
         if let Some(retiring) = &mut rotation.retiring {
@@ -525,7 +556,8 @@ pub(crate) fn confirm(ctx: &mut Context<'_>, mount: &Mount, path: &SecretPath) -
     })
 }
 
-/// Changes a rotation, and has the leader look at it without a pause.
+/// Changes a rotation, and has the leader look at it at once. `proposed_as` is the argument of `project
+/// propose` for the same change.
 fn change_now(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -538,6 +570,7 @@ fn change_now(
     check_approved(ctx, mount, path.as_str(), proposed_as)?;
     change(ctx, &mut found.value)?;
     found.value.hurry();
+
     let mut reply = Reply::no_content();
     if !found.value.settings.is_random && is_held(ctx, mount.uuid())? {
         reply.warnings.push(HELD_WARNING.to_owned());

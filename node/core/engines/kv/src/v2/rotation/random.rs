@@ -1,7 +1,8 @@
-//! `rotator=random`: for a value that no other system must learn, such as a session key. Each step is one new version, and no request.
+//! `rotator=random`: rotates a value that no other system needs to be told, such as a session key. Each step
+//! writes one new version, and sends no request.
 //!
-//! The replaced value moves to a second field. When its grace period ends, that field gets the current value: so applications always
-//! find both.
+//! The replaced value moves to a second field. When its grace period ends, that field gets the current value,
+//! so applications always find both fields.
 
 use conclave_credentials::password;
 use conclave_kernel::context::new_uuid;
@@ -16,11 +17,12 @@ use super::{Retiring, Rotation, webhook};
 use crate::v2::value::Value as SecretValue;
 use crate::wiped::WipedValue;
 
-/// Of a value without a password policy. In hex, it suits AES-256 and HMAC keys and the frameworks' session keys.
+/// Length of a random value if there is no password policy, in bytes. In hex, it suits AES-256 and HMAC keys
+/// and the session keys of web frameworks.
 const VALUE_BYTES: usize = 32;
 
 impl Settings {
-    /// Each rotated field, with the one that has its previous value.
+    /// Returns each rotated field, together with the name of the field that holds its previous value.
     fn random_fields(&self) -> impl Iterator<Item = (&str, String)> {
         let names = self.field.split(',').map(str::trim).filter(|name| !name.is_empty());
         names.map(|name| {
@@ -39,7 +41,8 @@ impl Settings {
 }
 
 impl Rotation {
-    /// Refuses settings with which every rotation would fail. A field that has no value yet gets one at once.
+    /// Refuses settings with which every rotation would fail. If a rotated field has no value yet, a rotation
+    /// begins at once.
     pub(super) fn prepare_random(&mut self, ctx: &mut Context<'_>, place: &Target<'_>) -> Result<(), Error> {
         if self.settings.random_fields().next().is_none() {
             return Err(Error::invalid("field must name the fields that get random values"));
@@ -52,6 +55,7 @@ impl Rotation {
                 "field must not name {previous}, which gets the previous value of {field}"
             )));
         }
+
         let (_, lacks_field) = self.next_value(ctx, place, true)?;
         if lacks_field {
             self.begin_now(ctx)?;
@@ -60,7 +64,7 @@ impl Rotation {
         Ok(())
     }
 
-    /// Takes the step that is due.
+    /// Takes the step that is due: a rotation, or the end of the previous value's grace period.
     pub(super) fn advance_random(
         &mut self,
         ctx: &mut Context<'_>,
@@ -75,6 +79,7 @@ impl Rotation {
         if self.next_ms() > ctx.now_ms || (rotates && !self.may_begin(ctx, place.meta(ctx)?.as_ref())) {
             return Ok(());
         }
+
         let id = if rotates { self.take_token() } else { None };
         let written = self
             .next_value(ctx, place, rotates)
@@ -87,9 +92,11 @@ impl Rotation {
                 return Ok(());
             }
         };
+
         self.recover();
         (self.completed, self.retiring, self.retry_ms) = (Some((new_uuid(ctx), version)), None, 0);
         if rotates {
+            // No webhook revokes the previous value, so only the end of its grace period is stored.
             let (fields, ends_ms) = ("null".to_owned().into(), self.settings.grace_ends_ms(ctx.now_ms));
             self.retiring =
                 Some(Retiring { token: String::new(), secret_id: String::new(), fields, ends_ms });
@@ -99,7 +106,7 @@ impl Rotation {
         Ok(())
     }
 
-    /// The secret after a step, and whether it lacks a rotated field now.
+    /// Returns the secret's value after a step, and whether the present value lacks a rotated field.
     fn next_value(
         &self,
         ctx: &mut Context<'_>,
@@ -109,6 +116,7 @@ impl Rotation {
         let present = place
             .present(ctx)?
             .ok_or_else(|| Error::invalid("the secret's current version is deleted: write a new one"))?;
+
         let (fields, mut patch, mut lacks_field) =
             (WipedValue::parse(&present.value.json)?, WipedValue(Value::Null), false);
         for (field, previous) in self.settings.random_fields() {
@@ -120,6 +128,7 @@ impl Rotation {
             };
             patch.0[previous] = before.unwrap_or(&patch.0[field]).clone();
         }
+
         let merged = webhook::merged(&present.value.json, &patch.0)
             .and_then(|json| present.next(&json, self.aws.is_some()));
         Ok((merged.map_err(Error::invalid)?, lacks_field))

@@ -1,4 +1,5 @@
-//! `rotators/NAME`: webhooks and rotation functions that any secret of the mount can name, as AWS's secrets name a Lambda function.
+//! `rotators/NAME`: webhooks and rotation functions that any secret of the mount can name, as a secret in AWS
+//! names a Lambda function.
 //!
 //! ```text
 //! EngineRecord [mount, "rotators", name]  where it is, and the key that signs its requests
@@ -26,9 +27,9 @@ const OTHER_TYPE: &str = "the type of a rotator cannot be changed: register one 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Type {
-    /// It is sent the values, and the cluster stores the new one.
+    /// The rotator is sent the values, and the cluster stores the new value.
     Webhook,
-    /// It reads and stores the values itself, by AWS's API (`function.rs`).
+    /// The rotator reads and stores the values itself, through AWS's API (`function.rs`).
     Function,
 }
 
@@ -86,7 +87,7 @@ pub(crate) const OBJECT: ObjectType = ObjectType {
     },
 };
 
-/// A key that was replaced since the backup stays so: the receiver has the new one.
+/// Keeps a signing key that was replaced after the backup, because the receiver has the new key.
 pub(crate) fn merge(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -117,7 +118,8 @@ impl Named {
         Ok(load(ctx, mount, name)?.map(|found| Self { name: name.to_owned(), kind: found.value.kind }))
     }
 
-    /// `None`: it was deleted. One of another type would be sent what it is not meant to get.
+    /// Returns the rotator's address, or `None` if it was deleted. A new rotator with the same name but
+    /// another type counts as deleted, because it would be sent data that it is not meant to get.
     pub fn address(&self, ctx: &Context<'_>, mount: &Mount) -> Result<Option<Address>, Error> {
         let found = load(ctx, mount, &self.name)?.filter(|found| found.value.kind == self.kind);
         Ok(found.map(|found| found.value.address))
@@ -163,9 +165,11 @@ pub(crate) fn write(
     if found.as_ref().is_some_and(|found| found.value.kind != kind) {
         return Err(Error::invalid(OTHER_TYPE));
     }
+
     let (revision, mut address) =
         found.map(|found| (found.revision, found.value.address)).unwrap_or_default();
     let made_key = address.configure(ctx, request.address)?;
+
     let key = key(ctx, mount, name);
     let mut txn = mount.guarded_txn(ctx);
     txn.require(key.clone(), revision);
@@ -174,7 +178,7 @@ pub(crate) fn write(
     Ok(Plan { txn, reply })
 }
 
-/// The rotations that name it fail until there is one again.
+/// Deletes a rotator. The rotations that name it fail until it is registered again.
 pub(crate) fn delete(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
     if load(ctx, mount, name)?.is_none() {
         return Ok(Reply::no_content().into());

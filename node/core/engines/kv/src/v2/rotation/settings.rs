@@ -1,4 +1,4 @@
-//! How a secret is rotated, as it was configured.
+//! The configured settings of a secret's rotation.
 
 use conclave_api::rotation::{RotationSchedule, ScheduleRequest};
 use conclave_credentials::schedule::Schedule;
@@ -12,9 +12,9 @@ use super::rotators::{Named, Type};
 
 const WEBHOOK: &str = "webhook";
 const RANDOM: &str = "random";
-/// The field that gets a new value, unless the webhook makes it.
+/// The default field that gets a new value, unless the webhook makes the value.
 const FIELD: &str = "password";
-/// Shortest time between two rotations, in seconds.
+/// Minimum time between two rotations, in seconds.
 const PERIOD_S_MIN: u64 = 5;
 pub const FIELD_BYTES_MAX: usize = 256;
 
@@ -87,10 +87,11 @@ pub struct SettingsResponse {
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Address {
     pub url: String,
-    /// The authorities that may have signed the webhook's certificate, as PEM; empty: those of the node's system.
+    /// The CA certificates that may have signed the webhook's certificate, in PEM. If empty, those of the
+    /// node's system are used.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub authorities: String,
-    /// Signs the requests.
+    /// The key that signs the requests.
     pub secret_key: Zeroizing<String>,
 }
 
@@ -98,21 +99,21 @@ pub struct Address {
 pub struct Settings {
     #[serde(flatten)]
     pub address: Address,
-    /// Stands for the address. Since format 7.
+    /// The registered rotator that is used instead of `address`. Since format 7.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub named: Option<Named>,
-    /// It has no address: the cluster makes the values. Since format 9.
+    /// Whether the cluster makes random values itself, and so needs no address. Since format 9.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_random: bool,
-    /// The schedule begins no rotation, until one is given again. Since format 7.
+    /// Whether the schedule begins no rotation, until a schedule is given again. Since format 7.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_paused: bool,
-    /// A period of 0: it is rotated by request only.
+    /// With a period of 0, the secret is rotated only on request.
     pub schedule: Schedule,
-    /// How long the earlier value holds; 0: until the next rotation.
+    /// How long the earlier value stays valid, in seconds. 0 means until the next rotation.
     #[serde(default)]
     pub grace_period_s: u64,
-    /// The earlier value ends as soon as all consumers that report have the new one.
+    /// Whether the earlier value ends as soon as all reporting consumers have the new one.
     #[serde(default)]
     pub confirmed_by_consumers: bool,
     pub field: String,
@@ -121,7 +122,8 @@ pub struct Settings {
 }
 
 impl Address {
-    /// As [`Settings::configure`].
+    /// Updates the address from a request, like [`Settings::configure`]. Returns the signing key if it was
+    /// generated here.
     pub fn configure(
         &mut self,
         ctx: &mut Context<'_>,
@@ -136,6 +138,7 @@ impl Address {
         if let Some(authorities) = request.ca_cert {
             self.authorities = webhook::checked_authorities(authorities)?;
         }
+
         // An empty key asks for a new one.
         let needs_key = self.secret_key.is_empty() || request.secret_key.is_some();
         match request.secret_key.filter(|key| !key.is_empty()) {
@@ -152,14 +155,15 @@ impl Address {
         }
     }
 
-    /// All but the key.
+    /// Describes the address, without its signing key.
     pub fn to_response(&self) -> AddressResponse {
         AddressResponse { url: self.url.clone(), ca_cert: self.authorities.clone() }
     }
 }
 
 impl Settings {
-    /// Takes the settings from a request; what it leaves out stays. Returns the key if it was made here.
+    /// Updates the settings from a request, and keeps those that it leaves out. Returns the signing key if it
+    /// was generated here.
     pub fn configure(
         &mut self,
         ctx: &mut Context<'_>,
@@ -178,7 +182,9 @@ impl Settings {
             }
             Some(_) => None,
         };
-        // Even a period of `null` resumes it, which the parsed request does not show.
+
+        // Even a period of `null` resumes a paused rotation. The parsed request does not show that, so the
+        // body is checked.
         self.is_paused &= !body.contains_key("rotation_period") && !body.contains_key("rotation_schedule");
         if request.schedule.rotation_period == Some(0) {
             self.schedule = Schedule::default();
@@ -191,6 +197,7 @@ impl Settings {
             self.confirmed_by_consumers = confirmed;
         }
         self.check_period()?;
+
         if is_new || request.field.is_some() {
             self.field = request.field.filter(|field| !field.is_empty()).unwrap_or_else(|| FIELD.to_owned());
         }
@@ -212,6 +219,7 @@ impl Settings {
             Some(RANDOM) => true,
             Some(_) => return Err(Error::invalid("rotator must be webhook, random or database")),
         };
+
         let has_address = request.address.is_given();
         let problem = match is_random {
             _ if !is_new && is_random != self.is_random => {
@@ -232,7 +240,7 @@ impl Settings {
         Err(Error::invalid(problem))
     }
 
-    /// When a value ends that is replaced now; `u64::MAX`: at the next rotation.
+    /// Returns when a value that is replaced now stops being valid. `u64::MAX` means at the next rotation.
     pub fn grace_ends_ms(&self, now_ms: u64) -> u64 {
         match self.grace_period_s {
             0 => u64::MAX,
@@ -275,7 +283,7 @@ impl Settings {
         }
     }
 
-    /// All but the key.
+    /// Describes the settings, without the signing key.
     pub fn to_response(&self) -> SettingsResponse {
         SettingsResponse {
             field: self.field.clone(),
@@ -289,12 +297,12 @@ impl Settings {
         }
     }
 
-    /// When the next rotation is planned, if the last one is over now; `u64::MAX`: never.
+    /// Returns when the next rotation is planned if the last one ends now, or `u64::MAX` for never.
     pub fn next_ms(&self, ctx: &Context<'_>) -> u64 {
         match self.schedule {
             Schedule::Period { seconds: 0 } => u64::MAX,
             _ if self.is_paused => u64::MAX,
-            // A schedule may have no time any more.
+            // A schedule may have no further time.
             _ => self.schedule.next_ms(ctx, ctx.now_ms).unwrap_or(u64::MAX),
         }
     }

@@ -1,4 +1,4 @@
-//! Answers a read of `rotation/PATH`: how a secret is rotated, and how far that is.
+//! Serves a read of `rotation/PATH`: how a secret is rotated, and the progress of its rotation.
 
 use std::collections::BTreeMap;
 
@@ -79,6 +79,7 @@ pub fn read(ctx: &Context<'_>, engines: Engines, mount: &Mount, path: &SecretPat
             ..RotationStatus::default()
         },
     };
+
     status.consumers = rotation.settings.confirmed_by_consumers.then(|| rotation.consumers.versions());
     status.previous_ends = rotation.retiring.as_ref().map(|retiring| time(rotation.end_of(retiring)));
     for past in rotation.history {
@@ -92,5 +93,6 @@ pub fn read(ctx: &Context<'_>, engines: Engines, mount: &Mount, path: &SecretPat
         status.failure = Some(failure.message);
         status.failures = Some(failure.times);
     }
+
     Ok(Reply::of(&status).into())
 }

@@ -20,12 +20,13 @@ use crate::v2::expansion::NOT_ROTATED;
 use crate::v2::value::Value;
 use crate::v2::{Author, Meta, Slot, data};
 
-/// When a step is retried if its response was never recorded, in milliseconds: longer than a request can take.
+/// Time after which a step is retried if its response was never recorded, in milliseconds. It is longer than
+/// a request can take.
 pub const REPEAT_MS: u64 = due::ANSWER_MS_MAX + 3_000;
-/// Longest pause before a step is asked for again, or a rotation begins again, that has failed.
+/// Maximum pause before a failed step is retried, or a failed rotation begins again.
 const PAUSE_MS_MAX: u64 = 10 * 60 * 1_000;
-/// Longest JSON text of the fields of a secret that is rotated, in bytes. A rotation keeps two of them in one record, as texts in which
-/// every sign may have to be escaped.
+/// Maximum size of the JSON text of a rotated secret, in bytes. A rotation keeps two such texts in one
+/// record, as strings in which every character may need an escape.
 const FIELDS_BYTES_MAX: usize = 128 * 1024;
 const _: () = assert!(4 * FIELDS_BYTES_MAX < RECORD_BYTES_MAX);
 
@@ -33,11 +34,11 @@ const _: () = assert!(4 * FIELDS_BYTES_MAX < RECORD_BYTES_MAX);
 pub struct Target<'a> {
     pub mount: &'a Mount,
     pub name: &'a str,
-    /// `None`: the secret is no longer rotated, or gone.
+    /// The secret's path, or `None` if the secret is gone or no longer rotated.
     pub path: Option<SecretPath>,
 }
 
-/// The present version of a secret.
+/// The current version of a rotated secret.
 pub struct CurrentVersion {
     pub version: u64,
     pub value: Value,
@@ -45,7 +46,8 @@ pub struct CurrentVersion {
 }
 
 impl CurrentVersion {
-    /// The value that has these fields. Nobody watches a rotation, so it must not change the form that the clouds' clients rely on.
+    /// Returns the next value with these fields, or the reason why it cannot be used. Nobody watches a
+    /// rotation, so it must not change the form that the clouds' clients rely on.
     pub fn next(&self, fields: &[u8], is_by_aws: bool) -> Result<Value, String> {
         if self.value.has_references {
             return Err(NOT_ROTATED.to_owned());
@@ -72,7 +74,8 @@ impl<'a> Target<'a> {
         Ok(Slot::load(ctx, self.mount, path)?.meta)
     }
 
-    /// Writes the secret's next version, under this ID unless one has it already. Returns its number.
+    /// Writes the secret's next version without needing approval, and returns its number. The version gets
+    /// the ID `id` unless another version already has it.
     pub fn put_version(
         &self,
         ctx: &mut Context<'_>,
@@ -87,7 +90,7 @@ impl<'a> Target<'a> {
         Ok(meta.current())
     }
 
-    /// `None`: it is deleted, or was never written.
+    /// Reads the current version. Returns `None` if it is deleted, or the secret was never written.
     pub fn present(&self, ctx: &Context<'_>) -> Result<Option<CurrentVersion>, Error> {
         let Some(path) = &self.path else { return Ok(None) };
         let slot = Slot::load(ctx, self.mount, path)?;
@@ -101,7 +104,7 @@ impl<'a> Target<'a> {
     }
 }
 
-/// Decides about a rotation that has fallen due.
+/// Plans the next step of a rotation that has fallen due.
 pub fn fall_due(
     ctx: &mut Context<'_>,
     engines: Engines,
@@ -109,7 +112,8 @@ pub fn fall_due(
     mount_uuid: &str,
     name: &str,
 ) -> Result<due::Step, Error> {
-    // What a secret follows has it fall due in between.
+    // An entry counts only if it is the record's own, except for a follower, which its static role makes due
+    // in between.
     let is_meant =
         |found: &Stored<Rotation>| found.value.due_ms == entry.due_ms || found.value.follows.is_some();
     let found = load(ctx, mount_uuid, name)?.filter(is_meant);
@@ -120,6 +124,7 @@ pub fn fall_due(
         txn.delete(entry.key.clone());
         return Ok(due::Step::Commit(txn));
     };
+
     let place = Target::new(mount, name);
     if found.value.follows.is_some() {
         return following::fall_due(ctx, engines, entry, &place, found);
@@ -128,7 +133,7 @@ pub fn fall_due(
     go_on(ctx, txn, &place, found)
 }
 
-/// Decides about the answer to the request with this id.
+/// Records the response to the request with this ID, and plans the next step.
 pub fn answered(
     ctx: &mut Context<'_>,
     mount_uuid: &str,
@@ -141,14 +146,16 @@ pub fn answered(
     let (Some(mut found), Some(mount)) = (load(ctx, mount_uuid, name)?, mount) else {
         return Ok(due::Step::Settled);
     };
+
     let (place, rotation) = (Target::new(mount, name), &mut found.value);
     let present = place.present(ctx)?;
     let Some(message) = message(rotation, present.as_ref()).filter(|message| message.id() == id) else {
-        // It is at another step by now.
+        // The rotation has moved to another step, so this response is out of date.
         return Ok(due::Step::Settled);
     };
     let (step, verdict) = (message.step, message.verdict(outcome));
     drop(message);
+
     let mut txn = mount.guarded_txn(ctx);
     (rotation.is_asked, rotation.retry_ms) = (false, 0);
     match (verdict, rotation.settings.is_function()) {
@@ -164,7 +171,7 @@ pub fn answered(
     go_on(ctx, txn, &place, found)
 }
 
-/// Stores how far a rotation is, together with the next request if it is time for one.
+/// Stores the rotation's progress, and returns the next request with it if one is due.
 fn go_on(
     ctx: &mut Context<'_>,
     mut txn: Txn,
@@ -175,10 +182,14 @@ fn go_on(
     if rotation.settings.is_random {
         rotation.advance_random(ctx, &mut txn, place)?;
     }
+
+    // The record of an ended rotation is deleted once it has nothing left to revoke.
     if place.path.is_none() && rotation.run.is_none() && rotation.retiring.is_none() {
         delete_record(ctx, &mut txn, uuid, place.name, &found);
         return Ok(due::Step::Commit(txn));
     }
+
+    // A pass can change the state without giving a request, so repeat while something is due.
     let mut asked = None;
     while !rotation.settings.is_random && asked.is_none() && rotation.next_ms() <= ctx.now_ms {
         asked = rotation.next_request(ctx, place)?;
@@ -186,6 +197,7 @@ fn go_on(
     if asked.is_some() {
         (rotation.is_asked, rotation.retry_ms) = (true, ctx.now_ms + REPEAT_MS);
     }
+
     put(ctx, &mut txn, uuid, place.name, found)?;
     Ok(match asked {
         Some(request) => due::Step::Blocked(txn, request.into()),
@@ -193,7 +205,7 @@ fn go_on(
     })
 }
 
-/// The request of the present step; `None`: there is nothing to do.
+/// Builds the message for the present step. Returns `None` if there is no run, and no value to revoke.
 fn message<'r>(rotation: &'r Rotation, present: Option<&CurrentVersion>) -> Option<Message<'r>> {
     let bytes = |fields: &str| Zeroizing::new(fields.as_bytes().to_vec());
     let present = present.map_or_else(|| bytes("null"), |present| present.value.json.clone());
@@ -202,7 +214,8 @@ fn message<'r>(rotation: &'r Rotation, present: Option<&CurrentVersion>) -> Opti
         let values = vec![("Current", present), ("Previous", bytes(fields))];
         return Some(Message { step: Step::Revoke, token, secret_id, values });
     };
-    // The last of the four steps has the same values as the others, although the new one is current by then.
+
+    // `finishSecret` gets the same values as the earlier steps, although the new value is current by then.
     let replaced = rotation.retiring.as_ref().map_or(present, |replaced| bytes(&replaced.fields));
     let pending = run.pending.as_ref().map(|pending| ("Pending", bytes(pending)));
     let values = [("Current", replaced)].into_iter().chain(pending);
@@ -211,7 +224,8 @@ fn message<'r>(rotation: &'r Rotation, present: Option<&CurrentVersion>) -> Opti
 }
 
 impl Rotation {
-    /// The next request. If there is none, something has changed that it was to be about.
+    /// Returns the next request. Returns `None` if the rotation's state has changed instead, so that no
+    /// request is to be sent for it.
     fn next_request(
         &mut self,
         ctx: &mut Context<'_>,
@@ -229,13 +243,16 @@ impl Rotation {
         if self.run.as_ref().is_some_and(|run| run.is_cancelled && run.step != Step::Create) {
             self.give_up(ctx.now_ms);
         }
+
         let version = present.as_ref().map(|present| present.version);
-        // Not while the value is being made: whatever comes of that must be known to be revoked.
+        // A run is not abandoned during `createSecret`, because the value that the webhook makes must be
+        // known before it can be revoked.
         let can_lose = |run: &Run| matches!(run.step, Step::Set | Step::Test) && version != Some(run.version);
         if self.run.as_ref().is_some_and(can_lose) && !self.settings.is_function() {
             self.lose_to(ctx, version);
             return Ok(None);
         }
+
         let Some(message) = message(self, present.as_ref()) else { return Ok(None) };
         let Some(named) = &self.settings.named else {
             return message.request(ctx, &self.settings.address).map(Some);
@@ -249,7 +266,8 @@ impl Rotation {
         Ok(None)
     }
 
-    /// By AWS's rules, a value that somebody has written counts as a rotation: then the next is not before this. Else 0.
+    /// Returns the earliest time for the next rotation, or 0 if nothing postpones it. With AWS's rate
+    /// schedules, a value that somebody has written counts as a rotation.
     pub fn postponed_ms(&self, ctx: &Context<'_>, meta: &Meta) -> u64 {
         let schedule = &self.settings.schedule;
         let is_rate = matches!(schedule, Schedule::Aws(_)) && schedule.period_s().is_some();
@@ -260,7 +278,7 @@ impl Rotation {
         }
     }
 
-    /// Whether the rotation that is due begins. If not, the next one is planned.
+    /// Whether the rotation that is due may begin now. If not, this plans the next one.
     pub fn may_begin(&mut self, ctx: &Context<'_>, meta: Option<&Meta>) -> bool {
         let is_open = self.settings.schedule.is_open(self.planned_ms, ctx.now_ms);
         let Some(meta) = meta.filter(|meta| is_open && meta.deleted_ms == 0) else {
@@ -268,6 +286,7 @@ impl Rotation {
             self.plan_next(ctx);
             return false;
         };
+
         let postponed_ms = self.postponed_ms(ctx, meta);
         if postponed_ms > ctx.now_ms {
             (self.planned_ms, self.begins_ms) = (postponed_ms, postponed_ms);
@@ -275,7 +294,7 @@ impl Rotation {
         postponed_ms <= ctx.now_ms
     }
 
-    /// The one that a request has chosen for the next rotation.
+    /// Takes the token that a request has chosen for the next rotation, if any.
     pub fn take_token(&mut self) -> Option<String> {
         self.aws.as_mut()?.next_token.take()
     }
@@ -292,6 +311,7 @@ impl Rotation {
             (Some(_), _) => Err(format!("the secret has more than {FIELDS_BYTES_MAX} bytes")),
             (None, _) => Err("the secret's current version is deleted: write a new one".to_owned()),
         };
+
         match usable {
             Ok((present, path)) => {
                 self.run = Some(Run {
@@ -307,7 +327,8 @@ impl Rotation {
         }
     }
 
-    /// Somebody has written or deleted the secret meanwhile: that stays.
+    /// Abandons the rotation because somebody has written or deleted the secret meanwhile. Their change
+    /// stays.
     fn lose_to(&mut self, ctx: &Context<'_>, version: Option<u64>) {
         self.give_up(ctx.now_ms);
         let reason = match version {
@@ -319,7 +340,7 @@ impl Rotation {
         self.plan_next(ctx);
     }
 
-    /// Records that a step is done.
+    /// Records that the webhook has completed a step, and moves to the next.
     fn complete(
         &mut self,
         ctx: &mut Context<'_>,
@@ -336,7 +357,8 @@ impl Rotation {
                     Ok(fields) => {
                         let refusal =
                             present.and_then(|present| present.next(fields.as_bytes(), is_by_aws).err());
-                        // The webhook has made it, so it is revoked if it cannot be used.
+                        // The value may now exist at the service, so it is recorded first, and revoked if it
+                        // cannot be used.
                         (run.pending, run.step) = (Some(fields), Step::Set);
                         if let Some(reason) = refusal.filter(|_| !run.is_cancelled) {
                             self.refuse(ctx.now_ms, step, reason);
@@ -354,6 +376,7 @@ impl Rotation {
                 self.note(ctx.now_ms, Some(version), None);
             }
             _ => {
+                // The retiring value is revoked. A failure stays listed if it has delayed the next rotation.
                 self.retiring = None;
                 if self.begins_ms == self.planned_ms {
                     self.recover();
@@ -377,9 +400,12 @@ impl Rotation {
         let Some(pending) = run.pending.as_ref().filter(|_| present.version == run.version) else {
             return Ok(());
         };
+
         let id = self.aws.as_ref().map(|_| run.token.clone());
         let value = present.value.rotated(pending.as_bytes().to_vec().into());
         (run.version, run.step) = (place.put_version(ctx, txn, &value, id)?, Step::Finish);
+
+        // The replaced value stays valid for the grace period.
         self.completed = Some((run.token.clone(), run.version));
         self.retiring = Some(Retiring {
             token: run.token.clone(),
@@ -391,7 +417,7 @@ impl Rotation {
         Ok(())
     }
 
-    /// Records that a step cannot be done.
+    /// Records that a step cannot be done, and will not be retried.
     fn refuse(&mut self, now_ms: u64, step: Step, reason: String) {
         let version = self.run.as_ref().map(|run| run.version);
         match step {
@@ -401,7 +427,7 @@ impl Rotation {
                 self.note(now_ms, None, Some(reason.clone()));
                 self.begins_ms = now_ms + self.note_failure(now_ms, reason);
             }
-            // The new value is in use already.
+            // The new value is already in use, so the rotation counts as completed.
             Step::Finish => {
                 self.run = None;
                 self.recover();
@@ -418,17 +444,19 @@ impl Rotation {
         self.retry_ms = now_ms + self.note_failure(now_ms, reason);
     }
 
-    /// Returns the pause until the next attempt.
+    /// Records a failure, and returns the pause until the next attempt, in milliseconds.
     pub fn note_failure(&mut self, now_ms: u64, message: String) -> u64 {
         Failure::note(&mut self.failure, now_ms, message, PAUSE_MS_MAX)
     }
 
+    /// Marks the present failure as over.
     pub fn recover(&mut self) {
         self.ended_failure = self.failure.take().or(self.ended_failure.take());
     }
 }
 
-/// The secret's fields with the new value: from the webhook, or made here.
+/// Returns the secret's fields with the new value, which comes from the webhook's response or else is
+/// generated here.
 fn new_fields(
     ctx: &mut Context<'_>,
     settings: &Settings,
@@ -451,6 +479,7 @@ fn new_fields(
             fields
         }
     };
+
     if fields.len() > FIELDS_BYTES_MAX {
         return Err(format!("the new value has more than {FIELDS_BYTES_MAX} bytes"));
     }

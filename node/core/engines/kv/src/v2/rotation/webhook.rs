@@ -1,5 +1,5 @@
-//! What a webhook is asked, and what it answers. The body is that of AWS's rotation functions, the headers are those of Standard
-//! Webhooks, so that receivers can take a library for either.
+//! Builds the requests to a webhook, and interprets its responses. The body is that of AWS's rotation
+//! functions, and the headers are those of Standard Webhooks, so that receivers can use a library for either.
 
 use conclave_kernel::external_call::{ExternalRequest, ExternalResult};
 use conclave_kernel::json_text::JsonText;
@@ -13,11 +13,12 @@ use super::settings::Address;
 use crate::v2::patch::merge;
 use crate::wiped::WipedValue;
 
-/// Longest reason of a receiver that is kept, in characters.
+/// Maximum length of a receiver's error message that is kept, in characters.
 const REASON_CHARACTERS_MAX: usize = 300;
-/// Shorter texts are no secrets: cutting them out would only make a reason unreadable.
+/// Minimum length of a value that is redacted from a receiver's error message, in bytes. Shorter strings are
+/// no secrets, and redacting them would only make the message unreadable.
 const SECRET_BYTES_MIN: usize = 4;
-/// Statuses that say "not now" although they are of those that blame the request.
+/// The 4xx statuses that mean "try again later" instead of a refusal.
 const NOT_NOW: [u16; 3] = [408, 425, 429];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,7 +32,7 @@ pub enum Step {
 }
 
 impl Step {
-    /// As AWS's functions know it; they have no last one.
+    /// Returns the step's name as AWS's functions know it. They have no `revokeSecret`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Create => "createSecret",
@@ -43,16 +44,16 @@ impl Step {
     }
 }
 
-/// One request, but for its time.
+/// The content of one request to a rotator, without its timestamp and signature.
 pub struct Message<'a> {
     pub step: Step,
     pub token: &'a str,
     pub secret_id: &'a str,
-    /// JSON texts of the secret's fields, by the names that the request has them under.
+    /// The JSON texts of the secret's values, each with its name in the request.
     pub values: Vec<(&'static str, Zeroizing<Vec<u8>>)>,
 }
 
-/// What an answer means.
+/// What a rotator's response means.
 pub enum Verdict {
     Done(Zeroizing<Vec<u8>>),
     /// The step cannot be done.
@@ -62,13 +63,15 @@ pub enum Verdict {
 }
 
 impl Message<'_> {
-    /// Names the step of this rotation: a repeat has the same.
+    /// Returns the ID of this step of this rotation. A retry has the same ID.
     pub fn id(&self) -> String {
         format!("{}-{}", self.token, self.step.name())
     }
 
+    /// Builds and signs the HTTP request.
+    ///
     /// # Errors
-    /// [`Error::Invalid`]: the key is none.
+    /// [`Error::Invalid`] if the signing key is malformed.
     pub fn request(&self, ctx: &Context<'_>, address: &Address) -> Result<ExternalRequest, Error> {
         let mut body =
             JsonText::with_capacity(self.values.iter().map(|(_, text)| text.len()).sum::<usize>() + 512);
@@ -86,6 +89,7 @@ impl Message<'_> {
         }
         body.push(b"}");
         let body = body.into_bytes();
+
         let receiver = Receiver {
             url: &address.url,
             authorities: &address.authorities,
@@ -94,19 +98,21 @@ impl Message<'_> {
         receiver.request(&self.id(), ctx.agreed_ms / 1_000, body)
     }
 
-    /// What the answer to this means.
+    /// Interprets the response to this message.
     pub fn verdict(&self, outcome: &ExternalResult) -> Verdict {
         let response = match outcome {
             Ok(response) if response.is_success() => return Verdict::Done(response.body.clone()),
             Ok(response) => response,
             Err(message) => return Verdict::Failed(message.clone()),
         };
+
         let (step, status) = (self.step.name(), response.status);
         if (300..400).contains(&status) {
             return Verdict::Failed(format!(
                 "the webhook answered {step} with a redirect, which is not followed: configure the url that it leads to"
             ));
         }
+
         let reason = shortened(&self.without_secrets(&reason(&response.body)));
         let report = format!("the webhook answered {step} with status {status}: {reason}");
         if (400..500).contains(&status) && !NOT_NOW.contains(&status) {
@@ -116,7 +122,7 @@ impl Message<'_> {
         }
     }
 
-    /// The message of a receiver without the values that it may quote.
+    /// Redacts from a receiver's error message the values that it may quote.
     fn without_secrets(&self, message: &str) -> String {
         let mut report = message.to_owned();
         for value in self.values.iter().filter_map(|(_, text)| WipedValue::parse(text).ok()) {
@@ -137,7 +143,7 @@ fn cut_out(value: &Value, message: &mut String) {
     }
 }
 
-/// Why a receiver refuses: the message of an error object, or its text.
+/// Extracts a receiver's reason for refusing: the message of a JSON error object, or else the body as text.
 fn reason(body: &[u8]) -> String {
     let object: Map<String, Value> = serde_json::from_slice(body).unwrap_or_default();
     let named = ["error", "errorMessage", "message"].into_iter().find_map(|name| object.get(name)?.as_str());
@@ -148,20 +154,23 @@ fn reason(body: &[u8]) -> String {
     }
 }
 
-/// A reason on one line, and not too long.
+/// Puts a reason on one line, and truncates it.
 fn shortened(text: &str) -> String {
     let plain = text.chars().map(|sign| if sign.is_control() { ' ' } else { sign });
     plain.take(REASON_CHARACTERS_MAX).collect()
 }
 
-/// The secret's new fields as JSON text, if the webhook has made any: those that it leaves out stay, and `null` removes one.
+/// Merges the fields from a webhook's response to `createSecret` into the secret's, and returns the JSON
+/// text. Fields that the response leaves out stay, and `null` removes one. Returns `None` if the webhook made
+/// no value.
 ///
 /// # Errors
-/// An error message: the answer to `createSecret` is not understood.
+/// An error message if the response is not understood.
 pub fn new_fields(current: &[u8], answer: &[u8]) -> Result<Option<Zeroizing<Vec<u8>>>, String> {
     if answer.trim_ascii().is_empty() {
         return Ok(None);
     }
+
     let refuse = || {
         "the webhook answered createSecret with something else than {\"data\": {...}}: an empty answer has a value made here".to_owned()
     };
@@ -175,16 +184,18 @@ pub fn new_fields(current: &[u8], answer: &[u8]) -> Result<Option<Zeroizing<Vec<
     merged(current, data).map(Some)
 }
 
-/// The secret's fields with another value of one.
+/// Returns the secret's JSON text with one field set to `value`.
 ///
 /// # Errors
-/// An error message: the secret is damaged.
+/// An error message if the secret is damaged.
 pub fn with_field(current: &[u8], field: &str, value: &str) -> Result<Zeroizing<Vec<u8>>, String> {
     merged(current, &WipedValue(json!({ field: value })).0)
 }
 
+/// Returns the secret's JSON text with the merge patch `data` applied.
+///
 /// # Errors
-/// An error message: the secret is damaged.
+/// An error message if the secret is damaged.
 pub fn merged(current: &[u8], data: &Value) -> Result<Zeroizing<Vec<u8>>, String> {
     let mut merged = WipedValue::parse(current).map_err(|error| error.to_string())?;
     merge(&mut merged.0, data);
