@@ -1,13 +1,15 @@
-//! Who has written which version. Most secrets have one author for many versions in a row, so runs are stored.
+//! The authors of a secret's versions. Most secrets have one author for many versions in a row, so authors
+//! are stored as runs.
 
 use conclave_kernel::plan::Requester;
 use prost::Message;
 use serde::Serialize;
 
-/// The authors of older runs are forgotten: the metadata must fit into a record.
+/// Maximum number of runs. The authors of older runs are forgotten, because the metadata must fit into a
+/// record.
 const RUNS_MAX: usize = 256;
 
-/// With the names of Vault's `created_by`.
+/// The writer of a version. The field names are those of Vault's `created_by`.
 #[derive(Clone, PartialEq, Message, Serialize)]
 pub(crate) struct Author {
     #[prost(string, tag = "1")]
@@ -33,6 +35,7 @@ pub(super) struct Authors {
     runs: Vec<Run>,
 }
 
+/// Consecutive versions that have the same author.
 #[derive(Clone, PartialEq, Message)]
 struct Run {
     #[prost(uint64, tag = "1")]
@@ -48,7 +51,8 @@ impl Authors {
         self.runs.iter().find(|run| (run.first..=run.last).contains(&version)).map(|run| &run.author)
     }
 
-    /// Adds a version behind all others, and forgets those before `oldest`.
+    /// Records the author of a version that is newer than all others, and forgets the runs that end before
+    /// `oldest`.
     pub(super) fn push(&mut self, version: u64, author: &Author, oldest: u64) {
         match self.runs.last_mut() {
             Some(run) if run.last + 1 == version && run.author == *author => run.last = version,

@@ -1,4 +1,5 @@
-//! `config`: the settings of a mount. They are part of the mount table, so that using them costs no read.
+//! `config`: the settings of a mount. They are stored in the mount table, so that using them costs no extra
+//! read.
 
 use conclave_api::kv::{KvSettings, KvSettingsRequest};
 use conclave_kernel::crypto::Kind;
@@ -33,20 +34,24 @@ pub(super) fn write(
     config.cas_required = request.cas_required.unwrap_or(config.cas_required);
     config.metadata_cas_required = request.metadata_cas_required.unwrap_or(config.metadata_cas_required);
     if let Some(seconds) = request.delete_version_after.get()? {
-        // All negative durations mean the same: never delete automatically, whatever a secret's settings are.
+        // All negative durations mean the same: never delete automatically, whatever a secret's own setting
+        // is.
         config.delete_version_after_s = seconds.max(-1);
     }
     if config == *mount.kv_config() {
         return Ok(Reply::no_content().into());
     }
+
+    // Settings that lose versions sooner count as a deletion, so protection and approval apply.
     let earlier = mount.kv_config();
     let plain = Meta::new(0);
-    // A negative duration has overruled those of all secrets, which would count again.
+    // A negative duration has overridden the durations of all secrets. Without it, they apply again.
     let lifts_overruling = earlier.delete_version_after_s < 0 && config.delete_version_after_s >= 0;
     if lifts_overruling || plain.keeps_less(&config, (&plain, earlier)) {
         mount.record.protected.iter().try_for_each(|path| mount.check_deletable(path))?;
         mount.check_no_approval(None, "the mount keeps fewer versions, or deletes them sooner")?;
     }
+
     let mut warnings = Vec::from_iter(expiry_warning((&plain, earlier), (&plain, &config)));
     let limit = plain.versions_to_keep(&config);
     if limit < plain.versions_to_keep(earlier)
@@ -57,6 +62,7 @@ pub(super) fn write(
              raise max_versions of the mount or of the secret before that write"
         ));
     }
+
     let mut table = MountTable::load(context.view, context.barrier)?;
     table.change(mount.uuid(), |mount| mount.set_kv_config(config))?;
     let mut txn = table.into_txn(context)?;
@@ -64,7 +70,8 @@ pub(super) fn write(
     Ok(Plan { txn, reply: Reply { warnings, ..Reply::no_content() } })
 }
 
-/// If a change of settings turns on automatic deletion, which is easily mistaken for a cleanup of old versions.
+/// Returns a warning if a change of settings turns on automatic deletion, which is easily mistaken for a
+/// cleanup of old versions.
 pub(super) fn expiry_warning(before: (&Meta, &KvConfig), after: (&Meta, &KvConfig)) -> Option<String> {
     let expires = |(meta, config): (&Meta, &KvConfig)| meta.deletion_of_version_made(0, config).is_some();
     (expires(after) && !expires(before)).then(|| {

@@ -1,4 +1,4 @@
-//! `data/`: reading a version and writing the next one. The hottest paths of the whole server.
+//! `data/`: reads a version, and writes the next one. These are the hottest paths of the whole server.
 
 use std::collections::BTreeMap;
 
@@ -18,10 +18,9 @@ use super::value::Value;
 use super::{Author, Slot, envelope};
 use crate::{records, reference_syntax};
 
-/// Approximate size of a read's answer without the secret, in bytes: custom metadata has no fixed
-/// size.
+/// Estimated size of a read's response without the secret, in bytes. Custom metadata can make it larger.
 const READ_FRAME_BYTES: usize = 256;
-/// The same for each target, without its path.
+/// Estimated size that each target of a reference adds to the response, without its path, in bytes.
 const TARGET_FRAME_BYTES: usize = 8;
 
 #[derive(Request)]
@@ -32,7 +31,8 @@ pub(super) struct VersionQuery {
 }
 
 impl VersionQuery {
-    /// 0 or a negative number means the current version too.
+    /// Returns the requested version, or `None` for the current one. 0 and negative numbers also mean the
+    /// current version.
     pub(super) fn number(&self) -> Option<u64> {
         u64::try_from(self.version?).ok().filter(|&number| number > 0)
     }
@@ -51,11 +51,12 @@ pub(super) struct RawQuery {
 struct WithTargets<'a> {
     #[serde(flatten)]
     version: VersionJson<'a>,
-    /// Their versions by their API paths, for caches.
+    /// The version of each target by its API path, for caches.
     targets: BTreeMap<&'a str, u64>,
 }
 
-/// Writes a [`conclave_api::kv::VersionedSecret`] around the stored text.
+/// Reads a version. The response is a [`conclave_api::kv::VersionedSecret`] that is built around the stored
+/// text.
 pub(super) fn read(
     context: &Context<'_>,
     mount: &Mount,
@@ -70,6 +71,8 @@ pub(super) fn read(
     let readable = version.is_readable(context.now_ms);
     let mut stored =
         if readable { Some(read_version(context, &slot, version.number)?.payload) } else { None };
+
+    // Only a version with references is parsed, to expand them.
     let expands = meta.has_references(version.number) && !RawQuery::parse(&query)?.raw;
     let mut targets = Targets::default();
     let mut templates = None;
@@ -82,6 +85,9 @@ pub(super) fn read(
         targets = expansion::read(context, request.read_rights, origin, &mut value)?;
         stored = Some(value.json);
     }
+
+    // Splice the text into the response. A deleted or destroyed version gets a 404 that still has its
+    // metadata.
     let data: &[u8] = stored.as_ref().map_or(b"null", |stored| stored.as_slice());
     let named_bytes: usize = targets.0.iter().map(|target| target.data_path.len() + TARGET_FRAME_BYTES).sum();
     let mut text = JsonText::with_capacity(data.len() + named_bytes + READ_FRAME_BYTES);
@@ -100,18 +106,19 @@ pub(super) fn read(
         text.push_json(&templates.0);
     }
     text.push(b"}");
+
     let mut reply = text.reply(if readable { 200 } else { 404 });
     reply.warnings = fields::query_warnings(request.query, &[WriteSecretRequest::FIELDS, RawQuery::FIELDS]);
     targets.add_to(&mut reply);
     Ok(reply.into())
 }
 
-/// The version with this number, else the current one.
+/// Returns the version with the number `asked`, or the current version if none is asked for.
 pub(super) fn requested_version(meta: &Meta, asked: Option<u64>) -> Result<super::meta::Version, Error> {
     meta.version(asked.unwrap_or_else(|| meta.current())).ok_or(Error::NotFound)
 }
 
-/// The JSON text of a version that exists according to the metadata.
+/// Reads the JSON text of a version that the metadata lists as stored.
 pub(crate) fn read_version(
     context: &Context<'_>,
     slot: &Slot<'_>,
@@ -125,6 +132,7 @@ pub(crate) fn read_version(
         .ok_or_else(|| Error::Corrupt("a version that the metadata lists has no record".to_owned()))
 }
 
+/// Reads a stored version together with its form, its properties and its flag for references.
 pub(crate) fn read_value(context: &Context<'_>, slot: &Slot<'_>, number: u64) -> Result<Value, Error> {
     let meta = slot.meta.as_ref().ok_or(Error::NotFound)?;
     let value = Value::from_stored(
@@ -145,9 +153,12 @@ pub(super) fn write(
     write_from(context, slot, request, &write, write.options.from_version.get()?)
 }
 
-/// `base`: the version that the client has read to make these fields. Without one they are a new value, whatever came before.
+/// Writes the request's fields as the next version. `base` is the version that the client read to make these
+/// fields, and the new version keeps its form if possible. Without a base, the fields are a new value,
+/// whatever came before.
 ///
-/// It needs no right to read: neither the answer nor the new metadata depends on whether the fields are those of `base`.
+/// The caller needs no right to read, because neither the response nor the new metadata depends on whether
+/// the fields equal those of `base`.
 pub(crate) fn write_from(
     context: &mut Context<'_>,
     slot: Slot<'_>,
@@ -160,6 +171,7 @@ pub(crate) fn write_from(
     let meta = slot.meta.as_ref();
     meta.map_or(Ok(()), Meta::check_not_deleted)?;
     Meta::check_cas(meta.map_or(0, Meta::current), cas_is_required(slot.mount, meta), write.options.cas)?;
+
     if let Some(number) =
         base.filter(|number| !meta.is_some_and(|meta| meta.is_readable(*number, context.now_ms)))
     {
@@ -167,9 +179,12 @@ pub(crate) fn write_from(
             "from_version: version {number} is deleted or destroyed, or never existed"
         )));
     }
+    // A write that is based on an older version is a rollback.
     if let Some(number) = base.filter(|number| Some(*number) != meta.map(Meta::current)) {
         slot.mount.check_approved(slot.path.as_str(), &format!("-rollback={number}"))?;
     }
+
+    // The form of the earlier value matters only if a cloud's API uses the secret.
     let earlier = meta
         .filter(|meta| meta.is_used_by_clouds())
         .and_then(|meta| base.or(meta.readable_version(context.now_ms)));
@@ -178,10 +193,13 @@ pub(crate) fn write_from(
         Some(earlier) if base.is_some() => earlier.with_fields(json),
         _ => Value::from_fields(json),
     };
-    // Not taken from `base`: a client that knows no references has read that expanded.
+
+    // The flag is not taken from `base`, because a client that does not know references has read that version
+    // expanded.
     let asked = write.options.references.get()?;
     let mut value = value.with_references(asked == Some(true));
     expansion::check_write(context, request.read_rights, (slot.mount, slot.path), &mut value)?;
+
     let mut warnings = Vec::from_iter(envelope::write_warning(data));
     if asked.is_none() {
         warnings.extend(data.as_object().and_then(reference_syntax::text_warning));
@@ -194,6 +212,7 @@ pub(crate) fn write_from(
             quoted(&[slot.mount.path(), slot.path.as_str()].concat())
         ));
     }
+
     let (mut plan, _) = next_version(context, slot, &value, None, &Author::of(request.requester))?;
     plan.reply.warnings = body_warnings(request);
     plan.reply.warnings.extend(warnings);
@@ -201,6 +220,7 @@ pub(crate) fn write_from(
     Ok(plan)
 }
 
+/// Returns a warning if the clouds' clients get another kind of value from `next` than from `earlier`.
 pub(super) fn form_warning(earlier: &Value, next: &Value) -> Option<String> {
     let change = earlier.change_of_form(next)?;
     Some(format!(
@@ -217,7 +237,8 @@ pub(super) fn body_warnings(request: &Request<'_>) -> Vec<String> {
     fields::body_warnings(request.body, &[WriteSecretRequest::FIELDS])
 }
 
-/// Adds the next version, under `id` unless one has that, and drops the oldest beyond the limit. Also returns the new metadata.
+/// Plans the next version, and prunes the oldest versions beyond the limit. The version gets the ID `id`
+/// unless another version already has it. Returns the plan and the new metadata.
 pub(crate) fn next_version(
     context: &mut Context<'_>,
     mut slot: Slot<'_>,
@@ -228,6 +249,8 @@ pub(crate) fn next_version(
     let mut meta = slot.meta.take().unwrap_or_else(|| Meta::new(context.now_ms));
     let config = slot.mount.kv_config();
     let deletion_ms = meta.deletion_of_version_made(context.now_ms, config);
+
+    // Details are stored only if the version has any, so that plain secrets keep a small metadata record.
     let mut details = meta.details()?;
     details.retire(meta.current());
     let own = value.details(id.filter(|id| meta.number_of_id(&details, id).is_none()).unwrap_or_default());
@@ -235,6 +258,7 @@ pub(crate) fn next_version(
         details.versions.insert(meta.current_version + 1, own);
     }
     meta.set_details(&details);
+
     let number = meta.push_version(context.now_ms, deletion_ms);
     if value.has_references {
         meta.note_references(&value.json)?;
@@ -249,6 +273,7 @@ pub(crate) fn next_version(
     for version in dropped {
         slot.delete_version(context, &mut txn, version);
     }
+
     let version = meta.version(number).expect("it was pushed just now, and pruning keeps at least one");
     let reply = JsonText::of(&VersionJson { meta: &meta, version }).reply(200);
     Ok((Plan { txn, reply }, meta))

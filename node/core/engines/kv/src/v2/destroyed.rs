@@ -4,7 +4,8 @@
 //! EngineRecord [mount, "destroyed", path, id]  a tombstone: which versions one request has destroyed
 //! ```
 //!
-//! The secret's metadata says so too, but only until the version is pruned, or the secret is moved or deleted.
+//! The secret's metadata also marks a version as destroyed, but only until the version is pruned, or the
+//! secret is moved or deleted.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -34,13 +35,14 @@ const KEPT_MS: u64 = 400 * DAY_MS;
 #[derive(Serialize, Deserialize)]
 struct Tombstone {
     path: String,
-    /// With their mounts: a backup may have the secret at one of these.
+    /// The secret's former paths, each with its mount. A backup may have the secret at one of them.
     former_paths: Vec<String>,
-    /// Each number with the time of creation, which tells it from that of another secret at the path.
+    /// Each destroyed version's number and creation time. The time distinguishes it from a version with the
+    /// same number of another secret at the path.
     versions: Vec<(u64, u64)>,
 }
 
-/// Adds the tombstone of the versions that a change destroys.
+/// Adds a tombstone to `txn` for the versions that the change from `before` to `after` destroys.
 pub(crate) fn note(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -53,14 +55,17 @@ pub(crate) fn note(
     if tombstone.versions.is_empty() || ctx.view.format() < format::HISTORY {
         return Ok(());
     }
+
     let id = new_uuid(ctx);
     let expires_ms = ctx.now_ms + KEPT_MS;
     let mut places = BTreeSet::from([(slot.mount.uuid(), slot.path.as_str())]);
-    // An import brings the secret to the path that it was moved from.
+    // Each former path gets a tombstone too, because an import brings the secret to the path that it was
+    // moved from.
     let table =
         (!after.former_paths.is_empty()).then(|| MountTable::load(ctx.view, ctx.barrier)).transpose()?;
     let former = after.former_paths.iter().filter_map(|former| table.as_ref()?.resolve(former));
     places.extend(former.filter(|(mount, _)| mount.is_versioned()).map(|(mount, path)| (mount.uuid(), path)));
+
     for (mount_uuid, path) in places {
         path.clone_into(&mut tombstone.path);
         let key = RECORDS.key(ctx.barrier, mount_uuid, &[path, &id]);
@@ -69,8 +74,9 @@ pub(crate) fn note(
     Ok(())
 }
 
-/// Destroys in an imported secret what was destroyed at its path, and returns the numbers. The present metadata cannot tell: it also
-/// has as destroyed what an earlier import could not read.
+/// Destroys the versions of an imported secret that have a tombstone at its path, and returns their numbers.
+/// The present metadata cannot replace the tombstones, because it also marks as destroyed the versions that
+/// an earlier import could not read.
 pub(super) fn repeat(ctx: &Context<'_>, slot: &Slot<'_>, imported: &mut Meta) -> Result<Vec<u64>, Error> {
     let prefix = RECORDS.key(ctx.barrier, slot.mount.uuid(), &[slot.path.as_str()]);
     let mut numbers = Vec::new();
@@ -82,7 +88,7 @@ pub(super) fn repeat(ctx: &Context<'_>, slot: &Slot<'_>, imported: &mut Meta) ->
     Ok(numbers)
 }
 
-/// Whether a secret of a backup has a version that was destroyed at its path since.
+/// Whether a secret in a backup has a version that has since been destroyed at its path.
 pub(crate) fn has_any(
     ctx: &Context<'_>,
     mount: &Mount,
@@ -99,10 +105,12 @@ pub(crate) fn has_any(
     Ok(found.is_some())
 }
 
+/// Whether `meta` has a version with this number and creation time that is not destroyed.
 fn is_stored(meta: &Meta, (number, created_ms): (u64, u64)) -> bool {
     meta.own_version(number).is_some_and(|version| !version.destroyed && version.created_ms == created_ms)
 }
 
+/// Carries a present tombstone into the restored state, and destroys its versions there.
 pub(crate) fn merge_tombstone(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -113,7 +121,8 @@ pub(crate) fn merge_tombstone(
     found.value.apply(ctx, txn, difference)
 }
 
-/// The secret goes back, without what is destroyed. Earlier releases have left no tombstones.
+/// Merges a metadata record during a restore. The backup's secret is restored, but without the versions that
+/// the present metadata marks as destroyed, because earlier releases left no tombstones.
 pub(crate) fn merge_metadata(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -123,6 +132,8 @@ pub(crate) fn merge_metadata(
     let opened = ctx.barrier.open(difference.key, &present.sealed)?;
     let path = records::secret_path(&opened.path)?;
     let meta = Meta::from_payload(&opened.payload)?;
+
+    // Warn if the restored resource policy allows more than the present one.
     let mut restored = at_former_paths(ctx, &meta)?;
     if let Some((record, mount)) = difference.restored.zip(difference.mount) {
         let in_place = Meta::from_payload(&ctx.barrier.open(difference.key, &record.sealed)?.payload)?;
@@ -134,15 +145,18 @@ pub(crate) fn merge_metadata(
             difference.loosened_secret = Some(secret);
         }
     }
+
     Tombstone::new(&path, &meta).apply(ctx, txn, difference)
 }
 
-/// Where and how the restored state has a secret that was moved since.
+/// Returns the full path and the metadata that the restored state has for a secret that was moved after the
+/// backup.
 fn at_former_paths(ctx: &Context<'_>, present: &Meta) -> Result<Vec<(String, Meta)>, Error> {
     let mut found = Vec::new();
     if present.former_paths.is_empty() {
         return Ok(found);
     }
+
     let table = MountTable::load(ctx.view, ctx.barrier)?;
     for former in &present.former_paths {
         let Some((mount, name)) = table.resolve(former) else { continue };
@@ -161,7 +175,8 @@ impl Tombstone {
         Self { path: path.as_str().to_owned(), former_paths: meta.former_paths.clone(), versions }
     }
 
-    /// Destroys the versions wherever the restored state has the secret: also at former paths, in replicas and in the trash.
+    /// Destroys the tombstone's versions wherever the restored state has the secret: at its path, at former
+    /// paths, in replicas and in the trash.
     fn apply(
         &self,
         ctx: &mut Context<'_>,
@@ -173,6 +188,7 @@ impl Tombstone {
         let former = self.former_paths.iter().filter_map(|former| table.resolve(former));
         let mut open: Vec<(Mount, &str)> = former.map(|(mount, path)| (mount.clone(), path)).collect();
         open.push((own.clone(), &self.path));
+
         let mut seen = BTreeSet::new();
         let mut count = 0;
         while let Some((mount, name)) = open.pop() {
@@ -180,9 +196,11 @@ impl Tombstone {
             else {
                 continue;
             };
+
             let mut slot = Slot::load(ctx, &mount, &path)?;
             if let Some(mut meta) = slot.meta.take() {
-                // A copy that still has the version at this path keeps it.
+                // If the present state has a copy at this path that still stores the version, the version is
+                // spared.
                 let present = Context { view: difference.present_view, rng: &mut *ctx.rng, ..*ctx };
                 let copy = Slot::load(&present, &mount, &path)?.meta.filter(|copy| copy.primary.is_none());
                 let numbers = self.destroy(&mut meta, copy.as_ref());
@@ -197,6 +215,7 @@ impl Tombstone {
                     );
                 }
             }
+
             for entry in trashed::at(ctx, &mount, &path)? {
                 let Some(payload) = entry.value.metadata(ctx, &mount)? else { continue };
                 let mut meta = Meta::from_payload(&payload)?;
@@ -207,13 +226,15 @@ impl Tombstone {
                 }
             }
         }
+
         if count > 0 {
             difference.count(Outcome::StaysEnded, "destroyed versions of secrets", count as u64);
         }
         Ok(())
     }
 
-    /// Returns the numbers of those that had data.
+    /// Marks the tombstone's versions as destroyed in `meta`, except those that `spared` still stores.
+    /// Returns the numbers of the versions that had data.
     fn destroy(&self, meta: &mut Meta, spared: Option<&Meta>) -> Vec<u64> {
         let numbers: Vec<u64> = self
             .versions

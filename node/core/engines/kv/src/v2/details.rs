@@ -1,6 +1,8 @@
-//! The part of a secret's metadata that only the clouds' APIs write. It is stored encoded: Vault's reads do not need it.
+//! The part of a secret's metadata that only the clouds' APIs write. It is stored encoded, because Vault's
+//! reads do not need it.
 //!
-//! What it lacks is derived, so a secret has an ARN, version IDs and labels without ever being written by these APIs.
+//! Missing details are derived, so a secret has an ARN, version IDs and labels even if these APIs have never
+//! written it.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -14,43 +16,45 @@ use super::Meta;
 pub(crate) const CURRENT: &str = "AWSCURRENT";
 /// The label of the version that was current before.
 pub(crate) const PREVIOUS: &str = "AWSPREVIOUS";
-/// The label of the version that a rotation is making. It may stay there when that has become current.
+/// The label of the version that a rotation is making. The label may stay on that version after it has become
+/// current.
 pub(crate) const PENDING: &str = "AWSPENDING";
-/// Of the suffix of an ARN.
+/// Length of an ARN's suffix.
 pub(crate) const SUFFIX_CHARS: usize = 6;
-/// Stands in a path for the nothing before a name's first slash, or after its last. No name in AWS has this character.
+/// Stands in a path for the empty segment before a name's leading slash, or after its trailing slash. AWS
+/// allows no name with this character.
 const EMPTY_SEGMENT: &str = "~";
 
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
 pub(crate) struct Details {
-    /// Empty: it is derived from the time of creation.
+    /// The suffix of the secret's ARN. If empty, the suffix is derived from the secret's creation time.
     #[prost(string, tag = "1")]
     pub(crate) arn_suffix: String,
     #[prost(string, tag = "2")]
     pub(crate) description: String,
-    /// Staging labels and aliases, with their versions.
+    /// Staging labels and aliases, each with the number of its version.
     #[prost(btree_map = "string, uint64", tag = "3")]
     pub(crate) labels: BTreeMap<String, u64>,
-    /// By number, of those versions that have any.
+    /// The details of those versions that have any, by version number.
     #[prost(btree_map = "uint64, message", tag = "4")]
     pub(crate) versions: BTreeMap<u64, VersionDetails>,
-    /// JSON texts, by the names that the APIs choose.
+    /// Settings that one API keeps for itself, as JSON texts under names that the API chooses.
     #[prost(btree_map = "string, string", tag = "5")]
     pub(crate) settings: BTreeMap<String, String>,
 }
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct VersionDetails {
-    /// Empty: it is derived from the number and the time of creation.
+    /// The version's ID. If empty, the ID is derived from the version's number and creation time.
     #[prost(string, tag = "1")]
     pub(crate) id: String,
     #[prost(enumeration = "Form", tag = "2")]
     pub(crate) form: i32,
-    /// It was given as bytes, even if these are a text.
+    /// Whether the value was written as binary data, even if its bytes are valid text.
     #[prost(bool, tag = "3")]
     pub(crate) is_binary: bool,
-    /// As [`Details::settings`].
+    /// The version's own settings, stored like [`Details::settings`].
     #[prost(btree_map = "string, string", tag = "4")]
     pub(crate) settings: BTreeMap<String, String>,
 }
@@ -58,17 +62,18 @@ pub(crate) struct VersionDetails {
 /// How a version's JSON text holds its value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
 pub(crate) enum Form {
-    /// Vault's API has written it: a lone text in the field `value` is the value, and else the whole JSON text is.
+    /// Written by Vault's API. If the only field is the string `value`, that string is the value. Otherwise
+    /// the whole JSON text is.
     Derived = 0,
     /// The JSON text is the value.
     Fields = 1,
-    /// The field `value` is.
+    /// The field `value` is the value.
     Text = 2,
-    /// The field `value` has it in base64.
+    /// The field `value` holds the value in base64.
     Base64 = 3,
 }
 
-/// A version that is older than the limit allows, and stays as long as it has a label.
+/// A version that is older than the limit of versions allows, and is kept as long as it has a label.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct KeptVersion {
     #[prost(uint64, tag = "1")]
@@ -79,15 +84,16 @@ pub(crate) struct KeptVersion {
     pub(crate) deletion_ms: Option<u64>,
 }
 
-/// How a request names a version. Statements and handlers resolve it alike, so that the version that is judged is the one that is read.
+/// How a request names a version. Policy statements and handlers resolve the name in the same way, so that
+/// the version that is authorized is the one that is read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum VersionName<'a> {
     Current,
     Number(u64),
     Label(&'a str),
-    /// AWS's.
+    /// A version ID of AWS's API.
     Id(&'a str),
-    /// Azure's.
+    /// A version ID of Azure's API.
     HexId(&'a str),
 }
 
@@ -98,7 +104,8 @@ impl<'a> VersionName<'a> {
 }
 
 impl Details {
-    /// Call it when a version stops being current: a rotation must not take that for one to complete.
+    /// Removes `AWSPENDING` from a version that stops being current. Otherwise a rotation would take that
+    /// version for one that it still has to complete.
     pub(crate) fn retire(&mut self, number: u64) {
         if self.labels.get(PENDING) == Some(&number) {
             self.labels.remove(PENDING);
@@ -107,11 +114,13 @@ impl Details {
 }
 
 impl Meta {
-    /// The end of the secret's ARN. It stays when the secret moves, and a new secret of the same name gets another.
+    /// Returns the suffix of the secret's ARN. The suffix stays when the secret moves, and a new secret with
+    /// the same name gets another.
     pub(crate) fn arn_suffix(&self, details: &Details) -> String {
         if !details.arn_suffix.is_empty() {
             return details.arn_suffix.clone();
         }
+
         let (mut rest, base) = (fnv(&self.created_ms.to_le_bytes()), ALPHABET.len() as u64);
         let next = |_| {
             let digit = usize::try_from(rest % base).unwrap_or_default();
@@ -121,14 +130,15 @@ impl Meta {
         (0..SUFFIX_CHARS).map(next).collect()
     }
 
-    /// All labels with their versions, also [`CURRENT`] and [`PREVIOUS`].
+    /// Returns all labels with their version numbers, including [`CURRENT`] and [`PREVIOUS`].
     pub(crate) fn stages<'a>(&'a self, details: &'a Details) -> impl Iterator<Item = (&'a str, u64)> {
         let own = details.labels.iter().map(|(label, number)| (label.as_str(), *number));
         let all = [(CURRENT, self.current()), (PREVIOUS, self.previous())].into_iter().chain(own);
         all.filter(|(_, number)| self.own_version(*number).is_some())
     }
 
-    /// The secret need not have a version with this number.
+    /// Returns the version number that `name` stands for. The secret need not have a version with this
+    /// number.
     pub(crate) fn resolve(&self, details: &Details, name: VersionName<'_>) -> Option<u64> {
         match name {
             VersionName::Current => Some(self.current()),
@@ -147,7 +157,7 @@ impl Meta {
         self.stages(details).find(|(known, _)| *known == label).map(|(_, number)| number)
     }
 
-    /// A version's ID, as AWS names it.
+    /// Returns a version's ID as AWS names it.
     pub(crate) fn id_of(&self, details: &Details, number: u64) -> Option<String> {
         let given = details.versions.get(&number).map(|version| &version.id).filter(|id| !id.is_empty());
         given.cloned().or_else(|| Some(derived_id(self.own_version(number)?.created_ms, number)))
@@ -156,17 +166,20 @@ impl Meta {
     pub(crate) fn number_of_id(&self, details: &Details, id: &str) -> Option<u64> {
         let given =
             details.versions.iter().rev().find(|(_, version)| version.id == id).map(|(number, _)| *number);
+        // A derived ID ends in the version's number.
         let number = given.or_else(|| u64::from_str_radix(id.rsplit('-').next()?, 16).ok())?;
         (self.id_of(details, number)? == id).then_some(number)
     }
 }
 
-/// A UUID of version 8. The time tells it from the version with this number of an earlier secret at the same path.
+/// Derives a version's ID, as a UUID of version 8. The time distinguishes it from the version with the same
+/// number of an earlier secret at the same path.
 pub(crate) fn derived_id(created_ms: u64, number: u64) -> String {
     format!("{:08x}-{:04x}-8000-8000-{number:012x}", created_ms >> 16, created_ms & 0xffff)
 }
 
-/// A version's ID as Azure names it. `given` is the one that its writer has chosen.
+/// Returns a version's ID as Azure names it. `given` is the ID that its writer chose, which is used if it has
+/// 32 hex digits.
 pub(crate) fn hex_id(given: Option<&str>, created_ms: u64, number: u64) -> String {
     const DIGITS: usize = 32;
     let is_hex = |id: &String| id.len() == DIGITS && id.bytes().all(|byte| byte.is_ascii_hexdigit());
@@ -174,13 +187,13 @@ pub(crate) fn hex_id(given: Option<&str>, created_ms: u64, number: u64) -> Strin
     given.unwrap_or_else(|| derived_id(created_ms, number).replace('-', ""))
 }
 
-/// AWS's name of the secret at a path.
+/// Returns AWS's name for the secret at a path.
 pub fn name_of(path: &str) -> &str {
     let name = path.strip_prefix(EMPTY_SEGMENT).filter(|name| name.starts_with('/')).unwrap_or(path);
     name.strip_suffix(EMPTY_SEGMENT).filter(|name| name.ends_with('/')).unwrap_or(name)
 }
 
-/// The inverse of [`name_of`]. The result need not be a valid path.
+/// Returns the path for one of AWS's names: the inverse of [`name_of`]. The result need not be a valid path.
 pub fn path_of(name: &str) -> Cow<'_, str> {
     let segment = |is_empty: bool| if is_empty { EMPTY_SEGMENT } else { "" };
     match (segment(name.starts_with('/')), segment(name.ends_with('/'))) {
@@ -189,7 +202,7 @@ pub fn path_of(name: &str) -> Cow<'_, str> {
     }
 }
 
-/// FNV-1a. ARNs are derived by it, so it must never change.
+/// Hashes with FNV-1a. ARNs are derived from this hash, so it must never change.
 pub(crate) fn fnv(bytes: &[u8]) -> u64 {
     bytes
         .iter()

@@ -1,4 +1,5 @@
-//! Says how a secret of a superseded site differs from the present one. Both sites may have given one number to different versions.
+//! Describes how a secret of a superseded site differs from the present one. The two sites may have given the
+//! same number to different versions.
 
 use conclave_kernel::Error;
 use conclave_kernel::crypto::Kind;
@@ -7,7 +8,8 @@ use conclave_kernel::restore::{DivergedSecret, SecretPair};
 use super::Meta;
 use crate::records;
 
-/// `None`: the present secret has all of the old one.
+/// Describes the changes that only the old site made to a secret. Returns `None` if the present secret lacks
+/// none of them.
 pub fn describe(pair: &SecretPair<'_>) -> Result<Option<DivergedSecret>, Error> {
     let path = records::secret_path(pair.sealed_path)?.as_str().to_owned();
     let only = |change: &str| DivergedSecret { change: change.to_owned(), ..DivergedSecret::default() };
@@ -27,8 +29,11 @@ pub fn describe(pair: &SecretPair<'_>) -> Result<Option<DivergedSecret>, Error> 
     Ok(found.map(|found| DivergedSecret { path, ..found }))
 }
 
-/// Its author is that of the newest lost version.
+/// Compares the metadata of a KV v2 secret at the two sites. The reported author is that of the newest lost
+/// version.
 fn of_versions(old: &Meta, present: Option<&Meta>, cut_ms: u64) -> Option<DivergedSecret> {
+    // Sort the old site's versions by how they differ. `taken` has the numbers that stand for another version
+    // here.
     let [mut written, mut taken, mut destroyed, mut deleted, mut readable]: [Vec<u64>; 5] =
         Default::default();
     for version in old.versions() {
@@ -45,6 +50,7 @@ fn of_versions(old: &Meta, present: Option<&Meta>, cut_ms: u64) -> Option<Diverg
         };
         numbers.push(version.number);
     }
+
     let newest = written.last().max(taken.last());
     let by = newest.and_then(|number| old.authors().of(*number).map(|author| author.actor.clone()));
     let has_lost_value = newest.is_some();
@@ -55,6 +61,7 @@ fn of_versions(old: &Meta, present: Option<&Meta>, cut_ms: u64) -> Option<Diverg
             format!("{verb} -versions={}", Vec::from_iter(numbers.iter().map(u64::to_string)).join(","))
         })
         .collect();
+
     let kinds = [
         (taken, "written (not the same as here)"),
         (written, "written"),
@@ -70,6 +77,7 @@ fn of_versions(old: &Meta, present: Option<&Meta>, cut_ms: u64) -> Option<Diverg
     if present.is_none() && old.versions().any(|version| version.created_ms < cut_ms) {
         changes.push("here it is deleted, or has another path".to_owned());
     }
+
     (!changes.is_empty()).then(|| DivergedSecret {
         path: String::new(),
         change: changes.join("; "),
@@ -101,6 +109,7 @@ fn has_other_metadata(old: &Meta, present: &Meta) -> bool {
         || (old.current_version == present.current_version && old.current() != present.current())
 }
 
+/// Names a list of versions for the report. Returns `None` for an empty list.
 fn named(numbers: &[u64]) -> Option<String> {
     match numbers {
         [] => None,

@@ -18,7 +18,7 @@ use conclave_schema::list::{KeysWithInfo, Scanned};
 use super::rotation::{FollowRequest, RotationRequest, RotationStatus, rotators};
 use super::{config, data, import, metadata, patch, rotation, subkeys, versions};
 
-/// The folders between a mount's path and a secret's.
+/// The path segments that can come between a mount's path and a secret's path.
 pub const VERSIONED_FOLDERS: [&str; 14] = [
     "data",
     "metadata",
@@ -98,7 +98,8 @@ pub const ENDPOINTS: &[Endpoint] = &[
         &[on(Write, |ctx, mount, request| versions::destroy(ctx, mount, &to_change(request)?, request))],
     )
     .unchecked_fields(&[versions::VersionsRequest::FIELDS]),
-    // Needs sudo because it replaces a secret with all of its versions, whatever rules say of its data.
+    // Needs sudo because an import replaces a secret with all its versions, whatever the rules for its data
+    // say.
     Endpoint::new(
         "import/{path}",
         "Import a secret with its versions from another server.",
@@ -124,7 +125,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
         ],
     )
     .parameters(&[metadata::ListQuery::FIELDS, PAGE]),
-    // Needs sudo because it has the secret's values sent to a URL.
+    // Needs sudo because a rotation sends the secret's values to a URL.
     Endpoint::new(
         "rotation/{path}",
         "Have a secret replaced through a webhook or by random values, or follow a static role of a \
@@ -147,7 +148,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
         &[on(List, |ctx, mount, request| rotators::list(ctx, mount, request))],
     )
     .parameters(&[PAGE]),
-    // Needs sudo because secrets that name it have their values sent to its URL.
+    // Needs sudo because the values of all secrets that name a rotator are sent to its URL.
     Endpoint::new(
         "rotators/{name}",
         "Register a webhook or a rotation function, which RotateSecret of AWS's API can name.",
@@ -189,7 +190,8 @@ fn to_change(request: &Request<'_>) -> Result<SecretPath, Error> {
     crate::path_to_change(request.param("path"))
 }
 
-/// The warning for a request that names no folder of KV v2, as clients of KV v1 send them, or no secret in it.
+/// Returns a warning if a request names no folder of KV v2, like the requests of KV v1 clients, or names a
+/// folder without a secret.
 pub fn misdirected(request: &Request<'_>) -> Option<String> {
     let (folder, path) = request.path.split_once('/').unwrap_or((request.path, ""));
     let lists = matches!(request.operation, List | Scan);
@@ -199,7 +201,8 @@ pub fn misdirected(request: &Request<'_>) -> Option<String> {
     if !VERSIONED_FOLDERS.contains(&folder) {
         return Some(invalid_path_warning(request.operation));
     }
-    // Vault's router tells the bare folder (no such path) from the folder with a slash (nothing there).
+    // Vault's router distinguishes the bare folder (no such path) from the folder with a slash (nothing
+    // found).
     (request.path == folder && !lists).then(|| ROOT_WARNING.to_owned())
 }
 

@@ -1,4 +1,5 @@
-//! Recognises secrets that the client library has encrypted, and warns of writes that bypass this encryption.
+//! Recognises *envelopes*, which are secrets that the client library has encrypted, and warns about writes
+//! that bypass this encryption.
 
 use std::collections::BTreeMap;
 
@@ -9,8 +10,9 @@ use serde_json::Value;
 
 use super::{Slot, data};
 
-/// The fields by which clients know an envelope.
+/// The fields by which clients recognise an envelope.
 const MARKS: [&str; 2] = ["conclave_encrypted", "ciphertext"];
+/// The other fields that belong to an envelope.
 const KEYS: [&str; 2] = ["transit_key", "data_key"];
 const STRAY_FIELDS: &str = "This secret is encrypted by its client. The added fields are stored without that \
     encryption, and clients that decrypt ignore them. Write all fields with 'conclave kv put -encrypt=KEY', and \
@@ -32,17 +34,18 @@ fn sets_other_fields(fields: &Value) -> bool {
     fields.as_object().into_iter().flatten().any(|(name, value)| is_other(name) && !value.is_null())
 }
 
-/// If a write has fields beside an envelope.
+/// Returns a warning if a write has other fields beside an envelope.
 pub(super) fn write_warning(fields: &Value) -> Option<String> {
     (has_marks(fields) && sets_other_fields(fields)).then(|| STRAY_FIELDS.to_owned())
 }
 
-/// If a patch sets fields beside an envelope.
+/// Returns a warning if a patch sets other fields beside an envelope.
 pub(super) fn patch_warning(patch: &Value, merged: &[u8]) -> Option<String> {
     (sets_other_fields(patch) && is_envelope(merged)).then(|| STRAY_FIELDS.to_owned())
 }
 
-/// If writing `fields` replaces an envelope by plain fields. It reads the current version, which a write itself does not.
+/// Returns a warning if writing `fields` replaces an envelope with plain fields. This function reads the
+/// current version, which the write itself does not.
 pub fn unencrypted_warning(
     ctx: &Context<'_>,
     mount: &Mount,

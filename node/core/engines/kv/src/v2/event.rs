@@ -1,7 +1,8 @@
-//! What a change of a secret's metadata is called for those who watch it, in Vault's words.
+//! Derives Vault's event types from changes of a secret's metadata.
 //!
-//! The metadata's record changes with everything that happens to a secret, and says what did. A patch is reported as a write, which
-//! it is for all who wait for new versions, and then announced as a patch.
+//! Every change of a secret changes its metadata record, and the difference shows what happened. A patch is
+//! first reported as a write, so that subscribers who wait for new versions see it, and is then announced as
+//! a patch.
 
 use conclave_kernel::event::{Announcement, ChangeEvent, ChangedRecord};
 use conclave_kernel::{Context, Error, Mount};
@@ -10,7 +11,8 @@ use conclave_proto::path::SecretPath;
 
 use super::meta::{Meta, Version};
 
-/// Announces a patch of the secret's `data` or `metadata`, after which it has these versions: the current and the oldest.
+/// Announces a patch of the secret's `data` or `metadata`. `versions` are the current and the oldest version
+/// after the patch.
 pub(super) fn announce_patch(
     context: &mut Context<'_>,
     txn: &mut Txn,
@@ -35,6 +37,7 @@ pub(super) fn announce_config(context: &mut Context<'_>, txn: &mut Txn, mount: &
     Announcement::from(event).put(context, txn, mount.uuid())
 }
 
+/// Returns the event for a changed metadata record, or `None` if subscribers need not hear of the change.
 pub fn of_change(mount: &Mount, record: &ChangedRecord<'_>) -> Result<Option<ChangeEvent>, Error> {
     let meta = |payload: Option<&[u8]>| payload.map(Meta::from_payload).transpose();
     let (before, after) = (meta(record.before)?, meta(record.after)?);
@@ -42,9 +45,10 @@ pub fn of_change(mount: &Mount, record: &ChangedRecord<'_>) -> Result<Option<Cha
         before.is_none() && after.current_version == Meta::FIRST && after.created_ms == mount.upgraded_ms()
     };
     if after.as_ref().is_some_and(|after| mount.is_upgrading() && is_converted(after)) {
-        // A secret of KV v1 became its own first version: nothing has changed for its readers.
+        // A KV v1 secret was converted to its own first version, so nothing has changed for its readers.
         return Ok(None);
     }
+
     let (event_type, folder) = match &after {
         None => ("kv-v2/metadata-delete", "metadata"),
         Some(after) => change(before.as_ref(), after),
@@ -57,7 +61,7 @@ pub fn of_change(mount: &Mount, record: &ChangedRecord<'_>) -> Result<Option<Cha
     }))
 }
 
-/// The type of the event, and the folder of the request that makes such a change.
+/// Returns the event type for a change of metadata, and the folder of the request that makes such a change.
 fn change(before: Option<&Meta>, after: &Meta) -> (&'static str, &'static str) {
     let known = |number| before.and_then(|before| before.version(number));
     if after.current_version > before.map_or(0, |before| before.current_version)
@@ -65,6 +69,7 @@ fn change(before: Option<&Meta>, after: &Meta) -> (&'static str, &'static str) {
     {
         return ("kv-v2/data-write", "data");
     }
+
     let changed: Vec<(Version, Version)> = after
         .versions()
         .filter_map(|now| Some((known(now.number)?, now)))

@@ -1,7 +1,8 @@
-//! Replaces the references of a version by the values of their targets, on one view and with the caller's rights.
+//! Replaces the references in a version with the values of their targets, on one view and with the caller's
+//! rights.
 //!
-//! A reference grants nothing: readers and writers need every target, or a share of each key that they use. Each API's read and
-//! each write comes here.
+//! A reference grants no access: readers and writers need the right to read every target, or a share of each
+//! key that they use. The reads of all APIs, and all writes, go through this module.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -20,50 +21,53 @@ use crate::reference_syntax::{self, ALL_KEYS, Piece, Reference};
 use crate::v1;
 use crate::wiped::{WipedValue, wipe};
 
-/// References that lead from one to the next.
+/// Maximum length of a chain of references, in which each leads to the next.
 pub(crate) const DEPTH_MAX: usize = 8;
-/// Secrets, and references, that one read follows.
+/// Maximum number of other secrets that one read loads.
 const TARGETS_MAX: usize = 64;
+/// Maximum number of references that one read follows.
 const REFERENCES_MAX: usize = 1_024;
-/// So many fit into the lists of a read as they are first allocated.
+/// Initial capacity of an expansion's lists, in targets.
 const TARGETS_EXPECTED: usize = 8;
-/// Bytes that take as long to decrypt, parse or copy as a record takes to read.
+/// Number of bytes that take as long to decrypt, parse or copy as one record takes to read.
 pub(crate) const BYTES_PER_STEP: usize = 256;
-/// The place of the secret that is read among the sources of its expansion.
+/// Index, among the sources of an expansion, of the secret that is being read.
 const ORIGIN: usize = 0;
 
 pub(crate) const NOT_ROTATED: &str =
     "a secret cannot both have references and be rotated: rotate a secret of its own, and refer to that";
 
 impl Meta {
-    /// A rotator has no rights at the targets, so it would get references as text.
+    /// Refuses to rotate a replica, or a secret whose current version has references. A rotator has no rights
+    /// at the targets, so it would get the references as text.
     pub(crate) fn check_rotatable(&self) -> Result<(), Error> {
         self.check_not_replica()?;
         if self.has_references(self.current()) { Err(Error::invalid(NOT_ROTATED)) } else { Ok(()) }
     }
 }
 
-/// The version that is read or written.
+/// The version whose references are expanded, for a read or a write.
 #[derive(Clone, Copy)]
 pub(crate) struct Origin<'a> {
     pub(crate) mount: &'a Mount,
     pub(crate) path: &'a SecretPath,
-    /// Then a reference to its path leads back to it.
+    /// Whether this is the secret's current version. If so, a reference to the secret's path leads back to
+    /// this version.
     pub(crate) is_current: bool,
 }
 
-/// The other secrets that a value was made from.
+/// The other secrets that an expanded value was made from.
 #[derive(Default)]
 pub(crate) struct Targets(pub(crate) Vec<TargetRead>);
 
 impl Targets {
-    /// Names them to the audit log.
+    /// Adds the targets to the reply, for the audit log.
     pub(crate) fn add_to(&self, reply: &mut Reply) {
         read_rights::report(reply, &self.0);
     }
 }
 
-/// Makes `value` what its reader gets.
+/// Expands the references in `value` for its reader, and returns the targets that were read.
 pub(crate) fn read(
     ctx: &Context<'_>,
     rights: Option<&dyn ReadRights>,
@@ -73,6 +77,7 @@ pub(crate) fn read(
     if !value.has_references {
         return Ok(Targets::default());
     }
+
     let rights = rights.ok_or(Error::Denied)?;
     let (json, targets) = expand(ctx, rights, origin, WipedValue::parse(&value.json)?)?;
     for (mount, path) in targets.0.iter().filter_map(|target| rights.mounts().resolve(&target.path)) {
@@ -82,9 +87,11 @@ pub(crate) fn read(
     Ok(targets)
 }
 
-/// Refuses a new version that its writer could not read, and clears the flag of one that needs none. Returns its targets.
+/// Refuses a new version that its writer could not read, and returns its targets. Clears `has_references` if
+/// the version has neither a reference nor an escape.
 ///
-/// Else a writer could have a service with more rights send a target anywhere, as a part of a URL.
+/// Without this check, a writer could make a service with more rights send a target's value anywhere, as part
+/// of a URL.
 pub(crate) fn check_write(
     ctx: &Context<'_>,
     rights: Option<&dyn ReadRights>,
@@ -99,6 +106,7 @@ pub(crate) fn check_write(
         value.has_references = false;
         return Ok(Default::default());
     }
+
     if ctx.view.format() < format::TEAMS {
         return Err(Error::invalid("secrets cannot have references until all nodes are upgraded"));
     }
@@ -108,6 +116,8 @@ pub(crate) fn check_write(
     if whole::is_rotated(ctx, mount, path)? {
         return Err(Error::invalid(NOT_ROTATED));
     }
+
+    // Check the rights for each reference, and then expand the version as a reader would.
     let (rights, own) = (rights.ok_or(Error::Denied)?, [mount.path(), path.as_str()].concat());
     for reference in reference_syntax::references(&fields.0) {
         require_target(ctx, rights, &own, reference)?;
@@ -115,7 +125,7 @@ pub(crate) fn check_write(
     Ok(expand(ctx, rights, Origin { mount, path, is_current: true }, fields)?.1)
 }
 
-/// The fields as they are written, with the inherited ones.
+/// Returns the fields of `value` together with those that it inherits, without expanding their references.
 pub(crate) fn with_inherited(
     ctx: &Context<'_>,
     rights: &dyn ReadRights,
@@ -129,7 +139,7 @@ pub(crate) fn with_inherited(
     Expansion::new(ctx, rights, origin, fields).merge(ORIGIN, 0)
 }
 
-/// The field of [`conclave_api::kv::SecretTemplates`], for a value with references.
+/// Returns the field of [`conclave_api::kv::SecretTemplates`] for a value with references.
 pub(super) fn templates(
     ctx: &Context<'_>,
     rights: Option<&dyn ReadRights>,
@@ -139,6 +149,7 @@ pub(super) fn templates(
     let mut expansion =
         Expansion::new(ctx, rights.ok_or(Error::Denied)?, origin, WipedValue::parse(&value.json)?);
     let fields = expansion.merge(ORIGIN, 0)?;
+
     let mut templates = WipedValue(Map::new().into());
     for (key, value) in fields.0.as_object().into_iter().flatten() {
         if let Some(text) = value.as_str()
@@ -150,7 +161,8 @@ pub(super) fn templates(
     Ok(templates)
 }
 
-/// Checks the right to use a reference in the secret at `own`. It tells nothing of what exists.
+/// Checks the right to use a reference in the secret at `own`. The result does not reveal which secrets
+/// exist.
 pub(crate) fn require_target(
     ctx: &Context<'_>,
     rights: &dyn ReadRights,
@@ -161,20 +173,22 @@ pub(crate) fn require_target(
     locate(ctx, rights, if reference.path.is_empty() { whole } else { reference }).map(drop)
 }
 
-/// A reference keeps its text when a project is renamed. Rights and reports go by the present path.
+/// Returns the present path for the path in a reference. A reference keeps its text when a project is
+/// renamed, but rights and reports use the present path.
 pub(crate) fn present_path<'p>(table: &MountTable, typed: &'p str) -> Cow<'p, str> {
     table.moved_to(typed).map_or(Cow::Borrowed(typed), Cow::Owned)
 }
 
+/// The secret that a reference names. The secret need not exist.
 pub(crate) struct Target<'m> {
     pub(crate) mount: &'m Mount,
     pub(crate) path: SecretPath,
     api_path: String,
-    /// Else the caller has only a share of the key.
+    /// Whether the caller may read the whole secret. If not, the caller has only a share of the key.
     pub(crate) is_readable: bool,
 }
 
-/// The target of a reference that the caller may resolve.
+/// Finds the mount and path that a reference names, and refuses if the caller may not resolve the reference.
 pub(crate) fn locate<'r>(
     ctx: &Context<'_>,
     rights: &'r dyn ReadRights,
@@ -188,11 +202,14 @@ pub(crate) fn locate<'r>(
         Some((mount, rest)) if mount.is_versioned() => [mount.path(), "data/", rest].concat(),
         _ => typed.to_owned(),
     };
-    // Before anything is looked up: the answer must not tell others what exists.
+
+    // Rights are checked before the secret is looked up, so that the response does not tell unauthorized
+    // callers what exists.
     let is_readable = rights.may_read(ctx, &api_path)? || planted::is(Bug::TargetRightsIgnored);
     if !is_readable && !rights.may_resolve(ctx, &api_path, reference.field)? {
         return Err(unreadable(typed));
     }
+
     match found.map(|(mount, rest)| (mount, SecretPath::parse(rest))) {
         Some((mount, Ok(path))) => Ok(Target { mount, path, api_path, is_readable }),
         _ => Err(Error::invalid(format!(
@@ -201,6 +218,8 @@ pub(crate) fn locate<'r>(
     }
 }
 
+/// Returns the JSON text of `fields` with inherited keys added and all references replaced, and the targets
+/// that were read.
 fn expand(
     ctx: &Context<'_>,
     rights: &dyn ReadRights,
@@ -215,10 +234,11 @@ fn expand(
     Ok((json, Targets(expansion.targets)))
 }
 
+/// A secret that an expansion has loaded: the origin or a target.
 struct Source {
     fields: WipedValue,
     has_references: bool,
-    /// Else each key needs a share.
+    /// Whether the caller may read the whole secret. If not, each key that is used needs a share.
     is_readable: bool,
 }
 
@@ -228,7 +248,7 @@ impl Source {
     }
 }
 
-/// A field that is being expanded, and the one that has led to it.
+/// A field that is being expanded, linked to the field whose reference led to it.
 struct Link<'a> {
     source: usize,
     field: &'a str,
@@ -239,7 +259,7 @@ struct Expansion<'a, 'c> {
     ctx: &'a Context<'c>,
     rights: &'a dyn ReadRights,
     origin: Origin<'a>,
-    /// The origin, and then each of `targets`.
+    /// The origin, followed by one source for each item of `targets`.
     sources: Vec<Rc<Source>>,
     targets: Vec<TargetRead>,
     references_left: usize,
@@ -261,7 +281,8 @@ impl<'a, 'c> Expansion<'a, 'c> {
         }
     }
 
-    /// The fields of a source over those that it inherits, as a version with references would have them.
+    /// Returns the fields of a source on top of those that it inherits, written as in a version with
+    /// references.
     fn merge(&mut self, index: usize, depth: usize) -> Result<WipedValue, Error> {
         let source = Rc::clone(&self.sources[index]);
         self.use_key(index, ALL_KEYS)?;
@@ -272,6 +293,8 @@ impl<'a, 'c> Expansion<'a, 'c> {
             }
             return Ok(fields);
         };
+
+        // The source's own keys replace the inherited ones, and a null hides an inherited key.
         let parent = self.load_parent(Reference { path, field: ALL_KEYS }, depth)?;
         let mut inherited = self.merge(parent, depth + 1)?;
         let mut merged = inherited.0.as_object_mut().map(std::mem::take).unwrap_or_default();
@@ -284,7 +307,8 @@ impl<'a, 'c> Expansion<'a, 'c> {
         Ok(WipedValue(merged.into()))
     }
 
-    /// Expands all but the references to the origin's keys. `None`: the text has none of those.
+    /// Splits a text into a list in which expanded text alternates with the names of the origin's keys that
+    /// it refers to. Returns `None` if the text refers to none of the origin's keys.
     fn template(&mut self, text: &str) -> Result<Option<WipedValue>, Error> {
         let mut parts = Vec::new();
         let mut literal = JsonText::with_capacity(text.len());
@@ -297,12 +321,14 @@ impl<'a, 'c> Expansion<'a, 'c> {
                 other => self.write_piece(other, None, &mut literal)?,
             }
         }
+
         parts.push(literal.into_bytes());
         Ok((parts.len() > 1)
             .then(|| WipedValue(parts.iter().map(|part| String::from_utf8_lossy(part)).collect())))
     }
 
-    /// As deep as a request's body may be.
+    /// Writes `value` as JSON with its references expanded. The recursion is bounded by the depth that a
+    /// request's body may have.
     fn write_json(&mut self, value: &Json, out: &mut JsonText) -> Result<(), Error> {
         let separator = |index: usize| &b","[..index.min(1)];
         match value {
@@ -358,6 +384,8 @@ impl<'a, 'c> Expansion<'a, 'c> {
         Ok(())
     }
 
+    /// Writes the value that a reference names. `parent` is the field that contains the reference, or `None`
+    /// for a text of the origin itself.
     fn follow(
         &mut self,
         reference: Reference<'_>,
@@ -366,10 +394,13 @@ impl<'a, 'c> Expansion<'a, 'c> {
     ) -> Result<(), Error> {
         let left = self.references_left.checked_sub(1);
         self.references_left = left.ok_or_else(|| too_much(REFERENCES_MAX, "further references"))?;
+
+        // An empty path names the secret whose field is being expanded.
         let index = match reference.path {
             "" => parent.map_or(ORIGIN, |link| link.source),
             _ => self.load(reference)?,
         };
+
         let chain = || std::iter::successors(parent, |link| link.parent);
         if chain().any(|link| link.source == index && link.field == reference.field) {
             return Err(broken(reference, "leads in a circle: give one of its fields a value"));
@@ -380,6 +411,7 @@ impl<'a, 'c> Expansion<'a, 'c> {
                 &format!("is more than {DEPTH_MAX} deep: refer to the value directly"),
             ));
         }
+
         let source = self.holder(index, reference, 0)?;
         let is_hidden = |value: &Json| value.is_null() && source.parent().is_some();
         let text = match source.fields.0.get(reference.field).filter(|value| !is_hidden(value)) {
@@ -406,7 +438,8 @@ impl<'a, 'c> Expansion<'a, 'c> {
         Ok(())
     }
 
-    /// The source at `index`, or the one from which it inherits the field.
+    /// Returns the source that holds the referenced field: the source at `index`, or the ancestor from which
+    /// that inherits the field.
     fn holder(&mut self, index: usize, reference: Reference<'_>, depth: usize) -> Result<Rc<Source>, Error> {
         self.use_key(index, reference.field)?;
         let source = Rc::clone(&self.sources[index]);
@@ -417,7 +450,8 @@ impl<'a, 'c> Expansion<'a, 'c> {
             .map_err(|error| conceal(&source, reference, error))
     }
 
-    /// Every use of a source's field passes here, also by `${#KEY}` in a shared key.
+    /// Checks the caller's right to use one key of a source, and records the use. Every use of a source's
+    /// field passes through here, including a `${#KEY}` inside a shared key.
     fn use_key(&mut self, index: usize, key: &str) -> Result<(), Error> {
         let Some(target) = index.checked_sub(1).map(|at| &mut self.targets[at]) else { return Ok(()) };
         if !self.sources[index].is_readable && !self.rights.may_resolve(self.ctx, &target.data_path, key)? {
@@ -436,13 +470,14 @@ impl<'a, 'c> Expansion<'a, 'c> {
         self.load(reference)
     }
 
-    /// The target's place in `sources`.
+    /// Loads the target of a reference unless it is already loaded, and returns its index in `sources`.
     fn load(&mut self, reference: Reference<'_>) -> Result<usize, Error> {
         let (ctx, origin) = (self.ctx, self.origin);
         let typed = present_path(self.rights.mounts(), reference.path);
         if let Some(known) = self.targets.iter().position(|target| target.path == typed) {
             return Ok(known + 1);
         }
+
         let Target { mount, path, api_path: data_path, is_readable } = locate(ctx, self.rights, reference)?;
         if origin.is_current && path == *origin.path && mount.uuid() == origin.mount.uuid() {
             return Ok(ORIGIN);
@@ -450,6 +485,7 @@ impl<'a, 'c> Expansion<'a, 'c> {
         if self.targets.len() == TARGETS_MAX {
             return Err(too_much(TARGETS_MAX, "secrets"));
         }
+
         let missing = || match path.as_str().starts_with("data/") {
             true => broken(reference, "names no secret: write its path without data/"),
             false => broken(
@@ -467,6 +503,7 @@ impl<'a, 'c> Expansion<'a, 'c> {
                 v1::export(ctx, mount, &path)?.and_then(|mut whole| whole.versions.remove(&Meta::FIRST));
             (found.ok_or_else(missing)?, None, false)
         };
+
         ctx.view.spend(json.len() / BYTES_PER_STEP)?;
         self.sources.push(Rc::new(Source { fields: WipedValue::parse(&json)?, has_references, is_readable }));
         self.targets.push(TargetRead {
@@ -478,7 +515,7 @@ impl<'a, 'c> Expansion<'a, 'c> {
         Ok(self.targets.len())
     }
 
-    /// Counts a piece of the result against its limit.
+    /// Counts a piece of the result against the size limit, and returns its bytes.
     fn count<'t>(&mut self, text: &'t str) -> Result<&'t [u8], Error> {
         let left = self.bytes_left.checked_sub(text.len());
         self.bytes_left = left.ok_or_else(|| too_much(RECORD_BYTES_MAX >> 20, "MiB"))?;
@@ -494,7 +531,8 @@ fn unreadable(typed: &str) -> Error {
     ))
 }
 
-/// The share of a key does not show how that key is written, so errors must not name what it refers to.
+/// Replaces an error that arose inside a shared key. A share does not reveal how the key is written, so the
+/// error must not name what the key refers to.
 fn conceal(source: &Source, reference: Reference<'_>, error: Error) -> Error {
     match error {
         Error::Refused(_) if !source.is_readable => Error::refused(format!(
@@ -508,7 +546,8 @@ fn conceal(source: &Source, reference: Reference<'_>, error: Error) -> Error {
     }
 }
 
-/// Not a 404, which clients take for a secret that they may create, nor a 500, for which caches serve the old value.
+/// Returns the error for a broken reference. It is not a 404, which clients take for a secret that they may
+/// create, and not a 500, for which caches serve the old value.
 fn broken(reference: Reference<'_>, problem: &str) -> Error {
     Error::invalid(format!("the reference {} {problem}", reference.shown()))
 }

@@ -16,7 +16,7 @@ use super::metadata_fields::Changes;
 use super::{Author, Slot, VERSIONS_MAX, replaced};
 use crate::records;
 
-/// Maximum size of all versions together, in bytes: they are written in one log entry.
+/// Maximum size of all versions together, in bytes, because they are written in one log entry.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 const AUTHOR_BYTES_MAX: usize = 1_024;
 
@@ -65,9 +65,11 @@ fn time_unless_empty(body: &Object, name: &str) -> Result<Option<u64>, Invalid> 
     if is_empty { Ok(None) } else { lenient::moment_ms(body, name) }
 }
 
+/// Imports a secret with its history, replacing the secret at the path if there is one.
+///
 /// # Errors
-/// [`Error::Invalid`]: there is a secret already, and `options.cas` does not name its newest
-/// version. [`Error::TooLarge`].
+/// [`Error::Invalid`] if a secret already exists and `options.cas` does not name its current version.
+/// [`Error::TooLarge`] if the versions exceed the size limit.
 pub(super) fn write(
     context: &mut Context<'_>,
     mount: &Mount,
@@ -79,6 +81,7 @@ pub(super) fn write(
     let mut history = History::of(&import, context.now_ms, BYTES_MAX)?;
     let slot = Slot::load(context, mount, path)?;
     let before = slot.meta.as_ref();
+
     let mut reply = Reply::no_content();
     reply.warnings.extend(history.keep_safeguards(context, &slot)?);
     let mut txn = history.replace(context, &slot)?;
@@ -89,17 +92,20 @@ pub(super) fn write(
         &history.meta,
         request.requester,
     )?);
+
     Meta::check_cas(before.map_or(0, Meta::current), before.is_some(), cas)?;
     Ok(Plan { txn, reply })
 }
 
+/// An imported secret: its metadata and the data of its versions.
 pub(crate) struct History {
     pub(crate) meta: Meta,
-    /// The JSON text of each version that has any.
+    /// The JSON text of each version that has data, by version number.
     pub(crate) data: BTreeMap<u64, zeroize::Zeroizing<Vec<u8>>>,
 }
 
 impl History {
+    /// Applies `replaced::keep_safeguards`, and drops the data of the versions that it destroys.
     pub(crate) fn keep_safeguards(
         &mut self,
         context: &Context<'_>,
@@ -110,17 +116,19 @@ impl History {
         Ok(warning)
     }
 
-    /// Writes it in the place of the slot's secret, if there is one.
+    /// Returns the transaction that writes this history, replacing the slot's secret if there is one.
     pub(crate) fn replace(&self, context: &mut Context<'_>, slot: &Slot<'_>) -> Result<Txn, Error> {
         let before = slot.meta.as_ref();
         if before.is_some() {
             slot.mount.check_deletable(slot.path.as_str())?;
         }
+
         let mut txn = slot.txn(context)?;
         let versions = before.into_iter().flat_map(Meta::versions).filter(|version| !version.destroyed);
         for replaced in versions.filter(|version| !self.data.contains_key(&version.number)) {
             slot.delete_version(context, &mut txn, replaced.number);
         }
+
         for (number, text) in &self.data {
             let address = slot.version_address(context, *number);
             slot.forget_write(&mut txn, &address.key);
@@ -130,6 +138,7 @@ impl History {
         Ok(txn)
     }
 
+    /// Parses and validates an import. `bytes_max` limits the data of all versions together.
     pub(crate) fn of(import: &ImportRequest<'_>, now_ms: u64, bytes_max: usize) -> Result<Self, Error> {
         let missing = |name: &str| Error::invalid(format!("missing {name}"));
         let metadata = import.metadata.ok_or_else(|| missing("metadata"))?;
@@ -140,6 +149,8 @@ impl History {
         if versions.len() > usize::try_from(VERSIONS_MAX).unwrap_or(usize::MAX) {
             return Err(Error::invalid(format!("a secret has at most {VERSIONS_MAX} versions")));
         }
+
+        // A version without data counts as destroyed.
         let mut states = Vec::with_capacity(versions.len());
         let mut authors = Vec::new();
         for (number, state) in versions {
@@ -158,12 +169,14 @@ impl History {
                 destroyed: !data.contains_key(&number),
             });
         }
+
         if states.windows(2).any(|pair| pair[0].number + 1 != pair[1].number) {
             return Err(Error::invalid("versions must follow each other without a gap"));
         }
         if data.keys().any(|number| !states.iter().any(|state| state.number == *number)) {
             return Err(Error::invalid("'data' has a version that 'metadata' does not list"));
         }
+
         let created_ms = created_time.unwrap_or(now_ms);
         let mut meta = Meta::of_history(created_ms, updated_time.unwrap_or(now_ms), &states);
         authors.iter().for_each(|(number, author)| meta.set_author(*number, author));
@@ -172,7 +185,7 @@ impl History {
     }
 }
 
-/// By number, and in its order.
+/// Parses the names of an object's members as version numbers, and returns the members in numerical order.
 fn numbered(members: &Map<String, Value>) -> Result<BTreeMap<u64, &Value>, Error> {
     let number = |name: &str| name.parse().ok().filter(|number| (1..u64::from(u32::MAX)).contains(number));
     let numbered = members.iter().map(|(name, value)| Some((number(name)?, value)));
@@ -181,6 +194,7 @@ fn numbered(members: &Map<String, Value>) -> Result<BTreeMap<u64, &Value>, Error
         .ok_or_else(|| Error::invalid("the number of a version must be 1 or greater"))
 }
 
+/// Returns the JSON text of each version's data, by version number.
 fn texts(
     data: &Map<String, Value>,
     bytes_max: usize,
@@ -195,6 +209,7 @@ fn texts(
         bytes += text.len();
         texts.insert(number, text);
     }
+
     if bytes > bytes_max {
         return Err(Error::TooLarge(format!(
             "all versions together have more than {bytes_max} bytes: leave out the data of the oldest"

@@ -1,9 +1,10 @@
 //! The metadata record of one secret: its settings, and the state of each version that is still known.
 //!
-//! Versions are consecutive, so the record keeps two packed lists of offsets in time and the few
-//! destroyed numbers: about seven bytes a version. It never holds a value.
+//! Version numbers are consecutive, so the record stores only two packed lists of time offsets and the
+//! numbers of the few destroyed versions: about seven bytes per version. The record never holds a value.
 //!
-//! The fields from tag 16 on stay empty, and so unwritten, until a cloud's API changes the secret or it gets references.
+//! The fields from tag 16 on stay empty, and so are not encoded, until a cloud's API changes the secret or
+//! the secret gets references.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -30,13 +31,15 @@ pub(crate) struct Meta {
     pub(crate) created_ms: u64,
     #[prost(uint64, tag = "2")]
     pub(crate) updated_ms: u64,
-    /// The newest, which reads return unless another is pinned. 0: there has been none yet.
+    /// Number of the newest version, or 0 if none has been written. Reads return this version unless another
+    /// is pinned.
     #[prost(uint64, tag = "3")]
     pub(crate) current_version: u64,
-    /// As Vault shows it: 0 until versions have been dropped, then the oldest that is left.
+    /// The oldest version as Vault reports it: 0 until versions have been pruned, then the oldest that is
+    /// left.
     #[prost(uint64, tag = "4")]
     pub(crate) oldest_version: u64,
-    /// Counts the changes of the settings; what `metadata_cas` compares.
+    /// Counts the changes of the settings. `metadata_cas` is compared with this number.
     #[prost(uint64, tag = "5")]
     pub(crate) metadata_version: u64,
     #[prost(uint32, tag = "6")]
@@ -49,59 +52,66 @@ pub(crate) struct Meta {
     pub(crate) delete_version_after_s: i64,
     #[prost(btree_map = "string, string", tag = "10")]
     pub(crate) custom_metadata: BTreeMap<String, String>,
-    /// Of each version that is known, the last one for `current_version`: milliseconds since the
-    /// secret was created.
+    /// Creation time of each consecutive version, in milliseconds since the secret was created. The last item
+    /// belongs to `current_version`.
     #[prost(uint64, repeated, tag = "11")]
     version_created_after_ms: Vec<u64>,
-    /// Of each: 0 if it has no time of deletion, else 1 + milliseconds from its creation to its deletion.
+    /// Deletion time of each consecutive version: 0 if it has none, else 1 + the milliseconds from its
+    /// creation to its deletion.
     #[prost(uint64, repeated, tag = "12")]
     version_deleted_after_ms: Vec<u64>,
-    /// Numbers of destroyed versions, rising.
+    /// Numbers of the destroyed versions, in ascending order.
     #[prost(uint64, repeated, tag = "13")]
     destroyed_versions: Vec<u64>,
-    /// [`Authors`], encoded: reads of data do not need them. Earlier releases drop the field.
+    /// The encoded [`Authors`]. They stay encoded because reads of data do not need them. Earlier releases
+    /// drop the field.
     #[prost(bytes = "vec", tag = "14")]
     authors: Vec<u8>,
-    /// The paths that it was moved from, each with its mount, the newest last: the audit log knows earlier readers by these.
+    /// The paths that the secret was moved from, each with its mount, the newest last. The audit log has the
+    /// secret's earlier readers under these paths.
     #[prost(string, repeated, tag = "15")]
     pub(crate) former_paths: Vec<String>,
-    /// The version that reads return, if that is not the newest: AWS's clients stage versions and roll back. 0: none.
+    /// The version that reads return, or 0 if that is the newest. AWS's clients pin a version when they stage
+    /// a new one or roll back.
     #[prost(uint64, tag = "16")]
     pinned_version: u64,
-    /// The version that was current before, 0 for none. `None`: the one before the newest.
+    /// The version that was current before, or 0 for none. `None` means the version before the newest.
     #[prost(uint64, optional, tag = "17")]
     previous_version: Option<u64>,
-    /// [`Details`], encoded.
+    /// The encoded [`Details`].
     #[prost(bytes = "vec", tag = "18")]
     details: Vec<u8>,
-    /// When its deletion was planned: all versions count as deleted since. 0: it is not.
+    /// When the secret was scheduled for deletion, or 0 if it is not scheduled. All its versions count as
+    /// deleted from this time on.
     #[prost(uint64, tag = "19")]
     pub(crate) deleted_ms: u64,
-    /// When the planned deletion becomes final.
+    /// When the scheduled deletion becomes final.
     #[prost(uint64, tag = "20")]
     pub(crate) purge_ms: u64,
-    /// When it is removed, and readable until then. 0: never.
+    /// When the secret expires and is removed, or 0 for never. The secret stays readable until then.
     #[prost(uint64, tag = "21")]
     pub(crate) expires_ms: u64,
-    /// In IAM's language. Empty: it has none.
+    /// The secret's resource policy in IAM's language. Empty if it has none.
     #[prost(string, tag = "22")]
     pub(crate) resource_policy: String,
     /// Rising, and all older than the consecutive ones.
     #[prost(message, repeated, tag = "23")]
     kept_versions: Vec<KeptVersion>,
-    /// Stands for [`VERSIONS_DEFAULT`], unless it is 0.
+    /// Replaces [`VERSIONS_DEFAULT`] for this secret, unless it is 0.
     #[prost(uint32, tag = "24")]
     pub(crate) versions_default: u32,
-    /// Whom the names in the resource policy stood for when it was written. Since format 8.
+    /// The principals that the names in the resource policy stood for when the policy was written. Since
+    /// format 8.
     #[prost(btree_map = "string, uint32", tag = "25")]
     pub(crate) principal_bindings: BTreeMap<String, u32>,
-    /// Who has planned its deletion last. Earlier releases drop the field.
+    /// The actor who last scheduled the secret's deletion. Earlier releases drop the field.
     #[prost(string, tag = "26")]
     pub(crate) deleted_by: String,
     /// The versions that have references. Since format 8.
     #[prost(message, repeated, tag = "27")]
     pub(crate) references: Vec<Run>,
-    /// It is a replica, which only this secret changes.
+    /// The link to the primary, if this secret is a replica. A replica changes only together with its
+    /// primary.
     #[prost(message, optional, boxed, tag = "30")]
     pub(crate) primary: Option<Box<Link>>,
     #[prost(message, repeated, tag = "31")]
@@ -135,7 +145,8 @@ impl Meta {
     /// The number of a secret's first version.
     pub(crate) const FIRST: u64 = 1;
 
-    /// Of a secret that had no versions until then.
+    /// Returns the metadata of a secret that was written before its mount was upgraded from KV v1. Its value
+    /// becomes version 1.
     pub(crate) fn of_one(upgraded_ms: u64) -> Self {
         let mut meta = Self::new(upgraded_ms);
         meta.push_version(upgraded_ms, None);
@@ -147,7 +158,7 @@ impl Meta {
         Self { created_ms: now_ms, updated_ms: now_ms, ..Self::default() }
     }
 
-    /// The metadata of an imported secret with these versions, oldest first and without a gap.
+    /// Builds the metadata of an imported secret. `versions` must be oldest first and without a gap.
     pub(crate) fn of_history(created_ms: u64, updated_ms: u64, versions: &[Version]) -> Self {
         let first = versions.first();
         let mut meta = Self::new(first.map_or(created_ms, |first| created_ms.min(first.created_ms)));
@@ -158,6 +169,7 @@ impl Meta {
                 meta.destroy(version.number);
             }
         }
+
         if meta.first_version() > 1 {
             meta.show_oldest();
         }
@@ -168,6 +180,7 @@ impl Meta {
     pub(crate) fn from_payload(payload: &[u8]) -> Result<Self, Error> {
         let meta =
             Self::decode(payload).map_err(|_| Error::Corrupt("a metadata record is malformed".to_owned()))?;
+
         let versions = meta.version_created_after_ms.len();
         let consistent = versions == meta.version_deleted_after_ms.len()
             && u64::try_from(versions).is_ok_and(|versions| versions <= meta.current_version);
@@ -182,7 +195,7 @@ impl Meta {
         Zeroizing::new(self.encode_to_vec())
     }
 
-    /// The number of the oldest version that is known; one more than the current if there is none.
+    /// Returns the number of the oldest consecutive version, or `current_version + 1` if there is none.
     fn first_version(&self) -> u64 {
         self.current_version + 1 - self.version_created_after_ms.len() as u64
     }
@@ -192,16 +205,17 @@ impl Meta {
         (index < self.version_created_after_ms.len()).then_some(index)
     }
 
-    /// The version that reads return.
+    /// Returns the number of the version that reads return: the pinned version, or else the newest.
     pub(crate) fn current(&self) -> u64 {
         if self.pinned_version == 0 { self.current_version } else { self.pinned_version }
     }
 
-    /// The version that was current before; 0: none.
+    /// Returns the number of the version that was current before, or 0 if there is none.
     pub(crate) fn previous(&self) -> u64 {
         self.previous_version.unwrap_or(self.current_version.saturating_sub(1))
     }
 
+    /// Sets the versions that have the labels `AWSCURRENT` and `AWSPREVIOUS`. A `previous` of 0 means none.
     pub(crate) fn set_stages(&mut self, current: u64, previous: u64) {
         self.pinned_version = if current == self.current_version { 0 } else { current };
         self.previous_version = Some(previous);
@@ -216,17 +230,18 @@ impl Meta {
         self.details = details.encode_to_vec();
     }
 
-    /// Whether a cloud's API has created or changed it. Only then does the form of its values matter to anybody.
+    /// Whether a cloud's API has created or changed the secret. Only then does the form of its values matter
+    /// to any client.
     pub(crate) fn is_used_by_clouds(&self) -> bool {
         !self.details.is_empty() || self.versions_default != 0 || !self.replicas.is_empty()
     }
 
-    /// When it is removed for good, if that is planned.
+    /// Returns when the secret will be permanently removed, by a scheduled deletion or by its expiry.
     pub(crate) fn removal_ms(&self) -> Option<u64> {
         [self.purge_ms, self.expires_ms].into_iter().filter(|time_ms| *time_ms != 0).min()
     }
 
-    /// Refuses to change a secret whose deletion is planned.
+    /// Refuses to change a secret that is scheduled for deletion.
     pub(crate) fn check_not_deleted(&self) -> Result<(), Error> {
         if self.deleted_ms == 0 {
             return Ok(());
@@ -238,7 +253,8 @@ impl Meta {
         )))
     }
 
-    /// A version as readers see it: deleted, if the whole secret is.
+    /// Returns a version as readers see it. While the secret is scheduled for deletion, each version counts
+    /// as deleted.
     pub(crate) fn version(&self, number: u64) -> Option<Version> {
         let mut version = self.own_version(number)?;
         if self.deleted_ms != 0 && !version.is_deleted(self.deleted_ms) {
@@ -247,10 +263,11 @@ impl Meta {
         Some(version)
     }
 
-    /// A version as it is if a planned deletion is cancelled.
+    /// Returns a version with its own deletion time, ignoring a scheduled deletion of the whole secret.
     pub(crate) fn own_version(&self, number: u64) -> Option<Version> {
         let destroyed = self.destroyed_versions.binary_search(&number).is_ok();
         let Some(index) = self.index_of(number) else {
+            // A version before the consecutive ones exists only if a label has kept it from being pruned.
             let kept = self.kept_versions.iter().find(|kept| kept.number == number)?;
             return Some(Version {
                 number,
@@ -259,6 +276,7 @@ impl Meta {
                 destroyed,
             });
         };
+
         let created_ms = self.created_ms.saturating_add(self.version_created_after_ms[index]);
         let deletion_ms = self.version_deleted_after_ms[index]
             .checked_sub(1)
@@ -266,21 +284,23 @@ impl Meta {
         Some(Version { number, created_ms, deletion_ms, destroyed })
     }
 
-    /// Of all versions that are known, oldest first.
+    /// Returns the numbers of all known versions, oldest first.
     pub(crate) fn numbers(&self) -> impl DoubleEndedIterator<Item = u64> {
         self.kept_versions.iter().map(|kept| kept.number).chain(self.first_version()..=self.current_version)
     }
 
-    /// All versions that are known, oldest first.
+    /// Returns all known versions as readers see them, oldest first.
     pub(crate) fn versions(&self) -> impl Iterator<Item = Version> {
         self.numbers().filter_map(|number| self.version(number))
     }
 
-    /// Adds the next version, which becomes the current one, and gives its number.
+    /// Adds the next version, makes it the current one, and returns its number.
     pub(crate) fn push_version(&mut self, now_ms: u64, deletion_ms: Option<u64>) -> u64 {
+        // A pinned version stops being current, and becomes the previous one.
         self.previous_version = Some(std::mem::take(&mut self.pinned_version)).filter(|pinned| *pinned != 0);
         self.current_version += 1;
         self.updated_ms = now_ms;
+
         self.version_created_after_ms.push(now_ms.saturating_sub(self.created_ms));
         self.version_deleted_after_ms.push(0);
         self.set_deletion(self.current_version, deletion_ms);
@@ -291,7 +311,8 @@ impl Meta {
         Authors::decode(self.authors.as_slice()).unwrap_or_default()
     }
 
-    /// `number` must be greater than all that have an author.
+    /// Records the author of a version. `number` must be greater than that of every version that has an
+    /// author.
     pub(crate) fn set_author(&mut self, number: u64, author: &Author) {
         if !author.actor.is_empty() {
             let mut authors = self.authors();
@@ -300,7 +321,8 @@ impl Meta {
         }
     }
 
-    /// Marks versions as the oldest that are shown; the upgrade from KV v1 does so from the start.
+    /// Sets `oldest_version`, which otherwise stays 0. Secrets that were upgraded from KV v1 have it set from
+    /// the start.
     fn show_oldest(&mut self) {
         self.oldest_version = self.first_version();
     }
@@ -321,14 +343,16 @@ impl Meta {
         }
     }
 
-    /// Drops all but the newest `keep` versions and those with a label; returns the numbers of the dropped ones that
-    /// still have data.
+    /// Drops all versions except the newest `keep` and those with a label. Returns the numbers of the dropped
+    /// versions that still have data, which the caller must delete.
     pub(crate) fn prune(&mut self, keep: u32) -> Vec<u64> {
         let surplus =
             self.version_created_after_ms.len().saturating_sub(usize::try_from(keep).unwrap_or(usize::MAX));
         if surplus == 0 {
             return Vec::new();
         }
+
+        // Older versions that have a label move from the packed lists to `kept_versions`.
         let mut details = self.details().unwrap_or_default();
         let has_label = |version: &Version| {
             version.number == self.current()
@@ -343,16 +367,19 @@ impl Meta {
         self.kept_versions = kept.into_iter().map(keep).collect();
         self.version_created_after_ms.drain(..surplus);
         self.version_deleted_after_ms.drain(..surplus);
+
+        // Forget everything else that is stored about the dropped versions.
         let stays = |number: &u64| dropped.binary_search_by_key(number, |version| version.number).is_err();
         self.destroyed_versions.retain(stays);
         details.versions.retain(|number, _| stays(number));
         self.set_details(&details);
         self.prune_references();
         self.show_oldest();
+
         dropped.iter().filter(|version| !version.destroyed).map(|version| version.number).collect()
     }
 
-    /// The number of versions to keep: the secret's setting, else the mount's, else the default.
+    /// Returns the number of versions to keep: the secret's setting, else the mount's, else the default.
     pub(crate) fn versions_to_keep(&self, config: &KvConfig) -> u32 {
         [self.max_versions, config.max_versions, self.versions_default]
             .into_iter()
@@ -360,8 +387,9 @@ impl Meta {
             .unwrap_or(VERSIONS_DEFAULT)
     }
 
-    /// When a version that is created or undeleted now is deleted automatically. The shorter duration of the
-    /// secret and its mount applies; a negative one of the mount disables automatic deletion.
+    /// Returns when a version that is created or undeleted now is deleted automatically, if ever. The shorter
+    /// of the secret's and the mount's durations applies. A negative duration on the mount disables automatic
+    /// deletion.
     pub(crate) fn deletion_of_version_made(&self, now_ms: u64, config: &KvConfig) -> Option<u64> {
         let after_s = match (self.delete_version_after_s, config.delete_version_after_s) {
             (_, mount_s) if mount_s < 0 => return None,
@@ -373,14 +401,14 @@ impl Meta {
         Some(now_ms.saturating_add(u64::try_from(after_s).ok()?.saturating_mul(1_000)))
     }
 
-    /// Whether versions would go sooner than with the `earlier` settings.
+    /// Whether versions would be pruned or deleted sooner than with the `earlier` settings.
     pub(crate) fn keeps_less(&self, config: &KvConfig, earlier: (&Self, &KvConfig)) -> bool {
         let lasts_ms = |meta: &Self, config| meta.deletion_of_version_made(0, config).unwrap_or(u64::MAX);
         self.versions_to_keep(config) < earlier.0.versions_to_keep(earlier.1)
             || lasts_ms(self, config) < lasts_ms(earlier.0, earlier.1)
     }
 
-    /// Checks a caller's expectation of the current version; a new secret has version 0.
+    /// Checks a check-and-set parameter against the current version. A new secret has version 0.
     pub(crate) fn check_cas(current_version: u64, required: bool, cas: Option<i64>) -> Result<(), Error> {
         match cas {
             Some(cas) if u64::try_from(cas) == Ok(current_version) => Ok(()),
@@ -390,7 +418,7 @@ impl Meta {
         }
     }
 
-    /// `null` if there is none, as Vault answers.
+    /// Returns the custom metadata, or `None` if it is empty, because Vault then sends `null`.
     fn custom_metadata_shown(&self) -> Option<&BTreeMap<String, String>> {
         Some(&self.custom_metadata).filter(|custom_metadata| !custom_metadata.is_empty())
     }
@@ -402,9 +430,9 @@ impl fmt::Debug for Meta {
     }
 }
 
-/// The `metadata` of one version, as reads and writes of data answer it.
+/// The `metadata` of one version in the responses to reads and writes of data.
 ///
-/// It writes a [`conclave_api::kv::SecretVersion`] without copying.
+/// Serializes as a [`conclave_api::kv::SecretVersion`], without copying.
 pub(crate) struct VersionJson<'a> {
     pub(crate) meta: &'a Meta,
     pub(crate) version: Version,
@@ -425,7 +453,8 @@ impl Serialize for VersionJson<'_> {
     }
 }
 
-/// The whole metadata of one secret, as `metadata/` answers it: a [`conclave_api::kv::SecretMetadata`].
+/// The whole metadata of one secret as `metadata/` returns it. Serializes as a
+/// [`conclave_api::kv::SecretMetadata`].
 pub(crate) struct MetaJson<'a>(pub(super) &'a Meta);
 
 impl Serialize for MetaJson<'_> {
@@ -464,6 +493,7 @@ impl Serialize for VersionsJson<'_> {
         let meta = self.0;
         let authors = self.0.authors();
         let details = meta.details().ok().filter(|_| meta.is_used_by_clouds());
+
         for version in self.0.versions() {
             let state = VersionStateJson(
                 version,
@@ -477,7 +507,8 @@ impl Serialize for VersionsJson<'_> {
     }
 }
 
-/// The last field says whether it has references.
+/// One item of `versions`: the version, its author, the metadata and details if a cloud's API uses the
+/// secret, and whether the version has references.
 struct VersionStateJson<'a>(Version, Option<&'a Author>, Option<(&'a Meta, &'a Details)>, bool);
 
 impl Serialize for VersionStateJson<'_> {
@@ -492,6 +523,8 @@ impl Serialize for VersionStateJson<'_> {
         if self.3 {
             json.serialize_field("references", &true)?;
         }
+
+        // The remaining fields appear only for secrets that a cloud's API uses.
         let Some((meta, details)) = self.2 else { return json.end() };
         let stages: Vec<_> = meta
             .stages(details)
@@ -501,6 +534,7 @@ impl Serialize for VersionStateJson<'_> {
         if !stages.is_empty() {
             json.serialize_field("stages", &stages)?;
         }
+
         let Some(own) = details.versions.get(&self.0.number) else { return json.end() };
         if let Some(shape) = Shape::from_form(own.form(), own.is_binary) {
             json.serialize_field("form", shape.name())?;

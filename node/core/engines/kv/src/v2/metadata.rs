@@ -30,7 +30,8 @@ pub(super) struct ListQuery {
     exclude_deleted: bool,
 }
 
-/// The other ends of a replication are paths by their regions; `null`: the mount is gone.
+/// The metadata with the other ends of the secret's replication, as paths by region. A path is `null` if its
+/// mount is gone.
 #[derive(serde::Serialize)]
 struct WithReplicas<'a> {
     #[serde(flatten)]
@@ -49,6 +50,7 @@ pub(super) fn read(
 ) -> Result<Plan, Error> {
     let slot = Slot::load(context, mount, path)?;
     let meta = slot.meta.as_ref().ok_or(Error::NotFound)?;
+
     let (mut replicas, mut replica_of) = Default::default();
     if meta.links().next().is_some() {
         let table = MountTable::load(context.view, context.barrier)?;
@@ -58,6 +60,7 @@ pub(super) fn read(
         replicas = meta.replicas.iter().map(end).collect();
         replica_of = meta.primary.as_deref().map(end).into_iter().collect();
     }
+
     let mut reply = JsonText::of(&WithReplicas { meta: MetaJson(meta), replicas, replica_of }).reply(200);
     reply.warnings = fields::query_warnings(request.query, &[SecretMetadataRequest::FIELDS]);
     Ok(reply.into())
@@ -78,7 +81,8 @@ pub(super) fn write(
     change(context, slot, &changes, Changes::set)
 }
 
-/// `PATCH`: as a merge patch, so custom metadata is changed name by name and `null` resets.
+/// `PATCH`: applies a merge patch, so custom metadata is changed key by key, and `null` removes a key or all
+/// of them.
 pub(super) fn patch(
     context: &mut Context<'_>,
     mount: &Mount,
@@ -92,11 +96,13 @@ pub(super) fn patch(
     if changes.is_empty() {
         return Ok(Reply::no_content().into());
     }
+
     let mut plan = change(context, slot, &changes, Changes::merge)?;
     event::announce_patch(context, &mut plan.txn, mount, ("metadata", path), versions)?;
     Ok(plan)
 }
 
+/// Plans a change of the secret's settings. `apply` either replaces or merges the custom metadata.
 fn change(
     context: &mut Context<'_>,
     mut slot: Slot<'_>,
@@ -105,16 +111,20 @@ fn change(
 ) -> Result<Plan, Error> {
     let config = slot.mount.kv_config();
     check_metadata_cas(slot.meta.as_ref(), config, changes.metadata_cas)?;
+
     let earlier = slot.meta.take();
     let mut meta = earlier.clone().unwrap_or_else(|| Meta::new(context.now_ms));
     apply(changes, &mut meta)?;
+    // Settings that lose versions sooner count as a deletion, so protection applies.
     if earlier.as_ref().is_some_and(|earlier| meta.keeps_less(config, (earlier, config))) {
         slot.mount.check_deletable(slot.path.as_str())?;
     }
+
     meta.metadata_version += 1;
     meta.updated_ms = context.now_ms;
     let mut txn = slot.txn(context)?;
     slot.put_meta(context, &mut txn, &meta)?;
+
     let mut reply = Reply::no_content();
     reply.warnings = overruled_warnings(changes, config);
     if !reply.warnings.is_empty() {
@@ -126,7 +136,7 @@ fn change(
     Ok(Plan { txn, reply })
 }
 
-/// If the limit is lowered so far that the next write drops versions.
+/// Returns a warning if the limit of versions is lowered so far that the next write prunes versions.
 fn pruning_warning(earlier: &Meta, meta: &Meta, config: &KvConfig) -> Option<String> {
     let limit = meta.versions_to_keep(config);
     let has_surplus = meta.stored_versions().any(|number| number + u64::from(limit) <= meta.current_version);
@@ -153,6 +163,8 @@ fn check_metadata_cas(meta: Option<&Meta>, config: &KvConfig, cas: Option<i64>) 
     }
 }
 
+/// Returns a warning for each check-and-set setting that the request turns off although the mount requires
+/// it.
 fn overruled_warnings(changes: &Changes, config: &KvConfig) -> Vec<String> {
     [
         ("cas_required", changes.cas_required, config.cas_required),
@@ -166,7 +178,7 @@ fn overruled_warnings(changes: &Changes, config: &KvConfig) -> Vec<String> {
     .collect()
 }
 
-/// Deletes the secret with all its versions.
+/// Deletes the secret with all its versions, and moves it to the trash if the deletion allows that.
 pub(super) fn delete(
     context: &mut Context<'_>,
     mount: &Mount,
@@ -177,6 +189,7 @@ pub(super) fn delete(
     if !whole::remove(context, &mut txn, mount, path)? {
         return Ok(Reply::no_content().into());
     }
+
     let load = |context: &Context<'_>| whole::export(context, mount, path)?.ok_or(Error::NotFound);
     let deletion = Deletion::of(request.query, request.requester)?;
     let is_restorable = deletion.purge_ms(context, mount.trash_retention_s).is_some();
@@ -191,7 +204,7 @@ pub(super) fn delete(
     Ok(Plan { txn, reply })
 }
 
-/// Lists or scans names; with `details` each secret's metadata as well.
+/// Lists or scans the names of secrets. With `details`, the response also has each secret's metadata.
 pub(super) fn list(
     context: &Context<'_>,
     mount: &Mount,
@@ -202,23 +215,27 @@ pub(super) fn list(
     let scan = request.operation == Operation::Scan;
     let excludes_deleted = ListQuery::parse(&request.query.fields())?.exclude_deleted;
     let Page { after, limit } = Page::of(request.query)?;
+
     let names_of = |kind| {
         let listing = Listing {
             kind,
             root: &[mount.uuid()],
             prefix: prefix_to_list(path)?,
+            // If deleted secrets are filtered out, the limit can only be applied afterwards.
             page: Page { after: after.clone(), limit: limit.filter(|_| !excludes_deleted) },
             with_payloads: details || excludes_deleted,
         };
         if scan { listing.descendants(context) } else { listing.children(context) }
     };
     let mut names = names_of(Kind::KvMeta)?;
+    // Secrets that are not converted yet exist only as KV v1 records.
     if mount.is_upgrading() {
         let meta = Meta::of_one(mount.upgraded_ms()).to_payload();
         for (name, payload) in names_of(Kind::KvV1)? {
             names.entry(name).or_insert_with(|| payload.map(|_| meta.clone()));
         }
     }
+
     if excludes_deleted {
         let is_deleted = |meta: Meta| meta.readable_version(context.now_ms).is_none();
         names.retain(|_, payload| {
@@ -228,6 +245,7 @@ pub(super) fn list(
     while limit.is_some_and(|limit| names.len() > limit) {
         names.pop_last();
     }
+
     if names.is_empty() {
         return nothing_listed(scan);
     }
@@ -244,6 +262,7 @@ fn detailed_reply(names: &Names) -> Result<Reply, Error> {
             metas.insert(name.as_str(), Meta::from_payload(payload)?);
         }
     }
+
     let mut text = JsonText::with_capacity(names.len() * 512);
     text.push(b"{\"key_info\":");
     text.push_json(&Details(&metas));

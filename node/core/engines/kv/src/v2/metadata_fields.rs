@@ -1,4 +1,4 @@
-//! The fields of `metadata/` requests, checked before anything is read.
+//! Parses and validates the fields of `metadata/` requests.
 
 use std::collections::BTreeMap;
 
@@ -10,14 +10,14 @@ use serde_json::{Map, Value};
 use super::VERSIONS_MAX;
 use super::meta::Meta;
 
-/// Most names in a secret's custom metadata.
+/// Maximum number of keys in a secret's custom metadata.
 pub const CUSTOM_METADATA_KEYS_MAX: usize = 64;
-/// Longest name in custom metadata, in bytes.
+/// Maximum length of a key in custom metadata, in bytes.
 pub(crate) const CUSTOM_METADATA_KEY_BYTES_MAX: usize = 128;
-/// Longest value in custom metadata, in bytes.
+/// Maximum length of a value in custom metadata, in bytes.
 const CUSTOM_METADATA_VALUE_BYTES_MAX: usize = 512;
 
-/// The requested changes. `None`: the setting stays.
+/// The changes that a request asks for. A setting that is `None` stays as it is.
 pub(super) struct Changes {
     pub(super) metadata_cas: Option<i64>,
     pub(super) cas_required: Option<bool>,
@@ -30,17 +30,17 @@ pub(super) struct Changes {
 enum CustomMetadata {
     /// `null`: all custom metadata is removed.
     Clear,
-    /// Names with their values; `None` removes the name.
+    /// Keys with their new values. `None` removes the key.
     Names(BTreeMap<String, Option<String>>),
 }
 
 impl Changes {
-    /// Reads a whole write, where every name given needs a value.
+    /// Parses a full write, in which every key of the custom metadata needs a value.
     pub(super) fn of(body: &Map<String, Value>) -> Result<Self, Error> {
         Self::parse(body, false)
     }
 
-    /// Reads a merge patch, where `null` removes a name.
+    /// Parses a merge patch, in which `null` removes a key of the custom metadata.
     pub(super) fn of_patch(body: &Map<String, Value>) -> Result<Self, Error> {
         Self::parse(body, true)
     }
@@ -64,7 +64,7 @@ impl Changes {
         })
     }
 
-    /// Whether nothing would change: `metadata_cas` alone is no change.
+    /// Whether the request changes nothing. `metadata_cas` alone is no change.
     pub(super) fn is_empty(&self) -> bool {
         self.cas_required.is_none()
             && self.metadata_cas_required.is_none()
@@ -73,7 +73,7 @@ impl Changes {
             && self.custom_metadata.is_none()
     }
 
-    /// Custom metadata is replaced as a whole.
+    /// Applies the changes to `meta`, replacing its custom metadata as a whole.
     pub(super) fn set(&self, meta: &mut Meta) -> Result<(), Error> {
         if self.custom_metadata.is_some() {
             meta.custom_metadata.clear();
@@ -81,12 +81,13 @@ impl Changes {
         self.merge(meta)
     }
 
-    /// Custom metadata is changed name by name.
+    /// Applies the changes to `meta`, changing its custom metadata key by key.
     pub(super) fn merge(&self, meta: &mut Meta) -> Result<(), Error> {
         meta.cas_required = self.cas_required.unwrap_or(meta.cas_required);
         meta.metadata_cas_required = self.metadata_cas_required.unwrap_or(meta.metadata_cas_required);
         meta.max_versions = self.max_versions.unwrap_or(meta.max_versions);
         meta.delete_version_after_s = self.delete_version_after_s.unwrap_or(meta.delete_version_after_s);
+
         match &self.custom_metadata {
             None => {}
             Some(CustomMetadata::Clear) => meta.custom_metadata.clear(),
@@ -103,7 +104,7 @@ impl Changes {
     }
 }
 
-/// The field `max_versions`; 0 means the next wider setting.
+/// Validates the field `max_versions`. 0 means that the mount's setting, or else the default, applies.
 pub(super) fn max_versions(settings: &KvSettingsRequest) -> Result<Option<u32>, Error> {
     let refuse = || {
         Error::invalid(format!(
@@ -129,6 +130,7 @@ fn custom_metadata(given: Option<&Value>, null_removes: bool) -> Result<Option<C
             ));
         }
     };
+
     let mut names = BTreeMap::new();
     for (name, value) in given {
         check_text(name, "key", CUSTOM_METADATA_KEY_BYTES_MAX)?;

@@ -5,9 +5,9 @@
 //! KvData  [mount uuid, path..., version]  the JSON text of one version, exactly as it is returned
 //! ```
 //!
-//! Reading opens the two and splices the text into the answer, without parsing it; writing reads
-//! the first and seals both. A version's record is never rewritten, only deleted, and always
-//! together with the secret's metadata: so the metadata's revision stands for all of them.
+//! A read decrypts both records and splices the text into the response without parsing it. A write reads the
+//! metadata and encrypts both. A version's record is never rewritten, only deleted, and always together with
+//! a change of the metadata. So the metadata's revision also guards all versions.
 
 mod authors;
 mod config;
@@ -51,32 +51,33 @@ pub use self::metadata_fields::CUSTOM_METADATA_KEYS_MAX;
 use crate::records::{self, Address};
 use crate::v1::Secret;
 
-/// Versions kept of a secret unless it or its mount is configured otherwise.
+/// Number of versions that a secret keeps unless it or its mount is configured otherwise.
 pub const VERSIONS_DEFAULT: u32 = 10;
-/// Most versions that a secret or mount can ask to keep: each costs some bytes in the secret's
-/// metadata record.
+/// Maximum number of versions that a secret or mount can be configured to keep. Each version costs some bytes
+/// in the secret's metadata record.
 pub const VERSIONS_MAX: u32 = 10_000;
 
-/// A secret's metadata in the view, and what a plan needs to change it.
+/// The place of one secret: its metadata as the view has it, if it exists, and what a plan needs to change
+/// it.
 pub(crate) struct Slot<'a> {
     mount: &'a Mount,
     path: &'a SecretPath,
     address: Address,
-    /// 0: there is none.
+    /// Revision of the metadata record, or 0 if there is no such record.
     revision: u64,
     pub(crate) meta: Option<Meta>,
-    /// The next version pushes out no older one.
+    /// Whether the next write must prune no older version.
     pub(crate) keeps_all_versions: bool,
-    /// The next version is a change by a project's route.
+    /// Whether the next version is written by a project's route.
     pub(crate) is_project_change: bool,
-    /// Some version has, as it is stored.
+    /// Whether any version has references, according to the stored metadata.
     has_references: bool,
-    /// The mount was upgraded from KV v1, and the secret is still stored in the old format. Its first change
-    /// converts it, unless the background job has already done so.
+    /// Set if the mount was upgraded from KV v1 and the secret is still stored in the old format. The
+    /// secret's first change converts it, unless the background job has already done so.
     unversioned: Option<Unversioned>,
 }
 
-/// A KV v1 record, which is the first version of a KV v2 secret.
+/// A KV v1 record that serves as the first version of a KV v2 secret.
 struct Unversioned {
     key: Vec<u8>,
     revision: u64,
@@ -97,11 +98,14 @@ impl<'a> Slot<'a> {
         let stored = records::read(context, &address.key)?;
         let revision = stored.as_ref().map_or(0, |stored| stored.revision);
         let mut meta = stored.map(|stored| Meta::from_payload(&stored.payload)).transpose()?;
+
+        // While the mount is being upgraded, a secret without metadata may still have a KV v1 record.
         let mut unversioned = None;
         if meta.is_none() && mount.is_upgrading() {
             unversioned = Unversioned::load(context, mount, path)?;
             meta = unversioned.as_ref().map(|_| Meta::of_one(mount.upgraded_ms()));
         }
+
         let has_references = meta.as_ref().is_some_and(|meta| !meta.references.is_empty());
         Ok(Self {
             mount,
@@ -116,24 +120,26 @@ impl<'a> Slot<'a> {
         })
     }
 
-    /// The record of one version.
+    /// Returns the address of one version's record.
     pub(crate) fn version_address(&self, context: &Context<'_>, version: u64) -> Address {
         Address::of_version(context.barrier, self.mount.uuid(), self.path, version)
     }
 
-    /// A transaction without writes that requires this secret's metadata to be unchanged.
+    /// Returns a transaction without writes that requires this secret's metadata to be unchanged.
     pub(crate) fn guard(&self) -> Txn {
         let mut txn = Txn::default();
         txn.require(self.address.key.clone(), self.revision);
         txn
     }
 
-    /// A transaction that requires the mount and this secret's metadata to be unchanged.
+    /// Starts a transaction that requires the mount table and this secret's metadata to be unchanged. If the
+    /// secret still has a KV v1 record, the transaction converts that record to version 1.
     pub(crate) fn txn(&self, context: &mut Context<'_>) -> Result<Txn, Error> {
         let mut txn = records::txn_guarded_by(context, self.mount);
         if !planted::is(Bug::MetadataUnguarded) {
             txn.require(self.address.key.clone(), self.revision);
         }
+
         if let Some(Unversioned { key, revision, secret }) = &self.unversioned {
             txn.require(key.clone(), *revision);
             txn.delete(key.clone());
@@ -156,7 +162,8 @@ impl<'a> Slot<'a> {
         }
     }
 
-    /// `txn` must have the new versions already: replicas get them too.
+    /// Writes the secret's metadata, and updates its replicas. `txn` must already contain the new versions,
+    /// because the replicas get them too.
     pub(crate) fn put_meta(
         &self,
         context: &mut Context<'_>,
@@ -167,16 +174,19 @@ impl<'a> Slot<'a> {
         self.put_own_meta(context, txn, meta)
     }
 
-    /// Where changes need approval, only those pass that no reader of the values can notice, now or later.
+    /// Refuses a change in a folder that needs approval, unless no reader of the values could notice the
+    /// change, now or later.
     fn check_approval(&self, context: &Context<'_>, txn: &Txn, meta: &Meta) -> Result<(), Error> {
         let Err(refusal) = self.mount.check_changeable(self.path.as_str()) else { return Ok(()) };
         let Some(before) = Slot::load(context, self.mount, self.path)?.meta else { return Err(refusal) };
+
         // An import can bring other values with the same metadata.
         let versions = Address::of(context.barrier, Kind::KvData, self.mount.uuid(), self.path).key;
         let writes_values = txn.writes.iter().any(|write| write.key.starts_with(&versions));
         if writes_values {
             return Err(refusal);
         }
+
         if meta.without_annotations()? == before.without_annotations()? {
             return Ok(());
         }
@@ -188,9 +198,12 @@ impl<'a> Slot<'a> {
         }
     }
 
+    /// Writes the metadata without updating replicas. Also updates the index of referrers and the mount's
+    /// flag for resource policies.
     fn put_own_meta(&self, context: &mut Context<'_>, txn: &mut Txn, meta: &Meta) -> Result<(), Error> {
         self.mount.check_not_moved(self.path.as_str())?;
         self.check_approval(context, txn, meta)?;
+
         referrers::reindex(context, txn, self, Some(meta))?;
         resource_policy::note(context, txn, self.mount, meta)?;
         records::put(context, txn, &self.address, &meta.to_payload())

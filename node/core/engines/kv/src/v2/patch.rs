@@ -1,5 +1,6 @@
-//! `PATCH data/`: JSON merge patch (RFC 7396) of the current version into the next one. Numbers
-//! keep their digits, because both sides are merged as text of numbers, never as floating point.
+//! `PATCH data/`: applies a JSON merge patch (RFC 7396) to the current version, and writes the result as the
+//! next one. Numbers keep their digits, because they are merged as text and never converted to floating
+//! point.
 
 use conclave_api::kv::WriteSecretRequest;
 use conclave_kernel::json_text::JsonText;
@@ -27,15 +28,18 @@ pub(super) fn patch(
     if !current.is_readable(context.now_ms) {
         return Ok(JsonText::of(&VersionJson { meta, version: current }).reply(404).into());
     }
+
     let earlier = data::read_value(context, &slot, current.number)?;
     let asked = write.options.references.get()?;
     let mut value = earlier.patched(patch, asked)?;
     expansion::check_write(context, request.read_rights, (mount, path), &mut value)?;
+
     let mut warnings = Vec::from_iter(envelope::patch_warning(patch, &value.json));
     if asked.is_none() && !earlier.has_references {
         warnings.extend(patch.as_object().and_then(text_warning));
     }
     let warning = meta.is_used_by_clouds().then(|| data::form_warning(&earlier, &value)).flatten();
+
     let (mut plan, meta) =
         data::next_version(context, slot, &value, None, &super::Author::of(request.requester))?;
     let versions = (meta.current_version, meta.oldest_version);
@@ -46,7 +50,9 @@ pub(super) fn patch(
 }
 
 impl value::Value {
-    /// `has_references` is about the patch; by default it has if this value has. What is text on one side stays text.
+    /// Returns this value with a merge patch applied. `has_references` says whether the patch has references,
+    /// and defaults to whether this value has. If only one side has references, the other is escaped, so that
+    /// its text stays text.
     pub(crate) fn patched(&self, patch: &Value, has_references: Option<bool>) -> Result<Self, Error> {
         let mut merged = WipedValue::parse(&self.json)?;
         let mut patch = WipedValue(patch.clone());
@@ -55,19 +61,22 @@ impl value::Value {
             (true, Some(false)) => escape(&mut patch.0),
             _ => {}
         }
+
         merge(&mut merged.0, &patch.0);
         let value = self.with_fields(JsonText::of(&merged.0).into_bytes());
         Ok(value.with_references(self.has_references || has_references == Some(true)))
     }
 }
 
-/// As deep as the request's body, which its parser has bounded.
+/// Applies a JSON merge patch to `target`, and wipes the values that it replaces. The recursion is bounded by
+/// the depth of the request's body, which the parser limits.
 pub(super) fn merge(target: &mut Value, patch: &Value) {
     let Value::Object(patch) = patch else {
         wipe(target);
         *target = patch.clone();
         return;
     };
+
     if !target.is_object() {
         wipe(target);
         *target = Value::Object(Map::new());

@@ -1,10 +1,11 @@
-//! Which secrets a version refers to, and the index for the opposite question.
+//! Records which secrets a version refers to, and keeps the reverse index from each target to its referrers.
 //!
 //! ```text
 //! KvReference [referrer's mount, target's path..., "", referrer's path]  for each target of a current version
 //! ```
 //!
-//! An entry is in the referrer's mount, so it goes to the trash and into backups with that. It changes with the referrer's metadata.
+//! An index entry is stored in the referrer's mount, so it goes into the trash and into backups with that
+//! mount. The entry changes together with the referrer's metadata.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -21,14 +22,14 @@ use crate::records::{self, Address};
 use crate::reference_syntax;
 use crate::wiped::WipedValue;
 
-/// Versions in a row that have references to the same secrets.
+/// Consecutive versions that have references to the same secrets.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Run {
     #[prost(uint64, tag = "1")]
     first: u64,
     #[prost(uint64, tag = "2")]
     last: u64,
-    /// A path a line.
+    /// The paths of the targets, one per line.
     #[prost(string, tag = "3")]
     targets: String,
 }
@@ -42,15 +43,16 @@ impl Meta {
         self.run(number).is_some()
     }
 
-    /// The secrets that a version names by their paths.
+    /// Returns the paths of the secrets that a version's references name.
     pub(crate) fn targets(&self, number: u64) -> impl Iterator<Item = &str> {
         self.run(number).into_iter().flat_map(|run| run.targets.lines())
     }
 
-    /// Notes that the newest version, with these fields, has references.
+    /// Records the targets of the newest version, whose fields are `json`.
     pub(super) fn note_references(&mut self, json: &[u8]) -> Result<(), Error> {
         let (fields, number) = (WipedValue::parse(json)?, self.current_version);
         let Some(mut paths) = reference_syntax::targets(&fields.0)? else { return Ok(()) };
+        // The empty path stands for the secret itself.
         paths.remove("");
         let targets = Vec::from_iter(paths).join("\n");
         match self.references.last_mut() {
@@ -60,6 +62,7 @@ impl Meta {
         Ok(())
     }
 
+    /// Drops the runs of which no version is left.
     pub(super) fn prune_references(&mut self) {
         let mut runs = std::mem::take(&mut self.references);
         runs.retain(|run| {
@@ -70,7 +73,8 @@ impl Meta {
     }
 }
 
-/// Belongs into every transaction that writes or deletes a metadata record.
+/// Updates the index for the targets of the secret's current version. Every transaction that writes or
+/// deletes a metadata record must call this. `after` is the new metadata, or `None` for a deletion.
 pub(super) fn reindex(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -80,9 +84,11 @@ pub(super) fn reindex(
     fn targets(meta: Option<&Meta>) -> BTreeSet<&str> {
         meta.into_iter().flat_map(|meta| meta.targets(meta.current())).collect()
     }
+
     if !slot.has_references && after.is_none_or(|meta| meta.references.is_empty()) {
         return Ok(());
     }
+
     let (before, barrier) = (Slot::load(ctx, slot.mount, slot.path)?.meta, ctx.barrier);
     let key = |target: &str| {
         let segments = [slot.mount.uuid()].into_iter().chain(target.split('/'));
@@ -92,7 +98,9 @@ pub(super) fn reindex(
     for target in old.difference(&new) {
         txn.delete(key(target));
     }
-    // A new replica may replace a secret whose entries the same transaction deletes.
+
+    // A replica's entries are always written, because a new replica may replace a secret whose entries the
+    // same transaction deletes.
     let is_replica = after.is_some_and(|meta| meta.primary.is_some());
     for target in new.iter().filter(|target| is_replica || !old.contains(*target)) {
         let address = Address { key: key(target), path: slot.address.path.clone() };
@@ -101,10 +109,11 @@ pub(super) fn reindex(
     Ok(())
 }
 
-/// The mounts that have entries. In a cluster without references, this is one seek.
+/// Returns the mounts that have index entries. In a cluster without references, this takes one seek.
 pub(crate) fn mounts<'t>(ctx: &Context<'_>, table: &'t MountTable) -> Result<Vec<&'t Mount>, Error> {
     let kind = plain_key(Kind::KvReference);
     let (mut cursor, mut from, mut mounts) = (ctx.view.cursor_below(&kind), Some(kind.clone()), Vec::new());
+    // Open one entry of each mount, and then seek past the mount's other entries.
     while let Some(start) = from
         && let Some((key, record)) = cursor.seek(&start)?
         && let Some(of_mount) = child_key(&kind, &key)
@@ -116,7 +125,8 @@ pub(crate) fn mounts<'t>(ctx: &Context<'_>, table: &'t MountTable) -> Result<Vec
     Ok(mounts)
 }
 
-/// Calls `visit` with each secret of `mount` that refers to `typed`, or to anything below it, and with that target.
+/// Calls `visit` with each secret of `mount` that refers to the path `typed`, and with the target that it
+/// names. With `is_recursive`, targets below `typed` count too.
 pub(crate) fn each(
     ctx: &Context<'_>,
     mount: &Mount,

@@ -1,4 +1,5 @@
-//! Removes a secret at the time that its metadata names: the end of a planned deletion, or its expiry.
+//! Removes a secret at the time that its metadata names: when a scheduled deletion becomes final, or when the
+//! secret expires.
 
 use std::ops::ControlFlow;
 
@@ -14,11 +15,12 @@ use conclave_proto::path::SecretPath;
 use super::{Meta, Slot, whole};
 use crate::V2;
 
-/// Begins the names of these entries in the index of due work.
+/// Prefix of the names that removals have in the index of due work.
 const PREFIX: &str = "removal/";
-/// How long a secret stays that comes back from the trash or a backup after its time.
+/// How long a secret is kept if it comes back from the trash or a backup after its removal time.
 const REPRIEVE_MS: u64 = 7 * DAY_MS;
 
+/// Whether an entry in the index of due work is a removal.
 pub(crate) fn is_about(name: &str) -> bool {
     name.starts_with(PREFIX)
 }
@@ -28,7 +30,8 @@ fn item(mount: &Mount, path: &SecretPath) -> Item {
     Item::Record { engine, mount_uuid, name: format!("{PREFIX}{}", path.as_str()) }
 }
 
-/// Visits the uuid of the mount and the path of each secret that has a time of removal. The index is shorter than all metadata.
+/// Calls `visit` with the mount's uuid and the path of each secret that has a removal time. This scans the
+/// index of due work, which is shorter than all metadata.
 pub(crate) fn each(
     ctx: &Context<'_>,
     visit: &mut dyn FnMut(&str, SecretPath) -> Result<(), Error>,
@@ -44,7 +47,7 @@ pub(crate) fn each(
     .map(drop)
 }
 
-/// Moves a secret's entry in the index from one time to another; `None`: it has none.
+/// Moves a secret's entry in the index of due work from one time to another. `None` means no entry.
 pub(crate) fn reschedule(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -62,7 +65,8 @@ pub(crate) fn reschedule(
     to_ms.map_or(Ok(()), |to_ms| due::put(ctx, txn, to_ms, &item))
 }
 
-/// Keeps a secret that was just restored from being removed before anybody could look at it.
+/// Postpones a removal time that has passed, so that a restored secret is not removed before anybody can look
+/// at it.
 pub(super) fn reprieve(meta: &mut Meta, now_ms: u64) {
     for time_ms in [&mut meta.purge_ms, &mut meta.expires_ms] {
         if (1..=now_ms).contains(time_ms) {
@@ -71,6 +75,8 @@ pub(super) fn reprieve(meta: &mut Meta, now_ms: u64) {
     }
 }
 
+/// Handles a removal that has fallen due: removes the secret if its metadata still says so, and deletes the
+/// entry from the index.
 pub(crate) fn fall_due(
     ctx: &mut Context<'_>,
     entry: &Entry,
@@ -82,20 +88,23 @@ pub(crate) fn fall_due(
     let path = name.strip_prefix(PREFIX).and_then(|path| SecretPath::parse(path).ok());
     let mut txn = Txn::default();
     txn.require(entry.key.clone(), entry.revision);
+
     if let (Some(mount), Some(path)) = (mount, &path) {
         let slot = Slot::load(ctx, mount, path)?;
         let removal_ms = slot.meta.as_ref().and_then(Meta::removal_ms);
         if removal_ms.is_some_and(|removal_ms| removal_ms <= ctx.now_ms) {
             if mount.check_deletable(path.as_str()).is_ok() {
-                // It was planned before changes needed approval.
+                // The removal needs no approval, because it was scheduled before changes needed any.
                 whole::remove(ctx, &mut txn, &mount.approved(), path)?;
             } else {
-                // It was protected meanwhile, and goes once it no longer is.
+                // The secret was protected in the meantime. Check daily, and remove it once the protection is
+                // lifted.
                 let later_ms = ctx.now_ms + DAY_MS;
                 due::put(ctx, &mut txn, later_ms, &item(mount, path))?;
             }
         }
     }
+
     if !txn.writes.iter().any(|write| write.key == entry.key) {
         txn.delete(entry.key.clone());
     }

@@ -1,4 +1,5 @@
-//! What outlasts an import that replaces a secret, whatever its source. Each function returns lines for the import's report.
+//! Preserves what must outlast an import that replaces a secret, whatever the import's source. The functions
+//! return lines for the import's report.
 
 use conclave_kernel::plan::Requester;
 use conclave_kernel::shell::quoted;
@@ -12,12 +13,14 @@ use super::{Meta, Slot, data, destroyed};
 use crate::trashed;
 use crate::whole::WholeSecret;
 
-/// Gives the imported secret the resource policy that is here, and destroys in it what was destroyed here.
+/// Gives the imported secret the resource policy, former paths and replication links of the secret that it
+/// replaces, and destroys the versions in it that were destroyed in this cluster.
 pub(crate) fn keep_safeguards(
     ctx: &Context<'_>,
     slot: &Slot<'_>,
     imported: &mut Meta,
 ) -> Result<Option<String>, Error> {
+    // If the secret was deleted, its resource policy is taken from its newest entry in the trash.
     let mut deleted = None;
     if let Some(own) = &slot.meta {
         imported.former_paths.clone_from(&own.former_paths);
@@ -33,13 +36,15 @@ pub(crate) fn keep_safeguards(
         imported.resource_policy.clone_from(&own.resource_policy);
         imported.principal_bindings.clone_from(&own.principal_bindings);
     }
+
     let numbers = destroyed::repeat(ctx, slot, imported)?;
     Ok((!numbers.is_empty()).then(|| {
         line(slot.mount, slot.path, &format!("the versions {numbers:?} were destroyed here, and stay so"))
     }))
 }
 
-/// Moves the versions that the imported secret lacks to the trash. The others are left out, so that destroying one leaves no copy.
+/// Moves the versions that the imported secret lacks to the trash. The other versions are left out, so that
+/// destroying one of them later leaves no copy.
 pub(crate) fn keep_versions(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -58,6 +63,7 @@ pub(crate) fn keep_versions(
     if numbers.is_empty() {
         return Ok(None);
     }
+
     let mut whole = WholeSecret { metadata: Some(lost.to_payload()), ..WholeSecret::default() };
     for number in &numbers {
         whole.add(ctx, *number, data::read_version(ctx, slot, *number)?.payload)?;
@@ -65,6 +71,8 @@ pub(crate) fn keep_versions(
     trash(ctx, txn, (slot.mount, slot.path), requester, whole, &format!("versions {numbers:?}")).map(Some)
 }
 
+/// Moves replaced values to the trash, and returns the line for the report. `what` names the values in that
+/// line.
 pub(crate) fn trash(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -76,6 +84,7 @@ pub(crate) fn trash(
     trashed::keep_as(ctx, txn, (mount, path), Deletion { skips_trash: false, by: requester.name() }, |_| {
         Ok(whole)
     })?;
+
     let fate = match mount.trash_retention_s {
         0 => "for good, since the trash is turned off".to_owned(),
         _ => format!(

@@ -1,8 +1,9 @@
-//! Replicas of a secret in other mounts, at the same path. The transaction that changes the primary changes them too, whichever
-//! API has asked for it, and nothing else can.
+//! Replicas of a secret at the same path in other mounts. The transaction that changes the primary also
+//! changes its replicas, whichever API asked for the change. Nothing else can change a replica.
 //!
-//! Both ends have the link in their metadata. Where they do not agree, nothing is written. A replica stays current while its mount is in
-//! the trash, so that what is destroyed meanwhile does not come back with it.
+//! Both ends store the link in their metadata, and a replica is written only if both agree. A replica stays
+//! current while its mount is in the trash, so that versions that are destroyed meanwhile do not come back
+//! with the mount.
 
 use std::collections::BTreeMap;
 
@@ -16,20 +17,21 @@ use super::meta::Version;
 use super::{Meta, Slot, data};
 use crate::records;
 
-/// Of all records that one transaction writes.
+/// Maximum size of all records that one transaction writes, in bytes.
 const BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Bytes that take as long to decrypt and encrypt as a record takes to read.
+/// Number of bytes that take as long to decrypt and encrypt as one record takes to read.
 const BYTES_PER_STEP: usize = 1_024;
 
 /// The other end of a replication.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Link {
-    /// The same at both ends. It tells a replica from that of an earlier secret at the path.
+    /// The link's ID, which is the same at both ends. It distinguishes a replica from the replica of an
+    /// earlier secret at the path.
     #[prost(string, tag = "1")]
     pub(crate) id: String,
     #[prost(string, tag = "2")]
     pub(crate) mount_uuid: String,
-    /// That of the mount, when the link was made.
+    /// The region that the other end's mount had when the link was made.
     #[prost(string, tag = "3")]
     pub(crate) region: String,
 }
@@ -37,20 +39,23 @@ pub(crate) struct Link {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Status {
     InSync,
-    /// It differs from the primary: an earlier release did not write to the trash, or one end is from a backup.
+    /// The replica differs from the primary, because an earlier release did not write to mounts in the trash,
+    /// or because one end is from a backup.
     Behind,
+    /// The replica's mount is gone or in the trash.
     NoMount,
     /// The mount has another secret at the path, or none.
     NotLinked,
 }
 
 impl Link {
-    /// Also one in the trash.
+    /// Returns the mount of the other end, even if it is in the trash.
     pub(crate) fn mount(&self, table: &MountTable) -> Option<Mount> {
         records::find_mount(table, &self.mount_uuid)
     }
 
-    /// Whether a secret is the replica of this link, whose primary is in `mount`: a restored copy of that mount has the link too.
+    /// Whether `replica` is the replica of this link, with its primary in `mount`. The mount is compared too,
+    /// because a restored copy of that mount has the same link.
     pub(crate) fn joins(&self, mount: &Mount, replica: &Meta) -> bool {
         replica
             .primary
@@ -58,6 +63,8 @@ impl Link {
             .is_some_and(|primary| primary.id == self.id && primary.mount_uuid == mount.uuid())
     }
 
+    /// Compares this link's replica with its primary, which has the metadata `primary` and is in the mount
+    /// `own`.
     pub(crate) fn status(
         &self,
         ctx: &Context<'_>,
@@ -75,6 +82,8 @@ impl Link {
     }
 }
 
+/// Returns the metadata that a replica of `meta` must have: the same, but linked to the primary instead of to
+/// replicas.
 pub(crate) fn as_replica(meta: &Meta, primary: Option<Box<Link>>) -> Meta {
     let mut replica = meta.clone();
     (replica.primary, replica.replicas) = (primary, Vec::new());
@@ -82,12 +91,13 @@ pub(crate) fn as_replica(meta: &Meta, primary: Option<Box<Link>>) -> Meta {
 }
 
 impl Meta {
-    /// To its primary, or to its replicas.
+    /// Returns the links to the secret's primary or to its replicas.
     pub(crate) fn links(&self) -> impl Iterator<Item = &Link> {
         self.primary.as_deref().into_iter().chain(&self.replicas)
     }
 
-    /// Whether a change from `before` does what protection refuses. Pruning does not.
+    /// Whether the change from `before` loses values in a way that protection refuses. Pruning does not
+    /// count.
     fn loses_values(&self, before: &Self, config: &KvConfig, now_ms: u64) -> bool {
         let is_lost = |was: Version| match self.version(was.number) {
             Some(is) => {
@@ -103,7 +113,8 @@ impl Meta {
             || self.keeps_less(config, (before, config))
     }
 
-    /// For both ends of a replication. `own` is the region of this secret.
+    /// Returns the primary's region for either end of a replication, or `None` if the secret is not
+    /// replicated. `own` is the region of this secret.
     pub(crate) fn primary_region<'a>(&'a self, own: &'a str) -> Option<&'a str> {
         let of_replica = self.primary.as_ref().map(|primary| primary.region.as_str());
         of_replica.or((!self.replicas.is_empty()).then_some(own))
@@ -133,7 +144,8 @@ impl Meta {
     }
 }
 
-/// Gives all replicas the metadata `meta`, and its versions. `txn` must have the primary's new versions already.
+/// Gives all replicas the metadata `meta` and its versions, and refuses if the secret is itself a replica.
+/// `txn` must already contain the primary's new versions.
 pub(super) fn mirror(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -147,11 +159,13 @@ pub(super) fn mirror(
     if meta.removal_ms().is_some() {
         meta.check_not_replicated()?;
     }
+
     let table = MountTable::load(ctx.view, ctx.barrier)?;
     for link in &meta.replicas {
         let Some(mount) = &link.mount(&table) else { continue };
         let replica = Slot::load(ctx, mount, slot.path)?;
         if let Some(before) = replica.meta.as_ref().filter(|before| link.joins(slot.mount, before)) {
+            // A protected replica must not lose values through a change of its primary.
             if let Err(protected) = mount.check_deletable(slot.path.as_str())
                 && let Some(stored) = Slot::load(ctx, slot.mount, slot.path)?.meta
                 && meta.loses_values(&stored, slot.mount.kv_config(), ctx.now_ms)
@@ -167,7 +181,7 @@ pub(super) fn mirror(
     Ok(())
 }
 
-/// The primary of a replica, if that still knows it.
+/// Returns the mount and metadata of a replica's primary, if the primary still links to this replica.
 pub(crate) fn primary(
     ctx: &Context<'_>,
     table: &MountTable,
@@ -180,7 +194,8 @@ pub(crate) fn primary(
     Ok(meta.map(|meta| (home, meta)))
 }
 
-/// Writes a whole replica. `txn` must have the primary's new versions, and the removal of any other secret at the replica's path.
+/// Writes a whole replica. `txn` must already contain the primary's new versions, and the removal of any
+/// other secret at the replica's path.
 pub(crate) fn create(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -191,13 +206,15 @@ pub(crate) fn create(
     let replica = Slot::load(ctx, mount, slot.path)?;
     let before = replica.meta.as_ref().filter(|before| primary.joins(slot.mount, before));
     copy(ctx, txn, slot, (&replica, before), &as_replica(meta, Some(Box::new(primary))))?;
-    // A transaction has each key once.
+
+    // A transaction may write each key only once, so keep the last write of each key.
     let last: BTreeMap<_, _> = txn.writes.drain(..).map(|write| (write.key.clone(), write)).collect();
     txn.writes.extend(last.into_values());
     Ok(())
 }
 
-/// Changes a replica from `before` to `meta`.
+/// Changes a replica's metadata from `before` to `meta`, and copies the versions that it lacks from the
+/// primary in `slot`.
 pub(crate) fn copy(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -208,12 +225,15 @@ pub(crate) fn copy(
     let stored = |meta: &Meta, number| {
         meta.own_version(number).filter(|version| !version.destroyed).map(|version| version.created_ms)
     };
+
     let mut own = replica.guard();
     for number in before.into_iter().flat_map(Meta::stored_versions) {
         if stored(meta, number).is_none() {
             replica.delete_version(ctx, &mut own, number);
         }
     }
+
+    // The primary's new versions are not in the view yet, so they are taken from the transaction.
     let written: BTreeMap<&[u8], &[u8]> =
         txn.writes.iter().filter_map(|write| Some((&write.key[..], write.value.as_deref()?))).collect();
     let mut bytes: usize = written.values().map(|sealed| sealed.len()).sum();
@@ -224,6 +244,7 @@ pub(crate) fn copy(
             None if before.and_then(|before| stored(before, number)) == stored(meta, number) => continue,
             None => data::read_version(ctx, slot, number)?.payload,
         };
+
         bytes += text.len();
         if bytes > BYTES_MAX {
             return Err(Error::TooLarge(format!(
@@ -236,11 +257,12 @@ pub(crate) fn copy(
         records::put(ctx, &mut own, &replica.version_address(ctx, number), &text)
             .map_err(crate::of_secret)?;
     }
+
     txn.append(own);
     replica.put_own_meta(ctx, txn, meta)
 }
 
-/// Deletes a replica for good.
+/// Permanently deletes a replica.
 pub(crate) fn remove(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -248,6 +270,7 @@ pub(crate) fn remove(
     path: &SecretPath,
 ) -> Result<(), Error> {
     let mut slot = Slot::load(ctx, mount, path)?;
+    // Without its link, the replica passes the check that refuses to delete replicated secrets.
     if let Some(meta) = &mut slot.meta {
         meta.primary = None;
     }

@@ -1,4 +1,5 @@
-//! Notes in the mount table that a mount has a secret with a resource policy. Requests to other mounts then need not look for one.
+//! Flags in the mount table each mount that has a secret with a resource policy, so that requests to other
+//! mounts need not look for one.
 
 use conclave_access::policy::iam::{Attachment, Document, Effect, Statement};
 use conclave_kernel::cloud_apis::CloudApis;
@@ -7,13 +8,16 @@ use conclave_proto::log::Txn;
 
 use super::meta::Meta;
 
-/// Belongs into every transaction that writes a metadata record: without it, the policy would have no effect.
+/// Flags the mount if `meta` has a resource policy. Every transaction that writes a metadata record must call
+/// this, because the policy has no effect without the flag.
 pub(crate) fn note(ctx: &mut Context<'_>, txn: &mut Txn, mount: &Mount, meta: &Meta) -> Result<(), Error> {
     if meta.resource_policy.is_empty() || mount.record.has_resource_policies {
         return Ok(());
     }
+
     let (mut table, key) = (MountTable::load(ctx.view, ctx.barrier)?, MountTable::record_key(ctx.barrier));
-    // A transaction can write to the mounts of several regions, also in the trash. Then each of its notes must have all of them.
+    // A transaction can write to the mounts of several regions, including mounts in the trash. Only its last
+    // write of the mount table is kept, so each call flags all of these mounts.
     let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
     let has_region = |path: &str| settings.region_of(path).is_some();
     let is_regional = has_region(mount.path()) || meta.links().next().is_some();
@@ -23,21 +27,25 @@ pub(crate) fn note(ctx: &mut Context<'_>, txn: &mut Txn, mount: &Mount, meta: &M
             || (is_regional && has_region(&record.path))
             || meta.links().any(|link| link.mount_uuid == record.uuid);
     }
+
     txn.writes.retain(|write| write.key != key);
     txn.append(table.into_txn(ctx)?);
     Ok(())
 }
 
-/// How the policy of `after` admits more than that of `before`, if it may.
+/// Describes how the resource policy of `after` may allow more than that of `before`. Returns `None` if it
+/// cannot.
 pub(super) fn loosening(before: &Meta, after: &Meta) -> Option<&'static str> {
     if before.resource_policy == after.resource_policy {
         return None;
     }
+
     let [old, new] = [before, after].map(|meta| match meta.resource_policy.as_str() {
         "" => Ok(Vec::new()),
         text => Document::parse(text, Attachment::Secret).map(|document| document.statements),
     });
     let (Ok(old), Ok(new)) = (old, new) else { return Some("is replaced") };
+
     let has_more = |ones: &[Statement], others: &[Statement], effect| {
         ones.iter().any(|one| one.effect == effect && !others.iter().any(|other| other.is_like(one)))
     };

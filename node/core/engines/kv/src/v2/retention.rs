@@ -1,4 +1,5 @@
-//! How many versions a write keeps. All keys of a project's environment share one history, so its secrets keep more.
+//! Decides how many versions a write keeps. All keys of a project's environment share one history, so a
+//! project's secrets keep more versions.
 
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Context, Error, stored};
@@ -7,24 +8,27 @@ use serde::Deserialize;
 use super::{Meta, Slot, VERSIONS_MAX};
 use crate::whole;
 
+/// Number of versions that a project's secret keeps by default.
 const PROJECT_VERSIONS: u32 = 100;
-/// Large secrets keep fewer versions, so that a rename can move those of all environments in one transaction.
+/// Size budget for the versions of one project secret, in bytes. Large secrets keep fewer versions, so that a
+/// rename can move the secrets of all environments in one transaction.
 const PROJECT_BYTES: usize = whole::BYTES_MAX / 16;
 
-/// The one field that this engine reads of a project's record.
+/// The only field of a project's record that this engine reads.
 #[derive(Deserialize)]
 struct Project {
     mount: String,
 }
 
-/// The same of its entry in the index of renamed projects.
+/// The only field of an entry in the index of renamed projects that this engine reads.
 #[derive(Deserialize)]
 struct Renamed {
     fixed_name: String,
 }
 
 impl Slot<'_> {
-    /// `meta` has the new version already, whose size is `bytes`.
+    /// Returns how many versions to keep after a write. `meta` already includes the new version, whose size
+    /// is `bytes`.
     pub(crate) fn versions_to_keep(
         &self,
         ctx: &Context<'_>,
@@ -34,25 +38,30 @@ impl Slot<'_> {
         if self.keeps_all_versions {
             return Ok(VERSIONS_MAX);
         }
+
         let config = self.mount.kv_config();
         let usual = meta.versions_to_keep(config);
         if meta.max_versions > 0 || config.max_versions > 0 || meta.current_version <= u64::from(usual) {
             return Ok(usual);
         }
-        // The write before this one has kept the usual number. So secrets outside projects pay for the lookup only once.
+
+        // If the previous write kept the usual number, the secret is taken to be outside a project. So such
+        // secrets pay for the project lookup only once.
         let is_pruned_as_usual = meta.oldest_version > 0
             && meta.current_version.saturating_sub(meta.oldest_version) == u64::from(usual);
         if is_pruned_as_usual && !self.is_project_change {
             return Ok(usual);
         }
+
         let fitting = u32::try_from(PROJECT_BYTES / bytes.max(1)).unwrap_or(u32::MAX);
         match self.is_in_project(ctx) {
-            // A damaged project must neither stop the write nor cost versions.
+            // A damaged project record must neither stop the write nor cost versions.
             Ok(true) | Err(Error::Corrupt(_)) => Ok(fitting.min(PROJECT_VERSIONS).max(usual)),
             other => other.map(|_| usual),
         }
     }
 
+    /// Whether the first segment of the secret's path names a project that keeps its secrets in this mount.
     fn is_in_project(&self, ctx: &Context<'_>) -> Result<bool, Error> {
         let Some((name, _)) = self.path.as_str().split_once('/') else { return Ok(false) };
         let key = ctx.barrier.key(Kind::ProjectIndex, ["name", name]);

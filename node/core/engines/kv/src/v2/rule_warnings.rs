@@ -1,14 +1,15 @@
-//! Probable mistakes in policies' rules for this engine's mounts.
+//! Warns about probable mistakes in policy rules for this engine's mounts.
 
 use conclave_kernel::backend::PathRule;
 
 use super::VERSIONED_FOLDERS;
 
-/// As [`conclave_kernel::backend::Engine::rule_warnings`].
+/// Implements [`conclave_kernel::backend::Engine::rule_warnings`] for KV v2.
 pub fn of(mount: &str, below: &str, rule: &PathRule<'_>) -> Vec<String> {
     let mut warnings = Vec::new();
     let (stem, is_glob) = below.strip_suffix('*').map_or((below, false), |stem| (stem, true));
     let (first, rest) = stem.split_once('/').map_or((stem, None), |(first, rest)| (first, Some(rest)));
+    // The first segment must be a folder of KV v2, or a wildcard that can match one.
     let is_open = first == "+"
         || (is_glob && rest.is_none() && VERSIONED_FOLDERS.iter().any(|folder| folder.starts_with(first)));
     if !is_open && !VERSIONED_FOLDERS.contains(&first) && !below.is_empty() {
@@ -16,6 +17,7 @@ pub fn of(mount: &str, below: &str, rule: &PathRule<'_>) -> Vec<String> {
             "{mount} is a KV v2 mount: its secrets are at {mount}data/..., and listed at {mount}metadata/..."
         ));
     }
+
     if first != "data" {
         return warnings;
     }

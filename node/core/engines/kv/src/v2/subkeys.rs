@@ -1,4 +1,4 @@
-//! `subkeys/`: the names in a secret without their values.
+//! `subkeys/`: returns the keys of a secret without their values.
 
 use conclave_api::kv::{KeyOrigins, SecretVersion};
 use conclave_kernel::json_text::JsonText;
@@ -42,15 +42,17 @@ pub(super) fn read(
 ) -> Result<Plan, Error> {
     let query = request.query.fields();
     let asked = SubkeysQuery::parse(&query)?;
-    // 0 means all; less than 0 gives the top only, as Vault does.
+    // As in Vault, 0 means all levels, and a negative depth means only the top level.
     let depth = match asked.depth.unwrap_or(0) {
         0 => usize::MAX,
         depth => usize::try_from(depth).unwrap_or(1),
     };
+
     let slot = Slot::load(context, mount, path)?;
     let meta = slot.meta.as_ref().ok_or(Error::NotFound)?;
     let version = data::requested_version(meta, VersionQuery::parse(&query)?.number())?;
     let readable = version.is_readable(context.now_ms);
+
     let mut names = Value::Null;
     let mut origins = KeyOrigins::default();
     let mut warnings = fields::query_warnings(request.query, &[VersionQuery::FIELDS, SubkeysQuery::FIELDS]);
@@ -58,6 +60,7 @@ pub(super) fn read(
         let stored = data::read_value(context, &slot, version.number)?;
         let own = WipedValue::parse(&stored.json)?;
         let mut merged = None;
+        // Inherited keys and the origins of keys are shown only to a caller who may read the values.
         if let Some(rights) = request.read_rights.filter(|_| asked.details || stored.has_references)
             && rights.may_read(context, &format!("{}data/{}", mount.path(), path.as_str()))?
         {
@@ -74,6 +77,7 @@ pub(super) fn read(
         }
         names = names_of(&merged.unwrap_or(own).0, depth);
     }
+
     let mut text = JsonText::with_capacity(256);
     text.push(b"{\"metadata\":");
     text.push_json(&VersionJson { meta, version });
@@ -84,12 +88,14 @@ pub(super) fn read(
         text.push_json(member);
     }
     text.push(b"}");
+
     let mut reply = text.reply(if readable { 200 } else { 404 });
     reply.warnings = warnings;
     Ok(reply.into())
 }
 
-/// `own`: the fields of `stored`. `all` has the inherited ones too.
+/// Works out which keys are references, inherited or empty. `own` has the fields of `stored`, and `all` also
+/// has the inherited fields.
 fn origins_of(stored: &value::Value, own: &Value, all: &Value) -> KeyOrigins {
     let parent = reference_syntax::parent(own).filter(|_| stored.has_references);
     let mut origins = KeyOrigins { parent: parent.map(str::to_owned), ..KeyOrigins::default() };
@@ -106,7 +112,8 @@ fn origins_of(stored: &value::Value, own: &Value, all: &Value) -> KeyOrigins {
     origins
 }
 
-/// The value with everything but its objects' names taken away. As deep as the parser allowed.
+/// Returns the keys of an object and its nested objects down to `depth`, with null in place of each value.
+/// The recursion is bounded by the depth that the parser allows.
 fn names_of(value: &Value, depth: usize) -> Value {
     match value {
         Value::Object(fields) => Value::Object(

@@ -1,7 +1,8 @@
-//! The value of a version, for every reader and writer: the clouds see one text or some bytes, and Vault sees fields.
+//! The value of a version, shared by all readers and writers. The clouds' APIs see one string or binary
+//! value, and Vault's API sees fields.
 //!
-//! A text that is a JSON object is stored as it is, and so is both. Any other is the field `value`, as bytes that are no text are
-//! in base64.
+//! A string that is a JSON object is stored as it is, and so serves as both. Any other string is stored in
+//! the field `value`. Bytes that are not UTF-8 are stored there in base64.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,7 @@ use super::details::{Form, VersionDetails};
 use crate::reference_syntax;
 use crate::wiped::WipedValue;
 
-/// The JSON parser takes an object with such a name for something else.
+/// `serde_json` parses an object whose member has a name with this prefix as another kind of value.
 const RESERVED_NAME_PREFIX: &str = "$serde_json::private::";
 
 /// The name of [`Properties`] among a version's settings.
@@ -24,18 +25,20 @@ pub(crate) const PROPERTIES: &str = "azure";
 
 #[derive(Clone)]
 pub(crate) struct Value {
-    /// The version's record, and the fields that Vault's API returns.
+    /// The payload of the version's record, which is also the fields that Vault's API returns.
     pub(crate) json: Zeroizing<Vec<u8>>,
     form: Form,
-    /// AWS's `SecretBinary`: its API returns bytes for it even if they are a text.
+    /// Whether the value is an AWS `SecretBinary`, which AWS's API returns as bytes even if they are valid
+    /// text.
     pub(crate) is_binary: bool,
-    /// Its texts are expanded for readers.
+    /// Whether references in the value's strings are expanded for readers.
     pub(crate) has_references: bool,
-    /// Those that describe the value, and not the version.
+    /// The properties that describe the value. Those that describe the version, its tags and update time, are
+    /// left out.
     properties: Properties,
 }
 
-/// What Key Vault keeps of a version besides its value and state.
+/// The attributes that Key Vault keeps for a version, besides its value and state.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Properties {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -46,12 +49,13 @@ pub(crate) struct Properties {
     pub exp: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub updated_ms: Option<u64>,
-    /// Of a version that is not the current one. That one, and any without its own, has the tags of the secret.
+    /// The tags of a version that is not current. The current version, and any version without tags of its
+    /// own, shows the tags of the secret.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tags: Option<BTreeMap<String, String>>,
 }
 
-/// What a cloud's client must expect. A program that is written for one fails with another.
+/// The kind of value that a cloud's client gets. A program that is written for one kind fails with another.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Shape {
     Text,
@@ -60,7 +64,7 @@ pub(crate) enum Shape {
 }
 
 impl Shape {
-    /// In responses.
+    /// Returns the name that responses use.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Text => "text",
@@ -77,7 +81,7 @@ impl Shape {
         }
     }
 
-    /// `None`: it depends on the fields.
+    /// Returns the shape that a stored form implies, or `None` if the shape depends on the fields.
     pub(crate) fn from_form(form: Form, is_binary: bool) -> Option<Self> {
         match (form, is_binary) {
             (Form::Base64, _) | (_, true) => Some(Self::Binary),
@@ -94,6 +98,7 @@ impl VersionDetails {
     }
 }
 
+/// A JSON object whose only field is `value`.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Lone<T> {
@@ -101,7 +106,7 @@ struct Lone<T> {
 }
 
 impl Value {
-    /// As Vault's API writes it.
+    /// Makes a value from the fields that Vault's API writes.
     pub(crate) fn from_fields(json: Zeroizing<Vec<u8>>) -> Self {
         Self {
             json,
@@ -112,7 +117,8 @@ impl Value {
         }
     }
 
-    /// As a cloud's API writes it. Unless `is_binary`, bytes count as a text if they are UTF-8.
+    /// Makes a value from the bytes that a cloud's API writes. Unless `is_binary` is set, bytes count as text
+    /// if they are UTF-8.
     pub(crate) fn from_bytes(bytes: &[u8], is_binary: bool) -> Self {
         let lone = |value: &str| JsonText::of(&Lone { value }).into_bytes();
         let (form, json) = match str::from_utf8(bytes) {
@@ -133,7 +139,8 @@ impl Value {
         Self { has_references, ..self }
     }
 
-    /// `beside_references`: they go into a version with references, in which text that looks like one must stay text.
+    /// Parses the value's fields. Set `beside_references` if they go into a version with references: plain
+    /// text that looks like a reference is then escaped, so that it stays text.
     pub(crate) fn fields(&self, beside_references: bool) -> Result<WipedValue, Error> {
         let mut fields = WipedValue::parse(&self.json)?;
         if beside_references && !self.has_references {
@@ -142,7 +149,7 @@ impl Value {
         Ok(fields)
     }
 
-    /// What must be stored beside its JSON text.
+    /// Returns the details that must be stored beside the value's JSON text, with `id` as the version's ID.
     pub(crate) fn details(&self, id: &str) -> VersionDetails {
         let properties = (self.properties != Properties::default())
             .then(|| (PROPERTIES.to_owned(), serde_json::json!(self.properties).to_string()));
@@ -150,7 +157,7 @@ impl Value {
         VersionDetails { id: id.to_owned(), form: self.form.into(), is_binary: self.is_binary, settings }
     }
 
-    /// What the clouds' APIs return.
+    /// Returns the value as the clouds' APIs return it.
     pub(crate) fn bytes(&self) -> Result<Zeroizing<Vec<u8>>, Error> {
         let bytes = match self.form {
             Form::Fields => Some(self.json.clone()),
@@ -161,6 +168,7 @@ impl Value {
         bytes.ok_or_else(|| Error::Corrupt("a version's record contradicts its metadata".to_owned()))
     }
 
+    /// Returns the string in the field `value`, if that is the only field.
     fn lone(&self) -> Option<Zeroizing<Vec<u8>>> {
         let parsed =
             self.json.starts_with(b"{\"value\":\"").then(|| serde_json::from_slice(&self.json).ok())??;
@@ -173,17 +181,18 @@ impl Value {
             .unwrap_or_else(|| if self.lone().is_some() { Shape::Text } else { Shape::Json })
     }
 
-    /// Whether the field `value` is all of it, as it is.
+    /// Whether the whole value is the string in the field `value`, without an encoding.
     pub(crate) fn is_one_text(&self) -> bool {
         matches!(self.form, Form::Derived | Form::Text) && self.lone().is_some()
     }
 
-    /// Whether its JSON text says all, so that a mount without versions can keep it.
+    /// Whether the JSON text alone determines the value, so that a mount without versions can store it
+    /// without loss.
     pub(crate) fn is_derivable(&self) -> bool {
         self.is_same(&Self::from_fields(self.json.clone()))
     }
 
-    /// Whether no reader can tell them apart.
+    /// Whether no reader can tell the two values apart.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.json == other.json
             && self.has_references == other.has_references
@@ -192,34 +201,40 @@ impl Value {
             && self.bytes().ok() == other.bytes().ok()
     }
 
-    /// Whether Vault's API shows these fields for it. `json` must be as `serde_json` prints it.
+    /// Whether Vault's API returns the fields `json` for this value. `json` must be formatted as `serde_json`
+    /// prints it.
     pub(crate) fn has_fields(&self, json: &[u8]) -> bool {
         *self.json == json
             || (self.form == Form::Fields
                 && WipedValue::parse(&self.json).is_ok_and(|own| *JsonText::of(&own.0).into_bytes() == json))
     }
 
-    /// This value with other fields. It keeps its exact bytes if they are the same, and its form and properties if they fit.
+    /// Returns this value with other fields. The result keeps the exact bytes if the fields are the same, and
+    /// keeps the form and properties if the new fields fit that form.
     pub(crate) fn with_fields(&self, json: Zeroizing<Vec<u8>>) -> Self {
         if self.has_fields(&json) {
             return self.clone();
         }
+
         let mut edited = Self { json, properties: self.properties.clone(), ..*self };
         let Ok(bytes) = edited.bytes() else {
             return Self::from_fields(edited.json).with_references(self.has_references);
         };
+        // Binary data stays binary even if the new bytes happen to be valid text.
         edited.is_binary |= self.form == Form::Base64 && str::from_utf8(&bytes).is_ok();
         edited
     }
 
-    /// As [`Value::with_fields`], for a new credential: the times of validity were those of the old one.
+    /// Like [`Value::with_fields`], for a new credential. Drops `nbf` and `exp`, because they belonged to the
+    /// old credential.
     pub(crate) fn rotated(&self, json: Zeroizing<Vec<u8>>) -> Self {
         let mut next = self.with_fields(json).with_references(false);
         (next.properties.nbf, next.properties.exp) = (None, None);
         next
     }
 
-    /// Says what a cloud's client gets instead, if that has another shape.
+    /// Describes what a cloud's client gets from `next` instead of this value. Returns `None` if both have
+    /// the same shape.
     pub(crate) fn change_of_form(&self, next: &Self) -> Option<String> {
         let was = self.shape();
         let is = next.shape();
@@ -231,7 +246,7 @@ pub(crate) fn to_base64(bytes: &[u8]) -> Zeroizing<String> {
     Zeroizing::new(STANDARD.encode(bytes))
 }
 
-/// Whether every parser reads the text as one and the same object.
+/// Whether the text is a JSON object that every parser reads in the same way.
 fn is_object(text: &[u8]) -> bool {
     text.trim_ascii_start().starts_with(b"{")
         && strict_json::object(text).is_some_and(|fields| !has_reserved_name(&WipedValue(fields.into()).0))

@@ -27,7 +27,7 @@ pub(crate) fn delete_current(
     soft_delete(context, slot, &[current])
 }
 
-/// `POST delete/`: soft deletion of the versions named.
+/// `POST delete/`: soft deletion of the named versions.
 pub(super) fn delete(
     context: &mut Context<'_>,
     mount: &Mount,
@@ -49,8 +49,8 @@ fn soft_delete(context: &mut Context<'_>, slot: Slot<'_>, numbers: &[u64]) -> Re
     })
 }
 
-/// `POST undelete/`: makes versions readable again, for as long as a version made now would be. It also cancels the
-/// planned deletion of the secret.
+/// `POST undelete/`: makes versions readable again, for as long as a version that is written now would be.
+/// Also cancels a scheduled deletion of the secret.
 pub(super) fn undelete(
     context: &mut Context<'_>,
     mount: &Mount,
@@ -113,6 +113,7 @@ fn change_each(
     if meta == before {
         return Ok(reply.into());
     }
+
     let mut txn = slot.txn(context)?;
     removal::reschedule(context, &mut txn, (slot.mount, slot.path), before.removal_ms(), meta.removal_ms())?;
     slot.put_meta(context, &mut txn, &meta)?;
@@ -125,7 +126,7 @@ fn change_each(
     Ok(Plan { txn, reply })
 }
 
-/// Why a version stayed as it was, for clients that ask for all warnings.
+/// Explains why a version stayed as it was, for clients that ask for all warnings.
 fn state_of(meta: &Meta, number: u64, now_ms: u64) -> String {
     match meta.version(number) {
         None if number == 0 => "The secret has no such version".to_owned(),
@@ -136,7 +137,7 @@ fn state_of(meta: &Meta, number: u64, now_ms: u64) -> String {
     }
 }
 
-/// A list of numbers or texts, one number, or text with commas.
+/// Parses a field that is a list of numbers or numeric strings, a single number, or a comma-separated string.
 fn integers(body: &Object, name: &str) -> Result<Vec<i64>, Invalid> {
     let numbers = match body.get(name) {
         None | Some(Value::Null) => Some(Vec::new()),
@@ -153,7 +154,7 @@ fn integers(body: &Object, name: &str) -> Result<Vec<i64>, Invalid> {
     })
 }
 
-/// What cannot be a version is left out, as Vault does.
+/// Returns the version numbers that the request names. Negative numbers are ignored, as in Vault.
 fn versions_named(request: &Request<'_>, message_if_none: &str) -> Result<Vec<u64>, Error> {
     let numbers = VersionsRequest::parse(request.body)?.versions;
     if numbers.is_empty() {

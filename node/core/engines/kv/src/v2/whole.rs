@@ -1,4 +1,5 @@
-//! A secret of KV v2 as a whole: reads, creates and removes it with all its versions, and describes it.
+//! Reads, creates and removes a KV v2 secret as a whole, with all its versions, and answers questions about
+//! its metadata.
 
 use std::collections::BTreeMap;
 
@@ -14,6 +15,7 @@ pub(crate) fn meta(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Resul
     Ok(Slot::load(ctx, mount, path)?.meta)
 }
 
+/// Reads a secret's metadata and all its versions that are not destroyed.
 pub(crate) fn export(
     ctx: &Context<'_>,
     mount: &Mount,
@@ -28,10 +30,12 @@ pub(crate) fn export(
     Ok(Some(whole))
 }
 
-/// Completes "before", for a secret with its history, which no proposal can bring.
+/// Completes the refusal "before ..." where changes need approval. A secret with its history cannot arrive by
+/// a proposal.
 pub(crate) const ARRIVAL: &str = "a secret is restored or moved there";
 
-/// Writes a secret at a path that must be free. `author` counts for one that had no versions.
+/// Writes a whole secret at a path that must be free. `author` is used only if the secret comes from a mount
+/// without versions.
 pub(crate) fn create(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -40,6 +44,7 @@ pub(crate) fn create(
     author: &Author,
 ) -> Result<(), Error> {
     mount.check_no_approval(Some(path.as_str()), ARRIVAL)?;
+
     let slot = Slot::load(ctx, mount, path)?;
     let mut meta = match &secret.metadata {
         Some(payload) => Meta::from_payload(payload)?,
@@ -50,7 +55,9 @@ pub(crate) fn create(
             meta
         }
     };
+    // The new secret takes no part in the replication of its original.
     (meta.primary, meta.replicas) = (None, Vec::new());
+
     // A copy must not escape the mount's automatic deletion.
     if mount.kv_config().delete_version_after_s > 0 {
         let deletion_ms = meta.deletion_of_version_made(ctx.now_ms, mount.kv_config());
@@ -61,6 +68,7 @@ pub(crate) fn create(
             .collect();
         lasting.iter().for_each(|version| meta.set_deletion(version.number, deletion_ms));
     }
+
     txn.require(slot.address.key.clone(), 0);
     removal::reprieve(&mut meta, ctx.now_ms);
     removal::reschedule(ctx, txn, (mount, path), None, meta.removal_ms())?;
@@ -71,7 +79,7 @@ pub(crate) fn create(
     Ok(())
 }
 
-/// Deletes a secret for good. Returns whether there is one.
+/// Permanently deletes a secret. Returns whether it existed.
 pub(crate) fn remove(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -87,6 +95,7 @@ pub(super) fn remove_loaded(ctx: &mut Context<'_>, txn: &mut Txn, slot: &Slot<'_
     meta.check_not_replicated()?;
     mount.check_deletable(path.as_str())?;
     mount.check_approved(path.as_str(), "-delete")?;
+
     let mut own = slot.txn(ctx)?;
     own.delete(slot.address.key.clone());
     meta.stored_versions().for_each(|number| slot.delete_version(ctx, &mut own, number));
@@ -103,7 +112,7 @@ pub(crate) fn is_rotated(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) ->
 }
 
 impl Meta {
-    /// The current version, unless it is deleted or destroyed.
+    /// Returns the number of the current version, unless that version is deleted or destroyed.
     pub(crate) fn readable_version(&self, now_ms: u64) -> Option<u64> {
         Some(self.current()).filter(|number| self.is_readable(*number, now_ms))
     }
@@ -112,7 +121,7 @@ impl Meta {
         self.version(number).is_some_and(|version| version.is_readable(now_ms))
     }
 
-    /// Those that are not destroyed.
+    /// Returns the numbers of the versions that are not destroyed.
     pub(crate) fn stored_versions(&self) -> impl Iterator<Item = u64> {
         self.versions().filter(|version| !version.destroyed).map(|version| version.number)
     }
@@ -121,7 +130,7 @@ impl Meta {
         self.created_ms
     }
 
-    /// When the current version was written.
+    /// Returns when the current version was written.
     pub(crate) fn written_ms(&self) -> u64 {
         self.version(self.current()).map_or(self.created_ms, |version| version.created_ms)
     }
@@ -134,7 +143,8 @@ impl Meta {
         &self.custom_metadata
     }
 
-    /// Without what has no bearing on its values. A field that is not named here counts as having one.
+    /// Returns the metadata with all fields cleared that do not affect the secret's values. Any field that is
+    /// not named here counts as affecting them.
     pub(super) fn without_annotations(&self) -> Result<Self, Error> {
         let (mut meta, mut details) = (self.clone(), self.details()?);
         (details.description, details.settings) = Default::default();
@@ -145,7 +155,8 @@ impl Meta {
         Ok(meta)
     }
 
-    /// The arguments of `project propose` that come closest to the change from `before`, which adds no version.
+    /// Returns the arguments of `project propose` that come closest to the change from `before`, or `None` if
+    /// no proposal fits. The change must add no version.
     pub(super) fn as_proposed(&self, before: &Self, now_ms: u64) -> Option<String> {
         let changed = before.versions().find_map(|was| match self.version(was.number)? {
             is if is.destroyed && !was.destroyed => Some(format!("-destroy={}", is.number)),
@@ -154,6 +165,7 @@ impl Meta {
             }
             _ => None,
         });
+
         changed.or_else(|| match self.readable_version(now_ms) {
             current if current == before.readable_version(now_ms) => None,
             Some(number) => Some(format!("-rollback={number}")),
@@ -161,7 +173,7 @@ impl Meta {
         })
     }
 
-    /// Whether it has anything that only `metadata/` sets.
+    /// Whether the secret has any setting that only `metadata/` can write.
     pub(crate) fn has_settings(&self) -> bool {
         self.max_versions > 0
             || self.cas_required
