@@ -10,7 +10,7 @@ use crate::v2::details::{SUFFIX_CHARS, name_of};
 
 /// Makes the ARNs of one mount's secrets.
 pub(crate) struct Arns {
-    /// All that stands before the name.
+    /// The part of an ARN before the secret's name.
     prefix: String,
 }
 
@@ -25,7 +25,8 @@ impl Arns {
         })
     }
 
-    /// The agent also reads mounts that have no region. Their ARNs are for the agent alone.
+    /// Returns a secret's ARN for a read. The agent also reads mounts that have no region, and these get an
+    /// ARN that is meant for the agent alone.
     pub(super) fn for_reader(ctx: &Context<'_>, secret: &Secret<'_>) -> Result<String, Error> {
         match Self::of(ctx, secret.mount) {
             Err(Error::Invalid(_)) => {
@@ -41,7 +42,7 @@ impl Arns {
         [&self.prefix, name_of(secret.path.as_str()), "-", &secret.arn_suffix()].concat()
     }
 
-    /// Without the suffix.
+    /// Returns the ARN for a path, without the suffix.
     pub(crate) fn partial(&self, path: &SecretPath) -> String {
         [&self.prefix, name_of(path.as_str())].concat()
     }
@@ -67,7 +68,8 @@ impl Arns {
     }
 }
 
-/// The region of a secret's ARN, and its name with or without the suffix; `None`: it is no such ARN.
+/// Splits a secret's ARN into its region and its name, which may still have the suffix. Returns `None` if the
+/// text is no such ARN.
 pub(super) fn parse(arn: &str) -> Option<(&str, &str)> {
     let parts: Vec<&str> = arn.splitn(7, ':').collect();
     match parts[..] {
@@ -76,7 +78,7 @@ pub(super) fn parse(arn: &str) -> Option<(&str, &str)> {
     }
 }
 
-/// The name, if the end of an ARN could be a name and a suffix.
+/// Strips the suffix from the end of an ARN. Returns `None` if the end cannot be a name followed by a suffix.
 pub(super) fn without_suffix(end: &str) -> Option<&str> {
     let (name, suffix) = end.rsplit_once('-')?;
     (suffix.len() == SUFFIX_CHARS && suffix.bytes().all(|byte| byte.is_ascii_alphanumeric())).then_some(name)

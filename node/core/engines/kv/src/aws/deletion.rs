@@ -12,7 +12,7 @@ use super::target::{ARN, HAS_FALLBACK};
 use super::{Arns, Input, arn, errors, existing, find, live, name_of, named, seconds};
 use crate::cloud::{Request, Secret, State, reply};
 
-/// The longest is the default.
+/// The allowed recovery windows. The longest is the default.
 const WINDOW_DAYS: RangeInclusive<i64> = 7..=30;
 
 pub(super) fn delete(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
@@ -26,6 +26,7 @@ pub(super) fn delete(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
         }
         return purge(ctx, request);
     }
+
     let days = Some(days.unwrap_or(*WINDOW_DAYS.end()))
         .filter(|days| WINDOW_DAYS.contains(days))
         .ok_or_else(|| {
@@ -33,6 +34,7 @@ pub(super) fn delete(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
                 "The RecoveryWindowInDays value must be between 7 and 30 days (inclusive).",
             )
         })?;
+
     let (mut secret, purge_ms) = (live(ctx, request)?, ctx.now_ms + days.unsigned_abs() * DAY_MS);
     secret.plan_deletion(ctx.now_ms, purge_ms, request.author())?;
     let mut json = named(ctx, &secret)?;
@@ -40,7 +42,7 @@ pub(super) fn delete(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
     Ok(reply(secret.save(ctx)?, &json))
 }
 
-/// It skips the trash, and succeeds if there is no such secret.
+/// Deletes a secret without recovery. This skips the trash, and succeeds even if there is no such secret.
 fn purge(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     let (txn, mut json) = match find(ctx, request)? {
         Some(secret) => (secret.purge(ctx)?, named(ctx, &secret)?),
@@ -54,7 +56,8 @@ fn purge(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     Ok(reply(txn, &json))
 }
 
-/// Whether the ARN may be that of another secret, which is yet to be tried or was not allowed: then nothing must look deleted.
+/// Whether the ARN may name another secret, which has yet to be tried or was denied to the caller. The
+/// response must then not claim a deletion.
 fn has_other_reading(ctx: &Context<'_>, request: &Request<'_>) -> Result<bool, Error> {
     let query = request.inner.query;
     let (Some(given), None) = (query.first(ARN), query.first(HAS_FALLBACK)) else {

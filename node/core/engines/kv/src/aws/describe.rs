@@ -13,7 +13,7 @@ use super::values::{DEFAULT_KMS_KEY, KMS_KEY, TYPE};
 use super::{Arns, Input, errors, existing, name_of, named, replication, rotation, seconds, stages};
 use crate::cloud::{Listed, Listing, Order, Request, Secret, State, reply};
 
-/// Also the default.
+/// Maximum size of a page, which is also the default.
 const PAGE_MAX: u16 = 100;
 
 pub(super) fn secret(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
@@ -42,7 +42,8 @@ impl<'a> Entry<'a> {
     }
 }
 
-/// All members but the name, the ARN, and those of rotation and replicas. What is not set is left out.
+/// Returns the members that describe a secret, except its name, its ARN, and those about rotation and
+/// replicas. Members that are not set are left out.
 fn described(
     ctx: &Context<'_>,
     (secret, region): (&Secret<'_>, &str),
@@ -56,6 +57,7 @@ fn described(
             versions.insert(version.id(), stages::of(secret, number).into());
         }
     }
+
     let members = [
         ("Description", text(secret.description().to_owned())),
         ("KmsKeyId", text(secret.setting(KMS_KEY))),
@@ -93,7 +95,9 @@ pub(super) fn list(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan,
         ("name", Order::Name),
     ];
     let filters = Filters::of(input)?;
-    // Members of earlier releases forward any operation that a client names, with any path.
+
+    // The filters' folders are used only if the first is the one that policies have judged. Members of
+    // earlier releases forward any operation that a client names, with any path.
     let is_judged =
         |folders: &Vec<String>| folders[0].trim_end_matches('/') == request.name.trim_end_matches('/');
     let present = |folder: String| request.mount.moved_to(&folder).unwrap_or(folder);
@@ -107,11 +111,12 @@ pub(super) fn list(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan,
         token: input.text("NextToken", NEXT_TOKEN_CHARS)?,
         bad_token: errors::bad_next_token,
     };
+
     let includes_deleted = input.flag("IncludePlannedDeletion")?.unwrap_or(false);
     let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
     let region = settings.region_of(request.mount.path()).unwrap_or_default();
     let is_wanted = |listed: &Listed<'_>| {
-        // Clients get each secret that is listed, and fail as a whole if one has lost its value.
+        // Clients read each listed secret, and fail as a whole if one has lost its value.
         let is_live = listed.secret.deletion().is_none()
             && listed.secret.current(ctx).is_none_or(|current| current.state == State::Enabled);
         (includes_deleted || is_live) && filters.admit(listed, region)
@@ -119,6 +124,7 @@ pub(super) fn list(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan,
     let arns = Arns::of(ctx, request.mount)?;
     let (page, next_token) =
         listing.page(ctx, request, |path| filters.admit_name(request.mount, path), is_wanted)?;
+
     let has_rotations = crate::v2::rotation::is_used(ctx, request.mount)?;
     let mut secret_list = Vec::with_capacity(page.len());
     for Listed { secret, is_described, shows_tags } in &page {
@@ -135,13 +141,14 @@ pub(super) fn list(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan,
     Ok(reply(Txn::default(), &SecretList { secret_list, next_token }))
 }
 
-/// Newest first. The token is the number of the version that comes next.
+/// Lists a secret's versions, newest first. The page token is the number of the version that comes next.
 pub(super) fn versions(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     let input = Input::of(request)?;
     let size = input.count("MaxResults", PAGE_MAX)?.unwrap_or(PAGE_MAX.into());
     let includes_deprecated = input.flag("IncludeDeprecated")?.unwrap_or(false);
     let from = input.text("NextToken", NEXT_TOKEN_CHARS)?.map_or(Ok(u64::MAX), str::parse);
     let from = from.map_err(|_| errors::bad_next_token())?;
+
     let secret = existing(ctx, request)?;
     let kms_key =
         Some(secret.setting::<String>(KMS_KEY)).filter(|key| !key.is_empty() && key != DEFAULT_KMS_KEY);
@@ -163,6 +170,7 @@ pub(super) fn versions(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<P
         }
         json
     });
+
     let mut json = named(ctx, &secret)?;
     json["Versions"] = page.collect();
     if let Some((next, _)) = shown.next() {

@@ -20,7 +20,7 @@ pub fn invalid_request(message: impl Display) -> Error {
     refusal("InvalidRequestException", message)
 }
 
-/// A member breaks a constraint of the API's model.
+/// Returns the error for a member that breaks a constraint of the API's model.
 pub fn validation(message: impl Display) -> Error {
     refusal("ValidationException", message)
 }

@@ -1,4 +1,5 @@
-//! The filters of `ListSecrets`. A secret must pass all of them, and each by one of its values.
+//! The filters of `ListSecrets`. A secret must pass every filter, and passes a filter by matching one of its
+//! values.
 
 use std::collections::BTreeSet;
 
@@ -36,7 +37,7 @@ const KEYS: [(&str, Attribute); 7] = [
 
 struct Filter {
     key: Attribute,
-    /// One that begins with `!` admits what the rest of it does not.
+    /// A value that begins with `!` is negated: it admits what the rest of the value does not.
     values: Vec<String>,
 }
 
@@ -82,8 +83,9 @@ impl Filters {
         self.by_name().all(|filter| filter.admits(|prefix| has_prefix(mount, path, prefix)))
     }
 
-    /// The folders that all admitted secrets are in, each with its slash; at least one. So callers who may list only these can, and
-    /// others are not read.
+    /// Returns the folders that contain all admitted secrets, each with its trailing slash. The list is never
+    /// empty: the empty string stands for the whole mount. So a caller who may list only these folders can
+    /// use the filter, and other folders are not read.
     pub(super) fn folders(&self) -> Vec<String> {
         let folder = |prefix: &String| {
             let path = path_of(prefix);
@@ -95,7 +97,7 @@ impl Filters {
         fewest.map_or_else(|| vec![String::new()], Vec::from_iter)
     }
 
-    /// What the caller may not read of a secret, it does not have.
+    /// Whether a secret passes all filters. Attributes that the caller may not read count as absent.
     pub(super) fn admit(&self, listed: &Listed<'_>, region: &str) -> bool {
         let (name, secret) =
             (name_of(listed.secret.path.as_str()), listed.is_described.then_some(&listed.secret));
@@ -121,18 +123,19 @@ impl Filters {
     }
 }
 
-/// Names from before a rename of the secret's folder count too.
+/// Whether the secret's name begins with `prefix`. Its names from before a rename of its folder count too.
 fn has_prefix(mount: &Mount, path: &str, prefix: &str) -> bool {
     name_of(path).starts_with(prefix)
         || mount.former_paths(path).iter().any(|former| name_of(former).starts_with(prefix))
 }
 
-/// Whether each word of `wanted` begins a word in one of the texts, in upper or lower case.
+/// Whether each word of `wanted` begins a word in one of the texts, ignoring case.
 fn has_words(texts: &[&str], wanted: &str) -> bool {
     let is_found = |word: &str| {
         let begins = |rest: &str| rest.get(..word.len()).is_some_and(|head| head.eq_ignore_ascii_case(word));
         texts.iter().any(|text| word_starts(text).any(|start| begins(&text[start..])))
     };
+
     let mut starts = word_starts(wanted).peekable();
     let has_any = starts.peek().is_some();
     while let Some(start) = starts.next() {
@@ -144,7 +147,8 @@ fn has_words(texts: &[&str], wanted: &str) -> bool {
     has_any
 }
 
-/// A word begins after a sign, at a capital after a small letter, and where letters and digits meet.
+/// Returns the offsets at which words begin: after a character that is no letter or digit, at a capital after
+/// a lower-case letter, and where letters and digits meet.
 fn word_starts(text: &str) -> impl Iterator<Item = usize> {
     let pairs = text.char_indices().zip(std::iter::once(' ').chain(text.chars()));
     pairs.filter_map(|((start, this), before)| {

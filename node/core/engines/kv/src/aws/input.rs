@@ -1,4 +1,5 @@
-//! The members of a request, checked as AWS checks them against its model. No error repeats a value.
+//! Parses the members of a request, and validates them as AWS does against its model. No error repeats a
+//! value.
 
 use std::borrow::Cow;
 use std::fmt::Display;
@@ -10,16 +11,17 @@ use serde_json::{Map, Value};
 use super::errors;
 use crate::cloud::Request;
 
-/// The length of a version's ID, and of the token that becomes one.
+/// The allowed length of a version's ID, and of the `ClientRequestToken` that becomes one.
 pub(super) const ID_CHARS: RangeInclusive<usize> = 32..=64;
 pub(super) const LABEL_CHARS: RangeInclusive<usize> = 1..=256;
 pub(super) const NEXT_TOKEN_CHARS: RangeInclusive<usize> = 1..=8_192;
 
-/// A request, or a structure in it.
+/// The members of a request, or of a structure in it.
 #[derive(Clone, Copy)]
 pub(crate) struct Input<'a> {
     members: &'a Map<String, Value>,
-    /// They come from the query of a read, where all that is no text is JSON in a text.
+    /// Whether the members come from the query of a read, in which every value that is not a string is
+    /// encoded as JSON text.
     is_query: bool,
 }
 
@@ -32,7 +34,7 @@ impl<'a> Input<'a> {
         Self { members, is_query: false }
     }
 
-    /// A structure that is the member `name`, or an item of it.
+    /// Parses a structure that is the member `name`, or an item of that member.
     pub(crate) fn of_structure(name: &str, value: &'a Value) -> Result<Self, Error> {
         value.as_object().map(Self::of_members).ok_or_else(|| wrong_type(name, "a structure"))
     }
@@ -45,7 +47,7 @@ impl<'a> Input<'a> {
         self.members.get(name).filter(|value| !value.is_null())
     }
 
-    /// A member that is no text.
+    /// Returns a member that is not a string, decoding it if it comes from a query.
     pub(crate) fn value(self, name: &str) -> Result<Option<Cow<'a, Value>>, Error> {
         match self.get(name) {
             Some(Value::String(json)) if self.is_query => serde_json::from_str(json)
@@ -63,7 +65,7 @@ impl<'a> Input<'a> {
         self.text(name, chars)?.ok_or_else(|| missing(name))
     }
 
-    /// What the text of an enumeration stands for.
+    /// Parses a member that is an enumeration, and returns the choice that its text stands for.
     pub(crate) fn choice<T: Copy>(self, name: &str, choices: &[(&str, T)]) -> Result<Option<T>, Error> {
         let Some(given) = self.text(name, 0..=usize::MAX)? else { return Ok(None) };
         let chosen = choices.iter().find(|(text, _)| *text == given).map(|(_, choice)| Some(*choice));
@@ -85,12 +87,12 @@ impl<'a> Input<'a> {
         check_range(name, "value", number, &range).map(|()| Some(number))
     }
 
-    /// An integer from 1 to `max`.
+    /// Parses an integer from 1 to `max`.
     pub(crate) fn count(self, name: &str, max: u16) -> Result<Option<usize>, Error> {
         Ok(self.integer(name, 1..=max.into())?.and_then(|count| usize::try_from(count).ok()))
     }
 
-    /// What `item` makes of each item of a list.
+    /// Parses a list, with `item` parsing each of its items.
     pub(crate) fn list<T>(
         self,
         name: &str,

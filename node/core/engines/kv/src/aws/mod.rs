@@ -1,5 +1,5 @@
-//! AWS Secrets Manager on KV v2: its operations with its JSON, errors and texts. [`target()`] says which request to the engine an
-//! operation is; the handlers in [`ACTIONS`] answer it.
+//! AWS Secrets Manager on top of KV v2, with AWS's operations, JSON, errors and messages. [`target()`]
+//! translates an operation into a request to the engine, and the handlers in [`ACTIONS`] serve that request.
 
 mod arn;
 mod deletion;
@@ -26,14 +26,14 @@ pub use self::target::{Target, target};
 use crate::cloud::{Action, Request, Secret};
 pub use crate::v2::details::{name_of, path_of};
 
-/// Of two rows for one operation, the first is for a request with a value.
+/// AWS's operations. If an operation has two rows, the first is for a request with a value.
 pub const ACTIONS: &[Action] = &[
     Action::new("GetSecretValue", Read, "data", values::get),
     Action::new("CreateSecret", Write, "data", values::create),
     Action::new("PutSecretValue", Write, "data", values::put),
     Action::new("UpdateSecret", Write, "data", values::update),
     Action::new("UpdateSecret", Write, "metadata", values::update),
-    // It decides which value all readers get.
+    // This counts as a write of data, because it decides which value all readers get.
     Action::new("UpdateSecretVersionStage", Write, "data", stages::update),
     Action::new("DescribeSecret", Read, "metadata", describe::secret),
     Action::new("ListSecretVersionIds", Read, "metadata", describe::versions),
@@ -51,12 +51,13 @@ pub const ACTIONS: &[Action] = &[
     Action::new("ListResourcePolicies", Read, "metadata", policies::list),
     Action::new("PutResourcePolicy", Write, "metadata", policies::put),
     Action::new("DeleteResourcePolicy", Write, "metadata", policies::delete),
-    // It changes nothing, but a policy is too long for a query.
+    // This changes nothing. It is a write because a policy is too long for a query.
     Action::new("ValidateResourcePolicy", Write, "metadata", policies::validate),
     Action::new("GetRandomPassword", Read, password::PATH, password::random),
 ];
 
-/// The secret that a request names, also if its deletion is planned. By an ARN, only the very secret that has it.
+/// Finds the secret that a request names, even if it is scheduled for deletion. An ARN finds only the very
+/// secret that has it.
 fn find<'a>(ctx: &Context<'_>, request: &Request<'a>) -> Result<Option<Secret<'a>>, Error> {
     let found = request.load(ctx)?;
     let Some(given) = request.inner.query.first(target::ARN) else { return Ok(found) };
@@ -69,19 +70,19 @@ fn existing<'a>(ctx: &Context<'_>, request: &Request<'a>) -> Result<Secret<'a>, 
     find(ctx, request)?.ok_or_else(errors::no_secret)
 }
 
-/// As [`existing`], unless its deletion is planned.
+/// Like [`existing`], but refuses a secret that is scheduled for deletion.
 fn live<'a>(ctx: &Context<'_>, request: &Request<'a>) -> Result<Secret<'a>, Error> {
     Some(existing(ctx, request)?)
         .filter(|secret| secret.deletion().is_none())
         .ok_or_else(errors::marked_for_deletion)
 }
 
-/// The members that most answers begin with.
+/// Returns the members that most responses begin with: `ARN` and `Name`.
 fn named(ctx: &Context<'_>, secret: &Secret<'_>) -> Result<Value, Error> {
     Ok(json!({ "ARN": Arns::of(ctx, secret.mount)?.arn(secret), "Name": name_of(secret.path.as_str()) }))
 }
 
-/// AWS's timestamps are seconds with a fraction.
+/// Converts a time to AWS's format: Unix seconds with a fraction.
 fn seconds(time_ms: u64) -> f64 {
     time_ms as f64 / 1_000.0
 }

@@ -8,14 +8,14 @@ use zeroize::Zeroizing;
 use super::{Input, errors};
 use crate::cloud::{Request, reply};
 
-/// Below the mount. Nothing is stored there: it is what policies and audit records name.
+/// The path below the mount that policies and audit records name for this operation. Nothing is stored there.
 pub(super) const PATH: &str = "random-password";
 const LENGTH_DEFAULT: usize = 32;
 const LENGTH_MAX: u16 = 4_096;
 
 type IsOfType = fn(&u8) -> bool;
 
-/// The members that exclude a type of characters.
+/// The members that each exclude one type of characters, with the test for that type.
 const TYPES: [(&str, IsOfType); 4] = [
     ("ExcludeLowercase", u8::is_ascii_lowercase),
     ("ExcludeUppercase", u8::is_ascii_uppercase),
@@ -33,6 +33,7 @@ pub(super) fn random(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
     let input = Input::of(request)?;
     let length = input.count("PasswordLength", LENGTH_MAX)?.unwrap_or(LENGTH_DEFAULT);
     let excluded = input.text("ExcludeCharacters", 0..=LENGTH_MAX.into())?.unwrap_or_default().as_bytes();
+
     let mut types: Vec<Vec<u8>> = Vec::new();
     for (member, is_of_type) in TYPES {
         if !input.flag(member)?.unwrap_or(false) {
@@ -51,16 +52,18 @@ pub(super) fn random(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
     if all.is_empty() {
         return Err(errors::invalid_parameter("All characters have been excluded from selection."));
     }
+
     let mut random_password = Zeroizing::new(String::with_capacity(length));
     for drawn in 0..length {
         let characters = types.get(drawn).filter(|_| requires_each).unwrap_or(&all);
-        // Each goes to a random place, so that the required ones can be anywhere.
+        // Each character is inserted at a random position, so that the required ones can be anywhere.
         random_password.insert(below(ctx, drawn + 1), characters[below(ctx, characters.len())].into());
     }
     Ok(reply(Txn::default(), &Password { random_password }))
 }
 
-/// The bound is so small against 64 bits that no number is measurably more likely.
+/// Returns a random number below `bound`. The bound is so small compared with 64 bits that the modulo bias is
+/// not measurable.
 fn below(ctx: &mut Context<'_>, bound: usize) -> usize {
     usize::try_from(ctx.rng.next_u64() % bound as u64).unwrap_or_default()
 }

@@ -10,7 +10,7 @@ use super::{Arns, Input, errors, existing, live, named};
 use crate::cloud::{Request, Secret, reply};
 
 const POLICY_CHARS_MAX: usize = 20_480;
-/// The name of the one policy that clients can write.
+/// The name of the only policy that clients can write.
 const DEFAULT: &str = "default";
 
 pub(super) fn get(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
@@ -39,17 +39,20 @@ pub(super) fn put(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, 
     let (name, blocks_public) = (policy_name(input)?, input.flag("BlockPublicPolicy")? == Some(true));
     let (text, document) = document(input)?;
     let mut secret = to_change(ctx, request)?;
+
     for finding in document.findings(Some(&Arns::of(ctx, secret.mount)?.arn(&secret))) {
         match finding {
             Finding::Public(why) if blocks_public => {
                 let message = format_args!("The BlockPublicPolicy parameter is set to true, and {why}.");
                 return Err(errors::refusal("PublicPolicyException", message));
             }
-            // This API has no warnings, and its author would take the secret for protected.
+            // A denial without effect is refused, because this API has no warnings, and the author would
+            // believe that the secret is protected.
             Finding::IdleDeny(why) => return Err(malformed(&why)),
             Finding::Public(_) | Finding::IdleAllow(_) => {}
         }
     }
+
     conclave_access::principals::bind(
         ctx,
         &secret.meta.resource_policy,
@@ -87,7 +90,8 @@ pub(super) fn validate(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<P
     ))
 }
 
-/// A policy can let anybody read the secret, so the right to change its metadata is not enough to change that.
+/// Loads the secret for a change of its policy. A policy can let anybody read the secret, so the right to
+/// change metadata is not enough: the caller needs `sudo`, unless statements allow the action.
 fn to_change<'a>(ctx: &Context<'_>, request: &Request<'a>) -> Result<Secret<'a>, Error> {
     let secret = live(ctx, request)?;
     if !request.is_by_statements {

@@ -1,5 +1,5 @@
-//! Replication to regions: `ReplicateSecretToRegions`, `RemoveRegionsFromReplication` and `StopReplicationToReplica`. A region is a
-//! mount, and `crate::v2::replicas` keeps the replicas current.
+//! Replication to regions: `ReplicateSecretToRegions`, `RemoveRegionsFromReplication` and
+//! `StopReplicationToReplica`. Each region is a mount, and `crate::v2::replicas` keeps the replicas current.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ use crate::v2::{Meta, Slot};
 
 pub(super) const ADD: &str = "AddReplicaRegions";
 const STATUS: &str = "ReplicationStatus";
-/// Replicas of a secret: each change writes all of them in one transaction.
+/// Maximum number of replicas of a secret, because each change writes all of them in one transaction.
 const REPLICAS_MAX: usize = 40;
 
 pub(super) fn replicate(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
@@ -31,7 +31,8 @@ pub(super) fn replicate(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<
     Ok(reply(txn, &json))
 }
 
-/// Saves a secret, with replicas in the regions that the request adds. Their status is added to `json`.
+/// Saves a secret, and creates replicas in the regions that the request adds. Adds the replicas' status to
+/// `json`.
 pub(super) fn save_with_replicas(
     ctx: &mut Context<'_>,
     request: &Request<'_>,
@@ -47,6 +48,7 @@ pub(super) fn save_with_replicas(
     }
     secret.meta.check_not_replica()?;
     let overwrites = input.flag("ForceOverwriteReplicaSecret")?.unwrap_or(false);
+
     let (table, settings) =
         (MountTable::load(ctx.view, ctx.barrier)?, CloudApis::load(ctx.view, ctx.barrier)?.value);
     let own_region = settings.region_of(request.mount.path()).unwrap_or_default();
@@ -55,6 +57,8 @@ pub(super) fn save_with_replicas(
     if secret.is_new() {
         request.require(secret, Operation::Write, "metadata")?;
     }
+
+    // Link each region, and remove any other secret at the replica's path if the request allows that.
     let (mut removals, mut added) = (Txn::default(), Vec::new());
     for region in regions {
         let mount = mount_of(&table, &settings, request.mount, &region)?;
@@ -68,7 +72,7 @@ pub(super) fn save_with_replicas(
                 require_delete(request, &other)?;
                 removals.append(other.trash(ctx, request.inner)?);
             }
-            // As in AWS, it is listed as failed.
+            // The link stays without a replica, so the region is listed as failed, as in AWS.
             Some(_) => continue,
         }
         added.push((
@@ -76,6 +80,8 @@ pub(super) fn save_with_replicas(
             Link { id: link.id, mount_uuid: request.mount.uuid().to_owned(), region: own_region.to_owned() },
         ));
     }
+
+    // The primary is saved first, because its new versions must be in the transaction.
     let (mut txn, slot) = (secret.save(ctx)?, Slot::load(ctx, request.mount, &secret.path)?);
     for other in [slot.guard(), request.mount.guarded_txn(ctx), removals] {
         txn.append(other);
@@ -84,6 +90,7 @@ pub(super) fn save_with_replicas(
     for (mount, primary) in added {
         replicas::create(ctx, &mut txn, (&slot, &secret.meta), mount, primary)?;
     }
+
     json[STATUS] = statuses(ctx, secret, &written)?;
     Ok(txn)
 }
@@ -106,7 +113,7 @@ fn mount_of<'t>(
     }
 }
 
-/// The link to the replica in a region, which is added unless the primary has it.
+/// Returns the primary's link to its replica in a region, and adds the link if it is missing.
 fn link_to(ctx: &mut Context<'_>, meta: &mut Meta, mount: &Mount, region: String) -> Result<Link, Error> {
     match meta.replicas.iter().find(|link| link.region == region || link.mount_uuid == mount.uuid()) {
         Some(link) if link.region == region && link.mount_uuid == mount.uuid() => return Ok(link.clone()),
@@ -124,6 +131,7 @@ fn link_to(ctx: &mut Context<'_>, meta: &mut Meta, mount: &Mount, region: String
         }
         None => {}
     }
+
     let link = Link { id: new_uuid(ctx), mount_uuid: mount.uuid().to_owned(), region };
     meta.replicas.push(link.clone());
     Ok(link)
@@ -136,13 +144,14 @@ fn require_delete(request: &Request<'_>, secret: &Secret<'_>) -> Result<(), Erro
     )
 }
 
-/// Deletes replicas at once: the primary has all that they have.
+/// Permanently deletes replicas at once. Nothing is lost, because the primary has all that they have.
 pub(super) fn remove(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     let name = "RemoveReplicaRegions";
     let regions =
         Input::of(request)?.texts(name, 1..=REPLICAS_MAX, 1..=128)?.ok_or_else(|| input::missing(name))?;
     let mut secret = live(ctx, request)?;
     secret.meta.check_not_replica()?;
+
     let (table, mut txn) = (MountTable::load(ctx.view, ctx.barrier)?, Txn::default());
     for region in BTreeSet::from_iter(regions) {
         let place = secret.meta.replicas.iter().position(|link| link.region == region);
@@ -157,13 +166,14 @@ pub(super) fn remove(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
             replicas::remove(ctx, &mut txn, mount, &secret.path)?;
         }
     }
+
     let json =
         json!({ "ARN": Arns::of(ctx, request.mount)?.arn(&secret), STATUS: statuses(ctx, &secret, &[])? });
     txn.append(secret.save(ctx)?);
     Ok(reply(txn, &json))
 }
 
-/// Promotes a replica. It needs nothing of the primary, whose mount may be gone.
+/// Promotes a replica to a secret of its own. This works even if the primary's mount is gone.
 pub(super) fn stop(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     let mut secret = live(ctx, request)?;
     let link = secret.meta.primary.take().ok_or_else(|| {
@@ -172,6 +182,8 @@ pub(super) fn stop(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan,
         )
     })?;
     let (table, mut txn) = (MountTable::load(ctx.view, ctx.barrier)?, secret.save(ctx)?);
+
+    // If the primary still exists, it forgets this replica.
     let mount = link.mount(&table);
     let primary = mount.as_ref().map(|mount| Secret::load(ctx, mount, secret.path.clone())).transpose()?;
     if let Some(mut primary) = primary.flatten() {
@@ -184,10 +196,12 @@ pub(super) fn stop(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan,
     Ok(reply(txn, &json!({ "ARN": Arns::of(ctx, request.mount)?.arn(&secret) })))
 }
 
-/// `written`: the IDs of the links whose replicas this request writes whole.
+/// Returns the `ReplicationStatus` of each replica. `written` has the IDs of the links whose replicas this
+/// request writes in full.
 fn statuses(ctx: &Context<'_>, secret: &Secret<'_>, written: &[String]) -> Result<Value, Error> {
     let table = MountTable::load(ctx.view, ctx.barrier)?;
-    // Replicas are compared with what is stored, since this request changes them as it changes the primary.
+    // Replicas are compared with the stored primary, because this request changes them together with the
+    // primary.
     let stored = Slot::load(ctx, secret.mount, &secret.path)?.meta;
     let status = |link: &Link| {
         let status = match &stored {
@@ -212,7 +226,7 @@ fn statuses(ctx: &Context<'_>, secret: &Secret<'_>, written: &[String]) -> Resul
     secret.meta.replicas.iter().map(status).collect()
 }
 
-/// Adds the status of a primary's replicas.
+/// Adds the status of a primary's replicas to `json`.
 pub(super) fn describe(
     ctx: &Context<'_>,
     secret: &Secret<'_>,

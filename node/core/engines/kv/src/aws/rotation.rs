@@ -34,6 +34,7 @@ pub(super) fn rotate(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
             )));
         }
     }
+
     let (arn, rules) =
         (input.text("RotationLambdaARN", 0..=2_048)?.filter(|arn| !arn.is_empty()), rules(input)?);
     let schedule = rules
@@ -43,12 +44,13 @@ pub(super) fn rotate(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
         .map_err(errors::invalid_parameter)?;
     let token = input.text("ClientRequestToken", ID_CHARS)?.map_or_else(|| new_uuid(ctx), str::to_owned);
     if !token.bytes().all(|byte| byte.is_ascii_graphic()) {
-        // It is sent in a header.
+        // The token is sent in a header.
         return Err(errors::invalid_parameter(
             "ClientRequestToken must be ASCII without spaces, such as a UUID.",
         ));
     }
     let is_now = input.flag("RotateImmediately")?.unwrap_or(true);
+
     let secret = live(ctx, request)?;
     secret.meta.check_rotatable()?;
     let before = status(ctx, request, &secret)?;
@@ -59,6 +61,8 @@ pub(super) fn rotate(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
             return Ok(reply(Txn::default(), &json));
         }
     }
+
+    // Only a change of the rotator or the schedule needs the right to configure the rotation.
     let before_arn = before.as_ref().and_then(|before| before.rotator_arn.as_deref());
     let new_arn = arn
         .filter(|arn| Some(*arn) != before_arn || before.as_ref().is_some_and(|before| !before.is_enabled));
@@ -74,6 +78,7 @@ pub(super) fn rotate(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
     } else if !is_now {
         return Ok(reply(Txn::default(), &json));
     }
+
     let mut change =
         Change::new(ctx, request.mount, &secret.path, Arns::of(ctx, request.mount)?.arn(&secret))?;
     let mut role = before.and_then(|before| before.static_role);
@@ -84,20 +89,22 @@ pub(super) fn rotate(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
         }
         change.set_rotator(ctx, request.inner.engines, arn, rotator)?;
     }
-    // A role that is to be rotated later is planned anew, as a write of it would.
+
+    // A static role that is to be rotated later is planned anew, as a write of that role would do.
     for (folder, is_needed) in [("static-roles", changes_schedule || !is_now), ("rotate-role", is_now)] {
         if is_needed {
             require_at_role(request, role.as_ref(), folder)?;
         }
     }
+
     let next = if is_now { (NextRotation::Now, Some(token)) } else { (NextRotation::OnSchedule, None) };
     let mut txn = change.save(ctx, request.inner.engines, schedule, next)?;
-    // It must not be deleted meanwhile.
+    // The secret must not be deleted before this commits.
     txn.append(Slot::load(ctx, request.mount, &secret.path)?.guard());
     Ok(reply(txn, &json))
 }
 
-/// Whether this very rotation was begun before. Another that is not complete refuses it.
+/// Whether the rotation with this token was begun before. Refuses if another rotation is not complete.
 fn is_repeated(
     ctx: &Context<'_>,
     secret: &Secret<'_>,
@@ -113,6 +120,7 @@ fn is_repeated(
             || errors::invalid_parameter("ClientRequestToken is already in use for a version of the secret.");
         return before.filter(|before| before.is_enabled).map(|_| true).ok_or_else(taken);
     }
+
     if pending.is_some() {
         return Err(errors::invalid_request(format_args!(
             "{INCOMPLETE} That rotation will be reattempted: rotation/PATH shows why it fails, and CancelRotateSecret ends it."
@@ -138,7 +146,7 @@ fn rules(input: Input<'_>) -> Result<Option<Rules>, Error> {
     }))
 }
 
-/// What an ARN names, if the caller may use that.
+/// Finds the rotator that an ARN names, and requires the caller's right to use it.
 fn rotator(ctx: &Context<'_>, request: &Request<'_>, arn: &str) -> Result<Rotator, Error> {
     let name = match arn.split(':').collect::<Vec<_>>()[..] {
         ["arn", _, "lambda", _, _, "function", name] | ["arn", _, "lambda", _, _, "function", name, _] => {
@@ -148,10 +156,11 @@ fn rotator(ctx: &Context<'_>, request: &Request<'_>, arn: &str) -> Result<Rotato
     };
     if let Some((mount, role)) = name.rsplit_once(STATIC_ROLES) {
         let asked = FollowRequest::new(mount, role);
-        // All readers of the secret will see the password.
+        // All readers of the secret will see the role's password, so the caller must be allowed to read it.
         request.caller.acl().require(&Right::new(Read, format!("{}/static-creds/{role}", asked.mount)))?;
         return Ok(Rotator::StaticRole(asked));
     }
+
     rights::require_rotator(request.caller, request.mount, name)?;
     Named::find(ctx, request.mount, name)?.map(Rotator::Registered).ok_or_else(|| {
         errors::invalid_parameter(format_args!(
@@ -162,12 +171,14 @@ fn rotator(ctx: &Context<'_>, request: &Request<'_>, arn: &str) -> Result<Rotato
     })
 }
 
-/// In IAM's language, the action includes the settings. Other callers need what Vault's API demands for them.
+/// Requires the right to change the rotation's settings. Statements include that in the action, and other
+/// callers need what Vault's API demands.
 fn require_settings(request: &Request<'_>, secret: &Secret<'_>, creates: bool) -> Result<(), Error> {
     request.require_part(&Right { creates, ..request.right(secret, Write, "rotation") }.with_sudo(true))
 }
 
-/// The rotation of a secret that follows a static role is that of the role, which others may use as well.
+/// Requires a right at the static role that the secret follows, if any. Rotating such a secret rotates the
+/// role, which others may use as well.
 fn require_at_role(
     request: &Request<'_>,
     role: Option<&(String, String)>,
@@ -189,6 +200,7 @@ pub(super) fn cancel(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
     if let Some(pending) = secret.labelled(ctx, PENDING).filter(|pending| pending.number != current) {
         json["VersionId"] = pending.id().into();
     }
+
     let before =
         status(ctx, request, &secret)?.filter(|before| before.is_enabled || before.pending.is_some());
     let Some(before) = before else { return Ok(reply(Txn::default(), &json)) };
@@ -198,7 +210,8 @@ pub(super) fn cancel(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
     Ok(reply(change.save(ctx, request.inner.engines, None, (NextRotation::OnRequest, None))?, &json))
 }
 
-/// Adds the members about rotation. The version that is being made has its label before it has a value, as in AWS.
+/// Adds the members about rotation to `json`. As in AWS, the version that is being made has its label before
+/// it has a value.
 pub(super) fn describe(
     ctx: &Context<'_>,
     request: &Request<'_>,
@@ -206,6 +219,8 @@ pub(super) fn describe(
     (json, stages_key): (&mut Map<String, Value>, &str),
 ) -> Result<(), Error> {
     let Some(status) = status(ctx, request, secret)? else { return Ok(()) };
+
+    // Rotations go by the cluster's time, which may be ahead of the wall clocks.
     let ahead_ms = ctx.now_ms.saturating_sub(ctx.agreed_ms);
     let time = |at_ms: Option<u64>| {
         at_ms.filter(|_| status.is_enabled).map(|at_ms| json!(seconds(at_ms.saturating_sub(ahead_ms))))
@@ -218,11 +233,12 @@ pub(super) fn describe(
         ("NextRotationDate", time(status.next_ms)),
     ];
     json.extend(members.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))));
+
     let Some(token) = status.pending.filter(|token| secret.version_by_id(ctx, token).is_none()) else {
         return Ok(());
     };
     let mut versions = json.get(stages_key).and_then(Value::as_object).cloned().unwrap_or_default();
-    // A label is on one version.
+    // Only one version can have a label, so take `AWSPENDING` from any other.
     versions.retain(|_, labels| {
         labels.as_array_mut().is_some_and(|labels| {
             labels.retain(|label| label != PENDING);

@@ -6,21 +6,21 @@ use super::input::{ID_CHARS, LABEL_CHARS};
 use super::{Input, errors, live, named};
 use crate::cloud::{CURRENT, PREVIOUS, Request, Secret, State, Version, reply};
 
-/// Over all versions of a secret.
+/// Maximum number of labels across all versions of a secret.
 pub(super) const LABELS_MAX: usize = 20;
 
-/// The labels of one version.
+/// Returns the labels of one version.
 pub(super) fn of<'s>(secret: &'s Secret<'_>, number: u64) -> Vec<&'s str> {
     secret.stages().filter(|(_, labelled)| *labelled == number).map(|(label, _)| label).collect()
 }
 
-/// A version that has a value. AWS knows no other.
+/// Finds an enabled version by its ID. AWS's API knows no versions without a value.
 pub(super) fn enabled<'s>(ctx: &Context<'_>, secret: &'s Secret<'_>, id: &str) -> Result<Version<'s>, Error> {
     let found = secret.version_by_id(ctx, id).filter(|version| version.state == State::Enabled);
     found.ok_or_else(|| errors::no_version(id))
 }
 
-/// Moves a label from whichever version has it.
+/// Moves a label to the version `number`, from whichever version has it.
 pub(super) fn attach(secret: &mut Secret<'_>, label: &str, number: u64) -> Result<(), Error> {
     match label {
         CURRENT => secret.set_current(number),
@@ -39,6 +39,7 @@ pub(super) fn update(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
     let input = Input::of(request)?;
     let label = input.required_text("VersionStage", LABEL_CHARS)?;
     let (from, to) = (input.text("RemoveFromVersionId", ID_CHARS)?, input.text("MoveToVersionId", ID_CHARS)?);
+
     let mut secret = live(ctx, request)?;
     let target = to.map(|id| enabled(ctx, &secret, id).map(|version| version.number)).transpose()?;
     check_holder(secret.labelled(ctx, label), label, from, to)?;
@@ -56,7 +57,8 @@ pub(super) fn update(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
     Ok(reply(secret.save(ctx)?, &named(ctx, &secret)?))
 }
 
-/// A label leaves a version only if the request names that: so of two clients that move it at once, one is refused.
+/// Refuses to take a label from a version that the request does not name. So if two clients move the label at
+/// once, one is refused.
 fn check_holder(
     holder: Option<Version<'_>>,
     label: &str,

@@ -7,12 +7,13 @@ use super::{Input, errors, input, live};
 use crate::cloud::{Request, Secret, reply};
 
 const TAGS_MAX: usize = 50;
-/// In one request. A secret may have more than AWS allows, if another API has set them.
+/// Maximum number of tags in one request. A secret may have more tags than AWS allows, if another API has set
+/// them.
 const LIST_LENGTH_MAX: usize = 200;
 const KEY_CHARS_MAX: usize = 128;
 const VALUE_CHARS_MAX: usize = 256;
 
-/// Adds the member `Tags`, if there is one.
+/// Adds the tags in the request's member `Tags` to the secret, if the request has that member.
 pub(super) fn set(input: Input<'_>, secret: &mut Secret<'_>) -> Result<(), Error> {
     let tags = input.list("Tags", 0..=LIST_LENGTH_MAX, |tag| {
         let tag = Input::of_structure("Tags", tag)?;
@@ -24,6 +25,7 @@ pub(super) fn set(input: Input<'_>, secret: &mut Secret<'_>) -> Result<(), Error
         }
         Ok((key.to_owned(), tag.text("Value", 0..=VALUE_CHARS_MAX)?.unwrap_or_default().to_owned()))
     })?;
+
     let allowed = secret.tags().len().max(TAGS_MAX);
     secret.tags_mut().extend(tags.unwrap_or_default());
     if secret.tags().len() > allowed {

@@ -1,4 +1,4 @@
-//! Says which request to the engine an operation of AWS is, from its name and its JSON.
+//! Translates an AWS operation, given by its name and its JSON, into a request to the engine.
 
 use conclave_kernel::cloud_apis::{Api, CloudApis, CloudOperation};
 use conclave_kernel::{Context, Error, MountTable, Operation, Query};
@@ -8,25 +8,26 @@ use serde_json::{Map, Value};
 use super::{ACTIONS, Input, arn, errors, filters, path_of};
 use crate::cloud::{Action, Secret};
 
-/// The query parameter with the ARN that the client has given: only the secret that has it is meant.
+/// The query parameter with the ARN that the client gave. Only the secret that has this ARN is meant.
 pub(super) const ARN: &str = "arn";
-/// The query parameter which says that the ARN has another reading, to be tried if this one finds nothing.
+/// The query parameter that says that the ARN has a second reading, to be tried if this one finds nothing.
 pub(super) const HAS_FALLBACK: &str = "has_fallback";
 const SECRET_ID: &str = "SecretId";
 const NAME_SIGNS: &[u8] = b"-/_+=.@!";
-/// Members of a read at most. No operation has half as many.
+/// Maximum number of members in a read. No operation has half as many.
 const MEMBERS_MAX: usize = 32;
 
-/// A request to the engine. That of a change has the client's JSON as its body.
+/// A request to the engine. For a change, the client's JSON is its body.
 pub struct Target {
     pub cloud: CloudOperation,
     pub operation: Operation,
-    /// Below the mount.
+    /// The path below the mount.
     pub path: String,
     pub query: Query,
-    /// That of the ARN, if the secret is named by one.
+    /// The region in the ARN, if the secret is named by an ARN.
     pub region: Option<String>,
-    /// `...:secret:db-secret` is the ARN of `db`, or that of `db-secret` without its suffix. This is the second reading.
+    /// The second reading of an ambiguous ARN. `...:secret:db-secret` can be the full ARN of `db`, or the ARN
+    /// of `db-secret` without its suffix, which is the second reading.
     pub fallback: Option<Box<Target>>,
 }
 
@@ -45,13 +46,14 @@ impl Target {
             .map_or(Ok(None), |path| Secret::load(ctx, mount, path))
     }
 
-    /// The query for a caller of this region. If that has no mount, it stands for the default one in ARNs as it does for names.
+    /// Returns the query for a caller in `region`. A region without a mount stands for the default region, in
+    /// ARNs as it does for names.
     pub fn query_in(&self, region: &str, settings: &CloudApis) -> Query {
         let mut query = self.query.clone();
         if self.region.as_deref() == Some(region) && !region.is_empty() && settings.mount_of(region).is_none()
         {
             for (_, arn) in query.0.iter_mut().filter(|(name, _)| name == ARN) {
-                // China and GovCloud have partitions of their own.
+                // The partition is replaced too, because China and GovCloud have partitions of their own.
                 let from_account = arn.splitn(5, ':').nth(4).unwrap_or_default();
                 *arn = format!("arn:aws:secretsmanager:{}:{from_account}", settings.aws_region);
             }
@@ -59,14 +61,16 @@ impl Target {
         query
     }
 
-    /// Whether only the second reading of the ARN finds a secret. No caller may learn this by itself.
+    /// Whether only the second reading of the ARN finds a secret. No rights are checked, so the result must
+    /// not be revealed to the caller.
     pub fn means_fallback(&self, ctx: &Context<'_>, table: &MountTable, mount: &str) -> Result<bool, Error> {
         let (Some(fallback), Some(given)) = (&self.fallback, self.query.first(ARN)) else { return Ok(false) };
         Ok(fallback.secret(ctx, table, mount)?.is_some()
             && self.secret(ctx, table, mount)?.is_none_or(|secret| !given.ends_with(&secret.arn_suffix())))
     }
 
-    /// The ID of a version that agents of earlier releases have named by its number. Programs may have pinned that name.
+    /// Returns the real ID of a version that the request names as the agents of earlier releases did, by an
+    /// ID made from its number. Programs may have pinned such an ID.
     pub fn renamed_version(
         &self,
         ctx: &Context<'_>,
@@ -83,7 +87,7 @@ impl Target {
     }
 }
 
-/// `action` is without its prefix.
+/// Translates an operation into a request to the engine. `action` is the operation's name without its prefix.
 pub fn target(action: &str, body: &Map<String, Value>) -> Result<Target, Error> {
     let input = Input::of_members(body);
     let row = row(action, input)?;
@@ -91,6 +95,7 @@ pub fn target(action: &str, body: &Map<String, Value>) -> Result<Target, Error> 
     if !row.operation.changes() {
         query.extend(as_parameters(body)?);
     }
+
     let at = |path: String, query| Target {
         cloud: CloudOperation { api: Api::Aws, name: row.name },
         operation: row.operation,
@@ -107,12 +112,14 @@ pub fn target(action: &str, body: &Map<String, Value>) -> Result<Target, Error> 
         "ValidateResourcePolicy" if !input.has(SECRET_ID) => return Ok(at(row.folder.to_owned(), query)),
         _ => {}
     }
-    // Every secret can be named, also one that Vault's API has given a name which AWS would refuse.
+
+    // Every secret can be named, even if Vault's API gave it a name that AWS would refuse.
     let path = |name: &str| SecretPath::parse(&path_of(name)).ok().map(|path| in_folder(path.as_str()));
     let id = input.required_text(SECRET_ID, 1..=2_048)?;
     if !id.starts_with("arn:") {
         return Ok(at(path(id).ok_or_else(errors::no_secret)?, query));
     }
+
     let (region, end) = arn::parse(id).ok_or_else(|| {
         errors::validation(
             "Invalid ARN. A secret has one such as arn:aws:secretsmanager:REGION:ACCOUNT:secret:NAME-a1b2c3",
@@ -141,7 +148,8 @@ fn row(action: &str, input: Input<'_>) -> Result<&'static Action, Error> {
         .ok_or_else(|| errors::refusal("UnknownOperationException", "Secrets Manager has no such operation."))
 }
 
-/// The members of a read, which has no body. All of AWS's begin with a capital, and none of the engine's own parameters does.
+/// Converts the members of a read to query parameters, because a read has no body. All of AWS's members begin
+/// with a capital, and none of the engine's own parameters does.
 fn as_parameters(body: &Map<String, Value>) -> Result<impl Iterator<Item = (String, String)>, Error> {
     if body.len() > MEMBERS_MAX {
         return Err(errors::validation("The request has too many members."));

@@ -15,9 +15,10 @@ use crate::cloud::{
 };
 
 const VALUE_BYTES_MAX: usize = 65_536;
-/// Approximate size of the answer to a read without its value, in bytes.
+/// Estimated size of the response to a read without its value, in bytes.
 const READ_FRAME_BYTES: usize = 384;
-/// The names of a secret's settings. They are kept for the tools that compare them: the barrier encrypts every value.
+/// The names of the settings that store `KmsKeyId` and `Type`. They are kept only for tools that compare
+/// them, because the barrier encrypts every value.
 pub(super) const KMS_KEY: &str = "aws-kms-key";
 pub(super) const TYPE: &str = "aws-type";
 pub(super) const DEFAULT_KMS_KEY: &str = "alias/aws/secretsmanager";
@@ -60,6 +61,7 @@ pub(super) fn get(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, 
     })
 }
 
+/// Finds the version that a read asks for by ID, by label or by both. The default is `AWSCURRENT`.
 fn requested<'s>(
     ctx: &Context<'_>,
     secret: &'s Secret<'_>,
@@ -76,6 +78,7 @@ fn requested<'s>(
             },
         );
     };
+
     let version = stages::enabled(ctx, secret, id)?;
     if label.is_some_and(|label| !stages::of(secret, version.number).contains(&label)) {
         return Err(errors::invalid_request(
@@ -112,6 +115,7 @@ impl<'a> Given<'a> {
                 ));
             }
         };
+
         input::check_range(name, "length", bytes.len(), &(1..=VALUE_BYTES_MAX))?;
         let id = id.ok_or_else(|| {
             errors::invalid_request(
@@ -121,7 +125,7 @@ impl<'a> Given<'a> {
         Ok(Some(Self { value: Value::from_bytes(&bytes, is_binary), id }))
     }
 
-    /// Whether this request has made `version` before.
+    /// Whether this request is a retry of the one that made `version`.
     fn repeats(
         &self,
         ctx: &Context<'_>,
@@ -129,19 +133,22 @@ impl<'a> Given<'a> {
         secret: &Secret<'_>,
         version: &Version<'_>,
     ) -> Result<bool, Error> {
-        // Else the answer would let a caller who may only write guess the values of others.
+        // Only the version's author or a reader may compare. Otherwise the response would let a caller who
+        // may only write guess the values of others.
         let is_own =
             version.given_id().is_some() && secret.meta.author(version.number) == Some(request.author());
         if version.state != State::Enabled || !(is_own || request.may(secret, Operation::Read, "data")) {
             return Ok(false);
         }
+
         let (stored, mac) = (secret.value(ctx, version)?, |value: &Value| {
             value.bytes().map(|bytes| ctx.barrier.token_mac(&bytes))
         });
         Ok(stored.is_binary == self.value.is_binary && mac(&stored)? == mac(&self.value)?)
     }
 
-    /// Adds its version with these labels, unless it is there. Returns its number.
+    /// Adds the value as a version with these labels, unless this request has already added it. Returns the
+    /// version's number.
     fn add(
         &self,
         ctx: &Context<'_>,
@@ -159,6 +166,7 @@ impl<'a> Given<'a> {
                 Arns::of(ctx, secret.mount)?.arn(secret)
             )));
         }
+
         let number = secret.add_version(&NewVersion {
             value: &self.value,
             id: Some(self.id),
@@ -181,19 +189,21 @@ pub(super) fn create(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
         check_repeat(ctx, request, &secret, given.as_ref())?;
         return Ok(reply(Txn::default(), &written(ctx, &secret, given.as_ref())?));
     }
+
     let mut secret = request.create(ctx)?;
     set_attributes(input, &mut secret)?;
     tags::set(input, &mut secret)?;
     if !secret.tags().is_empty() {
         request.require(&secret, Operation::Write, "metadata")?;
     }
+
     let number = given.as_ref().map(|given| given.add(ctx, request, &mut secret, &[])).transpose()?;
     let mut json = written(ctx, &secret, given.as_ref())?;
     let txn = super::replication::save_with_replicas(ctx, request, &mut secret, &mut json)?;
     Ok(with_version(reply(txn, &json), number))
 }
 
-/// Refuses to create a secret that exists, unless this very request has made it.
+/// Refuses to create a secret that exists, unless this request is a retry of the one that created it.
 fn check_repeat(
     ctx: &Context<'_>,
     request: &Request<'_>,
@@ -211,6 +221,7 @@ fn check_repeat(
     {
         return Ok(());
     }
+
     let name = name_of(secret.path.as_str());
     let hint = secret
         .deleted_ms(ctx)
@@ -223,6 +234,7 @@ pub(super) fn put(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, 
     let labels = input.texts("VersionStages", 1..=stages::LABELS_MAX, LABEL_CHARS)?.unwrap_or_default();
     let given = Given::of(input)?
         .ok_or_else(|| errors::invalid_request("You must provide either SecretString or SecretBinary."))?;
+
     let mut secret = live(ctx, request)?;
     let number = given.add(ctx, request, &mut secret, &labels)?;
     let mut json = written(ctx, &secret, Some(&given))?;
@@ -234,17 +246,21 @@ pub(super) fn update(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
     let input = Input::of(request)?;
     let given = Given::of(input)?;
     let mut secret = live(ctx, request)?;
+
+    // Policies have judged only the folder of the request's row, so a change of the other needs its own
+    // right.
     let changes = [("metadata", set_attributes(input, &mut secret)?), ("data", given.is_some())];
     for (folder, _) in
         changes.iter().filter(|(folder, is_given)| *is_given && *folder != request.action.folder)
     {
         request.require(&secret, Operation::Write, folder)?;
     }
+
     let number = given.as_ref().map(|given| given.add(ctx, request, &mut secret, &[])).transpose()?;
     Ok(with_version(reply(secret.save(ctx)?, &written(ctx, &secret, given.as_ref())?), number))
 }
 
-/// Returns whether the request has any.
+/// Sets the description, KMS key and type from the request. Returns whether the request has any of them.
 fn set_attributes(input: Input<'_>, secret: &mut Secret<'_>) -> Result<bool, Error> {
     let given = [
         input.text("Description", 0..=2_048)?,

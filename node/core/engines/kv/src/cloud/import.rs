@@ -1,7 +1,8 @@
 //! `import/PATH?action=import:Secret`: writes a secret of a cloud's store with its history, in one step.
 //!
-//! The secret keeps digests of what was imported. So the next import knows whether it has changed there, here, or not at all.
-//! Without `secret`, a request only asks whether the values need to be read.
+//! The secret stores digests of what was imported, so the next import can tell whether it has changed at the
+//! source, in this cluster, or not at all. A request without `secret` only asks whether the values need to be
+//! read from the source.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +24,7 @@ use crate::v2::{Author, Meta, Slot, VERSIONS_MAX, replaced};
 pub const ACTIONS: &[Action] = &[Action::new("Secret", Operation::Write, "import", write)];
 
 const SETTING: &str = "import";
-/// Of all values together: they are written in one log entry.
+/// Maximum size of all values together, in bytes, because they are written in one log entry.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 const ID_BYTES_MAX: usize = 64;
 const LABEL_BYTES_MAX: usize = 256;
@@ -38,26 +39,27 @@ struct Given {
     description: String,
     arn_suffix: String,
     tags: BTreeMap<String, String>,
-    /// What one API keeps for itself, by its name.
+    /// Settings that one API keeps for itself, by their names.
     settings: BTreeMap<String, serde_json::Value>,
-    /// Oldest first.
+    /// The versions, oldest first.
     versions: Vec<GivenVersion>,
 }
 
-/// Without `text` and `base64`, it is destroyed here.
+/// A version as the import sends it. Without `text` and `base64`, it is stored as destroyed.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct GivenVersion {
-    /// 0: it has an ID instead.
+    /// The version's number, or 0 if it has an ID instead.
     number: u64,
     id: String,
     created_ms: u64,
     labels: Vec<String>,
     text: Option<Zeroizing<String>>,
     base64: Option<Zeroizing<String>>,
-    /// AWS's `SecretBinary`.
+    /// Whether the value is an AWS `SecretBinary`.
     is_binary: bool,
-    /// Its value could not be read there this time, so one that was imported before stays.
+    /// Whether the value could not be read at the source this time. A value that was imported before then
+    /// stays.
     #[serde(skip)]
     is_unread: bool,
     settings: BTreeMap<String, serde_json::Value>,
@@ -65,37 +67,42 @@ struct GivenVersion {
 
 #[derive(Default, PartialEq, Serialize, Deserialize)]
 struct Digests {
-    /// Of the secret as it was given.
+    /// Digest of the secret as the import sent it.
     source: String,
-    /// Of the secret as it was stored, under the limits of its mount.
+    /// Digest of the secret as it was stored, after the limits of its mount were applied.
     stored: String,
-    /// The client's, of all that the cloud shows without the values. Empty if any of these was missing.
+    /// The client's digest of all that the cloud shows without the values. Empty if any value was missing.
     #[serde(default)]
     listing: String,
 }
 
-/// Answers with the `outcome`: `imported`, `same`, or `differs` if the secret here has changes of its own.
+/// Imports one secret. The response's `outcome` is `imported`, `same`, or `differs` if the secret has changes
+/// of its own in this cluster.
 fn write(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     let body = request.inner.body;
     let listing = body.get("listing").and_then(|listing| listing.as_str()).unwrap_or_default();
     if listing.len() > ID_BYTES_MAX {
         return Err(Error::invalid(format!("listing has more than {ID_BYTES_MAX} bytes")));
     }
+
     let before = request.load(ctx)?;
     if body.contains_key("listing") && !body.contains_key("secret") {
         return Ok(reply(Txn::default(), &json!({ "outcome": compare(before.as_ref(), listing) })));
     }
-    // The parser's message could quote a value.
+
+    // The parser's message is dropped, because it could quote a value.
     let given = body.get("secret").and_then(|given| Given::deserialize(given).ok());
     let mut given =
         given.ok_or_else(|| Error::invalid("secret is not as 'conclave import' of this release sends it"))?;
-    // Beside the secret, in which earlier releases refuse new fields.
+    // `unread` is sent beside the secret, because earlier releases refuse new fields inside it.
     let unread =
         body.get("unread").and_then(|list| BTreeSet::<usize>::deserialize(list).ok()).unwrap_or_default();
     for (index, version) in given.versions.iter_mut().enumerate() {
         version.is_unread = unread.contains(&index);
     }
     given.check()?;
+
+    // Build the secret as it would be stored, and compare it with the last import.
     let flag = |name| Ok::<_, Error>(lenient::boolean(body, name)?.unwrap_or(false));
     let mut secret = Secret::new(request.mount, request.path()?, given.first_ms());
     given.fill(ctx, &mut secret, before.as_ref())?;
@@ -112,6 +119,7 @@ fn write(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
         before.check_deletable()?;
         keep_own_settings(&before.meta, &mut secret.meta);
     }
+
     let path = secret.path.clone();
     let slot = Slot::load(ctx, request.mount, &path)?;
     let destroyed = replaced::keep_safeguards(ctx, &slot, &mut secret.meta)?;
@@ -121,11 +129,13 @@ fn write(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     let mut txn = secret.save_without_tombstone(ctx, &slot)?;
     let trashed = replaced::keep_versions(ctx, &mut txn, &slot, &secret.meta, request.inner.requester)?;
     let txn = if flag("dry_run")? { Txn::default() } else { txn };
+
     let mut plan = reply(txn, &json!({ "outcome": "imported", "dropped_versions": dropped }));
     plan.reply.warnings.extend(destroyed.into_iter().chain(trashed));
     Ok(plan)
 }
 
+/// Returns the outcome for a request without values: `new`, `same`, or `unknown` if the values must be sent.
 fn compare(before: Option<&Secret<'_>>, listing: &str) -> &'static str {
     let Some(before) = before else { return "new" };
     let digests: Digests = before.setting(SETTING);
@@ -133,7 +143,7 @@ fn compare(before: Option<&Secret<'_>>, listing: &str) -> &'static str {
     if is_same { "same" } else { "unknown" }
 }
 
-/// What no cloud has, or what the import does not bring.
+/// Keeps the settings of the replaced secret that no cloud has, or that an import does not bring.
 fn keep_own_settings(before: &Meta, meta: &mut Meta) {
     (meta.cas_required, meta.metadata_cas_required) = (before.cas_required, before.metadata_cas_required);
     (meta.max_versions, meta.delete_version_after_s) = (before.max_versions, before.delete_version_after_s);
@@ -147,6 +157,7 @@ impl Given {
         if values.map(|value| value.len()).sum::<usize>() > BYTES_MAX {
             return Err(Error::TooLarge(format!("all versions together have more than {BYTES_MAX} bytes")));
         }
+
         let suffix = &self.arn_suffix;
         let mut ids = BTreeSet::new();
         let faults = [
@@ -177,6 +188,7 @@ impl Given {
                     .any(|label| !(1..=LABEL_BYTES_MAX).contains(&label.len())),
             ),
         ];
+
         match faults.iter().find(|(_, is_wrong)| *is_wrong) {
             Some((what, _)) => Err(Error::invalid(format!("the secret has an invalid {what}"))),
             None => Ok(()),
@@ -187,6 +199,8 @@ impl Given {
         self.versions.iter().map(|version| version.created_ms).fold(self.created_ms, u64::min)
     }
 
+    /// Gives a new secret the imported attributes, versions and labels. `before` is the secret that it
+    /// replaces.
     fn fill(
         &self,
         ctx: &Context<'_>,
@@ -199,15 +213,18 @@ impl Given {
         for (name, setting) in &self.settings {
             secret.set_setting(name, setting)?;
         }
+
         let mut labels = BTreeMap::new();
-        // Vault's clients know a version by its number, so that stays, and is not given to another.
+        // Vault's clients know a version by its number, so a version keeps its number, and no other version
+        // gets it.
         let known = |version: &GivenVersion| Some(before?.version_by_id(ctx, &version.id)?.number);
         let first_known =
             self.versions.iter().enumerate().find_map(|(index, version)| Some((index, known(version)?)));
         for (index, version) in self.versions.iter().enumerate() {
             let wanted = match first_known {
                 _ if version.number > 0 => version.number,
-                // The limit of versions has dropped it here.
+                // This version is older than all that are stored here, because the limit of versions has
+                // dropped it.
                 Some((first, number)) if index < first => number.saturating_sub((first - index) as u64),
                 _ => known(version).unwrap_or(before.map_or(0, |before| before.meta.current_version) + 1),
             };
@@ -217,6 +234,7 @@ impl Given {
             let number = version.add(ctx, secret, wanted, version.kept_value(ctx, before)?)?;
             labels.extend(version.labels.iter().map(|label| (label.as_str(), number)));
         }
+
         let previous = labels.remove(PREVIOUS);
         if let Some(current) = labels.remove(CURRENT) {
             secret.set_current(current);
@@ -227,6 +245,8 @@ impl Given {
 }
 
 impl GivenVersion {
+    /// Returns the value that an earlier import brought for this version, if the source withheld it this
+    /// time.
     fn kept_value(&self, ctx: &Context<'_>, before: Option<&Secret<'_>>) -> Result<Option<Value>, Error> {
         let Some(before) = before.filter(|before| self.is_unread && before.deletion().is_none()) else {
             return Ok(None);
@@ -241,7 +261,8 @@ impl GivenVersion {
         found.map(|found| before.value(ctx, &found)).transpose()
     }
 
-    /// Adds it with the number `wanted`, or with the next if that is higher. Numbers in between are destroyed versions.
+    /// Adds this version with the number `wanted`, or with the next number if that is higher. Skipped numbers
+    /// become destroyed versions. Returns the version's number.
     fn add(
         &self,
         ctx: &Context<'_>,
@@ -259,12 +280,14 @@ impl GivenVersion {
             }
             (None, None) => kept,
         };
+
         let none = Value::from_bytes(b"", false);
         let created_ms = self.created_ms;
         loop {
             if secret.added.len() >= usize::try_from(VERSIONS_MAX).unwrap_or(usize::MAX) {
                 return Err(Error::invalid(format!("a secret has at most {VERSIONS_MAX} versions")));
             }
+
             let is_gap = secret.meta.current_version + 1 < wanted;
             let (value, id) = if is_gap { (None, None) } else { (value.as_ref(), Some(self.id.as_str())) };
             let new = NewVersion {
@@ -290,7 +313,8 @@ impl GivenVersion {
 }
 
 impl Secret<'_> {
-    /// Of all that an import sets but the values, for which the versions' IDs and times stand.
+    /// Returns a digest of all that an import sets except the values, for which the versions' IDs and times
+    /// stand in.
     fn digest(&self) -> String {
         let mut details = self.details.clone();
         details.settings.remove(SETTING);
@@ -303,7 +327,8 @@ impl Secret<'_> {
         aws_signature::hash(&[details.encode_to_vec(), rest.to_string().into_bytes()].concat())
     }
 
-    /// Returns how many values are beyond the limit of versions. Automatic deletion counts from now, as for a copy.
+    /// Applies the mount's limits, and returns how many values the limit of versions drops. Automatic
+    /// deletion counts from now, as for a copy.
     fn apply_limits(&mut self, ctx: &Context<'_>) -> Result<usize, Error> {
         let config = self.mount.kv_config();
         let deletion_ms = self.meta.deletion_of_version_made(ctx.now_ms, config);

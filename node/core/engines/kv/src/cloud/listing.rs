@@ -1,8 +1,9 @@
 //! Lists the secrets below a folder, at any depth, sorted and in pages.
 //!
-//! The state has secrets in no useful order, so the first page reads them all, as Vault's LIST does. The node keeps the sorted
-//! names, and later pages read only their own secrets, however much is written meanwhile. So they show the present state of
-//! what existed when the listing began. A node that lacks the names reads them again.
+//! The state stores secrets in no useful order, so the first page reads them all, as Vault's LIST does. The
+//! node keeps the sorted names as an index, and later pages read only their own secrets, however much is
+//! written meanwhile. So later pages show the present state of the secrets that existed when the listing
+//! began. A node that lacks the index builds it again.
 
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,14 +20,15 @@ use super::{Request, Secret};
 use crate::store::Location;
 use crate::{last_read, prefix_to_list, rights};
 
-/// Indexes that a node keeps at a time, and for how long after their last use.
+/// Maximum number of indexes that a node keeps at a time.
 const KEPT_MAX: usize = 16;
+/// How long an index is kept after its last use.
 const KEPT_FOR_MS: u64 = 60_000;
-/// Of the names in one index, and in all that are kept.
+/// Maximum size of the names in one index, and in all kept indexes together, in bytes.
 const NAMES_BYTES_MAX: usize = 128 * 1024 * 1024;
-/// What a name takes in an index besides its text.
+/// Size of a name's entry in an index without its text, in bytes.
 const ENTRY_BYTES: usize = 48;
-/// Names that take as long to pass over as a record takes to read.
+/// Number of names that take as long to skip as one record takes to read.
 const NAMES_PER_STEP: usize = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,27 +40,28 @@ pub(crate) enum Order {
 }
 
 pub(crate) struct Listing<'a> {
-    /// Those to look in, of which policies have judged the first.
+    /// The folders to look in. Policies have judged only the first.
     pub(crate) folders: &'a [String],
     pub(crate) order: Order,
     pub(crate) descending: bool,
-    /// Secrets in a page at most. Policies may allow fewer.
+    /// Maximum number of secrets in a page. Policies may allow fewer.
     pub(crate) size: usize,
-    /// What the page before has returned.
+    /// The page token that the previous page returned.
     pub(crate) token: Option<&'a str>,
-    /// The refusal of a token that is not of this listing.
+    /// Makes the error for a page token that does not belong to this listing.
     pub(crate) bad_token: fn() -> Error,
 }
 
 pub(crate) struct Listed<'a> {
     pub(crate) secret: Secret<'a>,
-    /// The caller may read its metadata.
+    /// Whether the caller may read the secret's metadata.
     pub(crate) is_described: bool,
-    /// The caller may read its metadata or its value, which comes with the tags. Else only its name may be shown, or filtered by.
+    /// Whether the caller may read the secret's metadata or its value, which comes with the tags. If not,
+    /// only its name may be shown or filtered by.
     pub(crate) shows_tags: bool,
 }
 
-/// Where a listing goes on.
+/// A page token, which says where a listing continues.
 #[derive(Serialize, Deserialize)]
 struct Token {
     order: Order,
@@ -75,15 +78,17 @@ struct Index {
     of: IndexKey,
     built_ms: u64,
     bytes: usize,
-    /// The time that is sorted by, and the path.
+    /// For each secret, the time that it is sorted by, and its path.
     entries: Vec<(u64, SecretPath)>,
 }
 
-/// The indexes of listings that are under way at one node, each with the time of its last use, the latest last.
+/// The indexes of the listings that are under way at one node, each with the time of its last use, the most
+/// recent last.
 #[derive(Default)]
 pub struct Indexes(Mutex<Vec<(u64, Arc<Index>)>>);
 
 impl Indexes {
+    /// Returns a kept index that was built no earlier than the listing began.
     fn find(&self, of: &IndexKey, began_ms: u64) -> Option<Arc<Index>> {
         let kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         kept.iter()
@@ -92,11 +97,14 @@ impl Indexes {
             .cloned()
     }
 
+    /// Keeps an index for later pages, unless a newer one exists. Evicts the least recently used beyond the
+    /// limits.
     fn keep(&self, index: Arc<Index>, now_ms: u64) {
         let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if kept.iter().any(|(_, other)| other.of == index.of && other.built_ms > index.built_ms) {
             return;
         }
+
         kept.retain(|(used_ms, other)| other.of != index.of && used_ms + KEPT_FOR_MS > now_ms);
         kept.push((now_ms, index));
         while kept.len() > KEPT_MAX
@@ -135,6 +143,7 @@ impl Index {
             let is_full = entries.len() > LIST_RECORDS_MAX || *bytes > NAMES_BYTES_MAX;
             Ok(if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         })?;
+
         if stopped.is_some() {
             return Err(Error::TooLarge(
                 "there are too many secrets to list at once: list their folders one by one".to_owned(),
@@ -145,8 +154,9 @@ impl Index {
 }
 
 impl Listing<'_> {
-    /// One page of the secrets below the folders that the caller may list, also of those whose deletion is planned,
-    /// and the token for the next. `has_name` filters by path, before a secret is read.
+    /// Returns one page of the secrets below the folders that the caller may list, and the token for the next
+    /// page. Secrets that are scheduled for deletion are included. `has_name` filters by path before a secret
+    /// is read, and `is_wanted` filters afterwards.
     pub(crate) fn page<'r>(
         &self,
         ctx: &Context<'_>,
@@ -158,11 +168,13 @@ impl Listing<'_> {
         let size =
             Page::of(request.inner.query)?.limit.map_or(self.size, |limit| limit.min(self.size)).max(1);
         self.require_folders(request)?;
+
         let of = (request.mount.uuid().to_owned(), self.folders.to_vec(), self.order);
         let index = match token.as_ref().and_then(|token| request.indexes.find(&of, token.began_ms)) {
             Some(index) => index,
             None => Arc::new(Index::build(ctx, request, of)?),
         };
+
         let rest = self.rest(&index.entries, token.as_ref());
         let (mut page, mut after, mut has_more) = (Vec::new(), None, false);
         for passed in 0..rest.len() {
@@ -171,6 +183,7 @@ impl Listing<'_> {
             if !has_name(path.as_str()) {
                 continue;
             }
+
             ctx.view.spend(1)?;
             let Some(secret) = Secret::load(ctx, request.mount, path.clone())? else { continue };
             let top = self.folders.iter().rfind(|folder| path.as_str().starts_with(*folder));
@@ -181,12 +194,15 @@ impl Listing<'_> {
             ) {
                 continue;
             }
+
             let is_described = request.may_describe(&secret);
             let shows_tags = is_described || request.may(&secret, Operation::Read, "data");
             let listed = Listed { secret, is_described, shows_tags };
             if !is_wanted(&listed) {
                 continue;
             }
+
+            // One more secret than fits shows that there is a next page.
             has_more = page.len() == size;
             if has_more {
                 break;
@@ -194,6 +210,7 @@ impl Listing<'_> {
             page.push(listed);
             after = Some((*time_ms, path));
         }
+
         let Some((time_ms, path)) = after.filter(|_| has_more) else { return Ok((page, None)) };
         let began_ms = token.map_or(index.built_ms, |token| token.began_ms.min(index.built_ms));
         let after = (time_ms, path.as_str().to_owned());
@@ -202,7 +219,8 @@ impl Listing<'_> {
         Ok((page, serde_json::to_vec(&next).ok().map(|json| URL_SAFE_NO_PAD.encode(json))))
     }
 
-    /// A folder that is left out in silence would look empty. Only who may list the whole mount expects some to be hidden.
+    /// Refuses if the caller may not list one of the further folders, because a folder that is silently left
+    /// out would look empty. Only a caller who may list the whole mount expects some folders to be hidden.
     fn require_folders(&self, request: &Request<'_>) -> Result<(), Error> {
         let may_list = |folder: &str| {
             let any = crate::path_to_change(&format!("{folder}-"))?;
@@ -228,7 +246,7 @@ impl Listing<'_> {
         (token.order == self.order && token.descending == self.descending).then_some(token)
     }
 
-    /// The entries that earlier pages have not passed.
+    /// Returns the entries that earlier pages have not passed.
     fn rest<'e>(&self, entries: &'e [(u64, SecretPath)], token: Option<&Token>) -> &'e [(u64, SecretPath)] {
         let Some(Token { after: (time_ms, path), .. }) = token else { return entries };
         let last = (*time_ms, path.as_str());

@@ -1,8 +1,8 @@
 //! The model of secrets that the APIs of AWS, Google and Azure share with Vault's.
 //!
-//! A cloud's operation is an ordinary request to a path of KV v2, which also has a `CloudOperation`. So it has the
-//! rights, audit records, limits and events of that request. Each API has a table of [`Action`]s (`crate::dialects`), whose
-//! handlers load a `Secret`, change it and save it.
+//! A cloud's operation is an ordinary request to a path of KV v2 that also carries a `CloudOperation`. So it
+//! has the rights, audit records, limits and events of that request. Each API has a table of [`Action`]s
+//! (`crate::dialects`), whose handlers load a `Secret`, change it and save it.
 
 pub mod import;
 mod listing;

@@ -1,14 +1,14 @@
-//! An error in a cloud's own terms. It travels as the text of an invalid request, `CODE (STATUS): MESSAGE`, and so reaches audit
-//! records and comes back from the leader like any other.
+//! An error in a cloud's own terms. It travels as the text of an invalid request, `CODE (STATUS): MESSAGE`,
+//! so it reaches audit records and comes back from the leader like any other error.
 
 use conclave_kernel::Error;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
     pub status: u16,
-    /// Letters, digits, `_` and `/`.
+    /// The cloud's error code. It has only letters, digits, `_` and `/`.
     pub code: String,
-    /// It never repeats a value.
+    /// The error message, which never repeats a secret's value.
     pub message: String,
 }
 
@@ -17,7 +17,8 @@ impl Refusal {
         Error::Invalid(format!("{code} ({status}): {message}"))
     }
 
-    /// The inverse of [`Refusal::error`], for the first message of a failure; `None`: it is another error.
+    /// Parses the first message of a failure: the inverse of [`Refusal::error`]. Returns `None` for any other
+    /// error.
     pub fn parse(text: &str) -> Option<Self> {
         let (code, rest) = text.split_once(" (")?;
         let (status, message) = rest.split_once("): ")?;

@@ -16,13 +16,14 @@ use crate::v2::{Author, Meta};
 
 type Handler = fn(&mut Context<'_>, &Request<'_>) -> Result<Plan, Error>;
 
-/// One way to ask for an operation. One that can change different things has a row for each.
+/// A row in an API's table: one way to request an operation. An operation that can change different things
+/// has a row for each.
 pub struct Action {
-    /// Without the prefix of its API: `GetSecretValue`.
+    /// The operation's name without the prefix of its API, such as `GetSecretValue`.
     pub name: &'static str,
     pub operation: Operation,
-    /// Of KV v2, such as `data`. The handler must not do or show more than Vault's request there could, unless it asks
-    /// `Request::require`.
+    /// The folder of KV v2, such as `data`. The handler must not do or show more than Vault's request to this
+    /// folder could, unless it calls `Request::require`.
     pub folder: &'static str,
     pub(crate) handler: Handler,
 }
@@ -43,14 +44,15 @@ pub(crate) struct Request<'a> {
     pub(crate) mount: &'a Mount,
     pub(crate) api: Api,
     pub(crate) action: &'static Action,
-    /// What follows the folder: a secret's path, a prefix to list, or nothing.
+    /// The path after the folder: a secret's path, a prefix to list, or nothing.
     pub(crate) name: &'a str,
-    /// With the body of a change, the query, and the requester.
+    /// The underlying request, with the body of a change, the query and the requester.
     pub(crate) inner: &'a conclave_kernel::Request<'a>,
     pub(crate) caller: &'a Caller,
-    /// It is an action of AWS, and statements in IAM's language allow it.
+    /// Whether this is an AWS action that statements in IAM's language allow.
     pub(crate) is_by_statements: bool,
-    /// Before a change, if statements may ask about it: they must judge the tags that it has, and not those that it is to get.
+    /// The stored metadata, if this is a change and statements may ask about it. They must judge the tags
+    /// that the secret has, and not those that it is about to get.
     pub(crate) stored: Option<Meta>,
     pub(crate) indexes: &'a Indexes,
 }
@@ -60,17 +62,18 @@ impl<'a> Request<'a> {
         crate::path_to_change(self.name)
     }
 
-    /// The secret, also if its deletion is planned.
+    /// Loads the secret that the request names, even if it is scheduled for deletion.
     pub(crate) fn load(&self, ctx: &Context<'_>) -> Result<Option<Secret<'a>>, Error> {
         Secret::load(ctx, self.mount, self.path()?)
     }
 
-    /// A new secret, where [`Request::load`] has found none.
+    /// Makes a new secret, for when [`Request::load`] has found none.
     pub(crate) fn create(&self, ctx: &Context<'_>) -> Result<Secret<'a>, Error> {
         Ok(Secret::new(self.mount, self.path()?, ctx.now_ms))
     }
 
-    /// Answers a read. `answer` gets the version's value with its references expanded.
+    /// Serves a read of one version. `answer` builds the response from the value, with its references
+    /// expanded.
     pub(crate) fn read(
         &self,
         ctx: &Context<'_>,
@@ -94,7 +97,7 @@ impl<'a> Request<'a> {
         Author::of(self.inner.requester)
     }
 
-    /// The right of Vault's request to another folder for this secret.
+    /// Returns the right that Vault's request for this secret in `folder` needs.
     pub(crate) fn right(&self, secret: &Secret<'_>, operation: Operation, folder: &str) -> Right {
         let path = format!("{}{folder}/{}", self.mount.path(), secret.path.as_str());
         let creates =
@@ -107,13 +110,14 @@ impl<'a> Request<'a> {
         Place { mount: self.mount, path: &secret.path, meta }
     }
 
-    /// Whether the caller could make Vault's request to another folder.
+    /// Whether the caller could make Vault's request for this secret in `folder`.
     pub(crate) fn may(&self, secret: &Secret<'_>, operation: Operation, folder: &str) -> bool {
         self.caller.is_root()
             || self.place(secret).holds(self.caller, &self.right(secret, operation, folder), folder)
     }
 
-    /// Whether a listing may show more of the secret than its name. AWS's `ListSecrets` includes that.
+    /// Whether a listing may show more of the secret than its name. A statement that allows AWS's
+    /// `ListSecrets` includes that.
     pub(crate) fn may_describe(&self, secret: &Secret<'_>) -> bool {
         self.may(secret, Operation::Read, "metadata")
             || (self.is_part(&self.right(secret, Operation::Read, "metadata"))
@@ -134,7 +138,7 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// Requires the right to move labels. That changes what readers get, as a new version does.
+    /// Requires the right to move labels, because that changes what readers get, as a new version does.
     pub(crate) fn require_staging(&self, secret: &Secret<'_>) -> Result<(), Error> {
         if !self.caller.is_root()
             && self.place(secret).is_denied(self.caller, &[AwsAction::UpdateSecretVersionStage])
@@ -144,22 +148,25 @@ impl<'a> Request<'a> {
         self.require(secret, Operation::Write, "data")
     }
 
-    /// For an action of AWS, which statements have judged as a whole: only a caller whom a rule allows it needs more.
+    /// Requires a right for one part of an AWS action. Statements judge the action as a whole, so the right
+    /// is checked only if ACL rules allowed the action, or restrict this part.
     pub(crate) fn require_part(&self, right: &Right) -> Result<(), Error> {
         if self.is_part(right) { Ok(()) } else { self.caller.acl().require(right) }
     }
 
+    /// Whether statements have allowed the action, and no rule denies or restricts this part of it.
     fn is_part(&self, right: &Right) -> bool {
         self.is_by_statements && !self.caller.acl().restricts(right)
     }
 }
 
-/// The plan that answers with a cloud's JSON once `txn` is committed. That of a read is empty.
+/// Returns the plan that responds with a cloud's JSON once `txn` is committed. For a read, `txn` is empty.
 pub(crate) fn reply(txn: Txn, json: &impl Serialize) -> Plan {
     Plan { txn, reply: JsonText::of(json).reply(200) }
 }
 
-/// Tells the audit log which version was read or written: no cloud's JSON has its number in clear.
+/// Tells the audit log which version was read or written, because no cloud's JSON has the version number in
+/// clear.
 pub(crate) fn with_version(mut plan: Plan, number: Option<u64>) -> Plan {
     plan.reply.headers.extend(number.map(|number| (VERSION_HEADER.to_owned(), number.to_string())));
     plan

@@ -1,4 +1,5 @@
-//! A secret as the clouds' APIs load, change and save it. What Vault's API does not write is derived, so any secret of KV v2 is one.
+//! A secret as the clouds' APIs load, change and save it. Whatever Vault's API does not write is derived, so
+//! any KV v2 secret can be used.
 
 use std::collections::BTreeMap;
 
@@ -13,18 +14,19 @@ use crate::v2::details::{Details, fnv};
 use crate::v2::{Author, CUSTOM_METADATA_KEYS_MAX, Meta, Slot, destroyed, removal, whole};
 use crate::{last_read, records, trashed};
 
-/// Versions kept of a secret that a cloud's API has created, unless it or its mount is configured otherwise: as many as AWS keeps.
+/// Number of versions that a secret keeps if a cloud's API created it, unless it or its mount is configured
+/// otherwise. AWS keeps as many.
 const VERSIONS_DEFAULT: u32 = 100;
-/// Of a tag, in characters: the most that any of the clouds allows.
+/// Maximum lengths of a tag's key and value, in characters: the most that any of the clouds allows.
 const TAG_KEY_CHARS_MAX: usize = 512;
 const TAG_VALUE_CHARS_MAX: usize = 512;
-/// Of the JSON text of one setting.
+/// Maximum size of the JSON text of one setting, in bytes.
 const SETTING_BYTES_MAX: usize = 32 * 1024;
 
 pub(crate) struct Secret<'a> {
     pub(crate) mount: &'a Mount,
     pub(crate) path: SecretPath,
-    /// Its own copy of the details is outdated until the secret is saved.
+    /// The metadata. Its encoded copy of `details` is out of date until the secret is saved.
     pub(crate) meta: Meta,
     pub(super) details: Details,
     /// The JSON texts of the versions that are not saved yet.
@@ -33,7 +35,7 @@ pub(crate) struct Secret<'a> {
     waives_cas: bool,
 }
 
-/// The planned deletion of a secret, in Unix milliseconds.
+/// The scheduled deletion of a secret. Times are Unix milliseconds.
 #[derive(Clone, Copy)]
 pub(crate) struct Deletion {
     pub(crate) deleted_ms: u64,
@@ -47,7 +49,7 @@ impl<'a> Secret<'a> {
         Ok(Some(Self { mount, path, meta, details, added: Vec::new(), is_new: false, waives_cas: false }))
     }
 
-    /// One without versions.
+    /// Makes a new secret without versions.
     pub(crate) fn new(mount: &'a Mount, path: SecretPath, created_ms: u64) -> Self {
         let (mut meta, details) = (Meta::new(created_ms), Details::default());
         meta.versions_default = VERSIONS_DEFAULT;
@@ -66,12 +68,13 @@ impl<'a> Secret<'a> {
         self.meta.updated_ms
     }
 
-    /// The beginning of the hour in which a value was read last, as far as that is committed.
+    /// Returns the start of the hour in which the secret was last read, as far as reads are committed.
     pub(crate) fn last_read_ms(&self, ctx: &Context<'_>) -> Result<Option<u64>, Error> {
         last_read::of(ctx, self.mount, &self.path)
     }
 
-    /// Changes with everything that is stored of it, by whichever API. Ask before a change, or after saving it.
+    /// Returns a hash that changes with every change of the secret, by any API. Call this before changing the
+    /// secret, or after saving it.
     pub(crate) fn etag(&self) -> u64 {
         fnv(&self.meta.to_payload())
     }
@@ -92,7 +95,7 @@ impl<'a> Secret<'a> {
         description.clone_into(&mut self.details.description);
     }
 
-    /// Vault's custom metadata.
+    /// Returns the tags, which are Vault's custom metadata.
     pub(crate) fn tags(&self) -> &BTreeMap<String, String> {
         &self.meta.custom_metadata
     }
@@ -101,7 +104,7 @@ impl<'a> Secret<'a> {
         &mut self.meta.custom_metadata
     }
 
-    /// What one API keeps for itself under `name`; the default if there is nothing.
+    /// Returns the setting that one API keeps for itself under `name`, or the default if there is none.
     pub(crate) fn setting<T: DeserializeOwned + Default>(&self, name: &str) -> T {
         setting(&self.details.settings, name)
     }
@@ -114,7 +117,8 @@ impl<'a> Secret<'a> {
         set_setting(&mut self.details.settings, name, value)
     }
 
-    /// While there is one, no API may return a value, and nothing but its end may be saved.
+    /// Returns the scheduled deletion, if any. While there is one, no API may return a value, and only its
+    /// cancellation may be saved.
     pub(crate) fn deletion(&self) -> Option<Deletion> {
         let Meta { deleted_ms, purge_ms, .. } = self.meta;
         (deleted_ms != 0).then_some(Deletion { deleted_ms, purge_ms })
@@ -131,12 +135,13 @@ impl<'a> Secret<'a> {
         (self.meta.deleted_ms, self.meta.purge_ms) = (0, 0);
     }
 
-    /// When it is removed for good, and readable until then.
+    /// Returns when the secret expires and is permanently removed. It stays readable until then.
     pub(crate) fn expires_ms(&self) -> Option<u64> {
         Some(self.meta.expires_ms).filter(|expires_ms| *expires_ms != 0)
     }
 
-    /// To set one is to delete the secret: the caller needs that right.
+    /// Sets or clears the expiry. Setting one amounts to deleting the secret, so the caller must have checked
+    /// that right.
     pub(crate) fn set_expiry(&mut self, expires_ms: Option<u64>) -> Result<(), Error> {
         expires_ms.map_or(Ok(()), |_| self.check_deletable())?;
         self.meta.expires_ms = expires_ms.unwrap_or_default();
@@ -147,13 +152,14 @@ impl<'a> Secret<'a> {
         self.mount.check_deletable(self.path.as_str())
     }
 
-    /// Lets a change pass that `cas_required` or `metadata_cas_required` would refuse: the caller has named the state that
-    /// they expect, or the change is no client's.
+    /// Lets a change pass that `cas_required` or `metadata_cas_required` would refuse. Use it if the client
+    /// has named the state that it expects, or if the change does not come from a client.
     pub(crate) fn waive_cas(&mut self) {
         self.waives_cas = true;
     }
 
-    /// The transaction that stores all changes, and conflicts with any other. It is empty if there are none.
+    /// Returns the transaction that stores all changes, and that conflicts with any other change of the
+    /// secret. It is empty if nothing has changed.
     pub(crate) fn save(&mut self, ctx: &mut Context<'_>) -> Result<Txn, Error> {
         let path = self.path.clone();
         let slot = Slot::load(ctx, self.mount, &path)?;
@@ -164,7 +170,8 @@ impl<'a> Secret<'a> {
         Ok(txn)
     }
 
-    /// For an import: a version that its source withholds may come with the next.
+    /// Like `save`, but leaves no tombstone for destroyed versions. An import needs this, because a version
+    /// that its source withholds may come with the next import.
     pub(super) fn save_without_tombstone(
         &mut self,
         ctx: &mut Context<'_>,
@@ -175,6 +182,7 @@ impl<'a> Secret<'a> {
         if before == Some(&self.meta) {
             return Ok(Txn::default());
         }
+
         let changes_tags =
             before.map_or(!self.tags().is_empty(), |before| before.custom_metadata != *self.tags());
         if changes_tags {
@@ -182,6 +190,7 @@ impl<'a> Secret<'a> {
             self.meta.metadata_version += 1;
         }
         before.map_or(Ok(()), |before| self.check_change(before, changes_tags))?;
+
         if !self.is_new {
             self.meta.updated_ms = ctx.now_ms;
         }
@@ -189,6 +198,7 @@ impl<'a> Secret<'a> {
             self.meta.prune(slot.versions_to_keep(ctx, &self.meta, json.len())?);
             self.details = self.meta.details()?;
         }
+
         let is_stored = |number| self.meta.version(number).is_some_and(|version| !version.destroyed);
         let mut txn = slot.txn(ctx)?;
         for number in before.into_iter().flat_map(Meta::stored_versions).filter(|number| !is_stored(*number))
@@ -199,16 +209,19 @@ impl<'a> Secret<'a> {
             records::put(ctx, &mut txn, &slot.version_address(ctx, *number), json)
                 .map_err(crate::of_secret)?;
         }
+
         let (from_ms, to_ms) = (before.and_then(Meta::removal_ms), self.meta.removal_ms());
         removal::reschedule(ctx, &mut txn, (self.mount, &self.path), from_ms, to_ms)?;
         slot.put_meta(ctx, &mut txn, &self.meta)?;
         Ok(txn)
     }
 
+    /// Refuses a change while the secret stays scheduled for deletion, or one that needs check-and-set.
     fn check_change(&self, before: &Meta, changes_tags: bool) -> Result<(), Error> {
         if self.deletion().is_some() {
             before.check_not_deleted()?;
         }
+
         let config = self.mount.kv_config();
         let replaces = !self.added.is_empty() && before.current_version > 0;
         let setting = match self.waives_cas {
@@ -223,14 +236,15 @@ impl<'a> Secret<'a> {
         )))
     }
 
-    /// The transaction that removes it for good, at once.
+    /// Returns the transaction that permanently removes the secret at once.
     pub(crate) fn purge(&self, ctx: &mut Context<'_>) -> Result<Txn, Error> {
         let mut txn = Txn::default();
         whole::remove(ctx, &mut txn, self.mount, &self.path)?;
         Ok(txn)
     }
 
-    /// The transaction that moves it into the trash, as Vault's deletion of its metadata does.
+    /// Returns the transaction that moves the secret into the trash, as Vault's deletion of its metadata
+    /// does.
     pub(crate) fn trash(
         &self,
         ctx: &mut Context<'_>,
@@ -243,7 +257,7 @@ impl<'a> Secret<'a> {
     }
 }
 
-/// Each API has stricter rules of its own.
+/// Checks the limits for tags that hold in all APIs. Each API has stricter rules of its own.
 fn check_tags(tags: &BTreeMap<String, String>) -> Result<(), Error> {
     let fits =
         |text: &str, chars_max| text.chars().count() <= chars_max && !text.chars().any(char::is_control);
@@ -263,6 +277,7 @@ pub(super) fn setting<T: DeserializeOwned + Default>(settings: &BTreeMap<String,
     settings.get(name).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
 }
 
+/// Stores a setting as JSON, or removes it if it has its default value.
 pub(super) fn set_setting<T: Serialize + Default + PartialEq>(
     settings: &mut BTreeMap<String, String>,
     name: &str,

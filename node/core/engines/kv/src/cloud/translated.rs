@@ -1,4 +1,4 @@
-//! A request of Google's or Azure's API as the request to KV v2 that stands for it.
+//! A request to Google's or Azure's API, translated into the equivalent request to KV v2.
 
 use conclave_kernel::cloud_apis::{Api, CloudOperation};
 use conclave_kernel::{Operation, Query};
@@ -8,10 +8,10 @@ use super::Action;
 pub struct Translated {
     pub cloud: CloudOperation,
     pub operation: Operation,
-    /// Below the mount, such as `data/shop-db`.
+    /// The path below the mount, such as `data/shop-db`.
     pub path: String,
     pub query: Query,
-    /// JSON, or nothing.
+    /// The body as JSON, or empty.
     pub body: Vec<u8>,
 }
 
@@ -26,7 +26,7 @@ impl Translated {
         }
     }
 
-    /// Adds a parameter to the query, unless it is empty.
+    /// Adds a parameter to the query, unless its value is empty.
     pub(crate) fn with(mut self, name: &str, value: &str) -> Self {
         if !value.is_empty() {
             self.query.0.push((name.to_owned(), value.to_owned()));

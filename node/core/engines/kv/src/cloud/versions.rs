@@ -12,7 +12,7 @@ use crate::records::{self, Address};
 use crate::v2::Author;
 use crate::v2::details::{CURRENT, PREVIOUS, VersionDetails, VersionName, derived_id, hex_id};
 
-/// Labels of a secret besides [`CURRENT`] and [`PREVIOUS`]: as many as Google has aliases.
+/// Maximum number of labels of a secret besides [`CURRENT`] and [`PREVIOUS`]. Google allows as many aliases.
 const LABELS_MAX: usize = 50;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,28 +27,28 @@ pub(crate) enum State {
 pub(crate) struct Version<'s> {
     pub(crate) number: u64,
     pub(crate) created_ms: u64,
-    /// Its own, whether or not the deletion of the secret is planned.
+    /// The version's own state, whether or not the secret is scheduled for deletion.
     pub(crate) state: State,
     details: Option<&'s VersionDetails>,
 }
 
 impl<'s> Version<'s> {
-    /// The ID that its writer has chosen, if they have.
+    /// Returns the ID that the version's writer chose, if any.
     pub(crate) fn given_id(&self) -> Option<&'s str> {
         self.details.map(|details| details.id.as_str()).filter(|id| !id.is_empty())
     }
 
-    /// As AWS names it.
+    /// Returns the version's ID as AWS names it.
     pub(crate) fn id(&self) -> String {
         self.given_id().map_or_else(|| derived_id(self.created_ms, self.number), str::to_owned)
     }
 
-    /// As Azure names it: 32 hexadecimal digits.
+    /// Returns the version's ID as Azure names it: 32 hexadecimal digits.
     pub(crate) fn hex_id(&self) -> String {
         hex_id(self.given_id(), self.created_ms, self.number)
     }
 
-    /// As [`Secret::setting`]. It goes when the version does.
+    /// Like [`Secret::setting`], for a setting that is dropped together with this version.
     pub(crate) fn setting<T: DeserializeOwned + Default>(&self, name: &str) -> T {
         self.details.map(|details| setting(&details.settings, name)).unwrap_or_default()
     }
@@ -56,11 +56,11 @@ impl<'s> Version<'s> {
 
 pub(crate) struct NewVersion<'v> {
     pub(crate) value: &'v Value,
-    /// `None`: it is derived. The caller has checked that no version has it.
+    /// The version's ID, or `None` to derive one. The caller must have checked that no version has this ID.
     pub(crate) id: Option<&'v str>,
-    /// A secret's first version becomes the current one in any case.
+    /// Whether the version becomes the current one. A secret's first version always does.
     pub(crate) becomes_current: bool,
-    /// Now, unless it is imported.
+    /// The present time, unless the version is imported.
     pub(crate) created_ms: u64,
     pub(crate) author: Author,
 }
@@ -81,24 +81,26 @@ impl Secret<'_> {
         })
     }
 
-    /// Oldest first.
+    /// Returns all known versions, oldest first.
     pub(crate) fn versions(&self, ctx: &Context<'_>) -> impl DoubleEndedIterator<Item = Version<'_>> {
         self.meta.numbers().filter_map(|number| self.version(ctx, number))
     }
 
-    /// Vault's current version, AWS's `AWSCURRENT`, Google's `latest`. It need not be enabled.
+    /// Returns Vault's current version, which is AWS's `AWSCURRENT` and Google's `latest`. It need not be
+    /// enabled.
     pub(crate) fn current(&self, ctx: &Context<'_>) -> Option<Version<'_>> {
         self.version(ctx, self.meta.current())
     }
 
-    /// When AWS's clients, which know no states of versions, must take it to have been deleted, if they can restore it.
+    /// Returns when the secret was deleted as AWS's clients see it, if they can restore it. They know no
+    /// states of versions, so a disabled current version counts as a deleted secret too.
     pub(crate) fn deleted_ms(&self, ctx: &Context<'_>) -> Option<u64> {
         let disabled = || self.current(ctx).filter(|current| current.state == State::Disabled);
         let planned_ms = self.deletion().map(|deletion| deletion.deleted_ms);
         planned_ms.or_else(|| self.meta.own_version(disabled()?.number)?.deletion_ms)
     }
 
-    /// By [`Version::id`].
+    /// Finds a version by its [`Version::id`].
     pub(crate) fn version_by_id(&self, ctx: &Context<'_>, id: &str) -> Option<Version<'_>> {
         self.version(ctx, self.meta.number_of_id(&self.details, id)?)
     }
@@ -107,17 +109,17 @@ impl Secret<'_> {
         self.version(ctx, self.meta.resolve(&self.details, name)?)
     }
 
-    /// The version with a label, which may be [`CURRENT`] or [`PREVIOUS`].
+    /// Finds the version with a label, which may be [`CURRENT`] or [`PREVIOUS`].
     pub(crate) fn labelled(&self, ctx: &Context<'_>, label: &str) -> Option<Version<'_>> {
         self.version(ctx, self.meta.number_of_label(&self.details, label)?)
     }
 
-    /// AWS's staging labels and Google's aliases, without [`CURRENT`] and [`PREVIOUS`].
+    /// Returns AWS's staging labels and Google's aliases, without [`CURRENT`] and [`PREVIOUS`].
     pub(crate) fn labels(&self) -> &BTreeMap<String, u64> {
         &self.details.labels
     }
 
-    /// All labels with their versions, with these two.
+    /// Returns all labels with their version numbers, including `AWSCURRENT` and `AWSPREVIOUS`.
     pub(crate) fn stages(&self) -> impl Iterator<Item = (&str, u64)> {
         self.meta.stages(&self.details)
     }
@@ -139,7 +141,7 @@ impl Secret<'_> {
         Ok(())
     }
 
-    /// Makes a version the current one for every API, and the one that was current the previous one.
+    /// Makes a version the current one for every API. The version that was current becomes the previous one.
     pub(crate) fn set_current(&mut self, number: u64) {
         let current = self.meta.current();
         if number != current {
@@ -152,31 +154,36 @@ impl Secret<'_> {
         self.meta.set_stages(self.meta.current(), number.unwrap_or_default());
     }
 
-    /// Returns its number.
+    /// Adds a version, and returns its number.
     pub(crate) fn add_version(&mut self, new: &NewVersion<'_>) -> u64 {
         let (current, previous) = (self.meta.current(), self.meta.previous());
         let deletion_ms = self.meta.deletion_of_version_made(new.created_ms, self.mount.kv_config());
         let number = self.meta.push_version(new.created_ms, deletion_ms);
         self.meta.set_author(number, &new.author);
+
         if !new.becomes_current && current != 0 {
             self.meta.set_stages(current, previous);
         } else {
             self.details.retire(current);
         }
+
         self.details.versions.insert(number, new.value.details(new.id.unwrap_or_default()));
         self.added.push((number, new.value.json.clone()));
         number
     }
 
-    /// Does what Vault's `undelete/`, `delete/` or `destroy/` does. A destroyed version stays so.
+    /// Sets a version's state, as Vault's `undelete/`, `delete/` or `destroy/` does. A destroyed version
+    /// stays destroyed.
     pub(crate) fn set_state(&mut self, ctx: &Context<'_>, number: u64, state: State) -> Result<(), Error> {
         if self.version(ctx, number).is_none_or(|version| [state, State::Destroyed].contains(&version.state))
         {
             return Ok(());
         }
+        // Protection does not apply to a version that is not saved yet.
         if state != State::Enabled && self.added.iter().all(|(added, _)| *added != number) {
             self.check_deletable()?;
         }
+
         match state {
             State::Enabled => {
                 let deletion_ms = self.meta.deletion_of_version_made(ctx.now_ms, self.mount.kv_config());
@@ -197,18 +204,19 @@ impl Secret<'_> {
         set_setting(&mut self.details.versions.entry(number).or_default().settings, name, value)
     }
 
-    /// The exact bytes of a stored version.
+    /// Reads the value of a stored version, with its exact bytes.
     ///
     /// # Errors
-    /// [`Error::NotFound`]: it is not enabled, or the deletion of the secret is planned.
+    /// [`Error::NotFound`] if the version is not enabled, or the secret is scheduled for deletion.
     pub(crate) fn value(&self, ctx: &Context<'_>, version: &Version<'_>) -> Result<Value, Error> {
         if version.state != State::Enabled || self.deletion().is_some() {
             return Err(Error::NotFound);
         }
+
         let address = Address::of_version(ctx.barrier, self.mount.uuid(), &self.path, version.number);
         let json = match records::read(ctx, &address.key)? {
             Some(stored) => stored.payload,
-            // Its mount is being upgraded from KV v1.
+            // The mount is being upgraded from KV v1, and this secret is not converted yet.
             None => crate::store::Secret { mount: self.mount, path: self.path.clone(), meta: None }
                 .read(ctx, version.number)?,
         };
