@@ -1,4 +1,4 @@
-//! A version of a secret as Key Vault's answers show it.
+//! A version of a secret as Key Vault's responses show it.
 
 use serde::Serialize;
 
@@ -9,7 +9,8 @@ pub(super) use crate::v2::value::{PROPERTIES as SETTING, Properties};
 /// How long a deleted secret can be recovered: Key Vault's default.
 pub(super) const RECOVERABLE_DAYS: u64 = 90;
 
-/// Also an item of a list, and a deleted secret. Times are Unix seconds.
+/// Key Vault's secret bundle, which also serves as an item of a list and as a deleted secret. Times are Unix
+/// seconds.
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Bundle<'b> {
@@ -47,7 +48,8 @@ struct Attributes {
 }
 
 impl Bundle<'_> {
-    /// For a caller who may not read the metadata: IDs, the state, and the times of a deletion.
+    /// Describes a version for a caller who may not read the metadata: only the IDs, the state, and the times
+    /// of a deletion.
     pub fn brief(request: &Request<'_>, secret: &Secret<'_>, version: Option<&Version<'_>>) -> Self {
         let (vault, name) = (vault(request), secret.path.as_str());
         let deletion = secret.deletion();
@@ -69,7 +71,7 @@ impl Bundle<'_> {
         }
     }
 
-    /// Without the value.
+    /// Describes a version with all its attributes, but without its value.
     pub fn of(request: &Request<'_>, secret: &Secret<'_>, version: &Version<'_>) -> Self {
         let Properties { content_type, nbf, exp, updated_ms, tags } = version.setting(SETTING);
         let brief = Self::brief(request, secret, Some(version));
@@ -81,7 +83,7 @@ impl Bundle<'_> {
         Self { content_type, attributes, tags: tags.unwrap_or_else(|| secret.tags().clone()), ..brief }
     }
 
-    /// A list of secrets names them without their versions.
+    /// Removes the version from the ID, because a list of secrets names them without their versions.
     pub fn without_version(self, request: &Request<'_>, secret: &Secret<'_>) -> Self {
         Self { id: Self::brief(request, secret, None).id, ..self }
     }

@@ -1,4 +1,4 @@
-//! Soft deletion. It is the planned deletion that AWS's API has too.
+//! Key Vault's soft deletion, which is the same scheduled deletion that AWS's API uses.
 
 use conclave_kernel::time::DAY_MS;
 use conclave_kernel::{Context, Error, Plan, Reply};

@@ -1,4 +1,4 @@
-//! Key Vault's errors. A slash in a code separates it from the inner error's.
+//! Key Vault's errors. A slash in a code separates the outer error's code from the inner error's.
 
 use std::fmt::Display;
 

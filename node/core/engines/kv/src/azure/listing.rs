@@ -10,7 +10,7 @@ use super::parameters::{API_VERSION, MAX_RESULTS, SKIP_TOKEN, is_name};
 use super::secrets::existing;
 use crate::cloud::{Listed, Listing, Order, Request, State, reply};
 
-/// Also the default.
+/// Maximum size of a page, which is also the default.
 const RESULTS_MAX: usize = 25;
 
 #[derive(Serialize)]
@@ -30,7 +30,7 @@ pub(super) fn deleted_secrets(ctx: &mut Context<'_>, request: &Request<'_>) -> R
 
 fn list(ctx: &Context<'_>, request: &Request<'_>, are_deleted: bool) -> Result<Plan, Error> {
     let (size, token) = (size(request)?, request.inner.query.first(SKIP_TOKEN));
-    // Clients get each secret that is listed, and fail if one has no value.
+    // Clients read each listed secret, and fail if one has no value.
     let is_wanted = |Listed { secret, .. }: &Listed<'_>| match secret.deletion() {
         Some(_) => are_deleted,
         None => !are_deleted && secret.current(ctx).is_some_and(|current| current.state != State::Destroyed),
@@ -44,13 +44,15 @@ fn list(ctx: &Context<'_>, request: &Request<'_>, are_deleted: bool) -> Result<P
         bad_token,
     };
     let (listed, token) = listing.page(ctx, request, is_name, is_wanted)?;
+
     let item = |Listed { secret, is_described, shows_tags }: &Listed<'_>| {
         let bundle = match secret.current(ctx) {
-            // A read of the value returns all of this.
+            // The right to read the value suffices, because that read returns all these attributes.
             Some(current) if *is_described || (*shows_tags && secret.deleted_ms(ctx).is_none()) => {
                 Bundle::of(request, secret, &current)
             }
-            // Clients skip an item that does not say that it is enabled.
+            // Even the brief form has the state, because clients skip an item that does not say that it is
+            // enabled.
             current => Bundle::brief(request, secret, current.as_ref()),
         };
         bundle.without_version(request, secret)
@@ -59,11 +61,12 @@ fn list(ctx: &Context<'_>, request: &Request<'_>, are_deleted: bool) -> Result<P
     Ok(page(request, path, size, listed.iter().map(item).collect(), token))
 }
 
-/// The oldest first. A page's token is the number of its last version.
+/// Lists a secret's versions, oldest first. A page's token is the number of its last version.
 pub(super) fn versions(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     let size = size(request)?;
     let after: u64 =
         request.inner.query.first(SKIP_TOKEN).map_or(Ok(0), str::parse).map_err(|_| bad_token())?;
+
     let secret = existing(ctx, request)?;
     let rest =
         secret.versions(ctx).filter(|version| version.number > after && version.state != State::Destroyed);
@@ -73,7 +76,7 @@ pub(super) fn versions(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<P
     Ok(page(request, &format!("secrets/{}/versions", request.name), size, items, token))
 }
 
-/// Tokens need no escaping in a URL.
+/// Responds with one page, and the link to the next. The page token needs no escaping in that URL.
 fn page(
     request: &Request<'_>,
     path: &str,

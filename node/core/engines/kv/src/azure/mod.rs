@@ -1,6 +1,6 @@
 //! Azure Key Vault's secrets: `/secrets/NAME` is the secret `NAME` of one KV v2 mount.
 //!
-//! [`wire`] turns a request into one to the mount. The handlers answer in Key Vault's JSON.
+//! [`wire`] translates a request into a request to the mount. The handlers respond in Key Vault's JSON.
 
 mod bundle;
 mod deleted;
@@ -24,7 +24,7 @@ pub const ACTIONS: &[Action] = &[
     Action::new("PurgeDeletedSecret", Delete, "metadata", deleted::purge),
     Action::new("RecoverDeletedSecret", Write, "undelete", deleted::recover),
     Action::new("SetSecret", Write, "data", secrets::set),
-    // The handler asks for the right to each thing that it changes.
+    // The handler requires the right for each thing that it changes.
     Action::new("UpdateSecret", Write, "metadata", secrets::update),
     Action::new("UpdateSecret", Write, "delete", secrets::update),
     Action::new("UpdateSecret", Write, "undelete", secrets::update),

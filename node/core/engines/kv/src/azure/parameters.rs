@@ -1,4 +1,4 @@
-//! What a request to Key Vault can say: names, the parameters of its query, and its body.
+//! Parses and validates the parts of a request to Key Vault: names, query parameters and the body.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use zeroize::Zeroizing;
 
 use super::errors::bad_parameter;
 
-/// The URL by which the client has reached this node: IDs and links begin with it.
+/// The parameter with the URL by which the client reached this node. IDs and links begin with that URL.
 pub(super) const VAULT: &str = "vault";
 pub(super) const VERSION: &str = "version";
 pub(super) const MAX_RESULTS: &str = "maxresults";
@@ -22,7 +22,8 @@ pub(super) const TAGS_MAX: usize = 15;
 
 pub(super) type Tags = BTreeMap<String, String>;
 
-/// The body of SetSecret and UpdateSecret. As Key Vault does, it ignores other fields: clients send back what they have read.
+/// The body of SetSecret and UpdateSecret. As in Key Vault, other fields are ignored, because clients send
+/// back what they have read.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Parameters {
@@ -32,7 +33,7 @@ pub(super) struct Parameters {
     attributes: Option<Attributes>,
 }
 
-/// Times are Unix seconds.
+/// The attributes that a request can set. Times are Unix seconds.
 #[derive(Clone, Copy, Default, Deserialize)]
 pub(super) struct Attributes {
     pub enabled: Option<bool>,
@@ -41,13 +42,14 @@ pub(super) struct Attributes {
 }
 
 impl Parameters {
-    /// The parser's own message is dropped, as it may quote a value.
+    /// Parses and validates a body. The parser's own message is dropped, because it may quote a value.
     pub fn read<'de>(from: impl Deserializer<'de>) -> Result<Self, Error> {
         let read = Self::deserialize(from).map_err(|_| {
             bad_parameter(
                 "The request body is not JSON with value, contentType, tags and attributes of their types.",
             )
         })?;
+
         for (field, bytes, bytes_max) in [
             ("value", read.value.as_ref().map(|value| value.len()), VALUE_BYTES_MAX),
             ("contentType", read.content_type.as_ref().map(String::len), CONTENT_TYPE_BYTES_MAX),
@@ -56,6 +58,7 @@ impl Parameters {
                 return Err(bad_parameter(format!("Property {field} is longer than {bytes_max} bytes.")));
             }
         }
+
         // SDKs cannot read back a time beyond the year 9999.
         let Attributes { nbf, exp, .. } = read.attributes();
         if [nbf, exp]
@@ -72,7 +75,7 @@ impl Parameters {
         self.attributes.unwrap_or_default()
     }
 
-    /// Whether it sets more than the state.
+    /// Whether the request sets more than the version's state.
     pub fn has_properties(&self) -> bool {
         let Attributes { nbf, exp, .. } = self.attributes();
         self.content_type.is_some() || self.tags.is_some() || nbf.is_some() || exp.is_some()

@@ -11,10 +11,11 @@ use crate::cloud::{
     NewVersion, Request, Secret, State, Value, Version, VersionName, reply, to_base64, with_version,
 };
 
-/// Key Vault has only texts. Bytes that another API has written are returned in base64, with this content type.
+/// Key Vault has only text values. Bytes that another API has written are returned in base64, with this
+/// content type.
 const BINARY: &str = "application/octet-stream; encoding=base64";
 
-/// As in Key Vault, `nbf` and `exp` are for the reader to heed.
+/// Reads a version. As in Key Vault, `nbf` and `exp` are not enforced: the reader must heed them.
 pub(super) fn get(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     let secret = existing(ctx, request)?;
     let version = asked(ctx, request, &secret)?;
@@ -42,12 +43,13 @@ pub(super) fn set(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, 
         Some(secret) => secret,
         None => request.create(ctx)?,
     };
+
     let adds = |tags: &&Tags| tags.iter().any(|(key, value)| secret.tags().get(key) != Some(value));
     if let Some(tags) = given.tags.as_ref().filter(adds) {
         request.require(&secret, Write, "metadata")?;
         check_tags(tags)?;
         let earlier = secret.tags().clone();
-        // Policies go by tags, so a new value removes none.
+        // Policies can depend on tags, so writing a new value removes no tag.
         secret.tags_mut().extend(tags.clone());
         // The version that was current keeps the tags that it had.
         if let Some(current) = secret.current(ctx) {
@@ -55,6 +57,7 @@ pub(super) fn set(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, 
             secret.set_version_setting(number, SETTING, &Properties { tags: Some(earlier), ..properties })?;
         }
     }
+
     let number = secret.add_version(&NewVersion {
         value: &Value::from_bytes(text.as_bytes(), false),
         id: None,
@@ -69,12 +72,14 @@ pub(super) fn set(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, 
         SETTING,
         &Properties { content_type, nbf, exp, ..Properties::default() },
     )?;
+
     if attributes.enabled == Some(false) {
         request.require(&secret, Write, "delete")?;
-        // Readers lose the value that they had.
+        // A disabled current version takes the value from readers, so protection applies.
         secret.check_deletable()?;
         secret.set_state(ctx, number, State::Disabled)?;
     }
+
     let txn = secret.save(ctx)?;
     let version = secret.version(ctx, number).ok_or(Error::NotFound)?;
     Ok(with_version(reply(txn, &with_value(Bundle::of(request, &secret, &version), text)), Some(number)))
@@ -86,15 +91,19 @@ pub(super) fn update(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
     let version = asked(ctx, request, &secret)?;
     let (number, state, mut properties) =
         (version.number, version.state, version.setting::<Properties>(SETTING));
+
     if given.has_properties() {
         request.require(&secret, Write, "metadata")?;
     }
+
     let attributes = given.attributes();
     let wanted = attributes.enabled.map(|enabled| if enabled { State::Enabled } else { State::Disabled });
     if let Some(wanted) = wanted.filter(|wanted| *wanted != state) {
         request.require(&secret, Write, if wanted == State::Enabled { "undelete" } else { "delete" })?;
         secret.set_state(ctx, number, wanted)?;
     }
+
+    // The current version's tags are the secret's. An older version keeps its own.
     match given.tags {
         Some(tags) if number != secret.meta.current() => {
             properties.tags = Some(check_tags(&tags).map(|()| tags)?)
@@ -106,11 +115,12 @@ pub(super) fn update(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
     (properties.nbf, properties.exp) = (attributes.nbf.or(properties.nbf), attributes.exp.or(properties.exp));
     properties.updated_ms = Some(ctx.now_ms);
     secret.set_version_setting(number, SETTING, &properties)?;
+
     let txn = secret.save(ctx)?;
     Ok(reply(txn, &changed(ctx, request, &secret, number)))
 }
 
-/// A version in the answer to a change: no more than the caller may read.
+/// Describes a version in the response to a change, with no more than the caller may read.
 pub(super) fn changed(
     ctx: &Context<'_>,
     request: &Request<'_>,
@@ -127,7 +137,8 @@ pub(super) fn existing<'r>(ctx: &Context<'_>, request: &Request<'r>) -> Result<S
     request.load(ctx)?.filter(|secret| secret.deletion().is_none()).ok_or_else(|| not_found(request.name))
 }
 
-/// Key Vault knows no destroyed versions.
+/// Finds the version that the request names. Key Vault knows no destroyed versions, so they count as not
+/// found.
 fn asked<'s>(ctx: &Context<'_>, request: &Request<'_>, secret: &'s Secret<'_>) -> Result<Version<'s>, Error> {
     let id = request.inner.query.first(VERSION);
     let version = secret.named(ctx, id.map_or(VersionName::Current, VersionName::HexId));

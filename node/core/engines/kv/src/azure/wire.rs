@@ -16,7 +16,8 @@ pub fn is_path(path: &str) -> bool {
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// `vault` is the URL that the client has used, without a path. Any `api-version` is taken: secrets are the same in all.
+/// Translates a request into a request to the mount. `vault` is the URL that the client used, without a path.
+/// Any `api-version` is accepted, because secrets are the same in all.
 ///
 /// # Errors
 /// A refusal in Key Vault's terms.
@@ -59,11 +60,13 @@ pub fn request(
             "outContentType is for certificates, which Conclave does not keep as secrets.",
         ));
     }
+
     let row =
         ACTIONS.iter().find(|row| row.name == action && row.folder == folder).ok_or(Error::Unsupported)?;
     let mut request = Translated::new(Api::Azure, row, name.map_or("", |name| name))
         .with(VAULT, vault)
         .with(VERSION, version.map_or("", |version| version));
+    // The listing operations are those whose names are plurals.
     if action.ends_with('s') {
         for parameter in [MAX_RESULTS, SKIP_TOKEN, API_VERSION] {
             let given = query.first(parameter).unwrap_or_default();
@@ -79,7 +82,8 @@ pub fn request(
     Ok(request)
 }
 
-/// A caller who only switches a version on or off needs no other right than for that.
+/// Chooses the folder by which an update is authorized. A caller who only enables or disables a version needs
+/// only the right for that.
 fn folder_of_update(given: &Parameters) -> &'static str {
     match given.attributes().enabled.filter(|_| !given.has_properties()) {
         Some(true) => "undelete",

@@ -1,15 +1,16 @@
 //! The filters of Google's listings, such as `labels.team=shop AND NOT name:test`.
 //!
-//! As at Google, `OR` binds tighter than `AND`, terms side by side must all hold, and `:` looks for a part without regard to case.
+//! As at Google, `OR` binds tighter than `AND`, adjacent terms must all hold, and `:` looks for a substring,
+//! ignoring case.
 
 use std::cmp::Ordering;
 
 use super::proto_json::Timestamp;
 
 const FILTER_BYTES_MAX: usize = 2_048;
-/// Most parentheses and negations around a term.
+/// Maximum nesting of parentheses and negations around a term.
 const DEPTH_MAX: usize = 16;
-/// The longer before those that they begin with.
+/// The comparison operators. Each comes before any shorter operator that it begins with.
 const OPERATORS: [&str; 7] = ["<=", ">=", "!=", "<", ">", "=", ":"];
 
 /// The fields of one kind of resource. A name that ends in a dot stands for all keys of a map.
@@ -23,15 +24,17 @@ pub(super) enum Filter {
     Created { operator: &'static str, unix_ms: u64 },
 }
 
-/// What a filter looks at.
+/// A resource that a filter can be applied to.
 pub(super) trait Filtered {
     fn text(&self, field: &str) -> Option<&str>;
     fn created_ms(&self) -> u64;
 }
 
 impl Filter {
+    /// Parses a filter that may use `fields`.
+    ///
     /// # Errors
-    /// What is wrong with it, without its words.
+    /// A message that says what is wrong, without quoting the filter.
     pub fn parse(text: &str, fields: Fields) -> Result<Self, String> {
         if text.len() > FILTER_BYTES_MAX {
             return Err(format!("it is longer than {FILTER_BYTES_MAX} bytes"));
@@ -71,7 +74,7 @@ fn holds(operator: &str, ordering: Ordering) -> bool {
     }
 }
 
-/// Whether `text` has the parts between the stars of `pattern`, in their order.
+/// Whether `text` contains the parts between the stars of `pattern`, in their order.
 fn has_parts(text: &str, pattern: &str) -> bool {
     pattern.split('*').try_fold(text, |rest, part| Some(rest.split_once(part)?.1)).is_some()
 }
@@ -85,6 +88,7 @@ struct Parser<'t> {
 type Outer<'t> = Option<(&'t str, &'static str)>;
 
 impl<'t> Parser<'t> {
+    /// Parses terms that are joined by `AND` and `OR`, up to a closing parenthesis or the end.
     fn all(&mut self, outer: Outer<'t>, depth: usize) -> Result<Filter, String> {
         let mut all = Vec::new();
         self.rest = self.rest.trim_start();
@@ -113,6 +117,7 @@ impl<'t> Parser<'t> {
             let inner = self.all(outer, depth + 1)?;
             return if self.sign(")") { Ok(inner) } else { Err("a parenthesis is not closed".into()) };
         }
+
         if let Some((field, operator)) = outer {
             let text = self.word("()")?;
             return self.comparison(field, operator, text);
@@ -130,22 +135,24 @@ impl<'t> Parser<'t> {
             let time = time.ok_or("create_time is compared with a time such as 2030-01-31T12:00:00Z")?;
             return Ok(Filter::Created { operator, unix_ms: time.unix_ms() });
         }
+
         let is_known =
             |known: &&str| if known.ends_with('.') { field.starts_with(known) } else { field == *known };
         if !self.fields.iter().any(is_known) {
             let known = self.fields.join(", ").replace('.', ".KEY");
             return Err(format!("the fields are create_time, {known}"));
         }
+
         let text = match (field, operator) {
             (_, ":") => text.to_lowercase(),
-            // gcloud prints states in lower case, and so scripts have them.
+            // gcloud prints states in lower case, so scripts use them that way.
             ("state", _) => text.to_uppercase(),
             _ => text.to_owned(),
         };
         Ok(Filter::Text { field: field.to_owned(), operator, text })
     }
 
-    /// A text in quotes, or up to a space or one of `ends`.
+    /// Consumes a quoted string, or else the text up to a space or one of `ends`.
     fn word(&mut self, ends: &str) -> Result<&'t str, String> {
         let rest = self.rest.trim_start();
         if let Some(quoted) = rest.strip_prefix('"') {
@@ -153,6 +160,7 @@ impl<'t> Parser<'t> {
             self.rest = after;
             return Ok(word);
         }
+
         let end = rest.find(|sign: char| sign.is_whitespace() || ends.contains(sign)).unwrap_or(rest.len());
         let (word, after) = rest.split_at(end);
         if word.contains('~') {
@@ -165,6 +173,7 @@ impl<'t> Parser<'t> {
         Ok(word)
     }
 
+    /// Consumes `sign` if it comes next, and returns whether it did.
     fn sign(&mut self, sign: &str) -> bool {
         self.rest.trim_start().strip_prefix(sign).map(|after| self.rest = after).is_some()
     }

@@ -1,6 +1,6 @@
 //! The messages of `google.cloud.secretmanager.v1`, in protobuf for gRPC and in JSON for REST.
 //!
-//! None has `Debug`: they hold values and names of secrets.
+//! No message implements `Debug`, because they hold the values and names of secrets.
 
 use std::collections::BTreeMap;
 
@@ -46,7 +46,7 @@ pub(super) struct Secret {
     #[serde(deserialize_with = "nullable", skip_serializing_if = "is_default")]
     pub annotations: BTreeMap<String, String>,
 
-    // The others are read only to refuse them.
+    // The remaining fields are parsed only so that they can be refused.
     #[prost(message, repeated, tag = "5")]
     #[serde(deserialize_with = "nullable", skip_serializing)]
     pub topics: Vec<Present>,
@@ -69,7 +69,8 @@ pub(super) struct Secret {
 }
 
 impl Secret {
-    /// Refuses a field that is set, and whose promise would not be kept.
+    /// Refuses a field that is set although Conclave does not implement it, because its promise would not be
+    /// kept.
     pub fn check_supported(&self) -> Result<(), Error> {
         let has_key = self.replication.as_ref().is_some_and(Replication::has_key);
         [
@@ -88,7 +89,8 @@ impl Secret {
     }
 }
 
-/// One of the two is set. A version's `ReplicationStatus` has the same shape.
+/// A secret's replication, in which one of the two fields is set. A version's `ReplicationStatus` has the
+/// same shape.
 #[derive(Clone, PartialEq, Message, Serialize, Deserialize)]
 #[prost(skip_debug)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
@@ -102,7 +104,7 @@ pub(super) struct Replication {
 }
 
 impl Replication {
-    /// Automatic, if there is no location.
+    /// Returns a user-managed replication to these locations, or automatic replication if there are none.
     pub fn of(locations: &[String]) -> Self {
         if locations.is_empty() {
             return Self { automatic: Some(Automatic::default()), user_managed: None };
@@ -181,13 +183,14 @@ pub(super) struct SecretPayload {
     #[prost(bytes = "vec", tag = "1")]
     #[serde(default, with = "bytes")]
     pub data: Vec<u8>,
-    /// Always a text in JSON, so that audit records hash it: it would help to guess a value.
+    /// The checksum is always a string in JSON, so that audit records hash it. In clear, it would help to
+    /// guess the value.
     #[prost(int64, optional, tag = "2")]
     #[serde(default, alias = "data_crc32c", with = "optional_int64", skip_serializing_if = "is_default")]
     pub data_crc32c: Option<i64>,
 }
 
-/// The requests that name a secret or a version, and nothing else but its etag.
+/// Any request that names a secret or a version, and has no other field than an etag.
 #[derive(Clone, PartialEq, Message, Serialize, Deserialize)]
 #[prost(skip_debug)]
 #[serde(default, deny_unknown_fields)]
@@ -200,7 +203,7 @@ pub(super) struct NamedRequest {
     pub etag: String,
 }
 
-/// For secrets, and for versions.
+/// The request to list either secrets or versions.
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
 pub(super) struct ListRequest {

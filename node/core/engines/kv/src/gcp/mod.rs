@@ -1,7 +1,7 @@
 //! Google Secret Manager: `projects/MOUNT/secrets/NAME` is the secret `NAME` of a KV v2 mount.
 //!
-//! [`wire`] turns a request of REST or gRPC into one to the mount. The handlers answer in the JSON of REST, which [`wire`] turns
-//! into protobuf for gRPC.
+//! [`wire`] translates a REST or gRPC request into a request to the mount. The handlers respond in the JSON
+//! of REST, which [`wire`] converts to protobuf for gRPC.
 
 mod filter;
 mod messages;

@@ -1,4 +1,5 @@
-//! The names of resources, and the parameters by which a request to the mount carries their parts.
+//! Parses Google's resource names, and defines the query parameters that carry their parts in a request to
+//! the mount.
 
 use conclave_kernel::Error;
 
@@ -13,7 +14,8 @@ pub(super) const UPDATE_MASK: &str = "update_mask";
 pub(super) const LATEST: &str = "latest";
 const ID_BYTES_MAX: usize = 255;
 
-/// `projects/PROJECT[/locations/LOCATION][/secrets/SECRET[/versions/VERSION]]`. What is left out is empty.
+/// `projects/PROJECT[/locations/LOCATION][/secrets/SECRET[/versions/VERSION]]`. A part that is left out is
+/// empty.
 pub(super) struct Name<'n> {
     pub project: &'n str,
     pub location: &'n str,
@@ -21,7 +23,7 @@ pub(super) struct Name<'n> {
     pub version: &'n str,
 }
 
-/// What a name ends with.
+/// The kind of resource that a name ends with.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Level {
     Project,
@@ -35,6 +37,7 @@ impl<'n> Name<'n> {
         let mut after =
             |collection: &str| segments.next_if_eq(&collection).map(|_| segments.next().unwrap_or(""));
         let parts = ["projects", "locations", "secrets", "versions"].map(&mut after);
+
         let (found, form) = (parts.map(|part| part.is_some()), "projects/MOUNT");
         let (is_whole, below) = match level {
             Level::Project => (matches!(found, [true, _, false, false]), ""),
@@ -46,6 +49,7 @@ impl<'n> Name<'n> {
                 "The resource name does not match the expected format [{form}{below}]."
             )));
         }
+
         let [project, location, secret, version] = parts.map(Option::unwrap_or_default);
         if matches!(project, "sys" | "auth" | "identity" | "cubbyhole") {
             return Err(invalid("The project is the path of a KV version 2 mount, such as secret."));

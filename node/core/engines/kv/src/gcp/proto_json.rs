@@ -1,22 +1,22 @@
-//! The forms that protobuf's values have in JSON, where they are not serde's.
+//! The JSON encodings of protobuf's values, where they differ from serde's.
 
 use serde::de::{Error as _, IgnoredAny};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
-/// Fields with their default are left out.
+/// Whether a field has its default value, in which case the JSON leaves it out.
 pub(super) fn is_default<T: Default + PartialEq>(field: &T) -> bool {
     *field == T::default()
 }
 
-/// `null` stands for the default.
+/// Deserializes a field for which `null` stands for the default.
 pub(super) fn nullable<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
     from: D,
 ) -> Result<T, D::Error> {
     Ok(Option::deserialize(from)?.unwrap_or_default())
 }
 
-/// Any message, where it matters only that it was given.
+/// Stands for any message of which only the presence matters.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(super) struct Present {}
 
@@ -26,7 +26,7 @@ impl<'de> Deserialize<'de> for Present {
     }
 }
 
-/// RFC 3339 in JSON.
+/// Protobuf's `Timestamp`, which is RFC 3339 in JSON.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(super) struct Timestamp {
     #[prost(int64, tag = "1")]
@@ -64,7 +64,7 @@ impl<'de> Deserialize<'de> for Timestamp {
     }
 }
 
-/// `3.5s` in JSON. Parts of a second are dropped.
+/// Protobuf's `Duration`, which is written like `3.5s` in JSON. Fractions of a second are dropped.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(super) struct Duration {
     #[prost(int64, tag = "1")]
@@ -85,7 +85,7 @@ impl<'de> Deserialize<'de> for Duration {
     }
 }
 
-/// Written as a text, and read from a text or a number.
+/// Parses an `int64` from a string or a number. It is always written as a string.
 fn int64<E: serde::de::Error>(given: &Value) -> Result<i64, E> {
     given.as_i64().or_else(|| given.as_str()?.parse().ok()).ok_or_else(|| E::custom("not an integer"))
 }
@@ -117,7 +117,7 @@ pub(super) mod int64_map {
     }
 }
 
-/// Base64. Both alphabets are read, with or without padding.
+/// Encodes bytes in base64. Both alphabets are accepted, with or without padding.
 pub(super) mod bytes {
     use base64::Engine as _;
     use base64::display::Base64Display;
@@ -137,7 +137,7 @@ pub(super) mod bytes {
     }
 }
 
-/// The state of a version, by its name: clients that ask for numbers read names too.
+/// Encodes the state of a version by its name, because clients that ask for numbers also accept names.
 pub(super) mod state {
     use serde::{Deserialize as _, Deserializer, Serializer};
 

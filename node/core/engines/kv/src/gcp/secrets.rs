@@ -1,4 +1,5 @@
-//! Creates, reads, changes, lists and deletes secrets. Labels are their tags, and aliases the labels of their versions.
+//! Creates, reads, changes, lists and deletes secrets. Google's labels are a secret's tags, and Google's
+//! aliases are the labels of its versions.
 
 use std::collections::BTreeMap;
 
@@ -16,11 +17,11 @@ use super::status::{Code, check_etag, invalid, malformed_json};
 use crate::cloud::{CURRENT, Listed, Listing, Order, PREVIOUS, Request, Secret, reply};
 use crate::v2::details::PENDING;
 
-/// The name of Google's settings of a secret, and of a version.
+/// The name under which Google's settings of a secret or a version are stored.
 pub(super) const SETTING: &str = "gcp";
 const PAGE_SIZE_DEFAULT: usize = 100;
 const PAGE_SIZE_MAX: usize = 1_000;
-/// Of a label's key and value, of an annotation's key, and of an alias.
+/// Maximum length of a label's key and value, of an annotation's key, and of an alias.
 const KEY_CHARS_MAX: usize = 63;
 const ANNOTATIONS_BYTES_MAX: usize = 16 * 1024;
 const TTL_MS_MIN: u64 = 60_000;
@@ -31,7 +32,8 @@ const FIELDS: Fields = &["name", "labels."];
 #[serde(default)]
 struct Settings {
     annotations: BTreeMap<String, String>,
-    /// Of a replication that the user manages. They are returned and have no effect: every node has every secret.
+    /// The locations of a user-managed replication. They are returned but have no effect, because every node
+    /// has every secret.
     locations: Vec<String>,
 }
 
@@ -44,6 +46,7 @@ pub(super) fn create(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
         let name = name(request, request.name);
         return Err(Code::ALREADY_EXISTS.error(format!("Secret [{name}] already exists{note}.")));
     }
+
     let mut secret = request.create(ctx)?;
     let replicas = given.replication.as_ref().map_or(&[][..], Replication::replicas);
     let locations = replicas.iter().map(|replica| replica.location.clone()).collect();
@@ -63,9 +66,11 @@ pub(super) fn update(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
     given.check_supported()?;
     let mut secret = existing(ctx, request)?;
     check_etag(&given.etag, &etag(&secret))?;
+    // An etag that matches is this API's check-and-set.
     if !given.etag.is_empty() {
         secret.waive_cas();
     }
+
     for field in parameter(request, UPDATE_MASK).split(',') {
         set(ctx, request, &mut secret, field, &given)?;
     }
@@ -91,6 +96,7 @@ pub(super) fn list(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan,
     };
     let is_wanted = |listed: &Listed<'_>| listed.secret.deletion().is_none() && filter.matches(listed);
     let (page, token) = listing.page(ctx, request, is_id, is_wanted)?;
+
     let item = |Listed { secret, is_described, shows_tags }: &Listed<'_>| {
         let mut item = described(request, secret, *is_described);
         if *shows_tags && !is_described {
@@ -99,7 +105,8 @@ pub(super) fn list(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan,
         item
     };
     let secrets = page.iter().map(item).collect();
-    // The number of all is known only if they are on one page.
+
+    // The total is known only if all secrets fit on one page.
     let is_whole = listing.token.is_none() && token.is_none();
     let total_size = if is_whole { i32::try_from(page.len()).unwrap_or_default() } else { 0 };
     let response = ListSecretsResponse { secrets, next_page_token: token.unwrap_or_default(), total_size };
@@ -139,7 +146,8 @@ fn set(
     }
 }
 
-/// Tags that other APIs have set need not follow Google's rules, as long as they stay as they are.
+/// Replaces the secret's tags. Tags that other APIs have set need not follow Google's rules, as long as they
+/// stay unchanged.
 fn set_labels(secret: &mut Secret<'_>, labels: &BTreeMap<String, String>) -> Result<(), Error> {
     let is_letter = |sign: char| sign.is_alphabetic() && !sign.is_uppercase();
     let fits = |text: &str| {
@@ -172,11 +180,13 @@ fn set_annotations(secret: &mut Secret<'_>, annotations: &BTreeMap<String, Strin
              letters and digits, with hyphens, underscores and dots between them."
         )));
     }
+
     let settings = Settings { annotations: annotations.clone(), ..secret.setting(SETTING) };
     secret.set_setting(SETTING, &settings)
 }
 
-/// Staging labels of AWS's API that are no aliases are not shown here, and stay.
+/// Whether a label is valid as one of Google's aliases. Other staging labels of AWS's API are neither shown
+/// nor changed here.
 fn is_alias(label: &str) -> bool {
     is_id(label)
         && label.len() <= KEY_CHARS_MAX
@@ -195,6 +205,7 @@ fn set_aliases(
     for alias in earlier {
         secret.set_label(&alias, None)?;
     }
+
     for (alias, number) in aliases {
         if !is_alias(alias) {
             return Err(invalid(format!(
@@ -208,6 +219,7 @@ fn set_aliases(
             .ok_or_else(|| invalid(format!("The alias {alias} names a version that does not exist.")))?;
         secret.set_label(alias, Some(number))?;
     }
+
     if *secret.labels() == before { Ok(()) } else { request.require_staging(secret) }
 }
 
@@ -227,6 +239,7 @@ fn set_expiry(
     if expires_ms == secret.expires_ms() {
         return Ok(());
     }
+
     if let Some(expires_ms) = expires_ms {
         if !(TTL_MS_MIN..=TTL_MS_MAX).contains(&expires_ms.saturating_sub(ctx.now_ms)) {
             return Err(invalid("expire_time or ttl must be between a minute and a hundred years from now."));
@@ -236,7 +249,8 @@ fn set_expiry(
     secret.set_expiry(expires_ms)
 }
 
-/// `is_described`: the caller may read its metadata.
+/// Describes a secret. Unless `is_described` says that the caller may read its metadata, only the name is
+/// set.
 fn described(request: &Request<'_>, secret: &Secret<'_>, is_described: bool) -> messages::Secret {
     let name = name(request, secret.path.as_str());
     if !is_described {
@@ -256,7 +270,7 @@ fn described(request: &Request<'_>, secret: &Secret<'_>, is_described: bool) -> 
     }
 }
 
-/// A secret that is named with a location has none.
+/// Returns the secret's replication. A secret that the request names with a location has none.
 pub(super) fn replication(request: &Request<'_>, secret: &Secret<'_>) -> Option<Replication> {
     parameter(request, LOCATION)
         .is_empty()
@@ -267,7 +281,7 @@ fn etag(secret: &Secret<'_>) -> String {
     format!("\"{:x}\"", secret.etag())
 }
 
-/// The resource name of a secret, with the location that the caller has named.
+/// Returns the resource name of a secret, with the location that the caller has named.
 pub(super) fn name(request: &Request<'_>, secret: &str) -> String {
     let project = request.mount.path();
     match parameter(request, LOCATION) {
@@ -276,7 +290,8 @@ pub(super) fn name(request: &Request<'_>, secret: &str) -> String {
     }
 }
 
-/// One whose deletion another API has planned is gone for this one.
+/// Loads the secret that the request names. A secret that another API has scheduled for deletion counts as
+/// not found.
 pub(super) fn existing<'r>(ctx: &Context<'_>, request: &Request<'r>) -> Result<Secret<'r>, Error> {
     let secret = request.load(ctx)?.filter(|secret| secret.deletion().is_none());
     secret

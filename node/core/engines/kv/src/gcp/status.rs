@@ -26,7 +26,7 @@ impl Code {
     pub const UNAVAILABLE: Self = Self { name: "UNAVAILABLE", number: 14, status: 503 };
     pub const UNAUTHENTICATED: Self = Self { name: "UNAUTHENTICATED", number: 16, status: 401 };
 
-    /// Of two with one status, the more general first.
+    /// All codes. If two have the same status, the more general one comes first.
     const ALL: [Self; 11] = [
         Self::INVALID_ARGUMENT,
         Self::DEADLINE_EXCEEDED,
@@ -41,7 +41,7 @@ impl Code {
         Self::UNAUTHENTICATED,
     ];
 
-    /// By its name, or else by the status.
+    /// Finds the code for a refusal by its name, or else by its status.
     pub fn of(refusal: &Refusal) -> Self {
         let named = Self::ALL.into_iter().find(|code| code.name == refusal.code);
         let general = if refusal.status < 500 { Self::INVALID_ARGUMENT } else { Self::INTERNAL };
@@ -57,7 +57,7 @@ pub(super) fn invalid(message: impl Display) -> Error {
     Code::INVALID_ARGUMENT.error(message)
 }
 
-/// Without the parser's own message, which may quote a value.
+/// Converts a JSON error without the parser's own message, which may quote a value.
 pub(super) fn malformed_json(error: serde_json::Error) -> Error {
     let why = if error.to_string().starts_with("unknown field") {
         "it has a field that is unknown or not supported"
@@ -69,7 +69,7 @@ pub(super) fn malformed_json(error: serde_json::Error) -> Error {
     invalid(format!("Invalid JSON payload received: {why}."))
 }
 
-/// An empty etag asks for no check.
+/// Refuses an etag that differs from the current one. An empty etag skips the check.
 pub(super) fn check_etag(given: &str, current: &str) -> Result<(), Error> {
     if given.is_empty() || given.trim_matches('"') == current.trim_matches('"') {
         return Ok(());

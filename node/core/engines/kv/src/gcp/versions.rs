@@ -21,9 +21,10 @@ const FIELDS: Fields = &["name", "state"];
 #[derive(Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 struct Settings {
-    /// Its writer has sent a checksum.
+    /// Whether the version's writer sent a checksum.
     has_checksum: bool,
-    /// `None` too if another API has destroyed it.
+    /// When this API destroyed the version. `None` if the version is not destroyed, or another API destroyed
+    /// it.
     destroyed_ms: Option<u64>,
 }
 
@@ -50,6 +51,7 @@ pub(super) fn add(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, 
     if payload.data_crc32c.is_some_and(|given| given != checksum(&payload.data)) {
         return Err(invalid("Checksum mismatch: data_crc32c is not the CRC32C of the payload's data."));
     }
+
     let mut secret = existing(ctx, request)?;
     let number = secret.add_version(&NewVersion {
         value: &Value::from_bytes(&payload.data, false),
@@ -70,13 +72,14 @@ pub(super) fn get(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, 
     Ok(reply(Txn::default(), &SecretVersion { replication_status, ..version }))
 }
 
-/// The newest first. A page's token is the number of its last version.
+/// Lists a secret's versions, newest first. A page's token is the number of its last version.
 pub(super) fn list(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     let (filter, size) = (secrets::filter(request, FIELDS)?, secrets::page_size(request)?);
     let before = match parameter(request, PAGE_TOKEN) {
         "" => u64::MAX,
         token => token.parse().map_err(|_| bad_token())?,
     };
+
     let secret = existing(ctx, request)?;
     let replication = secrets::replication(request, &secret);
     let mut response = ListSecretVersionsResponse::default();
@@ -94,6 +97,7 @@ pub(super) fn list(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan,
         response.versions.push(SecretVersion { replication_status: replication.clone(), ..described });
         last = version.number;
     }
+
     if parameter(request, FILTER).is_empty() {
         response.total_size = i32::try_from(secret.versions(ctx).count()).unwrap_or_default();
     }
@@ -136,6 +140,7 @@ fn change(ctx: &mut Context<'_>, request: &Request<'_>, state: State) -> Result<
     if version.state == State::Destroyed {
         return Err(in_wrong_state(request, &version));
     }
+
     let (number, settings) = (version.number, version.setting::<Settings>(SETTING));
     secret.set_state(ctx, number, state)?;
     if state == State::Destroyed {
@@ -161,7 +166,7 @@ fn saved(
     Ok(with_version(reply(txn, &SecretVersion { replication_status, ..version }), Some(number)))
 }
 
-/// By its number, as `latest`, or by an alias or a staging label.
+/// Finds the version that the request names: by its number, as `latest`, or by an alias or a staging label.
 fn asked<'s>(ctx: &Context<'_>, request: &Request<'_>, secret: &'s Secret<'_>) -> Result<Version<'s>, Error> {
     let (asked, name) = (parameter(request, VERSION), || secrets::name(request, request.name));
     secret.named(ctx, VersionName::from_google(asked)).ok_or_else(|| {
@@ -197,7 +202,7 @@ fn state_of(version: &Version<'_>) -> i32 {
     }
 }
 
-/// Nothing of a version changes but its state.
+/// Returns a version's etag. Nothing in a version changes but its state, so its identity and state suffice.
 fn etag(version: &Version<'_>) -> String {
     format!("\"{:x}{:x}{}\"", version.created_ms, version.number, state_of(version))
 }

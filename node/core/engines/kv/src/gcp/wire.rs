@@ -1,4 +1,4 @@
-//! Parses the requests of REST and of gRPC, and encodes the answers of gRPC.
+//! Parses REST and gRPC requests, and encodes gRPC responses.
 
 use conclave_kernel::cloud_apis::Api;
 use conclave_kernel::{Error, Query};
@@ -19,21 +19,22 @@ use super::names::{
 use super::status::{Code, invalid, malformed_json};
 use crate::cloud::Translated;
 
-/// The path of a gRPC request is this and the method.
+/// The prefix of a gRPC request's path, which the method follows.
 pub const SERVICE: &str = "/google.cloud.secretmanager.v1.SecretManagerService/";
-/// Whether a message of gRPC is compressed, and its length.
+/// Length of the header of a gRPC message, which says whether the message is compressed, and how long it is.
 const FRAME_HEAD_BYTES: usize = 5;
-/// Longest update mask, page token or filter: they become parts of a query, and so of audit records.
+/// Maximum length of an update mask, page token or filter, because they become part of a query, and so of
+/// audit records.
 const PARAMETER_BYTES_MAX: usize = 2_048;
 
 /// A request, and the mount that it is for.
 pub struct Asked {
-    /// Without a slash.
+    /// The project, which is the mount's path without its slash.
     pub project: String,
     pub request: Translated,
 }
 
-/// Whether a path has the form of those of REST.
+/// Whether a path has the form of a REST request to Secret Manager.
 pub fn is_rest_path(path: &str) -> bool {
     let Some(below) = path.strip_prefix("/v1/projects/") else { return false };
     let mut segments = below.split('/').skip(1);
@@ -43,6 +44,8 @@ pub fn is_rest_path(path: &str) -> bool {
     }
 }
 
+/// Translates a REST request into a request to the mount.
+///
 /// # Errors
 /// A refusal in Google's terms.
 pub fn rest(method: &str, path: &str, query: &Query, body: &[u8]) -> Result<Asked, Error> {
@@ -62,7 +65,9 @@ pub fn rest(method: &str, path: &str, query: &Query, body: &[u8]) -> Result<Aske
     };
     let by_name = |action, etag| named(action, &NamedRequest { name: name.to_owned(), etag });
     let by_body = |action| by_name(action, json::<NamedRequest>(body)?.etag);
-    // Collections and IDs take turns, so a secret may be named `secrets` or `versions`.
+
+    // Collections and IDs alternate in a name. Their position tells them apart, so a secret may be named
+    // `secrets` or `versions`.
     let segments = name.split('/').count();
     let (parent, last) = name.rsplit_once('/').unwrap_or_default();
     let collection = if segments % 2 == 1 { last } else { "" };
@@ -92,7 +97,7 @@ pub fn rest(method: &str, path: &str, query: &Query, body: &[u8]) -> Result<Aske
     }
 }
 
-/// `frame` is the request's whole body.
+/// Translates a gRPC request into a request to the mount. `frame` is the request's whole body.
 ///
 /// # Errors
 /// A refusal in Google's terms.
@@ -107,7 +112,8 @@ pub fn grpc(method: &str, frame: &[u8]) -> Result<Asked, Error> {
     }
 }
 
-/// The body of gRPC's response for a handler's JSON; `None`: that is not the method's.
+/// Converts a handler's JSON to the body of a gRPC response. Returns `None` if the JSON is not the method's
+/// response.
 pub fn grpc_response(method: &str, json: &[u8]) -> Option<Vec<u8>> {
     fn frame<M: Message + DeserializeOwned>(json: &[u8]) -> Option<Vec<u8>> {
         let message: M = serde_json::from_slice(json).ok()?;
@@ -117,6 +123,7 @@ pub fn grpc_response(method: &str, json: &[u8]) -> Option<Vec<u8>> {
         frame.extend(u32::try_from(length).ok()?.to_be_bytes());
         message.encode(&mut frame).ok().map(|()| frame)
     }
+
     match method {
         "AccessSecretVersion" => frame::<AccessSecretVersionResponse>(json),
         "CreateSecret" | "GetSecret" | "UpdateSecret" => frame::<Secret>(json),
@@ -154,7 +161,8 @@ fn message<M: Message + Default>(frame: &[u8]) -> Result<M, Error> {
     }
 }
 
-/// The body is written anew from what was understood.
+/// Builds the request to the mount. The body is serialized again from the parsed message, so it has only what
+/// was understood.
 fn asked(action: &str, name: &Name<'_>, body: &impl Serialize) -> Result<Asked, Error> {
     let row = ACTIONS.iter().find(|row| row.name == action).ok_or_else(not_served)?;
     let mut request = Translated::new(Api::Google, row, name.secret)
