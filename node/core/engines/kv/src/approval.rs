@@ -1,14 +1,16 @@
-//! Turns the approval of changes on and off for a folder. Each write meets it where the secret's metadata is stored (`v2::Slot`).
+//! Turns the approval of changes on and off for a folder. The approval is enforced where a write stores the
+//! secret's metadata (`v2::Slot`).
 
 use conclave_kernel::{Context, Error, Mount, MountTable, format};
 use conclave_proto::log::Txn;
 
 use crate::v2::rotation;
 
-/// Of one mount: they are in the mount table.
+/// Maximum number of folders that need approval in one mount, because they are stored in the mount table.
 const FOLDERS_MAX: usize = 1_024;
 
-/// The caller has checked who may do so. The transaction is empty if nothing changes.
+/// Plans to turn approval on or off for a folder. The caller must have checked the rights. The transaction is
+/// empty if nothing changes.
 pub fn plan_set(
     ctx: &mut Context<'_>,
     table: &MountTable,
@@ -25,11 +27,13 @@ pub fn plan_set(
             folders.insert(at, folder.to_owned());
         }
     }
+
     let mut table = table.clone();
     table.change(mount.uuid(), |mount| mount.record.approval_folders = folders)?;
     table.into_txn(ctx)
 }
 
+/// Refuses to turn on approval for a folder where it could not work.
 fn check_possible(ctx: &Context<'_>, mount: &Mount, folder: &str) -> Result<(), Error> {
     require_versions(mount)?;
     if ctx.view.format() < format::TEAMS {

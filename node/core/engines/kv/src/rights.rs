@@ -1,6 +1,8 @@
-//! The rights that routes need at each secret that they name or touch: those of the single requests that would do the same.
+//! Checks the rights that a route needs for each secret that it names or touches. They are the rights of the
+//! single requests that would do the same.
 //!
-//! Statements in IAM's language can ask about a secret's tags and suffix, and it can have its own. So each check takes its metadata.
+//! Statements in IAM's language can depend on a secret's tags and ARN suffix, and a secret can have
+//! statements of its own. So each check takes the secret's metadata.
 
 pub(crate) mod actions;
 pub(crate) mod resource;
@@ -20,7 +22,7 @@ use crate::v2::Meta;
 pub(crate) struct Place<'a> {
     pub(crate) mount: &'a Mount,
     pub(crate) path: &'a SecretPath,
-    /// As it is stored. `None`: there is no secret, or it has no versions.
+    /// The metadata as it is stored. `None` if there is no secret, or its mount has no versions.
     pub(crate) meta: Option<&'a Meta>,
 }
 
@@ -35,7 +37,7 @@ impl<'a> Place<'a> {
         Self { mount, path, meta: found.and_then(|secret| secret.meta.as_ref()) }
     }
 
-    /// `folder` is one of KV v2, such as `data`.
+    /// Returns the right to perform `operation` on this secret in a folder of KV v2, such as `data`.
     pub(crate) fn right(self, operation: Operation, folder: &str) -> Right {
         Right::new(operation, api_path(self.mount, folder, self.path.as_str()))
     }
@@ -45,7 +47,8 @@ impl<'a> Place<'a> {
         Asked { operation, creates: false, folder, name: self.path.as_str(), cloud: None, fields: None }
     }
 
-    /// Calls `question` only if statements have a say.
+    /// Returns the scope for a decision about this secret. Calls `question` only if statements must be
+    /// evaluated.
     fn scope_with(self, caller: &Caller, question: impl FnOnce(&CloudApis) -> Question) -> Scope {
         let settings = caller.settings().filter(|_| caller.is_judged(resource::has_policy(self.meta)));
         settings.map_or_else(|| resource::brief_scope(self.meta), |settings| question(settings).into())
@@ -60,7 +63,7 @@ impl<'a> Place<'a> {
         caller.decide(&right.access(), &self.scope(caller, right, folder)).is_allowed()
     }
 
-    /// Whether a rule or statement denies the right, which is more than not granting it.
+    /// Whether a rule or statement explicitly denies the right, which is more than not granting it.
     pub(crate) fn denies(self, caller: &Caller, right: &Right, folder: &'a str) -> bool {
         caller.acl().denies(&right.path, right.operation)
             || caller.decide(&right.access(), &self.scope(caller, right, folder)).is_denied()
@@ -81,7 +84,8 @@ impl<'a> Place<'a> {
     }
 }
 
-/// KV v1 has one path for everything.
+/// Returns the API path of a secret in a folder of KV v2. KV v1 has no such folders, so it has one path for
+/// everything.
 fn api_path(mount: &Mount, folder: &str, path: &str) -> String {
     if mount.is_versioned() {
         format!("{}{folder}/{path}", mount.path())
@@ -90,23 +94,26 @@ fn api_path(mount: &Mount, folder: &str, path: &str) -> String {
     }
 }
 
-/// Whether anything in the mount may be allowed: it is hidden from callers that can reach nothing in it.
+/// Whether the caller may be allowed anything in the mount. A mount is hidden from callers who can reach
+/// nothing in it.
 pub fn reaches(caller: &Caller, mount: &Mount) -> bool {
     let has_region = |settings: &CloudApis| settings.region_of(mount.path()).is_some();
     caller.acl().reaches_below(mount.path())
         || (caller.is_judged(mount.record.has_resource_policies) && caller.settings().is_some_and(has_region))
 }
 
-/// Whether an answer may name the secret.
+/// Whether a response to this caller may name the secret, which takes the right to list it.
 pub(crate) fn may_name<'a>(caller: &Caller, place: impl Into<Place<'a>>) -> bool {
     may_name_below(caller, place.into(), "")
 }
 
-/// The same for a caller who has named the folder `top`, and so need not be able to find it.
+/// Like `may_name`, for a caller who has already named the folder `top`, and so need not be able to list the
+/// folders above it.
 pub(crate) fn may_name_below(caller: &Caller, place: Place<'_>, top: &str) -> bool {
     if caller.is_root() {
         return true;
     }
+
     let Place { mount, path, .. } = place;
     let (acl, path) = (caller.acl(), path.as_str());
     let listed = |length: usize| api_path(mount, "metadata", &path[..length]);
@@ -116,6 +123,8 @@ pub(crate) fn may_name_below(caller: &Caller, place: Place<'_>, top: &str) -> bo
     if !caller.is_judged(resource::has_policy(place.meta)) {
         return may_browse();
     }
+
+    // Statements can hide a secret that rules would show, and show one that no rule denies.
     let list = Right::new(Operation::List, listed(0));
     let scope = place.scope(caller, &list, "metadata");
     let listing = caller.decide(&list.access(), &scope);
@@ -133,7 +142,7 @@ pub(crate) fn may_read<'a>(caller: &Caller, place: impl Into<Place<'a>>, folder:
     caller.is_root() || place.holds(caller, &place.right(Operation::Read, folder), folder)
 }
 
-/// Whether some request reads the data, also if it has to meet conditions.
+/// Whether some request of the caller could read the data, even if it has to meet conditions.
 pub(crate) fn could_read(caller: &Caller, secret: &Secret<'_>) -> bool {
     let place = Place::from(secret);
     let read = place.right(Operation::Read, "data");
@@ -148,6 +157,7 @@ pub(crate) fn require_delete(caller: &Caller, place: Place<'_>) -> Result<(), Er
     place.require(caller, &place.right(Operation::Delete, "metadata"), "metadata")
 }
 
+/// Requires the rights to copy a secret with its history to a free path.
 pub(crate) fn require_copy(
     caller: &Caller,
     secret: &Secret<'_>,
@@ -158,33 +168,39 @@ pub(crate) fn require_copy(
     let create = |folder| Right { creates: true, ..target.right(Operation::Write, folder) };
     require_read(caller, source)?;
     target.require(caller, &create("data"), "data")?;
+
     let is_in_place = source.mount.uuid() == mount.uuid() && source.path == path;
-    // What comes back to its own path is as hidden as it was.
+    // A secret that returns to its own path stays as hidden as it was, so it needs no further rights.
     if !mount.is_versioned() || is_in_place {
         return Ok(());
     }
+
     if source.meta.is_some_and(Meta::has_settings) {
         source.require(caller, &source.right(Operation::Read, "metadata"), "metadata")?;
         target.require(caller, &create("metadata"), "metadata")?;
     }
-    // Its policy goes with it, and could let the caller read what others write there later.
+
+    // The resource policy is copied too, and could let the caller read what others write at the target later.
     if resource::has_policy(source.meta) {
         let asked = Asked {
             cloud: Some(Action::PutResourcePolicy.operation()),
             ..target.asked(Operation::Write, "metadata")
         };
         let scope = target.scope_with(caller, |settings| resource::question(settings, mount, &asked, None));
-        // With statements the question demands `sudo`, of rules alone.
+        // If the caller has statements, the question itself demands `sudo`, and only of the ACL's rules.
         caller.require(&create("metadata").with_sudo(!caller.is_judged(false)), &scope)?;
     }
-    // Else the caller could undelete the copy, and read what they may not read at the source.
+
+    // This right is needed because the caller could undelete a version of the copy, and read what they may
+    // not read at the source.
     if secret.stored_versions().iter().any(|number| !secret.is_readable(*number, now_ms)) {
         source.require(caller, &source.right(Operation::Write, "undelete"), "undelete")?;
     }
     Ok(())
 }
 
-/// The right to have secrets rotated by a registered rotator, which AWS's clients know as a Lambda function.
+/// Requires the right to have secrets rotated by a registered rotator, which AWS's clients know as a Lambda
+/// function.
 pub(crate) fn require_rotator(caller: &Caller, mount: &Mount, function: &str) -> Result<(), Error> {
     let question = caller.settings().filter(|_| caller.is_judged(false)).map(|settings| {
         let mut resource = resource::of_mount(settings, mount);

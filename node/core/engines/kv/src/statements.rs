@@ -1,5 +1,5 @@
-//! What the server needs to apply policies in IAM's language: a request as a question to them, and lists and events without the
-//! secrets that they hide.
+//! Gives the server what it needs to apply policies in IAM's language. Turns a request into a question for
+//! such policies, and filters the secrets that they hide out of lists and events.
 //!
 //! Nothing here reads a record unless the caller has such a policy, or the mount has had a secret with one.
 
@@ -28,28 +28,29 @@ use crate::v2::rotation::aws::{rotation_key, rotator_arn};
 use crate::v2::{Meta, whole};
 use crate::{aws, nothing_listed};
 
-/// Names that are fetched at a time at least, to fill a page of a list.
+/// Minimum number of names that are fetched at a time to fill a page of a list.
 const FETCHED_MIN: usize = 256;
 
-/// What a request is about, if statements have a say.
+/// The secret or folder that a request concerns, for a decision that must evaluate statements.
 pub struct Target<'a> {
     mount: &'a Mount,
     folder: Option<&'a str>,
     name: &'a str,
     meta: Option<Meta>,
-    /// A statement may ask for the secret's rotator.
+    /// Whether a statement may have a condition on the secret's rotator.
     needs_rotator: bool,
 }
 
 /// What a decision needs to know about a path.
 pub enum Lookup<'a> {
-    /// No statement has a say.
+    /// The scope already suffices for the decision, so no question is needed.
     Settled(Scope),
     Secret(Box<Target<'a>>),
 }
 
 impl<'a> Lookup<'a> {
-    /// Reads no more than the holder of `acl` needs; `None`: all that any caller needs.
+    /// Looks up a path, reading no more than a decision for the holder of `acl` needs. Without `acl`, reads
+    /// all that any caller could need.
     pub fn new(
         ctx: &Context<'_>,
         table: &'a MountTable,
@@ -61,11 +62,13 @@ impl<'a> Lookup<'a> {
         if suffices(&Scope::default()) {
             return Ok(Self::Settled(Scope::default()));
         }
+
         let scope = Scope::from_mounts(table, path);
         let found = if suffices(&scope) { None } else { table.resolve(path) };
         let Some((mount, rest)) = found.filter(|(mount, _)| mount.is_kv()) else {
             return Ok(Self::Settled(scope));
         };
+
         let (folder, name) = split(mount, rest);
         let mut target =
             Target { mount, folder, name: name.trim_end_matches('/'), meta: None, needs_rotator: false };
@@ -74,11 +77,12 @@ impl<'a> Lookup<'a> {
             target.needs_rotator =
                 acl.is_none_or(|acl| acl.attached().iter().any(|own| own.document.names_rotator));
         }
+
         let scope = resource::brief_scope(target.meta.as_ref());
         Ok(if suffices(&scope) { Self::Settled(scope) } else { Self::Secret(Box::new(target)) })
     }
 
-    /// As [`Target::question`].
+    /// Returns the scope for a decision about `access`. The arguments are as for [`Target::question`].
     pub fn into_scope(
         self,
         ctx: &Context<'_>,
@@ -93,7 +97,7 @@ impl<'a> Lookup<'a> {
 }
 
 impl<'a> Target<'a> {
-    /// Of a secret with versions.
+    /// Returns the secret's path, if its mount has versions.
     fn path(&self) -> Option<SecretPath> {
         self.folder.and_then(|_| SecretPath::parse(self.name).ok())
     }
@@ -106,7 +110,8 @@ impl<'a> Target<'a> {
         Asked { operation, creates: false, folder: self.folder, name: self.name, cloud: None, fields: None }
     }
 
-    /// For a cloud's operation, the parameters of `access` are the fields of that API.
+    /// Builds the question that statements must answer for `access`. For a cloud's operation, the parameters
+    /// of `access` are the fields of that API.
     pub fn question(
         &self,
         ctx: &Context<'_>,
@@ -127,7 +132,8 @@ impl<'a> Target<'a> {
         Ok(question)
     }
 
-    /// Makes a change conflict if the facts that statements have judged it by change first (I7).
+    /// Makes `txn` conflict if the facts by which statements have judged it change before it commits
+    /// (invariant I7).
     pub fn guard(&self, ctx: &Context<'_>, txn: &mut Txn) -> Result<(), Error> {
         let metadata =
             self.path().map(|path| Address::of(ctx.barrier, Kind::KvMeta, self.mount.uuid(), &path).key);
@@ -140,7 +146,8 @@ impl<'a> Target<'a> {
     }
 }
 
-/// The folder of KV v2, and what follows it.
+/// Splits a path below a mount into the folder of KV v2 and the rest. A mount without versions has no such
+/// folder.
 fn split<'p>(mount: &Mount, rest: &'p str) -> (Option<&'p str>, &'p str) {
     match rest.split_once('/') {
         _ if !mount.is_versioned() => (None, rest),
@@ -149,7 +156,7 @@ fn split<'p>(mount: &Mount, rest: &'p str) -> (Option<&'p str>, &'p str) {
     }
 }
 
-/// The scope of an access that is only asked about, as by `sys/policies/explain`.
+/// Returns the scope of an access that is only asked about and not performed, as by `sys/policies/explain`.
 pub fn scope(
     ctx: &Context<'_>,
     table: &MountTable,
@@ -157,9 +164,11 @@ pub fn scope(
     access: &Access<'_>,
     action: Option<Action>,
 ) -> Result<Scope, Error> {
-    // Only its question says that an action needs `sudo`.
+    // For an action the lookup must not stop early, because only the action's question says that it needs
+    // `sudo`.
     let acl = action.is_none().then(|| caller.acl());
-    // A read without parameters is a request; a write without them is only a hint at one.
+    // A read without parameters is a complete request. A write without them only stands for some write, so
+    // its parameters are unknown.
     let parameters = access
         .parameters
         .filter(|fields| !fields.is_empty() || action.is_some() || !access.operation.changes());
@@ -167,7 +176,8 @@ pub fn scope(
     lookup.into_scope(ctx, &Access { parameters, ..*access }, action.map(Action::operation))
 }
 
-/// Vault's request for an action on a secret, which is named as `kv get` takes it.
+/// Returns Vault's request that corresponds to an AWS action on a secret. `typed` is the path as `kv get`
+/// takes it.
 pub fn equivalent(
     table: &MountTable,
     action: Action,
@@ -184,7 +194,8 @@ pub fn equivalent(
     })
 }
 
-/// Warnings about a caller's policy.
+/// Returns warnings about a policy that the caller writes. Secrets that the caller may not list count as
+/// missing.
 pub fn lint(
     ctx: &Context<'_>,
     table: &MountTable,
@@ -213,11 +224,13 @@ pub fn may_subscribe(
     let Lookup::Secret(mut target) = Lookup::new(ctx, table, None, Operation::Read, data_path)? else {
         return Ok(by_rule);
     };
+
     if target.meta.is_none() && target.path().is_some() {
-        // The secret is gone, and its policy with it.
+        // The secret is gone, and its policy with it, so the event's own record must be judged.
         let Some(metadata) = metadata else { return Ok(false) };
         target.meta = Some(Meta::from_payload(metadata)?);
     }
+
     let read = Access::new(Operation::Read, data_path);
     let question = target.question(ctx, &read, None)?;
     let describe =
@@ -228,7 +241,8 @@ pub fn may_subscribe(
         || (by_rule && !verdict.is_denied() && !caller.decide(&read, &describe).is_denied()))
 }
 
-/// Answers a list of Vault's API without the secrets that are hidden from the caller. `list` is the engine.
+/// Serves a list request of Vault's API, leaving out the secrets that are hidden from the caller. `list`
+/// calls the engine.
 pub fn list(
     ctx: &mut Context<'_>,
     permit: &Permit,
@@ -241,6 +255,7 @@ pub fn list(
     if folder.is_some_and(|folder| !matches!(folder, "metadata" | "detailed-metadata" | "rotation")) {
         return list(ctx, request);
     }
+
     let location = Location { mount, path: crate::prefix_to_list(prefix)? };
     let is_by_rule =
         !permit.is_by_statements() || caller.acl().could(&Right::new(request.operation, request.full_path));
@@ -250,7 +265,7 @@ pub fn list(
     };
     let is_shown = |ctx: &Context<'_>, name: &str| {
         if name.ends_with('/') {
-            // The names below a folder that a rule denies are not for statements to show.
+            // Statements must not reveal the subfolders of a folder that a rule denies.
             return Ok(is_by_rule || rights::may_name(caller, Place::of(mount, &location.join("-")?, None)));
         }
         ctx.view.spend(1)?;
@@ -259,12 +274,14 @@ pub fn list(
         let place = Place::of(mount, &path, found.as_ref());
         Ok::<_, Error>(!place.is_denied(caller, hiding) && (is_by_rule || rights::may_name(caller, place)))
     };
+
     let Page { mut after, limit } = Page::of(request.query)?;
     let fetched = limit.map(|limit| limit.max(FETCHED_MIN));
     let mut keys = Vec::new();
     let mut key_info = BTreeMap::new();
     let mut warnings = Vec::new();
-    // A short page would tell the client that the list has ended.
+    // Keep fetching until the page is full, because a short page would tell the client that the list has
+    // ended.
     while limit.is_none_or(|limit| keys.len() < limit) {
         let query = page_query(request.query, after.take(), fetched);
         let reply = match list(ctx, &Request { query: &query, ..*request }) {
@@ -272,6 +289,7 @@ pub fn list(
             Err(Error::NotFound) => break,
             other => return other,
         };
+
         let mut page: Value =
             reply.data.and_then(|data| serde_json::from_slice(&data).ok()).unwrap_or_default();
         let names = Keys::from_json(&page).map(|page| page.keys).unwrap_or_default();
@@ -286,6 +304,7 @@ pub fn list(
             break;
         }
     }
+
     if keys.is_empty() {
         return nothing_listed(request.operation == Operation::Scan).map(PlanOutcome::from);
     }

@@ -1,6 +1,8 @@
-//! References from a secret whose changes need approval to one whose changes do not: a way round the approval.
+//! Finds references from a secret whose changes need approval to a secret whose changes do not. Such a
+//! reference is a way around the approval.
 //!
-//! New ones are refused. Those from before the approval was demanded keep working, since services need them, and are reported.
+//! New references of this kind are refused. Those from before approval was turned on keep working, because
+//! services need them, and are reported.
 
 use std::ops::ControlFlow;
 
@@ -13,17 +15,18 @@ use crate::v2::expansion::present_path;
 
 pub const REMEDY: &str = "Propose the value itself, or keep the target in an environment that demands approval \
     ('conclave project update -approve-changes')";
-/// Of one mount.
+/// Maximum number of findings for one mount.
 const FINDINGS_MAX: usize = 100;
 
-/// Whether changes of `own` need approval, and those of its target do not.
+/// Whether changes of `own` need approval, and changes of `target` do not.
 pub fn is_unguarded(table: &MountTable, own: &str, target: &str) -> bool {
     let needs_approval =
         |typed: &str| table.resolve(typed).is_some_and(|(mount, path)| mount.needs_approval(path));
     needs_approval(own) && !needs_approval(&present_path(table, target))
 }
 
-/// Refuses those of the next version's `targets` that the secret at `own` does not have yet.
+/// Refuses a new version of the secret at `own` if its `targets` include an unguarded one that the secret
+/// does not have yet.
 pub(crate) fn refuse_new(
     ctx: &Context<'_>,
     rights: &Rights<'_>,
@@ -34,7 +37,9 @@ pub(crate) fn refuse_new(
     if new.is_empty() {
         return Ok(());
     }
-    // A deleted or broken secret has no targets that a read would find, and its repair adds none.
+
+    // The metadata is checked first, because a read finds no targets for a deleted or broken secret, and
+    // repairing that secret adds none.
     if let Some(meta) = references::find(ctx, rights.table, own)?.and_then(|found| found.meta) {
         new.retain(|target| {
             meta.targets(meta.current()).all(|known| present_path(rights.table, known) != **target)
@@ -44,13 +49,14 @@ pub(crate) fn refuse_new(
     let Some(target) = new.into_iter().find(|target| read.iter().all(|known| known.path != **target)) else {
         return Ok(());
     };
+
     let target = if references::is_known(ctx, rights, target)? { target } else { "a secret" };
     Err(Error::invalid(format!(
         "{own} would follow {target}, whose changes need no approval, so one person could change it. {REMEDY}"
     )))
 }
 
-/// Calls `visit` with the secret and the target of each that a mount has.
+/// Calls `visit` with the secret and the target of each unguarded reference in a mount.
 pub fn each(
     ctx: &Context<'_>,
     table: &MountTable,

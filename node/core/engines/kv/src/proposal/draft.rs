@@ -1,4 +1,5 @@
-//! Makes a [`Proposal`] from a request. If its author may not read a secret, nothing here depends on that secret's values.
+//! Makes a [`Proposal`] from a request. If its author may not read a secret, no result here depends on that
+//! secret's values.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -28,7 +29,7 @@ use crate::v2::{envelope, rotation, whole};
 use crate::wiped::WipedValue;
 
 const SECRETS_MAX: usize = 100;
-/// Of all new keys and values: a proposal is one record.
+/// Maximum size of all new keys and values together, because a proposal is stored in one record.
 const BYTES_MAX: usize = 512 * 1024;
 const DEFAULT_SECRET: &str = "app";
 const ROTATED: &str =
@@ -56,7 +57,8 @@ struct Change<'a> {
     to: Deferred<String>,
 }
 
-/// For a promoted reference that leads out of its folder: the path that it names afterwards, if that is another.
+/// Maps a promoted reference that leads out of its folder to the path that it names afterwards. Returns
+/// `None` if the path stays.
 pub type Retarget<'a> = &'a dyn Fn(&Context<'_>, Reference<'_>) -> Result<Option<String>, Error>;
 
 pub struct Drafter<'a> {
@@ -67,15 +69,17 @@ pub struct Drafter<'a> {
     pub target: Location<'a>,
     /// The folder from which values are promoted.
     pub source: Option<Location<'a>>,
-    /// A promotion leaves out the keys that the target has.
+    /// Whether a promotion leaves out the keys that the target already has.
     pub is_missing_only: bool,
 }
 
 impl Drafter<'_> {
-    /// `changes`: the request's field. Without it, all of the source is promoted. Secrets that would not change are left out.
+    /// Drafts a proposal from the request's field `changes`. Without that field, everything in the source is
+    /// promoted. Secrets that would not change are left out.
     pub fn draft(&self, ctx: &Context<'_>, changes: Option<&Json>) -> Result<Proposal, Error> {
         let mount = self.target.mount;
         approval::require_versions(mount)?;
+
         let mut edits = Vec::new();
         let mut named = BTreeSet::new();
         let mut bytes = 0;
@@ -90,6 +94,7 @@ impl Drafter<'_> {
             }
             if edits.len() > SECRETS_MAX || bytes > BYTES_MAX { Err(too_large()) } else { Ok(()) }
         };
+
         let malformed = || Error::invalid("changes must be a list of objects, one for each secret");
         match (changes, &self.source) {
             (None | Some(Json::Null), Some(source)) => self.each_promotion(ctx, source, &mut add)?,
@@ -99,6 +104,7 @@ impl Drafter<'_> {
             }
             _ => return Err(malformed()),
         }
+
         edits.sort_by(|one, other| one.path.cmp(&other.path));
         Ok(Proposal {
             mount: mount.path().to_owned(),
@@ -108,6 +114,8 @@ impl Drafter<'_> {
         })
     }
 
+    /// Calls `add` with a promotion for each readable secret of `source`. The caller must be able to list all
+    /// of them.
     fn each_promotion(
         &self,
         ctx: &Context<'_>,
@@ -120,6 +128,7 @@ impl Drafter<'_> {
         if !rights::may_name(self.caller, Place::of(source.mount, &source.join("-")?, None)) {
             return Err(hidden());
         }
+
         let visited = source.each(ctx, None, |secret| {
             let name = source.relative(&secret.path).unwrap_or_default();
             if !name.is_empty() && !rights::may_name(self.caller, &secret) {
@@ -133,6 +142,7 @@ impl Drafter<'_> {
         visited.map(drop)
     }
 
+    /// Drafts the edit for one item of `changes`.
     fn edit(&self, ctx: &Context<'_>, change: &Map<String, Json>) -> Result<Edit, Error> {
         let action = action_of(change)?;
         let change = &Change::parse(change)?;
@@ -142,11 +152,14 @@ impl Drafter<'_> {
         let path = self.target.join(name)?;
         let found = Secret::find(ctx, mount, path.clone())?;
         let place = Place::of(mount, &path, found.as_ref());
+
         let is_compared = rights::may_read(self.caller, place, "data");
         if !is_compared {
-            // The diff has the names of its keys.
+            // The diff shows the names of the secret's keys, so the caller must at least be allowed to see
+            // those.
             place.require(self.caller, &place.right(Operation::Read, "subkeys"), "subkeys")?;
         }
+
         let base = Base::of(place.meta, ctx.now_ms);
         let expected = change.base_version.get()?;
         check_version(path.as_str(), expected, base.version)?;
@@ -165,6 +178,8 @@ impl Drafter<'_> {
         if (edit.is_partial || action == Action::Rename) && ctx.view.format() < format::KEYS {
             return Err(Error::invalid("keys cannot be renamed or rolled back until all nodes are upgraded"));
         }
+
+        // Actions that work key by key cannot be used on a secret that its client has encrypted as a whole.
         let old = match found.as_ref().filter(|_| base.is_readable && !action.is_of_rotation()) {
             Some(found)
                 if edit.is_partial || matches!(action, Action::Patch | Action::Promote | Action::Rename) =>
@@ -176,6 +191,7 @@ impl Drafter<'_> {
         };
         let origin = Origin { mount, path: &path, is_current: true };
         let effective = || self.effective(ctx, origin, &old, is_compared);
+
         match action {
             Action::Patch => edit.set(&old, &effective()?, change)?,
             Action::Put => edit.set(&old, &old, change)?,
@@ -207,6 +223,8 @@ impl Drafter<'_> {
                 }
             }
         }
+
+        // Rollbacks, destructions and deletions need no values in the proposal.
         if edit.version.is_some() || action == Action::Delete {
             edit.fields.zeroize();
         } else if edit.has_references {
@@ -224,7 +242,8 @@ impl Drafter<'_> {
         expansion::with_inherited(ctx, &Rights { caller: self.caller, table: self.table }, origin, value)
     }
 
-    /// The present value with its inherited keys, as far as the caller can read them. A secret whose parent is gone can be repaired.
+    /// Returns the present value with its inherited keys, as far as the caller can read them. A broken
+    /// inheritance is ignored, so that a secret whose parent is gone can be repaired.
     fn effective(
         &self,
         ctx: &Context<'_>,
@@ -238,8 +257,9 @@ impl Drafter<'_> {
         }
     }
 
-    /// Leads references into `source` to the same place in the target, and others as `retarget` says. Else production would get the
-    /// values of staging.
+    /// Redirects references into `source` to the same place in the target, and other references as `retarget`
+    /// says. Otherwise production would get the values of staging. Returns each reference's key, old target
+    /// and new target.
     fn map_references(
         &self,
         ctx: &Context<'_>,
@@ -265,6 +285,7 @@ impl Drafter<'_> {
         Ok(rows)
     }
 
+    /// Fills `edit` with the keys to promote from the source's current version.
     fn promote(
         &self,
         ctx: &Context<'_>,
@@ -282,6 +303,7 @@ impl Drafter<'_> {
         let (found, version) = current
             .ok_or_else(|| Error::invalid(format!("{} does not exist, or is deleted", path.as_str())))?;
         check_version(path.as_str(), change.from_version.get()?, version)?;
+
         let data_path = place.right(Operation::Read, "data").path;
         edit.source = Some(TargetRead {
             path: found.shown(),
@@ -297,6 +319,7 @@ impl Drafter<'_> {
         if new.has_references {
             edit.promoted_references = self.map_references(ctx, source, &mut offered.0)?;
         }
+
         let offered = entries(&offered);
         let present = entries(&present);
         let keys = change.keys.get()?;
@@ -306,12 +329,14 @@ impl Drafter<'_> {
             keys.as_ref().is_none_or(|keys| keys.contains(*key))
                 && !(self.is_missing_only && present.contains_key(key))
         });
+
         let replaces_all =
             chosen.len() == offered.len() && present.keys().all(|key| chosen.contains_key(key));
         let keeps_form = replaces_all && !new.has_references && !new.is_derivable();
         let set = Value::from_fields(JsonText::of(&chosen).into_bytes()).with_references(new.has_references);
         edit.compare(old, &set, |_| false)?;
         edit.promoted_references.retain(|[key, ..]| edit.added.contains(key) || edit.changed.contains(key));
+        // A value that replaces all keys is stored whole, so that it keeps its form for the clouds' clients.
         if keeps_form && !(edit.is_compared && old.is_same(&new)) {
             edit.changed = present.keys().map(|&key| key.to_owned()).collect();
             (edit.fields, edit.has_references) = (text_of(&new.json)?, false);
@@ -335,6 +360,7 @@ impl Edit {
         if [&from, &to].iter().any(|name| name.is_empty() || *name == ALL_KEYS) || to.contains(is_special) {
             return Err(Error::invalid("name the key and its new name, without #, { or }. Neither can be *"));
         }
+
         let present = effective.fields(false)?;
         require_keys(&self.path, [&from], &entries(&present))?;
         if old.fields(false)?.0.get(&from).is_none() {
@@ -349,6 +375,7 @@ impl Edit {
                 self.path
             )));
         }
+
         self.removed = vec![from];
         self.added = vec![to];
         Ok(())
@@ -364,6 +391,7 @@ impl Edit {
                 "that version is encrypted by its client, as a whole: roll back all of it",
             ));
         }
+
         let both = [old.fields(false)?, earlier.fields(false)?];
         require_keys(&self.path, &keys, &both.iter().flat_map(entries).collect())?;
         self.compare(old, &only(earlier, &keys)?, |key| keys.contains(key))?;
@@ -374,7 +402,8 @@ impl Edit {
         Ok(())
     }
 
-    /// `effective`: `old` with the keys that it inherits.
+    /// Fills the edit from the fields `set` and `remove` of a patch or put. `effective` is `old` with the
+    /// keys that it inherits.
     fn set(&mut self, old: &Value, effective: &Value, change: &Change<'_>) -> Result<(), Error> {
         let removed = change.remove.get()?.unwrap_or_default();
         let none = Map::new();
@@ -385,6 +414,7 @@ impl Edit {
         if let Some(name) = removed.iter().find(|key| set.contains_key(*key)) {
             return Err(Error::invalid(format!("the key {name:?} is both set and removed")));
         }
+
         let own = old.fields(false)?;
         let parent = reference_syntax::parent(&own.0).filter(|_| old.has_references && self.is_compared);
         let is_ordinary = |key: &&String| parent.is_none() || *key != ALL_KEYS;
@@ -396,6 +426,7 @@ impl Edit {
                 "If {parent} has {name:?}, its value applies again. To hide that too, remove the key again"
             ));
         }
+
         let is_put = self.action == Action::Put;
         let asked = change.references.get()?;
         let has_references = asked.unwrap_or(old.has_references && !is_put);
@@ -409,18 +440,22 @@ impl Edit {
                 self.path
             )));
         }
+
         self.compare(old, &new, |key| is_put || removed.contains(key))?;
+        // An inherited key can be removed too, although the secret does not have it itself.
         self.removed.extend(removed.into_iter().filter(|key| own.0.get(key).is_none()));
         Ok(())
     }
 
-    /// Takes the keys of `new` that differ. `removes` is asked about each key that only `old` has.
+    /// Records the keys of `new` as added or changed, and stores their values. If the values may be compared,
+    /// equal ones are left out. `removes` says which of the keys that only `old` has are removed.
     fn compare(&mut self, old: &Value, new: &Value, removes: impl Fn(&str) -> bool) -> Result<(), Error> {
         let has_references = old.has_references || new.has_references;
         let old = old.fields(has_references)?;
         let new = new.fields(has_references)?;
         let old = entries(&old);
         let mut new = entries(&new);
+
         let only_old = old.keys().filter(|key| !new.contains_key(*key));
         self.removed = only_old.filter(|key| removes(key)).map(|&key| key.to_owned()).collect();
         if self.is_compared {
@@ -428,6 +463,7 @@ impl Edit {
         }
         (self.changed, self.added) =
             new.keys().map(|&key| key.to_owned()).partition(|key| old.contains_key(key.as_str()));
+
         let json = JsonText::of(&new).into_bytes();
         self.has_references =
             has_references && reference_syntax::targets(&WipedValue::parse(&json)?.0)?.is_some();
@@ -440,7 +476,8 @@ pub(super) fn entries(fields: &WipedValue) -> BTreeMap<&str, &Json> {
     fields.0.as_object().into_iter().flatten().map(|(key, value)| (key.as_str(), value)).collect()
 }
 
-/// A field that the action would ignore is refused: its sender expects something else to happen.
+/// Parses the action of a change. A field that the action would ignore is refused, because its sender expects
+/// something else to happen.
 fn action_of(change: &Map<String, Json>) -> Result<Action, Error> {
     let action = change.get("action").filter(|action| !action.is_null()).map(Action::deserialize).transpose();
     let action = action
@@ -450,6 +487,7 @@ fn action_of(change: &Map<String, Json>) -> Result<Action, Error> {
             )
         })?
         .unwrap_or_default();
+
     let own: &[&str] = match action {
         Action::Patch | Action::Put => &["set", "remove", "references"],
         Action::Promote => &["keys", "from_version"],
@@ -468,7 +506,7 @@ fn action_of(change: &Map<String, Json>) -> Result<Action, Error> {
     Ok(action)
 }
 
-/// Exactly as they are sent: a key may have commas and spaces.
+/// Parses a list of keys exactly as they are sent, because a key may contain commas and spaces.
 fn key_list(change: &Map<String, Json>, name: &str) -> Result<Deferred<Option<BTreeSet<String>>>, Invalid> {
     let keys = Option::deserialize(change.get(name).unwrap_or(&Json::Null));
     Ok(Deferred::Parsed(keys.map_err(|_| Invalid::new(format!("{name} must be a list of keys")))))
@@ -498,6 +536,7 @@ fn read(ctx: &Context<'_>, secret: &Secret<'_>, number: u64) -> Result<Value, Er
     Ok(value)
 }
 
+/// Like `read`, but refuses a secret that its client has encrypted.
 fn read_plain(ctx: &Context<'_>, secret: &Secret<'_>, number: u64) -> Result<Value, Error> {
     if is_client_encrypted(ctx, secret)? {
         return Err(Error::invalid(format!(
@@ -508,6 +547,7 @@ fn read_plain(ctx: &Context<'_>, secret: &Secret<'_>, number: u64) -> Result<Val
     read(ctx, secret, number)
 }
 
+/// Returns a value with only the given keys.
 pub(super) fn only(value: &Value, keys: &BTreeSet<String>) -> Result<Value, Error> {
     let fields = value.fields(false)?;
     let mut chosen = entries(&fields);

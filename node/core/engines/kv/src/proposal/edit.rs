@@ -24,7 +24,7 @@ impl Edit {
         )
     }
 
-    /// As `project propose` takes them.
+    /// Returns the arguments of `project propose` for this edit.
     pub(super) fn arguments(&self) -> String {
         let version = self.version.unwrap_or_default();
         match self.action {
@@ -44,7 +44,8 @@ impl Edit {
         }
     }
 
-    /// For an author who may not read the values. Targets of targets are checked when it is written.
+    /// Checks the targets that the edit names, for an author who may not read the values. The targets of
+    /// those targets are checked when the edit is written.
     pub(super) fn check_named_targets(
         &mut self,
         ctx: &Context<'_>,
@@ -55,6 +56,8 @@ impl Edit {
         let (Action::Rollback, Some(number)) = (self.action, self.version) else {
             return unguarded::refuse_new(ctx, rights, &own, &self.targets);
         };
+
+        // A rollback brings back targets that the author has not typed. Keep only those that they may know.
         let path = path_to_change(&self.path)?;
         let restored = self.restored(ctx, &Slot::load(ctx, mount, &path)?, number)?;
         self.note_targets(rights.table, &restored.fields(true)?.0);
@@ -68,7 +71,7 @@ impl Edit {
         unguarded::refuse_new(ctx, rights, &own, &targets)
     }
 
-    /// Notes what these fields name themselves.
+    /// Records the targets that these fields name directly.
     pub(super) fn note_targets(&mut self, table: &MountTable, fields: &Json) {
         for reference in reference_syntax::references(fields).iter().filter(|one| !one.path.is_empty()) {
             let path = expansion::present_path(table, reference.path).into_owned();
@@ -81,7 +84,8 @@ impl Edit {
         self.added.iter().chain(&self.changed).chain(&self.removed)
     }
 
-    /// The keys that have changed since the base. `None`: it can be written. Empty: it conflicts as a whole.
+    /// Returns `None` if the edit can still be written. Otherwise returns its keys that have changed since
+    /// the base, or an empty list if the edit conflicts as a whole.
     pub(super) fn conflicts(&self, ctx: &Context<'_>, mount: &Mount) -> Result<Option<Vec<String>>, Error> {
         let path = path_to_change(&self.path)?;
         let slot = Slot::load(ctx, mount, &path)?;
@@ -96,6 +100,9 @@ impl Edit {
         if now == self.base {
             return Ok(None);
         }
+
+        // The secret has changed. Only an edit of single keys can survive that, and only if the base still
+        // exists.
         let goes_by_key = self.is_partial
             || (matches!(self.action, Action::Patch | Action::Promote | Action::Rename)
                 && self.form.is_none());
@@ -104,6 +111,7 @@ impl Edit {
         if !goes_by_key || !now.is_readable || (self.base.version > 0 && !has_base) {
             return whole;
         }
+
         let current = data::read_value(ctx, &slot, now.version)?;
         let earlier = self.base_value(ctx, &slot)?;
         ctx.view.spend((current.json.len() + earlier.json.len()) / BYTES_PER_STEP)?;
@@ -114,6 +122,7 @@ impl Edit {
         {
             return whole;
         }
+
         let keys: Vec<_> = self.keys().filter(|key| before.0.get(key) != after.0.get(key)).cloned().collect();
         Ok((!keys.is_empty()).then_some(keys))
     }
@@ -125,13 +134,13 @@ impl Edit {
         }
     }
 
-    /// What a rollback takes from an earlier version.
+    /// Returns the keys and values that a rollback takes from an earlier version.
     fn restored(&self, ctx: &Context<'_>, slot: &Slot<'_>, number: u64) -> Result<Value, Error> {
         let value = data::read_value(ctx, slot, number)?;
         if self.is_partial { draft::only(&value, &self.keys().cloned().collect()) } else { Ok(value) }
     }
 
-    /// Each with its folder of the API.
+    /// Returns the rights that the edit needs, each with its folder of the API.
     pub(super) fn rights(&self, place: Place<'_>, now_ms: u64) -> Vec<(Right, &'static str)> {
         let right = |operation, folder| {
             let creates = operation == Operation::Write && place.meta.is_none();
@@ -144,7 +153,9 @@ impl Edit {
             Action::ConfirmRotation => return vec![right(Operation::Write, "confirm-rotation")],
             _ => vec![right(Operation::Write, "data")],
         };
-        // As for a client that reads, changes and writes: the new version has values that the request has not sent.
+
+        // The new version has values that the request did not send. So the edit needs the rights of a client
+        // that reads, changes and writes.
         if self.action != Action::Put && place.meta.is_some() {
             needed.push(right(Operation::Read, "data"));
         }
@@ -154,7 +165,7 @@ impl Edit {
         needed
     }
 
-    /// The next version. The secret must be at the base.
+    /// Returns the value of the next version. The secret must be at the edit's base.
     pub(super) fn result(
         &self,
         ctx: &Context<'_>,
@@ -167,6 +178,7 @@ impl Edit {
             let details = VersionDetails::decode(form.as_slice()).map_err(|_| stored::unknown())?;
             return Ok(Value::from_stored(json, Some(&details)));
         }
+
         let set = match self.version {
             Some(number) if !self.is_partial => return data::read_value(ctx, slot, number),
             Some(number) => self.restored(ctx, slot, number)?,
@@ -176,12 +188,13 @@ impl Edit {
         if let Some(renamed) = self.renamed_key(mount) {
             return Ok(renamed.apply(table, &earlier, true)?.unwrap_or(earlier));
         }
+
         let has_references = set.has_references || earlier.has_references;
         let kept = earlier.fields(has_references)?;
         let set = set.fields(has_references)?;
         let mut all = draft::entries(&kept);
         for key in &self.removed {
-            // A key that the secret does not have itself is inherited, and null hides it.
+            // A key that the secret does not have itself is inherited, and a null hides it.
             if all.remove(key.as_str()).is_none() {
                 all.insert(key, &Json::Null);
             }

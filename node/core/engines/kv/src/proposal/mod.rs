@@ -1,7 +1,8 @@
-//! A change of several secrets that is described now, and written later in one transaction: exactly so, or not at all.
+//! A proposal: a change of several secrets that is described now, and written later in one transaction,
+//! either exactly as described or not at all.
 //!
-//! It holds the new values of the keys that it sets, and no others. So its author need not be able to read the secrets, and its size
-//! tells nothing about them.
+//! A proposal holds the new values of the keys that it sets, and no other values. So its author need not be
+//! able to read the secrets, and its size reveals nothing about them.
 
 mod draft;
 mod edit;
@@ -32,18 +33,18 @@ use crate::v2::{self, Author, Meta, Slot, data, rotation, versions};
 use crate::wiped::WipedValue;
 use crate::{path_to_change, reference_syntax, unguarded, whole};
 
-/// Bytes that take as long to decrypt, parse and encrypt as a record takes to read.
+/// Number of bytes that take as long to decrypt, parse and encrypt as one record takes to read.
 const BYTES_PER_STEP: usize = 256;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Proposal {
     mount: String,
     mount_uuid: String,
-    /// Each for another secret.
+    /// At most one edit for each secret.
     edits: Vec<Edit>,
     #[serde(skip)]
     is_emergency: bool,
-    /// The secrets that have followed a renamed key.
+    /// The secrets that were rewritten to follow a renamed key.
     #[serde(skip)]
     followers: Vec<TargetRead>,
 }
@@ -58,16 +59,16 @@ enum Action {
     Rollback,
     Delete,
     Destroy,
-    /// This and the following since format 9.
+    /// This action and the following ones exist since format 9.
     Rotate,
     #[serde(rename = "confirm-rotation")]
     ConfirmRotation,
-    /// Of the one key in `removed` to the one in `added`.
+    /// Renames the single key in `removed` to the single key in `added`.
     Rename,
 }
 
 impl Action {
-    /// In responses.
+    /// Returns the name that responses use.
     fn name(self) -> &'static str {
         match self {
             Self::Patch => "patch",
@@ -89,35 +90,38 @@ impl Action {
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Edit {
-    /// Below the folder.
+    /// The secret's name below the folder.
     secret: String,
-    /// Below the mount.
+    /// The secret's path below the mount.
     path: String,
     action: Action,
     base: Base,
-    /// The request has named the base, as check-and-set does.
+    /// Whether the request named the base version, which counts as check-and-set.
     names_base: bool,
+    /// The secret that a promotion takes its values from.
     source: Option<TargetRead>,
-    /// The one to bring back or to destroy.
+    /// The version to roll back to, or to destroy.
     version: Option<u64>,
-    /// A rollback of only its keys. Since format 9.
+    /// Whether this is a rollback of only the edit's keys. Since format 9.
     #[serde(default)]
     is_partial: bool,
     added: Vec<String>,
     changed: Vec<String>,
     removed: Vec<String>,
-    /// The keys of `removed` whose null hides an inherited key, which readers get back. Since format 9.
+    /// The keys of `removed` that are nulls which hide an inherited key. Readers get these keys back. Since
+    /// format 9.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     unhidden: Vec<String>,
-    /// Else `changed` also has keys that keep their values.
+    /// Whether the new values were compared with the old. If not, `changed` also has keys that keep their
+    /// values.
     is_compared: bool,
-    /// The JSON object of the keys to set; empty if there is none, or no longer.
+    /// The JSON object of the keys to set. Empty if the edit has none, or its values were forgotten.
     fields: Zeroizing<String>,
     has_references: bool,
-    /// What readers of the new version will need, as far as its author may know that.
+    /// The secrets that readers of the new version will need, as far as the author may know them.
     #[serde(default)]
     targets: Vec<String>,
-    /// The keys that they will need of each.
+    /// The keys that those readers will need of each target.
     #[serde(default)]
     target_keys: BTreeMap<String, BTreeSet<String>>,
     /// For each promoted reference to another secret: its key, and its target before and after.
@@ -125,7 +129,8 @@ struct Edit {
     promoted_references: BTreeSet<[String; 3]>,
     #[serde(skip)]
     warnings: Vec<String>,
-    /// Encoded [`v2::details::VersionDetails`]: `fields` is the whole value, with this form for the clouds' clients.
+    /// Encoded [`v2::details::VersionDetails`]. If set, `fields` is the whole value, and has this form for
+    /// the clouds' clients.
     form: Option<Vec<u8>>,
     written_version: Option<u64>,
 }
@@ -134,7 +139,8 @@ struct Edit {
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Base {
     version: u64,
-    /// After a restore, or in a new secret at the path, the number can stand for other values.
+    /// When the version was written. After a restore, or in a new secret at the path, the same number can
+    /// stand for other values.
     written_ms: u64,
     is_readable: bool,
 }
@@ -154,30 +160,31 @@ impl Proposal {
         self.edits.is_empty()
     }
 
-    /// Their names below the folder.
+    /// Returns the names of the changed secrets below the folder.
     pub fn secrets(&self) -> Vec<String> {
         self.edits.iter().map(|edit| edit.secret.clone()).collect()
     }
 
-    /// Whether it conflicts with a later change, and cannot be written.
+    /// Whether the proposal conflicts with a later change, and so cannot be written.
     pub fn is_stale(&self, ctx: &Context<'_>, table: &MountTable) -> Result<bool, Error> {
-        // Lists load many proposals to ask this.
+        // Lists load many proposals to ask this, so their size is counted as work.
         ctx.view.spend(self.edits.iter().map(|edit| edit.fields.len()).sum::<usize>() / BYTES_PER_STEP)?;
         let Ok(mount) = self.mount(table) else { return Ok(true) };
         self.edits.iter().try_fold(false, |found, edit| Ok(found || edit.conflicts(ctx, mount)?.is_some()))
     }
 
-    /// For each of its rows: the secrets and keys that readers will need. They are known until it is decided.
+    /// Returns, for each row, the secrets and keys that readers will need. They are known only until the
+    /// proposal is decided.
     pub fn targets(&self) -> impl Iterator<Item = &BTreeMap<String, BTreeSet<String>>> {
         self.edits.iter().map(|edit| &edit.target_keys)
     }
 
-    /// For its author, where the result may not be what they expect.
+    /// Returns warnings for the author, where the result may not be what they expect.
     pub fn warnings(&self) -> impl Iterator<Item = String> {
         self.edits.iter().flat_map(|edit| edit.warnings.clone())
     }
 
-    /// Updates its paths, if a project or an environment was renamed since it was stored.
+    /// Updates the proposal's paths if a project or an environment was renamed after it was stored.
     pub fn follow_moves(&mut self, table: &MountTable) {
         let Ok(mount) = self.mount(table) else { return };
         let present = |path: &String| expansion::present_path(table, path).into_owned();
@@ -191,7 +198,7 @@ impl Proposal {
         }
     }
 
-    /// The diff, without values.
+    /// Returns the proposal's diff, without values.
     pub fn rows(
         &self,
         ctx: &Context<'_>,
@@ -212,6 +219,7 @@ impl Proposal {
                 .filter(|target| unguarded::is_unguarded(table, &path, target))
                 .cloned()
                 .collect();
+
             Ok(ProposedEdit {
                 secret: edit.secret.clone(),
                 path,
@@ -238,7 +246,8 @@ impl Proposal {
         self.edits.iter().map(row).collect()
     }
 
-    /// The new values, for a caller who could read them once they are written, and for their author.
+    /// Returns the new values to the proposal's author, or to a caller who could read them once they are
+    /// written.
     pub fn values(
         &self,
         ctx: &Context<'_>,
@@ -249,7 +258,7 @@ impl Proposal {
         // The JSON of `ProposedValues`, in memory that is wiped.
         let mut values = WipedValue(json!({ "values": {} }));
         self.each_place(ctx, table, |edit, place| {
-            // The author has not typed promoted values, and may have lost the right to read them.
+            // The author did not type promoted values, and may have lost the right to read them.
             let is_known = is_author
                 && match &edit.source {
                     Some(source) => references::find(ctx, table, &source.path)?
@@ -259,22 +268,25 @@ impl Proposal {
             if !is_known || place.denies(caller, &place.right(Operation::Read, "data"), "data") {
                 rights::require_read(caller, place)?;
             }
+
             if !edit.fields.is_empty() {
                 values.0["values"][&edit.secret] = WipedValue::parse(edit.fields.as_bytes())?.0.take();
             }
             Ok(())
         })?;
+
         let mut reply = JsonText::of(&values.0).reply(200);
         read_rights::report(&mut reply, &self.sources());
         Ok(reply)
     }
 
-    /// For the audit log: the promoted secrets, which count as read.
+    /// Returns the sources of promotions, which count as read in the audit log.
     pub fn sources(&self) -> Vec<TargetRead> {
         self.edits.iter().filter_map(|edit| edit.source.clone()).collect()
     }
 
-    /// For the audit log, once it is written: each secret, with the operation of the single request that would do the same.
+    /// Returns each written secret for the audit log, with the operation of the single request that would do
+    /// the same. Call this after the proposal is written.
     pub fn writes(&self) -> Vec<TargetRead> {
         let write = |edit: &Edit| {
             let operation = match edit.action {
@@ -305,7 +317,8 @@ impl Proposal {
         }
     }
 
-    /// Nobody checks an emergency, so all that it does to the versions must be reversible: it neither destroys nor prunes any.
+    /// Marks the proposal as an emergency. Nobody approves an emergency, so all that it does to versions must
+    /// be reversible: it neither destroys nor prunes any.
     pub fn declare_emergency(&mut self) -> Result<(), Error> {
         if self.edits.iter().any(|edit| edit.action == Action::Destroy) {
             return Err(Error::refused(
@@ -330,7 +343,8 @@ impl Proposal {
         })
     }
 
-    /// An emergency makes up for a missing right, but does not overrule a deny.
+    /// Refuses if a needed right is explicitly denied. An emergency makes up for a missing right, but does
+    /// not override a denial.
     fn refuse_denied(&self, ctx: &Context<'_>, table: &MountTable, caller: &Caller) -> Result<(), Error> {
         self.each_place(ctx, table, |edit, place| {
             let needed = edit.rights(place, ctx.now_ms);
@@ -339,8 +353,8 @@ impl Proposal {
         })
     }
 
-    /// Refuses now what could not be written later, as far as its author may know that. If they may read all its secrets, it
-    /// returns the transaction of a trial.
+    /// Refuses now what could not be written later, as far as the author may know that. If the author may
+    /// read all the secrets, returns the transaction of a trial run.
     pub fn check(&mut self, ctx: &mut Context<'_>, rights: &Rights<'_>) -> Result<Option<Txn>, Error> {
         for edit in self.edits.iter().filter(|edit| edit.has_references && !edit.fields.is_empty()) {
             let own = format!("{}{}", self.mount, edit.path);
@@ -348,7 +362,8 @@ impl Proposal {
             let mapped = edit.promoted_references.iter().filter(|[_, from, to]| from != to);
             let mapped: BTreeSet<_> = mapped.map(|[.., to]| to).collect();
             for reference in reference_syntax::references(&fields.0) {
-                // The promotion has chosen these targets. Only the person who writes it needs them.
+                // The promotion chose these targets, so only the person who writes it needs the rights to
+                // them.
                 let follows =
                     reference.path.is_empty() || mapped.contains(&reference_syntax::target_of(reference));
                 if !(follows && edit.action == Action::Promote) {
@@ -356,11 +371,14 @@ impl Proposal {
                 }
             }
         }
+
+        // A trial run could reveal values, so it needs an author who may read them all.
         let mount = self.mount(rights.table)?.approved();
         if self.edits.iter().any(|edit| !edit.is_compared) {
             self.edits.iter_mut().try_for_each(|edit| edit.check_named_targets(ctx, rights, &mount))?;
             return Ok(None);
         }
+
         let mut trial = self.clone();
         let txn = trial.plan(ctx, rights, &mount, &Author::default())?;
         for (edit, tried) in self.edits.iter_mut().zip(trial.edits) {
@@ -370,7 +388,7 @@ impl Proposal {
         Ok(Some(txn))
     }
 
-    /// Writes it as the caller's own change, which is refused where changes need approval.
+    /// Plans the proposal as the caller's own change, which is refused where changes need approval.
     pub fn write(
         &mut self,
         ctx: &mut Context<'_>,
@@ -387,12 +405,14 @@ impl Proposal {
             }
             Ok(())
         })?;
+
         self.require_rights(ctx, rights.table, rights.caller)?;
         self.plan(ctx, rights, self.mount(rights.table)?, &Author::of(requester))
             .inspect(|_| self.forget_values())
     }
 
-    /// Writes it, because `caller` has approved it or declared an emergency. An approver must also pass [`Self::require_rights`].
+    /// Plans the proposal after `caller` has approved it or declared an emergency. An approver must also pass
+    /// [`Self::require_rights`].
     pub fn apply(
         &mut self,
         ctx: &mut Context<'_>,
@@ -408,6 +428,7 @@ impl Proposal {
         Ok(txn)
     }
 
+    /// Builds the transaction for all edits, and refuses if any conflicts with a later change.
     fn plan(
         &mut self,
         ctx: &mut Context<'_>,
@@ -425,6 +446,7 @@ impl Proposal {
                     self.mount, edit.path
                 )));
             }
+
             let path = path_to_change(&edit.path)?;
             let plan = match (edit.action, edit.version) {
                 (Action::Delete, _) => versions::delete_current(ctx, mount, &path)?,
@@ -448,6 +470,7 @@ impl Proposal {
                     plan
                 }
             };
+
             txn.append(plan.txn);
             if txn.size_bytes() > whole::BYTES_MAX {
                 return Err(Error::TooLarge(format!(
@@ -456,7 +479,9 @@ impl Proposal {
                 )));
             }
         }
-        // On the state afterwards, since one of these secrets may refer to another.
+
+        // References are checked on the state after the change, because one of these secrets may refer to
+        // another.
         let preview = Preview::new(ctx.view, &txn.writes, None);
         for (edit, path, mut value) in written {
             let after = Context { view: &preview, rng: &mut *ctx.rng, ..*ctx };

@@ -25,15 +25,16 @@ const TOO_LARGE: &str = "too much refers to this key for one change: add the new
 
 #[derive(Clone)]
 pub struct RenamedKey {
-    /// As `kv get` takes it.
+    /// The secret's path as `kv get` takes it.
     pub secret: String,
     pub from: String,
     pub to: String,
 }
 
+/// The outcome of rewriting the secrets that use renamed keys.
 #[derive(Default)]
 pub struct Followed {
-    /// Also those of secrets that inherit the key.
+    /// The renamed keys, including those of secrets that inherit them.
     pub keys: Vec<RenamedKey>,
     pub updated: BTreeSet<String>,
     /// The secrets that keep the old name. The caller may have no right to know them.
@@ -51,7 +52,8 @@ impl Edit {
 }
 
 impl RenamedKey {
-    /// The console keeps the note on a key in the custom metadata `note.KEY`.
+    /// Moves the note on the key to its new name. The console keeps such a note in the custom metadata
+    /// `note.KEY`.
     pub(super) fn move_note(&self, meta: &mut Meta) {
         let name = format!("note.{}", self.to);
         if name.len() <= CUSTOM_METADATA_KEY_BYTES_MAX
@@ -62,7 +64,8 @@ impl RenamedKey {
         }
     }
 
-    /// `has_key`: the value is that of the key's secret, or inherits from it. `None`: nothing in it changes.
+    /// Renames the key in a value and in its references, or returns `None` if nothing changes. `has_key` says
+    /// that the value belongs to the key's secret, or inherits from it.
     pub(super) fn apply(
         &self,
         table: &MountTable,
@@ -78,6 +81,7 @@ impl RenamedKey {
                 };
                 (is_meant && reference.field == self.from).then(|| [path, &self.to].join("#"))
             });
+
         if let Some(members) = fields.0.as_object_mut().filter(|_| has_key)
             && let Some(moved) = members.remove(&self.from)
         {
@@ -89,7 +93,8 @@ impl RenamedKey {
 }
 
 impl Proposal {
-    /// Adds the referrers that the caller may write to `txn`, which has this change. Its approval covers those in `folder`.
+    /// Rewrites the referrers of renamed keys that the caller may write, and adds them to `txn`, which must
+    /// already contain this proposal. The proposal's approval also covers the referrers in `folder`.
     pub fn follow_renames(
         &mut self,
         ctx: &mut Context<'_>,
@@ -106,7 +111,8 @@ impl Proposal {
             proposal: self,
             followed: Followed::default(),
         };
-        // This ends, since a secret that inherits in a circle could not have been written.
+
+        // This loop ends, because a secret that inherits in a circle could not have been written.
         while let Some(key) = open.pop() {
             let preview = Preview::new(ctx.view, &txn.writes, None);
             let after = &mut Context { view: &preview, rng: &mut *ctx.rng, ..*ctx };
@@ -115,6 +121,7 @@ impl Proposal {
                 referrers.insert(referrer.shown(), referrer);
                 Ok(ControlFlow::Continue(()))
             })?;
+
             let mut step = Txn::default();
             for referrer in referrers.values() {
                 open.extend(rewriter.rewrite(after, &key, referrer, &mut step)?);
@@ -138,7 +145,8 @@ struct Rewriter<'a> {
 }
 
 impl Rewriter<'_> {
-    /// Returns the referrer's own key, if it inherits the renamed one.
+    /// Rewrites one referrer, or records it as skipped. If the referrer inherits the renamed key, returns
+    /// that key as the referrer's own, so that its referrers are rewritten next.
     fn rewrite(
         &mut self,
         ctx: &mut Context<'_>,
@@ -147,10 +155,11 @@ impl Rewriter<'_> {
         txn: &mut Txn,
     ) -> Result<Option<RenamedKey>, Error> {
         let table = self.rights.table;
-        // A replica follows its primary.
+        // A replica is skipped, because it changes with its primary.
         let Some(meta) = referrer.meta.as_ref().filter(|meta| meta.primary.is_none()) else {
             return Ok(None);
         };
+
         let value = referrer.value(ctx, &referrer.details()?, meta.current())?;
         ctx.view.spend(value.json.len() / BYTES_PER_STEP)?;
         let fields = value.fields(false)?;
@@ -162,6 +171,7 @@ impl Rewriter<'_> {
             self.followed.skipped.insert(referrer.shown());
             return Ok(None);
         }
+
         if let Some(renamed) = renamed {
             let mount = referrer.mount.approved();
             let mut slot = Slot::load(ctx, &mount, &referrer.path)?;

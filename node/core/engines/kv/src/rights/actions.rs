@@ -1,6 +1,7 @@
-//! The actions of AWS that do what a request does, and the facts that conditions can ask of it.
+//! Maps a request to the AWS actions that do the same, and to the facts that conditions can test.
 //!
-//! Requests at Vault's, Google's and Azure's APIs are judged by their operation and folder, so that a denial holds at all of them.
+//! Requests to Vault's, Google's and Azure's APIs are judged by their operation and folder, so that a denial
+//! holds in all of them.
 
 use conclave_access::policy::NO_PARAMETERS;
 use conclave_access::policy::iam::{Action as A, Actions, Facts, Parameter as P, Question};
@@ -12,7 +13,7 @@ use serde_json::{Map, Value};
 use crate::v2::Meta;
 use crate::v2::details::{CURRENT, Details, VersionName, name_of};
 
-/// The folders of KV v2 that are about no secret.
+/// The folders of KV v2 that do not concern a secret.
 const NO_SECRET: [&str; 2] = ["config", "rotators"];
 const TAGGING: Actions = Actions::of(&[A::TagResource, A::UntagResource]);
 
@@ -21,17 +22,17 @@ const TAGGING: Actions = Actions::of(&[A::TagResource, A::UntagResource]);
 pub(crate) struct Asked<'a> {
     pub(crate) operation: Operation,
     pub(crate) creates: bool,
-    /// Of KV v2; `None`: the mount has no versions.
+    /// The folder of KV v2, such as `data`, or `None` if the mount has no versions.
     pub(crate) folder: Option<&'a str>,
     pub(crate) name: &'a str,
-    /// `None`: it is Vault's request.
+    /// The cloud's operation, or `None` for a request to Vault's API.
     pub(crate) cloud: Option<CloudOperation>,
-    /// In the terms of its API; `None`: they may be any.
+    /// The request's fields, named as its API names them. `None` if they are unknown.
     pub(crate) fields: Option<&'a Map<String, Value>>,
 }
 
 impl Asked<'_> {
-    /// Whether statements can have a say.
+    /// Whether statements can apply to this request.
     fn is_for_statements(&self) -> bool {
         self.folder.is_none_or(|folder| !NO_SECRET.contains(&folder))
     }
@@ -40,7 +41,7 @@ impl Asked<'_> {
         self.is_for_statements() && !self.name.is_empty() && !matches!(self.operation, List | Scan)
     }
 
-    /// The question without its resource.
+    /// Builds the question for statements, without its resource.
     pub(super) fn question(&self, secret: Option<(&Meta, &Details)>) -> Question {
         let mut question = match self.cloud.and_then(A::from_operation) {
             _ if !self.is_for_statements() => Question::default(),
@@ -56,9 +57,11 @@ impl Asked<'_> {
         question
     }
 
+    /// Maps a request that is not itself an AWS action to actions, by its folder and operation.
     fn of_vault(&self) -> Question {
         const DELETION: &[P] = &[P::ForceDeleteWithoutRecovery, P::RecoveryWindowInDays];
         const ROTATION: &[P] = &[P::RotationLambdaArn, P::RotateImmediately];
+        // `unknown` has the condition keys for which this request has no definite value.
         let (needs, unknown): (&[A], &[P]) = match (self.folder, self.operation) {
             (_, List | Scan) => (&[A::ListSecrets], &[]),
             (None | Some("data" | "subkeys"), Read) | (Some("consumers"), Write) => {
@@ -66,7 +69,7 @@ impl Asked<'_> {
             }
             (None | Some("data"), Write) if self.creates => (&[A::CreateSecret], &[]),
             (None | Some("data"), Write | Patch) => (&[A::PutSecretValue], &[]),
-            // These can be undone.
+            // These deletions can be undone, so they do not count as forced.
             (Some("data"), Delete) | (Some("delete"), Write) => {
                 (&[A::DeleteSecret], &[P::RecoveryWindowInDays])
             }
@@ -77,7 +80,8 @@ impl Asked<'_> {
             (Some("rotate" | "confirm-rotation" | "rotation"), Write) => (&[A::RotateSecret], ROTATION),
             (Some("rotation"), Delete) => (&[A::CancelRotateSecret], &[]),
             (Some("random-password"), Read) => (&[A::GetRandomPassword], &[]),
-            // An import replaces everything. So may whatever is added to the engine and not named here.
+            // An import replaces everything, so any denial applies. The same holds for any endpoint that is
+            // added to the engine and not named here.
             _ => {
                 return Question {
                     denied_with: Actions::ALL,
@@ -86,17 +90,20 @@ impl Asked<'_> {
                 };
             }
         };
+
         let denied_with = match (self.folder, self.operation) {
-            // It has values sent to a URL, and replaced.
+            // A rotation sends the values to a URL, and replaces them.
             (Some("rotation"), Write) => Actions::of(&[A::GetSecretValue, A::PutSecretValue]),
             (Some("metadata"), Read) => Actions::of(&[A::ListSecretVersionIds]),
             _ => Actions::NONE,
         };
+
         let mut facts = Facts::default();
         unknown.iter().for_each(|parameter| facts.set(*parameter, None));
         Question { needs: Actions::of(needs), denied_with, facts, ..Question::default() }
     }
 
+    /// Maps a write of `metadata/` to actions, by the fields that it sets.
     fn of_metadata(&self) -> Question {
         const TAGS: &str = "custom_metadata";
         let parameters = self.fields.filter(|_| self.cloud.is_none());
@@ -109,7 +116,9 @@ impl Asked<'_> {
                 .is_some_and(|labels| labels.as_object().is_none_or(|labels| !labels.is_empty())),
             _ => has(&|name| name == TAGS),
         };
-        // Google's `CreateSecret` changes no secret that exists, and its caller is to learn that it does.
+
+        // Google's `CreateSecret` never changes an existing secret. It counts as a creation even then, so
+        // that its caller learns that the secret exists.
         let creates = self.creates || self.cloud.is_some_and(|cloud| cloud.name == "CreateSecret");
         let needs = match (creates, has_tags) {
             (true, true) => Actions::of(&[A::CreateSecret, A::TagResource]),
@@ -120,11 +129,14 @@ impl Asked<'_> {
             (false, true) => TAGGING,
             (false, false) => Actions::of(&[A::UpdateSecret]),
         };
+
         let mut question = Question { needs, ..Question::default() };
         if has_tags {
             question.facts.has_unknown_tags = true;
             question.facts.set(P::TagKeys, None);
         }
+
+        // Settings that limit the versions can delete data, so a denial of deletion applies.
         question.denied_with = match parameters {
             _ if creates => Actions::NONE,
             Some(_) if has(&|name| matches!(name, "max_versions" | "delete_version_after")) => {
@@ -137,15 +149,18 @@ impl Asked<'_> {
         question
     }
 
+    /// Builds the question for an action of AWS's own API, from the members of its request.
     fn of_aws(&self, action: A) -> Question {
         let needs_sudo = matches!(action, A::PutResourcePolicy | A::DeleteResourcePolicy);
         let mut question = Question { needs: Actions::of(&[action]), needs_sudo, ..Question::default() };
         let Some(members) = self.fields else { return Question { facts: Facts::unknown(), ..question } };
+
         let member = |name: &str| members.get(name).filter(|value| !value.is_null());
         let items = |name| member(name).and_then(Value::as_array).into_iter().flatten();
         let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         let facts = &mut question.facts;
-        // Only the members that the action has: another one would meet a condition and do nothing.
+        // Only the action's own members count. Any other member could meet a condition without having an
+        // effect.
         for (name, parameter) in parameters_of(action) {
             facts.set(*parameter, Some(Vec::from_iter(member(name).map(text))));
         }
@@ -156,6 +171,7 @@ impl Asked<'_> {
         } else if action == A::UntagResource {
             facts.set(P::TagKeys, Some(items("TagKeys").map(text).collect()));
         }
+
         let mut replicates = false;
         if matches!(action, A::CreateSecret | A::ReplicateSecretToRegions) {
             let regions: Vec<_> =
@@ -163,6 +179,8 @@ impl Asked<'_> {
             replicates = !regions.is_empty();
             facts.set(P::AddReplicaRegions, Some(regions));
         }
+
+        // Tags and replicas need further actions.
         for (is_needed, further) in
             [(!facts.tags.is_empty(), A::TagResource), (replicates, A::ReplicateSecretToRegions)]
         {
@@ -170,6 +188,7 @@ impl Asked<'_> {
                 question.needs = question.needs.with(Actions::of(&[further]));
             }
         }
+
         question.denied_with = match action {
             A::UpdateSecret if member("SecretString").or(member("SecretBinary")).is_some() => {
                 Actions::of(&[A::PutSecretValue])
@@ -180,14 +199,16 @@ impl Asked<'_> {
         question
     }
 
-    /// The ID and the labels of the version that is read, however the request names it.
+    /// Adds the ID and the labels of the version that is read, however the request names that version.
     fn add_version(&self, facts: &mut Facts, secret: Option<(&Meta, &Details)>) {
         let (Some(fields), Some((meta, details))) = (self.fields, secret) else {
-            // Where there is no version, the answer is to be that of a missing secret.
+            // If there is no secret, the facts are those of a plain read, so that the response is that for a
+            // missing secret.
             let stages = self.fields.map(|_| vec![CURRENT.to_owned()]);
             facts.set(P::VersionId, stages.as_ref().map(|_| Vec::new()));
             return facts.set(P::VersionStage, stages);
         };
+
         let name = version_name(self.cloud, fields);
         let number = name.and_then(|name| meta.resolve(details, name));
         let labels_of = |number| {
@@ -201,8 +222,9 @@ impl Asked<'_> {
     }
 }
 
-/// The parameters of Vault's request that does the same as a cloud's operation, for the conditions of rules. Only a plain read has an
-/// exact twin. Others say the same things by other names, and would slip past the conditions.
+/// Returns the parameters of the Vault request that does the same as a cloud's operation, for the conditions
+/// of ACL rules. Only a plain read has an exact equivalent. Other operations give `None`, because they say
+/// the same things under other names, and would slip past the conditions.
 pub fn vault_parameters(
     cloud: CloudOperation,
     operation: Operation,
@@ -212,7 +234,7 @@ pub fn vault_parameters(
         .then(|| &*NO_PARAMETERS)
 }
 
-/// `None`: the fields are malformed.
+/// Returns how a request names its version, or `None` if its fields are malformed.
 fn version_name(cloud: Option<CloudOperation>, fields: &Map<String, Value>) -> Option<VersionName<'_>> {
     Some(match (cloud.map(|cloud| cloud.api), fields.get("version")) {
         (Some(Api::Aws), _) => match (fields.get("VersionId"), fields.get("VersionStage")) {
@@ -230,7 +252,7 @@ fn version_name(cloud: Option<CloudOperation>, fields: &Map<String, Value>) -> O
     })
 }
 
-/// The members of an action that are condition keys with one value.
+/// Returns the members of an action that are condition keys with a single value.
 fn parameters_of(action: A) -> &'static [(&'static str, P)] {
     const OVERWRITE: (&str, P) = ("ForceOverwriteReplicaSecret", P::ForceOverwriteReplicaSecret);
     match action {

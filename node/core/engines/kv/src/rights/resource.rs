@@ -9,25 +9,27 @@ use super::actions::Asked;
 use crate::v2::Meta;
 use crate::v2::details::name_of;
 
-/// For a secret that has none yet. Only wildcards match it.
+/// The ARN suffix of a secret that does not exist yet. Only wildcards match it.
 const NO_SUFFIX: &str = "??????";
 
 pub(crate) fn has_policy(meta: Option<&Meta>) -> bool {
     meta.is_some_and(|meta| !meta.resource_policy.is_empty())
 }
 
-/// Suffices if neither the secret nor the caller has statements, and costs nothing.
+/// Returns a scope that costs nothing to build. It suffices if neither the secret nor the caller has
+/// statements.
 pub(crate) fn brief_scope(meta: Option<&Meta>) -> Scope {
     Scope::from_resource_policy(meta.map_or("", |meta| &meta.resource_policy))
 }
 
-/// The resource of an action in this mount that is about no secret.
+/// Returns the resource for an action in this mount that concerns no secret.
 pub(super) fn of_mount(settings: &CloudApis, mount: &Mount) -> Resource {
     let region = settings.region_of(mount.path()).unwrap_or_default();
     Resource { region: region.to_owned(), account: settings.aws_account_id.clone(), ..Resource::default() }
 }
 
-/// `meta` is that of the secret, as it is stored.
+/// Builds the question for a request, including its resource. `meta` is the secret's metadata as it is
+/// stored.
 pub(crate) fn question(
     settings: &CloudApis,
     mount: &Mount,
@@ -38,6 +40,7 @@ pub(crate) fn question(
     let secret = meta.zip(details.as_ref());
     let mut question = asked.question(secret);
     let mut resource = of_mount(settings, mount);
+
     if asked.is_about_one_secret() {
         let suffix = secret.map(|(meta, details)| meta.arn_suffix(details));
         let (name, suffix) = (name_of(asked.name), suffix.as_deref().unwrap_or(NO_SUFFIX));
@@ -49,7 +52,9 @@ pub(crate) fn question(
         resource.policy = text.and_then(|text| Document::parse(text, Attachment::Secret).ok());
         resource.is_unreadable =
             text.is_some() != resource.policy.is_some() || meta.is_some() != secret.is_some();
-        // Who is denied a secret's values by a rule must not reach or change them by another folder.
+
+        // A caller to whom a rule denies a secret's values must not reach or change them through another
+        // folder.
         if asked.folder.is_some_and(|folder| asked.operation != Operation::Read || folder == "subkeys") {
             question.related_paths.push(format!("{}data/{}", mount.path(), asked.name));
         }
