@@ -1,4 +1,4 @@
-//! Gives a cloud's operation to the handler in that API's table.
+//! Dispatches a cloud's operation to its handler in that API's table.
 
 use conclave_access::policy::{Caller, Permit};
 use conclave_kernel::cloud_apis::{Api, CloudOperation};
@@ -15,10 +15,12 @@ fn actions(api: Api) -> &'static [Action] {
     }
 }
 
-/// Reads an operation as it is displayed. `None`: the text does not begin with the prefix of an API.
+/// Parses an operation from its displayed form, `PREFIX:NAME`. Returns `None` if the text does not begin with
+/// the prefix of an API.
 ///
 /// # Errors
-/// That API has no such operation. No engine may get the request then: it would take the cloud's JSON for its own.
+/// The API has no such operation. The request must then reach no engine, because the engine would take the
+/// cloud's JSON for its own.
 pub fn parse(text: &str) -> Result<Option<CloudOperation>, Error> {
     let (prefix, name) = text.split_once(':').unwrap_or_default();
     let api = [Api::Aws, Api::Google, Api::Azure, Api::Import].into_iter().find(|api| api.prefix() == prefix);
@@ -40,6 +42,7 @@ pub fn handle(
     if permit.operation() != inner.operation {
         return Err(Error::Denied);
     }
+
     let found = table.resolve(inner.full_path).filter(|(mount, _)| mount.is_versioned());
     let (mount, rest) = found.ok_or_else(|| {
         Error::invalid(
@@ -47,16 +50,21 @@ pub fn handle(
         )
     })?;
     let (folder, name) = rest.split_once('/').unwrap_or((rest, ""));
-    // Members of earlier releases forward any operation that a client names, with any path.
+
+    // The operation and folder must match the row too, because members of earlier releases forward any
+    // operation that a client names, with any path.
     let action = actions(cloud.api)
         .iter()
         .find(|row| row.name == cloud.name && row.operation == inner.operation && row.folder == folder)
         .ok_or(Error::Unsupported)?;
+
+    // Statements must judge a change by the metadata as it is stored, not as the handler will change it.
     let is_judged = inner.operation.changes() && caller.is_judged(mount.record.has_resource_policies);
     let stored = match crate::path_to_change(name) {
         Ok(path) if is_judged => crate::v2::whole::meta(ctx, mount, &path)?,
         _ => None,
     };
+
     let is_by_statements = cloud.api == Api::Aws && permit.is_by_statements();
     (action.handler)(
         ctx,

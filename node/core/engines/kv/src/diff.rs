@@ -1,4 +1,5 @@
-//! `sys/secrets/diff`: which fields differ between two versions, two secrets or two folders. It names fields, and never a value.
+//! `sys/secrets/diff`: reports which fields differ between two versions, two secrets or two folders. The
+//! response names fields, and never contains a value.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -18,17 +19,18 @@ use crate::v2::expansion::{self, BYTES_PER_STEP, Origin};
 use crate::v2::value;
 use crate::wiped::WipedValue;
 
-/// A shorter text is more likely a port or a flag than a credential.
+/// Minimum length of a value that counts as long, in bytes. A shorter string is more likely a port or a flag
+/// than a credential.
 const LONG_BYTES_MIN: usize = 8;
 
 #[derive(Clone, Copy)]
 struct Options<'a> {
     shows_all: bool,
-    /// The rights with which references are resolved. `None`: secrets are compared as they are written.
+    /// The rights with which references are resolved. If `None`, secrets are compared as they are written.
     expands: Option<&'a Rights<'a>>,
 }
 
-/// One side of a comparison: a secret, and a version of it that can be read.
+/// One side of a comparison: a secret and one of its readable versions, or `None` if this side has none.
 type Side<'s, 'm> = Option<(&'s Secret<'m>, u64)>;
 
 pub fn handle(
@@ -46,6 +48,7 @@ pub fn handle(
     let mut incomplete = false;
     let rights = Rights { caller, table };
     let options = Options { shows_all: false, expands: request.expand.then_some(&rights) };
+
     if let Some(key) = &request.key {
         if request.recursive || request.expand || right.is_some() {
             return Err(Error::invalid(
@@ -60,6 +63,7 @@ pub fn handle(
     } else {
         secrets(ctx, caller, (&left, right.as_ref()), &request, options, &mut page)?;
     }
+
     let Rows { rows, total, next } = page.into_rows();
     Ok(Reply {
         warnings,
@@ -67,7 +71,7 @@ pub fn handle(
     })
 }
 
-/// Without a second secret, a version is compared with the one before it.
+/// Compares two versions. Without a second secret, a version is by default compared with the one before it.
 fn secrets(
     ctx: &Context<'_>,
     caller: &Caller,
@@ -78,6 +82,7 @@ fn secrets(
 ) -> Result<(), Error> {
     let old = find(ctx, caller, left)?;
     let new = find(ctx, caller, right.unwrap_or(left))?;
+
     let newest = |secret: &Secret<'_>| secret.meta.as_ref().map_or(1, |meta| meta.current());
     let new_number = request.with_version.get()?.unwrap_or_else(|| newest(&new));
     let old_number = match (request.version.get()?, right) {
@@ -88,6 +93,7 @@ fn secrets(
             return Err(Error::invalid(format!("{} has no earlier version to compare with", old.shown())));
         }
     };
+
     for (secret, number) in [(&old, old_number), (&new, new_number)] {
         if !secret.is_readable(number, ctx.now_ms) {
             let message =
@@ -95,6 +101,7 @@ fn secrets(
             return Err(Error::invalid(message));
         }
     }
+
     compare(ctx, caller, "", [Some((&old, old_number)), Some((&new, new_number))], options, page)
 }
 
@@ -107,8 +114,11 @@ fn find<'m>(ctx: &Context<'_>, caller: &Caller, location: &Location<'m>) -> Resu
     })
 }
 
-/// Returns a warning if some secrets are left out. `shows_all`: none is, and those that are the same have rows too,
-/// as has the secret at the folder's own path, with an empty name.
+/// Compares the secrets of two folders. Returns a warning if some are left out because the caller may not
+/// read them.
+///
+/// With `shows_all`, no secret is left out: equal secrets get rows too, and so does the secret at the
+/// folder's own path, under an empty name.
 fn folders(
     ctx: &Context<'_>,
     caller: &Caller,
@@ -119,6 +129,8 @@ fn folders(
     let shows_all = options.shows_all;
     let mut unreadable = 0_u64;
     let shows_own = shows_all && locations.iter().all(|location| location.path.is_some());
+
+    // Walk each folder in turn, and look up each secret's twin in the other folder.
     for (side, location) in locations.into_iter().enumerate() {
         let other = locations[1 - side];
         let mut is_empty = true;
@@ -132,14 +144,16 @@ fn folders(
                 return Ok(ControlFlow::Continue(()));
             }
             is_empty = false;
+
             let other_path = other.join(name)?;
             let twin = Secret::find(ctx, other.mount, other_path.clone())?;
             let may_read_twin =
                 rights::may_read(caller, Place::of(other.mount, &other_path, twin.as_ref()), "data");
-            // Those that both have were compared in the first round.
+            // Secrets that both folders have were compared in the first round.
             if side == 1 && twin.as_ref().is_some_and(is_shown) {
                 return Ok(ControlFlow::Continue(()));
             }
+
             let mut are_hidden = [!rights::may_read(caller, &secret, "data"), !may_read_twin];
             let mut sides =
                 [Some(&secret), twin.as_ref()].map(|one| Some((one?, one?.readable_version(ctx.now_ms)?)));
@@ -161,6 +175,7 @@ fn folders(
             }
             Ok(ControlFlow::Continue(()))
         })?;
+
         if is_empty {
             return Err(Error::invalid(format!(
                 "{} is no folder with secrets that you may list",
@@ -168,10 +183,12 @@ fn folders(
             )));
         }
     }
+
     Ok((unreadable > 0)
         .then(|| format!("Secrets that you may not read on both sides are left out: {unreadable}")))
 }
 
+/// Adds a row if the two sides differ. With `shows_all`, equal sides get a row too.
 fn compare(
     ctx: &Context<'_>,
     caller: &Caller,
@@ -188,6 +205,7 @@ fn compare(
     let expanded = expands.map(|rights| expand(ctx, rights, sides, written.clone())).transpose()?.flatten();
     let is_expanded = expanded.is_some();
     let values = expanded.unwrap_or(written);
+
     let parse = |at: usize| {
         values[at].as_ref().map_or(Ok(WipedValue(Value::Null)), |value| WipedValue::parse(&value.json))
     };
@@ -206,7 +224,8 @@ fn compare(
         }
     }
     let has_same_fields = fields.added.is_empty() && fields.removed.is_empty() && fields.changed.is_empty();
-    // The clouds' clients can get a text at one side and bytes at the other, from the same fields.
+
+    // From the same fields, the clouds' clients can get text on one side and bytes on the other.
     let forms = values[0].as_ref().zip(values[1].as_ref()).map(|(old, new)| [old.shape(), new.shape()]);
     let forms = forms.filter(|[old, new]| has_same_fields && old != new);
     let unexpanded = expands.is_some() && !is_expanded;
@@ -215,9 +234,10 @@ fn compare(
     if is_same && !(shows_all && sides[0].is_some()) {
         return Ok(());
     }
+
     let is_long = |key: &&String| old.0[key].as_str().is_some_and(|text| text.len() >= LONG_BYTES_MIN);
     let unchanged_long = unchanged.iter().filter(|_| is_expanded).filter(is_long).cloned().collect();
-    // The first page begins after the empty key.
+    // The slash keeps the row's key from being empty, because the first page begins after the empty key.
     page.add(format!("/{name}"), || {
         let [from, to] = sides.map(|side| describe(caller, side));
         SecretDifference {
@@ -236,7 +256,8 @@ fn compare(
     Ok(())
 }
 
-/// `None`: a reference is broken, or the caller may not resolve it.
+/// Expands the references on both sides. Returns `None` if a reference is broken, or the caller may not
+/// resolve it.
 fn expand(
     ctx: &Context<'_>,
     rights: &Rights<'_>,
@@ -265,6 +286,7 @@ fn key_history(
     crate::approval::require_versions(secret.mount)?;
     let meta = secret.meta.as_ref().ok_or(Error::NotFound)?;
     let details = secret.details()?;
+
     let mut earlier = WipedValue(Value::Null);
     let mut earlier_number = 0;
     let mut count = 0;
@@ -283,7 +305,9 @@ fn key_history(
                 _ => &mut fields.changed,
             };
             list.push(key.to_owned());
-            // After a gap, a version that is gone may have made the change.
+
+            // After a gap, a version that is gone may have made the change, so its author and time are
+            // unknown.
             let is_certain = version.number == earlier_number + 1;
             page.add(format!("{:020}", u64::MAX - version.number), || SecretDifference {
                 from: describe(caller, (earlier_number > 0).then_some((secret, earlier_number))),
@@ -296,6 +320,7 @@ fn key_history(
                 ..SecretDifference::default()
             });
         }
+
         earlier = later;
         earlier_number = version.number;
         count += 1;

@@ -1,4 +1,5 @@
-//! Finds the secrets that expire soon: by a date that was set, or by that of a stored certificate or JWT. Reads never stop for it.
+//! Finds the secrets that expire soon, by a date that was set for them or by the date of a stored certificate
+//! or JWT. Such an expiry never blocks a read.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -14,14 +15,17 @@ use serde_json::Value;
 use crate::store::{Location, Secret};
 use crate::wiped::WipedValue;
 
-/// The custom metadata with the date of a secret. That of one field is `expires.FIELD`.
+/// The key in custom metadata that holds a secret's expiry date. The date of a single field is in
+/// `expires.FIELD`.
 const LABEL: &str = "expires";
 const NEVER: &str = "never";
 const WARNING_MS: u64 = 14 * DAY_MS;
-/// Of one mount and one code, so that old certificates do not hide those that can still be replaced in time.
+/// Maximum number of findings for each mount and code, so that expired certificates do not hide those that
+/// can still be replaced in time.
 const FINDINGS_MAX: usize = 100;
 
-/// What expires, and when in Unix seconds; `None`: its label has no date.
+/// The kind of thing that expires, and its expiry in Unix seconds. The time is `None` if the label's text is
+/// not a date.
 type Date = (&'static str, Option<i64>);
 
 pub(crate) fn findings(ctx: &Context<'_>, mount: &Mount) -> Result<Vec<Finding>, Error> {
@@ -36,6 +40,7 @@ pub(crate) fn findings(ctx: &Context<'_>, mount: &Mount) -> Result<Vec<Finding>,
         }
         Ok(ControlFlow::Continue(()))
     })?;
+
     findings.extend(counts.iter().filter(|(_, count)| **count > FINDINGS_MAX).map(|(code, count)| {
         Finding::new(
             code,
@@ -46,15 +51,20 @@ pub(crate) fn findings(ctx: &Context<'_>, mount: &Mount) -> Result<Vec<Finding>,
     Ok(findings)
 }
 
-/// By the labels that would set them.
+/// Returns the expiry dates of a secret's current version, keyed by the labels that would set them. Replicas
+/// have none.
 fn dates(ctx: &Context<'_>, secret: &Secret<'_>) -> Result<BTreeMap<String, Date>, Error> {
     let mut dates = BTreeMap::new();
     let is_replica = secret.meta.as_ref().is_some_and(|meta| meta.primary.is_some());
     let Some(number) = secret.readable_version(ctx.now_ms).filter(|_| !is_replica) else { return Ok(dates) };
+
+    // The version may have Azure's `exp` attribute.
     if let Some(end_s) = secret.details()?.versions.get(&number).and_then(|version| version.properties().exp)
     {
         dates.insert(LABEL.to_owned(), ("value", Some(end_s)));
     }
+
+    // Certificates and JWTs in the fields have dates of their own.
     let json = secret.read(ctx, number)?;
     if str::from_utf8(&json).is_ok_and(may_expire)
         && let Ok(fields) = WipedValue::parse(&json)
@@ -65,6 +75,8 @@ fn dates(ctx: &Context<'_>, secret: &Secret<'_>) -> Result<BTreeMap<String, Date
             );
         }
     }
+
+    // Labels take precedence. `expires=never` drops all dates found so far, and `expires.FIELD=never` one.
     let labels = secret.meta.iter().flat_map(|meta| &meta.custom_metadata);
     for (label, text) in labels.filter(|(label, _)| label.split('.').next() == Some(LABEL)) {
         match text.trim() {
@@ -81,6 +93,7 @@ fn dates(ctx: &Context<'_>, secret: &Secret<'_>) -> Result<BTreeMap<String, Date
     Ok(dates)
 }
 
+/// Returns the earliest expiry of the certificates and JWTs in a value.
 fn earliest(value: &Value) -> Option<(&'static str, i64)> {
     match value {
         Value::String(text) => expiry(text),
@@ -105,9 +118,12 @@ fn finding(ctx: &Context<'_>, secret: &Secret<'_>, label: &str, (kind, end_s): D
         }
         Some(_) => return None,
     };
+
+    // A secret of KV v1 has no custom metadata, so there is no command to suggest.
     if secret.meta.is_none() {
         return Some(Finding::new(code, problem, "Replace it").about(secret.shown()));
     }
+
     let (remedy, date) = match kind {
         _ if end_ms.is_none() => ("Correct it", "DATE"),
         "value" => ("Replace it, and set its new date", "DATE"),

@@ -15,12 +15,13 @@ use crate::transfer::is_client_encrypted;
 use crate::v2::{self, Author, Meta, Slot, data, referrers};
 use crate::{last_read, path_to_change, trashed, whole};
 
-/// Secrets that one transaction moves, and as many paths in the trash.
+/// Maximum number of secrets that one transaction moves. The same limit applies to entries in the trash.
 const SECRETS_MAX: usize = 1_000;
-/// A batch of deletions ends with the secret that brings it to so many bytes.
+/// A batch of deletions ends with the secret that brings it to this many bytes.
 const BATCH_BYTES: usize = 1024 * 1024;
 
-/// A path in a mount with versions, and all below it. A former folder is taken literally.
+/// A path in a mount with versions, and everything below it. The former path of a renamed folder is taken
+/// literally, and not resolved to the present path.
 pub struct Folder<'a>(Location<'a>);
 
 impl<'a> Folder<'a> {
@@ -28,7 +29,8 @@ impl<'a> Folder<'a> {
         Ok(Self(Location { mount, path: Some(path_to_change(path)?) }))
     }
 
-    /// Whether it has secrets, also in the trash. Those that `ignored_author` has deleted do not count.
+    /// Whether the folder has secrets, including those in the trash. Secrets that `ignored_author` has
+    /// deleted do not count.
     pub fn is_in_use(&self, ctx: &Context<'_>, ignored_author: &str) -> Result<bool, Error> {
         let in_trash = trashed::each(ctx, (self.0.mount, self.0.path.as_ref()), None, |_, entries| {
             let is_ignored = entries.iter().all(|entry| entry.value.deleted_by == ignored_author);
@@ -37,7 +39,8 @@ impl<'a> Folder<'a> {
         Ok(in_trash.is_some() || self.0.has_secrets(ctx)?)
     }
 
-    /// What follows its own path in that of each secret, and whether the secret has a current value.
+    /// Returns, for each secret, the part of its path after the folder's path, and whether its current
+    /// version is readable.
     pub fn suffixes(&self, ctx: &Context<'_>) -> Result<Vec<(String, bool)>, Error> {
         let length = self.0.shown().len();
         let suffix = |secret: &Secret<'_>| {
@@ -67,7 +70,7 @@ impl<'a> Folder<'a> {
         )))
     }
 
-    /// A secret whose current version has this path, or one below it, in a reference.
+    /// Returns the path of some secret whose current version refers to this folder, or to a path below it.
     pub fn find_referrer(&self, ctx: &Context<'_>, table: &MountTable) -> Result<Option<String>, Error> {
         let mut found = None;
         for mount in referrers::mounts(ctx, table)? {
@@ -79,7 +82,8 @@ impl<'a> Folder<'a> {
         Ok(found)
     }
 
-    /// Gives each secret that inherits from a former path a next version with the present one. Readers get the same values.
+    /// Gives each secret that inherits from a former path a new version that names the parent's present path.
+    /// Readers get the same values as before.
     pub fn plan_present_parents(
         &self,
         ctx: &mut Context<'_>,
@@ -93,6 +97,7 @@ impl<'a> Folder<'a> {
             if !value.has_references {
                 continue;
             }
+
             let mut fields = value.fields(false)?;
             let is_changed = reference_syntax::rewrite(&mut fields.0, &mut |reference| {
                 let parent = table.moved_to(reference.path).filter(|_| reference.field == ALL_KEYS)?;
@@ -109,13 +114,16 @@ impl<'a> Folder<'a> {
         Ok(())
     }
 
-    /// Empties a former folder into the present one, with all versions and the trash.
+    /// Moves all secrets of a former folder to the present folder, with all their versions and their entries
+    /// in the trash.
     pub fn plan_move(&self, ctx: &mut Context<'_>, txn: &mut Txn) -> Result<(), Error> {
-        // No value changes and none is lost, so neither the safeguards nor the lifetime of new versions apply.
+        // No value changes and none is lost, so approval, protection and the automatic deletion of new
+        // versions do not apply.
         let mut mount = self.0.mount.approved().into_owned();
         mount.record.protected.clear();
         mount.record.kv_config.delete_version_after_s = 0;
         let mount = &mount;
+
         let mut bytes = 0;
         for secret in self.secrets(ctx)? {
             let secret = Secret { mount, path: secret.path, meta: secret.meta };
@@ -124,18 +132,22 @@ impl<'a> Folder<'a> {
             let mut whole = secret.export(ctx)?;
             bytes += whole.bytes;
             self.check_size(0, bytes)?;
+
             secret.note_move(&mut whole);
             if Secret::find(ctx, mount, target.clone())?.is_some() {
-                // It was created during the rename, and a later write has replaced it.
+                // This secret was created during the rename, and a later write at the new path has replaced
+                // it. So it goes to the trash.
                 trashed::keep_as(ctx, txn, (mount, &target), Deletion::default(), |_| Ok(whole))?;
             } else {
                 secret.copy_to(ctx, txn, (mount, &target), &whole, &Author::of(Default::default()))?;
             }
+
             if let Some(hour_ms) = last_read::of(ctx, mount, &secret.path)? {
                 last_read::put(ctx, txn, mount, &target, hour_ms)?;
             }
             secret.remove(ctx, txn)?;
         }
+
         self.move_trash(ctx, txn)
     }
 
@@ -146,6 +158,7 @@ impl<'a> Folder<'a> {
             all.extend(entries.into_iter().map(|entry| (path.clone(), entry)));
             self.check_size(all.len(), 0).map(Continue)
         })?;
+
         for (path, entry) in all {
             let target = self.target(&path)?;
             let [old, new] =
@@ -161,7 +174,8 @@ impl<'a> Folder<'a> {
         path_to_change(&self.0.mount.moved_to(path.as_str()).ok_or(Error::NotFound)?)
     }
 
-    /// Moves some of its secrets into the trash. `txn` stays empty when only protected or replicated ones are left.
+    /// Moves one batch of the folder's secrets into the trash. `txn` stays empty when all remaining secrets
+    /// are protected, replicated, in need of approval or too large for the trash.
     pub fn plan_deletions(&self, ctx: &mut Context<'_>, txn: &mut Txn, author: &str) -> Result<(), Error> {
         let mount = self.0.mount;
         let mut secrets = Vec::new();
@@ -173,10 +187,11 @@ impl<'a> Folder<'a> {
             }
             Ok(if secrets.len() < SECRETS_MAX { Continue(()) } else { Break(()) })
         })?;
+
         for secret in secrets {
             let deletion = Deletion { skips_trash: false, by: author.to_owned() };
             match trashed::keep_as(ctx, txn, (mount, &secret.path), deletion, |ctx| secret.export(ctx)) {
-                // The trash cannot take it, so it stays too.
+                // A secret that is too large for the trash stays where it is.
                 Err(Error::TooLarge(_)) => continue,
                 kept => kept?,
             };
@@ -189,7 +204,8 @@ impl<'a> Folder<'a> {
     }
 }
 
-/// Refuses a secret that something outside the cluster knows by its path.
+/// Refuses to move a secret that its rotation, its client-side encryption or its replication binds to its
+/// path.
 fn check_movable(ctx: &Context<'_>, secret: &Secret<'_>) -> Result<(), Error> {
     let reason = if v2::whole::is_rotated(ctx, secret.mount, &secret.path)? {
         "its rotation knows it by its path. Delete the rotation, rename, and set the rotation up again"

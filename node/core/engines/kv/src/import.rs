@@ -1,4 +1,5 @@
-//! One secret of an import's batch: it is written, replaced or deleted as at the other server, unless it was changed here.
+//! Imports one secret of a batch. The secret is written, replaced or deleted to match the other server,
+//! unless it was changed in this cluster.
 
 use std::collections::BTreeMap;
 
@@ -29,6 +30,7 @@ struct SecretItem<'a> {
     metadata: Option<&'a Value>,
 }
 
+/// Adds the import of one secret to `txn`, and returns the outcome for the import's journal.
 pub fn secret(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -43,14 +45,19 @@ pub fn secret(
     let found = Secret::find(ctx, mount, path.clone())?;
     let place = Place::of(mount, &path, found.as_ref());
     require_rights(caller, place, found.is_some(), is_deleted)?;
+
+    // A secret that an earlier run imported, and that was deleted here since, must not come back.
     if found.is_none() && (item.is_known || is_deleted) {
         return Ok(Outcome::Ended);
     }
+
+    // The mark of the earlier run shows whether the secret was changed here since.
     let present = found.as_ref().map(|secret| secret.export(ctx)).transpose()?;
     let mark_of_whole = |whole: &WholeSecret| mark(ctx, whole.metadata.as_ref(), &whole.versions);
     let present_mark = present.as_ref().map(mark_of_whole);
     let may_replace = item.overwrites || present_mark.as_deref().is_none_or(|mark| mark == item.mark);
     txn.append(mount.guarded_txn(ctx));
+
     if let (true, Some(secret), Some(whole)) = (is_deleted, &found, present) {
         if !may_replace {
             return Ok(Outcome::Differs);
@@ -61,6 +68,7 @@ pub fn secret(
         })?;
         return Ok(Outcome::Ended);
     }
+
     let data = data.get()?.ok_or_else(|| Error::invalid("missing data"))?;
     if mount.is_versioned() != metadata.is_some() {
         return Err(Error::invalid("a secret has metadata if its mount keeps versions, and only then"));
@@ -76,6 +84,7 @@ pub fn secret(
             .unwrap_or_default()
             .min(u32::MAX.into());
     }
+
     let new_mark = match &history {
         Some(history) => mark(ctx, Some(&history.meta.to_payload()), &history.data),
         None => mark(ctx, None, &BTreeMap::from([(1, JsonText::of(data).into_bytes())])),
@@ -96,7 +105,8 @@ pub fn secret(
     Ok(Outcome::Brought(new_mark))
 }
 
-/// If an import's write to this API path replaces a secret without versions, moves that to the trash, and says so.
+/// If an import's write to this API path replaces a secret without versions, moves that secret to the trash,
+/// and returns a line for the report.
 pub fn keep_unversioned(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -116,7 +126,8 @@ pub fn keep_unversioned(
     replaced::trash(ctx, txn, (mount, &path), requester, whole, "values").map(Some)
 }
 
-/// Those of the single requests. The answer tells whether a secret here is the same, which takes the right to read it.
+/// Requires the rights of the single requests that would do the same. The outcome reveals whether an existing
+/// secret equals the imported one, so the caller must also be allowed to read it.
 fn require_rights(caller: &Caller, place: Place<'_>, exists: bool, is_deleted: bool) -> Result<(), Error> {
     if exists {
         rights::require_read(caller, place)?;
@@ -129,7 +140,8 @@ fn require_rights(caller: &Caller, place: Place<'_>, exists: bool, is_deleted: b
     place.require(caller, &write.with_sudo(is_versioned), "import")
 }
 
-/// A keyed hash of all that a secret has. Unlike a revision it is known before the commit, and outlasts trash and restore.
+/// Returns a keyed hash of a secret's metadata and versions. Unlike a revision, it is known before the
+/// commit, and stays the same through trash and restore.
 fn mark(
     ctx: &Context<'_>,
     metadata: Option<&Zeroizing<Vec<u8>>>,

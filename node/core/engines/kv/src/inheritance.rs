@@ -1,4 +1,4 @@
-//! Makes a secret inherit all keys of another. `v2/expansion.rs` resolves them at each read.
+//! Makes a secret inherit all keys of another. `v2/expansion.rs` resolves the inherited keys at each read.
 
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::plan::Requester;
@@ -10,7 +10,8 @@ use crate::reference_syntax::{ALL_KEYS, Reference};
 use crate::v2::value::Value;
 use crate::v2::{Author, Meta, Slot, data};
 
-/// Writes a next version that has nothing but the keys of `parent`, a path as `kv get` takes it. The caller has checked the rights.
+/// Plans a next version that has no keys of its own, and inherits those of `parent`, a path as `kv get` takes
+/// it. The caller must have checked the rights.
 pub fn plan(
     ctx: &mut Context<'_>,
     mount: &Mount,

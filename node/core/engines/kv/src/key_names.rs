@@ -10,9 +10,9 @@ use crate::transfer::is_client_encrypted;
 use crate::wiped::WipedValue;
 
 pub enum KeyNames {
-    /// The secret has no current version.
+    /// The secret has no readable current version.
     NoSecret,
-    /// The caller may not see them, or a client has encrypted them.
+    /// The caller may not see the keys, or a client has encrypted the secret.
     Hidden,
     Stored {
         version: u64,

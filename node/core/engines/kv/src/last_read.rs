@@ -1,4 +1,5 @@
-//! The hour in which each secret was read last. Nodes gather that in memory and commit it now and then, so reads stay off the log.
+//! Records the hour in which each secret was last read. Nodes collect reads in memory and commit them now and
+//! then, so that a read does not write to the log.
 
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::{Context, Error, Mount, MountTable, stored};
@@ -14,11 +15,12 @@ pub const HOUR_MS: u64 = 3_600_000;
 pub struct Read {
     pub mount_uuid: String,
     pub path: String,
-    /// The beginning of its hour, in Unix milliseconds.
+    /// The start of the hour of the read, in Unix milliseconds.
     pub hour_ms: u64,
 }
 
-/// Notes the reads that the state does not have yet. Those of a secret or mount that is gone by now are dropped.
+/// Plans to record the reads that are newer than what the state has. Reads of a secret or mount that no
+/// longer exists are dropped.
 pub fn plan_note(ctx: &mut Context<'_>, table: &MountTable, reads: &[Read]) -> Result<Txn, Error> {
     let mut txn = Txn::default();
     for read in reads {
@@ -34,6 +36,7 @@ pub fn plan_note(ctx: &mut Context<'_>, table: &MountTable, reads: &[Read]) -> R
     if txn.is_empty() {
         return Ok(txn);
     }
+
     txn.require(MountTable::record_key(ctx.barrier), table.revision());
     if noted_since_ms(ctx)?.is_none() {
         let now_ms = ctx.now_ms;
@@ -42,11 +45,13 @@ pub fn plan_note(ctx: &mut Context<'_>, table: &MountTable, reads: &[Read]) -> R
     Ok(txn)
 }
 
-/// Before this time nothing is known of reads: an earlier release has answered them.
+/// Returns when the recording of reads began. Nothing is known about reads before then, because an earlier
+/// release served them.
 pub(crate) fn noted_since_ms(ctx: &Context<'_>) -> Result<Option<u64>, Error> {
     Ok(stored::load(ctx.view, ctx.barrier, &plain_key(Kind::KvLastRead), 0)?.map(|found| found.value))
 }
 
+/// Returns the start of the hour in which a secret was last read, if a read is recorded.
 pub(crate) fn of(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Option<u64>, Error> {
     Ok(stored::load(ctx.view, ctx.barrier, &key(ctx, mount, path), 0)?.map(|found| found.value))
 }

@@ -1,5 +1,5 @@
-//! `kv`: secrets as maps, without versions (`v1`) or with them (`v2`). The option `version` of
-//! a mount says which.
+//! The key-value secrets engine, which stores secrets as maps without versions (`v1`) or with versions
+//! (`v2`). A mount's option `version` selects which.
 
 pub mod approval;
 pub mod aws;
@@ -68,17 +68,17 @@ pub use self::v2::{CUSTOM_METADATA_KEYS_MAX, VERSIONS_DEFAULT, VERSIONS_MAX};
 pub use self::wiped::WipedValue;
 use crate::records::Address;
 
-/// The option of a mount that says its version.
+/// The mount option that selects the version of the engine.
 pub const VERSION: &str = "version";
 
-/// Every release knows it.
+/// The storage format that every release knows.
 const FIRST_FORMAT: u32 = 3;
 /// The first storage format whose releases rotate secrets.
 const ROTATION_FORMAT: u32 = 6;
 
-/// Without versions.
+/// The engine for mounts without versions.
 pub struct V1;
-/// With versions.
+/// The engine for mounts with versions.
 pub struct V2;
 
 impl Engine for V1 {
@@ -132,7 +132,7 @@ impl Engine for V1 {
     }
 
     fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
-        // An invalid path is refused when it is handled.
+        // The handler refuses an invalid path later.
         let Ok(path) = SecretPath::parse(path) else { return Ok(false) };
         let key = Address::of(ctx.barrier, Kind::KvV1, mount.uuid(), &path).key;
         Ok(ctx.view.stamp(&key)?.is_none())
@@ -192,7 +192,7 @@ impl Engine for V2 {
         v2::rule_warnings::of(mount, below, rule)
     }
 
-    /// `data/x`, `metadata/x` and `undelete/x` are about one secret.
+    /// Strips the folder, because `data/x`, `metadata/x` and `undelete/x` all concern the same secret.
     fn record_of<'p>(&self, path: &'p str) -> &'p str {
         path.split_once('/').map_or(path, |(_, secret)| secret)
     }
@@ -201,13 +201,14 @@ impl Engine for V2 {
         if v2::rotation::is_about(path) || v2::rotation::rotators::is_about(path) {
             return Ok(!v2::rotation::is_there(ctx, mount, path)?);
         }
+
         let path = path.strip_prefix("data/").or_else(|| path.strip_prefix("metadata/"));
         let Some(path) = path.and_then(|path| SecretPath::parse(path).ok()) else { return Ok(false) };
         let is_there = |kind| {
             let key = Address::of(ctx.barrier, kind, mount.uuid(), &path).key;
             ctx.view.stamp(&key).map(|stamp| stamp.is_some())
         };
-        // A secret is there as long as its metadata is, whatever became of its versions.
+        // A secret exists as long as its metadata does, whatever has become of its versions.
         Ok(!(is_there(Kind::KvMeta)? || (mount.is_upgrading() && is_there(Kind::KvV1)?)))
     }
 
@@ -302,7 +303,8 @@ impl Schedule for V2 {
     }
 }
 
-/// The path of a secret that is to be read: where none can be stored, none is found.
+/// Parses the path of a secret to read. An empty path or a folder cannot hold a secret, so it is reported as
+/// not found.
 fn path_to_read(path: &str) -> Result<SecretPath, Error> {
     if path.is_empty() || path.ends_with('/') { Err(Error::NotFound) } else { path_to_change(path) }
 }
@@ -315,17 +317,19 @@ fn prefix_to_list(path: &str) -> Result<Option<SecretPath>, Error> {
     SecretPath::parse_prefix(path).map_err(|error| Error::invalid(error.to_string()))
 }
 
-/// An empty list is 404, an empty scan is 200 with an empty object: so OpenBao answers, and clients know it.
+/// Returns the response for an empty listing: 404 for a list, and 200 with an empty object for a scan.
+/// OpenBao responds in the same way, and clients expect it.
 fn nothing_listed(scan: bool) -> Result<Plan, Error> {
     if scan { Ok(JsonText::of(&Map::new()).reply(200).into()) } else { Err(Error::NotFound) }
 }
 
-/// The answer to a path that the engine does not have: 404 with a warning that says how to mend it.
+/// Returns the response for a path that the engine does not have: 404, with a warning that says how to
+/// correct the path.
 fn not_found_with(warning: String) -> Plan {
     Reply { warnings: vec![warning], ..Reply::empty(404) }.into()
 }
 
-/// Says of a record that is too large that it is the secret.
+/// Rewords the error about a record that is too large, so that it speaks of the secret.
 fn of_secret(error: Error) -> Error {
     match error {
         Error::TooLarge(_) => Error::TooLarge(format!(
@@ -337,6 +341,6 @@ fn of_secret(error: Error) -> Error {
     }
 }
 
-/// What the tests of this crate mount.
+/// The engines that the tests of this crate mount.
 #[cfg(test)]
 const ENGINES: conclave_kernel::backend::Engines = conclave_kernel::backend::Engines(&[&V1, &V2]);

@@ -1,5 +1,5 @@
-//! The engine's rows in the table of record types. With a restore secrets go back, but what is destroyed stays so, and services keep
-//! the values that rotations have given them.
+//! The engine's rows in the table of record types. A restore brings back the backup's secrets, but destroyed
+//! versions stay destroyed, and the values that rotations have given to services are kept.
 
 use conclave_access::principals;
 use conclave_kernel::backend::{Class, RecordType};
@@ -39,7 +39,8 @@ pub(crate) const V2: &[RecordType] = &[
     rotation::ENDED_RECORDS,
 ];
 
-/// The mounts of a secret's replication, and those whom its policy names.
+/// Returns what a secret depends on: the mounts of its replication, and the principals that its resource
+/// policy names.
 fn references(
     ctx: &Context<'_>,
     table: &MountTable,
@@ -53,7 +54,8 @@ fn references(
     let Some(mount) = table.iter().find(|mount| mount.uuid() == source.mount_uuid) else {
         return Ok(Vec::new());
     };
-    // That of a replica can only be mended at the primary.
+
+    // A replica's policy is skipped, because it can only be corrected at the primary.
     if !meta.resource_policy.is_empty() && meta.primary.is_none() {
         needed.extend(principals::secret_references(
             ctx,
@@ -63,6 +65,7 @@ fn references(
             &meta.principal_bindings,
         )?);
     }
+
     let path = format!("{}metadata/{}", mount.path(), records::secret_path(source.sealed_path)?.as_str());
     Ok(needed.into_iter().map(|reference| (path.clone(), reference)).collect())
 }

@@ -1,7 +1,7 @@
 //! Addresses, reads and writes the records of an engine.
 //!
-//! All records of a mount lie under its uuid, so that a mount's whole data is unreachable the
-//! moment its uuid is no longer in the mount table.
+//! All records of a mount are stored under its uuid, so that all its data is unreachable as soon as the uuid
+//! leaves the mount table.
 
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Barrier, Context, Error, Mount, MountTable};
@@ -9,13 +9,13 @@ use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use zeroize::Zeroizing;
 
-/// A record's key, and the path that is sealed with it.
+/// A record's key, and the path that is sealed together with its payload.
 pub(crate) struct Address {
     pub(crate) key: Vec<u8>,
     pub(crate) path: String,
 }
 
-/// An opened record.
+/// A decrypted record.
 pub(crate) struct Stored {
     /// The revision that a transaction must require if it was decided from this record.
     pub(crate) revision: u64,
@@ -30,7 +30,7 @@ impl Address {
         }
     }
 
-    /// Where one version of a KV v2 secret lies: the version is one more segment.
+    /// Returns the address of one version of a KV v2 secret. The version number is one more path segment.
     pub(crate) fn of_version(barrier: &Barrier, mount_uuid: &str, path: &SecretPath, version: u64) -> Self {
         let number = version.to_string();
         let segments =
@@ -42,7 +42,7 @@ impl Address {
     }
 }
 
-/// The inverse of [`Address::of`]: the secret's path in that which its record is sealed with.
+/// Extracts the secret's path from the path that its record is sealed with: the inverse of [`Address::of`].
 pub(crate) fn secret_path(sealed_path: &str) -> Result<SecretPath, Error> {
     let path = sealed_path.split_once('/').and_then(|(_, path)| SecretPath::parse(path).ok());
     path.ok_or_else(conclave_kernel::stored::unknown)
@@ -54,8 +54,10 @@ pub(crate) fn read(context: &Context<'_>, key: &[u8]) -> Result<Option<Stored>, 
     Ok(Some(Stored { revision: record.revision, payload: opened.payload }))
 }
 
+/// Seals `payload`, and adds its write to `txn`.
+///
 /// # Errors
-/// [`Error::TooLarge`]: more than [`conclave_proto::wire::RECORD_BYTES_MAX`] when sealed.
+/// [`Error::TooLarge`] if the sealed record has more than [`conclave_proto::wire::RECORD_BYTES_MAX`] bytes.
 pub(crate) fn put(
     context: &mut Context<'_>,
     txn: &mut Txn,
@@ -67,14 +69,15 @@ pub(crate) fn put(
     Ok(())
 }
 
-/// A transaction that fails if the mount is disabled, moved or set differently in between (I7).
+/// Starts a transaction that conflicts if the mount table changes first, such as when the mount is disabled,
+/// moved or reconfigured (invariant I7).
 pub(crate) fn txn_guarded_by(context: &Context<'_>, mount: &Mount) -> Txn {
     let mut txn = Txn::default();
     txn.require(MountTable::record_key(context.barrier), mount.table_revision());
     txn
 }
 
-/// A mount that has all its records, also one in the trash.
+/// Finds a mount by its uuid, even in the trash. A mount whose restore is incomplete is not returned.
 pub(crate) fn find_mount(table: &MountTable, uuid: &str) -> Option<Mount> {
     let trashed =
         || table.trashed.iter().find(|trashed| trashed.record.uuid == uuid && !trashed.is_incomplete);

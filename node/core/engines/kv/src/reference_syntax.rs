@@ -1,4 +1,5 @@
-//! Finds and rewrites the references in a secret's fields. [`conclave_proto::reference`] has the syntax of one text.
+//! Finds and rewrites the references in a secret's fields. [`conclave_proto::reference`] defines the syntax
+//! within one string.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -12,7 +13,8 @@ use zeroize::Zeroize as _;
 /// The key by which a secret inherits, and the field that its reference names: `"*": "${MOUNT/PATH#*}"`.
 pub const ALL_KEYS: &str = "*";
 
-/// The secret that these fields inherit from, if their version has references.
+/// Returns the path of the secret that these fields inherit from. The result is meaningful only if their
+/// version has references.
 pub(crate) fn parent(fields: &Json) -> Option<&str> {
     let mut pieces = pieces(fields.get(ALL_KEYS)?.as_str()?);
     match (pieces.next()?, pieces.next()) {
@@ -21,7 +23,7 @@ pub(crate) fn parent(fields: &Json) -> Option<&str> {
     }
 }
 
-/// All references in a value. As deep as a request's body may be.
+/// Returns all references in a value. The recursion is bounded by the depth that a request's body may have.
 pub(crate) fn references(value: &Json) -> Vec<Reference<'_>> {
     match value {
         Json::String(text) => pieces(text)
@@ -33,12 +35,13 @@ pub(crate) fn references(value: &Json) -> Vec<Reference<'_>> {
     }
 }
 
-/// `PATH#FIELD`.
+/// Formats a reference's target as `PATH#FIELD`.
 pub(crate) fn target_of(reference: Reference<'_>) -> String {
     [reference.path, reference.field].join("#")
 }
 
-/// Gives each reference the `PATH#FIELD` that `target` returns for it, if any. Returns whether it has replaced one.
+/// Replaces each reference's target with the `PATH#FIELD` that `target` returns for it, if any. Returns
+/// whether any target was replaced.
 pub(crate) fn rewrite(value: &mut Json, target: &mut impl FnMut(Reference<'_>) -> Option<String>) -> bool {
     match value {
         Json::String(text) => rewrite_text(text, target),
@@ -56,6 +59,7 @@ fn rewrite_text(text: &mut String, target: &mut impl FnMut(Reference<'_>) -> Opt
     let mut searched = 0;
     while let Some(at) = next_opening(&text[searched..]).map(|at| searched + at) {
         searched = at + "${".len();
+        // `$${` is an escape, and opens no reference.
         if !text[..at].ends_with('$')
             && let Some(Piece::Reference(old)) = pieces(&text[at..]).next()
             && let Some(new) = target(old)
@@ -67,13 +71,15 @@ fn rewrite_text(text: &mut String, target: &mut impl FnMut(Reference<'_>) -> Opt
     if parts.is_empty() {
         return false;
     }
+
     parts.push(Cow::Borrowed(&text[copied..]));
     let rewritten = parts.concat();
     std::mem::replace(text, rewritten).zeroize();
     true
 }
 
-/// The paths that a secret's fields refer to. `None`: they have neither a reference nor an escape.
+/// Returns the paths that a secret's fields refer to, or `None` if the fields have neither a reference nor an
+/// escape. A malformed reference is an error.
 pub(crate) fn targets(fields: &Json) -> Result<Option<BTreeSet<&str>>, Error> {
     let mut found = None::<BTreeSet<&str>>;
     let mut open: Vec<_> = fields.as_object().into_iter().flatten().collect();
@@ -101,7 +107,8 @@ pub(crate) fn targets(fields: &Json) -> Result<Option<BTreeSet<&str>>, Error> {
     Ok(found)
 }
 
-/// For fields that are stored as text, because their writer has not said whether they have references.
+/// Returns a warning if a field looks like a reference. Used for fields that are stored as plain text,
+/// because their writer did not say whether they have references.
 pub(crate) fn text_warning(fields: &Map<String, Json>) -> Option<String> {
     let (name, _) = fields.iter().find(|(_, value)| seems_to_refer(value))?;
     Some(format!(
@@ -109,11 +116,12 @@ pub(crate) fn text_warning(fields: &Map<String, Json>) -> Option<String> {
     ))
 }
 
-/// As deep as a request's body may be.
+/// Whether a value contains text that looks like a reference. The recursion is bounded by the depth that a
+/// request's body may have.
 fn seems_to_refer(value: &Json) -> bool {
     match value {
         Json::String(text) if text.contains("${") => {
-            // There `${#NAME}` is a length.
+            // Several lines may be a shell script, in which `${#NAME}` is the length of a variable.
             let may_be_script = text.trim_end().contains('\n');
             pieces(text).any(|piece| match piece {
                 Piece::Reference(Reference { path: "", .. }) => !may_be_script,
@@ -127,7 +135,8 @@ fn seems_to_refer(value: &Json) -> bool {
     }
 }
 
-/// The text may be a password, so the message does not repeat it.
+/// Returns the error for a malformed reference. The field's text may be a password, so the message does not
+/// repeat it.
 fn malformed(field: &str) -> Error {
     Error::invalid(format!(
         "the field {field:?} has a malformed reference: write ${{MOUNT/PATH#FIELD}}, or $${{ to keep it as text"

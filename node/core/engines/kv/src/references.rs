@@ -1,6 +1,7 @@
-//! Questions about references between secrets: what refers to a secret, whom its change reaches, and what a change would break.
+//! Answers questions about references between secrets: what refers to a secret, which secrets its change
+//! reaches, and what a change would break.
 //!
-//! `v2/expansion.rs` reads and checks them, and `v2/referrers.rs` keeps the index.
+//! `v2/expansion.rs` expands and checks references, and `v2/referrers.rs` keeps their index.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow::{self, Break, Continue};
@@ -26,15 +27,16 @@ use crate::v2::{Meta, referrers};
 use crate::whole::WholeSecret;
 use crate::wiped::WipedValue;
 
-/// Referrers that get an event of their own for one change.
+/// Maximum number of referrers that get an event of their own for one change.
 const EVENTS_MAX: usize = 5_000;
-/// Referrers that are tried for a warning, and those that it names.
+/// Maximum number of referrers that are checked for a warning.
 const TRIED_MAX: usize = 1_000;
+/// Maximum number of referrers that a warning names.
 const NAMED_MAX: usize = 10;
-/// Of one mount.
+/// Maximum number of findings for one mount.
 const FINDINGS_MAX: usize = 100;
 
-/// The rights of a caller whose names are looked up.
+/// Decides which targets of references a `Caller` may read or resolve.
 pub struct Rights<'a> {
     pub caller: &'a Caller,
     pub table: &'a MountTable,
@@ -69,7 +71,8 @@ impl<'t> Referrers<'t> {
         Ok(Self { table, mounts: referrers::mounts(ctx, table)? })
     }
 
-    /// Calls `visit` with each secret whose readers get a value of `target`, and with the present path of what it names.
+    /// Calls `visit` with each readable secret that refers to `target`, and with the present path of the
+    /// secret that it names. References to former paths of `target` count too.
     pub(crate) fn each(
         &self,
         ctx: &Context<'_>,
@@ -91,7 +94,8 @@ impl<'t> Referrers<'t> {
         Ok(())
     }
 
-    /// Adds the secrets that lead to those in `seen`, until it has `limit`.
+    /// Adds to `seen` the secrets that refer to those in it, directly or through others, until it has `limit`
+    /// secrets.
     fn extend(&self, ctx: &Context<'_>, seen: &mut BTreeSet<String>, limit: usize) -> Result<(), Error> {
         let mut open = Vec::from_iter(seen.clone());
         while let Some(target) = open.pop() {
@@ -111,12 +115,12 @@ fn may_know(caller: &Caller, place: Place<'_>) -> bool {
     rights::may_name(caller, place) || rights::may_read(caller, place, "data")
 }
 
-/// Whether the secret exists, and an answer may name it.
+/// Whether the secret exists, and a response to this caller may name it.
 pub fn is_known(ctx: &Context<'_>, rights: &Rights<'_>, typed: &str) -> Result<bool, Error> {
     Ok(find(ctx, rights.table, typed)?.is_some_and(|found| may_know(rights.caller, (&found).into())))
 }
 
-/// Whether an answer may name the keys of the secret too.
+/// Whether the secret exists, and a response to this caller may name its keys.
 pub fn are_keys_known(ctx: &Context<'_>, rights: &Rights<'_>, typed: &str) -> Result<bool, Error> {
     let found = find(ctx, rights.table, typed)?;
     Ok(found.is_some_and(|found| {
@@ -124,7 +128,8 @@ pub fn are_keys_known(ctx: &Context<'_>, rights: &Rights<'_>, typed: &str) -> Re
     }))
 }
 
-/// `sys/secrets/references/PATH`.
+/// `sys/secrets/references/PATH`: lists the secrets that refer to a path, and those that the secret at the
+/// path refers to.
 pub fn list(
     ctx: &Context<'_>,
     &Rights { caller, table }: &Rights<'_>,
@@ -135,18 +140,22 @@ pub fn list(
     let is_recursive = ReferencesRequest::parse(request)?.recursive;
     let mount = location.mount;
     let own = find(ctx, table, typed)?;
+
     let knows = |path| {
         Ok::<_, Error>(may_know(
             caller,
             Place::of(mount, &path, Secret::find(ctx, mount, path.clone())?.as_ref()),
         ))
     };
+    // For a folder, the made-up name `-` stands for any secret in it.
     if !knows(location.join(if is_recursive { "-" } else { "" })?)? {
         return Err(Error::refused(format!(
             "permission denied: this needs the right to list or read {}",
             location.shown()
         )));
     }
+
+    // If the caller may not know one of a reference's two secrets, the reference is counted as hidden.
     let mut page = SortedPage::parse(request)?;
     let mut hidden = 0;
     Referrers::load(ctx, table)?.each(ctx, (&location.shown(), is_recursive), |referrer, target| {
@@ -161,6 +170,7 @@ pub fn list(
         }
         Ok(Continue(()))
     })?;
+
     let readable =
         own.filter(|own| own.readable_version(ctx.now_ms).is_some() && rights::may_read(caller, own, "data"));
     let meta = readable.and_then(|own| own.meta);
@@ -169,6 +179,7 @@ pub fn list(
     Ok(SecretReferences { refers_to, referrers: rows, hidden, total, next })
 }
 
+/// Finds the secret at a path as `kv get` takes it. A path that can name no secret gives `None`.
 pub(crate) fn find<'t>(
     ctx: &Context<'_>,
     table: &'t MountTable,
@@ -180,7 +191,7 @@ pub(crate) fn find<'t>(
     }
 }
 
-/// The targets that a read uses. `None`: a reference is broken.
+/// The result of a trial read: the targets that it uses, or `None` if a reference is broken.
 pub type Trial = Option<Vec<TargetRead>>;
 
 fn try_secret(ctx: &Context<'_>, rights: &Rights<'_>, secret: &Secret<'_>) -> Result<Trial, Error> {
@@ -195,21 +206,23 @@ fn try_secret(ctx: &Context<'_>, rights: &Rights<'_>, secret: &Secret<'_>) -> Re
     }
 }
 
-/// What a read of `typed` needs, in the order in which it meets them. No rights are checked.
+/// Returns the targets that a read of `typed` needs, in the order in which the read meets them. No rights are
+/// checked.
 pub fn targets(ctx: &Context<'_>, table: &MountTable, typed: &str) -> Result<Trial, Error> {
     let Some(secret) = find(ctx, table, typed)? else { return Ok(Some(Vec::new())) };
     try_secret(ctx, &Rights { caller: &Acl::root().into(), table }, &secret)
 }
 
-/// The path that `kv get` takes, for the API path at which a secret is read.
+/// Converts the API path at which a secret is read to the path that `kv get` takes.
 pub fn typed_path(table: &MountTable, data_path: &str) -> Option<String> {
     let (mount, rest) = table.resolve(data_path).filter(|(mount, _)| mount.is_kv())?;
     Some([mount.path(), if mount.is_versioned() { rest.strip_prefix("data/")? } else { rest }].concat())
 }
 
-/// The events for all secrets that a change of a target reaches, also through others. `None`: there are too many.
+/// Returns an event for each secret that a change of a target reaches, directly or through other secrets.
+/// Returns `None` if there are too many.
 ///
-/// They do not name the target, which their watchers may have no right to know.
+/// The events do not name the target, because their subscribers may have no right to know it.
 pub fn events<'t>(
     ctx: &Context<'_>,
     table: &'t MountTable,
@@ -217,15 +230,17 @@ pub fn events<'t>(
     data_path: &str,
 ) -> Result<Option<Vec<(&'t Mount, Announcement)>>, Error> {
     let operation = event_type.split_once('/').unwrap_or_default().1;
-    // A patch is reported as a write too.
+    // A patch is also reported as a write, so the patch's own event is not passed on.
     let Some(target) = typed_path(table, data_path).filter(|_| !operation.ends_with("-patch")) else {
         return Ok(Some(Vec::new()));
     };
     let event_type = match operation {
         "write" | "data-write" | "undelete" => "kv-v2/data-write".to_owned(),
-        // The referrer is not deleted, and no tool that mirrors it must think so.
+        // The referrer itself is not deleted, and a tool that mirrors it must not think so.
         _ => format!("kv-v2/reference-{operation}"),
     };
+
+    // Search the referrers breadth first, as deep as references may be nested.
     let index = Referrers::load(ctx, table)?;
     let mut seen = BTreeSet::from([target.clone()]);
     let mut level = vec![target];
@@ -252,12 +267,14 @@ pub fn events<'t>(
     Ok(Some(events))
 }
 
-/// Names the secrets that refer to what `txn` changes, and cannot be read after it.
+/// Returns a warning that names the secrets that refer to something that `txn` changes, and that cannot be
+/// read after it.
 pub fn warning(
     ctx: &mut Context<'_>,
     &Rights { caller, table }: &Rights<'_>,
     txn: &Txn,
 ) -> Result<Option<String>, Error> {
+    // Collect the secrets that `txn` changes, and the mounts that it disables or moves.
     let preview = Preview::new(ctx.view, &txn.writes, None);
     let mut changed = Vec::new();
     let mut new_table = None;
@@ -274,6 +291,8 @@ pub fn warning(
     if changed.is_empty() {
         return Ok(None);
     }
+
+    // Try to read each of their referrers on the state after `txn`, with root's rights.
     let ctx = &Context { view: &preview, rng: &mut *ctx.rng, ..*ctx };
     let root = Rights { caller: &Acl::root().into(), table: new_table.as_ref().unwrap_or(table) };
     let index = Referrers::load(ctx, root.table)?;
@@ -292,6 +311,7 @@ pub fn warning(
             Ok(Continue(()))
         })?;
     }
+
     let mut names: Vec<_> = named.into_iter().take(NAMED_MAX).collect();
     names.extend((count > names.len()).then(|| format!("{} not named here", count - names.len())));
     names.extend((tried.len() == TRIED_MAX).then(|| "perhaps more".to_owned()));
@@ -307,12 +327,13 @@ fn has_targets(secret: &Secret<'_>) -> bool {
     secret.meta.as_ref().is_some_and(|meta| meta.targets(meta.current()).next().is_some())
 }
 
-/// Whether a secret gets a target that it did not have. This opens no record.
+/// Whether `txn` gives a secret a target that it did not have. This decrypts no record.
 pub fn adds_target(txn: &Txn) -> bool {
     txn.writes.iter().any(|write| write.value.is_some() && Kind::KvReference.matches(&write.key))
 }
 
-/// The secrets with targets that `txn` writes, and those that lead to them; at most `TRIED_MAX`. `ctx` has the state after it.
+/// Returns the secrets with targets that `txn` writes, and the secrets that refer to them, up to `TRIED_MAX`
+/// in all. `ctx` must have the state after `txn`.
 pub fn written_referrers(
     ctx: &Context<'_>,
     table: &MountTable,
@@ -327,13 +348,14 @@ pub fn written_referrers(
             seen.insert(typed);
         }
     }
+
     if !seen.is_empty() {
         Referrers::load(ctx, table)?.extend(ctx, &mut seen, TRIED_MAX)?;
     }
     Ok(seen)
 }
 
-/// These secrets, and all that lead to them.
+/// Returns `secrets` together with all secrets that refer to them, directly or through others.
 pub fn with_referrers(
     ctx: &Context<'_>,
     table: &MountTable,
@@ -360,7 +382,7 @@ pub fn each_with_targets(
     visited.map(drop)
 }
 
-/// The secret whose record is stored at `key`.
+/// Returns the path, as `kv get` takes it, of the secret whose record is stored at `key`.
 fn typed_at(ctx: &Context<'_>, table: &MountTable, key: &[u8]) -> Result<Option<String>, Error> {
     let Some(record) = ctx.view.get(key)? else { return Ok(None) };
     let sealed_path = ctx.barrier.open(key, &record.sealed)?.path;
@@ -368,7 +390,8 @@ fn typed_at(ctx: &Context<'_>, table: &MountTable, key: &[u8]) -> Result<Option<
     Ok(table.iter().find(|mount| mount.uuid() == uuid).map(|mount| [mount.path(), path].concat()))
 }
 
-/// A copy is a write, so its maker needs the targets of all its versions, and theirs.
+/// Checks that the caller may use the targets of all versions of a copied secret, and the targets of those
+/// targets. A copy is a write, so it needs the same rights.
 pub(crate) fn check_copy(
     ctx: &Context<'_>,
     caller: &Caller,
@@ -383,6 +406,7 @@ pub(crate) fn check_copy(
             secret.shown()
         )));
     }
+
     let rights = Rights { caller, table: &MountTable::load(ctx.view, ctx.barrier)? };
     let with_references = whole.versions.iter().filter(|(number, _)| meta.has_references(**number));
     let mut open: Vec<_> = with_references.map(|(_, json)| json.clone()).collect();
@@ -393,7 +417,7 @@ pub(crate) fn check_copy(
         let is_new = |one: &Reference<'_>| !one.path.is_empty() && checked.insert(target_of(*one));
         for reference in reference_syntax::references(&fields.0).into_iter().filter(is_new) {
             let Target { mount, path, is_readable, .. } = match expansion::locate(ctx, &rights, reference) {
-                // Its mount may be restored next.
+                // The target's mount does not exist, but may be restored next.
                 Err(Error::Invalid(_)) => continue,
                 located => located?,
             };
@@ -410,7 +434,7 @@ pub(crate) fn check_copy(
     Ok(())
 }
 
-/// For a copy that keeps reading from the folder that is copied.
+/// Returns a warning if the copy of a secret still refers to the folder that is being copied.
 pub(crate) fn copy_warning(secret: &Secret<'_>, source: &Location<'_>) -> Option<String> {
     let meta = secret.meta.as_ref()?;
     let folder = format!("{}/", source.shown().trim_end_matches('/'));
@@ -418,13 +442,14 @@ pub(crate) fn copy_warning(secret: &Secret<'_>, source: &Location<'_>) -> Option
     Some(format!("The copy of {} still refers to {target}, and not to the copy of that", secret.shown()))
 }
 
-/// The secrets of a mount that nobody can read.
+/// Reports the secrets of a mount that nobody can read, because one of their references is broken.
 pub(crate) fn findings(ctx: &Context<'_>, table: &MountTable, mount: &Mount) -> Result<Vec<Finding>, Error> {
     let root = Rights { caller: &Acl::root().into(), table };
     let mut findings = Vec::new();
     if referrers::mounts(ctx, table)?.iter().all(|other| other.uuid() != mount.uuid()) {
         return Ok(findings);
     }
+
     Location { mount, path: None }.each(ctx, None, |secret| {
         if try_secret(ctx, &root, &secret)?.is_none() {
             let problem = format!("{} cannot be read, because one of its references is broken", secret.shown());
@@ -440,7 +465,8 @@ pub(crate) fn findings(ctx: &Context<'_>, table: &MountTable, mount: &Mount) -> 
 #[cfg(test)]
 mod tests;
 
-/// Whether the secret certainly has no such key. One that inherits may get it from its parent.
+/// Whether the secret certainly has no such key. A secret that inherits may get the key from its parent, so
+/// it never counts.
 pub fn lacks_key(ctx: &Context<'_>, table: &MountTable, typed: &str, key: &str) -> Result<bool, Error> {
     let Some(secret) = find(ctx, table, typed)? else { return Ok(false) };
     let Some(number) = secret.readable_version(ctx.now_ms) else { return Ok(false) };

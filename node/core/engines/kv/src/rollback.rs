@@ -1,5 +1,6 @@
-//! Recognises a rollback by Vault's own clients. They read an old version and write its fields with check-and-set, without saying
-//! which version that was. The new version gets the old one's exact bytes and form all the same.
+//! Recognises a rollback by Vault's own clients. They read an old version and write its fields with
+//! check-and-set, without saying which version they read. The new version still gets the old version's exact
+//! bytes and form.
 
 use conclave_access::policy::{Caller, Permit};
 use conclave_api::kv::WriteSecretRequest;
@@ -11,12 +12,14 @@ use crate::rights::{self, Place};
 use crate::v2::value::Value;
 use crate::v2::{Slot, data};
 
-/// Versions that are compared, from the newest: more than a secret of a cloud's API keeps by default.
+/// Maximum number of versions that are compared, starting at the newest. It exceeds the number that a secret
+/// of a cloud's API keeps by default.
 const VERSIONS_MAX: usize = 256;
-/// Bytes that take as long to decrypt and compare as a record takes to read.
+/// Number of bytes that take as long to decrypt and compare as one record takes to read.
 const BYTES_PER_STEP: usize = 1_024;
 
-/// `None`: the request is no such rollback. `caller` is asked only if it may be one.
+/// Plans a write as a rollback, or returns `None` if the request is no such rollback. `caller` is called only
+/// if the request may be one.
 pub fn plan<'c>(
     ctx: &mut Context<'_>,
     permit: &Permit,
@@ -24,6 +27,7 @@ pub fn plan<'c>(
     request: &Request<'_>,
     caller: &dyn Fn(&Context<'_>) -> Result<&'c Caller, Error>,
 ) -> Result<Option<Plan>, Error> {
+    // A rollback is a write of `data/` with check-and-set, and without `from_version`.
     let may_be_one = permit.operation() == Operation::Write
         && request.operation == Operation::Write
         && mount.is_versioned();
@@ -32,13 +36,17 @@ pub fn plan<'c>(
     if !matches!((write.options.cas, write.options.from_version.get()), (Some(1..), Ok(None))) {
         return Ok(None);
     }
+
     let Ok(path) = SecretPath::parse(path) else { return Ok(None) };
     let slot = Slot::load(ctx, mount, &path)?;
     let Some(meta) = slot.meta.as_ref().filter(|meta| meta.is_used_by_clouds()) else { return Ok(None) };
-    // Else the form of the new version would confirm a guess to a caller who may only write.
+    // The caller must be allowed to read, because the form of the new version would confirm a guess at the
+    // old fields.
     if !rights::may_read(caller(ctx)?, Place { mount, path: &path, meta: Some(meta) }, "data") {
         return Ok(None);
     }
+
+    // Find the newest version with these fields, and note another that has them in a different form.
     let json = JsonText::of(write.checked_data()?).into_bytes();
     let details = meta.details()?;
     let mut newest = None::<(u64, Value)>;
@@ -58,6 +66,7 @@ pub fn plan<'c>(
             Some(_) => other = other.or(Some(number)),
         }
     }
+
     let Some((number, _)) = newest else { return Ok(None) };
     let mut plan = data::write_from(ctx, slot, request, &write, Some(number))?;
     plan.reply.warnings.extend(other.map(|other| {

@@ -1,4 +1,5 @@
-//! Questions about all secrets: by a text, by age and use, by a value, and by who may read them. No answer has a value.
+//! Searches all secrets: by a text, by age and use, by a value, and by who may read them. No response
+//! contains a value.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -28,12 +29,13 @@ use crate::v2::{Meta, value};
 use crate::wiped::WipedValue;
 use crate::{rights, trashed};
 
-/// Each word is looked for in every name.
+/// Maximum number of words in a search, because each word is looked for in every name.
 const WORDS_MAX: usize = 16;
-/// A shorter value is found only as a whole field: it would be a part of too many.
+/// Minimum length of a value that is also found as part of a field, in bytes. A shorter value would be part
+/// of too many fields, so it must match a whole one.
 const PART_BYTES_MIN: usize = 8;
 
-/// The secrets that a caller may list: all, or those at and below the field `path`.
+/// The secrets that a caller may list: all of them, or those at and below the request's field `path`.
 pub struct Scope<'a> {
     caller: &'a Caller,
     table: &'a MountTable,
@@ -90,7 +92,7 @@ impl<'a> Scope<'a> {
         folders.iter().any(|folder| rights::may_read(self.caller, secret, folder))
     }
 
-    /// `sys/secrets/search`: by names, names of fields, and custom metadata, in upper or lower case.
+    /// `sys/secrets/search`: searches the paths, field names and custom metadata of secrets, ignoring case.
     pub fn search(&self, ctx: &Context<'_>, request: &Map<String, Value>) -> Result<Reply, Error> {
         let search = SecretSearchRequest::parse(request)?;
         let text = search.text.to_lowercase();
@@ -102,12 +104,14 @@ impl<'a> Scope<'a> {
         if words.len() > WORDS_MAX {
             return Err(Error::invalid(format!("search for at most {WORDS_MAX} words")));
         }
+
         let mut page = SortedPage::parse(request)?;
         let has_text = |found: &str| {
             let found = found.to_lowercase();
             words.iter().any(|word| found.contains(*word))
         };
         self.each(ctx, |secret| {
+            // Collect what matches any word, as far as the caller may see it.
             let mut field_names = Vec::new();
             let version = secret.readable_version(ctx.now_ms);
             if let Some(number) = version.filter(|_| self.may_read(&secret, &["data", "subkeys"])) {
@@ -115,11 +119,14 @@ impl<'a> Scope<'a> {
                     serde_json::from_slice(&secret.read(ctx, number)?).unwrap_or_default();
                 field_names.extend(names.unwrap_or_default().into_keys().filter(|name| has_text(name)));
             }
+
             let labels = secret.meta.iter().flat_map(Meta::labels);
             let labels = labels.filter(|(name, label)| has_text(name) || has_text(label));
-            // A read of the data returns custom metadata too.
+            // The right to read the data suffices, because that read returns the custom metadata too.
             let labels: BTreeMap<_, _> =
                 labels.filter(|_| self.may_read(&secret, &["metadata", "data"])).collect();
+
+            // The secret is a result only if every word matches somewhere.
             let in_name = has_text(secret.path.as_str());
             let has_word = |word: &&str| {
                 let is_in = |found: &str| found.to_lowercase().contains(*word);
@@ -142,23 +149,26 @@ impl<'a> Scope<'a> {
             }
             Ok(())
         })?;
+
         let Rows { rows, total, next } = page.into_rows();
         Ok(Reply::of(&SecretMatches { secrets: rows, total, next }))
     }
 
-    /// `sys/secrets/report`: when secrets were written and read last.
+    /// `sys/secrets/report`: reports when secrets were last written and read.
     pub fn report(&self, ctx: &Context<'_>, request: &Map<String, Value>) -> Result<Reply, Error> {
         let filter = SecretReportRequest::parse(request)?;
         let before_ms = |age_s: u64| ctx.now_ms.saturating_sub(age_s.saturating_mul(1_000));
         let written_before_ms = filter.older_than.get()?.map(before_ms);
         let read_before_ms = filter.unread_for.get()?.map(before_ms);
         let noted_since_ms = last_read::noted_since_ms(ctx)?.unwrap_or(ctx.now_ms);
+
         let mut page = SortedPage::parse(request)?;
         let mut ageless = 0_u64;
         self.each(ctx, |secret| {
             if secret.meta.is_some() && !self.may_read(&secret, &["metadata", "data"]) {
                 return Ok(());
             }
+
             let written_ms = secret.meta.as_ref().map(Meta::written_ms);
             ageless += u64::from(written_ms.is_none());
             if written_before_ms
@@ -166,6 +176,7 @@ impl<'a> Scope<'a> {
             {
                 return Ok(());
             }
+
             let mut read_ms = last_read::of(ctx, secret.mount, &secret.path)?;
             // A primary is in use as long as one of its replicas is.
             if secret.meta.as_ref().is_some_and(|meta| !meta.replicas.is_empty()) {
@@ -173,12 +184,14 @@ impl<'a> Scope<'a> {
                     read_ms = read_ms.max(last_read::of(ctx, &mount, &secret.path)?);
                 }
             }
-            // People delete what this lists, so every doubt counts as a read: the rest of its hour, and all before reads were noted.
+            // People delete what this report lists, so every doubt counts as a read: the rest of the recorded
+            // hour, and all the time before reads were recorded.
             let may_be_read_ms = read_ms.map_or(noted_since_ms, |hour_ms| hour_ms + HOUR_MS);
             let created_ms = secret.meta.as_ref().map_or(0, Meta::first_written_ms);
             if read_before_ms.is_some_and(|before_ms| may_be_read_ms.max(created_ms) > before_ms) {
                 return Ok(());
             }
+
             let path = secret.shown();
             page.add(path.clone(), || {
                 let meta = secret.meta.as_ref();
@@ -196,6 +209,7 @@ impl<'a> Scope<'a> {
             });
             Ok(())
         })?;
+
         let mut warnings = Vec::new();
         let since = time_text(noted_since_ms / 1_000 * 1_000);
         if read_before_ms.is_some_and(|before_ms| before_ms < noted_since_ms) {
@@ -207,12 +221,14 @@ impl<'a> Scope<'a> {
             warnings
                 .push(format!("Secrets in mounts without versions have no age, and are left out: {ageless}"));
         }
+
         let Rows { rows, total, next } = page.into_rows();
         let report = SecretReport { secrets: rows, reads_noted_since: since, total, next };
         Ok(Reply { warnings, ..Reply::of(&report) })
     }
 
-    /// The secrets that one of `callers` lets read. Of other secrets, the shared keys as `PATH#KEY`.
+    /// Returns the secrets that at least one of `callers` could read. For other secrets, it lists the shared
+    /// keys as `PATH#KEY`.
     pub fn readable_by(
         &self,
         ctx: &Context<'_>,
@@ -231,6 +247,7 @@ impl<'a> Scope<'a> {
                 }
             }
         }
+
         self.each(ctx, |secret| {
             if callers.iter().any(|caller| rights::could_read(caller, &secret)) {
                 page.add(secret.shown(), || secret.shown());
@@ -245,7 +262,8 @@ impl<'a> Scope<'a> {
         Ok(page.into_rows())
     }
 
-    /// The secrets whose values these entities know, each with the reason: they wrote them, or `others` says so.
+    /// Returns the secrets whose values these entities know, each with the reason. Either the entities wrote
+    /// them, or `others` gives a reason for their present or a former path.
     pub fn known_to(
         &self,
         ctx: &Context<'_>,
@@ -272,7 +290,9 @@ impl<'a> Scope<'a> {
             known.extend(reason.map(|reason| (path, reason)));
             Ok(())
         })?;
-        // A promotion or a copy has another author.
+
+        // A promoted or copied value has another author, so also look for the written values in all current
+        // versions.
         self.each(ctx, |secret| {
             let Some(number) = secret.readable_version(ctx.now_ms).filter(|_| !written.is_empty()) else {
                 return Ok(());
@@ -285,7 +305,9 @@ impl<'a> Scope<'a> {
         Ok(known)
     }
 
-    /// None unless the caller may read the secret: a match confirms a guess. A short value counts only under the same name.
+    /// Returns a keyed hash for each field of a version. Returns no hashes unless the caller may read the
+    /// secret, because a match confirms a guess. A short value's hash includes the field's name, so it
+    /// matches only under the same name.
     fn field_hashes(
         &self,
         ctx: &Context<'_>,
@@ -303,7 +325,7 @@ impl<'a> Scope<'a> {
         Ok(fields.0.as_object().into_iter().flatten().map(hash).collect())
     }
 
-    /// The present paths of secrets that were moved, by each of their former ones.
+    /// Maps each former path of a moved secret to the present paths of the secrets that had it.
     pub fn moved(&self, ctx: &Context<'_>) -> Result<BTreeMap<String, Vec<String>>, Error> {
         let (mut moved, mut rows) = (BTreeMap::<_, Vec<_>>::new(), 0..ROWS_MAX);
         self.each(ctx, |secret| {
@@ -315,7 +337,8 @@ impl<'a> Scope<'a> {
         Ok(moved)
     }
 
-    /// Adds the versions that hold a value, also deleted ones and those in the trash.
+    /// Adds to `page` the versions that hold the value `wanted`, including deleted versions and those in the
+    /// trash.
     pub fn find_value(
         &self,
         ctx: &Context<'_>,
@@ -324,7 +347,8 @@ impl<'a> Scope<'a> {
     ) -> Result<(), Error> {
         let mac_of = |bytes: &[u8]| ctx.barrier.token_mac(bytes);
         let printed = |fields: &WipedValue| mac_of(&JsonText::of(&fields.0).into_bytes());
-        // A cloud's client gets the whole value, so it may leak as JSON in any layout, or in base64.
+        // A cloud's client gets the whole value, so the value may have leaked as JSON in any layout, or in
+        // base64.
         let as_object = WipedValue::parse(wanted.as_bytes())
             .ok()
             .filter(|parsed| parsed.0.is_object())
@@ -333,24 +357,30 @@ impl<'a> Scope<'a> {
         let as_base64 =
             STANDARD.decode(&*unwrapped).ok().map(|bytes| mac_of(Zeroizing::new(bytes).trim_ascii()));
         let mac = mac_of(wanted.as_bytes());
+
         let mut look = |secret: &Secret<'_>, number: u64, value: value::Value, trash_id: Option<&str>| {
-            // Even the search for a whole value confirms a guess.
+            // Even a match of the whole value confirms a guess, so an explicit denial hides the secret.
             if Place::from(secret).is_denied(self.caller, &[Action::GetSecretValue]) {
                 return Ok(());
             }
+
             let is_readable = secret.is_readable(number, ctx.now_ms);
-            // Parts would let a caller who may not read a secret guess it piece by piece. So would a comparison that ends early.
+            // A caller who may not read the secret could guess it piece by piece, from partial matches or
+            // from the timing of a comparison that ends early. So for such a caller, only keyed hashes of
+            // whole values are compared.
             let finds_parts = wanted.len() >= PART_BYTES_MIN && self.may_read(secret, &["data"]);
             let holds = |found: &str| match finds_parts {
                 true => found.contains(wanted),
                 false => mac_of(found.trim().as_bytes()) == mac,
             };
+
             let parsed = WipedValue::parse(&value.json)?;
             let bytes = value.bytes()?;
             let is_whole = as_object.is_some_and(|mac| mac == printed(&parsed))
                 || as_base64.is_some_and(|mac| mac == mac_of(bytes.trim_ascii()))
                 || match str::from_utf8(&bytes) {
-                    // A piece of the JSON text, and not just the name of a field.
+                    // Only a search with a quote is a piece of the JSON text. Others could match just the
+                    // name of a field.
                     Ok(text) => wanted.contains('"') && holds(text),
                     Err(_) => bytes.utf8_chunks().any(|chunk| finds_parts && holds(chunk.valid())),
                 };
@@ -360,6 +390,7 @@ impl<'a> Scope<'a> {
             if names.is_empty() && is_whole {
                 names.extend(parsed.0.as_object().into_iter().flat_map(Map::keys));
             }
+
             if !names.is_empty() {
                 let state = match (trash_id, is_readable) {
                     (Some(_), _) => "in the trash",
@@ -376,6 +407,8 @@ impl<'a> Scope<'a> {
             }
             Ok::<_, Error>(())
         };
+
+        // Look in the live mounts, in the mounts in the trash, and in each mount's trashed secrets.
         let trashed_mounts =
             self.table.trashed.iter().map(|trashed| self.table.mount_of(trashed.record.clone()));
         let trashed_mounts: Vec<Mount> =
@@ -392,6 +425,7 @@ impl<'a> Scope<'a> {
                     look(&secret, number, secret.value(ctx, &details, number)?, trash_id)
                 })
             })?;
+
             trashed::each(ctx, (location.mount, location.path.as_ref()), None, |path, entries| {
                 for entry in &entries {
                     let secret = Secret::of_trash(ctx, location.mount, &path, &entry.value)?;
@@ -415,7 +449,8 @@ impl<'a> Scope<'a> {
     }
 }
 
-/// Whether any text or number in it is the wanted one. As deep as a request's body may be.
+/// Whether `holds` accepts any string or number in `value`. The recursion is bounded by the depth that a
+/// request's body may have.
 pub fn has_text(value: &Value, holds: &dyn Fn(&str) -> bool) -> bool {
     match value {
         Value::String(text) => holds(text),
@@ -426,7 +461,7 @@ pub fn has_text(value: &Value, holds: &dyn Fn(&str) -> bool) -> bool {
     }
 }
 
-/// Whether an answer may name an API path: any but that of a secret which the caller may not list.
+/// Whether a response may name an API path. Only the path of a secret that the caller may not list is hidden.
 pub fn may_name(ctx: &Context<'_>, caller: &Caller, table: &MountTable, api_path: &str) -> bool {
     let Some((mount, rest)) = table.resolve(api_path).filter(|(mount, _)| mount.is_kv()) else { return true };
     let path = if mount.is_versioned() { rest.split_once('/').map_or("", |(_, path)| path) } else { rest };

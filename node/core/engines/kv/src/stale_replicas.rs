@@ -1,4 +1,5 @@
-//! Replicas that differ from their primaries: they catch up before their mount comes back, and `doctor` names any others.
+//! Finds replicas that differ from their primaries. They catch up before their mount comes back from the
+//! trash, and `doctor` reports any others.
 
 use std::ops::ControlFlow;
 
@@ -12,10 +13,11 @@ use crate::store::{Location, Secret};
 use crate::transfer::Batch;
 use crate::v2::{Meta, Slot, replicas};
 
-/// Of one mount.
+/// Maximum number of findings for one mount.
 const FINDINGS_MAX: usize = 100;
 
-/// Visits each stale replica with its primary; `None`: it has lost that. As [`Location::each`] otherwise.
+/// Calls `visit` with each stale replica and its primary, or with `None` if the replica has lost its primary.
+/// `from` and the result are as for [`Location::each`].
 fn each<'m>(
     ctx: &Context<'_>,
     table: &MountTable,
@@ -23,10 +25,11 @@ fn each<'m>(
     from: Option<&[u8]>,
     visit: &mut dyn FnMut(Secret<'m>, Option<(Mount, Meta)>) -> ControlFlow<()>,
 ) -> Result<Option<Vec<u8>>, Error> {
-    // Where regions were never configured, nothing was replicated.
+    // If regions were never configured, nothing can have been replicated.
     if !mount.is_versioned() || ctx.view.stamp(&CloudApis::record_key())?.is_none() {
         return Ok(None);
     }
+
     Location { mount, path: None }.each(ctx, from, |secret| {
         let Some(meta) = secret.meta.as_ref().filter(|meta| meta.primary.is_some()) else {
             return Ok(ControlFlow::Continue(()));
@@ -39,7 +42,8 @@ fn each<'m>(
     })
 }
 
-/// Brings the next stale replica in a mount of the trash up to date. One alone may fill a transaction.
+/// Brings the next stale replica of a mount in the trash up to date. A batch has one replica, because one
+/// alone may fill a transaction.
 pub fn catch_up_replicas(
     ctx: &mut Context<'_>,
     table: &MountTable,
@@ -54,6 +58,7 @@ pub fn catch_up_replicas(
     let Some((path, (home, meta))) = found else {
         return Ok(Batch { txn: Txn::default(), written: 0, next: None });
     };
+
     let (primary, replica) = (Slot::load(ctx, &home, &path)?, Slot::load(ctx, &mount, &path)?);
     let (mut txn, before) = (mount.guarded_txn(ctx), replica.meta.as_ref());
     txn.append(primary.guard());

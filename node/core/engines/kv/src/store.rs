@@ -1,4 +1,4 @@
-//! Secrets of both versions of the engine behind one set of functions, for the routes that work across mounts.
+//! One interface to the secrets of both KV v1 and KV v2, for the routes that work across mounts.
 
 use std::ops::ControlFlow;
 
@@ -16,19 +16,20 @@ use crate::v2::{Author, Meta, replicas};
 use crate::whole::WholeSecret;
 use crate::{trashed, v1, v2};
 
-/// Paths that a secret remembers having been moved from.
+/// Maximum number of former paths that a moved secret remembers.
 const FORMER_PATHS_MAX: usize = 8;
 
 /// A secret, a folder or a whole mount.
 #[derive(Clone)]
 pub struct Location<'a> {
     pub mount: &'a Mount,
-    /// `None`: the mount itself.
+    /// The path below the mount, or `None` for the mount itself.
     pub path: Option<SecretPath>,
 }
 
 impl<'a> Location<'a> {
-    /// Finds a path as people type it, without `data/`. The refusal does not say whether something else is mounted there.
+    /// Resolves a path as people type it, without `data/`, and follows renames. The error does not reveal
+    /// whether something else is mounted there.
     pub fn find(table: &'a MountTable, typed: &str) -> Result<Self, Error> {
         let found = table.resolve(typed.trim_start_matches('/')).filter(|(mount, _)| mount.is_kv());
         let (mount, rest) =
@@ -37,6 +38,7 @@ impl<'a> Location<'a> {
         Ok(Self { mount, path: crate::prefix_to_list(moved.as_deref().unwrap_or(rest))? })
     }
 
+    /// Returns the path with its mount, as `kv get` takes it.
     pub fn shown(&self) -> String {
         format!("{}{}", self.mount.path(), self.path.as_ref().map_or("", SecretPath::as_str))
     }
@@ -45,7 +47,7 @@ impl<'a> Location<'a> {
         Ok(self.each(ctx, None, |_| Ok(ControlFlow::Break(())))?.is_some())
     }
 
-    /// Unlike [`Location::has_secrets`], this skips secrets whose current version is deleted.
+    /// Like [`Location::has_secrets`], but ignores secrets whose current version is deleted.
     pub fn has_readable_secrets(&self, ctx: &Context<'_>) -> Result<bool, Error> {
         let found = self.each(ctx, None, |secret| match secret.readable_version(ctx.now_ms) {
             Some(_) => Ok(ControlFlow::Break(())),
@@ -54,7 +56,8 @@ impl<'a> Location<'a> {
         Ok(found.is_some())
     }
 
-    /// Calls `visit` with the present path and each former one of the secrets at and below it that were moved.
+    /// Calls `visit` with the present path and each former path of the moved secrets at and below this
+    /// location.
     pub fn each_former_path(
         &self,
         ctx: &Context<'_>,
@@ -67,7 +70,8 @@ impl<'a> Location<'a> {
         self.each(ctx, None, moved).map(drop)
     }
 
-    /// Calls `visit` with the path of each replicated secret at and below it, and each other path at which that can be read.
+    /// Calls `visit` with the path of each replicated secret at and below this location, and each other path
+    /// at which that secret can be read.
     pub fn each_replica(
         &self,
         ctx: &Context<'_>,
@@ -83,14 +87,14 @@ impl<'a> Location<'a> {
         self.each(ctx, None, replicated).map(drop)
     }
 
-    /// The rest of a path at or below this one, without a leading slash.
+    /// Returns `path` relative to this location, without a leading slash, or `None` if it lies elsewhere.
     pub(crate) fn relative<'p>(&self, path: &'p SecretPath) -> Option<&'p str> {
         let Some(own) = &self.path else { return Some(path.as_str()) };
         let rest = path.as_str().strip_prefix(own.as_str())?;
         if rest.is_empty() { Some(rest) } else { rest.strip_prefix('/') }
     }
 
-    /// The reverse of [`Location::relative`].
+    /// Appends a relative path to this location: the inverse of [`Location::relative`].
     pub(crate) fn join(&self, relative: &str) -> Result<SecretPath, Error> {
         match (&self.path, relative) {
             (None, "") => {
@@ -102,7 +106,7 @@ impl<'a> Location<'a> {
         }
     }
 
-    /// Calls `visit` with the secrets at and below it. As [`scan`] otherwise.
+    /// Calls `visit` with each secret at and below this location. `from` and the result are as for [`scan`].
     pub(crate) fn each(
         &self,
         ctx: &Context<'_>,
@@ -110,7 +114,8 @@ impl<'a> Location<'a> {
         mut visit: impl FnMut(Secret<'a>) -> Result<ControlFlow<()>, Error>,
     ) -> Result<Option<Vec<u8>>, Error> {
         let mount = self.mount;
-        // In the order of their keys. A mount that is being upgraded has both.
+        // The kinds are in the order of their keys, so that `from` works across both. A mount that is being
+        // upgraded has records of both kinds.
         for kind in [Kind::KvV1, Kind::KvMeta] {
             let below = self.path.iter().flat_map(SecretPath::segments);
             let prefix = ctx.barrier.key(kind, std::iter::once(mount.uuid()).chain(below));
@@ -135,7 +140,7 @@ impl<'a> Location<'a> {
 pub(crate) struct Secret<'a> {
     pub(crate) mount: &'a Mount,
     pub(crate) path: SecretPath,
-    /// `None`: it has no versions.
+    /// The metadata, or `None` if the secret's mount has no versions.
     pub(crate) meta: Option<Meta>,
 }
 
@@ -152,13 +157,13 @@ impl<'a> Secret<'a> {
         Ok(ctx.view.stamp(&key)?.map(|_| Self { mount, path, meta: None }))
     }
 
-    /// A secret of the trash, which was at `path`.
+    /// Describes a secret in the trash, which was at `path`, from its loaded content.
     pub(crate) fn of_whole(mount: &'a Mount, path: SecretPath, whole: &WholeSecret) -> Result<Self, Error> {
         let meta = whole.metadata.as_ref().map(|payload| Meta::from_payload(payload)).transpose()?;
         Ok(Self { mount, path, meta })
     }
 
-    /// The same, without reading its versions.
+    /// Describes a secret in the trash, which was at `path`, without reading its versions.
     pub(crate) fn of_trash(
         ctx: &Context<'_>,
         mount: &'a Mount,
@@ -172,6 +177,7 @@ impl<'a> Secret<'a> {
         )
     }
 
+    /// Returns the path with its mount, as `kv get` takes it.
     pub(crate) fn shown(&self) -> String {
         format!("{}{}", self.mount.path(), self.path.as_str())
     }
@@ -180,11 +186,13 @@ impl<'a> Secret<'a> {
         self.meta.as_ref().map_or(&[], |meta| &meta.former_paths)
     }
 
-    /// The mounts of its replicas; for a replica, those of its primary and the other replicas.
+    /// Returns the mounts of the secret's replicas. For a replica, returns the mounts of its primary and of
+    /// the other replicas.
     pub(crate) fn other_regions(&self, ctx: &Context<'_>, table: &MountTable) -> Result<Vec<Mount>, Error> {
         let Some(meta) = &self.meta else { return Ok(Vec::new()) };
         let primary = replicas::primary(ctx, table, (self.mount, &self.path), meta)?;
         let (home, meta) = primary.as_ref().map_or((self.mount, meta), |(home, meta)| (home, meta));
+
         let mut mounts = Vec::from_iter(primary.is_some().then(|| home.clone()));
         for link in meta.replicas.iter().filter(|link| link.mount_uuid != self.mount.uuid()) {
             if let Some(mount) = link.mount(table)
@@ -196,7 +204,7 @@ impl<'a> Secret<'a> {
         Ok(mounts)
     }
 
-    /// Notes in `whole`, which is this secret's content, that it leaves this path.
+    /// Adds this secret's path to the former paths in `whole`, which must be this secret's content.
     pub(crate) fn note_move(&self, whole: &mut WholeSecret) {
         let (Some(mut meta), shown) = (self.meta.clone(), self.shown()) else { return };
         meta.former_paths.retain(|former| *former != shown);
@@ -205,12 +213,12 @@ impl<'a> Secret<'a> {
         whole.metadata = Some(meta.to_payload());
     }
 
-    /// The version that a read returns.
+    /// Returns the number of the version that a read returns, unless that version is deleted or destroyed.
     pub(crate) fn readable_version(&self, now_ms: u64) -> Option<u64> {
         self.meta.as_ref().map_or(Some(Meta::FIRST), |meta| meta.readable_version(now_ms))
     }
 
-    /// Those that are not destroyed.
+    /// Returns the numbers of the versions that are not destroyed.
     pub(crate) fn stored_versions(&self) -> Vec<u64> {
         self.meta.as_ref().map_or_else(|| vec![Meta::FIRST], |meta| meta.stored_versions().collect())
     }
@@ -223,14 +231,14 @@ impl<'a> Secret<'a> {
         self.meta.as_ref().map_or_else(|| Ok(Details::default()), Meta::details)
     }
 
-    /// One of its stored versions. `details` are its own.
+    /// Reads one stored version as a value. `details` must be this secret's.
     pub(crate) fn value(&self, ctx: &Context<'_>, details: &Details, number: u64) -> Result<Value, Error> {
         let has_references = self.meta.as_ref().is_some_and(|meta| meta.has_references(number));
         Ok(Value::from_stored(self.read(ctx, number)?, details.versions.get(&number))
             .with_references(has_references))
     }
 
-    /// The JSON text of one of its stored versions.
+    /// Reads the JSON text of one stored version.
     pub(crate) fn read(&self, ctx: &Context<'_>, number: u64) -> Result<Zeroizing<Vec<u8>>, Error> {
         if self.meta.is_some() {
             let address = Address::of_version(ctx.barrier, self.mount.uuid(), &self.path, number);
@@ -238,6 +246,8 @@ impl<'a> Secret<'a> {
                 return Ok(stored.payload);
             }
         }
+
+        // The secret has a KV v1 record: its mount has no versions, or is still being upgraded.
         let found =
             v1::export(ctx, self.mount, &self.path)?.and_then(|mut whole| whole.versions.remove(&number));
         found.ok_or_else(|| Error::Corrupt("a version that the metadata lists has no record".to_owned()))
@@ -248,7 +258,7 @@ impl<'a> Secret<'a> {
         export(ctx, self.mount, &self.path)?.ok_or(Error::NotFound)
     }
 
-    /// Requires that the secret stays as it is.
+    /// Makes `txn` require that the secret is unchanged.
     pub(crate) fn require(&self, ctx: &Context<'_>, txn: &mut Txn) -> Result<(), Error> {
         for kind in [Kind::KvMeta, Kind::KvV1] {
             let key = Address::of(ctx.barrier, kind, self.mount.uuid(), &self.path).key;
@@ -268,7 +278,8 @@ impl<'a> Secret<'a> {
         }
     }
 
-    /// Writes `whole`, which is this secret's content, at a path that must be free. A mount without versions gets the newest.
+    /// Writes `whole`, which must be this secret's content, at a path that must be free. A mount without
+    /// versions gets only the current version.
     pub(crate) fn copy_to(
         &self,
         ctx: &mut Context<'_>,
@@ -280,6 +291,7 @@ impl<'a> Secret<'a> {
         if target.0.is_versioned() {
             return v2::whole::create(ctx, txn, target, whole, author);
         }
+
         let newest = self.readable_version(ctx.now_ms).and_then(|number| whole.versions.get(&number));
         let newest = newest.ok_or_else(|| {
             Error::invalid(format!(

@@ -1,7 +1,8 @@
 //! Copies and moves secrets with their versions and metadata, within a mount, between mounts, and out of a backup.
 //!
-//! A folder is checked as a whole first, and then transferred in batches. Each secret is in one transaction, so after an interruption it
-//! is at its old path or at its new one, and the same request does the rest.
+//! A folder is first checked as a whole, and then transferred in batches. Each secret is transferred in one
+//! transaction, so after an interruption it is either at its old path or at its new one. Repeating the
+//! request transfers the rest.
 
 use std::ops::ControlFlow;
 
@@ -21,21 +22,21 @@ use crate::store::{Location, Secret};
 use crate::v2::{self, Author, Meta, Slot, data, expansion};
 use crate::{last_read, rights};
 
-/// A batch ends with so many secrets, or with the one that brings it to so many bytes.
+/// A batch ends after this many secrets, or with the secret that brings it to `BATCH_BYTES`.
 const BATCH_SECRETS: usize = 256;
 const BATCH_BYTES: usize = 1024 * 1024;
 const VERSIONS: &str = "versions";
-/// Secrets that a survey warns of.
+/// Maximum number of warnings that a survey collects.
 const WARNINGS_MAX: usize = 20;
-/// Targets that a survey names.
+/// Maximum number of target paths that a survey names.
 const NAMED_MAX: usize = 1_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Selection {
     Secret,
-    /// All below the path.
+    /// All secrets below the path.
     Folder,
-    /// The secret at the path and all below it.
+    /// The secret at the path, and all secrets below it.
     Tree,
 }
 
@@ -43,16 +44,17 @@ pub struct Transfer<'a> {
     pub caller: &'a Caller,
     pub requester: Requester<'a>,
     pub source: Location<'a>,
-    /// The state that has the source; `None`: the cluster's.
+    /// The backup that holds the source, or `None` if the source is in the cluster's state.
     pub backup: Option<&'a dyn View>,
     pub target: Location<'a>,
     pub selection: Selection,
     pub moves: bool,
-    /// A secret that the target has gets the source's current value as its next version.
+    /// Whether a secret that already exists at the target gets the source's current value as its next
+    /// version.
     pub overwrites: bool,
 }
 
-/// What a secret's transfer writes, at its new path.
+/// What the transfer of one secret writes at its new path.
 enum Step {
     Whole(SecretPath),
     NextVersion(SecretPath, v2::value::Value),
@@ -61,11 +63,11 @@ enum Step {
 pub struct Batch {
     pub txn: Txn,
     pub written: u64,
-    /// Where the next one begins.
+    /// The key at which the next batch begins, if there is one.
     pub next: Option<Vec<u8>>,
 }
 
-/// `sys/secrets/copy/PATH` and `move/PATH`: one batch. The first answer has the survey as well.
+/// `sys/secrets/copy/PATH` and `move/PATH`: transfers one batch. The first response also has the survey.
 pub fn handle(
     ctx: &mut Context<'_>,
     (caller, requester): (&Caller, Requester<'_>),
@@ -78,6 +80,7 @@ pub fn handle(
     if to.is_empty() {
         return Err(Error::invalid("missing to"));
     }
+
     let selection = match (batch.recursive, folder_only) {
         (false, _) => Selection::Secret,
         (true, true) => Selection::Folder,
@@ -85,7 +88,7 @@ pub fn handle(
     };
     let source = Location::find(table, path)?;
     let mut target = Location::find(table, &to)?;
-    // As `cp` does, if the target is a folder.
+    // As with `cp`, a secret keeps its name if the target is a folder.
     if selection == Selection::Secret && (to.ends_with('/') || target.path.is_none()) {
         target.path = Some(target.join(source.join("")?.segments().last().unwrap_or_default())?);
     }
@@ -94,6 +97,7 @@ pub fn handle(
             "only a copy into a mount with versions can overwrite, since that loses nothing",
         ));
     }
+
     let transfer = Transfer { caller, requester, source, backup: None, target, selection, moves, overwrites };
     let from = fields::cursor(request)?;
     let survey = from.is_none().then(|| transfer.survey(ctx)).transpose()?;
@@ -103,19 +107,22 @@ pub fn handle(
     if batch.dry_run.get()? {
         return Ok(Reply { warnings, ..Reply::of(&response) }.into());
     }
+
     let Batch { txn, written, next } = transfer.next_batch(ctx, from.as_deref())?;
     response.batch = Some(TransferBatch { written, next: next.map(hex::encode) });
     Ok(Plan { txn, reply: Reply { warnings, ..Reply::of(&response) } })
 }
 
-/// Whether the newest version has the fields of the client library's encryption, which binds it to its path below the mount.
+/// Whether the newest stored version has the fields of the client library's encryption, which binds a secret
+/// to its path below the mount.
 pub(crate) fn is_client_encrypted(ctx: &Context<'_>, secret: &Secret<'_>) -> Result<bool, Error> {
     let Some(newest) = secret.stored_versions().pop() else { return Ok(false) };
     Ok(v2::envelope::is_envelope(&secret.read(ctx, newest)?))
 }
 
 impl<'a> Transfer<'a> {
-    /// Checks every secret, so that a transfer that would stop halfway does not begin.
+    /// Checks every selected secret, so that a transfer that would stop halfway does not begin. Returns the
+    /// totals and warnings.
     pub fn survey(&self, ctx: &mut Context<'_>) -> Result<TransferSurvey, Error> {
         let mut survey = TransferSurvey::default();
         let mut from = None;
@@ -130,10 +137,12 @@ impl<'a> Transfer<'a> {
                         continue;
                     }
                 };
+
                 if self.moves || self.backup.is_some() {
                     self.target.mount.check_no_approval(Some(path.as_str()), v2::whole::ARRIVAL)?;
                 }
                 self.target.mount.check_changeable(path.as_str())?;
+
                 if survey.warnings.len() < WARNINGS_MAX {
                     survey.warnings.extend(self.at_source(ctx, |ctx| self.loss(ctx, secret))?);
                     if !self.moves && self.source.shown() != self.target.shown() {
@@ -158,17 +167,20 @@ impl<'a> Transfer<'a> {
                         ));
                     }
                 }
+
                 survey.total += 1;
                 survey.versions += versions as u64;
                 if survey.paths.len() < NAMED_MAX {
                     survey.paths.push(format!("{}{}", self.target.mount.path(), path.as_str()));
                 }
             }
+
             from = next;
             if from.is_none() {
                 break;
             }
         }
+
         if survey.total + survey.unchanged == 0 {
             return Err(self.nothing_there());
         }
@@ -176,17 +188,21 @@ impl<'a> Transfer<'a> {
         Ok(survey)
     }
 
+    /// Plans the transfer of the next batch of secrets, beginning at the key `from`.
     pub fn next_batch(&self, ctx: &mut Context<'_>, from: Option<&[u8]>) -> Result<Batch, Error> {
         let (secrets, mut next) = self.sources(ctx, from, BATCH_SECRETS)?;
         let mut txn = Txn::default();
         let mut written = 0;
         let mut bytes = 0;
         let author = Author::of(self.requester);
+
         for (done, secret) in secrets.iter().enumerate() {
             if bytes >= BATCH_BYTES {
+                // The batch is full, so the next one must begin at this secret.
                 next = self.sources(ctx, from, done)?.1;
                 break;
             }
+
             let path = match self.check(ctx, secret, &mut Vec::new())? {
                 Some(Step::Whole(path)) => path,
                 Some(Step::NextVersion(path, value)) => {
@@ -198,6 +214,7 @@ impl<'a> Transfer<'a> {
                 }
                 None => continue,
             };
+
             let mut whole = self.at_source(ctx, |ctx| secret.export(ctx))?;
             if self.moves {
                 secret.note_move(&mut whole);
@@ -213,12 +230,14 @@ impl<'a> Transfer<'a> {
             }
             (written, bytes) = (written + 1, bytes + whole.bytes);
         }
+
         if written > 0 {
             txn.append(self.target.mount.guarded_txn(ctx));
         }
         Ok(Batch { txn, written, next })
     }
 
+    /// Returns a warning if the target mount keeps no history, or deletes versions automatically.
     pub fn warning(&self) -> Option<String> {
         let loses_history =
             self.source.mount.is_versioned() && !self.target.mount.is_versioned() && !self.moves;
@@ -226,13 +245,14 @@ impl<'a> Transfer<'a> {
         if loses_history {
             return Some(format!("{} keeps no versions: it gets only the newest", target.path()));
         }
+
         let after_s = target.kv_config().delete_version_after_s;
         (target.is_versioned() && after_s > 0).then(|| {
             format!("{} deletes versions after {}: these as well", target.path(), duration::format_s(after_s))
         })
     }
 
-    /// What a secret's readers would miss at the target.
+    /// Describes what the clouds' clients of a secret would miss at the target, if anything.
     fn loss(&self, ctx: &Context<'_>, secret: &Secret<'_>) -> Result<Option<String>, Error> {
         let Some(meta) = secret.meta.as_ref().filter(|meta| meta.is_used_by_clouds()) else {
             return Ok(None);
@@ -247,12 +267,14 @@ impl<'a> Transfer<'a> {
                 target.path()
             )));
         }
+
         let was_replicated = self.backup.is_some() && !meta.replicas.is_empty();
         Ok(was_replicated.then(|| {
             format!("{shown} comes back without its replicas: ReplicateSecretToRegions makes them again")
         }))
     }
 
+    /// Runs `read` on the state that holds the source: the backup, or else the cluster's state.
     fn at_source<T>(&self, ctx: &mut Context<'_>, read: impl FnOnce(&Context<'_>) -> T) -> T {
         let Context { barrier, now_ms, agreed_ms, .. } = *ctx;
         read(&Context {
@@ -264,7 +286,7 @@ impl<'a> Transfer<'a> {
         })
     }
 
-    /// Up to `count_max` of the selected secrets, and the key at which there are more.
+    /// Returns up to `count_max` of the selected secrets, and the key at which the rest begin.
     fn sources(
         &self,
         ctx: &mut Context<'_>,
@@ -272,7 +294,8 @@ impl<'a> Transfer<'a> {
         count_max: usize,
     ) -> Result<(Vec<Secret<'a>>, Option<Vec<u8>>), Error> {
         let Location { mount, path } = &self.source;
-        // Before anything is looked up: the answer must not tell others whether it exists.
+        // Rights are checked before anything is looked up, so that the response does not tell unauthorized
+        // callers whether the source exists.
         let may_browse = rights::may_name(self.caller, Place::of(mount, &self.source.join("-")?, None));
         match path {
             Some(path)
@@ -287,6 +310,8 @@ impl<'a> Transfer<'a> {
             }
             _ => {}
         }
+
+        // No secret of a folder may be silently left out, so the caller must be able to list all of it.
         let hidden = || {
             Error::refused(format!(
                 "permission denied: this needs list on all folders of {}",
@@ -296,6 +321,7 @@ impl<'a> Transfer<'a> {
         if !may_browse {
             return Err(hidden());
         }
+
         let mut secrets = Vec::new();
         let visit = |secret: Secret<'a>| {
             let is_own = Some(&secret.path) == path.as_ref();
@@ -314,7 +340,8 @@ impl<'a> Transfer<'a> {
         Ok((secrets, next))
     }
 
-    /// `None`: the target has the secret already.
+    /// Checks the transfer of one secret, and returns what to write. Returns `None` if the target already has
+    /// the secret.
     fn check(
         &self,
         ctx: &mut Context<'_>,
@@ -337,16 +364,19 @@ impl<'a> Transfer<'a> {
                 self.source.shown()
             )));
         }
+
         let existing = Secret::find(ctx, mount, path.clone())?;
         if let Some(existing) = existing.as_ref().filter(|_| self.overwrites) {
             return self.check_overwrite(ctx, secret, existing);
         }
+
         rights::require_copy(self.caller, secret, (mount, &path), ctx.now_ms)?;
         if secret.meta.as_ref().is_some_and(|meta| !meta.references.is_empty()) {
             let whole = self.at_source(ctx, |ctx| secret.export(ctx))?;
             crate::references::check_copy(ctx, self.caller, secret, &whole, mount)?;
         }
-        // A backup must not show what the secret's present policy or tags deny.
+
+        // A backup must not reveal a secret that its present policy or tags deny to the caller.
         if self.backup.is_some()
             && let Some(present) = Secret::find(ctx, secret.mount, secret.path.clone())?
             && Place::from(&present).is_denied(self.caller, &[Action::GetSecretValue])
@@ -359,16 +389,20 @@ impl<'a> Transfer<'a> {
         if self.backup.is_some() {
             self.require_read_if_renamed(ctx, secret)?;
         }
+
         if self.moves {
             self.check_move(ctx, secret, &path)?;
         }
+
         let Some(existing) = existing else { return Ok(Some(Step::Whole(path))) };
+        // The target exists. If it is already the same, the transfer is being repeated and can skip it.
         let mut differences = String::new();
         if !self.moves && rights::may_read(self.caller, &existing, "data") {
             let is_for_clouds = secret.meta.iter().chain(&existing.meta).any(Meta::is_used_by_clouds);
             match &self.differences(ctx, secret, &existing)?[..] {
                 [] => return Ok(None),
-                // Scripts repeat a copy after they have given the target metadata of its own.
+                // Scripts repeat a copy after they have given the target metadata of its own, so this is only
+                // a warning.
                 found if self.backup.is_none() && !is_for_clouds && found != [VERSIONS] => {
                     warnings.push(format!(
                         "{} has the same versions, and keeps its own {}",
@@ -381,6 +415,7 @@ impl<'a> Transfer<'a> {
                 found => differences = format!(". It differs in its {}", found.join(", ")),
             }
         }
+
         let can_overwrite = !self.moves && self.backup.is_none() && mount.is_versioned();
         let remedy =
             if can_overwrite { "add -overwrite to give it a new version" } else { "delete it first" };
@@ -390,7 +425,8 @@ impl<'a> Transfer<'a> {
         )))
     }
 
-    /// The former path in a backup must not be a way around the rights at the present one.
+    /// Requires the right to read a backup's secret at its present path, if its folder was renamed. The
+    /// former path must not be a way around the present rights.
     fn require_read_if_renamed(&self, ctx: &Context<'_>, secret: &Secret<'_>) -> Result<(), Error> {
         let table = MountTable::load(ctx.view, ctx.barrier)?;
         let Some(present) = table.moved_to(&secret.shown()) else { return Ok(()) };
@@ -399,6 +435,7 @@ impl<'a> Transfer<'a> {
         rights::require_read(self.caller, Place::of(mount, &path, found.as_ref()))
     }
 
+    /// Like `check`, for a copy that gives an existing secret a new version.
     fn check_overwrite(
         &self,
         ctx: &Context<'_>,
@@ -413,6 +450,7 @@ impl<'a> Transfer<'a> {
             rights::require_copy(caller, secret, (place.mount, place.path), ctx.now_ms)?;
             place.require(caller, &place.right(Operation::Write, "data"), "data")?;
         }
+
         let current = |secret: &Secret<'_>| {
             let number = secret.readable_version(ctx.now_ms);
             number.map(|number| secret.value(ctx, &secret.details()?, number)).transpose()
@@ -422,12 +460,13 @@ impl<'a> Transfer<'a> {
         let mut value = match (current(secret)?, current(existing)?) {
             (None, None) => return Ok(None),
             (None, Some(_)) => return refusal("its source is deleted. Undelete that, or delete both"),
-            // Else the answer would confirm a guess to a caller who may only write.
+            // Only a caller who may read learns that the values are equal, because that confirms a guess.
             (Some(new), Some(old)) if rights::may_read(caller, place, "data") && new.is_same(&old) => {
                 return Ok(None);
             }
             (Some(new), _) => new,
         };
+
         if data::cas_is_required(place.mount, place.meta) {
             return refusal("it requires check-and-set. Use 'conclave kv put -cas'");
         }
@@ -444,10 +483,12 @@ impl<'a> Transfer<'a> {
         Ok(Some(Step::NextVersion(existing.path.clone(), value)))
     }
 
+    /// Refuses a move that the caller may not make, or that would break the secret or lose a part of it.
     fn check_move(&self, ctx: &Context<'_>, secret: &Secret<'_>, new_path: &SecretPath) -> Result<(), Error> {
         rights::require_delete(self.caller, secret.into())?;
         secret.mount.check_deletable(secret.path.as_str())?;
         secret.mount.check_no_approval(Some(secret.path.as_str()), "a secret is moved away")?;
+
         if *new_path != secret.path && is_client_encrypted(ctx, secret)? {
             return Err(Error::invalid(format!(
                 "{} is encrypted by its client, and cannot be decrypted under another name: write it there with \
@@ -455,6 +496,7 @@ impl<'a> Transfer<'a> {
                 secret.shown()
             )));
         }
+
         let Some(meta) = &secret.meta else { return Ok(()) };
         if v2::whole::is_rotated(ctx, secret.mount, &secret.path)? {
             return Err(Error::invalid(format!(
@@ -475,7 +517,7 @@ impl<'a> Transfer<'a> {
             .map_or(Ok(()), |loss| Err(Error::invalid(format!("{loss}: copy it, and then delete it"))))
     }
 
-    /// What the target has otherwise, as far as both mounts keep it.
+    /// Names the aspects in which `target` differs from `source`, as far as both mounts keep them.
     fn differences(
         &self,
         ctx: &mut Context<'_>,
@@ -492,6 +534,7 @@ impl<'a> Transfer<'a> {
         let theirs = compared(target);
         let our_details = source.details()?;
         let their_details = target.details()?;
+
         if ours.len() != theirs.len() || (metas.is_some() && ours != theirs) {
             return Ok(vec![VERSIONS]);
         }
@@ -504,11 +547,12 @@ impl<'a> Transfer<'a> {
                 return Ok(vec![VERSIONS]);
             }
         }
+
         let Some((our, their)) = metas else { return Ok(Vec::new()) };
         let settings = |meta: &Meta| {
             (meta.max_versions, meta.cas_required, meta.metadata_cas_required, meta.delete_version_after_s)
         };
-        // A time that has passed is put off when the secret comes back.
+        // A removal time that has passed is postponed when the secret comes back, so that is no difference.
         let is_other_time = |our_ms: u64, their_ms: u64| {
             our_ms != their_ms && !((1..=now_ms).contains(&our_ms) && their_ms != 0)
         };

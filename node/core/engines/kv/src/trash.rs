@@ -1,6 +1,7 @@
 //! Lists, restores and purges the secrets in the trash.
 //!
-//! Those that a cloud's API has scheduled for deletion count too. They stay at their paths, and have the ID `SCHEDULED`.
+//! Secrets that a cloud's API has scheduled for deletion count as being in the trash too. They stay at their
+//! paths, and have the ID `SCHEDULED`.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -21,16 +22,16 @@ use crate::store::{Location, Secret};
 use crate::trashed::{self, Entry};
 use crate::v2::{Author, removal};
 
-/// A batch ends with so many paths, or with the one that brings it to so many bytes.
+/// A batch ends after this many paths, or with the path that brings it to `BATCH_BYTES`.
 const BATCH_PATHS: usize = 256;
 const BATCH_BYTES: usize = 1024 * 1024;
 const SCHEDULED: &str = "scheduled";
-/// A cursor behind all keys: only secrets that are scheduled for deletion are left.
+/// A cursor after all keys, which means that only secrets that are scheduled for deletion are left.
 const BEHIND_ALL: [u8; 2] = [u8::MAX; 2];
 
 type Selected = Vec<(SecretPath, Vec<Stored<Entry>>)>;
 
-/// Adds the secrets whose paths begin with `prefix`.
+/// Adds to `page` the secrets in the trash whose paths begin with `prefix`.
 pub fn list(
     ctx: &Context<'_>,
     caller: &Caller,
@@ -61,6 +62,8 @@ pub fn list(
             Ok(ControlFlow::Continue(()))
         })?;
     }
+
+    // Secrets that are scheduled for deletion are found through their removal times.
     removal::each(ctx, &mut |uuid, path| {
         let Some(mount) = table.iter().find(|mount| mount.uuid() == uuid && may_match(mount.path())) else {
             return Ok(());
@@ -83,6 +86,7 @@ pub fn list(
     })
 }
 
+/// Finds the secret at `path` if it is scheduled for deletion.
 fn scheduled<'m>(ctx: &Context<'_>, mount: &'m Mount, path: SecretPath) -> Result<Option<Secret<'m>>, Error> {
     Ok(Secret::find(ctx, mount, path)?
         .filter(|secret| secret.meta.as_ref().is_some_and(|meta| meta.deleted_ms != 0)))
@@ -92,7 +96,8 @@ fn require_undelete(caller: &Caller, place: Place<'_>) -> Result<(), Error> {
     place.require(caller, &place.right(Operation::Write, "undelete"), "undelete")
 }
 
-/// Those of the entries of a path that an answer may name. Each has the tags and the policy that its secret had.
+/// Returns those trash entries of a path that a response to the caller may name. Each entry is judged by the
+/// tags and the policy that its secret had.
 fn nameable(
     ctx: &Context<'_>,
     caller: &Caller,
@@ -102,6 +107,7 @@ fn nameable(
     if !caller.is_judged(mount.record.has_resource_policies) {
         return Ok(if rights::may_name(caller, Place::of(mount, path, None)) { entries } else { Vec::new() });
     }
+
     let mut named = Vec::new();
     for entry in entries {
         if rights::may_name(caller, &Secret::of_trash(ctx, mount, path, &entry.value)?) {
@@ -134,13 +140,15 @@ impl<'a> Selection<'a> {
         })
     }
 
-    /// Restores the newest entry of each path. In a folder, those whose path is in use stay in the trash, and are counted.
+    /// Restores the newest entry of each selected path. When a folder is restored, entries whose path is in
+    /// use stay in the trash, and are counted.
     pub fn plan_restore(
         &self,
         ctx: &mut Context<'_>,
         requester: Requester<'_>,
         target: Option<Location<'_>>,
     ) -> Result<Plan, Error> {
+        // A scheduled deletion can only be cancelled in place.
         let target = target.unwrap_or_else(|| self.source.clone());
         let is_in_place = target.mount.uuid() == self.source.mount.uuid() && target.path == self.source.path;
         let scheduled = if is_in_place { self.scheduled(ctx, require_undelete)? } else { BTreeSet::new() };
@@ -149,6 +157,7 @@ impl<'a> Selection<'a> {
             false => Default::default(),
         };
         self.check_found(ctx, selected.len() + scheduled.len())?;
+
         let mut txn = target.mount.guarded_txn(ctx);
         let mut restored = 0_u64;
         let mut in_use = 0_u64;
@@ -158,6 +167,7 @@ impl<'a> Selection<'a> {
                 next = self.select(ctx, done, rights::require_read)?.1;
                 break;
             }
+
             let Some(entry) = entries.last() else { continue };
             let mut whole = entry.value.load(ctx, self.source.mount)?;
             let secret = Secret::of_whole(self.source.mount, path.clone(), &whole)?;
@@ -165,6 +175,7 @@ impl<'a> Selection<'a> {
             if target.mount.uuid() != self.source.mount.uuid() || new_path != *path {
                 secret.note_move(&mut whole);
             }
+
             rights::require_copy(self.caller, &secret, (target.mount, &new_path), ctx.now_ms)?;
             crate::references::check_copy(ctx, self.caller, &secret, &whole, target.mount)?;
             if secret.meta.is_some() && !target.mount.is_versioned() {
@@ -173,6 +184,7 @@ impl<'a> Selection<'a> {
                     target.mount.path()
                 )));
             }
+
             match Secret::find(ctx, target.mount, new_path.clone())? {
                 Some(_) if self.is_recursive => in_use += 1,
                 Some(existing) => {
@@ -193,9 +205,12 @@ impl<'a> Selection<'a> {
                 }
             }
         }
+
+        // Scheduled deletions are cancelled after the last batch of entries.
         if next.is_none() {
             for (done, path) in scheduled.into_iter().enumerate() {
-                // A dry run changes nothing, so it would find the same again.
+                // A dry run counts all of them at once: it changes nothing, so a further batch would find the
+                // same secrets again.
                 if !self.is_dry_run {
                     if done == BATCH_PATHS || (done > 0 && txn.size_bytes() >= BATCH_BYTES) {
                         next = Some(BEHIND_ALL.to_vec());
@@ -208,11 +223,13 @@ impl<'a> Selection<'a> {
                 restored += 1;
             }
         }
+
         let batch = TrashBatch { secrets: restored, in_use: Some(in_use), ..TrashBatch::default() };
         Ok(self.answer(txn, batch, next))
     }
 
-    /// Purges all entries of each path. A scheduled deletion promises its owner time to recover, so it must be named alone.
+    /// Purges all entries of each selected path. A scheduled deletion promises its owner time to recover, so
+    /// such a secret is purged only if the request names it alone.
     pub fn plan_purge(&self, ctx: &mut Context<'_>) -> Result<Plan, Error> {
         let (selected, next) = self.select(ctx, BATCH_PATHS, rights::require_delete)?;
         let mut txn = Txn::default();
@@ -220,6 +237,7 @@ impl<'a> Selection<'a> {
             entries.iter().for_each(|entry| trashed::remove(ctx, &mut txn, self.source.mount, path, entry));
         }
         let mut purged: usize = selected.iter().map(|(_, entries)| entries.len()).sum();
+
         let mut scheduled =
             if self.from.is_none() { self.scheduled(ctx, rights::require_delete)? } else { BTreeSet::new() };
         self.check_found(ctx, purged + scheduled.len())?;
@@ -229,6 +247,7 @@ impl<'a> Selection<'a> {
         {
             purged += usize::from(crate::v2::whole::remove(ctx, &mut txn, self.source.mount, &path)?);
         }
+
         let mut plan = self.answer(txn, TrashBatch { secrets: purged as u64, ..TrashBatch::default() }, next);
         plan.reply.warnings.extend((!scheduled.is_empty()).then(|| {
             format!("Secrets that a cloud's API has scheduled for deletion stay until each is purged by its path: {}", scheduled.len())
@@ -236,7 +255,8 @@ impl<'a> Selection<'a> {
         Ok(plan)
     }
 
-    /// The selected secrets that are scheduled for deletion, and for which the caller has a right. More than a batch, if there are.
+    /// Returns the selected secrets that are scheduled for deletion, and for which the caller passes
+    /// `require`. Except in a dry run, stops at one more than a batch, which shows that more are left.
     fn scheduled(
         &self,
         ctx: &Context<'_>,
@@ -256,6 +276,7 @@ impl<'a> Selection<'a> {
             }
             Ok(())
         };
+
         match &self.source.path {
             _ if self.id.as_ref().is_some_and(|id| id != SCHEDULED) => {}
             _ if self.is_recursive => removal::each(ctx, &mut add)?,
@@ -270,6 +291,8 @@ impl<'a> Selection<'a> {
         if count > 0 || self.from.is_some() {
             return Ok(());
         }
+
+        // The user may mean a deleted version, which is not in the trash.
         let shown = self.source.shown();
         let path = self.source.path.clone();
         let found = path.map(|path| Secret::find(ctx, self.source.mount, path)).transpose()?.flatten();
@@ -285,6 +308,7 @@ impl<'a> Selection<'a> {
                 conclave_kernel::shell::quoted(&shown)
             )));
         }
+
         let hint = if self.is_recursive { "" } else { ". For a folder, use -recursive" };
         Err(Error::invalid(format!("the trash has nothing at {shown}: see 'conclave trash list'{hint}")))
     }
@@ -295,7 +319,7 @@ impl<'a> Selection<'a> {
         Plan { txn, reply: Reply::of(&batch) }
     }
 
-    /// Up to `count_max` paths with their entries, and the key at which there are more.
+    /// Returns up to `count_max` selected paths with their entries, and the key at which the rest begin.
     fn select(
         &self,
         ctx: &Context<'_>,
@@ -310,6 +334,8 @@ impl<'a> Selection<'a> {
                 return Ok(ControlFlow::Break(()));
             }
             entries.retain(|entry| self.id.as_ref().is_none_or(|id| entry.value.id == *id));
+            // The right is required even without an entry, so that the error does not reveal what the trash
+            // has.
             if entries.is_empty() {
                 require(self.caller, Place::of(mount, &path, None))?;
             }
@@ -319,6 +345,7 @@ impl<'a> Selection<'a> {
             selected.extend((!entries.is_empty()).then_some((path, entries)));
             Ok(ControlFlow::Continue(()))
         };
+
         match &self.source.path {
             _ if self.is_recursive => {
                 let folder = (mount, self.source.path.as_ref());

@@ -5,7 +5,8 @@
 //! TrashedVersion  [mount uuid, id, version]      its JSON text; version 0 is KV v2's metadata
 //! ```
 //!
-//! No path has a backslash, so the entries of one path lie side by side, apart from those of the paths below it.
+//! No path contains a backslash, so the entries of one path are adjacent, and separate from those of the
+//! paths below it.
 
 use std::ops::ControlFlow;
 
@@ -23,7 +24,9 @@ use zeroize::Zeroizing;
 use crate::records;
 use crate::whole::WholeSecret;
 
+/// The key segment between a secret's path and the ID of its entry.
 const MARK: &str = "\\";
+/// The version number under which KV v2's metadata is stored.
 const METADATA: u64 = 0;
 
 #[derive(Serialize, Deserialize)]
@@ -31,11 +34,12 @@ pub(crate) struct Entry {
     pub(crate) id: String,
     pub(crate) deleted_ms: u64,
     pub(crate) deleted_by: String,
-    /// The numbers of its `TrashedVersion` records.
+    /// The version numbers of the entry's `TrashedVersion` records.
     records: Vec<u64>,
 }
 
-/// Moves what `load` returns into the trash, if there is one and the request does not skip it. The caller deletes the secret.
+/// Copies the secret that `load` returns into the trash, unless the trash is turned off or the request skips
+/// it. The caller must delete the secret itself.
 pub(crate) fn keep(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -46,6 +50,7 @@ pub(crate) fn keep(
     keep_as(ctx, txn, (mount, path), Deletion::of(request.query, request.requester)?, load)
 }
 
+/// Like `keep`, with the options of the deletion given directly.
 pub(crate) fn keep_as(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -57,6 +62,7 @@ pub(crate) fn keep_as(
         let warning = kept_state_warning(ctx)?.or_else(|| deletion.trash_off_warning());
         return Ok(Reply { warnings: Vec::from_iter(warning), ..Reply::no_content() });
     };
+
     let (secret, id) = (load(ctx)?, new_uuid(ctx));
     let mut records = Vec::new();
     for (number, payload) in
@@ -67,6 +73,7 @@ pub(crate) fn keep_as(
         txn.put_until(key, sealed, purge_ms);
         records.push(*number);
     }
+
     let key = entry_key(ctx, mount, path, &id);
     let entry = Entry { id, deleted_ms: ctx.now_ms, deleted_by: deletion.by, records };
     stored::put(ctx, txn, &key, path.as_str(), &entry, purge_ms)?;
@@ -74,7 +81,8 @@ pub(crate) fn keep_as(
     Ok(Reply { warnings: vec![hint], ..Reply::no_content() })
 }
 
-/// Calls `visit` with each path at or below `folder` that has entries, and those, the newest last. As [`scan`] otherwise.
+/// Calls `visit` with each path at or below `folder` that has entries, and with those entries, the newest
+/// last. `from` and the result are as for [`scan`].
 pub(crate) fn each(
     ctx: &Context<'_>,
     (mount, folder): (&Mount, Option<&SecretPath>),
@@ -99,7 +107,7 @@ pub(crate) fn each(
     Ok(None)
 }
 
-/// The entries of one path, the newest last.
+/// Returns the entries of one path, the newest last.
 pub(crate) fn at(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Vec<Stored<Entry>>, Error> {
     let segments = std::iter::once(mount.uuid()).chain(path.segments()).chain([MARK]);
     entries_below(ctx, &ctx.barrier.key(Kind::TrashedSecret, segments))
@@ -116,12 +124,12 @@ fn entries_below(ctx: &Context<'_>, prefix: &[u8]) -> Result<Vec<Stored<Entry>>,
 }
 
 impl Entry {
-    /// Versions that are not destroyed.
+    /// Counts the versions that are not destroyed.
     pub(crate) fn version_count(&self) -> usize {
         self.records.iter().filter(|number| **number != METADATA).count()
     }
 
-    /// As [`WholeSecret::metadata`], without reading the versions.
+    /// Reads the entry's [`WholeSecret::metadata`], without reading its versions.
     pub(crate) fn metadata(
         &self,
         ctx: &Context<'_>,
@@ -159,7 +167,8 @@ pub(crate) fn remove(
     records.iter().for_each(|number| txn.delete(version_key(ctx, mount, id, *number)));
 }
 
-/// Takes versions out of an entry. `metadata` must have them as destroyed.
+/// Deletes versions from an entry, and replaces its metadata. `metadata` must mark these versions as
+/// destroyed.
 pub(crate) fn drop_versions(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -170,6 +179,7 @@ pub(crate) fn drop_versions(
 ) -> Result<(), Error> {
     entry.records.retain(|number| !numbers.contains(number));
     numbers.iter().for_each(|number| txn.delete(version_key(ctx, mount, &entry.id, *number)));
+
     let key = version_key(ctx, mount, &entry.id, METADATA);
     let sealed = ctx.barrier.seal(&key, "", metadata, ctx.rng)?;
     txn.put_until(key, sealed, expires_at_ms);

@@ -11,12 +11,13 @@ use crate::records::{self, Address};
 use crate::v1::Secret;
 use crate::v2::Meta;
 
-/// Most writes of one batch.
+/// Maximum number of writes in one batch.
 pub const BATCH_RECORDS_MAX: usize = 512;
-/// A batch ends when it reaches this many bytes; its last record may exceed them.
+/// A batch ends when it reaches this many bytes. Its last record may exceed the limit.
 pub const BATCH_BYTES_MAX: usize = 1024 * 1024;
 
-/// Converts some records of an upgrading mount, which keeps serving requests (`v2::Slot`).
+/// Converts the next batch of records of a mount that is being upgraded, or ends the upgrade if none is left.
+/// The mount keeps serving requests meanwhile (`v2::Slot`).
 ///
 /// No late KV v1 write can be lost: each requires the revision of the mount table, which the start of the
 /// upgrade has changed.
@@ -40,6 +41,7 @@ pub fn next_batch(context: &mut Context<'_>, table: &MountTable, mount: &Mount) 
     if !txn.is_empty() {
         return Ok(txn);
     }
+
     let mut table = table.clone();
     table.change(mount.uuid(), Mount::end_upgrade)?;
     table.into_txn(context)

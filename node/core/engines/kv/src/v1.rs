@@ -29,7 +29,7 @@ use crate::{last_read, trashed};
 
 const FORMAT: u8 = 1;
 const LEASE_BYTES: usize = 8;
-/// Stored in place of a lease to mean the mount's default; no duration is this long.
+/// Stored in place of a lease duration to mean the mount's default. No real duration is this long.
 const LEASE_OF_MOUNT: u64 = u64::MAX;
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[Endpoint::new(
@@ -78,7 +78,7 @@ impl Secret {
 
     fn into_reply(self, mount: &Mount) -> Reply {
         let mut data = self.payload;
-        // In the same buffer, so that no copy stays behind.
+        // The header is removed in place, so that no copy of the secret stays in memory.
         data.drain(..1 + LEASE_BYTES);
         Reply {
             data: Some(data),
@@ -88,7 +88,8 @@ impl Secret {
     }
 }
 
-/// The lease of a secret, from its own field `ttl` or `lease`, as in Vault. Malformed values are ignored.
+/// Returns a secret's lease duration from its own field `ttl` or `lease`, as in Vault. Malformed values are
+/// ignored.
 fn lease_s(body: &Map<String, Value>) -> Option<u64> {
     let value = body.get("ttl").or_else(|| body.get("lease"))?;
     let seconds = if value.is_null() { Ok(0) } else { duration::from_json_s(value) };
@@ -111,6 +112,7 @@ fn write(context: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     if request.body.is_empty() {
         return Err(Error::invalid("missing data fields"));
     }
+
     let address = address(context, mount, path);
     let mut txn = records::txn_guarded_by(context, mount);
     records::put(context, &mut txn, &address, &Secret::encode(request.body)).map_err(crate::of_secret)?;
@@ -123,12 +125,13 @@ fn delete(context: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     if !remove(context, &mut txn, mount, &path)? {
         return Ok(Reply::no_content().into());
     }
+
     let load = |context: &Context<'_>| export(context, mount, &path)?.ok_or(Error::NotFound);
     let reply = trashed::keep(context, &mut txn, (mount, &path), request, load)?;
     Ok(Plan { txn, reply })
 }
 
-/// Deletes a secret for good. Returns whether there is one.
+/// Permanently deletes a secret. Returns whether it existed.
 pub(crate) fn remove(
     context: &Context<'_>,
     txn: &mut Txn,
@@ -173,7 +176,7 @@ pub(crate) fn create(
     records::put(context, txn, &address, &Secret::encode(fields)).map_err(crate::of_secret)
 }
 
-/// Writes a secret in the place of what the view has there.
+/// Writes a secret, and requires that the record at its path is still as the view has it.
 pub(crate) fn replace(
     context: &mut Context<'_>,
     txn: &mut Txn,
@@ -198,6 +201,7 @@ fn list(context: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<P
     };
     let scan = request.operation == Operation::Scan;
     let names = if scan { listing.descendants(context)? } else { listing.children(context)? };
+
     if names.is_empty() {
         return crate::nothing_listed(scan);
     }

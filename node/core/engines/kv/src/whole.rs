@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use conclave_kernel::{Context, Error};
 use zeroize::Zeroizing;
 
-/// Bytes of all versions together at most: they are written in one transaction.
+/// Maximum size of all versions together, in bytes, because they are written in one transaction.
 pub(crate) const BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Bytes that take as long to decrypt and encrypt as a record takes to read.
+/// Number of bytes that take as long to decrypt and encrypt as one record takes to read.
 const BYTES_PER_STEP: usize = 1_024;
 
 #[derive(Default)]
 pub(crate) struct WholeSecret {
-    /// The payload of KV v2's metadata record; `None`: it is of KV v1, and has the one version 1.
+    /// The payload of KV v2's metadata record. `None` for a KV v1 secret, whose value counts as version 1.
     pub(crate) metadata: Option<Zeroizing<Vec<u8>>>,
     /// The JSON text of each version that is not destroyed.
     pub(crate) versions: BTreeMap<u64, Zeroizing<Vec<u8>>>,

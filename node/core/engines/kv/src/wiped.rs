@@ -4,7 +4,7 @@ use conclave_kernel::Error;
 use serde_json::Value;
 use zeroize::Zeroize as _;
 
-/// A parsed secret: its texts are wiped when it is dropped.
+/// A parsed secret whose string values are wiped when it is dropped.
 pub struct WipedValue(pub Value);
 
 impl WipedValue {

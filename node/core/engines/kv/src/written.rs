@@ -1,4 +1,4 @@
-//! The versions that a transaction writes, for the audit records of work that no request stands for.
+//! Finds the versions that a transaction writes, for the audit records of work that no request has caused.
 
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Context, Error, Mount, MountTable, stored};
@@ -6,7 +6,7 @@ use conclave_proto::log::Txn;
 
 pub struct WrittenVersion {
     pub mount: Mount,
-    /// The API path at which it is read.
+    /// The API path at which the version is read.
     pub data_path: String,
     pub number: u64,
 }
