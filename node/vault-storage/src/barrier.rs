@@ -1,4 +1,5 @@
-//! Vault's barrier: an entry is the term of its key (4 bytes), a version (1), and AES-GCM bound to the storage key.
+//! Decrypts the entries that Vault's barrier has encrypted. An entry consists of the term of its key (4
+//! bytes), a version (1 byte), and AES-GCM ciphertext, which version 2 binds to the storage key.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,18 +15,20 @@ use crate::seal::{ROOT_KEY, Seal, cipher, decrypt};
 use crate::{Bytes, Error};
 
 pub const KEYRING: &str = "core/keyring";
-/// Where servers also write past the barrier: seals and locks, parts of Raft's entries, probes, and Enterprise's replication.
+/// Folders where servers also write entries without the barrier's encryption: seals and locks, chunks of
+/// Raft's entries, probes, and Enterprise's replication.
 const MIXED: [&str; 6] = ["core/", "raftchunking/", "diagnose/", "index/", "index-dr/", "wal/"];
 const SLASHES_MAX: usize = 16;
 const WRONG_SHARES: &str = "the key shares do not open it: at least one is wrong, is of another server, or was \
                             replaced by a rekey. Use those that unsealed the server when this copy was made";
 
 pub struct Keyring {
-    /// By their terms.
+    /// The encryption keys, by their terms.
     keys: BTreeMap<u32, LessSafeKey>,
-    /// Of a namespace with its own seal, whose configuration must be readable while it is sealed.
+    /// The parent's keyring, if this is the keyring of a namespace with its own seal. The parent's keys
+    /// encrypt that seal's configuration, which must be readable while the namespace is sealed.
     parent: Option<Arc<Keyring>>,
-    /// Derived from the oldest key, which rotations and rekeys keep.
+    /// A secret derived from the oldest key. It stays the same, because rotations and rekeys keep that key.
     pub fingerprint_key: Zeroizing<[u8; 32]>,
 }
 
@@ -47,7 +50,7 @@ fn decoded(text: &str) -> Option<Bytes> {
 }
 
 impl Keyring {
-    /// As the root key encrypts the keyring.
+    /// Builds a keyring that has only `key`, at term 1. The root key encrypts the stored keyring in this way.
     pub fn of_one(key: &[u8]) -> Self {
         let mut fingerprint_key = Zeroizing::new([0; 32]);
         fingerprint_key.copy_from_slice(
@@ -64,7 +67,8 @@ impl Keyring {
         Self { parent: Some(parent), ..self }
     }
 
-    /// `keyring` is the value at `path`, and `root_key` that of [`ROOT_KEY`].
+    /// Recovers the root key with the seal, and decrypts the stored keyring with it. `keyring` is the value
+    /// stored at `path`, and `root_key` is the value stored at [`ROOT_KEY`].
     pub fn unseal(seal: &Seal, path: &str, keyring: &[u8], root_key: Option<&[u8]>) -> Result<Self, Error> {
         let open = |key: &[u8]| Self::of_one(key).decrypt(path, keyring);
         let opened = match (seal, root_key.map(|bytes| seal.open(bytes))) {
@@ -72,11 +76,12 @@ impl Keyring {
                 let list: Vec<Zeroizing<String>> = serde_json::from_slice(&list).unwrap_or_default();
                 list.first().and_then(|key| open(&decoded(key)?))
             }
-            // Shares that Vault made before 1.3 give the root key itself, until they are replaced.
+            // Shares that Vault made before 1.3 combine to the root key itself, until they are replaced.
             (Seal::Shares(key), _) => Some(open(key).ok_or_else(|| Error(WRONG_SHARES.to_owned()))?),
             (_, Some(Err(why))) => return Err(Error(format!("the seal does not open it: {why}"))),
             (_, None) => return Err(Error::missing(ROOT_KEY)),
         };
+
         let parse = |json: Bytes| {
             let keys = serde_json::from_slice::<StoredKeyring>(&json).ok()?.keys;
             let oldest = decoded(&keys.iter().min_by_key(|key| key.term)?.value)?;
@@ -86,17 +91,21 @@ impl Keyring {
         opened.and_then(parse).ok_or_else(|| Error::of_entry(path, "is damaged: use another copy"))
     }
 
-    /// `key` is `path` within its namespace. What is outside the barrier has an empty value.
+    /// Decrypts the value stored at `path`. `key` is the same path, relative to its namespace. Returns an
+    /// empty value for the keyring, and for entries that the barrier does not encrypt.
     pub fn open(&self, path: &str, key: &str, value: &[u8]) -> Result<Bytes, Error> {
         let is_encrypted = matches!(value, [0, _, _, _, 1 | 2, ..]);
         if key == KEYRING || !is_encrypted && MIXED.iter().any(|folder| key.starts_with(folder)) {
             return Ok(Bytes::default());
         }
-        // The name of a file does not show that its key had a slash at the end, or two in a row.
+
+        // A file's name does not show that its key had a slash at the end, or two in a row. The ciphertext is
+        // bound to the exact key, so those spellings are tried too.
         let respelled = || {
             let mut places = path.match_indices('/').map(|(at, _)| at).take(SLASHES_MAX).chain([path.len()]);
             places.find_map(|at| self.decrypt(&format!("{}/{}", &path[..at], &path[at..]), value))
         };
+
         let by_parent = || self.parent.as_ref().filter(|_| key.starts_with("core/"))?.decrypt(path, value);
         self.decrypt(path, value).or_else(by_parent).or_else(respelled).ok_or_else(|| {
             Error::of_entry(

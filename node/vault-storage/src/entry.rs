@@ -6,24 +6,24 @@ use serde_json::Value;
 
 use crate::{Bytes, Error};
 
-/// Of a stored value: twice the largest request that Vault takes by default.
+/// Maximum size of a stored value: twice the largest request that Vault accepts by default.
 pub const VALUE_BYTES_MAX: u64 = 64 * 1024 * 1024;
-/// Raft's storage takes no longer key.
+/// Maximum length of a storage key. Vault's Raft storage accepts no longer one.
 pub const KEY_BYTES_MAX: usize = 32 * 1024;
-/// Room for a table of 40,000 mounts.
+/// Maximum size of a decompressed value. It leaves room for a table of 40,000 mounts.
 const DECOMPRESSED_BYTES_MAX: u64 = 32 * 1024 * 1024;
 
-/// Takes the key and the stored value of each entry of an input, in their order.
+/// A callback that receives the key and the stored value of each entry of an input, in key order.
 pub type Sink<'a> = &'a mut dyn FnMut(&str, &[u8]) -> Result<(), Error>;
 
-/// It has no `Debug`: its value is secret.
+/// A decrypted entry. It does not implement `Debug`, because its value is secret.
 #[derive(Clone)]
 pub struct Entry {
     pub key: String,
     pub value: Bytes,
 }
 
-/// A time in the values that are protobuf.
+/// A timestamp inside a protobuf value.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Timestamp {
     #[prost(int64, tag = "1")]
@@ -34,18 +34,20 @@ pub struct Timestamp {
 
 impl Entry {
     pub fn json(&self) -> Result<Value, Error> {
-        // The parser's message may quote the value.
+        // The parser's error message is dropped, because it may quote the value.
         serde_json::from_slice(&self.decompressed()?)
             .map_err(|_| Error::of_entry(&self.key, "is not valid JSON"))
     }
 
-    /// Only for JSON and protobuf: the first byte says how they are compressed, and a raw key may begin with any.
+    /// Returns the value, decompressed if necessary. Use it only for JSON and protobuf: the first byte names
+    /// the compression, and a raw key may begin with any byte.
     pub fn decompressed(&self) -> Result<Bytes, Error> {
         let reader: Box<dyn Read + '_> = match self.value.split_first() {
             Some((b'G', rest)) => Box::new(flate2::bufread::GzDecoder::new(rest)),
             Some((b'S', rest)) => Box::new(snap::read::FrameDecoder::new(rest)),
             _ => return Ok(self.value.clone()),
         };
+
         let mut bytes = Bytes::default();
         let why = match reader.take(DECOMPRESSED_BYTES_MAX + 1).read_to_end(&mut bytes) {
             Ok(length) if length as u64 <= DECOMPRESSED_BYTES_MAX => return Ok(bytes),
@@ -60,7 +62,7 @@ impl Entry {
         ))
     }
 
-    /// Finds a fault of its compression now, so that no import meets it halfway.
+    /// Checks that a compressed value can be decompressed, so that an import does not fail on it halfway.
     pub(crate) fn check_compression(&self) -> Result<(), Error> {
         let has_header =
             [&b"G\x1f\x8b\x08"[..], b"S\xff\x06\0\0"].iter().any(|one| self.value.starts_with(one));

@@ -1,4 +1,4 @@
-//! File storage: the key `a/b` is the file `a/_b`, which has the value in JSON.
+//! Reads Vault's file storage. The key `a/b` is the file `a/_b`, which contains the value in JSON.
 
 use std::collections::BinaryHeap;
 use std::path::Path;
@@ -12,7 +12,8 @@ use serde::Deserialize;
 use crate::Error;
 use crate::entry::{Sink, VALUE_BYTES_MAX};
 
-/// A folder with more names is listed several times, to sort it in bounded memory.
+/// Maximum number of names kept in memory for one folder. A larger folder is listed several times, so that it
+/// is sorted in bounded memory.
 const NAMES_MAX: usize = if cfg!(test) { 3 } else { 200_000 };
 
 #[derive(Deserialize)]
@@ -21,7 +22,7 @@ struct StoredFile {
     value: String,
 }
 
-/// Returns the time of the last change.
+/// Passes every entry below `root` to `sink`, in key order. Returns the time of the last change.
 pub fn read(root: &Path, sink: Sink<'_>) -> Result<jiff::Timestamp, Error> {
     let keyring = root.join("core/_keyring");
     if !keyring.try_exists().map_err(|error| unreadable(&keyring, &error))? {
@@ -32,6 +33,7 @@ pub fn read(root: &Path, sink: Sink<'_>) -> Result<jiff::Timestamp, Error> {
         };
         return Err(Error(why.to_owned()));
     }
+
     Ok(read_folder(root, "", sink)?.try_into().unwrap_or_default())
 }
 
@@ -44,9 +46,10 @@ fn unreadable(path: &Path, error: &io::Error) -> Error {
     Error(format!("cannot read {}: {error}{remedy}", path.display()))
 }
 
+/// Passes the entries below `folder` to `sink`, and returns the newest modification time.
 fn read_folder(folder: &Path, prefix: &str, sink: Sink<'_>) -> Result<SystemTime, Error> {
     let failed = |error| unreadable(folder, &error);
-    // Only the folder shows a deletion.
+    // The folder's own time counts too, because no file's time shows a deletion.
     let mut newest = fs::metadata(folder).and_then(|found| found.modified()).map_err(failed)?;
     let mut last = String::new();
     loop {
@@ -67,7 +70,8 @@ fn read_folder(folder: &Path, prefix: &str, sink: Sink<'_>) -> Result<SystemTime
     }
 }
 
-/// As keys spell them, and in their order.
+/// Returns the next `NAMES_MAX` names after `last`, sorted. They are spelled as in storage keys: files
+/// without their underscore, and folders with a slash at the end.
 fn names_after(folder: &Path, last: &str) -> io::Result<Vec<String>> {
     let mut names = BinaryHeap::new();
     for found in fs::read_dir(folder)? {
@@ -96,12 +100,13 @@ fn read_file(path: &Path, key: &str, sink: Sink<'_>) -> Result<SystemTime, Error
             path.display()
         ))
     };
+
     let found = fs::metadata(path).map_err(failed)?;
     if !found.is_file() {
         return Err(refused("is not a regular file"));
     }
     if found.len() == 0 {
-        // Vault takes it for absent, but it may as well be a copy that has failed.
+        // Vault treats an empty file as absent, but it could also be the result of a failed copy.
         return Err(refused(
             "is empty, so it was cut short here or by a crash there (`find -empty` lists all such)",
         ));
@@ -109,6 +114,7 @@ fn read_file(path: &Path, key: &str, sink: Sink<'_>) -> Result<SystemTime, Error
     if found.len() > VALUE_BYTES_MAX {
         return Err(refused(&format!("is larger than {} MiB", VALUE_BYTES_MAX >> 20)));
     }
+
     let stored = serde_json::from_slice::<StoredFile>(&fs::read(path).map_err(failed)?).ok();
     let value = stored.and_then(|stored| STANDARD.decode(stored.value).ok());
     sink(key, &value.ok_or_else(|| refused("is damaged or cut short"))?)?;

@@ -34,7 +34,8 @@ pub use crate::store::{Keys, Origin, Scan, Store};
 
 pub type Bytes = zeroize::Zeroizing<Vec<u8>>;
 
-/// Why the input cannot be read, and what to do. It may name a storage key, which the input has in clear, but no value.
+/// Says why the input cannot be read, and what to do. The message may name a storage key, which the input has
+/// in clear, but never a value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Error(pub String);

@@ -1,4 +1,5 @@
-//! The mount tables. Vault stores each as one entry; OpenBao has an entry for each mount where its storage has transactions.
+//! Parses the mount tables. Vault stores each table as one entry. OpenBao stores one entry for each mount, if
+//! its storage supports transactions.
 
 use serde_json::Value;
 
@@ -6,7 +7,7 @@ use crate::Error;
 use crate::entry::Entry;
 use crate::namespaces::ROOT_ID;
 
-/// Their keys, and whether they have login methods.
+/// The storage key of each mount table, and whether the table lists login methods.
 pub const TABLES: [(&str, bool); 4] =
     [("core/mounts", false), ("core/local-mounts", false), ("core/auth", true), ("core/local-auth", true)];
 
@@ -14,19 +15,19 @@ pub const TABLES: [(&str, bool); 4] =
 #[derive(Debug, Clone, Default)]
 pub struct Mount {
     pub is_auth: bool,
-    /// Ends in a slash. That of a login method is without `auth/`.
+    /// The mount's path, which ends in a slash. A login method's path does not include `auth/`.
     pub path: String,
     pub kind: String,
     pub uuid: String,
     pub accessor: String,
     pub backend_aware_uuid: String,
-    /// Of its storage keys.
+    /// The prefix of the mount's storage keys.
     pub prefix: String,
-    /// As it is stored.
+    /// The mount's entry in the table, as it is stored.
     pub entry: Value,
 }
 
-/// The mounts of one namespace in a table, or in an entry below it.
+/// Parses the mounts that belong to one namespace. `stored` is a whole table, or the entry of one mount.
 pub fn parse(stored: &Entry, is_auth: bool, namespace_id: &str) -> Result<Vec<Mount>, Error> {
     let mut json = stored.json()?;
     let entries = match json.get_mut("entries").map(Value::take) {
@@ -34,6 +35,7 @@ pub fn parse(stored: &Entry, is_auth: bool, namespace_id: &str) -> Result<Vec<Mo
         Some(Value::Null) => Vec::new(),
         _ => vec![json],
     };
+
     let mut mounts = Vec::new();
     for entry in entries {
         let text = |name: &str| entry[name].as_str().unwrap_or_default().to_owned();
@@ -47,7 +49,9 @@ pub fn parse(stored: &Entry, is_auth: bool, namespace_id: &str) -> Result<Vec<Mo
         if entry["namespace_id"].as_str().filter(|id| !id.is_empty()).unwrap_or(ROOT_ID) != namespace_id {
             continue;
         }
-        // Before Vault 1.0, that was the type of all that its catalogue had, such as the login by Kubernetes.
+
+        // Before Vault 1.0, everything from the plugin catalogue had the type `plugin`, such as the
+        // Kubernetes login.
         if let ("plugin", Some(name)) = (kind.as_str(), entry["config"]["plugin_name"].as_str()) {
             kind = name.to_owned();
         }
@@ -58,6 +62,7 @@ pub fn parse(stored: &Entry, is_auth: bool, namespace_id: &str) -> Result<Vec<Mo
             (false, _) => format!("logical/{uuid}/"),
             (true, _) => format!("auth/{uuid}/"),
         };
+
         let (accessor, backend_aware_uuid) = (text("accessor"), text("backend_aware_uuid"));
         mounts.push(Mount { is_auth, path, kind, uuid, accessor, backend_aware_uuid, prefix, entry });
     }

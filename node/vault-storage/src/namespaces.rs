@@ -1,4 +1,5 @@
-//! Namespaces. Each repeats the root's layout below `namespaces/UUID/`, and in OpenBao lists its children.
+//! Namespaces. Each repeats the root's storage layout below `namespaces/UUID/`. In OpenBao, each also lists
+//! its children.
 
 use crate::Error;
 use crate::entry::Entry;
@@ -9,12 +10,13 @@ pub const ROOT_ID: &str = "root";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Namespace {
-    /// Such as `a/b/`, and empty for the root. If its name cannot be read, this is its folder in the storage.
+    /// The namespace's path, such as `a/b/`, or empty for the root. If its name cannot be read, this is its
+    /// folder in the storage.
     pub path: String,
-    /// What its tokens and leases end in. Empty if its name cannot be read.
+    /// The ID that the namespace's tokens and leases end in. Empty if its name cannot be read.
     pub id: String,
     pub uuid: String,
-    /// How many entries it has, without those of its children.
+    /// The number of entries in the namespace, not counting those of its children.
     pub keys: u64,
 }
 
@@ -23,30 +25,31 @@ impl Namespace {
         Self { path: String::new(), id: ROOT_ID.to_owned(), uuid: String::new(), keys: 0 }
     }
 
-    /// One of Vault Enterprise, or one below a namespace that stays sealed.
+    /// Describes a namespace whose name cannot be read, because it belongs to Vault Enterprise or lies below
+    /// a namespace that stays sealed.
     pub(crate) fn unnamed(uuid: &str, keys: u64) -> Self {
         Self { path: format!("{FOLDER}{uuid}/"), id: String::new(), uuid: uuid.to_owned(), keys }
     }
 
-    /// `None`: the entry is not OpenBao's.
+    /// Parses an entry of a namespace's list of children. Returns `None` if it is not in OpenBao's format.
     pub(crate) fn parse(stored: &Entry) -> Option<Self> {
         let json = stored.json().ok()?;
         let text = |name: &str| json[name].as_str().filter(|text| !text.is_empty()).map(str::to_owned);
         Some(Self { path: text("path")?, id: text("id")?, uuid: text("uuid")?, keys: 0 })
     }
 
-    /// Of its storage keys.
+    /// Returns the prefix of the namespace's storage keys.
     pub(crate) fn prefix(&self) -> String {
         if self.uuid.is_empty() { String::new() } else { format!("{FOLDER}{}/", self.uuid) }
     }
 }
 
-/// The UUID of the namespace that has this storage key; empty: the root.
+/// Returns the UUID of the namespace that owns this storage key, or an empty string for the root.
 pub fn owner(key: &str) -> &str {
     key.strip_prefix(FOLDER).and_then(|rest| rest.split_once('/')).map_or("", |(uuid, _)| uuid)
 }
 
-/// The path that a user means.
+/// Converts a name that a user has typed to a namespace's path: `a/b/`, or empty for the root.
 pub fn canonical(name: &str) -> String {
     match name.trim().trim_matches('/') {
         "" | ROOT_ID => String::new(),

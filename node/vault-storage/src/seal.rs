@@ -1,4 +1,5 @@
-//! What a seal of Vault has encrypted: the root key, the checksums of a snapshot, and in Enterprise other entries too.
+//! Decrypts the values that a seal of Vault has encrypted: the root key, the checksums of a snapshot, and in
+//! Enterprise other entries too.
 
 use std::borrow::Cow;
 
@@ -10,18 +11,18 @@ use crate::{Bytes, Error};
 
 pub const CONFIG: &str = "core/seal-config";
 pub const ROOT_KEY: &str = "core/hsm/barrier-unseal-keys";
-/// Begins a value with a blob for each of several seals. A length of 4 bytes follows.
+/// The prefix of a value that has one blob for each of several seals. A length of 4 bytes follows it.
 const SEVERAL: &[u8] = b"multiwrapvalue:1";
-/// Of a value with several blobs, each of which takes more memory than input.
+/// Maximum size of a value with several blobs. A parsed blob takes more memory than its encoding.
 const BYTES_MAX: usize = 1024 * 1024;
-/// Vault has three at most, and each costs a call.
+/// Maximum number of blobs that are tried. Vault has at most three seals, and each try costs a call.
 const SEALS_MAX: usize = 4;
 
 /// Opens a blob with an automatic seal. `Err` is an error message.
 pub type Unwrap = Box<dyn Fn(&Blob) -> Result<Bytes, String>>;
 
 pub enum Seal {
-    /// The key that they make.
+    /// The key that the key shares combine to.
     Shares(Bytes),
     Automatic(Unwrap),
 }
@@ -29,12 +30,12 @@ pub enum Seal {
 /// How a storage, or a namespace with a seal of its own, is sealed.
 #[derive(Debug, Deserialize)]
 pub struct SealConfig {
-    /// As a `seal` block names it.
+    /// The seal's type, as a `seal` block names it.
     #[serde(default, rename = "type")]
     pub kind: String,
     #[serde(default, rename = "secret_threshold")]
     pub threshold: u8,
-    /// Its path.
+    /// The path of the namespace that this seal protects.
     #[serde(skip)]
     pub namespace: String,
 }
@@ -57,7 +58,7 @@ impl SealConfig {
 pub struct Blob {
     #[prost(bytes = "vec", tag = "1")]
     pub ciphertext: Vec<u8>,
-    /// If it is empty, the ciphertext may begin with it.
+    /// If this field is empty, the ciphertext may begin with the nonce.
     #[prost(bytes = "vec", tag = "2")]
     pub nonce: Vec<u8>,
     #[prost(bool, tag = "4")]
@@ -70,7 +71,8 @@ pub struct Blob {
 pub struct KeyInfo {
     #[prost(string, tag = "3")]
     pub id: String,
-    /// The blob's own key, as a KMS has encrypted it. If it is empty, the seal's key has encrypted the blob.
+    /// The blob's own key, encrypted by a KMS. If this field is empty, the seal's key has encrypted the blob
+    /// directly.
     #[prost(bytes = "vec", tag = "5")]
     pub data_key: Vec<u8>,
 }
@@ -86,7 +88,7 @@ impl Blob {
         [&self.nonce[..], &self.ciphertext].concat()
     }
 
-    /// With a key of AES-256-GCM.
+    /// Decrypts the blob with an AES-256-GCM key.
     pub fn decrypt(&self, key: &[u8]) -> Option<Bytes> {
         decrypt(&cipher(key)?, b"", &self.nonce_and_ciphertext())
     }
@@ -96,7 +98,7 @@ pub fn cipher(key: &[u8]) -> Option<LessSafeKey> {
     UnboundKey::new(&AES_256_GCM, key).ok().map(LessSafeKey::new)
 }
 
-/// `sealed` is nonce, ciphertext and tag.
+/// Decrypts `sealed`, which consists of nonce, ciphertext and tag.
 pub fn decrypt(cipher: &LessSafeKey, associated: &[u8], sealed: &[u8]) -> Option<Bytes> {
     let (nonce, text) = sealed.split_first_chunk()?;
     let mut text = Bytes::new(text.to_vec());
@@ -115,6 +117,7 @@ fn blobs(bytes: &[u8]) -> Option<Vec<Blob>> {
 }
 
 impl Seal {
+    /// Decrypts a value with the first of its blobs that this seal can open.
     pub(crate) fn open(&self, bytes: &[u8]) -> Result<Bytes, String> {
         let mut outcome = Err("what the seal has encrypted is damaged: use another copy".to_owned());
         for blob in blobs(bytes).iter().flatten().take(SEALS_MAX) {
@@ -127,12 +130,14 @@ impl Seal {
     }
 }
 
-/// A stored value without Enterprise's seal wrapping, which leaves an empty shell when it is switched off.
+/// Returns a stored value without the empty shell that Enterprise's seal wrapping leaves when it is switched
+/// off. Fails if the value is really wrapped.
 pub fn without_wrapping<'v>(key: &str, value: &'v [u8]) -> Result<Cow<'v, [u8]>, Error> {
     let is_blob = value.starts_with(b"\n") || value.starts_with(SEVERAL);
     if !is_blob || key.ends_with(ROOT_KEY) || key.ends_with("core/recovery-key") {
         return Ok(value.into());
     }
+
     let found = value.strip_suffix(b"s").and_then(blobs).or_else(|| blobs(value));
     match found.and_then(|blobs| blobs.into_iter().next()) {
         None => Ok(value.into()),

@@ -1,4 +1,5 @@
-//! Copies an input, and then opens it: unseals it, finds its namespaces, and decrypts each entry once to verify it.
+//! Copies an input and then opens it. Opening unseals it, finds its namespaces, and decrypts each entry once
+//! to verify it.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -16,15 +17,16 @@ use crate::table::{Row, Table, Writer};
 use crate::{Error, folder};
 
 const CLUSTER: &str = "core/cluster/local/info";
-/// Of the UUIDs of all namespaces: room for 100,000.
+/// Maximum total size of the UUIDs of all namespaces. It leaves room for 100,000.
 const UUIDS_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Is told how many entries are done.
+/// A callback that receives the number of entries done so far.
 type Progress<'a> = &'a dyn Fn(u64);
-/// Is asked for the storage's seal, and then for that of each sealed namespace on the way to the wanted one.
+/// A callback that supplies seals: first the storage's, and then that of each sealed namespace on the way to
+/// the wanted one.
 type Unsealer<'a> = &'a mut dyn FnMut(&SealConfig) -> Result<Seal, Error>;
 
-/// An input that was read, and has no fault that shows without its keys.
+/// An input that has been copied, and has passed all checks that need no keys.
 pub struct Sealed {
     table: Arc<Table>,
     /// How many entries each namespace has, by its UUID.
@@ -34,7 +36,7 @@ pub struct Sealed {
 }
 
 impl Sealed {
-    /// `path` is a snapshot, or the folder of file storage.
+    /// Copies the input at `path`, which is a snapshot or the folder of file storage.
     pub fn read(path: &Path, progress: Progress<'_>) -> Result<Self, Error> {
         if path.is_dir() {
             return Self::copy(progress, |sink| Ok((folder::read(path, sink)?, None)));
@@ -62,6 +64,7 @@ impl Sealed {
             if uuids_bytes > UUIDS_BYTES_MAX {
                 return Err(Error("it has too many namespaces: the limit is 100,000".to_owned()));
             }
+
             done += 1;
             progress(done);
             writer.push(Row { key, number: *count - 1, value: &seal::without_wrapping(key, value)? })
@@ -69,7 +72,8 @@ impl Sealed {
         Ok(Self { table: writer.finish()?, counts, snapshot, taken })
     }
 
-    /// `namespace` is a path; empty: the root.
+    /// Unseals and verifies the input, and returns one of its namespaces. `namespace` is a path, or empty for
+    /// the root.
     pub fn open(
         self,
         namespace: &str,
@@ -80,13 +84,17 @@ impl Sealed {
         let seal = unsealer(&SealConfig::parse(&config, "")?)?;
         let keyring = self.unseal(&seal, "")?;
         self.snapshot.iter().try_for_each(|snapshot| snapshot.authenticate(&seal))?;
+
+        // Decrypt every entry of the namespace and its ancestors now, so that an import does not fail
+        // halfway.
         let store = self.into_store(keyring, &namespaces::canonical(namespace), unsealer)?;
         let entries = store.ancestors().into_iter().flat_map(|above| above.scan("")).chain(store.scan(""));
         for (entry, done) in entries.zip(1..) {
             entry?.check_compression()?;
             progress(done);
         }
-        // Else a later import would take all mounts for deleted.
+
+        // Without this check, a missing mount table would make a later import treat all mounts as deleted.
         for (table, kind) in [("core/mounts", "system"), ("core/auth", "token")] {
             if store.mounts().iter().all(|mount| mount.kind != kind) {
                 return Err(Error::missing(table));
@@ -115,12 +123,15 @@ impl Sealed {
         let namespace = Namespace { keys: self.counts.remove("").unwrap_or_default(), ..Namespace::root() };
         let root = View { table: self.table.clone(), keyring: keyring.into(), namespace: namespace.into() };
         let (views, namespaces) = self.find(&root, wanted, unsealer)?;
+
         let cluster = root.entry(CLUSTER)?.map(|entry| entry.json()).transpose()?.unwrap_or_default();
         let origin = Arc::new(Origin {
             cluster_id: cluster["id"].as_str().unwrap_or_default().to_owned(),
             index: self.snapshot.map(|snapshot| snapshot.index),
             taken: self.taken,
         });
+
+        // Build a store for each namespace from the root down, each linked to its parent.
         let mounts = root.mounts(&root)?.into();
         let mut store =
             Store { view: root.clone(), mounts, origin, namespaces: namespaces.into(), parent: None };
@@ -135,7 +146,8 @@ impl Sealed {
         Ok(store)
     }
 
-    /// The namespaces from the root to the wanted one, and the list of all.
+    /// Walks the tree of namespaces. Returns the views from the root to the wanted namespace, and the list of
+    /// all namespaces.
     fn find(
         &mut self,
         root: &View,
@@ -147,10 +159,11 @@ impl Sealed {
         while let Some(parent) = parents.pop() {
             for stored in parent.scan(namespaces::CHILDREN) {
                 let Some(child) = Namespace::parse(&stored?) else { continue };
-                // Taken out, so that none is visited twice.
+                // Removing the count ensures that no namespace is visited twice.
                 let Some(keys) = self.counts.remove(&child.uuid) else { continue };
                 let child = Namespace { keys, ..child };
                 let mut view = View { namespace: child.clone().into(), ..parent.clone() };
+
                 // The parent's keys encrypt the configuration of a child's seal.
                 match view.entry(seal::CONFIG)? {
                     None => parents.push(view),
@@ -166,10 +179,13 @@ impl Sealed {
                 }
                 all.push(child);
             }
+
             if wanted.starts_with(&parent.namespace.path) {
                 found.push(parent);
             }
         }
+
+        // The counts that remain belong to namespaces that no readable parent lists.
         all.extend(self.counts.iter().map(|(uuid, keys)| Namespace::unnamed(uuid, *keys)));
         all.sort_by(|a, b| a.path.cmp(&b.path));
         if found.last().is_none_or(|last| last.namespace.path != wanted) {

@@ -1,4 +1,5 @@
-//! Vault's key shares, as people paste them. Their field and layout differ from those of our own.
+//! Parses and combines Vault's key shares, as people paste them. Their finite field and layout differ from
+//! those of Conclave's own shares.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
@@ -15,10 +16,11 @@ pub enum ShareError {
     Repeated,
 }
 
-/// Collects shares until they make a key.
+/// Collects key shares until there are enough to combine them.
 pub struct Shares {
     threshold: usize,
-    /// The values of 32 polynomials, and then the x that they are taken at. A sole share is the key itself.
+    /// Each share has the values of 32 polynomials, followed by the x at which they are taken. With a
+    /// threshold of 1, the share is the key itself.
     shares: Vec<Bytes>,
 }
 
@@ -31,12 +33,14 @@ impl Shares {
         self.shares.len()
     }
 
-    /// Takes the shares in `line`, whatever surrounds them: `Unseal Key 1: `, quotes, or the JSON of `operator init`.
+    /// Adds the shares in `line`, whatever surrounds them: `Unseal Key 1: `, quotes, or the JSON of `operator
+    /// init`.
     pub fn add(&mut self, line: &[u8]) -> Result<(), ShareError> {
         let length = KEY_BYTES + usize::from(self.threshold > 1);
-        // ASCII in UTF-16 differs only by its zeros.
+        // Dropping the zero bytes turns ASCII text in UTF-16 into plain ASCII.
         let mut line = Bytes::new(line.to_vec());
         line.retain(|byte| *byte != 0);
+
         let mut outcome = Err(ShareError::Malformed);
         for word in line.split(|byte| !byte.is_ascii_alphanumeric() && !b"+/-_".contains(byte)) {
             let readings = [
@@ -59,12 +63,13 @@ impl Shares {
         outcome
     }
 
-    /// `None`: more are needed. Wrong shares give a wrong key.
+    /// Combines the shares, or returns `None` if more are needed. Wrong shares give a wrong key.
     pub fn key(&self) -> Option<Bytes> {
         let shares = self.shares.get(..self.threshold)?;
         if let [sole] = shares {
             return Some(sole.clone());
         }
+
         let mut key = Bytes::new(vec![0; KEY_BYTES]);
         for share in shares {
             // Lagrange's basis polynomial of this share, at 0.
@@ -77,14 +82,14 @@ impl Shares {
     }
 }
 
-/// In the field of AES, without a branch or a table that depends on the bytes.
+/// Multiplies in GF(2^8), the field of AES, without a branch or a table lookup that depends on the bytes.
 fn multiply(a: u8, b: u8) -> u8 {
     (0..8).rev().fold(0, |sum: u8, bit| {
         (sum << 1) ^ ((sum >> 7).wrapping_neg() & 0x1b) ^ (((b >> bit) & 1u8).wrapping_neg() & a)
     })
 }
 
-/// The power 254.
+/// Returns the inverse in GF(2^8), which is `a` to the power 254.
 fn invert(a: u8) -> u8 {
     (0..7).fold(1, |power, _| multiply(multiply(power, a), multiply(power, a)))
 }

@@ -1,4 +1,5 @@
-//! A Raft snapshot: a gzipped tar of its metadata, its entries, their checksums, and these again under the seal.
+//! Reads a Raft snapshot. It is a gzipped tar of four files: the metadata, the entries, their checksums, and
+//! the same checksums encrypted by the seal.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,9 +18,10 @@ pub const META: &str = "meta.json";
 pub const STATE: &str = "state.bin";
 pub const SUMS: &str = "SHA256SUMS";
 pub const SEALED_SUMS: &str = "SHA256SUMS.sealed";
-/// Of all that comes before the entries, and of all that comes after them.
+/// Maximum size of the data before the entries, and likewise of the data after them.
 const REST_BYTES_MAX: u64 = 1024 * 1024;
-/// Ciphertext does not compress, so real snapshots grow by less than a tenth of this. It keeps a small file from filling a disk.
+/// Maximum ratio of unpacked to packed size, so that a small file cannot fill a disk. Ciphertext does not
+/// compress, so real snapshots grow by less than a tenth of this factor.
 const EXPANSION_MAX: u64 = 100;
 const NO_SNAPSHOT: &str = "it is not a Raft snapshot of Vault or OpenBao: save one with `vault operator raft \
                            snapshot save FILE`, and do not unpack it";
@@ -35,7 +37,7 @@ pub struct StoredEntry {
 pub struct Snapshot {
     pub index: u64,
     pub taken: jiff::Timestamp,
-    /// The lines of the checksums, as they were computed here.
+    /// The checksum lines, as they were computed while reading.
     sums: BTreeSet<String>,
     sealed_sums: Vec<u8>,
 }
@@ -49,17 +51,18 @@ fn unreadable(error: io::Error) -> Error {
         io::ErrorKind::UnexpectedEof => damaged("it ends too early"),
         io::ErrorKind::FileTooLarge => damaged("it unpacks to far more than a real one"),
         _ if error.raw_os_error().is_some() => Error(error.to_string()),
-        // The message may quote the input.
+        // The error's own message is dropped, because it may quote the input.
         _ => damaged("it cannot be unpacked"),
     }
 }
 
-/// The tar's bytes, within the limits.
+/// A reader of the unpacked tar that enforces the size limits.
 struct Unpacked<'a> {
-    /// The `Take` counts.
+    /// The `Take` only counts the packed bytes that have been read.
     gzip: MultiGzDecoder<Take<&'a mut dyn BufRead>>,
     bytes: u64,
-    /// The library of tar would read extended headers of any size into memory.
+    /// How many more bytes may be read. Without this limit, the tar library would read extended headers of
+    /// any size into memory.
     allowed: &'a Cell<u64>,
 }
 
@@ -76,15 +79,18 @@ impl Read for Unpacked<'_> {
 }
 
 impl Snapshot {
+    /// Passes each entry to `sink`, and verifies the checksums that are in clear.
     pub fn read(input: &mut dyn BufRead, sink: Sink<'_>) -> Result<Self, Error> {
         if input.fill_buf().map_err(unreadable)?.first() != Some(&0x1f) {
             return Err(Error(NO_SNAPSHOT.to_owned()));
         }
+
         let allowed = Cell::new(REST_BYTES_MAX);
         let input: &mut dyn BufRead = input;
         let gzip = MultiGzDecoder::new(Read::take(input, u64::MAX));
         let mut archive = tar::Archive::new(Unpacked { gzip, bytes: 0, allowed: &allowed });
-        // Of the entries, it has the hash.
+
+        // `members` has the content of each file. For the entries, it has only their hash.
         let (mut members, mut taken) = (BTreeMap::new(), None);
         for member in archive.entries().map_err(unreadable)? {
             let mut member = member.map_err(unreadable)?;
@@ -94,6 +100,7 @@ impl Snapshot {
             let name =
                 name.filter(|name| member.header().entry_type().is_file() && !members.contains_key(name));
             let name = name.ok_or_else(|| Error(NO_SNAPSHOT.to_owned()))?;
+
             let mut bytes = Vec::new();
             if name == STATE {
                 let seconds = member.header().mtime().ok().and_then(|time| time.try_into().ok());
@@ -106,20 +113,24 @@ impl Snapshot {
             }
             members.insert(name, bytes);
         }
-        // The checksum of gzip comes last.
+
+        // Read to the end, because gzip's own checksum comes last.
         io::copy(&mut archive.into_inner(), &mut io::sink()).map_err(unreadable)?;
+
         let mut take = |name: &str| members.remove(name).ok_or_else(|| damaged(&format!("it has no {name}")));
         let meta = take(META)?;
         let sums = [sum_line(digest(&SHA256, &meta).as_ref(), META), sum_line(&take(STATE)?, STATE)].into();
         if lines(&take(SUMS)?) != sums {
             return Err(damaged("its checksums do not match"));
         }
+
         let index = serde_json::from_slice::<Value>(&meta).ok().and_then(|meta| meta["Index"].as_u64());
         let (index, taken) = index.zip(taken).ok_or_else(|| damaged("it has no index or no time"))?;
         Ok(Self { index, taken, sums, sealed_sums: take(SEALED_SUMS)? })
     }
 
-    /// Anybody can remove an entry, or put an older one back, and correct the checksums that are in clear.
+    /// Verifies the checksums that the seal has encrypted. Those in clear prove nothing: anybody can remove
+    /// an entry, or put an older one back, and correct them.
     pub fn authenticate(&self, seal: &Seal) -> Result<(), Error> {
         match seal.open(&self.sealed_sums) {
             Ok(sums) if lines(&sums) == self.sums => Ok(()),
@@ -133,15 +144,16 @@ pub fn sum_line(hash: &[u8], name: &str) -> String {
     format!("{}  {name}", hex::encode(hash))
 }
 
-/// Their order differs from copy to copy.
+/// Returns the lines as a set, because their order differs from copy to copy.
 fn lines(text: &[u8]) -> BTreeSet<String> {
     String::from_utf8_lossy(text).lines().map(str::to_owned).collect()
 }
 
-/// Each entry follows its length. Returns the hash of all.
+/// Passes each length-prefixed entry to `sink`. Returns the SHA-256 hash of the whole input.
 fn read_entries(input: &mut dyn BufRead, sink: Sink<'_>) -> Result<Vec<u8>, Error> {
     let (mut hash, mut bytes) = (Context::new(&SHA256), Vec::new());
     while !input.fill_buf().map_err(unreadable)?.is_empty() {
+        // The length is a varint of at most 10 bytes.
         bytes.clear();
         while bytes.len() < 10 && bytes.last().is_none_or(|byte| *byte >= 0x80) {
             let mut byte = [0];
@@ -152,6 +164,7 @@ fn read_entries(input: &mut dyn BufRead, sink: Sink<'_>) -> Result<Vec<u8>, Erro
         if length > VALUE_BYTES_MAX {
             return Err(damaged(&format!("an entry is larger than {} MiB", VALUE_BYTES_MAX >> 20)));
         }
+
         Read::take(&mut *input, length).read_to_end(&mut bytes).map_err(unreadable)?;
         hash.update(&bytes);
         let entry = StoredEntry::decode_length_delimited(&bytes[..]).ok();

@@ -11,13 +11,14 @@ use crate::namespaces::{self, Namespace};
 use crate::table::{Cursor, Row, Table};
 use crate::{Bytes, Error};
 
-/// Which server the storage is of, and of which moment.
+/// Says which server the storage belongs to, and which moment it shows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Origin {
     pub cluster_id: String,
-    /// Of Raft's log. File storage has none.
+    /// The index in Raft's log. File storage has none.
     pub index: Option<u64>,
-    /// When the snapshot was saved, or the last file was changed. Unlike the rest, it is not authenticated.
+    /// When the snapshot was saved, or the last file was changed. Unlike the other fields, this time is not
+    /// authenticated.
     pub taken: jiff::Timestamp,
 }
 
@@ -30,7 +31,8 @@ pub struct View {
 }
 
 impl View {
-    /// The position and the stored value. File storage drops a slash at the end of a key.
+    /// Returns the position and the stored value of an entry. The path is also tried without a slash at its
+    /// end, because file storage drops that slash.
     fn find(&self, path: &str) -> Result<Option<(u64, Vec<u8>)>, Error> {
         let spellings = [path].into_iter().chain(path.strip_suffix('/'));
         for path in spellings.filter(|path| namespaces::owner(path) == self.namespace.uuid) {
@@ -54,12 +56,13 @@ impl View {
         Scan { cursor, key_start: path.len() - prefix.len(), path, view: self.clone() }
     }
 
-    /// The root's tables may have those of all namespaces.
+    /// Returns this namespace's mounts. The root's tables are read too, because they may list the mounts of
+    /// all namespaces.
     pub fn mounts(&self, root: &Self) -> Result<Vec<Mount>, Error> {
         let mut all = Vec::new();
         for view in [self].into_iter().chain((self.namespace != root.namespace).then_some(root)) {
             for (table, is_auth) in mounts::TABLES {
-                // OpenBao does not serve entries beside a whole table.
+                // If the table exists as one entry, OpenBao ignores the entries for single mounts.
                 let whole = view.entry(table)?;
                 let parts = whole.is_none().then(|| view.scan(&format!("{table}/")));
                 for stored in whole.map(Ok).into_iter().chain(parts.into_iter().flatten()) {
@@ -67,18 +70,19 @@ impl View {
                 }
             }
         }
+
         all.sort_by(|a, b| (a.is_auth, &a.path).cmp(&(b.is_auth, &b.path)));
         all.dedup_by(|a, b| (a.is_auth, &a.path) == (b.is_auth, &b.path));
         Ok(all)
     }
 }
 
-/// Entries in the order of their keys. It ends after an error.
+/// Iterates over entries in the order of their keys. The iteration ends after an error.
 #[derive(Clone)]
 pub struct Scan {
     view: View,
     cursor: Option<Cursor>,
-    /// What the storage keys begin with.
+    /// The prefix of the storage keys to visit, including the namespace's prefix.
     path: String,
     key_start: usize,
 }
@@ -89,12 +93,14 @@ impl Scan {
         while let Some(Row { key: path, value, .. }) =
             cursor.advance()?.filter(|row| row.key.starts_with(&self.path))
         {
+            // Other namespaces are stored below the root's keys, so a scan of the root must skip them.
             let owner = namespaces::owner(path);
             if owner != self.view.namespace.uuid {
                 let folder = format!("{}{owner}/", namespaces::FOLDER);
                 cursor.skip_folder(&folder);
                 continue;
             }
+
             let key = path[self.key_start..].to_owned();
             let value = if decrypts { self.view.keyring.open(path, &key, value)? } else { Bytes::default() };
             self.cursor = Some(cursor);
@@ -112,7 +118,7 @@ impl Iterator for Scan {
     }
 }
 
-/// As [`Scan`], without the values.
+/// Iterates like [`Scan`], but yields only keys and decrypts no values.
 #[derive(Clone)]
 pub struct Keys(Scan);
 
@@ -124,19 +130,20 @@ impl Iterator for Keys {
     }
 }
 
-/// Cheap to clone. The few entries outside Vault's barrier, such as the seal's, have an empty value.
+/// The decrypted entries of one namespace. Cheap to clone. The few entries outside Vault's barrier, such as
+/// the seal's, have an empty value.
 #[derive(Clone)]
 pub struct Store {
     pub(crate) view: View,
     pub(crate) mounts: Arc<[Mount]>,
     pub(crate) origin: Arc<Origin>,
     pub(crate) namespaces: Arc<[Namespace]>,
-    /// `None`: this is the root.
+    /// The parent namespace, or `None` for the root.
     pub(crate) parent: Option<Arc<Store>>,
 }
 
 impl Store {
-    /// The value is not decompressed.
+    /// Returns an entry's value, decrypted but not decompressed.
     pub fn get(&self, key: &str) -> Result<Option<Bytes>, Error> {
         Ok(self.view.entry(key)?.map(|entry| entry.value))
     }
@@ -153,7 +160,7 @@ impl Store {
         Keys(self.scan(prefix))
     }
 
-    /// The names right below `prefix`. Those of folders end in a slash.
+    /// Lists the names directly below `prefix`. The names of folders end in a slash.
     pub fn list(&self, prefix: &str) -> Result<Vec<String>, Error> {
         let (mut scan, mut names) = (self.scan(prefix), Vec::new());
         while let Some(entry) = scan.step(false)? {
@@ -166,12 +173,12 @@ impl Store {
         Ok(names)
     }
 
-    /// How many keys of this namespace come before `key`, if that exists.
+    /// Returns how many keys of this namespace come before `key`, or `None` if `key` does not exist.
     pub fn position(&self, key: &str) -> Result<Option<u64>, Error> {
         Ok(self.view.find(&(self.namespace().prefix() + key))?.map(|(position, _)| position))
     }
 
-    /// A secret that is the same for all copies of one server's storage, and opens none of them.
+    /// Returns a secret that is the same for all copies of one server's storage, and decrypts none of them.
     pub fn fingerprint_key(&self) -> [u8; 32] {
         *self.view.keyring.fingerprint_key
     }
@@ -186,7 +193,7 @@ impl Store {
         self.namespaces.iter().map(|namespace| namespace.keys).sum()
     }
 
-    /// Engines, then login methods, each by path.
+    /// Returns the secrets engines and then the login methods, each sorted by path.
     pub fn mounts(&self) -> &[Mount] {
         &self.mounts
     }
@@ -203,12 +210,12 @@ impl Store {
         self.namespaces.iter().filter(|other| *other != self.namespace()).collect()
     }
 
-    /// The root namespace.
+    /// Returns the store of the root namespace.
     pub fn root(&self) -> Self {
         self.ancestors().pop().unwrap_or_else(|| self.clone())
     }
 
-    /// The namespaces above this one, the root last.
+    /// Returns the namespaces above this one, the root last.
     pub fn ancestors(&self) -> Vec<Self> {
         std::iter::successors(self.parent.as_deref(), |store| store.parent.as_deref()).cloned().collect()
     }

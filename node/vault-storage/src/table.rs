@@ -1,6 +1,7 @@
 //! Sorted entries in a temporary file without a name, encrypted with a key that only this process has.
 //!
-//! A table is a row of blocks. Its index, from the last key of each block to its offset, is a table too.
+//! A table is a sequence of blocks. Its index, which maps the last key of each block to the block's offset,
+//! is a table too.
 
 use std::fs::File;
 use std::io;
@@ -13,9 +14,9 @@ use zeroize::Zeroizing;
 
 use crate::Error;
 
-/// Small, since a lookup may decrypt one block of each level.
+/// Blocks are small, because a lookup may decrypt one block at each level of the index.
 const BLOCK_BYTES: usize = 8 * 1024;
-/// For each level. A prime, so that blocks of one size spread over all slots.
+/// Number of cache slots for each level. It is a prime, so that blocks of one size spread over all slots.
 const CACHED_BLOCKS: usize = 251;
 const LENGTH_BYTES: usize = size_of::<usize>();
 
@@ -31,7 +32,7 @@ fn damaged() -> Error {
     failed(io::ErrorKind::InvalidData.into())
 }
 
-/// Each offset is written once.
+/// Derives a block's nonce from its offset. The nonce is unique, because each offset is written only once.
 fn nonce(offset: u64) -> Nonce {
     let mut bytes = [0; 12];
     bytes[..8].copy_from_slice(&offset.to_le_bytes());
@@ -42,15 +43,15 @@ pub struct Table {
     file: File,
     cipher: LessSafeKey,
     end: u64,
-    /// `None`: there is one block at most.
+    /// `None` if the table has at most one block.
     index: Option<Arc<Table>>,
-    /// Direct-mapped by offset. Most lookups are near a recent one.
+    /// Decrypted blocks, direct-mapped by offset. Most lookups are near a recent one.
     cache: Mutex<Vec<Option<Arc<Block>>>>,
 }
 
 pub struct Row<'a> {
     pub key: &'a str,
-    /// The position of an entry, or the offset of a block.
+    /// In the main table, the entry's position within its namespace. In an index, the offset of a block.
     pub number: u64,
     pub value: &'a [u8],
 }
@@ -77,13 +78,16 @@ impl Writer {
         if key <= self.last_key.as_str() {
             return Err(Error("its entries are out of order, so it is damaged: save it again".to_owned()));
         }
-        // With two entries in each block, an index is shorter than its table however long the keys are.
+
+        // With at least two entries in each block, an index has fewer rows than its table, however long the
+        // keys are.
         if self.block.len() + value.len() >= BLOCK_BYTES && self.entries_in_block >= 2 {
             if self.index.is_none() {
                 self.index = Some(Box::new(Self::new()?));
             }
             self.write_block()?;
         }
+
         for part in [key.as_bytes(), &number.to_le_bytes(), value] {
             self.block.extend_from_slice(&part.len().to_le_bytes());
             self.block.extend_from_slice(part);
@@ -98,6 +102,7 @@ impl Writer {
         if let Some(index) = &mut self.index {
             index.push(Row { key: &self.last_key, number: *end, value: &[] })?;
         }
+
         cipher.seal_in_place_append_tag(nonce(*end), Aad::empty(), &mut self.block).map_err(|_| damaged())?;
         for part in [&self.block.len().to_le_bytes()[..], &self.block] {
             file.write_all_at(part, *end).map_err(failed)?;
@@ -118,7 +123,7 @@ impl Writer {
 }
 
 impl Table {
-    /// The entries from `start` on.
+    /// Returns a cursor over the entries from `start` on.
     pub fn seek(self: &Arc<Self>, start: &str) -> Cursor {
         Cursor { table: self.clone(), start: start.to_owned(), block: None, next_row: 0 }
     }
@@ -127,7 +132,7 @@ impl Table {
         Ok(self.seek(key).advance()?.filter(|row| row.key == key).map(|row| row.value.to_vec()))
     }
 
-    /// The offset of the first block that has `key` or a later one.
+    /// Returns the offset of the first block that has `key` or a later key.
     fn block_of(&self, key: &str) -> Result<u64, Error> {
         let Some(index) = &self.index else { return Ok(0) };
         Ok(index.seek(key).advance()?.map_or(self.end, |row| row.number))
@@ -151,10 +156,13 @@ impl Table {
         self.file.read_exact_at(&mut length, offset).map_err(failed)?;
         let (start, length) = (offset + LENGTH_BYTES as u64, usize::from_le_bytes(length));
         let next = start.checked_add(length as u64).filter(|next| *next <= self.end).ok_or_else(damaged)?;
+
         let mut bytes = vec![0; length];
         self.file.read_exact_at(&mut bytes, start).map_err(failed)?;
         let opened = self.cipher.open_in_place(nonce(offset), Aad::empty(), &mut bytes);
         let end = opened.map_err(|_| damaged())?.len();
+
+        // Each row consists of three parts, and each part follows its length.
         let (mut rows, mut at) = (Vec::new(), 0);
         while at < end {
             let mut part = || {
@@ -169,10 +177,10 @@ impl Table {
 }
 
 struct Block {
-    /// In the file.
+    /// The block's range in the file.
     offsets: Range<u64>,
     bytes: Vec<u8>,
-    /// Where each row has its key, number and value.
+    /// The ranges in `bytes` of each row's key, number and value.
     rows: Vec<[Range<usize>; 3]>,
 }
 
@@ -192,7 +200,7 @@ impl Block {
 pub struct Cursor {
     table: Arc<Table>,
     start: String,
-    /// `None`: the index was not asked yet.
+    /// The current block, or `None` before the index has been consulted.
     block: Option<Arc<Block>>,
     next_row: usize,
 }
@@ -214,9 +222,9 @@ impl Cursor {
         self.block.as_ref().map(|block| block.row(self.next_row - 1)).transpose()
     }
 
-    /// Goes on after all that is below `folder`, which ends in a slash.
+    /// Moves the cursor past all keys below `folder`, which ends in a slash.
     pub fn skip_folder(&mut self, folder: &str) {
-        // The digit follows the slash in ASCII.
+        // `0` is the character after `/` in ASCII.
         *self = self.table.seek(&format!("{}0", folder.strip_suffix('/').unwrap_or(folder)));
     }
 }
