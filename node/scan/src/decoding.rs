@@ -1,10 +1,10 @@
-//! Undoes the encodings in which values get into files. Encoders differ in what they escape and where they wrap, so the file is decoded,
-//! and not the value encoded.
+//! Undoes the encodings in which values get into files. The file is decoded instead of the value being
+//! encoded, because encoders differ in what they escape and where they wrap lines.
 
 use std::hint::select_unpredictable;
 
 const NOT_BASE64: u8 = 64;
-/// The value of each digit of both alphabets.
+/// Maps each byte to its value as a digit of the standard or the URL-safe alphabet, or to `NOT_BASE64`.
 const DIGITS: [u8; 256] = {
     let alphabet = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let (mut digits, mut value) = ([NOT_BASE64; 256], 0);
@@ -16,15 +16,19 @@ const DIGITS: [u8; 256] = {
     digits
 };
 
-/// Takes all digits of Base64 in `text` for one stream of bits, so that line ends, indentation and quotes do not matter.
+/// Decodes all Base64 digits in `text` as one stream of bits, so that line ends, indentation and quotes do
+/// not matter.
 ///
-/// A byte can begin at any second bit. `visit` gets each of the four readings, after the number of bits that it skips.
+/// An encoded byte can begin at every second bit, so there are four readings. `visit` gets the number of bits
+/// that each reading skips, and its bytes.
 pub fn base64_readings(text: &[u8], mut visit: impl FnMut(usize, &[u8])) {
     let mut bytes = vec![0; text.len() / 8 * 6 + 16];
     let (groups, rest) = text.as_chunks::<8>();
     let mut last = [b' '; 8];
     last[..rest.len()].copy_from_slice(rest);
-    // The newest 64 bits, and the number of all. One store for eight digits, and no branch: both would stall the processor.
+
+    // `newest` holds the last 64 bits, and `bits` counts all bits. The loop has one store for eight digits
+    // and no branch, because more stores or a branch would stall the processor.
     let (mut newest, mut bits) = (0_u64, 0_usize);
     for groups in [groups, &[last]] {
         for group in groups {
@@ -37,6 +41,7 @@ pub fn base64_readings(text: &[u8], mut visit: impl FnMut(usize, &[u8])) {
             bytes[at..at + 8].copy_from_slice(&(newest << 1 << (63 - (bits - at * 8))).to_be_bytes());
         }
     }
+
     visit(0, &bytes[..bits / 8]);
     let mut shifted = vec![0; bits / 8];
     for skipped in [2, 4, 6] {
@@ -47,7 +52,7 @@ pub fn base64_readings(text: &[u8], mut visit: impl FnMut(usize, &[u8])) {
     }
 }
 
-/// The offset of each digit of Base64 in `text`.
+/// Returns the offset of each Base64 digit in `text`.
 pub fn base64_offsets(text: &[u8]) -> Vec<usize> {
     (0..text.len()).filter(|at| DIGITS[usize::from(text[*at])] != NOT_BASE64).collect()
 }
@@ -56,9 +61,10 @@ pub fn base64_offsets(text: &[u8]) -> Vec<usize> {
 #[derive(Default)]
 pub struct Unescaped {
     pub text: Vec<u8>,
-    /// False if only marks were dropped, as in `\"`: read as Base64, the lines are then the same as before.
+    /// False if decoding only dropped escape marks, as in `\"`. The lines then have the same Base64 digits as
+    /// before, and need not be searched as Base64 again.
     pub has_other_digits: bool,
-    /// Where each line begins here, and in the original.
+    /// For each line, its start in `text` and its start in the original.
     lines: Vec<(usize, usize)>,
 }
 
@@ -70,7 +76,7 @@ impl Unescaped {
         })
     }
 
-    /// Also reads the escapes of quotes and `$` in shells and `.env` files.
+    /// Decodes JSON's escapes, and also the escapes of quotes and `$` in shells and `.env` files.
     pub fn of_json(text: &[u8]) -> Self {
         Self::of(text, b'\\', |rest, decoded| {
             let (character, length) = match *rest.first()? {
@@ -93,7 +99,8 @@ impl Unescaped {
         })
     }
 
-    /// `decode` gets what follows a `mark`, appends its meaning, and returns its length.
+    /// Decodes the lines that contain `mark`. `decode` gets the bytes after a mark, appends the decoded
+    /// bytes, and returns how many it has consumed, or `None` if they are no escape.
     fn of(text: &[u8], mark: u8, decode: impl Fn(&[u8], &mut Vec<u8>) -> Option<usize>) -> Self {
         let (mut own, mut done) = (Self::default(), 0);
         while let Some(at) = memchr::memchr(mark, &text[done..]) {
@@ -111,7 +118,9 @@ impl Unescaped {
                 }
             }
             own.text.extend_from_slice(rest);
-            // Every escape is longer than its meaning.
+
+            // Keep the line only if it had an escape. Then it has shrunk, because every escape is longer than
+            // its meaning.
             if own.text.len() - start < line.len() {
                 own.lines.push((start, line.start));
             } else {
@@ -122,7 +131,7 @@ impl Unescaped {
         own
     }
 
-    /// Where the line with this offset begins in the original.
+    /// Returns the offset in the original of the line that contains the decoded offset `at`.
     pub fn origin(&self, at: usize) -> usize {
         self.lines[self.lines.partition_point(|(start, _)| *start <= at) - 1].1
     }
@@ -132,7 +141,7 @@ fn hexadecimal(digits: &[u8]) -> Option<u32> {
     digits.iter().try_fold(0, |number, digit| Some(number * 16 + char::from(*digit).to_digit(16)?))
 }
 
-/// The line with this offset, with its end.
+/// Returns the range of the line that contains `at`, including its newline.
 pub fn line_at(text: &[u8], at: usize) -> std::ops::Range<usize> {
     let start = memchr::memrchr(b'\n', &text[..at]).map_or(0, |end| end + 1);
     start..memchr::memchr(b'\n', &text[at..]).map_or(text.len(), |end| at + end + 1)

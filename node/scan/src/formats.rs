@@ -1,18 +1,19 @@
 //! Recognises the credentials that Conclave issues by their form, without asking a cluster.
 //!
-//! Random bytes surround what was decoded from Base64, so no format relies on a boundary before or after it.
+//! Random bytes surround text that was decoded from Base64, so no format relies on a boundary before or after
+//! the credential.
 
 use std::sync::LazyLock;
 
 use memchr::memmem::Finder;
 
-/// A name, a prefix, and a check of what follows the prefix.
+/// The name of a kind of credential, its prefix, and a check of the bytes after the prefix.
 type Format = (&'static str, &'static str, fn(&[u8]) -> bool);
 
 const FORMATS: &[Format] = &[
     ("token", "s.", has_checksum),
     ("token of Vault", "hvs.", |rest| is_random(rest, 24, b"-_")),
-    // Its first byte is 1.
+    // The first byte of a batch token is 1, which Base64 encodes as `A` and a letter from `Q` to `f`.
     ("batch token", "b.A", |rest| {
         matches!(rest.first(), Some(b'Q'..=b'Z' | b'a'..=b'f')) && is_random(rest, 120, b"-_")
     }),
@@ -34,7 +35,8 @@ static FINDERS: LazyLock<Vec<Finder<'static>>> =
 
 /// Calls `found` with the offset and the name of each credential in `text`.
 pub fn search(text: &[u8], mut found: impl FnMut(usize, &'static str)) {
-    // Each credential covers two words of ASCII. That is rare in binary data, and in what only seemed to be Base64.
+    // Each credential covers at least two 8-byte words of ASCII, so only such runs are searched. They are
+    // rare in binary data, and in the decoding of text that only seemed to be Base64.
     let (words, mut next) = (text.as_chunks::<8>().0, 0);
     let is_ascii = |word: &[u8; 8]| u64::from_ne_bytes(*word) & 0x8080_8080_8080_8080 == 0;
     while let Some(skipped) = words[next..].iter().position(is_ascii) {
@@ -43,6 +45,7 @@ pub fn search(text: &[u8], mut found: impl FnMut(usize, &'static str)) {
         if next - first < 2 {
             continue;
         }
+
         let start = first.saturating_sub(1) * 8;
         for ((name, prefix, follows), finder) in FORMATS.iter().zip(&*FINDERS) {
             for at in finder.find_iter(&text[start..next * 8]) {
@@ -54,21 +57,25 @@ pub fn search(text: &[u8], mut found: impl FnMut(usize, &'static str)) {
     }
 }
 
-/// 43 characters, and the CRC-32 of the token so far in six digits of base 62.
+/// Whether `rest` begins with 43 characters, followed by the CRC-32 of the token up to there in six digits of
+/// base 62.
 fn has_checksum(rest: &[u8]) -> bool {
     let Some(rest) = rest.get(..49).filter(|rest| rest.iter().all(u8::is_ascii_alphanumeric)) else {
         return false;
     };
+
     let value = |digit: u8| match digit {
         b'a'.. => digit - b'a' + 36,
         b'A'.. => digit - b'A' + 10,
         _ => digit - b'0',
     };
+
     let checksum = rest[43..].iter().fold(0, |sum, digit| sum * 62 + u64::from(value(*digit)));
     checksum == u64::from(crc32fast::hash(&[&b"s."[..], &rest[..43]].concat()))
 }
 
-/// Whether it begins with so many letters, digits and `signs`, which are no placeholder such as `XXXX`.
+/// Whether `text` begins with `length` letters, digits and `signs`. Both cases must occur, which rules out
+/// placeholders such as `XXXX`.
 fn is_random(text: &[u8], length: usize, signs: &[u8]) -> bool {
     text.get(..length).is_some_and(|text| {
         text.iter().all(|byte| byte.is_ascii_alphanumeric() || signs.contains(byte))
@@ -77,7 +84,7 @@ fn is_random(text: &[u8], length: usize, signs: &[u8]) -> bool {
     })
 }
 
-/// An ID is no secret by itself: the secret must follow soon.
+/// Whether an access key's ID is closely followed by its secret. The ID alone is no secret.
 fn is_access_key(rest: &[u8]) -> bool {
     let Some((id, near)) = rest[..rest.len().min(400)].split_at_checked(16) else { return false };
     let mut words = near.split(|byte| !byte.is_ascii_alphanumeric());
@@ -85,11 +92,13 @@ fn is_access_key(rest: &[u8]) -> bool {
         && words.any(|word| word.len() == 40 && is_random(word, 40, b""))
 }
 
-/// AppRole's secret IDs are UUIDs, so only their label tells them from others.
+/// Whether `rest` completes a label such as `secret_id`, followed by a UUID. AppRole's secret IDs are UUIDs,
+/// so only the label tells them from other UUIDs.
 fn is_secret_id(rest: &[u8]) -> bool {
     fn next_word(text: &[u8]) -> &[u8] {
         &text[text.iter().take(32).take_while(|byte| !byte.is_ascii_alphanumeric()).count()..]
     }
+
     let [b'i' | b'I', b'd' | b'D', rest @ ..] = next_word(rest) else { return false };
     next_word(rest).get(..36).is_some_and(|id| {
         id.split(|byte| *byte == b'-').map(<[u8]>::len).eq([8, 4, 4, 4, 12])

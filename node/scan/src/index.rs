@@ -11,11 +11,12 @@ use zeroize::Zeroizing;
 const GRAM_BYTES: usize = 5;
 const STRIDE: usize = 4;
 pub const NEEDLE_BYTES_MIN: usize = GRAM_BYTES + STRIDE - 1;
-/// A longer needle is found by its beginning.
+/// A longer needle is cut to this length, and so is found by its beginning.
 pub const NEEDLE_BYTES_MAX: usize = 8 * 1024;
-/// So many anchors are compared for a needle.
+/// Maximum number of candidates that are compared when choosing a needle's anchor.
 const ANCHORS_MAX: usize = 64;
-/// The filters have 2 to the power of these many bits: one for the first level of the cache, and one for the second.
+/// The sizes of the two filters in bits, as powers of 2. The coarse filter is sized for the processor's
+/// first-level cache, and the fine one for the second level.
 const COARSE: u32 = 18;
 const FINE: u32 = 23;
 
@@ -27,7 +28,7 @@ struct Needle {
 pub struct Index {
     coarse: Vec<u64>,
     fine: Vec<u64>,
-    /// By the hash of a gram: the needles that have it in their anchor, and its offset in each.
+    /// Maps the hash of a gram to the needles that have the gram in their anchor, with its offset in each.
     grams: HashMap<u64, Vec<(usize, usize)>>,
     needles: Vec<Needle>,
 }
@@ -44,10 +45,12 @@ impl Default for Index {
 }
 
 impl Index {
-    /// Ignores a needle that is too short.
+    /// Adds a needle, for which searches will report `owner`. Ignores a needle that is too short.
     pub fn add(&mut self, needle: &[u8], owner: usize) {
         let needle = &needle[..needle.len().min(NEEDLE_BYTES_MAX)];
-        // Keys often share a prefix, and files are full of words and of repeated bytes.
+
+        // Choose an anchor that will rarely match by chance. Keys often share a prefix, and files are full of
+        // words and of repeated bytes.
         let cost = |anchor: &[u8]| {
             let shared = anchor.windows(GRAM_BYTES).filter(|gram| has(&self.fine, FINE, hash(gram))).count();
             let repeated = anchor.windows(2).filter(|pair| pair[0] == pair[1]).count();
@@ -55,6 +58,7 @@ impl Index {
         };
         let anchors = needle.windows(NEEDLE_BYTES_MIN).enumerate().step_by(needle.len() / ANCHORS_MAX + 1);
         let Some((start, anchor)) = anchors.min_by_key(|(_, anchor)| cost(anchor)) else { return };
+
         for (offset, gram) in anchor.windows(GRAM_BYTES).map(hash).enumerate() {
             for (filter, size) in [(&mut self.coarse, COARSE), (&mut self.fine, FINE)] {
                 let bit = (gram >> (64 - size)) as usize;
@@ -81,7 +85,8 @@ impl Index {
         }
     }
 
-    /// How many bytes the filters rule out. Most time is spent here; apart from its caller, the loop stays in registers.
+    /// Returns how many leading bytes of `text` the filters rule out. Most of the time is spent here. The
+    /// function is not inlined, because the loop stays in registers when it is kept apart from its caller.
     #[inline(never)]
     fn skip(&self, text: &[u8]) -> usize {
         let (coarse, fine) = (&self.coarse[..1 << (COARSE - 6)], &self.fine[..1 << (FINE - 6)]);
@@ -103,7 +108,8 @@ fn hash(gram: &[u8]) -> u64 {
     hash_of_word(word)
 }
 
-/// The factor ends in three zero bytes, so only the first five bytes count.
+/// Hashes the first five bytes of `word`. The other three do not count, because the factor ends in three zero
+/// bytes.
 #[inline]
 fn hash_of_word(word: [u8; 8]) -> u64 {
     u64::from_le_bytes(word).wrapping_mul(0x9e37_79b9_7f00_0000)

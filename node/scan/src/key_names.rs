@@ -1,4 +1,5 @@
-//! Recognises the `.env` file of an environment whose values the caller may not read, by its name and the names of its keys.
+//! Recognises the `.env` file of an environment whose values the caller may not read, by the file's name and
+//! the names of its keys.
 
 use std::collections::HashMap;
 
@@ -6,10 +7,10 @@ use crate::needles;
 
 /// A file with one of these words in its name is meant to be committed.
 const TEMPLATES: [&str; 4] = ["example", "sample", "template", "dist"];
-/// Values that dotenvx or SOPS has encrypted.
+/// Prefixes of values that dotenvx or SOPS has encrypted.
 const ENCRYPTED: [&str; 2] = ["encrypted:", "ENC["];
 
-/// By a key's name: each environment that has it, with the key's number.
+/// Maps a key's name to each environment that has the key, with the key's number.
 #[derive(Default)]
 pub struct KeyNames(HashMap<String, Vec<(String, usize)>>);
 
@@ -18,12 +19,14 @@ impl KeyNames {
         self.0.entry(name.to_owned()).or_default().push((environment.to_owned(), number));
     }
 
-    /// Calls `found` with the offset of each line that gives such a key a value that looks secret, and with the key's number.
+    /// Finds the lines of a `.env` file that give a known key a value that looks secret. Calls `found` with
+    /// the offset of each line and the key's number.
     pub fn search(&self, file: &str, text: &[u8], mut found: impl FnMut(usize, usize)) {
         let words: Vec<_> = file.rsplit('/').next().unwrap_or(file).split('.').map(abbreviated).collect();
         if !words.contains(&"env") || words.iter().any(|word| TEMPLATES.contains(word)) {
             return;
         }
+
         let mut offset = 0;
         for line in text.split_inclusive(|byte| *byte == b'\n') {
             if let Some(number) = self.assigned(&String::from_utf8_lossy(line), &words) {
@@ -33,6 +36,8 @@ impl KeyNames {
         }
     }
 
+    /// Returns the key's number if `line` assigns a secret-looking value to a key of an environment that the
+    /// file's name mentions.
     fn assigned(&self, line: &str, file_words: &[&str]) -> Option<usize> {
         let (name, value) = line.trim().trim_start_matches("export ").split_once('=')?;
         let name = name.trim();
@@ -41,6 +46,7 @@ impl KeyNames {
             .get(name)?
             .iter()
             .find(|(environment, _)| file_words.contains(&abbreviated(environment)))?;
+
         let value = value.split(" #").next()?.trim().trim_matches(['"', '\'']);
         let is_encrypted = ENCRYPTED.iter().any(|start| value.starts_with(start));
         (!is_encrypted && !value.starts_with('$') && !needles::of(name, &value.into()).is_empty())

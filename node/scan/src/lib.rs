@@ -6,7 +6,8 @@
 //!                                            formats --'
 //! ```
 //!
-//! It is a crate of its own because it is optimised in every build. It opens no file and no connection, and no result has a value.
+//! This is a crate of its own because it is optimised in every build. It opens no file and no connection, and
+//! no result contains a secret value.
 
 mod decoding;
 mod formats;

@@ -11,15 +11,15 @@ use crate::{formats, needles};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum What {
-    /// The number that [`Matcher::add`] was given.
+    /// A known value, by the number that [`Matcher::add`] was given.
     Value(usize),
-    /// Its name, such as "batch token".
+    /// A credential in a known format, by the format's name, such as "batch token".
     Credential(&'static str),
-    /// The number that [`Matcher::add_name`] was given.
+    /// A key in a `.env` file, by the number that [`Matcher::add_name`] was given.
     KeyName(usize),
 }
 
-/// If several apply, the first is reported.
+/// The encoding in which something was found. If several apply, the first of these variants is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Encoding {
     Plain,
@@ -28,7 +28,7 @@ pub enum Encoding {
     Base64,
 }
 
-/// It has no `Debug`, since it holds values.
+/// The values and key names to search for. It does not implement `Debug`, because it holds secret values.
 #[derive(Default)]
 pub struct Matcher {
     index: Index,
@@ -36,14 +36,16 @@ pub struct Matcher {
 }
 
 impl Matcher {
-    /// Adds the value of the field `name`. False: it is too short or ordinary to be searched for.
+    /// Adds the value of the field `name`. Returns false if the value is too short or too ordinary to search
+    /// for.
     pub fn add(&mut self, number: usize, name: &str, value: &Value) -> bool {
         let needles = needles::of(name, value);
         needles.iter().for_each(|needle| self.index.add(needle, number));
         !needles.is_empty()
     }
 
-    /// Adds a key whose value is unknown. It is found in a `.env` file that is named after its environment.
+    /// Adds a key whose value is unknown. The key is found by its name, in a `.env` file that is named after
+    /// its environment.
     pub fn add_name(&mut self, number: usize, environment: &str, name: &str) {
         self.key_names.add(number, environment, name);
     }
@@ -54,10 +56,11 @@ impl Matcher {
         is_match
     }
 
-    /// Calls `found` with an offset in the line where each thing begins.
+    /// Calls `found` for each match, with an offset somewhere in the line where the match begins.
     pub(crate) fn search(&self, text: &[u8], found: &mut dyn FnMut(usize, What, Encoding)) {
         self.search_bytes(text, &mut |at, what| found(at, what, Encoding::Plain));
         self.search_base64(text, &mut |at, what| found(at, what, Encoding::Base64));
+
         for (encoding, lines) in
             [(Encoding::Json, Unescaped::of_json(text)), (Encoding::Url, Unescaped::of_url(text))]
         {

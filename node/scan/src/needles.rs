@@ -1,4 +1,5 @@
-//! What to search for, given a field: its text, and the parts of it that leak by themselves, such as the password in a URL.
+//! Derives the byte strings to search for from a field: its text, and the parts that can leak by themselves,
+//! such as the password in a URL.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -8,13 +9,13 @@ use zeroize::Zeroizing;
 
 use crate::ordinary::{is_ordinary, is_varied};
 
-/// How often a text is unpacked, as JSON in Base64 is twice.
+/// Maximum number of times that a text is unpacked. JSON inside Base64 is unpacked twice.
 const DEPTH_MAX: usize = 4;
-/// A shorter text is not taken for Base64.
+/// A shorter text is not treated as Base64.
 const BASE64_BYTES_MIN: usize = 24;
 const PEM_BEGIN: &str = "-----BEGIN ";
 
-/// None, if the value is short or ordinary.
+/// Returns the needles for the field `name`. The list is empty if the value is short or ordinary.
 pub fn of(name: &str, value: &Value) -> Vec<Zeroizing<Vec<u8>>> {
     let mut needles = Needles(Vec::new());
     needles.add_value(name, value, 0);
@@ -56,26 +57,30 @@ impl Needles {
         }
     }
 
-    /// A file is indented or changed when it is pasted, so its keys and settings count one by one.
+    /// Adds the needles of a text with several lines. Its PEM blocks and settings each become needles,
+    /// because a file is often indented or changed when it is pasted.
     fn add_lines(&mut self, name: &str, text: &str, depth: usize) {
         let mut parts = text.split(PEM_BEGIN);
         let mut outside = Vec::from_iter(parts.next());
         if !text.contains(PEM_BEGIN) && !is_ordinary(name, text) {
             self.add(text);
         }
+
         for part in parts {
             let (block, after) = part.split_once("-----END ").unwrap_or((part, ""));
             outside.extend(after.split_once("-----").map(|(_, rest)| rest));
             let (label, body) = block.split_once("-----").unwrap_or_default();
             if !label.contains("CERTIFICATE") && !label.contains("PUBLIC") && !label.contains("PARAMETERS") {
                 self.add(body.trim());
-                // Not line by line: the first lines of different keys can be the same.
+                // Add the decoded key as a whole, not line by line, because different keys can have the same
+                // first lines.
                 let lines = Zeroizing::new(body.replace("\\n", "\n"));
                 let lines = lines.lines().filter(|line| !line.contains(':') && !line.starts_with('='));
                 let digits = Zeroizing::new(lines.flat_map(str::split_whitespace).collect::<String>());
                 self.add(STANDARD.decode(&*digits).unwrap_or_default());
             }
         }
+
         for line in outside.into_iter().flat_map(str::lines) {
             let setting = line.split_once(": ").or_else(|| line.split_once('='));
             let (name, value) = setting.filter(|(_, value)| value.len() > 1).unwrap_or(("", line));
@@ -84,7 +89,8 @@ impl Needles {
     }
 
     fn add_line(&mut self, name: &str, text: &str, depth: usize) {
-        // As `user:password@host` and `?password=` in a URL, and `;Password=` in a connection string.
+        // Add embedded passwords, as in `user:password@host` and `?password=` in a URL, and `;Password=` in a
+        // connection string.
         let user = text.split_once("://").and_then(|(_, rest)| rest.rsplit_once('@'));
         let password =
             user.and_then(|(user, _)| user.split_once(':')).map(|(_, password)| ("password", password));
@@ -92,7 +98,9 @@ impl Needles {
         for (name, part) in password.into_iter().chain(parameters) {
             self.add_text(name, &percent_decode_str(part).decode_utf8_lossy(), depth + 1);
         }
-        // With its user and host, a weak password is worth a find, unless that host is the developer's own.
+
+        // Together with its user and host, even a weak password is worth reporting, unless the host is the
+        // developer's own machine.
         let is_remote =
             |host: &str| host.contains('.') && !host.starts_with("127.") && !host.starts_with("localhost");
         let is_login = password.is_some_and(|(_, password)| !password.contains("${"))
@@ -100,6 +108,7 @@ impl Needles {
         if !is_login && is_ordinary(name, text) {
             return;
         }
+
         if text.len() >= BASE64_BYTES_MIN
             && let Ok(bytes) = STANDARD.decode(text).map(Zeroizing::new)
         {
@@ -109,10 +118,12 @@ impl Needles {
                 Err(_) => self.add(&bytes[..]),
             }
         }
+
         self.add(text);
-        // As in a form. A `+` cannot be decoded in the file, where it may be itself.
+        // Add the spelling of a web form. The search cannot decode `+` in the file, where it may be a real
+        // plus.
         self.add(text.replace(' ', "+"));
-        // For JSON inside Base64, and inside JSON.
+        // Add the JSON-escaped spelling, to find JSON inside Base64 and JSON inside JSON.
         self.add(text.replace('\\', "\\\\").replace('"', "\\\""));
     }
 }

@@ -5,19 +5,21 @@ use crate::index::NEEDLE_BYTES_MIN;
 /// A field whose name ends in one of these words is a setting.
 const SETTINGS: &str = "algorithm arn audience bucket database dir domain email env environment file host hostname \
     issuer level name path port region scope scopes timezone type user username version";
-/// A field whose name has one of these parts is meant to be secret. The clouds' APIs store a text as `value`.
+/// A field whose name contains one of these parts is meant to be secret. `value` is listed because the
+/// clouds' APIs store a text under that name.
 const SECRETS: [&str; 10] =
     ["pass", "pw", "secret", "token", "key", "credential", "salt", "pepper", "seed", "value"];
 /// A value that consists of these words is a placeholder.
 const COMMON: &str = "a admin api change changeit changeme db default dev development dummy example fake here in \
     insecure key local localhost me my mysecretpassword mysql not pass password placeholder postgres prod production \
     qwerty redis replace root sample secret set staging test testing this token unused user value your";
-/// A shorter word or number may be in any text.
+/// A shorter word or number may occur in any text by chance.
 const WORD_BYTES_MIN: usize = 14;
-/// A longer text with letters and digits is hardly a name.
+/// A text with letters and digits that is at least this long is unlikely to be a name.
 const PHRASE_BYTES_MIN: usize = 20;
 
-/// Whether finding this text, which has one line, would mean nothing. `name`: that of its field.
+/// Whether `text` is so ordinary that finding it in a file would mean nothing. `text` is one line, and `name`
+/// is the name of its field.
 pub fn is_ordinary(name: &str, text: &str) -> bool {
     let is_template = [("${", '}'), ("{{", '}'), ("<", '>')]
         .iter()
@@ -27,12 +29,15 @@ pub fn is_ordinary(name: &str, text: &str) -> bool {
     {
         return true;
     }
+
     if words(text).any(is_random) {
         return false;
     }
     if text.contains("://") || text.starts_with('/') {
         return true;
     }
+
+    // In a field that is meant to be secret, only a short word, number or name is ordinary.
     let has = |class: fn(&u8) -> bool| text.as_bytes().iter().any(class);
     let name = name.to_ascii_lowercase();
     if SECRETS.iter().any(|part| name.contains(part)) {
@@ -42,12 +47,14 @@ pub fn is_ordinary(name: &str, text: &str) -> bool {
             name == "value" && !has(|byte| !matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.'));
         return text.len() < WORD_BYTES_MIN && (is_word || is_number || is_name);
     }
+
+    // In any other field, the text must look like a password.
     let is_mixed = has(u8::is_ascii_alphabetic) && has(u8::is_ascii_digit) && !text.contains(' ');
     let is_phrase = text.len() >= PHRASE_BYTES_MIN && !text.contains(['.', '/', ':', ',']);
     !(is_mixed && (is_phrase || text.contains(['!', '#', '$', '%', '^', '&', '*'])))
 }
 
-/// Whether it is long enough, and more than a few bytes repeated.
+/// Whether `bytes` is long enough to be a needle, and has at least four different bytes.
 pub fn is_varied(bytes: &[u8]) -> bool {
     let mut seen = [false; 256];
     let mut distinct = bytes.iter().filter(|byte| !std::mem::replace(&mut seen[usize::from(**byte)], true));

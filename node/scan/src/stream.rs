@@ -13,15 +13,16 @@ use crate::index::NEEDLE_BYTES_MAX;
 use crate::matcher::{Encoding, Matcher, What};
 
 pub(crate) const BLOCK_BYTES: usize = 512 * 1024;
-/// What a window has before and after its own part: enough for the longest needle, encoded.
+/// The context that a window has before and after its own part. It is enough for the longest needle, encoded.
 pub(crate) const MARGIN_BYTES: usize = 3 * NEEDLE_BYTES_MAX;
 const THREADS_MAX: usize = 8;
 const WINDOWS_WAITING_MAX: usize = 32;
-/// Further finds are dropped.
+/// Maximum number of finds. Further finds are dropped.
 pub const FINDS_MAX: usize = 10_000;
-/// A line with one of these is meant to have what it has.
+/// Marks that suppress all finds in their line.
 const MARKS: [&[u8]; 2] = [b"conclave:allow", b"gitleaks:allow"];
-/// How files begin whose content cannot be searched: a pointer of Git LFS, zip, gzip, xz, zstd, bzip2 and 7z.
+/// The first bytes of files whose content cannot be searched: a Git LFS pointer, zip, gzip, xz, zstd, bzip2
+/// and 7z.
 const PACKED: [&[u8]; 7] = [
     b"version https://git-lfs",
     b"PK\x03\x04",
@@ -34,7 +35,8 @@ const PACKED: [&[u8]; 7] = [
 
 pub struct Source {
     pub name: String,
-    /// Tells sources of one name apart. A thing is reported only in the first of them that has it.
+    /// Tells sources with the same name apart. A value or credential is reported only in the first of them
+    /// that contains it.
     pub commit: Option<String>,
 }
 
@@ -46,28 +48,31 @@ pub struct Find {
 }
 
 pub struct Results {
-    /// In the order of their sources and lines.
+    /// The finds, sorted by source and line.
     pub finds: Vec<Find>,
     pub is_truncated: bool,
     pub sources: u64,
     pub bytes: u64,
-    /// The names of archives, and of pointers of Git LFS.
+    /// The names of the sources whose content could not be searched: archives and Git LFS pointers.
     pub packed: BTreeSet<String>,
 }
 
+/// A piece of a source that one thread searches. Neighbouring windows overlap.
 struct Window {
     source: Arc<Source>,
-    /// The number of the source.
+    /// The source's position in the feed.
     order: u64,
     text: Vec<u8>,
     first_line: usize,
-    /// Lines outside of it are left to the neighbours, which see more of them.
+    /// The part of `text` that this window reports on. Lines outside it are left to the neighbouring windows,
+    /// which see more of their context.
     own: Range<usize>,
 }
 
 #[derive(Default)]
 struct Found {
-    /// By name and thing: the number of the first source, and its finds by line.
+    /// For each source name and `What`: the position of the earliest source that has it, and that source's
+    /// finds by line.
     places: BTreeMap<(String, What), (u64, BTreeMap<usize, Find>)>,
     count: usize,
     is_truncated: bool,
@@ -80,11 +85,12 @@ pub struct Feed {
     packed: BTreeSet<String>,
 }
 
-/// Searches all that `produce` adds to the feed.
+/// Searches all sources that `produce` adds to the feed.
 pub fn search(matcher: &Matcher, produce: &mut dyn FnMut(&mut Feed)) -> Results {
     let (windows, waiting) = sync_channel::<Window>(WINDOWS_WAITING_MAX);
     let found = Mutex::new(Found::default());
     let threads = std::thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX);
+
     let (sources, bytes, packed) = std::thread::scope(|scope| {
         for waiting in std::iter::repeat_n(Arc::new(Mutex::new(waiting)), threads) {
             let (found, next) = (&found, move || waiting.lock().ok()?.recv().ok());
@@ -94,6 +100,7 @@ pub fn search(matcher: &Matcher, produce: &mut dyn FnMut(&mut Feed)) -> Results 
         produce(&mut feed);
         (feed.sources, feed.bytes, feed.packed)
     });
+
     let Found { places, is_truncated, .. } = found.into_inner().unwrap_or_else(PoisonError::into_inner);
     let finds =
         places.into_values().flat_map(|(order, lines)| lines.into_values().map(move |find| (order, find)));
@@ -103,7 +110,7 @@ pub fn search(matcher: &Matcher, produce: &mut dyn FnMut(&mut Feed)) -> Results 
 }
 
 impl Feed {
-    /// Reads `content` to its end.
+    /// Reads `content` to its end, and queues it for the search threads in overlapping windows.
     pub fn add(&mut self, source: Source, content: &mut dyn Read) -> io::Result<()> {
         self.sources += 1;
         let (source, order) = (Arc::new(source), self.sources);
@@ -112,6 +119,7 @@ impl Feed {
             let kept = text.len();
             let count = Read::take(&mut *content, BLOCK_BYTES as u64).read_to_end(&mut text)?;
             self.bytes += count as u64;
+
             if kept == 0 && PACKED.iter().any(|start| text.starts_with(start)) {
                 self.packed.insert(source.name.clone());
             }
@@ -119,11 +127,14 @@ impl Feed {
                 let units: Vec<u16> = text.split_off(kept).as_chunks().0.iter().copied().map(unit).collect();
                 text.extend_from_slice(String::from_utf16_lossy(&units).as_bytes());
             }
+
             let own = start..text.len();
             let mut window = Window { source: Arc::clone(&source), order, text, first_line, own };
             if count < BLOCK_BYTES {
                 return self.send(window);
             }
+
+            // More may follow. The next window begins with the last two margins of this one.
             window.own.end -= MARGIN_BYTES;
             let (done, shared) = window.text.split_at(window.own.end - MARGIN_BYTES);
             first_line += memchr_iter(b'\n', done).count();
@@ -138,7 +149,8 @@ impl Feed {
     }
 }
 
-/// If this begins as UTF-16 does: with its mark, or with some characters of ASCII.
+/// Returns the decoder for the byte order, if `text` begins like UTF-16: with a byte order mark, or with
+/// eight ASCII characters.
 fn byte_order(text: &[u8]) -> Option<fn([u8; 2]) -> u16> {
     let pairs = text.get(..16)?.as_chunks::<2>().0;
     let orders: [fn([u8; 2]) -> u16; 2] = [u16::from_le_bytes, u16::from_be_bytes];
@@ -157,8 +169,11 @@ impl Window {
         matcher.key_names.search(&self.source.name, &self.text, |at, number| {
             hits.insert((at, What::KeyName(number), Encoding::Plain));
         });
+
         let mut found = found.lock().unwrap_or_else(PoisonError::into_inner);
         found.is_truncated |= is_truncated;
+
+        // The hits are sorted by offset, so each line is counted and checked only once.
         let (mut range, mut line, mut counts) = (0..0, self.first_line, false);
         for (at, what, encoding) in hits {
             if !range.contains(&at) {
@@ -181,6 +196,8 @@ impl Found {
             self.is_truncated = true;
             return;
         }
+
+        // Windows finish in any order, so an earlier source replaces the finds of a later one.
         let place = self.places.entry((find.source.name.clone(), find.what));
         let (first, lines) = place.or_insert((order, BTreeMap::new()));
         if order < *first {
