@@ -1,5 +1,5 @@
-//! Writes declared types as JSON. A type only lends its members to one serializer, so there is little code for each type, and no
-//! copy of a secret on the way.
+//! Writes declared types as JSON. Each type only lends its members to one shared serializer. So little code
+//! is generated for each type, and no secret is copied on the way.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +13,7 @@ use crate::Object;
 pub trait Encode {
     fn view(&self) -> View<'_>;
 
-    /// Whether `omit_empty` leaves it out.
+    /// Whether `omit_empty` leaves this value out.
     fn is_omitted(&self) -> bool {
         match self.view() {
             View::Null | View::Boolean(false) | View::Integer(0) | View::Text("") => true,
@@ -34,7 +34,7 @@ pub enum View<'a> {
     Boolean(bool),
     Integer(i128),
     Float(f64),
-    /// With the digits that a user has written.
+    /// A number that keeps the digits as a user has written them.
     Number(&'a serde_json::Number),
     Text(&'a str),
     List(Vec<&'a dyn Encode>),
@@ -93,7 +93,7 @@ impl<'a> Members<'a> {
         }
     }
 
-    /// Of members with the same name, the first counts.
+    /// Returns the members as an object, sorted by name. If several have the same name, the first is kept.
     pub fn into_view(mut self) -> View<'a> {
         self.0.sort_by_key(|(name, _)| *name);
         self.0.dedup_by_key(|(name, _)| *name);

@@ -1,11 +1,12 @@
-//! What a request may have: the name, type and help of each field.
+//! Describes the fields that a request may have: the name, type and help of each.
 //!
 //! OpenAPI, `path-help`, the reference, the console's form and the warnings about unknown fields are made from these
-//! descriptions. Requests are read by [`crate::lenient`], which takes more spellings than a type here names, as Vault does.
+//! descriptions. Requests are parsed by [`crate::lenient`], which, like Vault, accepts more spellings than
+//! the types here name.
 
 use crate::operation::Operation;
 
-/// The query of a list that has pages.
+/// The query parameters of a paginated list.
 pub const PAGE: &[Field] = &[
     text("after", "List only the names that sort after this one."),
     integer("limit", "List at most this many names. Default: all."),
@@ -14,13 +15,15 @@ pub const PAGE: &[Field] = &[
 /// The body of a write.
 #[derive(Debug, Clone, Copy)]
 pub enum Body {
-    /// Right only for a row without writes. Tests of the tables find the others.
+    /// No body is declared. This is correct only for an endpoint without writes, which the tests of the
+    /// tables check.
     Undeclared,
     /// The handler reads no field.
     Empty,
-    /// The server warns of any other field, or refuses it if the client asks for that.
+    /// The body has these fields. The server warns of any other field, or refuses it if the client asks for
+    /// that.
     Checked(Fields),
-    /// Other fields are left to the handler, which may check, keep or skip them.
+    /// The body has these fields. Other fields are left to the handler, which may check, keep or skip them.
     Unchecked(Fields),
     /// The client chooses the names, as in a KV v1 secret.
     Any,
@@ -36,13 +39,13 @@ impl Body {
         }
     }
 
-    /// The fields to compare a request with, if that is the server's job.
+    /// Returns the fields that the server must check a request against, or `None` if it does not check.
     pub fn checked(self) -> Option<Fields> {
         if let Self::Checked(fields) = self { Some(fields) } else { None }
     }
 }
 
-/// Fields in groups, so that rows can share them.
+/// A list of fields, kept in groups so that endpoints can share them.
 #[derive(Debug, Clone, Copy)]
 pub struct Fields(pub Groups);
 
@@ -51,7 +54,7 @@ pub type Groups = &'static [&'static [Field]];
 impl Fields {
     pub const NONE: Self = Self(&[]);
 
-    /// All but the [`ignored`] ones.
+    /// Returns all fields except the [`ignored`] ones.
     pub fn described(self) -> impl Iterator<Item = &'static Field> {
         self.0.iter().copied().flatten().filter(|field| field.kind != Type::Ignored)
     }
@@ -61,7 +64,8 @@ impl Fields {
     }
 
     pub fn has(self, name: &str) -> bool {
-        // Every write asks this, mostly of described fields, whose names need no splitting.
+        // Every write calls this, mostly for described fields. Those are tried first, because their names
+        // need no splitting.
         self.described().any(|field| field.name == name) || self.names().any(|known| known == name)
     }
 }
@@ -71,10 +75,11 @@ impl Fields {
 pub struct Field {
     pub name: &'static str,
     pub kind: Type,
-    /// One line that ends in a full stop. It names the default, unless that is empty, 0 or false.
+    /// The help text: one line that ends in a full stop. It names the default, unless that is empty, 0 or
+    /// false.
     pub help: &'static str,
     pub is_required: bool,
-    /// Of a query parameter that one operation of its row reads.
+    /// The only operation that reads this query parameter, or `None` if it is not limited to one.
     pub operation: Option<Operation>,
 }
 
@@ -83,7 +88,8 @@ impl Field {
         Self { name, kind, help, is_required: false, operation: None }
     }
 
-    /// Only if no request succeeds without it, not even an update: generated clients will not send one.
+    /// Marks the field as required. Use this only if no request succeeds without the field, not even an
+    /// update, because generated clients will not send a request that lacks it.
     pub const fn required(self) -> Self {
         Self { is_required: true, ..self }
     }
@@ -98,15 +104,15 @@ pub enum Type {
     Text,
     /// Text that a form should hide.
     Secret,
-    /// One of these values, which have spaces between them.
+    /// One of these values, which are separated by spaces.
     Choice(&'static str),
     Integer,
-    /// It may have a fraction.
+    /// A number that may have a fraction.
     Number,
     Boolean,
     /// Seconds, or text such as `1h30m`.
     Duration,
-    /// A moment, by RFC 3339.
+    /// A point in time, in the format of RFC 3339.
     Time,
     Texts,
     Integers,
@@ -118,7 +124,7 @@ pub enum Type {
 }
 
 impl Type {
-    /// For people.
+    /// Returns the type's name as users read it.
     pub fn name(self) -> &'static str {
         match self {
             Self::Text | Self::Secret | Self::Choice(_) => "string",
@@ -145,7 +151,7 @@ pub const fn secret(name: &'static str, help: &'static str) -> Field {
     Field::new(name, Type::Secret, help)
 }
 
-/// One of `values`, which have spaces between them.
+/// Describes a field that takes one of `values`, which are separated by spaces.
 pub const fn choice(name: &'static str, values: &'static str, help: &'static str) -> Field {
     Field::new(name, Type::Choice(values), help)
 }
@@ -174,13 +180,14 @@ pub const fn object(name: &'static str, help: &'static str) -> Field {
     Field::new(name, Type::Object, help)
 }
 
-/// Names, with spaces between them, that Vault's or OpenBao's clients send and that set nothing here: copies of the path's
-/// parameters, and settings of missing features, which a handler may refuse to turn on. They get no warning, and no description.
+/// Declares fields that Vault's or OpenBao's clients send and that set nothing here: copies of the path's
+/// parameters, and settings of missing features, which a handler may refuse to turn on. `names` is separated
+/// by spaces. These fields cause no warning and have no description.
 pub const fn ignored(names: &'static str) -> Field {
     Field::new(names, Type::Ignored, "")
 }
 
-/// For `#[api(flatten)]`. `N` is the number of all fields.
+/// Joins groups of fields at compile time, for `#[api(flatten)]`. `N` is the total number of fields.
 pub const fn concat<const N: usize>(groups: &[&[Field]]) -> [Field; N] {
     let mut all = [ignored(""); N];
     let mut free = all.as_mut_slice();

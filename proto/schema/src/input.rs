@@ -14,7 +14,7 @@ use crate::lenient::{self, Invalid};
 pub trait Input<'body, Format = Plain>: Sized {
     const TYPE: Type;
 
-    /// `None`: the field counts as absent.
+    /// Reads the field `name` from `body`. Returns `None` if the field counts as absent.
     fn read(body: &'body Object, name: &str) -> Result<Option<Self>, Invalid>;
 }
 
@@ -62,11 +62,12 @@ impl<'body, Format, T: Input<'body, Format>> Input<'body, Format> for Option<T> 
     }
 }
 
-/// A field that is refused only if the handler uses it: in other cases, clients may send anything in it.
+/// A field whose parse error is reported only if the handler uses the field. Otherwise clients may send
+/// anything in it.
 #[derive(Clone)]
 pub enum Deferred<T> {
     Parsed(Result<T, Invalid>),
-    /// At a client: what the user has typed, for the server to parse.
+    /// Text that the user has typed, which a client sends on for the server to parse.
     Text(String),
 }
 
@@ -80,7 +81,7 @@ impl<T: Clone> Deferred<T> {
 }
 
 impl<T: Default> Deferred<T> {
-    /// The value of a command's flag.
+    /// Wraps the text of a command's flag, or returns the default if the flag was not given.
     pub fn from_flag(text: Option<String>) -> Self {
         text.map(Self::Text).unwrap_or_default()
     }
@@ -119,7 +120,7 @@ impl<T: Encode> Encode for Deferred<T> {
     }
 }
 
-/// For `#[api(bytes_max)]`.
+/// Refuses a text that is longer than `bytes_max`. Implements `#[api(bytes_max)]`.
 pub fn bounded<T: Encode>(value: T, name: &str, bytes_max: usize) -> Result<T, Invalid> {
     if matches!(value.view(), View::Text(text) if text.len() > bytes_max) {
         return Err(Invalid::new(format!("{name} has at most {bytes_max} bytes")));

@@ -12,10 +12,10 @@ use zeroize::Zeroizing;
 
 use crate::Object;
 
-/// Networks of one field at most.
+/// Maximum number of networks in one field.
 const NETWORKS_MAX: usize = 64;
 
-/// A field is refused. The message never repeats its value.
+/// The error for a field that is refused. The message never repeats the field's value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Invalid(pub String);
@@ -26,13 +26,13 @@ impl Invalid {
     }
 }
 
-/// A whole number; `null` and empty text count as 0, as for Vault.
+/// Reads a whole number. `null` and empty text count as 0, as in Vault.
 pub fn integer(body: &Object, name: &str) -> Result<Option<i64>, Invalid> {
     let refuse = || Invalid::new(format!("error converting input for field {name:?}: expected an integer"));
     body.get(name).map(|value| integer_of(value).ok_or_else(refuse)).transpose()
 }
 
-/// As [`integer`], and not negative.
+/// Reads a whole number like [`integer`], but refuses a negative one.
 pub fn unsigned(body: &Object, name: &str) -> Result<Option<u64>, Invalid> {
     integer(body, name)?.map(|given| not_negative(name, given)).transpose()
 }
@@ -51,13 +51,13 @@ pub fn integer_in(text: &str) -> Option<i64> {
         return Some(0);
     }
     let digits = text.strip_prefix('-').unwrap_or(text);
-    // Vault reads a number with a leading zero as octal: either reading would surprise some
+    // A leading zero is refused. Vault reads such a number as octal, so either reading would surprise some
     // clients.
     let ambiguous = digits.len() > 1 && digits.starts_with('0');
     if ambiguous || !digits.bytes().all(|byte| byte.is_ascii_digit()) { None } else { text.parse().ok() }
 }
 
-/// `true` or `false`, also as text or as 1 or 0; `null` counts as `false`.
+/// Reads `true` or `false`, also as text or as 1 or 0. `null` counts as `false`.
 pub fn boolean(body: &Object, name: &str) -> Result<Option<bool>, Invalid> {
     let refuse =
         || Invalid::new(format!("error converting input for field {name:?}: expected true or false"));
@@ -82,7 +82,7 @@ pub fn boolean_of(value: &Value) -> Option<bool> {
     }
 }
 
-/// Whole seconds; `null` counts as absent.
+/// Reads a duration, and returns it in whole seconds. `null` counts as absent.
 pub fn duration_s(body: &Object, name: &str) -> Result<Option<i64>, Invalid> {
     body.get(name)
         .filter(|value| !value.is_null())
@@ -91,18 +91,17 @@ pub fn duration_s(body: &Object, name: &str) -> Result<Option<i64>, Invalid> {
         .map_err(|error| Invalid::new(format!("error converting input for field {name:?}: {error}")))
 }
 
-/// As [`duration_s`], and not negative.
+/// Reads a duration like [`duration_s`], but refuses a negative one.
 pub fn seconds(body: &Object, name: &str) -> Result<Option<u64>, Invalid> {
     duration_s(body, name)?.map(|given| not_negative(name, given)).transpose()
 }
 
-/// # Errors
-/// [`Invalid`]: the number of this field is below 0.
+/// Converts the number of the field `name` to an unsigned one, and refuses it if it is below 0.
 pub fn not_negative(name: &str, given: i64) -> Result<u64, Invalid> {
     u64::try_from(given).map_err(|_| Invalid::new(format!("{name} must not be negative")))
 }
 
-/// A moment in Unix milliseconds; `null` counts as absent.
+/// Reads a point in time, and returns it in Unix milliseconds. `null` counts as absent.
 pub fn moment_ms(body: &Object, name: &str) -> Result<Option<u64>, Invalid> {
     let refuse = || {
         let example = "expected a time such as 2030-01-02T15:04:05Z";
@@ -112,7 +111,8 @@ pub fn moment_ms(body: &Object, name: &str) -> Result<Option<u64>, Invalid> {
     given.map(|value| moment_ms_of(value).ok_or_else(refuse)).transpose()
 }
 
-/// RFC 3339, or whole seconds since 1970, also as text.
+/// Converts a time to Unix milliseconds. Accepts RFC 3339, or whole seconds since 1970 as a number or as
+/// text.
 pub fn moment_ms_of(value: &Value) -> Option<u64> {
     let moment = match value {
         Value::Number(number) => jiff::Timestamp::from_second(number.as_i64()?).ok(),
@@ -125,19 +125,20 @@ pub fn moment_ms_of(value: &Value) -> Option<u64> {
     u64::try_from(moment?.as_millisecond()).ok()
 }
 
-/// Text; a number counts as its digits and `null` as empty.
+/// Reads text. A number counts as its digits, and `null` as empty.
 pub fn text(body: &Object, name: &str) -> Result<Option<String>, Invalid> {
     let refuse = || Invalid::new(format!("error converting input for field {name:?}: expected a string"));
     body.get(name).map(|value| text_of(value).map(pem_without_boms).ok_or_else(refuse)).transpose()
 }
 
-/// A byte order mark hides the block of PEM that follows it, and files that were put together have several.
+/// Removes the byte order mark before each PEM block, because the mark would hide the block from a parser.
+/// Concatenated files can have several.
 fn pem_without_boms(text: String) -> String {
     const MARKED: &str = "\u{feff}-----BEGIN ";
     if text.contains(MARKED) { Zeroizing::new(text).replace(MARKED, "-----BEGIN ") } else { text }
 }
 
-/// A token of another issuer, without the white space that a file may have added around it.
+/// Reads a token of another issuer, without the white space that a file may have added around it.
 pub fn jwt(body: &Object, name: &str) -> Result<Option<Zeroizing<String>>, Invalid> {
     let token = text(body, name)?.map(Zeroizing::new);
     Ok(token.map(|token| Zeroizing::new(token.trim().to_owned())).filter(|token| !token.is_empty()))
@@ -153,7 +154,7 @@ pub fn text_of(value: &Value) -> Option<String> {
     }
 }
 
-/// A list of strings, or one string with commas; `null` counts as empty.
+/// Reads a list of strings, or one string with commas. `null` counts as empty.
 pub fn texts(body: &Object, name: &str) -> Result<Option<Vec<String>>, Invalid> {
     let refuse =
         || Invalid::new(format!("error converting input for field {name:?}: expected a list of strings"));
@@ -168,13 +169,13 @@ pub fn texts(body: &Object, name: &str) -> Result<Option<Vec<String>>, Invalid> 
     body.get(name).map(|value| list(value).ok_or_else(refuse)).transpose()
 }
 
-/// Keys as PEM, without blanks around them.
+/// Reads a list of keys in PEM, without the white space around each.
 pub fn pems(body: &Object, name: &str) -> Result<Vec<String>, Invalid> {
     let given = texts(body, name)?.unwrap_or_default();
     Ok(given.into_iter().map(|pem| pem_without_boms(pem).trim().to_owned()).collect())
 }
 
-/// An object; `null` counts as absent.
+/// Reads an object. `null` counts as absent.
 pub fn object<'a>(body: &'a Object, name: &str) -> Result<Option<&'a Object>, Invalid> {
     match body.get(name) {
         None | Some(Value::Null) => Ok(None),
@@ -185,13 +186,15 @@ pub fn object<'a>(body: &'a Object, name: &str) -> Result<Option<&'a Object>, In
     }
 }
 
-/// An object of strings, a list of such objects as HCL makes it, or a list of strings `name=value`; `null` counts as absent.
+/// Reads a map of strings. Accepts an object, a list of objects as HCL produces it, or a list of `name=value`
+/// strings. `null` counts as absent.
 pub fn pairs(body: &Object, name: &str) -> Result<Option<BTreeMap<String, String>>, Invalid> {
     let refuse = || {
         let message = format!("error converting input for field {name:?}: expected an object of strings");
         Invalid::new(message)
     };
     let pair = |(key, value): (&String, &Value)| Some((key.clone(), text_of(value)?));
+
     match body.get(name) {
         None | Some(Value::Null) => Ok(None),
         Some(Value::Object(object)) => {
@@ -211,12 +214,13 @@ pub fn pairs(body: &Object, name: &str) -> Result<Option<BTreeMap<String, String
     }
 }
 
-/// Networks, as `10.0.0.0/8`, or single addresses.
+/// Reads a list of networks, such as `10.0.0.0/8`, or single addresses.
 pub fn networks(body: &Object, name: &str) -> Result<Option<Vec<IpNet>>, Invalid> {
     let refuse =
         || Invalid::new(format!("error converting input for field {name:?}: expected addresses or networks"));
     let network =
         |text: &str| text.parse::<IpNet>().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from));
+
     let Some(listed) = texts(body, name)? else { return Ok(None) };
     if listed.len() > NETWORKS_MAX {
         return Err(Invalid::new(format!("{name} has at most {NETWORKS_MAX} networks")));
@@ -224,10 +228,11 @@ pub fn networks(body: &Object, name: &str) -> Result<Option<Vec<IpNet>>, Invalid
     listed.iter().map(|text| network(text.trim())).collect::<Option<_>>().map(Some).ok_or_else(refuse)
 }
 
-/// An ID or an accessor that a caller has chosen. It has no character with a meaning in a path or a template.
+/// Reads an ID or an accessor that a caller has chosen. It must not contain a character that has a meaning in
+/// a path or a template.
 ///
 /// # Errors
-/// [`Invalid`]: it is missing, or has other characters.
+/// [`Invalid`]: the field is missing, is too long, or has other characters.
 pub fn required_id(body: &Object, field: &str) -> Result<String, Invalid> {
     const BYTES_MAX: usize = 128;
     let id = text(body, field)?.unwrap_or_default();
@@ -238,7 +243,7 @@ pub fn required_id(body: &Object, field: &str) -> Result<String, Invalid> {
     Err(Invalid::new(format!("{field} must consist of 1 to {BYTES_MAX} letters, digits, '-' and '_'")))
 }
 
-/// As Vault prints a network: a single address without its length.
+/// Formats a network as Vault does: a single address has no prefix length.
 pub fn network_text(network: &IpNet) -> String {
     if network.prefix_len() == network.max_prefix_len() {
         network.addr().to_string()

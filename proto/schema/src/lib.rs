@@ -52,7 +52,7 @@
 //! `rename = "name"` and `flatten` are as in serde. One struct can be the request, the response and the stored record: `read_only`
 //! keeps a field out of the request, `write_only` out of the response, and `skip` out of both.
 
-// The macros name this crate.
+// The derived code refers to `::conclave_schema`, so that name must also resolve inside this crate.
 extern crate self as conclave_schema;
 
 pub mod encode;

@@ -1,4 +1,4 @@
-//! The responses to lists.
+//! The responses to list requests.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ pub struct KeysWithInfo<T> {
     pub key_info: BTreeMap<String, T>,
 }
 
-/// The keys keep their order.
+/// Collects entries into a response. `keys` keeps the order of the iterator.
 impl<T> FromIterator<(String, T)> for KeysWithInfo<T> {
     fn from_iter<I: IntoIterator<Item = (String, T)>>(entries: I) -> Self {
         let (keys, key_info) = entries.into_iter().map(|(key, info)| (key.clone(), (key, info))).unzip();

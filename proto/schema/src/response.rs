@@ -12,7 +12,7 @@ use crate::encode::{Encode, View};
 pub trait Response: Encode + Sized {
     const SCHEMA: &'static Schema;
 
-    /// `null` counts as empty.
+    /// Reads the value from a response's JSON. `null` counts as empty.
     fn from_json(json: &Value) -> Result<Self, Mismatch>;
 }
 
@@ -27,7 +27,7 @@ pub enum Schema {
     List(&'static Self),
     Map(&'static Self),
     Either(&'static Self, &'static Self),
-    /// `path` is Rust's; a generic struct has none.
+    /// A declared struct. `path` is its Rust path, or `None` for a generic struct.
     Struct {
         path: Option<&'static str>,
         members: &'static [Member],
@@ -46,12 +46,12 @@ pub struct Member {
 pub enum Presence {
     Always,
     UnlessEmpty,
-    /// Its own members stand in its place.
+    /// The member is a struct whose own members are sent in its place.
     Flattened,
 }
 
 impl Schema {
-    /// Whether `json` has anything that this describes.
+    /// Whether `json` contains any member of the struct that this schema describes. True for other types.
     fn has_member_in(&self, json: &Value) -> bool {
         match self {
             Self::Nullable(inner) => inner.has_member_in(json),
@@ -64,7 +64,8 @@ impl Schema {
     }
 }
 
-/// A response is not what its type declares. The message has declared names only, and no value.
+/// The error for a response that does not match its declared type. The message contains only declared names,
+/// and no value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the server's response is not understood: data{path} should be {expected}. Use a client of the server's release"
@@ -92,7 +93,8 @@ pub fn member<T: Response>(json: &Value, name: &'static str) -> Result<T, Mismat
     T::from_json(&json[name]).map_err(|mismatch| mismatch.within(name))
 }
 
-/// An `Option` is `None` if none of its members is there.
+/// Reads a flattened member from the enclosing object. An `Option` is `None` if none of its members is
+/// present.
 pub fn flattened<T: Response>(json: &Value) -> Result<T, Mismatch> {
     T::from_json(if T::SCHEMA.has_member_in(json) { json } else { &Value::Null })
 }
@@ -180,7 +182,8 @@ impl<T: Response> Response for BTreeMap<String, T> {
     }
 }
 
-/// A response or member that has two forms. A client gets the first that fits, so it cannot tell two structs apart by this.
+/// A response or member that has two forms. A client gets the first form that parses, so this type cannot
+/// tell two structs apart.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Either<L, R> {
     Left(L),

@@ -20,7 +20,7 @@ pub struct Declaration {
 pub struct Field {
     pub ident: Ident,
     pub ty: Type,
-    /// On the wire.
+    /// The field's name on the wire.
     pub name: String,
     pub help: String,
     pub options: Options,
@@ -125,7 +125,7 @@ fn for_each_option(
     Ok(())
 }
 
-/// The first paragraph of the doc comment, as one line.
+/// Returns the first paragraph of the doc comment, as one line.
 fn help(attributes: &[Attribute]) -> String {
     let lines = attributes.iter().filter_map(|attribute| match &attribute.meta {
         Meta::NameValue(doc) if doc.path.is_ident("doc") => match &doc.value {

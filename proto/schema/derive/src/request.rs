@@ -1,4 +1,4 @@
-//! `#[derive(Request)]`.
+//! Generates the code of `#[derive(Request)]`.
 
 use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};
@@ -13,6 +13,7 @@ pub fn expand(declaration: &Declaration) -> TokenStream {
     let descriptions = descriptions(declaration, &fields);
     let parser = if declaration.is_settings { settings_parser(&fields) } else { parser(declaration) };
     let writer = declaration.is_for_clients.then(|| writer(&fields));
+
     quote! {
         impl #generics #ident #generics {
             pub const FIELDS: &'static [::conclave_schema::field::Field] = #descriptions;
@@ -22,12 +23,15 @@ pub fn expand(declaration: &Declaration) -> TokenStream {
     }
 }
 
+/// Generates the value of `FIELDS`.
 fn descriptions(declaration: &Declaration, fields: &[&Field]) -> TokenStream {
     let ignored = declaration.ignored.iter().map(|names| quote!(::conclave_schema::field::ignored(#names)));
     if !fields.iter().any(|field| field.options.flatten) {
         let described = fields.iter().map(|field| description(field)).chain(ignored);
         return quote!(&[#(#described),*]);
     }
+
+    // The descriptions of flattened fields are constants of other types, so they are joined at compile time.
     let mut groups = Vec::new();
     let mut counts = Vec::new();
     for field in fields {
@@ -45,7 +49,7 @@ fn descriptions(declaration: &Declaration, fields: &[&Field]) -> TokenStream {
     quote!(&::conclave_schema::field::concat::<{ #own_count #(+ #counts)* }>(&[#(#groups),*]))
 }
 
-/// The length of an array cannot name a lifetime.
+/// Strips the generic arguments from a type, because the length of an array cannot name a lifetime.
 fn without_lifetime(ty: &Type) -> TokenStream {
     let Type::Path(ty) = ty else { return quote!(#ty) };
     let segments = ty.path.segments.iter().map(|segment| &segment.ident);
@@ -73,7 +77,7 @@ fn input(field: &Field) -> TokenStream {
     quote!(<#ty as ::conclave_schema::input::Input<::conclave_schema::input::#format>>)
 }
 
-/// An expression for the field's value in `body`.
+/// Generates the expression that reads the field's value from `body`.
 fn value(field: &Field) -> TokenStream {
     let Field { name, ty, options, .. } = field;
     if options.not_in_request {
@@ -82,6 +86,7 @@ fn value(field: &Field) -> TokenStream {
     if options.flatten {
         return quote!(<#ty>::parse(body)?);
     }
+
     let input = input(field);
     let mut value = match (&options.with, &options.default) {
         (Some(with), _) => quote!(#with(body, #name)?),
@@ -105,6 +110,7 @@ fn parser(declaration: &Declaration) -> TokenStream {
     }
 }
 
+/// Generates `parse` and `updated` for a struct with `#[api(settings)]`.
 fn settings_parser(fields: &[&Field]) -> TokenStream {
     let updates = fields.iter().map(|field| {
         let Field { ident, name, options, .. } = field;
@@ -121,6 +127,7 @@ fn settings_parser(fields: &[&Field]) -> TokenStream {
             }
         }
     });
+
     quote! {
         pub fn parse(body: &::conclave_schema::Object) -> ::core::result::Result<Self, ::conclave_schema::Invalid> {
             Self::default().updated(body)
@@ -143,6 +150,7 @@ fn settings_parser(fields: &[&Field]) -> TokenStream {
     }
 }
 
+/// Generates `to_body` for a struct with `#[api(client)]`.
 fn writer(fields: &[&Field]) -> TokenStream {
     let additions = fields.iter().map(|Field { ident, name, options, .. }| {
         if options.flatten {
@@ -154,6 +162,7 @@ fn writer(fields: &[&Field]) -> TokenStream {
         }
         quote!(members.add_unless_empty(#name, &self.#ident);)
     });
+
     quote! {
         pub fn to_body(&self) -> ::conclave_schema::Value {
             let mut members = ::conclave_schema::encode::Members::default();

@@ -1,4 +1,4 @@
-//! `#[derive(Response)]`.
+//! Generates the code of `#[derive(Response)]`.
 
 use proc_macro2::TokenStream;
 use quote::quote;
@@ -12,17 +12,20 @@ pub fn expand(declaration: &Declaration) -> TokenStream {
         parameter.bounds.push(syn::parse_quote!(::conclave_schema::Response));
     }
     let (parameters, arguments, _) = generics.split_for_impl();
-    // One name would not tell the instances of a generic struct apart.
+
+    // A generic struct gets no path, because one name would not tell its instances apart.
     let path = match generics.type_params().next() {
         Some(_) => quote!(None),
         None => quote!(Some(concat!(module_path!(), "::", stringify!(#ident)))),
     };
+
     let sent = || declaration.fields.iter().filter(|field| !field.options.not_in_response);
     let count = sent().count();
     let additions = sent().map(addition);
     let descriptions = sent().map(description);
     let idents = declaration.fields.iter().map(|field| &field.ident);
     let values = declaration.fields.iter().map(value);
+
     quote! {
         impl #parameters ::conclave_schema::Encode for #ident #arguments {
             fn view(&self) -> ::conclave_schema::encode::View<'_> {
