@@ -6,12 +6,13 @@ use serde::{Deserialize, Serialize};
 const HOUR_S: u64 = 3_600;
 const DAY_HOURS: u64 = 24;
 const DAYS_MAX: u64 = 1_000;
-/// Shortest time between two rotations, as AWS has it.
+/// Shortest time between two rotations, as in AWS.
 const HOURS_MIN: u64 = 4;
 const EXPRESSION_BYTES_MAX: usize = 256;
 const WEEKDAYS: [&str; 7] = ["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"];
 
-/// Kept as they were given, since clients compare what they read with what they wrote.
+/// Rotation rules, stored as the client sent them, because clients compare what they read with what they
+/// wrote.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Rules {
@@ -23,18 +24,22 @@ pub struct Rules {
     pub schedule_expression: Option<String>,
 }
 
-/// When the windows of rules open.
+/// The times at which rotation windows open.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Opening {
-    /// So many hours after the last rotation: at midnight if they are whole days, else on the hour.
+    /// A window opens this many hours after the last rotation. The time is rounded down to midnight if the
+    /// hours are whole days, and otherwise to the hour.
     Rate { hours: u64 },
-    /// Five fields, as cron has them; and the hours of the day that they name, rising.
+    /// A window opens at the times of a five-field cron expression. `hours` lists the expression's hours of
+    /// the day, in ascending order.
     Times { cron: String, hours: Vec<u64> },
 }
 
 impl Rules {
+    /// Validates the rules, and returns when their windows open.
+    ///
     /// # Errors
-    /// [`Error::Invalid`]: AWS would refuse them.
+    /// [`Error::Invalid`]: AWS would refuse the rules.
     pub fn opening(&self) -> Result<Opening, Error> {
         let opening = match (self.automatically_after_days, &self.schedule_expression) {
             (Some(_), Some(_)) => {
@@ -50,6 +55,7 @@ impl Rules {
             (Some(days), None) => rate(days.saturating_mul(DAY_HOURS))?,
             (None, Some(expression)) => parse(expression)?,
         };
+
         if self.window_s()? > opening.room_hours() * HOUR_S {
             return Err(Error::invalid(
                 "Duration must not extend into the next rotation window or the next UTC day.",
@@ -58,17 +64,19 @@ impl Rules {
         Ok(opening)
     }
 
-    /// 0: none was given, so a rotation that is late still begins.
+    /// Returns the length of a rotation window in seconds. 0 means that no duration was given, so a late
+    /// rotation still begins.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: it is no number of hours.
+    /// [`Error::Invalid`]: the duration is not `1h` to `24h`.
     pub fn window_s(&self) -> Result<u64, Error> {
         let Some(duration) = &self.duration else { return Ok(0) };
         let hours = duration.strip_suffix('h').and_then(|hours| number(hours, 1, DAY_HOURS));
         Ok(hours.ok_or_else(|| Error::invalid("Duration must be 1h to 24h."))? * HOUR_S)
     }
 
-    /// The rules that say the same as a period, if there are any.
+    /// Returns the rules that are equivalent to a period, or `None` unless the period is one or more whole
+    /// hours.
     pub fn of_period(seconds: u64) -> Option<Self> {
         let hours = Some(seconds / HOUR_S).filter(|hours| *hours > 0 && seconds.is_multiple_of(HOUR_S))?;
         Some(if hours.is_multiple_of(DAY_HOURS) {
@@ -80,7 +88,7 @@ impl Rules {
 }
 
 impl Opening {
-    /// The longest window that fits.
+    /// Returns the length of the longest window that ends before both the next window and the next day.
     fn room_hours(&self) -> u64 {
         match self {
             Self::Rate { hours } => DAY_HOURS.min(*hours),
@@ -92,7 +100,7 @@ impl Opening {
     }
 }
 
-/// When the window of a rate opens, in Unix milliseconds, after a rotation at `last_ms`.
+/// Returns when the next window of a rate opens after a rotation at `last_ms`, in Unix milliseconds.
 pub fn next_of_rate(hours: u64, last_ms: u64) -> u64 {
     let unit_ms = if hours.is_multiple_of(DAY_HOURS) { DAY_HOURS } else { 1 } * HOUR_S * 1_000;
     last_ms.saturating_add(hours * HOUR_S * 1_000) / unit_ms * unit_ms
@@ -107,10 +115,12 @@ fn rate(hours: u64) -> Result<Opening, Error> {
     Ok(Opening::Rate { hours })
 }
 
+/// Parses a `ScheduleExpression`. AWS's six cron fields are converted to the usual five.
 fn parse(expression: &str) -> Result<Opening, Error> {
     let call = expression.strip_suffix(')').and_then(|call| call.split_once('('));
     let (name, inside) = call.filter(|_| expression.len() <= EXPRESSION_BYTES_MAX).unwrap_or_default();
     let count = |text| number(text, 0, u64::from(u32::MAX)).unwrap_or_default();
+
     match (name, &inside.split_whitespace().collect::<Vec<_>>()[..]) {
         ("rate", [hours, "hour" | "hours"]) => rate(count(hours)),
         ("rate", [days, "day" | "days"]) => rate(count(days) * DAY_HOURS),
@@ -133,12 +143,14 @@ fn parse(expression: &str) -> Result<Opening, Error> {
     }
 }
 
+/// Parses a number that consists only of digits and lies between `least` and `most`.
 fn number(text: &str, least: u64, most: u64) -> Option<u64> {
     let is_plain = text.bytes().all(|byte| byte.is_ascii_digit());
     text.parse().ok().filter(|number| is_plain && (least..=most).contains(number))
 }
 
-/// `8`, `2,14`, or `4/12` for every twelve hours from four o'clock.
+/// Parses the hours field of a cron expression: `8`, `2,14`, or `4/12` for every twelve hours from four
+/// o'clock. Returns `None` if the field is malformed, or if two hours are less than `HOURS_MIN` apart.
 fn hours_of(field: &str) -> Option<Vec<u64>> {
     let hour = |text| number(text, 0, DAY_HOURS - 1);
     let mut hours: Vec<u64> = match field.split_once('/') {
@@ -148,6 +160,7 @@ fn hours_of(field: &str) -> Option<Vec<u64>> {
         }
         None => field.split(',').map(hour).collect::<Option<_>>()?,
     };
+
     hours.sort_unstable();
     hours.windows(2).all(|pair| pair[1] - pair[0] >= HOURS_MIN).then_some(hours)
 }
@@ -161,7 +174,7 @@ fn with_ends(field: &str, last: u64) -> String {
     field.split(',').map(item).collect::<Vec<_>>().join(",")
 }
 
-/// AWS counts the days of the week from 1, and cron from 0.
+/// Converts AWS's day-of-week field to cron's. AWS counts the days from 1, and cron from 0.
 fn weekdays_of(field: &str) -> Option<String> {
     let day = |text: &str| {
         let named = WEEKDAYS.iter().position(|name| name.eq_ignore_ascii_case(text));
@@ -177,5 +190,6 @@ fn weekdays_of(field: &str) -> Option<String> {
             None => Some(day(item)?.to_string()),
         },
     };
+
     Some(field.split(',').map(item).collect::<Option<Vec<_>>>()?.join(","))
 }

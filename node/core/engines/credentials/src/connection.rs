@@ -1,4 +1,4 @@
-//! The one connection of a mount: where another system is, and how the cluster logs in there.
+//! The connection of a mount that has only one: the address of another system, and the cluster's login there.
 //!
 //! ```text
 //! EngineRecord [mount, "config", "connection"]
@@ -15,13 +15,13 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 pub const NAME: &str = "connection";
-/// What the engines' rows share. Each gives it a name and a class, with [`record_type`].
+/// The record area that the engines share. Each engine adds its own name and class with [`record_type`].
 const RECORDS: RecordType = RecordType::engine(&["config", NAME], "connections", Class::Data(Merge::Backup));
 /// Connections that are only kept to revoke their leases.
 pub const RETIRED: RecordType =
     RecordType::engine(&["retired"], "retired connections", Class::Derived(Merge::Union));
 
-/// An engine's row for its connection.
+/// Builds the record type of an engine's connection.
 pub const fn record_type(name: &'static str, class: Class) -> RecordType {
     RecordType::engine(RECORDS.area, name, class)
 }
@@ -38,12 +38,13 @@ pub fn load<T: DeserializeOwned>(ctx: &Context<'_>, mount_uuid: &str) -> Result<
     stored::load(ctx.view, ctx.barrier, &key(ctx.barrier, mount_uuid), 0)
 }
 
-/// For its row among an engine's imports.
+/// Returns the state of the connection record, for the `state` field of an engine's `Importable`.
 pub fn state(ctx: &Context<'_>, mount: &Mount, _: &str) -> Result<Option<Value>, Error> {
     record_state(ctx, &key(ctx.barrier, mount.uuid()))
 }
 
-/// Requires it for a lease of another server, which could not be revoked without it.
+/// Makes the import of another server's lease depend on the mount's connection. Fails if there is no
+/// connection, because the lease could then not be revoked.
 pub fn require(ctx: &Context<'_>, txn: &mut Txn, mount: &Mount) -> Result<(), Error> {
     let key = key(ctx.barrier, mount.uuid());
     let missing = || Error::invalid("its mount has no connection here: configure one, and import again");
@@ -52,7 +53,7 @@ pub fn require(ctx: &Context<'_>, txn: &mut Txn, mount: &Mount) -> Result<(), Er
     Ok(())
 }
 
-/// Replaces the record that has this revision.
+/// Stores the connection, provided that its record still has this revision.
 pub fn put<T: Serialize>(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -65,7 +66,8 @@ pub fn put<T: Serialize>(
     stored::put(ctx, txn, &key, NAME, connection, 0)
 }
 
-/// The connection by which the leases of a mount are revoked, which may be gone.
+/// Loads the connection that revokes a mount's leases: the configured connection, or else the retired one.
+/// Fails if there is neither.
 pub fn of_lease<T: DeserializeOwned>(ctx: &Context<'_>, mount_uuid: &str) -> Result<Stored<T>, Error> {
     if let Some(found) = load(ctx, mount_uuid)? {
         return Ok(found);
@@ -74,7 +76,8 @@ pub fn of_lease<T: DeserializeOwned>(ctx: &Context<'_>, mount_uuid: &str) -> Res
     retired.ok_or_else(|| Error::invalid("the configuration of the mount is gone"))
 }
 
-/// Keeps the connection of the present state for its leases, if the restored one has none.
+/// Keeps the connection from before a restore as a retired connection, so that its leases can be revoked.
+/// Does nothing if the restored state has a connection.
 pub fn keep_retired<T: Serialize + DeserializeOwned>(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -85,6 +88,7 @@ pub fn keep_retired<T: Serialize + DeserializeOwned>(
     if of_lease::<T>(ctx, mount_uuid).is_ok() || txn.writes.iter().any(|write| write.key == retired) {
         return Ok(());
     }
+
     for key in [key(ctx.barrier, mount_uuid), retired.clone()] {
         if let Some(before) = stored::load::<T>(present, ctx.barrier, &key, 0)? {
             return stored::put(ctx, txn, &retired, NAME, &before.value, ctx.now_ms + CARRIED_MS_MAX);

@@ -1,6 +1,8 @@
-//! Consumers of a rotated secret report which version they have, so that an earlier value ends once nobody needs it.
+//! Consumers of a rotated secret report which version they have, so that an earlier value can be revoked once
+//! nobody needs it.
 //!
-//! Agents do that by themselves. Whether all programs do, only who configures the rotation can know.
+//! Agents report automatically. Only the operator who configures the rotation can know whether all programs
+//! report.
 
 use std::collections::BTreeMap;
 
@@ -10,12 +12,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 const CONSUMERS_MAX: usize = 1_000;
-/// A consumer that has not been heard of for so long is gone. They report every day.
+/// A consumer that has not reported for this long is forgotten. Consumers report every day.
 const SEEN_MS: u64 = 3 * 24 * 60 * 60 * 1_000;
-/// Reports that change nothing are recorded this often.
+/// A report that changes nothing is recorded at most this often.
 const NOTED_MS: u64 = 12 * 60 * 60 * 1_000;
 
-/// By their names.
+/// The consumers of one secret, by name.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Consumers(BTreeMap<String, Consumer>);
 
@@ -30,20 +32,22 @@ impl Consumers {
         self.0.is_empty()
     }
 
-    /// The version that each has.
+    /// Returns the version that each consumer has reported.
     pub fn versions(&self) -> BTreeMap<String, u64> {
         self.0.iter().map(|(name, consumer)| (name.clone(), consumer.version)).collect()
     }
 
-    /// Takes in a report. Returns whether that is worth recording.
+    /// Applies a report. Returns whether the consumers have changed, and so must be stored.
     pub fn note(&mut self, Report { name, version }: Report, now_ms: u64) -> Result<bool, Error> {
         if version == 0 {
             return Ok(self.0.remove(&name).is_some());
         }
+
         let known = self.0.get(&name);
         if known.is_some_and(|known| known.version == version && now_ms < known.seen_ms + NOTED_MS) {
             return Ok(false);
         }
+
         self.0.retain(|_, consumer| now_ms < consumer.seen_ms + SEEN_MS);
         if self.0.len() >= CONSUMERS_MAX && !self.0.contains_key(&name) {
             return Err(Error::invalid(format!(
@@ -54,12 +58,13 @@ impl Consumers {
         Ok(true)
     }
 
+    /// Whether at least one consumer reports, and all consumers have this version or a later one.
     pub fn all_have(&self, version: u64) -> bool {
         !self.0.is_empty() && self.0.values().all(|consumer| consumer.version >= version)
     }
 }
 
-/// The version that a consumer has; 0: the consumer ends.
+/// A consumer's report of the version that it has. Version 0 unregisters the consumer.
 pub struct Report {
     name: String,
     version: u64,

@@ -1,7 +1,8 @@
-//! Users that are made in another system for one caller and a short time: what the engines share that make them.
+//! Shared code for engines that create a short-lived user in another system for one caller.
 //!
-//! The engine records the user as a lease (`conclave_kernel::lease::secret`) and has them made by [`NewUser::made_by`]. [`hand_out`] answers with
-//! the result. What they log in with is stored only as a keyed hash, by which a leaked one finds its lease.
+//! The engine records the user as a lease (`conclave_kernel::lease::secret`), and builds the change that
+//! creates the user with [`NewUser::made_by`]. [`hand_out`] turns the result into the response. The user's
+//! secret is stored only as a keyed hash, by which the lease of a leaked secret can be found.
 
 use std::sync::Arc;
 
@@ -45,7 +46,7 @@ pub struct Secrets {
     pub private_key_type: Option<Zeroizing<String>>,
 }
 
-/// A user who is being made: what the decision about the result needs to know.
+/// A user who is being created. This is the memo for the decision that follows the creation.
 #[derive(Serialize, Deserialize)]
 pub struct NewUser {
     /// The id of the lease.
@@ -59,6 +60,8 @@ impl NewUser {
         Self { lease, username, given: Secrets { password: Some(password), ..Secrets::default() } }
     }
 
+    /// Builds the change that creates this user by running `statements`. The user's secrets are masked in the
+    /// system's error messages.
     pub fn made_by(self, system: Arc<ExternalSystem>, statements: Vec<Zeroizing<String>>) -> ExternalChange {
         let memo = memo::encode(&self);
         let Secrets { password, rsa_private_key, client_certificate, private_key, private_key_type } =
@@ -73,18 +76,19 @@ impl NewUser {
     }
 }
 
-/// What the engine has kept with a lease.
+/// Parses the data that the engine has stored with a lease.
 pub fn lease_data<T: DeserializeOwned>(lease: &SecretLease) -> Result<T, Error> {
     T::deserialize(&lease.data).map_err(|_| stored::unknown())
 }
 
-/// A lifetime within the limits of the role and of the mount. A limit of 0 is none.
+/// Caps a lifetime at the maximums of the role and of the mount. A maximum of 0 means no limit.
 pub fn capped_ttl_s(wanted_s: u64, role_max_s: u64, mount: &Mount) -> u64 {
     let limits = [role_max_s, mount.effective_max_lease_s()];
     limits.into_iter().filter(|limit| *limit > 0).fold(wanted_s, u64::min)
 }
 
-/// Answers with the user, if they were made; else has whatever was made revoked. `system`: what error messages call it.
+/// Responds with the new user's credentials. If the creation failed, refuses the request and leaves the lease
+/// to be revoked. `system` is the name that error messages use for the other system.
 pub fn hand_out(
     ctx: &mut Context<'_>,
     request: &Request<'_>,
@@ -94,20 +98,23 @@ pub fn hand_out(
     let new: NewUser = memo::decode(changed)?;
     if let Err(message) = &changed.result {
         let mut txn = Txn::default();
-        // A revocation now could overtake a creation that goes on: the intent falls due when that is over.
+        // Without a response, the creation may still be running, and a revocation now could overtake it. The
+        // intent falls due by itself once the creation must be over.
         if !changed.is_unanswered {
             secret::abandon(ctx, &mut txn, &new.lease)?;
         }
         let message = format!("the {system} did not create the user: {message}");
         return Ok(PlanOutcome::Denied(txn, upstream_error(changed, message)));
     }
+
     let user = DynamicUser { username: new.username, secrets: new.given };
     let Secrets { password, rsa_private_key, private_key, .. } = &user.secrets;
     let secret = [password, rsa_private_key, private_key].into_iter().find_map(Option::as_ref);
     answer(ctx, request, &new.lease, secret.map_or("", |secret| secret.as_str()), None, |_| Reply::of(&user))
 }
 
-/// Activates the lease and answers, unless it has ended meanwhile. `ends_ms`: when the secret expires by itself, if it does.
+/// Activates the lease and builds the response. If the lease has ended in the meantime, denies the request
+/// and schedules the revocation. `ends_ms` is when the secret expires by itself, if it does.
 pub fn answer(
     ctx: &mut Context<'_>,
     request: &Request<'_>,
@@ -128,8 +135,11 @@ pub fn answer(
     }
 }
 
-/// Refuses a request whose secret was not made, at a system that tells how far it got. `made`: the lease's data for what has to be
-/// revoked; `None`: nothing has. So no revocation waits for a right that the creation lacked, or deletes what had the name before.
+/// Refuses a request whose secret was not created, for a system that reports which steps succeeded.
+///
+/// `made` is the lease data for the things that were created and must be revoked, or `None` if there are
+/// none. Revoking only those means that no revocation waits for a permission that the creation lacked, or
+/// deletes something that had the same name before.
 pub fn give_up(
     ctx: &mut Context<'_>,
     changed: &ChangeResult,
@@ -138,7 +148,8 @@ pub fn give_up(
     message: String,
 ) -> Result<PlanOutcome, Error> {
     let mut txn = Txn::default();
-    // A revocation now could overtake a creation that goes on: the intent falls due when that is over.
+    // Without a response, the creation may still be running, and a revocation now could overtake it. The
+    // intent falls due by itself once the creation must be over.
     let found = secret::find(ctx.view, ctx.barrier, lease)?.filter(|_| !changed.is_unanswered);
     match (found, made) {
         (None, _) => {}
@@ -149,7 +160,9 @@ pub fn give_up(
             secret::change_due(ctx, &mut txn, &mut found, now_ms)?;
         }
     }
-    // Clients repeat a request after an upstream error, and each would create and delete another user.
+
+    // A refusal is reported as the client's error, because clients retry after an upstream error, and each
+    // retry would create and delete another user.
     let error = if changed.is_refused { Error::invalid(message) } else { upstream_error(changed, message) };
     Ok(PlanOutcome::Denied(txn, error))
 }
@@ -163,18 +176,19 @@ fn upstream_error(changed: &ChangeResult, message: String) -> Error {
     Error::Upstream(message)
 }
 
-/// The user of another server's lease.
+/// Returns the validated username of a lease that is imported from another server.
 pub fn foreign_name(foreign: &ForeignLease<'_>) -> Result<String, Error> {
     let name = lenient::text(foreign.internal, "username")?.unwrap_or_default();
     let name = bounded(name, "username", FOREIGN_NAME_BYTES_MAX)?;
-    // In a URL, dots alone mean another path.
+    // In a URL, a name that consists only of dots could select another path.
     if name.trim_matches('.').is_empty() || name.contains(char::is_control) {
         return Err(Error::invalid("it names no user that could be revoked: revoke it on the old server"));
     }
     Ok(name)
 }
 
-/// What the client of another server's lease was given. Vault forgets it at the first renewal.
+/// Returns the secret that another server handed out with a lease. The result may be empty, because Vault
+/// forgets the secret at the first renewal.
 pub fn foreign_secret(foreign: &ForeignLease<'_>, field: &str) -> Zeroizing<String> {
     foreign.data.get(field).and_then(Value::as_str).unwrap_or_default().to_owned().into()
 }

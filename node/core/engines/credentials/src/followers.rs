@@ -1,6 +1,8 @@
-//! Secrets of KV mounts that follow a static role: each change of its credentials is written to them (`v2/rotation/following.rs` of the KV engine).
+//! Followers are KV secrets that receive each change of a static role's credentials
+//! (`v2/rotation/following.rs` of the KV engine).
 //!
-//! The transaction that takes new credentials into use has them fall due. So the change reaches them whichever leader is lost.
+//! The transaction that starts to serve new credentials also makes the followers due. So the change reaches
+//! them even if the leader is lost.
 //!
 //! ```text
 //! EngineRecord [mount, "followers", role]   which they are. It outlasts the role, which may be created again
@@ -15,10 +17,10 @@ use serde::{Deserialize, Serialize};
 
 pub const RECORDS: RecordType =
     RecordType::engine(&["followers"], "followers of static roles", Class::Derived(Merge::Backup));
-/// Secrets that can follow one static role: all of them fall due in one transaction.
+/// Maximum number of secrets that follow one static role. All of them fall due in one transaction.
 const FOLLOWERS_MAX: usize = 100;
 
-/// A record of another engine's.
+/// Identifies a record of another engine.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Follower {
     engine: String,
@@ -26,10 +28,10 @@ struct Follower {
     name: String,
 }
 
-/// Has a record fall due whenever the credentials of a role change.
+/// Registers a record as a follower, so that it falls due whenever the role's credentials change.
 ///
 /// # Errors
-/// [`Error::Invalid`]: too many do. [`Error::Corrupt`], [`Error::View`].
+/// [`Error::Invalid`]: the role has too many followers. [`Error::Corrupt`], [`Error::View`].
 pub fn add(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -42,6 +44,7 @@ pub fn add(
     let own_uuid = own_uuid.clone();
     let name = name.clone();
     let new = Follower { engine, mount_uuid: own_uuid, name };
+
     let (revision, mut followers) = load(ctx, mount_uuid, role)?;
     followers.retain(|follower| *follower != new);
     if followers.len() >= FOLLOWERS_MAX {
@@ -49,15 +52,17 @@ pub fn add(
             "{FOLLOWERS_MAX} secrets follow this static role, and no more can"
         )));
     }
+
     followers.push(new);
     put(ctx, txn, mount_uuid, role, revision, &followers)
 }
 
-/// Has all followers of a role fall due now.
+/// Makes all followers of a role due now.
 pub fn wake(ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str, role: &str) -> Result<(), Error> {
     let (revision, followers) = load(ctx, mount_uuid, role)?;
     // A follower that is added concurrently must not miss this change.
     txn.require(RECORDS.key(ctx.barrier, mount_uuid, &[role]), revision);
+
     let now_ms = ctx.now_ms;
     for Follower { engine, mount_uuid, name } in followers {
         due::put(ctx, txn, now_ms, &Item::Record { engine, mount_uuid, name })?;
@@ -65,11 +70,12 @@ pub fn wake(ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str, role: &str) 
     Ok(())
 }
 
-/// The followers of a role that are still there, and the revision of their record.
+/// Returns the revision of a role's list of followers, and the followers whose records still exist.
 fn load(ctx: &Context<'_>, mount_uuid: &str, role: &str) -> Result<(u64, Vec<Follower>), Error> {
     let key = RECORDS.key(ctx.barrier, mount_uuid, &[role]);
     let found = stored::load::<Vec<Follower>>(ctx.view, ctx.barrier, &key, 0)?;
     let Some(found) = found else { return Ok((0, Vec::new())) };
+
     let mut followers = Vec::with_capacity(found.value.len());
     for follower in found.value {
         let key = RecordType::foreign_key(ctx.barrier, &follower.mount_uuid, follower.name.split('/'));

@@ -1,4 +1,4 @@
-//! What a change in another system carries to the decision about its result.
+//! Encodes the memo: data that travels with a change in another system to the decision about its result.
 
 use conclave_kernel::external_change::ChangeResult;
 use conclave_kernel::{Error, stored};

@@ -1,4 +1,4 @@
-//! Records of an engine that have a name, such as roles: how they are listed and deleted.
+//! Lists and deletes an engine's named records, such as roles.
 
 use conclave_kernel::backend::RecordType;
 use conclave_kernel::{Context, Error, Mount, Plan, Query, Reply, fields, paging, stored};
@@ -7,25 +7,27 @@ use conclave_schema::list::Keys;
 /// Longest name, in bytes.
 pub const NAME_BYTES_MAX: usize = 256;
 
-/// The names in one area of a mount.
+/// Responds with one page of the names of a mount's records of one type.
 ///
 /// # Errors
-/// [`Error::NotFound`]: there are none. As [`stored::names_below`].
+/// [`Error::NotFound`]: there are no names. Also the errors of [`stored::names_below`].
 pub fn list(ctx: &Context<'_>, mount: &Mount, row: &RecordType, query: &Query) -> Result<Plan, Error> {
     let below = row.key(ctx.barrier, mount.uuid(), &[]);
     let names = stored::names_below(ctx.view, ctx.barrier, &below, ctx.now_ms)?;
     Ok(Reply::of(&Keys { keys: paging::page(names, query)? }).into())
 }
 
-/// Deletes a record, whether it exists or not.
+/// Deletes a record. Succeeds even if the record does not exist.
 pub fn delete(ctx: &Context<'_>, mount: &Mount, row: &RecordType, name: &str) -> Plan {
     let mut txn = mount.guarded_txn(ctx);
     txn.delete(row.key(ctx.barrier, mount.uuid(), &[name]));
     Plan { txn, reply: Reply::no_content() }
 }
 
+/// Checks that a record may have this name.
+///
 /// # Errors
-/// [`Error::Invalid`]: nothing can have this name.
+/// [`Error::Invalid`]: the name is empty, too long, or has forbidden characters.
 pub fn check_name(name: &str) -> Result<(), Error> {
     if name.len() > NAME_BYTES_MAX || !fields::is_name(name) {
         return Err(Error::invalid(format!(

@@ -1,4 +1,4 @@
-//! Lists and maps as Vault shows them in roles.
+//! Lists and maps that are `null` when empty, as in Vault's responses for roles.
 
 use std::ops::{Deref, DerefMut};
 
@@ -10,7 +10,7 @@ use conclave_schema::{Encode, Invalid, Mismatch, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-/// It is read and stored as a `T`. A response has `null` in place of an empty one.
+/// A collection that is parsed and stored as a `T`, but is `null` in a response if it is empty.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct NullIfEmpty<T>(pub T);

@@ -1,4 +1,4 @@
-//! What the record types of these engines have in common.
+//! Shared code for the record types of the engines that create or rotate credentials.
 
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::hold::Hold;
@@ -13,7 +13,7 @@ use crate::connection;
 
 pub type References = Result<Vec<(String, Reference)>, Error>;
 
-/// A role that is stored with the fields of the API, and has no secret.
+/// The object type of a role that is stored with the API's fields and contains no secret.
 pub const PLAIN_ROLE: ObjectType = ObjectType {
     patterns: &["roles/{name}"],
     read: |_, source| {
@@ -23,20 +23,21 @@ pub const PLAIN_ROLE: ObjectType = ObjectType {
     put_back: object::put_unchanged,
 };
 
-/// The whole API path of `path` in the record's mount.
+/// Returns the full API path for `path`, which is relative to the record's mount.
 pub fn api_path(mounts: &MountTable, source: &Source<'_>, path: &str) -> String {
     let mount = mounts.iter().find(|mount| mount.uuid() == source.mount_uuid);
     format!("{}{path}", mount.map_or("", Mount::path))
 }
 
-/// A role needs its mount's one connection, which is configured at `path`.
+/// Returns a role's reference to the only connection of its mount, which is configured at `path`.
 pub fn needs_connection(ctx: &Context<'_>, mounts: &MountTable, role: &Source<'_>, path: &str) -> References {
     let exists = ctx.view.stamp(&connection::key(ctx.barrier, role.mount_uuid))?.is_some();
     let needed = Reference::object("connection", api_path(mounts, role, path), exists);
     Ok(vec![(api_path(mounts, role, &format!("roles/{}", role.name())), needed)])
 }
 
-/// The object at the API path `from` needs a password policy, unless `name` is empty.
+/// Returns the reference from the object at the API path `from` to a password policy, or none if `name` is
+/// empty.
 pub fn needs_password_policy(ctx: &Context<'_>, from: String, name: &str) -> References {
     if name.is_empty() {
         return Ok(Vec::new());
@@ -45,7 +46,8 @@ pub fn needs_password_policy(ctx: &Context<'_>, from: String, name: &str) -> Ref
     Ok(vec![(from, Reference::object("password policy", format!("sys/policies/password/{name}"), exists))])
 }
 
-/// The backup's form of a record, and a newer one; `None`: there are not both.
+/// Returns the backup's value of a record and its last known value. Returns `None` unless both exist and the
+/// last known value is newer.
 pub fn restored_and_newer<T: DeserializeOwned>(
     ctx: &Context<'_>,
     difference: &Difference<'_>,
@@ -54,12 +56,13 @@ pub fn restored_and_newer<T: DeserializeOwned>(
     Ok(restored.map(|found| found.value).zip(difference.load_last_known(ctx)?))
 }
 
-/// Whether the present password is the newer one, by when each was set (0: unknown). It may have come from an older backup.
+/// Whether the present password is newer than the restored password. The times at which they were set (0 if
+/// unknown) are compared too, because the present password may itself have come from an older backup.
 pub fn is_newer(difference: &Difference<'_>, present_ms: u64, restored_ms: u64) -> bool {
     difference.is_present_newer && !(1..restored_ms).contains(&present_ms)
 }
 
-/// Reports that the object at `path` does not go back to the backup.
+/// Warns that a restore leaves the object at `path` as it is.
 pub fn warn_kept(difference: &mut Difference<'_>, path: &str) {
     let mount = difference.mount.map_or("", Mount::path);
     difference.warnings.push(format!(
@@ -67,7 +70,8 @@ pub fn warn_kept(difference: &mut Difference<'_>, path: &str) {
     ));
 }
 
-/// For the answer to a request that has rotated a password in another system.
+/// Returns a warning if the mount is on hold, for the response to a request that has rotated a credential in
+/// another system.
 pub fn hold_warnings(ctx: &Context<'_>, mount: &Mount) -> Result<Vec<String>, Error> {
     let hold = Hold::load(ctx.view, ctx.barrier)?.filter(|hold| hold.covers(mount.uuid()));
     let warning = "This mount is on hold, but the credential was replaced in the real system. If the original \

@@ -1,4 +1,4 @@
-//! When secrets are replaced: after a period, at times as cron has them, or by AWS's rules.
+//! Schedules for rotating secrets: a fixed period, a cron expression, or AWS's rotation rules.
 
 use conclave_api::rotation::{RotationSchedule, ScheduleRequest};
 use conclave_kernel::{Context, Error};
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::aws_schedule::{Opening, Rules, next_of_rate};
 
 const MS_PER_S: u64 = 1_000;
-/// Shortest window, in seconds, as Vault has it.
+/// Shortest rotation window in seconds, as in Vault.
 const WINDOW_S_MIN: u64 = 3_600;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,13 +20,14 @@ pub enum Schedule {
     Period {
         seconds: u64,
     },
-    /// In UTC.
+    /// The times of a cron expression, in UTC.
     Times {
         cron: String,
-        /// A rotation that could not begin so soon after its time waits for the next; 0: it begins as soon as it can.
+        /// A rotation that cannot begin within this many seconds of its time waits for the next time. With 0,
+        /// it begins as soon as it can.
         window_s: u64,
     },
-    /// Since format 7.
+    /// The rules of AWS Secrets Manager. Stored since format 7.
     Aws(Rules),
 }
 
@@ -37,10 +38,11 @@ impl Default for Schedule {
 }
 
 impl Schedule {
-    /// Takes the schedule from a request; what it leaves out stays.
+    /// Updates the schedule from a request. The schedule stays if the request names none.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: there is none, there are two, or it cannot be read.
+    /// [`Error::Invalid`]: a new schedule has neither a period nor a cron expression, the request has both,
+    /// or a setting is invalid.
     pub fn update(&mut self, given: &ScheduleRequest, is_new: bool) -> Result<(), Error> {
         let period = given.rotation_period.filter(|period| *period > 0);
         let times = given.rotation_schedule.clone().filter(|times| !times.is_empty());
@@ -60,6 +62,7 @@ impl Schedule {
             }
             (None, None) => {}
         }
+
         match (self, given.rotation_window) {
             (_, None | Some(0)) => Ok(()),
             (Self::Period { .. } | Self::Aws(_), Some(_)) => {
@@ -75,8 +78,10 @@ impl Schedule {
         }
     }
 
+    /// Builds a schedule from AWS's rotation rules.
+    ///
     /// # Errors
-    /// [`Error::Invalid`]: AWS would refuse the rules, or they name no time.
+    /// [`Error::Invalid`]: AWS would refuse the rules, or they match no future time.
     pub fn of_rules(ctx: &Context<'_>, rules: Rules) -> Result<Self, Error> {
         rules.opening()?;
         let schedule = Self::Aws(rules);
@@ -88,7 +93,7 @@ impl Schedule {
         }
     }
 
-    /// The time from one rotation to the next, if that is what the schedule says.
+    /// Returns the seconds between two rotations, if the schedule is a period or a rate.
     pub fn period_s(&self) -> Option<u64> {
         match self {
             Self::Period { seconds } => Some(*seconds).filter(|seconds| *seconds > 0),
@@ -100,7 +105,8 @@ impl Schedule {
         }
     }
 
-    /// The schedule in AWS's words, if it has any for it.
+    /// Converts the schedule to AWS's rules. Returns `None` for a cron schedule, and for a period that is not
+    /// whole hours.
     pub fn to_rules(&self) -> Option<Rules> {
         match self {
             Self::Period { seconds } => Rules::of_period(*seconds),
@@ -109,7 +115,7 @@ impl Schedule {
         }
     }
 
-    /// The settings, under the names that a request has them by.
+    /// Returns the schedule under the field names that a request uses.
     pub fn to_response(&self) -> RotationSchedule {
         match self {
             Self::Period { seconds } => {
@@ -131,12 +137,13 @@ impl Schedule {
         }
     }
 
-    /// The next time after `last_ms`, in Unix milliseconds of the cluster's time, as that.
+    /// Returns the time of the first rotation after `last_ms`. Both are Unix milliseconds of the cluster's
+    /// time.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: it has no time any more.
+    /// [`Error::Invalid`]: the schedule matches no later time.
     pub fn next_ms(&self, ctx: &Context<'_>, last_ms: u64) -> Result<u64, Error> {
-        // People mean their clocks, which the cluster's time may be ahead of.
+        // Schedules refer to the wall clock, and the cluster's time may be ahead of the wall clock.
         let ahead_ms = ctx.now_ms.saturating_sub(ctx.agreed_ms);
         let cron = match self {
             Self::Period { seconds } => return Ok(last_ms.saturating_add(seconds.saturating_mul(MS_PER_S))),
@@ -148,6 +155,7 @@ impl Schedule {
                 Opening::Times { cron, .. } => parse(&cron)?,
             },
         };
+
         let from = i64::try_from(last_ms.saturating_sub(ahead_ms)).ok();
         let from = from.and_then(|from| Timestamp::from_millisecond(from).ok()).unwrap_or(Timestamp::MAX);
         let next = cron.find_next_occurrence(&from.to_zoned_datetime(TimeZone::UTC), false);
@@ -155,7 +163,7 @@ impl Schedule {
         Ok(u64::try_from(next.timestamp().as_millisecond()).unwrap_or_default().saturating_add(ahead_ms))
     }
 
-    /// Whether a rotation that was planned for this time may begin now.
+    /// Whether a rotation that was planned for `planned_ms` is still within its window.
     pub fn is_open(&self, planned_ms: u64, now_ms: u64) -> bool {
         let window_s = match self {
             Self::Period { .. } => 0,

@@ -1,4 +1,4 @@
-//! Names of the users that are made, by Go templates as Vault has them.
+//! Generates the names of new users from Go templates, as Vault does.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,18 +15,19 @@ use sha2::{Digest as _, Sha256};
 const TEMPLATE_BYTES_MAX: usize = 1_024;
 /// Longest name that a template may make, in bytes.
 pub const NAME_BYTES_MAX: usize = 128;
-/// Characters that a template can draw with `random`.
+/// Maximum number of characters that a template can draw with `random`.
 pub const RANDOM_MAX: usize = 128;
-/// A mark for a character that is not known. Marks are control characters: no name has any.
+/// The marker for an unknown character. Markers are control characters, which no name contains.
 pub const UNKNOWN: char = '\u{3}';
-/// Rounds of loops in a template at most.
+/// Maximum number of loop iterations in a template.
 const ROUNDS_MAX: u64 = 100;
 const MS_PER_S: u64 = 1_000;
 
-/// Makes a name. What callers choose (their display name) keeps only characters that mean nothing in any statement.
+/// Generates a username. In the display name, which callers can choose, and in the role's name, each
+/// character that could have a meaning in a statement is replaced by a hyphen.
 ///
 /// # Errors
-/// [`Error::Invalid`]: the template is wrong, or makes a name that no user can have.
+/// [`Error::Invalid`]: the template is invalid, or produces a name that no user can have.
 pub fn generate(
     ctx: &mut Context<'_>,
     template: &str,
@@ -37,7 +38,7 @@ pub fn generate(
     generate_from(ctx, template, &[("DisplayName", &display_name), ("RoleName", &role)])
 }
 
-/// As [`generate`], for a template with other fields. Their texts are used as they are.
+/// Like [`generate`], for a template with other fields. The fields' values are not sanitised.
 pub fn generate_from(
     ctx: &mut Context<'_>,
     template: &str,
@@ -46,6 +47,7 @@ pub fn generate_from(
     if template.len() > TEMPLATE_BYTES_MAX {
         return Err(Error::invalid(format!("username_template has at most {TEMPLATE_BYTES_MAX} bytes")));
     }
+
     let mut uuid = [0; 16];
     ctx.rng.fill_bytes(&mut uuid);
     let drawn = TemplateInputs {
@@ -54,6 +56,7 @@ pub fn generate_from(
         seconds: (ctx.now_ms / MS_PER_S).to_string(),
         millis: ctx.now_ms.to_string(),
     };
+
     let name = run_with(template, fields, drawn)?;
     if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.chars().all(is_harmless) {
         return Err(Error::invalid(format!(
@@ -63,10 +66,11 @@ pub fn generate_from(
     Ok(name)
 }
 
-/// Runs a template with the names of a caller and a role, in harmless characters.
+/// Runs a template with the given inputs, and does not validate the result. The names of the caller and of
+/// the role must be sanitised already.
 ///
 /// # Errors
-/// [`Error::Invalid`]: the template is wrong.
+/// [`Error::Invalid`]: the template is invalid.
 pub fn run(template: &str, display_name: &str, role: &str, drawn: TemplateInputs) -> Result<String, Error> {
     run_with(template, &[("DisplayName", display_name), ("RoleName", role)], drawn)
 }
@@ -82,16 +86,16 @@ fn run_with(template: &str, fields: &[(&str, &str)], drawn: TemplateInputs) -> R
     made.map_err(|error| Error::invalid(format!("invalid username_template: {error}")))
 }
 
-/// Tries a template out: it must make another name each time. Else a user would take the place of an earlier one, and be dropped
-/// with the lease of that one.
+/// Checks that a template produces a different name each time. Otherwise a new user would replace an earlier
+/// user, and be dropped when the earlier lease ends.
 ///
 /// # Errors
-/// [`Error::Invalid`]: as [`generate`], or it makes a name again.
+/// [`Error::Invalid`]: as for [`generate`], or the template produces the same name twice.
 pub fn check(ctx: &mut Context<'_>, template: &str) -> Result<(), Error> {
     check_from(ctx, template, &[("DisplayName", ""), ("RoleName", "")])
 }
 
-/// As [`check`], for [`generate_from`].
+/// Like [`check`], for a template that is used with [`generate_from`].
 pub fn check_from(ctx: &mut Context<'_>, template: &str, fields: &[(&str, &str)]) -> Result<(), Error> {
     if generate_from(ctx, template, fields)? == generate_from(ctx, template, fields)? {
         return Err(Error::invalid(
@@ -113,18 +117,20 @@ pub fn harmless(text: &str) -> String {
 /// to recognise the names that it has generated.
 pub struct TemplateInputs {
     pub uuid: String,
-    /// [`RANDOM_MAX`] of them.
+    /// [`RANDOM_MAX`] random characters, which the calls of `random` consume in order.
     pub characters: String,
-    /// The time.
+    /// The current Unix time in seconds. `millis` is the same time in milliseconds.
     pub seconds: String,
     pub millis: String,
 }
 
-/// What a function has made of `text`. Where there are marks in that, the result is not known.
+/// Returns `made`, which a template function has computed from `text`. If `text` contains markers, the real
+/// result is unknown, so as many `UNKNOWN` markers are returned instead.
 fn derived(text: &str, made: String) -> Value {
     if text.contains(char::is_control) { UNKNOWN.to_string().repeat(made.len()).into() } else { made.into() }
 }
 
+/// Adds the functions that Vault offers in username templates.
 fn functions(template: Template, drawn: TemplateInputs) -> Template {
     let (characters, used) = (drawn.characters, AtomicUsize::new(0));
     let millis = drawn.millis.clone();
@@ -143,7 +149,7 @@ fn functions(template: Template, drawn: TemplateInputs) -> Template {
             Ok(text.chars().take(length).collect::<String>().into())
         })
         .func("truncate_sha256", |args| {
-            /// Characters of the hash that stands for what was cut off.
+            /// Number of hash characters that replace the part that was cut off.
             const HASH: usize = 8;
             let (length, text) = length_and_text(args)?;
             if length <= HASH {
@@ -152,6 +158,7 @@ fn functions(template: Template, drawn: TemplateInputs) -> Template {
             if text.chars().count() <= length {
                 return Ok(text.into());
             }
+
             let kept: String = text.chars().take(length - HASH).collect();
             let cut: String = text.chars().skip(length - HASH).collect();
             let hash = derived(&cut, hex::encode(Sha256::digest(&cut))[..HASH].to_owned());
@@ -172,7 +179,8 @@ fn functions(template: Template, drawn: TemplateInputs) -> Template {
         .func("unix_time_millis", move |_| Ok(drawn.millis.as_str().into()))
 }
 
-/// A time in Unix milliseconds, in a layout of Go's such as `20060102`. If it is marks, so is the result.
+/// Formats a time in Unix milliseconds with a Go layout such as `20060102`. If the time consists of markers,
+/// each element of the layout becomes markers too.
 fn timestamp(millis: &str, layout: &str) -> String {
     match millis.parse().ok().and_then(|millis| Timestamp::from_millisecond(millis).ok()) {
         Some(time) => time_layout::format(time, layout),
