@@ -1,10 +1,11 @@
-//! The form of the engine's events.
+//! Builds the engine's events.
 
 use conclave_kernel::event::Announcement;
 
 use crate::NAME;
 
-/// A watcher receives the event only if it may read `name` below `read_at`.
+/// Builds the event for an operation on `name` in `area`. A watcher receives the event only if it may read
+/// `name` below `read_at`.
 pub fn announcement(operation: &str, area: &str, read_at: &str, name: &str) -> Announcement {
     Announcement {
         event_type: format!("{NAME}/{operation}"),

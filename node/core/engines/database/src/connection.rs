@@ -30,14 +30,14 @@ use crate::dialect::{self, Details, Dialect, User, postgresql, redis};
 use crate::statement::decoded;
 
 pub const AREA: &str = "config";
-/// Characters of a connection's id.
+/// Length of a connection's id.
 const ID_CHARACTERS: usize = 16;
-/// Connections at a time, if nothing is said, and at most.
+/// Default and maximum of `max_open_connections`.
 const CONNECTIONS_DEFAULT: u64 = 4;
 const CONNECTIONS_MAX: u64 = 100;
-/// Longest settings, in bytes.
+/// Maximum size of a connection's details as JSON, in bytes.
 const DETAILS_BYTES_MAX: usize = 128 * 1024;
-/// Fields that are no part of the connection's own details.
+/// Request fields that are not part of the connection's details.
 const GENERAL: [&str; 9] = [
     "plugin_name",
     "plugin_version",
@@ -49,12 +49,15 @@ const GENERAL: [&str; 9] = [
     "skip_static_role_import_rotation",
     "disable_automated_rotation",
 ];
-/// Vault's schedule for `rotate-root`, and its other ways to log in. It shows them, and clients send them, also where they are not used.
+/// Vault's fields for scheduling `rotate-root`. They are not supported, but Vault shows them and clients send
+/// them even when they are unused.
 const ROOT_SCHEDULE: [&str; 4] =
     ["rotation_period", "rotation_schedule", "rotation_window", "rotation_policy"];
+/// Vault's fields for other ways to log in. They are accepted only if unset, for the same clients.
 const OTHER_LOGINS: [&str; 5] =
     ["self_managed", "auth_type", "service_account_json", "use_private_ip", "use_psc"];
-/// The details that all databases have. One that is not known is refused: if it was ignored, it would be missed later.
+/// The details that all databases have. An unknown detail is refused, because ignoring it would only cause a
+/// failure later.
 const DETAILS: [&str; 8] = [
     "connection_url",
     "username",
@@ -65,7 +68,7 @@ const DETAILS: [&str; 8] = [
     "max_connection_lifetime",
     "disable_escaping",
 ];
-/// Details that are never shown again.
+/// Details that responses never contain.
 const SECRET: [&str; 3] = ["password", "private_key", "tls_certificate_key"];
 
 /// A user with a password, or with a private key in its place.
@@ -85,27 +88,28 @@ pub struct EncodedSecret {
     pub public_key: String,
 }
 
-/// A database, as it was configured.
+/// The stored configuration of one database.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Connection {
-    /// Stays when its settings change: its leases name it.
+    /// The id by which leases refer to this connection. It stays the same when the settings change.
     pub id: String,
     pub name: String,
     pub plugin: String,
     pub allowed_roles: Vec<String>,
     pub root_rotation_statements: Vec<String>,
     password_policy: String,
-    /// New static roles keep the passwords that their users have, unless they say otherwise.
+    /// Whether new static roles keep their users' existing passwords by default.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skips_import_rotation: bool,
     details: Details,
-    /// A password that is about to replace the present one: it may hold already.
+    /// The password of an unfinished root rotation. The database may have applied it already.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub next_password: String,
-    /// An operator has written the password, so it is known elsewhere too. Earlier releases do not say.
+    /// Whether an operator wrote the password, which is then also known outside the cluster. False in the
+    /// records of earlier releases.
     #[serde(default)]
     is_password_given: bool,
-    /// When the password was written or rotated, in Unix milliseconds; 0: unknown.
+    /// When the password was written or rotated, in Unix milliseconds, or 0 if unknown.
     #[serde(default)]
     password_ms: u64,
 }
@@ -130,26 +134,30 @@ pub struct Reloaded {
 }
 
 impl Connection {
+    /// Returns the dialect of the connection's plugin.
+    ///
     /// # Errors
-    /// [`Error::Invalid`]: a later release has stored it.
+    /// [`Error::Invalid`]: the plugin is unknown, because a later release stored the connection.
     pub fn dialect(&self) -> Result<&'static dyn Dialect, Error> {
         dialect::of(&self.plugin)
     }
 
-    /// For Redis, which accepts changes of users that it does not save.
+    /// Returns a warning for Redis, which accepts changes to users even if it cannot save them.
     pub fn restart_warning(&self) -> Result<Option<String>, Error> {
         let warning = "Check that this server has an aclfile, and lets the cluster's user run ACL SAVE. Otherwise its \
                        restart undoes new users and rotations, and after rotate-root the cluster cannot log in";
         Ok((self.dialect()?.protocol() == Protocol::Redis).then(|| warning.to_owned()))
     }
 
-    /// For MySQL, which hides the sessions of other users instead of refusing to list them.
+    /// Returns a warning for MySQL, which hides the sessions of other users instead of refusing to list them.
     fn sessions_warning(&self) -> Result<Option<String>, Error> {
         let warning = "Check that the cluster's user has the PROCESS privilege at this server. Otherwise the open \
                        sessions of a revoked user stay open, and keep their permissions";
         Ok((self.dialect()?.protocol() == Protocol::MySql).then(|| warning.to_owned()))
     }
 
+    /// Generates a username from the connection's template.
+    ///
     /// # Errors
     /// [`Error::Invalid`]: as [`username::generate`].
     pub fn make_username(
@@ -161,13 +169,13 @@ impl Connection {
         username::generate(ctx, &self.username_template()?, display_name, role)
     }
 
-    /// The template for the names of its users.
+    /// Returns the connection's template for usernames, or else the dialect's default.
     pub fn username_template(&self) -> Result<String, Error> {
         let own = self.details.text("username_template");
         Ok(if own.is_empty() { self.dialect()?.username_template().to_owned() } else { own })
     }
 
-    /// A new password by the policy of a role, or else by the connection's.
+    /// Generates a password by the role's policy, or by the connection's policy if the role has none.
     pub fn make_password(
         &self,
         ctx: &mut Context<'_>,
@@ -185,6 +193,7 @@ impl Connection {
                 ..EncodedSecret::default()
             });
         }
+
         let unhashed = ScramPassword::new(ctx, password)?;
         Ok(EncodedSecret {
             password: unhashed.beginning(),
@@ -193,7 +202,8 @@ impl Connection {
         })
     }
 
-    /// The user that the cluster itself logs in as.
+    /// Returns the user that the cluster itself logs in as: the `username` setting, or else the user in the
+    /// URL.
     pub fn username(&self) -> String {
         match self.details.text("username") {
             none if none.is_empty() => {
@@ -213,13 +223,16 @@ impl Connection {
         self.details.0.insert("password".to_owned(), std::mem::take(&mut self.next_password).into());
     }
 
+    /// Checks that the cluster's own password can be rotated.
+    ///
     /// # Errors
-    /// [`Error::Invalid`]: the cluster would not log in with a new `password`.
+    /// [`Error::Invalid`]: the cluster's login would not use a new value of the `password` setting.
     pub fn check_can_rotate(&self) -> Result<(), Error> {
         let unable = |why: &str| Err(Error::invalid(format!("unable to rotate root credentials: {why}")));
         if self.details.text("username").is_empty() || self.password().is_empty() {
             return unable("no username or password in configuration");
         }
+
         let is_by_url = matches!(self.dialect()?.protocol(), Protocol::PostgreSql | Protocol::MongoDb);
         let url = self.details.text("connection_url");
         if is_by_url && (!url.contains("{{password}}") || ConnectionUrl::parse(&url).has_password()) {
@@ -228,7 +241,8 @@ impl Connection {
         Ok(())
     }
 
-    /// The change that gives a user a new secret, by the statements that were `written` or else by the engine's own.
+    /// Builds the change that gives a user a new secret. It runs the operator's statements in `written`, or
+    /// the dialect's default if there are none.
     pub fn set_password(
         &self,
         revision: u64,
@@ -243,6 +257,8 @@ impl Connection {
             ..User::default()
         };
         let statements = self.dialect()?.set_password(user, &decoded(written))?;
+
+        // Without statements, the driver sets the password itself.
         let new = NewPassword { username: username.to_owned(), password: encoded.password };
         Ok(ExternalChange {
             sets_password: statements.is_empty().then_some(new),
@@ -252,7 +268,7 @@ impl Connection {
         })
     }
 
-    /// Whether the role may have users made there.
+    /// Whether `allowed_roles` lets this role use the connection. The first `*` of an entry matches any text.
     pub fn allows(&self, role: &str) -> bool {
         self.allowed_roles.iter().any(|allowed| match allowed.split_once('*') {
             None => allowed == role,
@@ -262,21 +278,23 @@ impl Connection {
         })
     }
 
-    /// Where it is, and how to log in there.
+    /// Returns the database's address and login, in the form that drivers use.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: the settings contradict each other, or lack something.
+    /// [`Error::Invalid`]: the settings contradict each other, or a required setting is missing.
     pub fn system(&self, revision: u64) -> Result<Arc<ExternalSystem>, Error> {
         let details = &self.details;
         let dialect = self.dialect()?;
+
         let connections = match lenient::integer(&details.0, "max_open_connections")? {
-            // Vault's way to say that there is no limit.
+            // In Vault, a negative number means no limit.
             Some(..0) => CONNECTIONS_MAX,
             _ => details.number("max_open_connections")?.unwrap_or(CONNECTIONS_DEFAULT),
         };
         if connections > CONNECTIONS_MAX {
             return Err(Error::invalid(format!("max_open_connections is {CONNECTIONS_MAX} at most")));
         }
+
         let own = ["tls_certificate", "private_key", "tls_certificate_key"].map(|name| details.text(name));
         let certificate = Zeroizing::new(own.join("\n").trim().to_owned());
         let lifetime_s = lenient::duration_s(&details.0, "max_connection_lifetime")?.unwrap_or_default();
@@ -302,10 +320,10 @@ impl Connection {
         Ok(Arc::new(system))
     }
 
-    /// Tries whether a user of the database can log in.
+    /// Builds a change that only tests whether `account` can log in.
     pub fn trial(&self, account: &Account, revision: u64) -> Result<ExternalChange, Error> {
         let mut system = Arc::unwrap_or_clone(self.system(revision)?);
-        // The URL still has it.
+        // The URL still contains the cluster's own password, so error messages must still mask it.
         let own = std::mem::replace(&mut system.password, account.password.clone());
         (system.username, system.next_password) = (account.username.clone(), Zeroizing::default());
         Ok(ExternalChange { is_trial: true, secrets: vec![own], ..ExternalChange::login(Arc::new(system)) })
@@ -320,7 +338,7 @@ impl Connection {
         details
     }
 
-    /// The response to a read, without secrets.
+    /// Returns the response to a read, which contains no secrets.
     fn shown(&self) -> ConnectionResponse {
         ConnectionResponse {
             allowed_roles: self.allowed_roles.clone(),
@@ -334,12 +352,13 @@ impl Connection {
     }
 }
 
-/// The database with this name.
+/// Loads the connection with this name.
 pub fn load(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<Stored<Connection>>, Error> {
     stored::load(ctx.view, ctx.barrier, &CONNECTION_RECORDS.key(ctx.barrier, mount_uuid, &[name]), 0)
 }
 
-/// The database that a lease names: under its name, or where it was kept when it was deleted.
+/// Loads the connection that a lease refers to: from under its name, or from the retired connections if it
+/// was deleted.
 pub fn of_lease(
     ctx: &Context<'_>,
     mount_uuid: &str,
@@ -353,10 +372,11 @@ pub fn of_lease(
     retired.ok_or_else(|| Error::invalid(format!("the configuration of database {name:?} is gone")))
 }
 
-/// The database of a role.
+/// Loads a role's connection, and checks that the connection allows the role.
 ///
 /// # Errors
-/// [`Error::Invalid`]: there is no such database. [`Error::Refused`]: it does not allow the role.
+/// [`Error::Invalid`]: there is no such connection. [`Error::Refused`]: the connection does not allow the
+/// role.
 pub fn for_role(ctx: &Context<'_>, mount: &Mount, name: &str, role: &str) -> Result<Connection, Error> {
     let found = load(ctx, mount.uuid(), name)?.ok_or_else(|| unknown(name))?;
     if found.value.allows(role) { Ok(found.value) } else { Err(not_allowed(role)) }
@@ -375,7 +395,8 @@ pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error>
     Ok(Reply::of(&found.value.shown()).into())
 }
 
-/// Stores the settings, once it is proven that one can log in with them, unless that is not wanted.
+/// Stores a connection's settings. Unless `verify_connection` is false, a login with the settings must
+/// succeed first.
 pub fn write(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -387,10 +408,13 @@ pub fn write(
     let revision = before.as_ref().map_or(0, |before| before.revision);
     let before = before.map(|before| before.value);
     let connection = configured(ctx, name, before, request.body)?;
-    // Its connections are not those of the present settings: the next revision is not known yet, and greater.
+
+    // The test login must not share the connection pool of the stored settings. The next revision is not
+    // known yet, but it is greater than this one.
     let system = connection.system(revision + 1)?;
     check_key_file(&connection.details, &system)?;
     username::check(ctx, &connection.username_template()?)?;
+
     if Usage::parse(request.body)?.verify_connection.get()?.unwrap_or(true) {
         match request.changed() {
             None => {
@@ -404,10 +428,12 @@ pub fn write(
             Some(_) => {}
         }
     }
+
     let mut txn = mount.guarded_txn(ctx);
     let key = CONNECTION_RECORDS.key(ctx.barrier, mount.uuid(), &[name]);
     txn.require(key.clone(), revision);
     stored::put(ctx, &mut txn, &key, name, &connection, 0)?;
+
     let mut reply = Reply::no_content();
     if ConnectionUrl::parse(&connection.details.text("connection_url")).has_password() {
         reply.status = 200;
@@ -424,7 +450,7 @@ pub fn write(
     Ok(Plan { txn, reply }.into())
 }
 
-/// The settings in `body`, merged over those from `before`.
+/// Returns the connection that results from applying the settings in `body` to `before`.
 fn configured(
     ctx: &mut Context<'_>,
     name: &str,
@@ -453,6 +479,8 @@ fn configured(
         },
     };
     let dialect = connection.dialect()?;
+
+    // Apply the general settings.
     if let Some(allowed) = Usage::parse(body)?.allowed_roles {
         connection.allowed_roles = allowed;
     }
@@ -466,6 +494,8 @@ fn configured(
     if let Some(policy) = given.password_policy {
         connection.password_policy = policy;
     }
+
+    // All other fields are details of the database.
     for (field, value) in given_details(body) {
         let is_schedule = ROOT_SCHEDULE.contains(&field.as_str());
         if is_schedule && !given.disable_automated_rotation && !is_unset(value) {
@@ -479,12 +509,15 @@ fn configured(
         if !DETAILS.contains(&field.as_str()) && !dialect.details().contains(&field.as_str()) {
             return Err(Error::invalid(format!("{} has no setting {field:?}", dialect.plugins()[0])));
         }
+
+        // A password from the operator replaces the password of an unfinished rotation too.
         if field == "password" {
             (connection.next_password, connection.is_password_given) = (String::new(), true);
             connection.password_ms = ctx.now_ms;
         }
         connection.details.0.insert(field.clone(), value.clone());
     }
+
     if Value::Object(connection.details.0.clone()).to_string().len() > DETAILS_BYTES_MAX {
         return Err(Error::invalid(format!("the settings have at most {DETAILS_BYTES_MAX} bytes")));
     }
@@ -494,7 +527,8 @@ fn configured(
     }
 }
 
-/// Whether a request has the leader log in with a private key from its files, which need not be the caller's to use.
+/// Whether a request makes the leader log in with a private key from the leader's own files. The caller may
+/// have no right to use that key.
 pub fn names_key_file(body: &Map<String, Value>) -> bool {
     let mut urls = given_details(body).filter(|(field, _)| *field == "connection_url");
     urls.any(|(_, url)| ConnectionUrl::parse(url.as_str().unwrap_or_default()).names_key_file())
@@ -519,7 +553,7 @@ fn check_key_file(details: &Details, system: &ExternalSystem) -> Result<(), Erro
     Ok(())
 }
 
-/// Whether a request has settings that releases before storage format 7 refuse to connect with, or overlook.
+/// Whether a request has settings that releases before storage format 7 ignore, or refuse to connect with.
 pub fn has_newer_settings(body: &Map<String, Value>) -> bool {
     let is_newer = |(field, value): (&String, &Value)| match field.as_str() {
         "tls_server_name" | "write_concern" => !is_unset(value),
@@ -533,7 +567,8 @@ pub fn has_newer_settings(body: &Map<String, Value>) -> bool {
     given_details(body).any(is_newer)
 }
 
-/// The details in a request: beside the other fields, or in `connection_details`, as they are read.
+/// Returns the details in a request. They may be top-level fields, or nested in `connection_details` as in
+/// the response to a read.
 fn given_details(body: &Map<String, Value>) -> impl Iterator<Item = (&String, &Value)> {
     const NESTED: &str = "connection_details";
     let nested = body.get(NESTED).and_then(Value::as_object);
@@ -549,13 +584,15 @@ fn is_unset(value: &Value) -> bool {
     }
 }
 
-/// Deletes the settings. As long as it has users with leases, they are kept aside: without them nobody could revoke those.
+/// Deletes a connection. If it still has users with leases, it is kept as a retired connection, because those
+/// users could not be revoked without it.
 pub fn delete(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
     let mut txn = mount.guarded_txn(ctx);
     if let Some(found) = load(ctx, mount.uuid(), name)? {
         let key = CONNECTION_RECORDS.key(ctx.barrier, mount.uuid(), &[name]);
         txn.require(key.clone(), found.revision);
         txn.delete(key);
+
         let id = found.value.id.as_str();
         if secret::has_any(ctx.view, ctx.barrier, mount.uuid(), Some(id))? {
             let key = RETIRED.key(ctx.barrier, mount.uuid(), &[id]);
@@ -565,7 +602,7 @@ pub fn delete(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan, 
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-/// Keeps aside, for a lease, what the state before a restore knows of its database.
+/// Keeps a lease's connection from before a restore as a retired connection, if the restored state lacks it.
 pub fn keep_retired(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -581,6 +618,7 @@ pub fn keep_retired(
     if txn.writes.iter().any(|write| write.key == retired) {
         return Ok(());
     }
+
     for key in [CONNECTION_RECORDS.key(ctx.barrier, mount_uuid, &[name]), retired.clone()] {
         let before = stored::load::<Connection>(present, ctx.barrier, &key, 0)?.map(|found| found.value);
         if let Some(before) = before.filter(|before| before.id == id) {
@@ -590,7 +628,8 @@ pub fn keep_retired(
     Ok(())
 }
 
-/// Deletes one of those that were kept aside, once it has no users any more.
+/// Returns a transaction that deletes one retired connection without leases, or `None` if there is no such
+/// connection.
 pub fn clear_retired(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, Error> {
     let below = RETIRED.key(ctx.barrier, mount.uuid(), &[]);
     for id in stored::names_below(ctx.view, ctx.barrier, &below, 0)? {
@@ -625,7 +664,7 @@ pub fn reset(
     }
 }
 
-/// As [`reset`], for all databases of a plugin, and without a login.
+/// Like [`reset`], for all databases of a plugin, and without testing the login.
 pub fn reload(ctx: &mut Context<'_>, mount: &Mount, plugin: &str) -> Result<Plan, Error> {
     let below = CONNECTION_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     let mut txn = mount.guarded_txn(ctx);
@@ -638,6 +677,7 @@ pub fn reload(ctx: &mut Context<'_>, mount: &Mount, plugin: &str) -> Result<Plan
             names.push(name);
         }
     }
+
     let mut reply = Reply::of(&Reloaded { connections: names.clone(), count: names.len() });
     reply
         .warnings
@@ -645,7 +685,7 @@ pub fn reload(ctx: &mut Context<'_>, mount: &Mount, plugin: &str) -> Result<Plan
     Ok(Plan { txn, reply })
 }
 
-/// The error for a name that no database has.
+/// Returns the error for a name that no connection has.
 pub fn unknown(name: &str) -> Error {
     Error::invalid(format!("there is no database {name:?}: configure it at config/{name}"))
 }

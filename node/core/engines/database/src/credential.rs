@@ -1,4 +1,5 @@
-//! What the users of a role log in with: a password, an RSA key, or a certificate of an operator's authority.
+//! The credential that a role's users log in with: a password, an RSA key, or a certificate from an
+//! operator's CA.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +27,7 @@ const EARLIER_MS: i64 = 30_000;
 #[serde(tag = "type", rename_all = "snake_case")]
 pub enum Credential {
     Password {
-        /// The policy; empty: the connection's.
+        /// The name of the password policy. If empty, the connection's policy applies.
         #[serde(default, skip_serializing_if = "String::is_empty")]
         policy: String,
     },
@@ -42,10 +43,10 @@ impl Default for Credential {
     }
 }
 
-/// Who issues certificates, and for which keys.
+/// The CA that issues client certificates, and the kind of key that the certificates get.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Issuer {
-    /// For the name of the certificate, which is that of the user.
+    /// The template for the certificate's common name, which is also the username.
     pub common_name_template: String,
     pub ca_cert: String,
     pub ca_private_key: Zeroizing<String>,
@@ -82,13 +83,14 @@ pub struct CredentialConfig {
 
 /// New credentials of a user.
 pub struct IssuedCredential {
-    /// What the caller is given beside the name.
+    /// The secrets that the caller receives together with the username.
     pub given: Secrets,
     pub encoded: EncodedSecret,
 }
 
 impl Credential {
-    /// Takes the settings from a request; what it leaves out stays, unless it names another type.
+    /// Updates the settings from a request. Omitted settings keep their values, unless the request changes
+    /// the type.
     pub fn configure(
         &mut self,
         credential_type: &str,
@@ -106,6 +108,8 @@ impl Credential {
                 }
             };
         }
+
+        // Each type removes the fields that it knows from `given`, so any field that is left is unknown.
         let is_given = config.is_some();
         let mut given = config.unwrap_or_default();
         match self {
@@ -123,13 +127,14 @@ impl Credential {
             }
             Self::ClientCertificate(issuer) => issuer.configure(&mut given)?,
         }
+
         match given.keys().next() {
             Some(unknown) => Err(Error::invalid(format!("credential_config has no field {unknown:?}"))),
             None => Ok(()),
         }
     }
 
-    /// The value of `credential_type`.
+    /// Returns the value of `credential_type`.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Password { .. } => "password",
@@ -138,7 +143,7 @@ impl Credential {
         }
     }
 
-    /// Without the authority's key.
+    /// Returns the settings for a response, without the CA's private key.
     pub fn settings(&self) -> CredentialSettings {
         let empty = CredentialConfig::default();
         let credential_config = match self {
@@ -158,7 +163,7 @@ impl Credential {
         CredentialSettings { credential_type: self.name().to_owned(), credential_config }
     }
 
-    /// What [`Self::make_secret`] has made, as a response has it.
+    /// Puts a secret from [`Self::make_secret`] into the response field for this type of credential.
     pub fn secrets(&self, secret: Zeroizing<String>) -> Secrets {
         match self {
             Self::RsaPrivateKey { .. } => Secrets { rsa_private_key: Some(secret), ..Secrets::default() },
@@ -169,7 +174,7 @@ impl Credential {
     /// Checks that a role's statements have the placeholders that this type of credential needs, and no others.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: a user would be made whom nobody can log in as, or anybody.
+    /// [`Error::Invalid`]: the statements would create a user that nobody can log in as, or that anybody can.
     pub fn check_statements(&self, name: &str, statements: &[String]) -> Result<(), Error> {
         let statements = decoded(statements);
         let names = |wanted: &str| statements.iter().any(|statement| statement.contains(wanted));
@@ -199,7 +204,7 @@ impl Credential {
         Err(Error::invalid(format!("unsupported credential_type: {kind:?}: {plugin} takes passwords only")))
     }
 
-    /// The template for the names of a role's users; `None`: the connection's.
+    /// Returns the role's own template for usernames, or `None` if the connection's template applies.
     pub fn username_template(&self) -> Option<&str> {
         match self {
             Self::ClientCertificate(issuer) => Some(&issuer.common_name_template),
@@ -207,10 +212,12 @@ impl Credential {
         }
     }
 
-    /// Makes credentials for a user. `until_ms`: when a certificate ends, in Unix milliseconds of other systems' clocks.
+    /// Generates credentials for a user. `until_ms` is when a certificate expires, in Unix milliseconds by
+    /// the clocks of other systems.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: the settings do not allow it. [`Error::View`]: to be made apart from the threads that answer.
+    /// [`Error::Invalid`]: the settings do not allow the credential. [`Error::View`]: the work is too slow
+    /// for the threads that answer requests, and must be repeated on another thread.
     pub fn make(
         &self,
         ctx: &mut Context<'_>,
@@ -224,12 +231,13 @@ impl Credential {
                 encoded: EncodedSecret::default(),
             });
         }
+
         let secret = self.make_secret(ctx, connection)?;
         let encoded = self.encode_secret(ctx, connection, &secret)?;
         Ok(IssuedCredential { given: self.secrets(secret), encoded })
     }
 
-    /// A new password, or a private key as PEM.
+    /// Generates a password, or a private key as PEM.
     pub fn make_secret(
         &self,
         ctx: &mut Context<'_>,
@@ -277,6 +285,8 @@ impl Issuer {
                 return Err(Error::invalid(format!("credential_config needs {field}")));
             }
         }
+
+        // A stored size that does not suit the key type is replaced by the type's default.
         let (default, sizes): (_, &[u32]) = match self.key_type.as_str() {
             "rsa" => (2_048, &[2_048, 3_072, 4_096]),
             "ec" => (256, &[256, 384, 521]),
@@ -287,6 +297,7 @@ impl Issuer {
         self.key_bits = if sizes.contains(&bits) { bits } else { default };
         let bits = number(given, "signature_bits", &[256, 384, 512])?;
         self.signature_bits = bits.unwrap_or(self.signature_bits);
+
         Authority::parse(&self.ca_cert, &self.ca_private_key).map(drop)
     }
 
@@ -316,6 +327,7 @@ impl Issuer {
             },
         };
         let issued = Authority::parse(&self.ca_cert, &self.ca_private_key)?.issue(ctx, &client)?;
+
         let (private, kind) = x509::private_pem(key_type, &key)?;
         Ok(Secrets {
             client_certificate: Some(Zeroizing::new(pem::write("CERTIFICATE", &issued))),
@@ -334,7 +346,8 @@ fn rsa_type(bits: u32) -> KeyType {
     }
 }
 
-/// One of a few numbers; 0 and nothing: none was given.
+/// Removes `field` from `given`, and parses it as one of the `allowed` numbers, or as any number if `allowed`
+/// is empty. Returns `None` if the field is absent, empty or 0.
 fn number(given: &mut BTreeMap<String, String>, field: &str, allowed: &[u32]) -> Result<Option<u32>, Error> {
     let Some(text) = given.remove(field).filter(|text| !matches!(text.as_str(), "" | "0")) else {
         return Ok(None);

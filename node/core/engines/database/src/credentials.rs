@@ -1,4 +1,4 @@
-//! `creds/ROLE`: a user for one caller, made at once and revoked with its lease.
+//! `creds/ROLE`: creates a database user for one caller, and revokes the user with its lease.
 
 use conclave_credentials::dynamic_user::{self, NewUser};
 use conclave_credentials::username;
@@ -17,19 +17,21 @@ use crate::credential::Credential;
 use crate::statement::decoded;
 use crate::{CONNECTION_RECORDS, NAME, ROLE_RECORDS, dialect, role};
 
-/// So much longer than its lease a user can log in, so that clocks may differ.
+/// How much longer than its lease a user can log in, to allow for clocks that differ.
 const GRACE_MS: u64 = 5_000;
 
-/// What a lease keeps of the user.
+/// The data that a lease stores about its user.
 #[derive(Serialize, Deserialize)]
 pub struct User {
     pub username: String,
     pub role: String,
     pub db_name: String,
-    /// Those of the role when the user was made: it may be gone when they are needed.
+    /// The role's statements at the time when the user was created. They are copied because the role may be
+    /// deleted before the lease ends.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub revocation_statements: Vec<String>,
-    /// The hosts or databases at which the user was made; empty: there are no such, or they are not known.
+    /// The hosts or databases at which the user was created. Empty if this kind of database has no such
+    /// places, or if they are unknown.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub places: Vec<String>,
 }
@@ -46,7 +48,7 @@ pub fn create(
     }
 }
 
-/// Records the user, and has them made.
+/// Plans the lease as an intent, together with the change that creates the user.
 fn intend(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -65,6 +67,7 @@ fn intend(
     if !connection.allows(name) {
         return Err(connection::not_allowed(name));
     }
+
     let dialect = connection.dialect()?;
     role.credential.check_supported_by(&connection)?;
     let caller = request.requester.display_name;
@@ -72,6 +75,8 @@ fn intend(
         Some(template) => username::generate(ctx, template, caller, name)?,
         None => connection.make_username(ctx, caller, name)?,
     };
+
+    // The lease stores everything that the revocation will need.
     let creation = decoded(&role.creation_statements);
     let user = User {
         username: username.clone(),
@@ -83,10 +88,11 @@ fn intend(
         },
         places: distinct(dialect.places(&creation)),
     };
+
     let mut ttl_s = role.default_ttl_s;
     let mut max_ttl_s = role.max_ttl_s;
     if let Credential::ClientCertificate(_) = role.credential {
-        // A certificate cannot be made to last longer.
+        // A certificate's expiry is fixed, so a renewal must not extend the lease.
         ttl_s = if ttl_s > 0 { ttl_s } else { mount.effective_default_lease_s() };
         max_ttl_s = ttl_s;
     }
@@ -99,6 +105,7 @@ fn intend(
         data: json!(user),
     };
     let found = secret::intend(ctx, &mut txn, mount, &request.requester, new)?;
+
     let ends = ends(ctx, found.lease.expires_ms)?;
     let made = role.credential.make(ctx, &connection, &username, ends.as_millisecond())?;
     let user = dialect::User {
@@ -114,8 +121,10 @@ fn intend(
     Ok(PlanOutcome::change(txn, Box::new(change)))
 }
 
-/// The statements that the other server has kept with a lease are not taken: they would run with the connection's rights. If the role
-/// is gone, the engine's own drop the user.
+/// Converts a lease that is imported from another server.
+///
+/// The statements that the other server stored with the lease are ignored, because they would run with the
+/// connection's privileges. If the role no longer exists, the engine's default drops the user.
 pub fn adopt(
     ctx: &Context<'_>,
     txn: &mut Txn,
@@ -132,22 +141,25 @@ pub fn adopt(
     let found = connection::load(ctx, mount.uuid(), &db_name)?;
     let Stored { value: connection, revision, .. } = found.ok_or_else(|| connection::unknown(&db_name))?;
     txn.require(CONNECTION_RECORDS.key(ctx.barrier, mount.uuid(), &[&db_name]), revision);
-    // A role is often taken off the list while its leases run out.
+    // Operators often remove a role from `allowed_roles` while its leases run out, so the role's own
+    // connection is accepted in any case.
     if db_name != role.db_name && !connection.allows(name) {
         return Err(Error::invalid(format!(
             "its role no longer belongs to config/{db_name}: revoke it on the old server"
         )));
     }
+
     let username = dynamic_user::foreign_name(foreign)?;
     let dialect = connection.dialect()?;
     if username == connection.username() {
         return Err(Error::invalid("the cluster itself logs in as its user"));
     }
+
     let revocation_statements = match role.revocation_statements {
         own if own.is_empty() => dialect.revocation_of(&decoded(&role.creation_statements)),
         own => own,
     };
-    // The role may have changed since the user was made, so it does not say where they are.
+    // The role may have changed since the user was created, so its statements do not tell the user's places.
     let user = User { username, role: name.to_owned(), db_name, revocation_statements, places: Vec::new() };
     Ok(Adopted {
         group: connection.id,
@@ -170,32 +182,35 @@ fn distinct(mut places: Vec<String>) -> Vec<String> {
     places
 }
 
-/// Ends the access of the user of a lease, and drops them.
+/// Builds the change that ends the access of a lease's user, and drops the user.
 pub fn revocation(ctx: &Context<'_>, lease: &SecretLease) -> Result<ExternalChange, Error> {
     let (user, Stored { value: connection, revision, .. }) = of(ctx, lease)?;
     let role = role::load(ctx, &lease.mount_uuid, &user.role)?.map(|role| role.value).unwrap_or_default();
     let kept = decoded(&user.revocation_statements);
     let todays = decoded(&role.revocation_statements);
     let dialect = connection.dialect()?;
+
+    // If the lease does not record where the user was created, take the places that any statement names.
     let are_places_certain = !user.places.is_empty();
     let mut places = user.places;
     if !are_places_certain {
         let hints = [&decoded(&role.creation_statements), &kept, &todays];
         places = distinct(hints.into_iter().flat_map(|statements| dialect.places(statements)).collect());
     }
-    // Those of today, if the role is still there: an operator may have mended them.
+
+    // Prefer the role's current statements, because an operator may have corrected them.
     let given = if todays.is_empty() { kept } else { todays };
     let dropped = dialect::User { name: &user.username, ..dialect::User::default() };
     Ok(ExternalChange {
         statements: dialect.drop_user(dropped, &given)?,
         revokes: vec![RevokedUser { name: user.username, places, are_places_certain }],
-        // One that has failed would hold up the others again.
+        // A revocation that has failed before runs alone, so that it does not hold up the others again.
         shares_transactions: lease.failure.is_none() && dialect.drops_together(&given),
         ..ExternalChange::login(connection.system(revision)?)
     })
 }
 
-/// Keeps the connection for a lease that a restore ends.
+/// Keeps the connection of a lease that a restore ends, so that the lease's user can still be revoked.
 pub fn keep_connection(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -206,7 +221,8 @@ pub fn keep_connection(
     connection::keep_retired(ctx, txn, present, &lease.mount_uuid, &user.db_name, &lease.group)
 }
 
-/// Lets the user of a lease log in for longer.
+/// Builds the change that extends the expiry of a lease's user. Returns `None` if there is no statement to
+/// run.
 pub fn renewal(
     ctx: &Context<'_>,
     lease: &SecretLease,
@@ -216,6 +232,7 @@ pub fn renewal(
     let role = role::load(ctx, &lease.mount_uuid, &user.role)?;
     let role =
         role.ok_or_else(|| Error::invalid(format!("the role {:?} of this lease is gone", user.role)))?;
+
     let expiration = text_of(ends(ctx, expires_ms)?);
     let renewed = dialect::User { name: &user.username, expiration: &expiration, ..dialect::User::default() };
     let statements = connection.dialect()?.set_expiration(renewed, &decoded(&role.value.renew_statements))?;
@@ -225,7 +242,8 @@ pub fn renewal(
     Ok(Some(ExternalChange { statements, ..ExternalChange::login(connection.system(revision)?) }))
 }
 
-/// The end of a lease by databases' own clocks, which the cluster's time may be ahead of.
+/// Returns when a lease's user expires by the database's clock, including the grace time. The cluster's time
+/// may be ahead of that clock.
 fn ends(ctx: &Context<'_>, expires_ms: u64) -> Result<Timestamp, Error> {
     let lasts_ms = expires_ms.saturating_sub(ctx.now_ms).saturating_add(GRACE_MS);
     let at = i64::try_from(ctx.agreed_ms.saturating_add(lasts_ms)).ok();
@@ -233,7 +251,7 @@ fn ends(ctx: &Context<'_>, expires_ms: u64) -> Result<Timestamp, Error> {
     at.ok_or_else(|| Error::invalid("the lease is too long"))
 }
 
-/// As databases read times.
+/// Formats a time in UTC, in a form that databases parse.
 fn text_of(at: Timestamp) -> String {
     at.strftime("%Y-%m-%d %H:%M:%S+0000").to_string()
 }

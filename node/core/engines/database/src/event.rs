@@ -8,7 +8,7 @@ use crate::announcement::announcement;
 use crate::static_role::event::established;
 use crate::{Database, static_role};
 
-/// Adds the event of a request to its plan, once the request has done something.
+/// Adds a request's event to its plan, if the request has succeeded and has done something.
 pub fn announced(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -21,8 +21,9 @@ pub fn announced(
     else {
         return Ok(outcome);
     };
-    // `read_at` is the path that a watcher must be allowed to read. That is never `creds`: a watcher that reads what has changed
-    // would make another user each time.
+
+    // `read_at` is the path that a watcher must be allowed to read. It is never `creds`, because a watcher
+    // that reads the changed path would create another user each time.
     let (operation, read_at) = match (area, request.operation) {
         ("config", Write) => ("config-write", "config"),
         ("config", Delete) => ("config-delete", "config"),

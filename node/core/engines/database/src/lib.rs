@@ -1,4 +1,4 @@
-//! `database`: users of databases, made for one caller and a short time.
+//! The `database` engine: creates short-lived database users, each for one caller.
 //!
 //! ```text
 //! EngineRecord [mount, "config", name]   a database, and how to log in there                (connection.rs)
@@ -8,8 +8,9 @@
 //!              [mount, "followers", name]     secrets that its credentials are written to    (followers.rs)
 //! ```
 //!
-//! A user is recorded before they are made (`conclave_kernel::lease::secret`): `creds/ROLE` (credentials.rs) commits the intent, has the leader
-//! run the role's statements, and hands the password out together with the lease. The password is stored nowhere.
+//! A user is recorded before it is created (`conclave_kernel::lease::secret`). `creds/ROLE` (credentials.rs)
+//! commits the intent, makes the leader run the role's statements, and returns the password together with the
+//! lease. The password is stored nowhere.
 
 mod announcement;
 mod connection;
@@ -55,7 +56,7 @@ use crate::static_role::{rotation, verification};
 
 pub struct Database;
 
-/// Its name, as leases keep it.
+/// The engine's name, as stored in leases.
 const NAME: &str = "database";
 
 const ENDPOINTS: &[Endpoint] = &[
@@ -270,7 +271,8 @@ impl Engine for Database {
         is_newer.then_some(7)
     }
 
-    /// Deletes databases that were kept for the users that they still had, and has the passwords of earlier releases' roles tried.
+    /// Deletes a retired connection that has no leases left. If there is none, schedules password checks for
+    /// the static roles that an earlier release has stored, or that are older than a promotion.
     fn next_batch(
         &self,
         ctx: &mut Context<'_>,
@@ -388,7 +390,7 @@ impl Schedule for Database {
     }
 }
 
-/// What the tests of this crate mount.
+/// The engines that this crate's tests mount.
 #[cfg(test)]
 const ENGINES: conclave_kernel::backend::Engines =
     conclave_kernel::backend::Engines(&[&Database, &conclave_kv::V1, &conclave_kv::V2]);

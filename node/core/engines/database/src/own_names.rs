@@ -7,7 +7,8 @@
 //! v-????????-reader-********************-##########       ? any   * drawn   # a digit of a time
 //! ```
 //!
-//! A name that fits is the cluster's own if it contains an existing role and enough random characters to rule out a name chosen by hand.
+//! A name that fits such a shape is the cluster's own if it contains an existing role, and enough random
+//! characters to rule out a name chosen by hand.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,25 +17,27 @@ use conclave_credentials::username::{
 };
 use conclave_kernel::{Error, View};
 
+/// The marker for a random character.
 const DRAWN: char = '\u{1}';
+/// The marker for a digit of a time.
 const DIGIT: char = '\u{2}';
-/// Random characters that make a name the cluster's.
+/// Minimum number of random characters in a name that counts as the cluster's own.
 const DRAWN_MIN: usize = 8;
-/// The effort to run a template, in records that could be read meanwhile.
+/// The cost of running a template, as the number of records that could be read in the same time.
 const STEPS: usize = 15;
 /// Digits of a time in seconds, until the year 2286.
 const TIME_DIGITS: usize = 10;
 
-/// Whose a user is, by the name.
+/// Who created a user, judged by the username.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
     Own,
-    /// The template can make the name, but others might have it too.
+    /// The template can produce the name, but somebody else may have chosen it.
     Unknown,
     Other,
 }
 
-/// The names that a template can make, with marks, by their length.
+/// The names that a template can produce, with markers for the unknown characters, grouped by length.
 type Shapes = BTreeMap<usize, BTreeSet<String>>;
 
 pub struct OwnNames {
@@ -43,16 +46,20 @@ pub struct OwnNames {
 }
 
 impl OwnNames {
-    /// `roles`: each with its own template, if it has one.
+    /// Computes the shapes of the names that `template` produces. `roles` has the name of each role and its
+    /// own template, which is empty if the role has none.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: the template is wrong. [`Error::View`]: to be made apart from the threads that answer.
+    /// [`Error::Invalid`]: a template is invalid. [`Error::View`]: the work is too slow for the threads that
+    /// answer requests, and must be repeated on another thread.
     pub fn new(view: &dyn View, template: &str, roles: &[(String, String)]) -> Result<Self, Error> {
         let (mut of_roles, mut of_any_role) = (Shapes::new(), Shapes::new());
         for (role, own_template) in roles {
             let template = if own_template.is_empty() { template } else { own_template };
             add(view, &mut of_roles, template, &harmless(role))?;
         }
+
+        // A user's role may have been deleted, so also try unknown role names of growing length.
         for length in 0..=NAME_BYTES_MAX {
             let role = UNKNOWN.to_string().repeat(length);
             if !add(view, &mut of_any_role, template, &role)? {
@@ -76,7 +83,8 @@ impl OwnNames {
     }
 }
 
-/// Adds the names for callers with names of all lengths that make a difference. Returns whether there are new ones.
+/// Adds a role's shapes for callers' display names of growing length, until the length makes no difference.
+/// Returns whether any shape was new.
 fn add(view: &dyn View, shapes: &mut Shapes, template: &str, role: &str) -> Result<bool, Error> {
     let (mut before, mut is_news) = (None, false);
     for length in 0..=NAME_BYTES_MAX {
@@ -98,7 +106,8 @@ fn add(view: &dyn View, shapes: &mut Shapes, template: &str, role: &str) -> Resu
     Ok(is_news)
 }
 
-/// Databases may have changed the case of names.
+/// Whether a name matches a shape of the same length. Case is ignored, because a database may have changed
+/// it.
 fn fits(shape: &str, name: &str) -> bool {
     shape.chars().zip(name.chars()).all(|(mark, character)| match mark {
         DRAWN => character.is_ascii_alphanumeric(),
@@ -108,7 +117,7 @@ fn fits(shape: &str, name: &str) -> bool {
     })
 }
 
-/// Whether so much of the name is drawn, and so mixed, that it is no word.
+/// Whether the name has enough random characters, of mixed enough kinds, that it cannot be a word.
 fn is_drawn(shape: &str, name: &str) -> bool {
     let at = |wanted: &'static [char]| {
         shape

@@ -1,12 +1,13 @@
-//! `reconcile/NAME`: users of a database that the cluster has made, and that no lease knows. There are some after the backup of
-//! another cluster was restored, or after leases were forgotten by force.
+//! `reconcile/NAME`: finds the database users that the cluster has created, but that have no lease. Such
+//! users remain after another cluster's backup was restored, or after leases were forgotten by force.
 //!
 //! ```text
 //! ask the database for its users -> compare -> report them
 //!                                           -> record each as about to be made -> drop them -> forget them, and report
 //! ```
 //!
-//! What is recorded and never completed is revoked in any case (`conclave_kernel::lease::secret`): so none is forgotten halfway.
+//! An intent that is never completed is revoked in any case (`conclave_kernel::lease::secret`), so an
+//! interruption leaves none of the recorded users behind.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -33,11 +34,12 @@ use crate::role::Role;
 use crate::static_role::StaticRole;
 use crate::{CONNECTION_RECORDS, NAME, ROLE_RECORDS, STATIC_ROLE_RECORDS};
 
-/// Users that one request drops, and names of each kind that it reports.
+/// Maximum number of users that one request drops.
 const DROPPED_MAX: usize = 100;
+/// Maximum number of names in each list of the report.
 const TOLD_MAX: usize = 1_000;
 
-/// What the database has answered.
+/// The memo of a result: the users that the database has listed, or the users that it was asked to drop.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum DatabaseResponse {
@@ -49,15 +51,15 @@ enum DatabaseResponse {
 #[derive(Serialize, Deserialize)]
 struct Dropped {
     leases: Vec<String>,
-    /// A [`DatabaseReconciliation`].
+    /// The report for the client: a [`DatabaseReconciliation`] as JSON.
     told: Value,
 }
 
-/// The users of a database that no record of the cluster's knows.
+/// The users of a database that none of the cluster's records mentions.
 #[derive(Default)]
 struct UnmanagedUsers {
     orphans: Vec<ExternalUser>,
-    /// The cluster may have made them, and others may have.
+    /// Users that either the cluster or somebody else may have created.
     unknown: Vec<ExternalUser>,
 }
 
@@ -76,6 +78,8 @@ pub fn reconcile(
              when that is gone, after 'conclave operator activate'",
         ));
     }
+
+    // The first pass asks the database for its users.
     let Some(changed) = request.changed() else {
         let question = ExternalChange::list_users(found.value.system(found.revision)?);
         return Ok(PlanOutcome::change(Txn::default(), Box::new(question)));
@@ -84,13 +88,16 @@ pub fn reconcile(
         let message = changed.result.as_ref().err().map_or("it has not answered", String::as_str);
         return Err(Error::Upstream(format!("the database does not tell its users: {message}")));
     }
+
     match memo::decode(changed)? {
         DatabaseResponse::Dropped(dropped) => finish(ctx, &dropped, changed),
         DatabaseResponse::Users(users) => {
             let mut unmanaged = compare(ctx, mount, &found.value, users)?;
+            // On a held mount, a user without a lease may belong to the other cluster.
             if is_held {
                 unmanaged.unknown.append(&mut unmanaged.orphans);
             }
+
             let names = |users: &[ExternalUser]| -> Vec<String> {
                 users.iter().take(TOLD_MAX).map(|user| user.name.clone()).collect()
             };
@@ -102,6 +109,7 @@ pub fn reconcile(
                 revoked: Vec::new(),
                 pending: Vec::new(),
             };
+
             if !revokes || unmanaged.orphans.is_empty() {
                 return Ok(Plan::from(Reply::of(&told)).into());
             }
@@ -110,7 +118,7 @@ pub fn reconcile(
     }
 }
 
-/// Records the users as if they were being made, and has them dropped.
+/// Records each orphan as the intent of a new lease, and builds the change that drops the orphans.
 fn begin(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -121,6 +129,7 @@ fn begin(
     let connection = &found.value;
     let mut txn = mount.guarded_txn(ctx);
     txn.require(CONNECTION_RECORDS.key(ctx.barrier, mount.uuid(), &[&connection.name]), found.revision);
+
     orphans.truncate(DROPPED_MAX);
     let mut leases = Vec::new();
     let mut revokes = Vec::new();
@@ -144,6 +153,7 @@ fn begin(
         revokes.extend(credentials::revocation(ctx, &recorded.lease)?.revokes);
         leases.push(recorded.id);
     }
+
     told.revoked = orphans.into_iter().map(|orphan| orphan.name).collect();
     let change = ExternalChange {
         revokes,
@@ -153,7 +163,8 @@ fn begin(
     Ok(PlanOutcome::change(txn, Box::new(change)))
 }
 
-/// Forgets the users that are gone. If there is one that the database did not drop, the leader tries again, with each alone.
+/// Deletes the leases of the dropped users, and returns the report. If the change failed, the leader retries
+/// each user separately.
 fn finish(ctx: &mut Context<'_>, dropped: &Dropped, changed: &ChangeResult) -> Result<PlanOutcome, Error> {
     let mut txn = Txn::default();
     for id in &dropped.leases {
@@ -165,6 +176,7 @@ fn finish(ctx: &mut Context<'_>, dropped: &Dropped, changed: &ChangeResult) -> R
             None => {}
         }
     }
+
     let mut told = DatabaseReconciliation::from_json(&dropped.told).map_err(|_| stored::unknown())?;
     let mut warnings = Vec::new();
     if let Err(message) = &changed.result {
@@ -177,6 +189,7 @@ fn finish(ctx: &mut Context<'_>, dropped: &Dropped, changed: &ChangeResult) -> R
     Ok(Plan { txn, reply: Reply { warnings, ..Reply::of(&told) } }.into())
 }
 
+/// Finds the users whose names the cluster may have generated, and that none of its records mentions.
 fn compare(
     ctx: &Context<'_>,
     mount: &Mount,
@@ -191,9 +204,10 @@ fn compare(
         }
     })?;
     let names = OwnNames::new(ctx.view, &connection.username_template()?, &roles)?;
+
     let mut unmanaged = UnmanagedUsers::default();
     for user in users {
-        // A place that no statement can name is none where the cluster makes users.
+        // The cluster creates no users at a place that a statement cannot name.
         let has_usual_place = !user.place.contains(['\'', '"', '\\', '`']);
         match names.origin(&user.name) {
             Origin::Own if has_usual_place => unmanaged.orphans.push(user),
@@ -201,6 +215,7 @@ fn compare(
             Origin::Other => {}
         }
     }
+
     if !unmanaged.orphans.is_empty() || !unmanaged.unknown.is_empty() {
         let known = known(ctx)?;
         let is_strange = |user: &ExternalUser| !known.contains(&user.name.to_ascii_lowercase());
@@ -210,8 +225,8 @@ fn compare(
     Ok(unmanaged)
 }
 
-/// The names of all users that any database mount knows, as several may be for one server. In lower case, since databases may have
-/// changed it.
+/// Returns the names of all users that any database mount knows, because several mounts may use the same
+/// server. The names are in lower case, because a database may have changed their case.
 fn known(ctx: &Context<'_>) -> Result<BTreeSet<String>, Error> {
     let mut known = BTreeSet::new();
     let table = MountTable::load(ctx.view, ctx.barrier)?;
@@ -233,7 +248,7 @@ fn known(ctx: &Context<'_>) -> Result<BTreeSet<String>, Error> {
     Ok(known)
 }
 
-/// Calls `visit` with all records of one area of a mount, and their names.
+/// Calls `visit` with the name and value of each record of one type in a mount.
 fn each<T: DeserializeOwned>(
     ctx: &Context<'_>,
     mount_uuid: &str,

@@ -1,4 +1,4 @@
-//! What the engine stores and hands out.
+//! The credential types that the engine hands out, and the object type and references of its roles.
 
 use conclave_credentials::records::{References, api_path, needs_password_policy};
 use conclave_kernel::Operation::Read;
@@ -41,6 +41,8 @@ fn read_role(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error>
     Ok(vec![object.with_password(&role)])
 }
 
+/// Puts back an earlier version of a role. The role's present CA is kept, because the history does not store
+/// `ca_private_key`.
 fn put_back_role(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
     let mut role: Role = earlier.parse()?;
     match (&mut role.credential, earlier.present::<Role>(ctx)?.map(|present| present.credential)) {
@@ -59,12 +61,13 @@ fn put_back_role(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack
         }
         _ => {}
     }
+
     let mut txn = role::require_free(ctx, earlier.mount()?, &STATIC_ROLE_RECORDS, earlier.name())?;
     txn.append(earlier.put(ctx, &role)?.txn);
     Ok(txn.into())
 }
 
-/// Of both kinds of role.
+/// Returns the references of a role or static role: its connection, and its password policy if it has one.
 pub fn references(ctx: &Context<'_>, mounts: &MountTable, source: &Source<'_>, area: &str) -> References {
     #[derive(Deserialize)]
     struct Needs {
@@ -72,6 +75,7 @@ pub fn references(ctx: &Context<'_>, mounts: &MountTable, source: &Source<'_>, a
         #[serde(default)]
         credential: Credential,
     }
+
     let Needs { db_name, credential } = source.parse()?;
     let from = api_path(mounts, source, &format!("{area}/{}", source.name()));
     let exists = connection::load(ctx, source.mount_uuid, &db_name)?.is_some();

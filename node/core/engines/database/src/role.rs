@@ -1,4 +1,4 @@
-//! `roles/NAME`: which users can be made, and how.
+//! `roles/NAME`: which users can be created, and how.
 
 use std::collections::BTreeMap;
 
@@ -61,7 +61,7 @@ pub struct RoleResponse {
     credential: CredentialSettings,
 }
 
-/// A role, as it was written.
+/// The stored settings of a role.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Role {
     pub db_name: String,
@@ -71,7 +71,7 @@ pub struct Role {
     pub renew_statements: Vec<String>,
     pub default_ttl_s: u64,
     pub max_ttl_s: u64,
-    /// What its users log in with.
+    /// The credential that the role's users log in with.
     #[serde(default)]
     pub credential: Credential,
 }
@@ -101,7 +101,8 @@ pub fn shown(role: &Role) -> RoleResponse {
     }
 }
 
-/// A transaction which requires that the other kind of role, in `row`, does not have this name.
+/// Returns a transaction which requires that no record of type `row` has this name. Roles and static roles
+/// must not share a name.
 pub fn require_free(ctx: &Context<'_>, mount: &Mount, row: &RecordType, name: &str) -> Result<Txn, Error> {
     let key = row.key(ctx.barrier, mount.uuid(), &[name]);
     let mut txn = mount.guarded_txn(ctx);
@@ -123,11 +124,13 @@ pub fn write(
     let before = load(ctx, mount.uuid(), name)?;
     let revision = before.as_ref().map_or(0, |before| before.revision);
     let mut role = before.map(|before| before.value).unwrap_or_default();
+
     let given = RoleRequest::parse(body)?;
     role.db_name = given.db_name.unwrap_or(role.db_name);
     if role.db_name.is_empty() {
         return Err(Error::invalid("database name is required"));
     }
+
     role.creation_statements = given.creation_statements.unwrap_or(role.creation_statements);
     role.revocation_statements = given.revocation_statements.unwrap_or(role.revocation_statements);
     role.rollback_statements = given.rollback_statements.unwrap_or(role.rollback_statements);
@@ -137,19 +140,22 @@ pub fn write(
     if role.max_ttl_s > 0 && role.default_ttl_s > role.max_ttl_s {
         return Err(Error::invalid("default_ttl must not be longer than max_ttl"));
     }
+
     role.credential.configure(&given.credential_type, given.credential_config)?;
     role.credential.check_statements("creation_statements", &role.creation_statements)?;
     if let Some(template) = role.credential.username_template() {
         let made = username::generate(ctx, template, "", name);
         made.map_err(|error| Error::invalid(format!("common_name_template: {error}")))?;
     }
+
     let key = ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[name]);
     txn.require(key.clone(), revision);
     stored::put(ctx, &mut txn, &key, name, &role, 0)?;
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-/// The users that it has made stay until their leases end: these have all that it takes to revoke them.
+/// Deletes a role. Its users stay until their leases end, because each lease has all that its revocation
+/// needs.
 pub fn delete(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
     let mut txn = Txn::default();
     if let Some(role) = load(ctx, mount.uuid(), name)? {
@@ -160,8 +166,8 @@ pub fn delete(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Erro
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-/// Whether a request has statements that releases before storage format 7 would send without decoding them. A list of rules for
-/// Redis is none of these: a rule has no placeholder.
+/// Whether a request has statements that releases before storage format 7 would send without decoding them. A
+/// list of Redis rules does not count: it is recognised by having no placeholder.
 pub fn has_encoded_statements(body: &Map<String, Value>) -> bool {
     let names = body.keys().filter(|name| name.ends_with("_statements"));
     names.filter_map(|name| statements(body, name).ok().flatten()).any(|written| {

@@ -4,7 +4,7 @@
 //! the new password is stored beside the old one -> set in the database -> logs in -> the old one is forgotten
 //! ```
 //!
-//! Whichever holds after a failure, one of the two does, and both are tried.
+//! After a failure, the database has either the old or the new password, so logins try both.
 
 use conclave_credentials::{memo, records};
 use conclave_kernel::external_change::{ChangeResult, ExternalChange};
@@ -16,10 +16,11 @@ use zeroize::Zeroizing;
 use crate::CONNECTION_RECORDS;
 use crate::connection::{self, Connection};
 
-/// What the next decision must know of the last.
+/// The state that one decision of a rotation passes to the next.
 #[derive(Serialize, Deserialize)]
 struct Memo {
     password: Zeroizing<String>,
+    /// Whether the change was the test login, rather than setting the password.
     is_login: bool,
 }
 
@@ -41,11 +42,14 @@ pub fn rotate(
     let key = CONNECTION_RECORDS.key(ctx.barrier, mount.uuid(), &[name]);
     let mut txn = mount.guarded_txn(ctx);
     txn.require(key.clone(), revision);
+
+    // The first pass stores the new password beside the old one, and then sets it in the database.
     let Some(changed) = changed else {
         let change = begin(ctx, &mut connection, revision)?;
         stored::put(ctx, &mut txn, &key, name, &connection, 0)?;
         return Ok(PlanOutcome::change(txn, change));
     };
+
     let memo: Memo = memo::decode(changed)?;
     if let Err(message) = &changed.result {
         let what = match memo.is_login {
@@ -55,7 +59,7 @@ pub fn rotate(
         return Err(Error::Upstream(format!("{what}: {message}")));
     }
     if connection.password() == memo.password {
-        // Another request was quicker.
+        // Another request has already completed this rotation.
         return Ok(Plan::from(Reply::no_content()).into());
     }
     if connection.next_password != *memo.password {
@@ -63,24 +67,29 @@ pub fn rotate(
             "the password at config/{name} was changed meanwhile: check that it holds"
         )));
     }
+
+    // The old password is forgotten only after a login with the new password has succeeded.
     connection.take_next_password(ctx.now_ms);
     if !memo.is_login {
         let login = ExternalChange::login(connection.system(revision + 1)?);
         return Ok(PlanOutcome::change(Txn::default(), Memo { is_login: true, ..memo }.kept_with(login)));
     }
+
     stored::put(ctx, &mut txn, &key, name, &connection, 0)?;
     let mut warnings = records::hold_warnings(ctx, mount)?;
     warnings.extend(connection.restart_warning()?);
     Ok(Plan { txn, reply: Reply { warnings, ..Reply::no_content() } }.into())
 }
 
+/// Stores the new password in `connection.next_password`, and builds the change that sets it in the database.
 fn begin(
     ctx: &mut Context<'_>,
     connection: &mut Connection,
     revision: u64,
 ) -> Result<Box<ExternalChange>, Error> {
     connection.check_can_rotate()?;
-    // One that was interrupted may have taken effect: then its password must not be forgotten.
+
+    // An interrupted rotation may have taken effect, so its password is reused and never forgotten.
     let password = match connection.next_password.as_str() {
         "" => connection.make_password(ctx, "")?,
         next => Zeroizing::new(next.to_owned()),

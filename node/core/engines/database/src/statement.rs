@@ -1,4 +1,5 @@
-//! Statements with `{{name}}` and the like filled in. A value is written so that it cannot end the text that it stands in.
+//! Fills placeholders such as `{{name}}` into statements. Each value is escaped, so that it cannot end the
+//! quoted text that contains it.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -7,10 +8,11 @@ use conclave_schema::{Invalid, lenient};
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
-/// Statements of one purpose, all together, in bytes.
+/// Maximum total size of the statements in one field, in bytes.
 pub const STATEMENTS_BYTES_MAX: usize = 64 * 1024;
 
-/// Statements as a list, or as one text, as they were written ([`decoded`]). Unlike other lists, it is not split at commas.
+/// Parses a field of statements, which is a list or a single text. The statements are not yet [`decoded`].
+/// Unlike in other list fields, a text is not split at commas.
 pub fn statements(body: &Map<String, Value>, name: &str) -> Result<Option<Vec<String>>, Invalid> {
     let given = match body.get(name) {
         None => return Ok(None),
@@ -18,6 +20,7 @@ pub fn statements(body: &Map<String, Value>, name: &str) -> Result<Option<Vec<St
         Some(Value::Null) => Vec::new(),
         Some(_) => lenient::texts(body, name)?.unwrap_or_default(),
     };
+
     let given: Vec<String> = given.into_iter().filter(|statement| !statement.trim().is_empty()).collect();
     if given.iter().map(String::len).sum::<usize>() > STATEMENTS_BYTES_MAX {
         return Err(Invalid::new(format!("{name} have at most {STATEMENTS_BYTES_MAX} bytes")));
@@ -25,15 +28,16 @@ pub fn statements(body: &Map<String, Value>, name: &str) -> Result<Option<Vec<St
     Ok(Some(given))
 }
 
-/// Statements as they are meant. Vault takes each also as a list in JSON, and either in Base64. They are stored and shown as they
-/// were written, since clients compare that with what they wrote.
+/// Decodes stored statements. Vault also accepts each statement as a JSON list, and either form in Base64.
+/// Statements are stored and shown undecoded, because clients compare what they read with what they wrote.
 pub fn decoded(written: &[String]) -> Vec<String> {
     let list = |text: String| serde_json::from_str::<Vec<String>>(&text).unwrap_or_else(|_| vec![text]);
     let all = written.iter().flat_map(|text| list(from_base64(text)));
     all.filter(|statement| !statement.trim().is_empty()).collect()
 }
 
-/// The text that this is the Base64 of, or else itself; without the mark that some editors begin a file with.
+/// Decodes `written` if it is the Base64 of a text, and otherwise returns it as it is. A leading byte order
+/// mark, which some editors add, is removed.
 pub fn from_base64(written: &str) -> String {
     const MARK: char = '\u{feff}';
     let written = written.trim_start_matches(MARK);
@@ -43,15 +47,15 @@ pub fn from_base64(written: &str) -> String {
     text.as_deref().unwrap_or(written).trim_start_matches(MARK).to_owned()
 }
 
-/// Fills `values` in for their names in double braces. Other names stay as they stand.
+/// Replaces each name in double braces by its value from `values`. Unknown names are left as they are.
 ///
 /// # Errors
-/// [`Error::Invalid`]: a value has characters that would mean something where it stands.
+/// [`Error::Invalid`]: a value has characters that cannot be escaped at its place in the statement.
 pub fn filled(statement: &str, values: &[(&str, &str)]) -> Result<Zeroizing<String>, Error> {
     fill(statement, values, false)
 }
 
-/// `is_code`: the statement stands in another, as the code of a `DO` does.
+/// Fills in one statement. `is_code` means that the statement is nested in another, like the body of a `DO`.
 fn fill(statement: &str, values: &[(&str, &str)], is_code: bool) -> Result<Zeroizing<String>, Error> {
     let mut text = Zeroizing::new(String::with_capacity(statement.len() + 256));
     let mut quote = None;
@@ -66,6 +70,8 @@ fn fill(statement: &str, values: &[(&str, &str)], is_code: bool) -> Result<Zeroi
             rest = &rest[name.len() + 4..];
             continue;
         }
+
+        // Comments and dollar-quoted code are filled in as a whole, so their quotes do not affect `quote`.
         if quote.is_none() {
             if let Some((comment, next)) = split_comment(rest) {
                 text.push_str(&filled_comment(comment, values));
@@ -79,6 +85,7 @@ fn fill(statement: &str, values: &[(&str, &str)], is_code: bool) -> Result<Zeroi
                 continue;
             }
         }
+
         match quote {
             None if matches!(first, '\'' | '"' | '`') => quote = Some(first),
             Some(open) if open == first => quote = None,
@@ -90,25 +97,28 @@ fn fill(statement: &str, values: &[(&str, &str)], is_code: bool) -> Result<Zeroi
     Ok(text)
 }
 
-/// Whether a value can stand anywhere.
+/// Whether a value needs neither quotes nor escaping.
 fn is_plain(value: &str) -> bool {
     value.chars().all(|character| character.is_ascii_alphanumeric() || "-_.@+:".contains(character))
 }
 
+/// Appends a value, escaped for the `quote` that is open at its place.
 fn write_value(text: &mut String, quote: Option<char>, name: &str, value: &str) -> Result<(), Error> {
     if is_plain(value) {
         text.push_str(value);
         return Ok(());
     }
+
     let Some(quote) = quote else {
         return Err(Error::invalid(format!(
             "{{{{{name}}}}} has characters that need quotes: write quotes around it in the statement"
         )));
     };
-    // A backslash before a quote would take its meaning away in some databases, and in others not.
+    // A backslash escapes a following quote in some databases, but not in others.
     if value.contains(['\\', '\0']) {
         return Err(Error::invalid(format!("{name} must not have a backslash")));
     }
+
     for character in value.chars() {
         if character == quote {
             text.push(quote);
@@ -118,18 +128,20 @@ fn write_value(text: &mut String, quote: Option<char>, name: &str, value: &str) 
     Ok(())
 }
 
-/// The comment that begins here, and what follows. Quotes in it mean nothing.
+/// If `text` begins with an SQL comment, returns the comment and the rest. Quotes in a comment have no
+/// meaning.
 fn split_comment(text: &str) -> Option<(&str, &str)> {
     if text.starts_with("--") {
         return Some(text.split_at(text.find('\n').unwrap_or(text.len())));
     }
-    // MySQL and MariaDB carry out what stands in these.
+
+    // MySQL and MariaDB execute the contents of comments that begin with `!` or `M!`.
     let inside =
         text.strip_prefix("/*").filter(|inside| !inside.starts_with('!') && !inside.starts_with("M!"))?;
     Some(text.split_at(inside.find("*/").map_or(text.len(), |end| end + 4)))
 }
 
-/// Values that could end a comment are not filled in.
+/// Fills in only the plain values, because any other value could end the comment.
 fn filled_comment(comment: &str, values: &[(&str, &str)]) -> Zeroizing<String> {
     let plain = values.iter().filter(|(_, value)| is_plain(value));
     plain.fold(Zeroizing::new(comment.to_owned()), |text, (name, value)| {
@@ -137,7 +149,8 @@ fn filled_comment(comment: &str, values: &[(&str, &str)]) -> Zeroizing<String> {
     })
 }
 
-/// What begins here between PostgreSQL's other quotes, `$$` or `$name$`, mostly code: the quote, what is inside, and what follows.
+/// If `text` begins with one of PostgreSQL's dollar quotes, `$$` or `$name$`, returns the quote, the quoted
+/// text (usually code), and the rest.
 fn split_code(text: &str) -> Option<(&str, &str, &str)> {
     let name = &text.strip_prefix('$')?[..text[1..].find('$')?];
     let is_name = name.chars().all(|character| character.is_alphanumeric() || character == '_');
@@ -148,6 +161,7 @@ fn split_code(text: &str) -> Option<(&str, &str, &str)> {
     inside.split_once(tag).map(|(inside, next)| (tag, inside, next))
 }
 
+/// Appends `code` between two dollar quotes. Fails if a value in the code would end the quote early.
 fn write_code(text: &mut String, tag: &str, code: &str) -> Result<(), Error> {
     text.push_str(tag);
     let begin = text.len();

@@ -1,4 +1,4 @@
-//! A connection of another server, with the password that only that server may know.
+//! Imports a connection from another server, with a password that perhaps only that server knows.
 
 use conclave_credentials::{named, username};
 use conclave_kernel::backend::importable::{Importable, record_state};
@@ -22,11 +22,13 @@ pub const ROW: Importable = Importable {
     plan,
 };
 
-/// `body` is as for a write. Its `next_password` is that of an unfinished rotation: both are tried.
+/// Plans the import. `body` has the fields of a write, and `next_password` if a rotation is unfinished.
+/// Logins then try both passwords.
 fn plan(ctx: &mut Context<'_>, mount: &Mount, name: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
     named::check_name(name)?;
     let (revision, present) =
         load(ctx, mount.uuid(), name)?.map(|found| (found.revision, found.value)).unzip();
+
     let own = dialect::of(&Plugin::parse(body)?.plugin_name)?.details();
     let mut settings = body.clone();
     settings.remove("next_password");
@@ -34,10 +36,13 @@ fn plan(ctx: &mut Context<'_>, mount: &Mount, name: &str, body: &Map<String, Val
     if let Some(Value::Object(details)) = settings.get_mut("connection_details") {
         details.retain(|field, _| DETAILS.iter().chain(&OTHER_LOGINS).chain(own).any(|known| known == field));
     }
+
     let emptied = present.clone().map(|present| Connection { details: Details::default(), ..present });
     let mut connection = configured(ctx, name, emptied, &settings)?;
     connection.next_password = lenient::text(body, "next_password")?.unwrap_or_default();
     (connection.is_password_given, connection.password_ms) = (false, 0);
+
+    // A repeated import must not lose a password that this cluster has set, or has begun to set.
     if let Some(present) = present.filter(|present| present.username() == connection.username()) {
         let is_rotated_here = !present.is_password_given && present.password_ms > 0;
         if is_rotated_here {
@@ -46,8 +51,10 @@ fn plan(ctx: &mut Context<'_>, mount: &Mount, name: &str, body: &Map<String, Val
             connection.next_password = present.next_password;
         }
     }
+
     check_key_file(&connection.details, &*connection.system(0)?)?;
     username::check(ctx, &connection.username_template()?)?;
+
     let key = CONNECTION_RECORDS.key(ctx.barrier, mount.uuid(), &[name]);
     let mut txn = mount.guarded_txn(ctx);
     txn.require(key.clone(), revision.unwrap_or_default());

@@ -1,4 +1,5 @@
-//! A connection in the history, the trash and restores: its settings go back, and the password that works stays.
+//! Connections in the history, the trash and restores. Earlier settings are restored, but the working
+//! password is kept.
 
 use conclave_credentials::records;
 use conclave_kernel::external_change::connection_url::ConnectionUrl;
@@ -27,7 +28,7 @@ impl Connection {
         ConnectionUrl::parse(&self.details.text(URL)).has_password()
     }
 
-    /// Logs in as `other` does. Returns whether that is a change.
+    /// Copies the user and the secrets of `other`. Returns whether any of the details changed.
     pub(super) fn take_login(&mut self, other: &Self) -> bool {
         let before = self.details.0.clone();
         let url = (self.has_password_in_url() || other.has_password_in_url()).then_some(URL);
@@ -37,11 +38,13 @@ impl Connection {
                 None => self.details.0.remove(name),
             };
         }
+
         self.next_password.clone_from(&other.next_password);
         (self.is_password_given, self.password_ms) = (other.is_password_given, other.password_ms);
         before != self.details.0
     }
 
+    /// Whether the cluster may have rotated the password, so that nobody else may know it.
     fn may_have_rotated(&self) -> bool {
         !self.next_password.is_empty() || (!self.is_password_given && self.check_can_rotate().is_ok())
     }
@@ -71,6 +74,7 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
             warnings.push(kept_login(earlier.mount()?.path(), &connection));
         }
     }
+
     check_key_file(&connection.details, &*connection.system(0)?)?;
     Ok(PutBack { warnings, ..earlier.put(ctx, &connection)? })
 }
@@ -91,15 +95,20 @@ pub fn references(ctx: &Context<'_>, mounts: &MountTable, source: &Source<'_>) -
     )
 }
 
+/// Merges a connection in a restore. A newer password is kept, because the database may no longer accept the
+/// backup's password.
 pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
     let Some(present) = difference.load_last_known::<Connection>(ctx)? else { return Ok(()) };
-    // A database may have moved, unless a URL with a password of its own was written.
+
+    // The same connection at another address counts as a database that has moved, unless either URL contains
+    // a password of its own.
     let is_same_user = |restored: &Connection| {
         let has_moved =
             restored.id == present.id && !restored.has_password_in_url() && !present.has_password_in_url();
         (&restored.plugin, restored.username()) == (&present.plugin, present.username())
             && (has_moved || restored.address() == present.address())
     };
+
     let (is_changed, merged) = match difference.load_restored::<Connection>(ctx)?.map(|found| found.value) {
         Some(restored) if !records::is_newer(difference, present.password_ms, restored.password_ms) => {
             return Ok(());
@@ -111,6 +120,7 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
         }
         _ => return Ok(()),
     };
+
     difference.count(Outcome::Kept, "passwords of database connections", is_changed.into());
     difference.put(ctx, txn, &merged)
 }

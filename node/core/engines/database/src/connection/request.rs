@@ -1,4 +1,5 @@
-//! The fields of `config/NAME`. The database's own details are only described here: they are stored as they were given, for its dialect.
+//! The fields of `config/NAME`. The database's own details are described here, but not parsed: they are
+//! stored as given, and the dialect interprets them.
 
 use conclave_schema::field::{Field, Groups, boolean, choice, duration, integer, object, secret, text};
 use conclave_schema::{Deferred, Request};

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
-/// Encoded in a URL: everything but letters, digits and the signs that mean nothing there.
+/// The characters that are percent-encoded in a URL: all but letters, digits and `-_.~`.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 /// The settings of a database that depend on its kind, as they were given.
@@ -16,18 +16,20 @@ const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'
 pub struct Details(pub Map<String, Value>);
 
 impl Details {
-    /// Empty, if it is not set.
+    /// Returns a setting as text, which is empty if the setting is absent.
     pub fn text(&self, name: &str) -> String {
         self.0.get(name).and_then(lenient::text_of).unwrap_or_default()
     }
 
-    /// As [`Details::text`], of one that may be given as an object as well.
+    /// Like [`Details::text`], for a setting that may also be given as a JSON object.
     pub fn json(&self, name: &str) -> String {
         self.0.get(name).filter(|value| value.is_object()).map_or_else(|| self.text(name), Value::to_string)
     }
 
+    /// Returns a numeric setting, or `None` if it is absent or 0.
+    ///
     /// # Errors
-    /// [`Error::Invalid`]: it is no number, or negative.
+    /// [`Error::Invalid`]: the setting is not a number, or is negative.
     pub fn number(&self, name: &str) -> Result<Option<u64>, Error> {
         Ok(lenient::unsigned(&self.0, name)?.filter(|number| *number != 0))
     }
@@ -36,18 +38,20 @@ impl Details {
         Ok(lenient::boolean(&self.0, name)?.unwrap_or(false))
     }
 
-    /// `connection_url` with username and password filled in.
+    /// Returns `connection_url` with the username and password filled in.
     pub fn connection_url(&self) -> Result<Zeroizing<String>, Error> {
         let template = self.text("connection_url");
         if template.is_empty() {
             return Err(Error::invalid("connection_url cannot be empty"));
         }
+
         let username = self.text("username");
         let password = Zeroizing::new(self.text("password"));
         let names_one = |text: &str| text.contains("{{username}}") || text.contains("{{password}}");
         if names_one(&username) || names_one(&password) {
             return Err(Error::invalid("username and/or password cannot contain the template variables"));
         }
+
         let escapes = !self.is_on("disable_escaping")?;
         let written = |text: &str| match escapes {
             true => utf8_percent_encode(text, ENCODED).to_string(),

@@ -1,4 +1,4 @@
-//! The kinds of databases: the default statements of each, for roles that have none.
+//! The kinds of databases, each with default statements for roles that have none.
 
 mod details;
 mod mongodb;
@@ -13,47 +13,48 @@ use zeroize::Zeroizing;
 pub use self::details::Details;
 use crate::statement::filled;
 
-/// Statements that are carried out together.
+/// Statements that run together in one change.
 pub type Statements = Vec<Zeroizing<String>>;
 
 /// All supported dialects.
 static DIALECTS: &[&dyn Dialect] =
     &[&postgresql::POSTGRESQL, &mysql::MYSQL, &mysql::MYSQL_LEGACY, &redis::Redis, &mongodb::MongoDb];
 
-/// A user that statements are about. What is not known is empty.
+/// The values that statements may contain about a user. Unknown values are empty.
 #[derive(Clone, Copy, Default)]
 pub struct User<'a> {
     pub name: &'a str,
-    /// As it is sent to the database: plain or hashed.
+    /// The password as it is sent to the database: plain or hashed.
     pub password: &'a str,
-    /// In its place, `SubjectPublicKeyInfo` in Base64.
+    /// The public key that replaces a password, as `SubjectPublicKeyInfo` in Base64.
     pub public_key: &'a str,
-    /// When it can no longer log in, in UTC.
+    /// When the user's login expires, in UTC.
     pub expiration: &'a str,
 }
 
-/// One kind of database. `given` are the statements of a role, decoded; empty: its own are used.
+/// One kind of database. In the methods, `given` are a role's decoded statements. If there are none, the
+/// dialect's defaults are used.
 pub trait Dialect: Sync {
-    /// The values of `plugin_name` that select it.
+    /// Returns the values of `plugin_name` that select this dialect.
     fn plugins(&self) -> &'static [&'static str];
 
     fn protocol(&self) -> Protocol;
 
-    /// A Go template for the names of its users.
+    /// Returns the default Go template for usernames.
     fn username_template(&self) -> &'static str;
 
-    /// The settings that it has beside those that all have.
+    /// Returns the names of the settings that this dialect has in addition to the common settings.
     fn details(&self) -> &'static [&'static str];
 
-    /// Whether its users can have keys and certificates: if the statements of a role say so.
+    /// Whether users can log in with keys and certificates, given suitable statements in their role.
     fn takes_keys(&self) -> bool {
         false
     }
 
-    /// Where it is, with the credentials filled in if they stand there.
+    /// Returns the database's address, with the credentials filled in if the address contains them.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: something is missing.
+    /// [`Error::Invalid`]: a setting is missing or invalid.
     fn url(&self, details: &Details) -> Result<Zeroizing<String>, Error> {
         details.connection_url()
     }
@@ -61,26 +62,29 @@ pub trait Dialect: Sync {
     /// Applies the settings that only this dialect has.
     fn complete(&self, _details: &Details, _system: &mut ExternalSystem) {}
 
+    /// Returns the statements that create a user.
+    ///
     /// # Errors
-    /// [`Error::Invalid`]: the statements are wrong, or missing.
+    /// [`Error::Invalid`]: the statements are invalid or missing.
     fn create(&self, user: User<'_>, given: &[String]) -> Result<Statements, Error>;
 
-    /// Nothing, where the driver does it.
+    /// Returns the statements that set a user's password, or none if the driver sets it.
     fn set_password(&self, _user: User<'_>, _given: &[String]) -> Result<Statements, Error> {
         Ok(Vec::new())
     }
 
-    /// Nothing, where users do not end by themselves.
+    /// Returns the statements that change a user's expiry, or none if users do not expire in this database.
     fn set_expiration(&self, _user: User<'_>, _given: &[String]) -> Result<Statements, Error> {
         Ok(Vec::new())
     }
 
-    /// What nodes of earlier releases must know to drop a user that was created so.
+    /// Returns the revocation statements that nodes of earlier releases need to drop a user that was created
+    /// by `creation`.
     fn revocation_of(&self, _creation: &[String]) -> Vec<String> {
         Vec::new()
     }
 
-    /// The places (`ExternalUser`) at which these statements name a user.
+    /// Returns the places (see `ExternalUser`) at which these statements name a user.
     fn places(&self, _given: &[String]) -> Vec<String> {
         Vec::new()
     }
@@ -90,13 +94,13 @@ pub trait Dialect: Sync {
         false
     }
 
-    /// Nothing, where the driver does it.
+    /// Returns the statements that drop a user, or none if the driver drops it.
     fn drop_user(&self, _user: User<'_>, _given: &[String]) -> Result<Statements, Error> {
         Ok(Vec::new())
     }
 }
 
-/// The dialect of a plugin.
+/// Returns the dialect for a `plugin_name`.
 pub fn of(plugin: &str) -> Result<&'static dyn Dialect, Error> {
     let found = DIALECTS.iter().copied().find(|dialect| dialect.plugins().contains(&plugin));
     found.ok_or_else(|| {
@@ -105,25 +109,26 @@ pub fn of(plugin: &str) -> Result<&'static dyn Dialect, Error> {
     })
 }
 
-/// # Errors
-/// The message for a role that cannot create users.
+/// Returns the error for a role that has no creation statements.
 pub fn no_creation() -> Error {
     Error::invalid("empty creation statements")
 }
 
-/// A database that is spoken to in SQL, with `{{name}}` and the like filled in.
+/// The dialect of an SQL database, whose statements have placeholders such as `{{name}}`.
 pub struct Sql {
     pub plugins: &'static [&'static str],
     pub protocol: Protocol,
     pub details: &'static [&'static str],
     pub username_template: &'static str,
-    /// Empty: the driver does it.
+    /// The default statement that sets a password. If empty, the driver sets it.
     pub set_password: &'static str,
-    /// Empty: its users do not end by themselves.
+    /// The default statement that changes a user's expiry. Empty if users do not expire in this database.
     pub set_expiration: &'static str,
 }
 
 impl Sql {
+    /// Fills the user's values into the `given` statements, or into the default statement `own` if none is
+    /// given.
     fn filled(user: User<'_>, given: &[String], own: &str) -> Result<Statements, Error> {
         let values = [
             ("name", user.name),
@@ -181,7 +186,8 @@ impl Dialect for Sql {
         }
     }
 
-    /// The other databases end a transaction with each of these statements.
+    /// Only PostgreSQL can share a transaction. The other databases end a transaction with each such
+    /// statement.
     fn drops_together(&self, given: &[String]) -> bool {
         self.protocol == Protocol::PostgreSql && given.iter().all(|statements| only_takes_away(statements))
     }
@@ -191,8 +197,8 @@ impl Dialect for Sql {
     }
 }
 
-/// Whether these statements are only such as take rights and users away: then none of them ends a transaction. A text with a semicolon
-/// in it may be taken for something else, which does no harm.
+/// Whether all statements only remove privileges or users, so that none of them ends a transaction. A quoted
+/// text with a semicolon may be mistaken for another kind of statement, which does no harm.
 fn only_takes_away(statements: &str) -> bool {
     const VERBS: [&str; 3] = ["DROP", "REVOKE", "REASSIGN"];
     let mut statements = statements.split(';').map(str::trim).filter(|statement| !statement.is_empty());

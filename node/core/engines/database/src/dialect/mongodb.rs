@@ -11,10 +11,11 @@ use crate::statement;
 
 pub struct MongoDb;
 
-/// Where users are, if a role does not say.
+/// The database in which users are created if the role names none.
 const DATABASE: &str = "admin";
 
-/// `write_concern` as the parameters of a URL. Its fields are those of Go's structure, in any case.
+/// Converts `write_concern` to URL parameters. Its field names are those of the Go driver's struct, and their
+/// case is ignored.
 fn write_concern(given: &str) -> Option<Vec<String>> {
     let given: Map<String, Value> = serde_json::from_str(&statement::from_base64(given)).ok()?;
     let field =
@@ -24,6 +25,7 @@ fn write_concern(given: &str) -> Option<Vec<String>> {
         !mode.is_empty() && mode.chars().all(|one| one.is_ascii_alphanumeric() || "_-".contains(one))
     };
     let mode = ["w", "wmode"].into_iter().find_map(|name| field(name)?.as_str()).filter(is_word);
+
     let nodes = number("w").map_or_else(|| mode.unwrap_or("majority").to_owned(), |count| count.to_string());
     let mut parameters = vec![format!("w={nodes}")];
     parameters.extend(number("wtimeout").map(|limit_ms| format!("wtimeoutMS={limit_ms}")));
@@ -33,13 +35,14 @@ fn write_concern(given: &str) -> Option<Vec<String>> {
     Some(parameters)
 }
 
-/// A role as the server takes it: one without a database is a name, and of the user's own database.
+/// Converts a MongoDB role to the form that the server accepts. A role without a database is sent as its bare
+/// name, which refers to the user's own database.
 fn role(given: &Value) -> Value {
     let has_database = given["db"].as_str().is_some_and(|database| !database.is_empty());
     if given["role"].is_string() && !has_database { given["role"].clone() } else { given.clone() }
 }
 
-/// The database that a role's statement names, and its roles there.
+/// Parses a role's only statement. Returns the database that it names, and the MongoDB roles that it lists.
 fn read(given: &[String]) -> Result<(String, Value), Error> {
     let wrong = || {
         let example = r#"{"db": "admin", "roles": [{"role": "read", "db": "app"}]}"#;
@@ -47,6 +50,7 @@ fn read(given: &[String]) -> Result<(String, Value), Error> {
     };
     let [statement] = given else { return Err(wrong()) };
     let statement: Value = serde_json::from_str(statement).map_err(|_| wrong())?;
+
     let database = match &statement["db"] {
         Value::Null => DATABASE.to_owned(),
         Value::String(database) if database.is_empty() => DATABASE.to_owned(),
@@ -83,6 +87,8 @@ impl Dialect for MongoDb {
                 r#"write_concern must be an object, such as {"wmode": "majority", "wtimeout": 5000}"#,
             )
         })?;
+
+        // `write_concern` replaces the corresponding parameters of the URL.
         let url = ConnectionUrl::parse(&url);
         let kept = url.parameters.iter().filter(|one| !one.is_one_of(&["w", "wtimeoutMS", "journal"]));
         let parameters: Vec<&str> =
@@ -99,11 +105,12 @@ impl Dialect for MongoDb {
         if roles.is_empty() {
             return Err(Error::invalid("a MongoDB user needs roles"));
         }
+
         let command = json!({ "createUser": user.name, "pwd": user.password, "roles": roles });
         Ok(vec![Zeroizing::new(json!({ "db": database, "command": command }).to_string())])
     }
 
-    /// The database that the user is in.
+    /// Returns a statement that names the database in which the user is created.
     fn revocation_of(&self, creation: &[String]) -> Vec<String> {
         read(creation).map(|(database, _)| json!({ "db": database }).to_string()).into_iter().collect()
     }

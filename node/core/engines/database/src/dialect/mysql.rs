@@ -1,4 +1,5 @@
-//! MySQL and MariaDB. A name may have accounts at several hosts: so the driver drops users and sets passwords, as it can look them up.
+//! MySQL and MariaDB. One name may have accounts at several hosts. So the driver, which can look the accounts
+//! up, drops users and sets passwords.
 
 use conclave_kernel::external_change::Protocol;
 
@@ -13,7 +14,7 @@ pub static MYSQL: Sql = Sql {
     set_expiration: "",
 };
 
-/// Before MySQL 5.7, whose names have 16 characters at most.
+/// The dialect for MySQL before 5.7, where names have at most 16 characters.
 pub static MYSQL_LEGACY: Sql = Sql {
     plugins: &["mysql-legacy-database-plugin"],
     protocol: Protocol::MySql,
@@ -26,13 +27,17 @@ pub static MYSQL_LEGACY: Sql = Sql {
 const DETAILS: &[&str] = &["tls_ca", "tls_certificate_key", "tls_server_name", "tls_skip_verify"];
 const QUOTES: [char; 3] = ['\'', '"', '`'];
 
-/// The hosts at which a statement names the user. None, if it leaves that to a procedure.
+/// Returns the hosts at which a statement names the user. There are none if the statement passes the name to
+/// a procedure.
 pub fn hosts(statement: &str) -> Vec<String> {
     let statement = statement.replace("{{username}}", "{{name}}");
     let parts: Vec<&str> = statement.split("{{name}}").collect();
+
+    // `around` is the text before and after one placeholder.
     let host = |around: &[&str]| {
         let after = around[1].strip_prefix(QUOTES).unwrap_or(around[1]).trim_start();
         let Some(host) = after.strip_prefix('@').map(str::trim_start) else {
+            // MySQL reads an account without a host as an account at `%`.
             let word = around[0].trim_end_matches(QUOTES).split_whitespace().next_back()?;
             let is_account = ["USER", "EXISTS", "TO"].iter().any(|known| word.eq_ignore_ascii_case(known));
             return is_account.then(|| "%".to_owned());

@@ -14,7 +14,7 @@ pub static POSTGRESQL: Sql = Sql {
     set_expiration: r#"ALTER ROLE "{{name}}" VALID UNTIL '{{expiration}}';"#,
 };
 
-/// Names of users, unless the connection has a template of its own. PostgreSQL's names have 63 bytes at most.
+/// The default template for usernames. PostgreSQL's names have at most 63 bytes.
 pub const USERNAME_TEMPLATE: &str = r#"{{ printf "v-%s-%s-%s-%s" (.DisplayName | truncate 8) (.RoleName | truncate 8) (random 20) (unix_time) | truncate 63 }}"#;
 
 /// Whether a URL is PostgreSQL's, and has a parameter that releases before storage format 7 cannot connect with.

@@ -1,5 +1,5 @@
-//! Redis and Valkey, from version 6 on: users are rules of their access control lists. Each statement is a command, as a list of
-//! its words in JSON.
+//! Redis and Valkey, from version 6 on, where a user is a set of ACL rules. Each statement is a command,
+//! written as a JSON list of its words.
 
 use conclave_kernel::Error;
 use conclave_kernel::external_change::connection_url::ConnectionUrl;
@@ -12,13 +12,13 @@ use super::{Details, Dialect, Statements, User};
 
 pub struct Redis;
 
-/// What a user may do if its role does not say.
+/// The ACL rules of a user whose role has no creation statements.
 const RULES: [&str; 2] = ["~*", "+@read"];
 const PORT: u16 = 6_379;
 const SCHEMES: [&str; 2] = ["valkey", "redis"];
 const TLS_SCHEMES: [&str; 2] = ["valkeys", "rediss"];
 
-/// `connection_url`, which counts only if there is no `host`.
+/// Returns `connection_url`, unless `host` is set, which takes precedence.
 fn whole_url(details: &Details) -> Option<Zeroizing<String>> {
     details.connection_url().ok().filter(|_| details.text("host").is_empty())
 }
@@ -49,6 +49,7 @@ impl Dialect for Redis {
                 Error::invalid("connection_url must be like valkeys://{{username}}:{{password}}@HOST:6379")
             });
         }
+
         let host = details.text("host");
         if host.is_empty() {
             return Err(Error::invalid("host cannot be empty"));
@@ -69,7 +70,7 @@ impl Dialect for Redis {
     fn create(&self, user: User<'_>, given: &[String]) -> Result<Statements, Error> {
         let rules: Vec<String> = match given {
             [] => RULES.map(str::to_owned).to_vec(),
-            // A list that is whole was decoded.
+            // A valid JSON list has already been decoded into rules, so this list is malformed.
             [list] if list.trim_start().starts_with('[') => {
                 return Err(Error::invalid(
                     "creation_statements must be rules, such as [\"~app:*\", \"+@read\"]",
@@ -80,6 +81,7 @@ impl Dialect for Redis {
         if rules.iter().any(|rule| rule.starts_with(['>', '<', '#', '!']) || rule == "nopass") {
             return Err(Error::invalid("creation_statements must not set passwords"));
         }
+
         let password = Zeroizing::new(format!(">{}", user.password));
         let mut words = vec!["ACL", "SETUSER", user.name, "ON", &password];
         words.extend(rules.iter().map(String::as_str));
@@ -87,7 +89,7 @@ impl Dialect for Redis {
     }
 }
 
-/// Whether a `connection_url` is one of these servers'.
+/// Whether a `connection_url` has a scheme of Redis or Valkey.
 pub fn is_url(url: &str) -> bool {
     url.split_once("://")
         .is_some_and(|(scheme, _)| SCHEMES.contains(&scheme) || TLS_SCHEMES.contains(&scheme))

@@ -6,7 +6,8 @@ use conclave_proto::log::Txn;
 use super::{AREA, StaticRole};
 use crate::announcement::announcement;
 
-/// Announces what becomes of a static role's password by storing `role`, for a request or on schedule.
+/// Adds the event that storing `role` causes: a creation, a rotation or a failed rotation. The stored role is
+/// compared with `role`, so this serves both requests and scheduled rotations.
 pub fn announce_rotation(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -24,7 +25,7 @@ pub fn announce_rotation(
     announcement(operation, area, read_at, name).put(ctx, txn, mount_uuid)
 }
 
-/// The static role as it is now; `None`: there is none, or it is still being created.
+/// Loads a static role. Returns `None` if the role does not exist, or is still being created.
 pub fn established(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<StaticRole>, Error> {
     let role = super::load(ctx, mount_uuid, name)?.map(|found| found.value);
     Ok(role.filter(|role| role.current.is_some()))

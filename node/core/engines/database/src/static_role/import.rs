@@ -1,4 +1,4 @@
-//! A static role of another server, with its password and its place in the schedule.
+//! Imports a static role from another server, with its password and the time of its next rotation.
 
 use conclave_credentials::{followers, named};
 use conclave_kernel::backend::importable::Importable;
@@ -14,7 +14,7 @@ use super::{StaticRole, checked_connection, configure, load, put, rotation};
 use crate::connection::Account;
 use crate::{ROLE_RECORDS, role};
 
-/// Of a password or a private key.
+/// Maximum size of a password or private key, in bytes.
 const SECRET_BYTES_MAX: usize = 8 * 1_024;
 
 pub const ROW: Importable = Importable {
@@ -50,7 +50,8 @@ struct ImportedPassword {
     next_vault_rotation: Option<u64>,
 }
 
-/// `body` is as for a write. Its `next_password` is that of an unfinished rotation, which goes on when the hold ends.
+/// Plans the import. `body` has the fields of a write, and `next_password` if a rotation is unfinished. That
+/// rotation continues when the hold ends.
 fn plan(ctx: &mut Context<'_>, mount: &Mount, name: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
     named::check_name(name)?;
     let uuid = mount.uuid();
@@ -59,6 +60,8 @@ fn plan(ctx: &mut Context<'_>, mount: &Mount, name: &str, body: &Map<String, Val
         load(ctx, uuid, name)?.map(|found| (found.revision, found.value)).unwrap_or_default();
     role.rotation.clear_failure(ctx.barrier, &mut txn, uuid, name);
     role.verification.clear_failure(ctx.barrier, &mut txn, uuid, name);
+
+    // A stored role for another user or database is replaced entirely.
     let imported = ImportedRole::parse(body)?;
     if role.db_name != imported.db_name || role.username != imported.username {
         role = StaticRole { due_ms: role.due_ms, ..StaticRole::default() };
@@ -66,9 +69,11 @@ fn plan(ctx: &mut Context<'_>, mount: &Mount, name: &str, body: &Map<String, Val
     let given = StaticRoleRequest::parse(body)?;
     configure(&mut role, &given, body)?;
     checked_connection(ctx, mount, name, &role)?;
+
     let last_ms = imported.last_vault_rotation;
     let mut next_ms = None;
-    // Otherwise this cluster has set a password since, and the other server's has ended.
+    // If this cluster has tried to set a password since the other server's last rotation, the imported
+    // password is outdated.
     if role.rotation.attempted_ms <= last_ms.unwrap_or_default() {
         let imported = ImportedPassword::parse(body)?;
         let account = |password| Account { username: role.username.clone(), password };
@@ -79,12 +84,14 @@ fn plan(ctx: &mut Context<'_>, mount: &Mount, name: &str, body: &Map<String, Val
         next_ms = imported.next_vault_rotation;
         followers::wake(ctx, &mut txn, uuid, name)?;
     }
-    // A time that has passed stays, so that the rotation keeps to its window.
+
+    // A time in the past is kept, so that the rotation still respects its window.
     role.rotation.planned_ms = match next_ms {
         Some(next_ms) => next_ms,
         None => role.next_ms(ctx, role.rotated_ms.last().copied().unwrap_or(ctx.now_ms))?,
     };
     role.verification.plan(ctx.now_ms);
+
     let due_ms = if role.rotation.is_under_way() { 0 } else { rotation::next_due_ms(&role) }.max(ctx.now_ms);
     put(ctx, &mut txn, uuid, name, Stored { revision, expires_at_ms: 0, value: role }, due_ms)?;
     Hold::add_imported(ctx, &mut txn, uuid)?;

@@ -1,4 +1,4 @@
-//! `static-roles/NAME`: users that exist already, whose passwords the cluster replaces on schedule.
+//! `static-roles/NAME`: existing database users whose passwords the cluster rotates on a schedule.
 //!
 //! `static-creds/NAME` returns the current password; `rotation.rs` replaces it.
 
@@ -30,63 +30,68 @@ use crate::credential::Credential;
 use crate::{ROLE_RECORDS, STATIC_ROLE_RECORDS, role};
 
 pub const AREA: &str = "static-roles";
-/// Shortest time between two passwords, in seconds.
+/// Shortest rotation period, in seconds.
 const PERIOD_S_MIN: u64 = 5;
 const MS_PER_S: u64 = 1_000;
-/// How far ahead the rotation of a paused role is planned: its answers always have a time.
+/// How far in the future a paused role's rotation is planned, because responses always contain a time.
 const PAUSE_MS: u64 = 100 * 365 * 24 * 60 * 60 * MS_PER_S;
 /// How many past rotations are kept.
 const HISTORY: usize = 10;
-/// Longest password that a user may bring.
+/// Maximum size of an existing password that a request supplies, in bytes.
 const PASSWORD_BYTES_MAX: usize = 1_024;
 
-/// A role as it was written, and how far its rotation is.
+/// The settings of a static role, and the state of its rotation.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct StaticRole {
     pub db_name: String,
     pub username: String,
-    /// Another user with the same rights: the two take turns, so that the earlier password holds for a while. Empty: there is none.
+    /// A second user with the same privileges, or empty. The two users take turns, so that the previous
+    /// password stays valid for a while.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub alternate_username: String,
-    /// How long the earlier of two users can still log in; 0: until the next rotation.
+    /// How long the previous of the two users can still log in after a rotation. 0 means until the next
+    /// rotation.
     #[serde(default)]
     pub grace_period_s: u64,
-    /// The earlier user's password ends as soon as all consumers that report have the new one.
+    /// Whether the previous user's password is revoked as soon as all reporting consumers have the new
+    /// password.
     #[serde(default)]
     pub confirmed_by_consumers: bool,
     pub rotation_statements: Vec<String>,
     #[serde(default)]
     pub credential: Credential,
     pub schedule: Schedule,
-    /// The schedule begins no rotation, until the role is given one again. Since format 7.
+    /// Whether scheduled rotations are suspended until the role is given a schedule again. Stored since
+    /// format 7.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_paused: bool,
-    /// What callers are given. `None`: the role is being created. Without a password: the user has one that the cluster does not know.
+    /// The account that callers receive, or `None` while the role is being created. The password is empty if
+    /// the cluster does not know it.
     pub current: Option<Account>,
-    /// It was created without a rotation.
+    /// Whether the role was created without a first rotation.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skips_import_rotation: bool,
     #[serde(default)]
     pub rotation: rotation::State,
     #[serde(default)]
     pub verification: Verification,
-    /// Unix milliseconds of the cluster's time, newest last.
+    /// The times of the latest rotations, newest last, in Unix milliseconds of the cluster's time.
     #[serde(default)]
     pub rotated_ms: Vec<u64>,
-    /// When its entry in the index is due.
+    /// The time of the role's entry in the index of due work.
     pub due_ms: u64,
 }
 
 impl StaticRole {
-    /// Names the present password for consumers: a number that grows with each.
+    /// Returns the number by which consumers identify the current password. It grows with each rotation.
     pub fn version(&self) -> u64 {
         self.rotated_ms.last().copied().unwrap_or_default()
     }
 
-    /// The user and password that callers are given.
+    /// Returns the user and password that callers receive.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: there are none yet.
+    /// [`Error::Invalid`]: the role is still being created, or its password is not known yet.
     pub fn account(&self, name: &str) -> Result<&Account, Error> {
         match &self.current {
             None => Err(Error::invalid(format!("unknown role: {name}"))),
@@ -97,7 +102,7 @@ impl StaticRole {
         }
     }
 
-    /// When the rotation is planned that follows one at `last_ms`.
+    /// Returns the time of the rotation that follows a rotation at `last_ms`.
     fn next_ms(&self, ctx: &Context<'_>, last_ms: u64) -> Result<u64, Error> {
         if self.is_paused { Ok(last_ms + PAUSE_MS) } else { self.schedule.next_ms(ctx, last_ms) }
     }
@@ -121,7 +126,7 @@ impl StaticRole {
         self.rotated_ms.drain(..surplus);
     }
 
-    /// What requests have set, as a read shows it.
+    /// Returns the role's settings, as a read shows them.
     fn settings(&self) -> Settings {
         Settings {
             db_name: self.db_name.clone(),
@@ -174,7 +179,7 @@ pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error>
     Ok(Reply::of(&data).into())
 }
 
-/// The current username and password.
+/// Responds with the current username and password.
 pub fn read_credentials(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
     let unknown = || Error::invalid(format!("unknown role: {name}"));
     let found = load(ctx, mount.uuid(), name)?.ok_or_else(unknown)?;
@@ -182,6 +187,7 @@ pub fn read_credentials(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<
     let role = found.value;
     let current = role.account(name)?;
     connection::for_role(ctx, mount, &role.db_name, name)?;
+
     let left_ms = role.rotation.planned_ms.saturating_sub(ctx.now_ms);
     let data = StaticAccount {
         username: current.username.clone(),
@@ -193,7 +199,8 @@ pub fn read_credentials(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<
     Ok(Reply::of(&data).into())
 }
 
-/// Creates a role, and gives its user a first password of the cluster's unless that is to be skipped; or changes the settings of one.
+/// Creates a static role, or changes its settings. A new role's password is rotated at once, unless the
+/// request or the connection says to skip that.
 pub fn write(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -203,6 +210,7 @@ pub fn write(
     if let Some(changed) = request.changed() {
         return rotation::finish(ctx, mount, name, changed);
     }
+
     named::check_name(name)?;
     let mut txn = role::require_free(ctx, mount, &ROLE_RECORDS, name)?;
     let before = load(ctx, mount.uuid(), name)?;
@@ -212,6 +220,7 @@ pub fn write(
     configure(&mut role, &given, request.body)?;
     role.plan_rotation(ctx)?;
     let connection = checked_connection(ctx, mount, name, &role)?;
+
     if !verification::is_on(&role) {
         role.verification.clear_failure(ctx.barrier, &mut txn, mount.uuid(), name);
     }
@@ -221,10 +230,14 @@ pub fn write(
         let skips = given.skip_import_rotation.get()?;
         role.skips_import_rotation = skips.unwrap_or(connection.skips_import_rotation);
     }
+
+    // A new role begins with a rotation, and the request waits for its result.
     if role.current.is_none() && !role.skips_import_rotation {
         let stored = Stored { revision, expires_at_ms: 0, value: role };
         return rotation::begin_for_request(ctx, mount, name, stored, txn);
     }
+
+    // Until the first rotation, a request may supply the password that the user already has.
     let mut reply = Reply::no_content();
     let password = bounded(given.password.get()?, "password", PASSWORD_BYTES_MAX)?;
     let is_news = role.current.as_ref().is_none_or(|now| !password.is_empty() && now.password != password);
@@ -237,16 +250,17 @@ pub fn write(
         role.verification.clear_failure(ctx.barrier, &mut txn, mount.uuid(), name);
         followers::wake(ctx, &mut txn, mount.uuid(), name)?;
     } else if is_news {
-        // The request that created the role may be sent again at any time.
+        // This is not an error, because the request that created the role may be sent again at any time.
         reply.status = 200;
         reply.warnings.push("password is ignored: the cluster has replaced it since.".to_owned());
     }
+
     let due_ms = rotation::next_due_ms(&role);
     put(ctx, &mut txn, mount.uuid(), name, Stored { revision, expires_at_ms: 0, value: role }, due_ms)?;
     Ok(Plan { txn, reply }.into())
 }
 
-/// The role's database, if it may have this role.
+/// Loads the role's connection, and checks that the role may use it.
 fn checked_connection(
     ctx: &Context<'_>,
     mount: &Mount,
@@ -255,6 +269,7 @@ fn checked_connection(
 ) -> Result<Connection, Error> {
     let connection = connection::for_role(ctx, mount, &role.db_name, name)?;
     role.credential.check_supported_by(&connection)?;
+
     let own = connection.username();
     if [&role.username, &role.alternate_username].into_iter().any(|user| !user.is_empty() && *user == own) {
         return Err(Error::invalid(format!(
@@ -265,13 +280,14 @@ fn checked_connection(
     Ok(connection)
 }
 
-/// Takes the settings from a request; what it leaves out stays.
+/// Updates a role's settings from a request. Omitted settings keep their values.
 fn configure(
     role: &mut StaticRole,
     given: &StaticRoleRequest,
     body: &Map<String, Value>,
 ) -> Result<(), Error> {
     let is_new = role.username.is_empty();
+    // The database and the users cannot change once the role exists.
     if let Some(db_name) = given.db_name.clone() {
         if !is_new && db_name != role.db_name {
             return Err(Error::invalid("cannot update the database of a static account"));
@@ -299,14 +315,16 @@ fn configure(
     if role.username == role.alternate_username {
         return Err(Error::invalid("alternate_username must be another user"));
     }
+
     role.schedule.update(&given.schedule, is_new)?;
-    // To name a schedule ends the pause, even as `null`.
+    // A request that contains a schedule field ends the pause, even if the field is `null`.
     role.is_paused &= !body.contains_key("rotation_period") && !body.contains_key("rotation_schedule");
     if let Schedule::Period { seconds } = role.schedule
         && seconds < PERIOD_S_MIN
     {
         return Err(Error::invalid(format!("rotation_period must be {PERIOD_S_MIN} seconds or more")));
     }
+
     if let Some(statements) = &given.rotation_statements {
         role.rotation_statements.clone_from(statements);
     }
@@ -319,6 +337,7 @@ fn configure(
         ));
     }
     role.verification.configure(given)?;
+
     let before = role.credential.name();
     role.credential.configure(&given.credential_type, given.credential_config.clone())?;
     if !is_new && role.credential.name() != before {
@@ -335,7 +354,7 @@ fn configure(
     }
 }
 
-/// The user stays in the database, with the last password.
+/// Deletes a static role. The user stays in the database, and keeps the last password.
 pub fn delete(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
     let mut txn = Txn::default();
     if let Some(mut found) = load(ctx, mount.uuid(), name)? {
@@ -349,7 +368,8 @@ pub fn delete(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Erro
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-/// Writes a role that is next looked at when it is due.
+/// Stores a role, and makes it fall due at `due_ms`. Also lists the role's failures, and adds the event for
+/// the change.
 pub fn put(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -365,6 +385,7 @@ pub fn put(
         txn.delete(due::key(ctx.barrier, role.due_ms, &item));
     }
     role.due_ms = due_ms;
+
     for (work, failure) in
         [(Work::Rotation, &role.rotation.failure), (Work::Password, &role.verification.failure)]
     {
@@ -372,12 +393,13 @@ pub fn put(
             failing::list(ctx, txn, work, &format!("{mount_uuid}/{name}"), failure)?;
         }
     }
+
     event::announce_rotation(ctx, txn, mount_uuid, name, &role)?;
     stored::put(ctx, txn, &key, name, &role, 0)?;
     due::put(ctx, txn, due_ms, &item)
 }
 
-/// The credentials that are in use, for a secret that follows the role.
+/// Returns the role's current credentials, for a secret that follows the role.
 ///
 /// # Errors
 /// [`Error::Invalid`], [`Error::Refused`]: there is no such role, or its database does not allow it any more.
@@ -387,6 +409,7 @@ pub fn current_credentials(ctx: &Context<'_>, mount: &Mount, role: &str) -> Resu
     found.value.current.as_ref().ok_or_else(unknown)?;
     let current = found.value.account(role)?.clone();
     connection::for_role(ctx, mount, &found.value.db_name, role)?;
+
     Ok(StaticCredentials {
         key: key(ctx, mount.uuid(), role),
         revision: found.revision,

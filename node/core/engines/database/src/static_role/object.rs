@@ -1,4 +1,5 @@
-//! A static role in the history, the trash and restores: its settings go back, and the password that works stays.
+//! Static roles in the history, the trash and restores. Earlier settings are restored, but the working
+//! password is kept.
 
 use conclave_credentials::{followers, records};
 use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack, Source};
@@ -18,7 +19,7 @@ impl StaticRole {
             == (&other.db_name, &other.username, &other.alternate_username, other.credential.name())
     }
 
-    /// Its settings with the passwords of `other`, and as far as that one's rotation is.
+    /// Returns this role's settings, combined with the passwords and the rotation state of `other`.
     fn with_passwords_of(self, other: &Self) -> Self {
         let Self { current, rotation, rotated_ms, due_ms, skips_import_rotation, .. } = other.clone();
         Self { current, rotation, rotated_ms, due_ms, skips_import_rotation, ..self }
@@ -27,10 +28,11 @@ impl StaticRole {
 
 fn object(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
     let role: StaticRole = source.parse()?;
-    // It is still being created, and goes if that fails.
+    // A role that is still being created is not an object yet, because it is deleted if the creation fails.
     if role.current.is_none() {
         return Ok(Vec::new());
     }
+
     let object =
         Object::new("static role", format!("{AREA}/{}", source.name()), &role, role.settings().to_json());
     let object = object.requiring(format!("{}/{}", connection::AREA, role.db_name));
@@ -50,6 +52,7 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
         }
         role = role.with_passwords_of(&present.value);
     }
+
     checked_connection(ctx, mount, name, &role)?;
     let mut txn = role::require_free(ctx, mount, &ROLE_RECORDS, name)?;
     role.plan_rotation(ctx)?;
@@ -57,12 +60,15 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
     Ok(txn.into())
 }
 
+/// Merges a static role in a restore. A newer password is kept, because the database may no longer accept the
+/// backup's password.
 pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
     let Some(mut present) = difference.load_last_known::<StaticRole>(ctx)? else { return Ok(()) };
     let uuid = difference.mount.ok_or_else(stored::unknown)?.uuid();
     let name = difference.path(ctx)?;
     let restored = difference.load_restored::<StaticRole>(ctx)?;
     let is_other = restored.as_ref().is_none_or(|restored| restored.value.rotated_ms != present.rotated_ms);
+
     let role = match restored.as_ref().map(|found| &found.value) {
         Some(restored) if !records::is_newer(difference, present.version(), restored.version()) => {
             return Ok(());
@@ -79,18 +85,19 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
             records::warn_kept(difference, &format!("{AREA}/{name}"));
             keep_connection(ctx, txn, difference, &present.db_name)?;
             if !difference.is_present_newer {
-                // It may have been deleted on purpose, and its user handed to somebody else.
+                // The role may have been deleted on purpose, and its user handed to somebody else.
                 present.is_paused = true;
                 present.plan_rotation(ctx)?;
             }
             present
         }
     };
+
     difference.count(Outcome::Kept, "passwords of static roles", is_other.into());
     replace(ctx, txn, uuid, &name, restored, role)
 }
 
-/// Without its connection, a role serves no password.
+/// Keeps a role's connection if the restored state lacks it, because the role serves no password without it.
 fn keep_connection(
     ctx: &Context<'_>,
     txn: &mut Txn,
@@ -104,7 +111,7 @@ fn keep_connection(
     Ok(())
 }
 
-/// Stores `role` in the place of `replaced`, with its entries among due and failing work.
+/// Stores `role` in the place of `replaced`, and updates the indexes of due and failing work.
 fn replace(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -120,6 +127,7 @@ fn replace(
         replaced.value.verification.clear_failure(ctx.barrier, txn, mount_uuid, name);
         (revision, role.due_ms) = (replaced.revision, replaced.value.due_ms);
     }
+
     followers::wake(ctx, txn, mount_uuid, name)?;
     put(ctx, txn, mount_uuid, name, Stored { revision, expires_at_ms: 0, value: role }, due_ms)
 }

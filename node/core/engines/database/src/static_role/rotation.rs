@@ -1,4 +1,4 @@
-//! Replaces the password of a static role, and loses none on the way.
+//! Rotates the password of a static role, in steps that never lose a password.
 //!
 //! ```text
 //! one user:   the new password is stored -> set in the database -> verified -> served to callers
@@ -6,8 +6,8 @@
 //!             the grace period
 //! ```
 //!
-//! Each step can be repeated, by the next leader as well: it sets the same password again. Another one is only begun when no
-//! earlier attempt can still take effect.
+//! Each step can be repeated, even by the next leader, because it sets the same password again. A rotation to
+//! another password begins only when no earlier attempt can still take effect.
 
 use conclave_credentials::consumers::{Consumers, Report};
 use conclave_credentials::{followers, memo, password, records};
@@ -26,30 +26,32 @@ use crate::NAME;
 use crate::connection::{self, Account, Connection};
 use crate::static_role::{self, StaticRole, verification};
 
-/// Longest pause before a rotation is tried again that has failed.
+/// Longest pause before a failed rotation is retried.
 const PAUSE_MS_MAX: u64 = 60_000;
-/// When the leader goes on by itself with a rotation that a request has begun: setting the same password twice does no harm.
+/// Delay after which the leader continues a rotation that a request has begun. Setting the same password
+/// twice does no harm.
 const REQUEST_MS: u64 = 2_000;
-/// How long what is left to do counts as part of its request.
+/// How long unfinished work still counts as part of the request that asked for it.
 const REQUESTED_MS_MAX: u64 = 10 * 60 * 1_000;
 
-/// How far a rotation is.
+/// The progress of a role's rotation.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct State {
-    /// When the next one begins.
+    /// When the next rotation begins.
     pub planned_ms: u64,
-    /// The user with a new password, which may hold already.
+    /// The account with the new password, which the database may have applied already.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Account>,
-    /// The user who is no longer served to callers, and until when they can log in.
+    /// The user who is no longer served to callers, and the time until which that user can log in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     previous: Option<Previous>,
-    /// Attempts that may still take effect, and when the last one began.
+    /// Number of attempts that may still take effect.
     #[serde(default)]
     attempts: u32,
+    /// When the last attempt began.
     #[serde(default)]
     pub attempted_ms: u64,
-    /// When a request has asked for what is to be done next; 0: none has.
+    /// When a request asked for the pending work, or 0 if no request did.
     #[serde(default)]
     requested_ms: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -64,22 +66,26 @@ struct Previous {
     ends_ms: u64,
 }
 
-/// What is done in the database.
+/// One step of work in the database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Work {
+    /// Sets the new password.
     Set,
+    /// Logs in with the new password.
     Try,
-    /// The new password was refused, for a user who has never logged in from here. If the old one is refused too, it is the cluster that
-    /// the database keeps out: then the new one counts as in earlier releases, since callers would else be left with one that has ended.
+    /// Logs in with the old password, after the new password was refused for a user who has never logged in
+    /// from the cluster. If the old password is refused too, the database is keeping the cluster's nodes out.
+    /// Then the new password counts as set, as in earlier releases, because callers would otherwise be left
+    /// with a password that no longer works.
     TryOld,
-    /// The password of now is tried (`verification.rs`).
+    /// Logs in with the current password (`verification.rs`).
     Verify,
-    /// The user who is no longer in use gets a password that nobody knows.
+    /// Gives the user who is no longer in use a password that nobody knows.
     Retire,
 }
 
-/// What the next decision must know of the last.
+/// The state that one decision of a rotation passes to the next.
 #[derive(Serialize, Deserialize)]
 struct Memo {
     work: Work,
@@ -90,7 +96,8 @@ pub fn item(mount_uuid: &str, name: &str) -> Item {
     Item::Record { engine: NAME.to_owned(), mount_uuid: mount_uuid.to_owned(), name: name.to_owned() }
 }
 
-/// When a role must be looked at next.
+/// Returns when a role next falls due: for a rotation, the end of a grace period, or a password check. A
+/// rotation that is under way keeps its due time.
 pub fn next_due_ms(role: &StaticRole) -> u64 {
     if role.rotation.next.is_some() {
         return role.due_ms;
@@ -100,7 +107,7 @@ pub fn next_due_ms(role: &StaticRole) -> u64 {
 }
 
 impl State {
-    /// Whether a new password was begun.
+    /// Whether a rotation has begun and is not complete.
     pub fn is_under_way(&self) -> bool {
         self.next.is_some()
     }
@@ -115,19 +122,20 @@ impl State {
         self.attempted_ms = now_ms;
     }
 
-    /// Of several, it is not known which one has ended.
+    /// Records that an attempt has ended. If several are open, it is unknown which has ended, so all stay
+    /// open.
     fn end_attempt(&mut self) {
         if self.attempts == 1 {
             self.attempts = 0;
         }
     }
 
-    /// Notes a failure, and returns the pause until it is tried again.
+    /// Records a failure, and returns the pause before the retry, in milliseconds.
     fn note_failure(&mut self, now_ms: u64, message: &str) -> u64 {
         Failure::note(&mut self.failure, now_ms, message.to_owned(), PAUSE_MS_MAX)
     }
 
-    /// Forgets that it has failed.
+    /// Clears the rotation's failure, and removes it from the list of failing work.
     pub fn clear_failure(&mut self, barrier: &Barrier, txn: &mut Txn, mount_uuid: &str, name: &str) {
         if let Some(failure) = self.failure.take() {
             let name = format!("{mount_uuid}/{name}");
@@ -136,7 +144,7 @@ impl State {
     }
 }
 
-/// The change for one piece of work on the database's users.
+/// Builds the database change for one step.
 fn change(
     ctx: &mut Context<'_>,
     found: &Stored<Connection>,
@@ -160,7 +168,7 @@ fn change(
     Ok(Box::new(change))
 }
 
-/// Begins a new password, or goes on with the one that was begun.
+/// Begins a rotation, or resumes the rotation that is under way. Returns the change that sets the password.
 fn begin(
     ctx: &mut Context<'_>,
     mount_uuid: &str,
@@ -168,6 +176,7 @@ fn begin(
 ) -> Result<Box<ExternalChange>, Error> {
     let found = connection::load(ctx, mount_uuid, &role.db_name)?;
     let found = found.ok_or_else(|| connection::unknown(&role.db_name))?;
+
     let account = match &role.rotation.next {
         Some(next) => next.clone(),
         None => {
@@ -177,13 +186,14 @@ fn begin(
             Account { username: username.clone(), password: role.credential.make_secret(ctx, &found.value)? }
         }
     };
+
     let change = change(ctx, &found, role, Work::Set, account.clone())?;
     role.rotation.next = Some(account);
     role.rotation.begin_attempt(ctx.now_ms);
     Ok(change)
 }
 
-/// `rotate-role/NAME`.
+/// Handles `rotate-role/NAME`: rotates the password now, and responds with the result.
 pub fn rotate(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -193,6 +203,7 @@ pub fn rotate(
     if let Some(changed) = changed {
         return finish(ctx, mount, name, changed);
     }
+
     let found = static_role::load(ctx, mount.uuid(), name)?;
     let found = found.ok_or_else(|| Error::invalid("no static role found for role name"))?;
     if found.value.rotation.next.is_none() && !found.value.rotation.is_settled(ctx.now_ms) {
@@ -201,11 +212,13 @@ pub fn rotate(
             "the last rotation may not be over: try again in {seconds} seconds"
         )));
     }
+
     let txn = mount.guarded_txn(ctx);
     begin_for_request(ctx, mount, name, found, txn)
 }
 
-/// Changes when a role is rotated, for a secret that follows it. No request waits for the rotation: the leader does it.
+/// Changes when a role is rotated, on behalf of a secret that follows the role. No request waits for the
+/// rotation: the leader performs it when it falls due.
 pub fn plan(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -216,6 +229,7 @@ pub fn plan(
     let found = static_role::load(ctx, mount.uuid(), name)?;
     let mut found = found.ok_or_else(|| Error::invalid(format!("there is no static role {name}")))?;
     let role = &mut found.value;
+
     if let Some(schedule) = schedule {
         role.schedule = Deserialize::deserialize(schedule).map_err(|_| stored::unknown())?;
     }
@@ -225,13 +239,14 @@ pub fn plan(
     } else {
         role.rotation.planned_ms = role.next_ms(ctx, ctx.now_ms)?;
     }
+
     let mut txn = mount.guarded_txn(ctx);
     let due_ms = next_due_ms(role);
     static_role::put(ctx, &mut txn, mount.uuid(), name, found, due_ms)?;
     Ok(txn)
 }
 
-/// Begins a rotation that a request waits for. If it is not completed in time, the leader goes on with it.
+/// Begins a rotation that a request waits for. If the request does not complete it in time, the leader does.
 pub fn begin_for_request(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -246,7 +261,7 @@ pub fn begin_for_request(
     Ok(PlanOutcome::change(txn, change))
 }
 
-/// Answers a request with the result of its rotation.
+/// Continues a request's rotation with the result of its last step, and responds if no step follows.
 pub fn finish(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -257,12 +272,13 @@ pub fn finish(
     let found =
         found.ok_or_else(|| Error::invalid(format!("the static role {name} was deleted meanwhile")))?;
     let is_new = found.value.current.is_none();
+
     let (step, result) = advance(ctx, mount.uuid(), name, found, changed)?;
     let reply = Reply { warnings: records::hold_warnings(ctx, mount)?, ..Reply::no_content() };
     Ok(match (step, result) {
         (Step::Blocked(intent, effect), _) => PlanOutcome::Blocked(intent, effect),
         (Step::Commit(_), Err(message)) if is_new => {
-            // As if it had not been asked for.
+            // Delete the new role, as if it had never been requested.
             let message = format!("the password of the static role could not be set: {message}");
             PlanOutcome::Denied(static_role::delete(ctx, mount, name)?.txn, Error::Upstream(message))
         }
@@ -277,7 +293,8 @@ pub fn finish(
     })
 }
 
-/// The work that follows this answer of the database's, if any does.
+/// Returns the step that follows `work`, given the database's response, or `None` if `work` was the last
+/// step.
 fn next_work(role: &StaticRole, work: Work, changed: &ChangeResult) -> Option<Work> {
     let has_one_user = role.alternate_username.is_empty();
     match work {
@@ -289,7 +306,7 @@ fn next_work(role: &StaticRole, work: Work, changed: &ChangeResult) -> Option<Wo
     }
 }
 
-/// What the rotation has come to with the last piece of its work.
+/// Returns the result of the whole rotation, given the result of its last step.
 fn outcome(work: Work, changed: &ChangeResult) -> Result<(), String> {
     match (work, &changed.result) {
         (Work::Try, Err(message)) if changed.is_login_refused => Err(format!(
@@ -304,7 +321,7 @@ fn outcome(work: Work, changed: &ChangeResult) -> Result<(), String> {
     }
 }
 
-/// Applies the result of the last step to the rotation.
+/// Applies the result of one step to the role. Returns what to do next, and the result so far.
 fn advance(
     ctx: &mut Context<'_>,
     mount_uuid: &str,
@@ -314,6 +331,8 @@ fn advance(
 ) -> Result<(Step, Result<(), String>), Error> {
     let Memo { work, account } = memo::decode(changed)?;
     let role = &mut found.value;
+
+    // The result counts only if the role still waits for it.
     let is_same = |other: &&Account| *other.password == *account.password;
     let concerned = match work {
         Work::Retire => role.rotation.previous.as_ref().map(|previous| &previous.username),
@@ -323,18 +342,20 @@ fn advance(
         Work::Verify => role.current.as_ref().filter(is_same).map(|current| &current.username),
     };
     if concerned != Some(&account.username) {
-        // Another attempt was quicker.
+        // Another attempt has already completed this work.
         return Ok((Step::Settled, Ok(())));
     }
+
     if let Some(next) = next_work(role, work, changed) {
         let found_connection = connection::load(ctx, mount_uuid, &role.db_name)?;
         let connection = found_connection.ok_or_else(|| connection::unknown(&role.db_name))?;
         return Ok((Step::change(Txn::default(), change(ctx, &connection, role, next, account)?), Ok(())));
     }
+
     let mut txn = Txn::default();
     let result = outcome(work, changed);
     role.verification.is_doubted = false;
-    // A database that cannot be reached says nothing of a password.
+    // Only a refused login counts against the password. An unreachable database proves nothing.
     match &changed.result {
         Ok(()) if work != Work::Retire => {
             role.verification.is_required |= work != Work::Set;
@@ -349,6 +370,8 @@ fn advance(
         verification::put(ctx, &mut txn, mount_uuid, name, found)?;
         return Ok((Step::Commit(txn), result));
     }
+
+    // Schedule a retry after a failure. After a success, complete the rotation or the retirement.
     role.rotation.end_attempt();
     let due_ms = match &result {
         Err(message) => ctx.now_ms + role.rotation.note_failure(ctx.now_ms, message),
@@ -368,13 +391,15 @@ fn advance(
     Ok((Step::Commit(txn), result))
 }
 
-/// From now on, callers get the new password.
+/// Completes a rotation: callers get the new password from now on, and the next rotation is planned.
 fn complete(ctx: &Context<'_>, role: &mut StaticRole, account: Account) -> Result<(), Error> {
     let before = role.current.replace(account);
     role.rotation.next = None;
     role.note_rotation(ctx.now_ms);
     role.verification.plan(ctx.now_ms);
     role.rotation.planned_ms = role.next_ms(ctx, ctx.now_ms)?;
+
+    // If the users have changed places, the previous user can log in until the grace period ends.
     let before =
         before.filter(|before| role.current.as_ref().is_some_and(|now| now.username != before.username));
     role.rotation.previous = before.map(|before| Previous {
@@ -387,14 +412,15 @@ fn complete(ctx: &Context<'_>, role: &mut StaticRole, account: Account) -> Resul
     Ok(())
 }
 
-/// Whether a role is due only to complete what a request has begun a short while ago: not one that a backup knows of.
+/// Whether a role is due only to complete work that a request asked for recently. The time limit excludes old
+/// requests that came with a backup.
 pub fn is_requested(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<bool, Error> {
     let requested_ms =
         static_role::load(ctx, mount_uuid, name)?.map_or(0, |found| found.value.rotation.requested_ms);
     Ok(requested_ms > 0 && ctx.now_ms < requested_ms.saturating_add(REQUESTED_MS_MAX))
 }
 
-/// Decides about a static role that has fallen due.
+/// Decides the next step for a static role that has fallen due.
 pub fn fall_due(
     ctx: &mut Context<'_>,
     entry: &Entry,
@@ -405,16 +431,21 @@ pub fn fall_due(
     let mut txn = Txn::default();
     let found = static_role::load(ctx, mount_uuid, name)?;
     let Some(mut found) = found.filter(|found| found.value.due_ms == entry.due_ms) else {
+        // The entry is stale: the role was deleted, or is due at another time.
         txn.delete(entry.key.clone());
         return Ok(Step::Commit(txn));
     };
     if let Some(changed) = changed {
         return advance(ctx, mount_uuid, name, found, changed).map(|(step, _)| step);
     }
-    // The hold has let it pass for this alone.
+
+    // During a promotion's hold, the role was let through only for its password check.
     if verification::next_ms(&found.value) <= ctx.now_ms && hold::of_promotion(ctx)?.is_some() {
         return verify(ctx, mount_uuid, name, found);
     }
+
+    // Take the most urgent work: an unfinished rotation, waiting for earlier attempts to settle, retiring the
+    // previous user, a password check, and then the planned rotation.
     let role = &mut found.value;
     let now_ms = ctx.now_ms;
     let ended = role.rotation.previous.as_ref().filter(|previous| previous.ends_ms <= now_ms).cloned();
@@ -433,9 +464,11 @@ pub fn fall_due(
     } else if role.schedule.is_open(role.rotation.planned_ms, now_ms) {
         begin(ctx, mount_uuid, role).map(Some)
     } else {
+        // The rotation has missed its window, so it waits for the next one.
         role.rotation.planned_ms = role.next_ms(ctx, now_ms)?;
         Ok(None)
     };
+
     let due_ms = match &result {
         Ok(Some(_)) => entry.due_ms,
         Ok(None) => next_due_ms(role),
@@ -448,7 +481,7 @@ pub fn fall_due(
     })
 }
 
-/// Tries the password of now.
+/// Begins a check of the current password.
 fn verify(
     ctx: &mut Context<'_>,
     mount_uuid: &str,
@@ -462,13 +495,15 @@ fn verify(
         return change(ctx, &connection, role, Work::Verify, current)
             .map(|change| Step::change(Txn::default(), change));
     }
-    // Without its database, the role serves no password.
+
+    // Without its connection, the role serves no password, so only the next check is planned.
     let mut txn = Txn::default();
     verification::put(ctx, &mut txn, mount_uuid, name, found)?;
     Ok(Step::Commit(txn))
 }
 
-/// Ends the credentials of the user who is no longer in use.
+/// Builds the change that locks out the user who is no longer in use, by setting a password that nobody
+/// knows.
 fn retire(
     ctx: &mut Context<'_>,
     mount_uuid: &str,
@@ -482,7 +517,8 @@ fn retire(
     change(ctx, &found, role, Work::Retire, nobodys)
 }
 
-/// `consumers/NAME`: confirms the rotation once all consumers that report have the new password.
+/// Handles `consumers/NAME`: records a consumer's version, and ends the grace period once all reporting
+/// consumers have the new password.
 pub fn report(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -496,6 +532,7 @@ pub fn report(
     if !role.rotation.consumers.note(report, ctx.now_ms)? {
         return Ok(Reply::no_content().into());
     }
+
     let mut due_ms = role.due_ms;
     if role.rotation.consumers.all_have(role.version())
         && let Some(previous) =
@@ -504,18 +541,21 @@ pub fn report(
         previous.ends_ms = ctx.now_ms;
         due_ms = next_due_ms(role);
     }
+
     let mut txn = mount.guarded_txn(ctx);
     static_role::put(ctx, &mut txn, mount.uuid(), name, found, due_ms)?;
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-/// `confirm-rotation/NAME`: all consumers have the new password, so the earlier one ends now.
+/// Handles `confirm-rotation/NAME`: the caller confirms that all consumers have the new password, so the
+/// previous password is revoked now.
 pub fn confirm(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
     let found = static_role::load(ctx, mount.uuid(), name)?;
     let mut found = found.ok_or_else(|| Error::invalid("no static role found for role name"))?;
     let Some(previous) = &mut found.value.rotation.previous else { return Ok(Reply::no_content().into()) };
     previous.ends_ms = ctx.now_ms.min(previous.ends_ms);
     found.value.rotation.requested_ms = ctx.now_ms;
+
     let mut txn = mount.guarded_txn(ctx);
     let due_ms = next_due_ms(&found.value);
     static_role::put(ctx, &mut txn, mount.uuid(), name, found, due_ms)?;

@@ -1,5 +1,6 @@
-//! Logs in with the password of a static role now and then: somebody else may have changed it, such as a restored copy of this
-//! cluster. One that the database refuses is listed (`conclave_kernel::failing`) until it logs in again, or is replaced.
+//! Periodically logs in with a static role's password, because somebody else may have changed it, such as a
+//! restored copy of this cluster. A password that the database refuses is listed (`conclave_kernel::failing`)
+//! until it works again, or is replaced.
 //!
 //! ```text
 //! EngineRecord [mount, "verification", "planned"]   how far the roles of earlier releases were given a time for that
@@ -18,36 +19,38 @@ use crate::static_role::api::StaticRoleRequest;
 use crate::static_role::{self, StaticRole, rotation};
 use crate::{STATIC_ROLE_RECORDS, VERIFICATION_RECORDS};
 
-/// Between two logins, in seconds: unless a role says otherwise, and at least.
+/// Default and minimum time between two password checks, in seconds.
 const PERIOD_S_DEFAULT: u64 = 300;
 const PERIOD_S_MIN: u64 = 5;
 const MS_PER_S: u64 = 1_000;
-/// Roles of earlier releases that one transaction gives a time.
+/// Number of roles that one transaction of `plan_for_earlier` handles.
 const PIECE_ROLES: usize = 32;
-/// For so long after a promotion, a password is withheld until it was tried.
+/// Longest time after a promotion for which an unchecked password is withheld.
 const DOUBTED_MS_MAX: u64 = 30_000;
 const PLANNED: &str = "planned";
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Verification {
-    /// The user cannot log in from the cluster's nodes: the database's word must do.
+    /// Whether checks are disabled, for a user who cannot log in from the cluster's nodes. A password then
+    /// counts as set once the database has accepted the change.
     pub is_off: bool,
-    /// 0: the default.
+    /// Seconds between two checks, or 0 for the default.
     pub period_s: u64,
-    /// The user is known to be able to log in from there, or was created with that promise. Earlier releases did not ask for it.
+    /// Whether logins from the cluster's nodes must succeed: one has succeeded before, or the role was
+    /// created with that promise. Earlier releases did not require it.
     pub is_required: bool,
-    /// A promotion may have lost a rotation, and no login was tried since.
+    /// Whether a promotion may have lost a rotation, and no login was tried since.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_doubted: bool,
-    /// When the next login is; 0: none is planned.
+    /// When the next check is due, or 0 if none is planned.
     next_ms: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<Failure>,
 }
 
 impl Verification {
-    /// Takes the settings from a request; what it leaves out stays.
+    /// Updates the settings from a request. Omitted settings keep their values.
     pub fn configure(&mut self, given: &StaticRoleRequest) -> Result<(), Error> {
         if let Some(verifies) = given.verify_password {
             self.is_off = !verifies;
@@ -64,14 +67,16 @@ impl Verification {
         Ok(())
     }
 
-    /// Plans the next login, unless one is planned for an earlier time to come.
+    /// Plans the next check, unless an earlier check is already planned for the future.
     pub fn plan(&mut self, now_ms: u64) {
-        // What is listed is forgotten unless it is tried again soon.
+        // A listed failure expires unless it is renewed soon, so a failing password is checked at least at
+        // the default rate.
         let period_s = match self.period_s {
             0 => PERIOD_S_DEFAULT,
             period_s if self.failure.is_some() => period_s.min(PERIOD_S_DEFAULT),
             period_s => period_s,
         };
+
         let next_ms = now_ms.saturating_add(period_s.saturating_mul(MS_PER_S));
         self.next_ms = if self.next_ms > now_ms { self.next_ms.min(next_ms) } else { next_ms };
     }
@@ -88,12 +93,12 @@ impl Verification {
     }
 }
 
-/// Whether the cluster logs in with the passwords of a role.
+/// Whether the cluster checks a role's passwords by logging in with them.
 pub fn is_on(role: &StaticRole) -> bool {
     !role.verification.is_off && matches!(role.credential, Credential::Password { .. })
 }
 
-/// When the present password of a role is tried next.
+/// Returns when a role's current password is checked next, or `u64::MAX` if it is never checked.
 pub fn next_ms(role: &StaticRole) -> u64 {
     let is_known = role.current.as_ref().is_some_and(|current| !current.password.is_empty());
     if is_on(role) && is_known && role.verification.next_ms > 0 {
@@ -103,7 +108,8 @@ pub fn next_ms(role: &StaticRole) -> u64 {
     }
 }
 
-/// Clients may have a newer password from the old site. An error makes them keep it.
+/// Refuses to serve a password that may be outdated after a promotion. Clients may have a newer password from
+/// the old site, and an error makes them keep it.
 pub fn check_after_promotion(
     ctx: &Context<'_>,
     mount: &Mount,
@@ -118,6 +124,7 @@ pub fn check_after_promotion(
             mount.path()
         )));
     }
+
     let is_doubted = role.revision < hold.revision || verification.is_doubted;
     if is_doubted && next_ms(&role.value) != u64::MAX && ctx.now_ms < hold.since_ms + DOUBTED_MS_MAX {
         return Err(Error::Upstream(
@@ -127,7 +134,7 @@ pub fn check_after_promotion(
     Ok(())
 }
 
-/// Writes a role of which nothing has changed but what is known of its logins.
+/// Plans the next check and stores the role, when only the role's verification state has changed.
 pub fn put(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -140,11 +147,12 @@ pub fn put(
     static_role::put(ctx, txn, mount_uuid, name, found, due_ms)
 }
 
-/// Plans logins for the next of the roles that an earlier release has stored, and that fall due only when they are rotated.
-/// After a promotion it goes through all roles again, and has them tried at once.
+/// Plans password checks for the next batch of roles that an earlier release has stored. Such roles would
+/// otherwise fall due only for their rotation. After a promotion, all roles are visited again and checked at
+/// once.
 pub fn plan_for_earlier(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, Error> {
     let progress_key = VERIFICATION_RECORDS.key(ctx.barrier, mount.uuid(), &[PLANNED]);
-    // The key to go on from, if there is any left.
+    // The progress record holds the key at which the scan continues, or `None` once the scan is complete.
     let progress = stored::load::<Option<String>>(ctx.view, ctx.barrier, &progress_key, 0)?;
     let promoted_at = hold::of_promotion(ctx)?.map(|hold| hold.revision);
     let (revision, from) = match progress {
@@ -155,6 +163,7 @@ pub fn plan_for_earlier(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<T
             (revision, Some(hex::decode(from).map_err(|_| stored::unknown())?))
         }
     };
+
     let mut names = Vec::new();
     let mut count = 0;
     let below = STATIC_ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
@@ -163,13 +172,14 @@ pub fn plan_for_earlier(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<T
             return Ok(ControlFlow::Break(()));
         }
         count += 1;
-        // One that is damaged holds up no other work of the mounts.
+        // A damaged record is skipped, so that it does not hold up the mounts' other work.
         names.extend(ctx.barrier.open(key, &record.sealed).map(|opened| opened.path));
         Ok(ControlFlow::Continue(()))
     })?;
     if count == 0 && revision == 0 {
         return Ok(None);
     }
+
     let mut txn = mount.guarded_txn(ctx);
     txn.require(progress_key.clone(), revision);
     for name in names {
